@@ -32,6 +32,7 @@ fn client_batch(bytes: usize) -> Bytes {
             .push(Timestamp(1_700_000_000_000), None, Some(&value), &[])
             .expect("the bound is far away");
     }
+
     builder.build()
 }
 
@@ -61,12 +62,14 @@ fn entry_codec(criterion: &mut Criterion) {
                 header.encode(&[&parts[0], &parts[1]])
             });
         });
+
         group.bench_function(BenchmarkId::new("decode_run", name), |bencher| {
             bencher.iter(|| {
                 entry::decode_run(black_box(&encoded)).expect("an encoded entry is valid")
             });
         });
     }
+
     group.finish();
 }
 
@@ -82,6 +85,7 @@ fn batch_codec(criterion: &mut Criterion) {
             bencher.iter(|| batch::validate(black_box(&client)).expect("a built batch is valid"));
         });
     }
+
     group.finish();
 }
 
@@ -93,6 +97,7 @@ fn log_batch(codec: Codec, bytes: usize) -> Bytes {
         state = state
             .wrapping_mul(6_364_136_223_846_793_005)
             .wrapping_add(1_442_695_040_888_963_407);
+
         let [_, _, status, size, a, b, item, user] = state.to_le_bytes();
         let line = format!(
             "10.0.{a}.{b} - user{user} [14/Nov/2023:22:13:20 +0000] \"GET /shop/items/{item}?session={:08x} HTTP/1.1\" {} {size} \
@@ -100,6 +105,7 @@ fn log_batch(codec: Codec, bytes: usize) -> Bytes {
             state >> 32,
             if status < 16 { 404 } else { 200 },
         );
+
         builder
             .push(
                 Timestamp(1_700_000_000_000),
@@ -109,6 +115,7 @@ fn log_batch(codec: Codec, bytes: usize) -> Bytes {
             )
             .expect("the batch has room");
     }
+
     builder.build()
 }
 
@@ -138,6 +145,7 @@ fn validation(criterion: &mut Criterion) {
             });
         }
     }
+
     group.finish();
 }
 

@@ -38,6 +38,7 @@ impl KeyedLog {
         let disk = RealDisk::new(root.path()).expect("the directory was just made");
         let dir = root.path().join("log");
         let log = Log::open(disk, &dir, GroupId(1), OPTIONS, Position::ZERO);
+
         let mut log = log.expect("the directory is empty");
         for batch in batches {
             let header = EntryHeader {
@@ -51,6 +52,7 @@ impl KeyedLog {
             log.append(header, [batch.clone(), Bytes::new()]);
             log.write().expect("there is room");
         }
+
         let ticket = log.begin_sync().expect("something was written");
         ticket.run().expect("the disk works");
         log.durable_through(ticket.through());
@@ -81,8 +83,10 @@ fn batches(codec: Codec) -> Vec<Bytes> {
                 .push(Timestamp(0), Some(key.as_bytes()), Some(&value), &[])
                 .expect("it fits");
         }
+
         builder.build()
     };
+
     (0..RECORDS / RECORDS_PER_BATCH)
         .map(|nth| batch(nth * RECORDS_PER_BATCH))
         .collect()
@@ -105,6 +109,7 @@ fn copy_raw(files: &[PathBuf], kept: u64, beside: &Path) {
             left -= taken;
         }
     }
+
     out.sync_data().expect("the disk works");
 }
 
@@ -134,6 +139,7 @@ fn run_compaction(keyed: &mut KeyedLog) -> (Timings, u64) {
         .compaction(rule)
         .expect("it is durable")
         .expect("there is work");
+
     let mut done = None;
     let mut kept = 0;
     let job = time(|| done = Some(job.run().expect("the disk works")));
@@ -144,6 +150,7 @@ fn run_compaction(keyed: &mut KeyedLog) -> (Timings, u64) {
             .expect("nothing else changed it");
         kept = facts.clean_bytes;
     });
+
     (Timings { job, adoption }, kept)
 }
 
@@ -155,6 +162,7 @@ fn compact(criterion: &mut Criterion) {
         group.throughput(Throughput::Bytes(
             batches.iter().map(|batch| batch.len() as u64).sum(),
         ));
+
         let kept = run_compaction(&mut KeyedLog::new(&batches)).1;
         group.bench_function(BenchmarkId::new("job", name), |bencher| {
             bencher.iter_custom(|rounds| {
@@ -163,6 +171,7 @@ fn compact(criterion: &mut Criterion) {
                     .sum()
             });
         });
+
         group.bench_function(BenchmarkId::new("raw", name), |bencher| {
             let keyed = KeyedLog::new(&batches);
             let files = keyed.files();
@@ -173,6 +182,7 @@ fn compact(criterion: &mut Criterion) {
                     .sum()
             });
         });
+
         group.bench_function(BenchmarkId::new("adopt", name), |bencher| {
             bencher.iter_custom(|rounds| {
                 (0..rounds)
@@ -181,6 +191,7 @@ fn compact(criterion: &mut Criterion) {
             });
         });
     }
+
     group.finish();
 }
 

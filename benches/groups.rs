@@ -48,12 +48,15 @@ fn log(commits: u32) -> Vec<Bytes> {
                 value: Some(value),
             };
             let (key, value) = record.encode(&|_| None);
+
             builder
                 .push(NOW.wall, Some(&key), value.as_deref(), &[])
                 .expect("a record");
         }
+
         builder.build()
     };
+
     (0..commits).step_by(1_000).map(batch).collect()
 }
 
@@ -63,6 +66,7 @@ fn load_coordinator(log: &[Bytes]) -> (i64, Groups) {
     let mut machine = Groups::new(GroupsConfig::default());
     let mut outputs = Vec::new();
     machine.topics_changed(NOW, BTreeMap::new(), &mut outputs);
+
     for batch in log {
         for record in BatchView::open(batch).expect("a batch").records() {
             machine
@@ -70,12 +74,14 @@ fn load_coordinator(log: &[Bytes]) -> (i64, Groups) {
                 .expect("it is understood");
         }
     }
+
     machine.lead(NOW, Term(2), &mut outputs);
     outputs.clear();
     let partition = TopicPartition {
         topic: "topic-3".to_owned(),
         partition: 7,
     };
+
     let group = "application-0".to_owned();
     let fetch = OffsetFetch {
         group,
@@ -84,12 +90,14 @@ fn load_coordinator(log: &[Bytes]) -> (i64, Groups) {
         partitions: Some(vec![partition]),
         require_stable: false,
     };
+
     machine.handle(
         NOW,
         RequestId(1),
         GroupRequest::OffsetFetch(fetch),
         &mut outputs,
     );
+
     match outputs.first() {
         Some(Output::Respond {
             answer: Ok(GroupResponse::Offsets(offsets)),
@@ -128,6 +136,7 @@ fn groups(criterion: &mut Criterion) {
         });
         assert!(load_coordinator(&log).0 >= 0, "it was committed");
     }
+
     group.finish();
 }
 

@@ -132,6 +132,7 @@ fn append_and_sync(criterion: &mut Criterion) {
             append(log, &payload);
             sync(log);
         };
+
         group.bench_function(BenchmarkId::new("raw", name), |bencher| {
             bencher.iter_custom(|rounds| {
                 timed(rounds, &mut pair, raw, |pair| {
@@ -140,6 +141,7 @@ fn append_and_sync(criterion: &mut Criterion) {
                 })
             });
         });
+
         group.bench_function(BenchmarkId::new("log", name), |bencher| {
             bencher.iter_custom(|rounds| {
                 timed(rounds, &mut pair, log, |pair| {
@@ -149,6 +151,7 @@ fn append_and_sync(criterion: &mut Criterion) {
             });
         });
     }
+
     group.finish();
 }
 
@@ -159,6 +162,7 @@ fn append_alone(criterion: &mut Criterion) {
         let root = directory();
         let payload = Bytes::from(vec![0x5a; bytes]);
         let mut log = open(root.path(), 1);
+
         group.bench_function(BenchmarkId::new("log", name), |bencher| {
             bencher.iter_custom(|rounds| {
                 let measured = |log: &mut Log<RealDisk>| append(log, &payload);
@@ -174,6 +178,7 @@ fn append_alone(criterion: &mut Criterion) {
             });
         });
     }
+
     group.finish();
 }
 
@@ -185,13 +190,16 @@ fn read_tail(criterion: &mut Criterion) {
     for _ in 0..40_000 {
         append(&mut log, &payload);
     }
+
     let last = log.last().index;
     let end = log.next_offset();
     let file = disk(root.path()).open(&root.path().join("groups/1/0000000000000001.segment"));
     let file = file.expect("the first segment");
+
     let mut group = criterion.benchmark_group("read");
     for (name, bytes) in [("64KiB", 64 << 10), ("1MiB", 1 << 20)] {
         group.throughput(Throughput::Bytes(bytes));
+
         // This range is in the middle of the first segment, and in the page cache.
         let at = 8 << 20;
         let first = Index(8 << 10);
@@ -203,6 +211,7 @@ fn read_tail(criterion: &mut Criterion) {
             bencher.iter(|| black_box(log.read_entries(first, last.next(), bytes)));
         });
     }
+
     group.throughput(Throughput::Bytes(64 << 10));
     group.bench_function("entries/64KiB", |bencher| {
         let from = Index(last.get() - 60);
@@ -212,11 +221,13 @@ fn read_tail(criterion: &mut Criterion) {
         let from = Offset(end.get() - 64);
         bencher.iter(|| black_box(log.read_batches(from, end, 64 << 10)));
     });
+
     group.finish();
 }
 
 fn open_idle_logs(criterion: &mut Criterion) {
     const LOGS: u64 = 1000;
+
     let root = directory();
     let payload = Bytes::from(vec![0x5a; 200]);
     let floors: Vec<Position> = (0..LOGS)
@@ -227,6 +238,7 @@ fn open_idle_logs(criterion: &mut Criterion) {
             log.durable_position()
         })
         .collect();
+
     let disk = disk(root.path());
     let mut group = criterion.benchmark_group("open");
     group.throughput(Throughput::Elements(LOGS));
@@ -239,6 +251,7 @@ fn open_idle_logs(criterion: &mut Criterion) {
         };
         bencher.iter_batched(|| (), |()| open_all(), BatchSize::PerIteration);
     });
+
     group.finish();
 }
 

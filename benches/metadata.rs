@@ -40,6 +40,7 @@ impl Broker {
         let mut effects = Vec::new();
         broker.shards[0].start(&mut effects);
         broker.run(effects, &history(count));
+
         while broker.shards[0].image().cluster.is_none()
             || broker.shards[1].image().topics.len() as u64 != count
         {
@@ -49,6 +50,7 @@ impl Broker {
                 .max(broker.now.monotonic);
             broker.turn([]);
         }
+
         broker
     }
 
@@ -83,9 +85,11 @@ impl Broker {
                     _ => {}
                 }
             }
+
             if events.is_empty() {
                 return;
             }
+
             self.shards[0].turn(self.now, [], events, &mut effects);
         }
     }
@@ -130,11 +134,13 @@ fn history(topics: u64) -> Vec<EntryInfo> {
             kafka: BTreeMap::new(),
         })
     };
+
     let cluster = MetadataRecord::Cluster {
         id: ClusterId(1),
         name: "bench".into(),
         feature_level: FEATURE_LEVEL_MAX,
     };
+
     let created = (0..topics).map(|nth| MetadataRecord::TopicCreated {
         id: TopicId(u128::from(nth).wrapping_mul(0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835)),
         name: format!("topic-{nth}"),
@@ -148,6 +154,7 @@ fn history(topics: u64) -> Vec<EntryInfo> {
         configs: BTreeMap::new(),
     });
     let records = [cluster, broker(1), broker(2)].into_iter().chain(created);
+
     let entry = |(record, index)| EntryInfo {
         header: EntryHeader {
             group: GroupId::COORDINATOR,
@@ -159,6 +166,7 @@ fn history(topics: u64) -> Vec<EntryInfo> {
         },
         body: EntryBody::Metadata(vec![record]),
     };
+
     records.zip(1..).map(entry).collect()
 }
 
@@ -181,6 +189,7 @@ fn opened(group: GroupId, found: &[EntryInfo]) -> Vec<Event<()>> {
             .into_iter()
             .collect(),
     };
+
     let replay = Event::Replay {
         group,
         commit_hint: last.index,
@@ -196,6 +205,7 @@ fn changes(criterion: &mut Criterion) {
         group.bench_function(BenchmarkId::new("producer ids", topics), |bencher| {
             bencher.iter(|| broker.command(ControllerCommand::AllocateProducerIds));
         });
+
         let id = TopicId(7);
         group.bench_function(
             BenchmarkId::new("a topic created and deleted", topics),
@@ -210,6 +220,7 @@ fn changes(criterion: &mut Criterion) {
                         assignment: vec![vec![NodeId(2)]; 6],
                     });
                     assert_eq!(broker.shards[1].image().topics.len() as u64, topics + 1);
+
                     broker.command(ControllerCommand::DeleteTopic {
                         name: "made".into(),
                         id: Some(id),
@@ -217,6 +228,7 @@ fn changes(criterion: &mut Criterion) {
                 });
             },
         );
+
         broker.command(ControllerCommand::CreateTopic {
             id,
             name: "altered".into(),
@@ -225,6 +237,7 @@ fn changes(criterion: &mut Criterion) {
             configs: BTreeMap::new(),
             assignment: vec![vec![NodeId(2)]; 6],
         });
+
         let mut ms = 1_000_000;
         group.bench_function(BenchmarkId::new("a config altered", topics), |bencher| {
             bencher.iter(|| {
@@ -236,6 +249,7 @@ fn changes(criterion: &mut Criterion) {
                 });
             });
         });
+
         let altered = broker.shards[1]
             .image()
             .topics
@@ -245,6 +259,7 @@ fn changes(criterion: &mut Criterion) {
             .clone();
         assert_eq!(altered, ms.to_string(), "each change was carried out");
     }
+
     group.finish();
 }
 

@@ -48,17 +48,20 @@ impl Group {
             Raft::new(config, Recovered::default(), Monotonic::ZERO)
         };
         let replicas = (1..=3).map(replica).collect();
+
         let mut group = Self {
             replicas,
             log: Vec::new(),
             in_flight: VecDeque::new(),
             outputs: Vec::new(),
         };
+
         for at in 0..3 {
             for node in (1..=3).map(NodeId).filter(|node| node_at(at) != *node) {
                 group.step(at, Input::PeerUp { node });
             }
         }
+
         let now = group.replicas[LEADER]
             .deadline()
             .expect("it waits for a leader");
@@ -72,6 +75,7 @@ impl Group {
             Role::Leader,
             "the bench measures a leader"
         );
+
         group
     }
 
@@ -85,6 +89,7 @@ impl Group {
             self.outputs = outputs;
             self.process_outputs(LEADER);
         }
+
         self.end_turn(LEADER);
         self.deliver_all();
         let last = self.replicas[LEADER].last().index;
@@ -171,12 +176,14 @@ impl Group {
                         ack,
                         round,
                     };
+
                     self.in_flight.push_back(InFlightMessage {
                         from: node_at(at),
                         to: slot_of(to),
                         message,
                         entries,
                     });
+
                     let outcome = ReplicateOutcome::Sent;
                     self.step(
                         at,
@@ -201,6 +208,7 @@ impl Group {
                 Output::Alarm(alarm) => panic!("{alarm:?}"),
             }
         }
+
         self.outputs = outputs;
     }
 }
@@ -228,6 +236,7 @@ fn queues(wires: &mut VecDeque<InFlightMessage>, count: u64) {
             membership: None,
         })
         .collect();
+
     for to in 1..3 {
         let append = || Message::Append {
             term,
@@ -236,6 +245,7 @@ fn queues(wires: &mut VecDeque<InFlightMessage>, count: u64) {
             ack: AckWanted::Durable,
             round: Round(0),
         };
+
         let result = AppendResult::Matched {
             durable: Index(count),
             received: Index(count),
@@ -247,6 +257,7 @@ fn queues(wires: &mut VecDeque<InFlightMessage>, count: u64) {
             result,
             round: Round(0),
         };
+
         wires.push_back(InFlightMessage {
             from: node_at(LEADER),
             to,
@@ -259,12 +270,14 @@ fn queues(wires: &mut VecDeque<InFlightMessage>, count: u64) {
             message: reply(),
             entries: Vec::new(),
         });
+
         wires.push_back(InFlightMessage {
             from: node_at(LEADER),
             to,
             message: append(),
             entries: Vec::new(),
         });
+
         wires.push_back(InFlightMessage {
             from: node_at(to),
             to: LEADER,
@@ -272,6 +285,7 @@ fn queues(wires: &mut VecDeque<InFlightMessage>, count: u64) {
             entries: Vec::new(),
         });
     }
+
     while let Some(wire) = wires.pop_front() {
         black_box((wire.from, wire.to, wire.message, wire.entries.len()));
     }
@@ -285,6 +299,7 @@ fn raft_step(criterion: &mut Criterion) {
         criterion_group.bench_function(BenchmarkId::new("queues", count), |bencher| {
             bencher.iter(|| queues(&mut wires, black_box(count)));
         });
+
         let mut group = Group::new();
         criterion_group.bench_function(BenchmarkId::new("step", count), |bencher| {
             bencher.iter(|| {
@@ -295,6 +310,7 @@ fn raft_step(criterion: &mut Criterion) {
             });
         });
     }
+
     criterion_group.finish();
 }
 

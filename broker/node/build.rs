@@ -14,6 +14,7 @@ fn main() {
         "cargo::rustc-env=RAFTLINE_BUILD_VERSION={}{suffix}",
         env!("CARGO_PKG_VERSION")
     );
+
     println!(
         "cargo::rustc-env=RAFTLINE_BUILD_COMMIT={}",
         commit.as_deref().unwrap_or("unknown")
@@ -23,6 +24,7 @@ fn main() {
 fn commit() -> Option<String> {
     // The sources may have been unpacked inside another project's repository.
     git(&["rev-parse", "--show-prefix"]).filter(|prefix| prefix == "broker/node/")?;
+
     // Git appends to the reflog of HEAD at every commit and checkout.
     let watched = ["HEAD", "logs/HEAD"].map(|name| git(&["rev-parse", "--git-path", name]));
     for path in watched
@@ -32,6 +34,7 @@ fn commit() -> Option<String> {
     {
         println!("cargo::rerun-if-changed={path}");
     }
+
     git(&["rev-parse", "--short=8", "HEAD"])
 }
 

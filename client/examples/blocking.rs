@@ -20,6 +20,7 @@ pub fn run(address: &str) -> Result<(), Box<dyn Error>> {
     client
         .admin()
         .call(async |admin| admin.create_topic(&NewTopic::new("notes")).await)?;
+
     let delivery = client
         .producer(ProducerConfig::default())
         .send(Record::to("notes").value("hello"))?
@@ -28,6 +29,7 @@ pub fn run(address: &str) -> Result<(), Box<dyn Error>> {
     let mut consumer = client.group_consumer("readers", ["notes"], GroupConsumerConfig::default());
     let notes = consumer.poll(100, Duration::from_secs(60))?;
     assert_eq!(notes[0].offset, delivery.offset);
+
     println!("{notes:?}");
     consumer.close()?;
     Ok(client

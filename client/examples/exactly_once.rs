@@ -28,10 +28,12 @@ pub async fn run(client: &Client) -> Result<(), Failure> {
             .create_topic(&NewTopic::new(topic).partitions(1))
             .await?;
     }
+
     let mut shop = client
         .transactional_producer("shop", TransactionConfig::default())
         .await?;
     let transaction = shop.begin().await?;
+
     for number in 0..ORDERS {
         // The commit waits for every record, so the tickets are not needed.
         drop(
@@ -40,6 +42,7 @@ pub async fn run(client: &Client) -> Result<(), Failure> {
                 .await?,
         );
     }
+
     transaction.commit().await?;
 
     write_invoices(client).await?;
@@ -52,12 +55,14 @@ pub async fn run(client: &Client) -> Result<(), Failure> {
             invoice.value,
             Some(format!("invoice for order {number}").into())
         );
+
         println!(
             "offset {}: {:?}",
             invoice.offset,
             invoice.value.unwrap_or_default()
         );
     }
+
     client.admin().delete_topic("purchases").await?;
     Ok(client.admin().delete_topic("invoices").await?)
 }
@@ -72,6 +77,7 @@ async fn write_invoices(client: &Client) -> Result<(), Failure> {
         ["purchases"],
         GroupConsumerConfig::default(),
     );
+
     let mut has_failed = false;
     let mut is_done = false;
     while !is_done {
@@ -84,10 +90,12 @@ async fn write_invoices(client: &Client) -> Result<(), Failure> {
                     .await?,
             );
         }
+
         if !std::mem::replace(&mut has_failed, true) {
             // Dropping the batch aborts its invoices. The next call returns the same orders again.
             continue;
         }
+
         let is_last = batch
             .records()
             .iter()
@@ -98,5 +106,6 @@ async fn write_invoices(client: &Client) -> Result<(), Failure> {
             Err(error) => eprintln!("continuing at the committed offsets: {error}"),
         }
     }
+
     Ok(pipeline.close().await?)
 }

@@ -22,6 +22,7 @@ pub async fn run(client: &Client) -> Result<(), Failure> {
         .admin()
         .create_topic(&NewTopic::new("shop.orders").partitions(1))
         .await?;
+
     let producer = client.producer(ProducerConfig::default());
     for number in 0..3 {
         drop(
@@ -34,12 +35,14 @@ pub async fn run(client: &Client) -> Result<(), Failure> {
                 .await?,
         );
     }
+
     producer.close().await?;
 
     // ANCHOR: pattern
     let billing = client.group_consumer("billing", ["shop.orders"], GroupConsumerConfig::default());
     let archive =
         client.group_consumer_matching("archive", r"shop\..*", GroupConsumerConfig::default());
+
     for (name, mut service) in [("billing", billing), ("archive", archive)] {
         for _ in 0..3 {
             let order = service.next().await?;
@@ -51,6 +54,7 @@ pub async fn run(client: &Client) -> Result<(), Failure> {
         }
         service.close().await?;
     }
+
     // ANCHOR_END: pattern
 
     Ok(client.admin().delete_topic("shop.orders").await?)

@@ -21,15 +21,18 @@ pub async fn run(client: &Client) -> Result<(), Failure> {
         .admin()
         .create_table(&NewTable::new("accounts"))
         .await?;
+
     let table = client.table("accounts");
 
     // ANCHOR: pattern
     let lock = table.lock("locks/ann", Duration::from_secs(10)).await?;
     println!("holding the lock with fencing token {}", lock.token());
+
     let balance = tokio::select! {
         balance = compute_balance() => balance,
         () = lock.lost() => return Err("the lock was lost during the work".into()),
     };
+
     // The process could be paused right here. The table therefore checks the lock in the same transaction as the write.
     let update = Txn::new()
         .when(lock.fence())
@@ -37,10 +40,13 @@ pub async fn run(client: &Client) -> Result<(), Failure> {
     if !table.commit(update.clone()).await?.succeeded {
         return Err("the lock was lost before the write".into());
     }
+
     lock.release().await?;
+
     // ANCHOR_END: pattern
 
     assert!(!table.commit(update).await?.succeeded);
+
     println!("the same write is rejected after the release");
     Ok(client.admin().delete_topic("accounts").await?)
 }

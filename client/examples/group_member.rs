@@ -24,6 +24,7 @@ pub async fn run(client: &Client) -> Result<(), Failure> {
         .admin()
         .create_topic(&NewTopic::new("readings").partitions(1))
         .await?;
+
     let producer = client.producer(ProducerConfig::default());
     for number in 0..3 {
         drop(
@@ -32,6 +33,7 @@ pub async fn run(client: &Client) -> Result<(), Failure> {
                 .await?,
         );
     }
+
     producer.close().await?;
 
     let config = GroupConsumerConfig::default()
@@ -60,6 +62,7 @@ pub async fn run(client: &Client) -> Result<(), Failure> {
         1,
         "a static member stays in the group"
     );
+
     let mut restarted = client.group_consumer("dashboards", ["readings"], config);
     assert_eq!(restarted.next().await?.offset, Offset(0));
     restarted.close().await?;

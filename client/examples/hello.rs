@@ -40,6 +40,7 @@ pub async fn hello(address: &str, topic: &str) -> Result<(), Box<dyn Error>> {
                 .await?,
         ));
     }
+
     for (word, ticket) in tickets {
         let delivery = ticket.await?;
         println!(
@@ -47,6 +48,7 @@ pub async fn hello(address: &str, topic: &str) -> Result<(), Box<dyn Error>> {
             delivery.offset
         );
     }
+
     producer.close().await?;
 
     let mut consumer = client.consumer(ConsumerConfig::default());
@@ -60,5 +62,6 @@ pub async fn hello(address: &str, topic: &str) -> Result<(), Box<dyn Error>> {
         );
         println!("read `{word}` at offset {}", record.offset);
     }
+
     Ok(())
 }

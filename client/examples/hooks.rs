@@ -23,6 +23,7 @@ pub async fn run(client: &Client) -> Result<(), Failure> {
         .admin()
         .create_topic(&NewTopic::new("tickets").partitions(4))
         .await?;
+
     let urgent_last = |record: &Record, partitions: u32| {
         (record.key.as_deref() == Some(b"urgent")).then_some(PartitionIndex(partitions - 1))
     };
@@ -31,6 +32,7 @@ pub async fn run(client: &Client) -> Result<(), Failure> {
         .compression(Compression::Zstd)
         .compression_level(19)
         .interceptor(ServiceHeader);
+
     client
         .producer(config)
         .send(Record::to("tickets").key("urgent").value("help"))
@@ -44,6 +46,7 @@ pub async fn run(client: &Client) -> Result<(), Failure> {
         (ticket.partition, ticket.headers.len()),
         (PartitionIndex(3), 1)
     );
+
     println!("{ticket:?}");
     Ok(client.admin().delete_topic("tickets").await?)
 }

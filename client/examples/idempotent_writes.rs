@@ -24,6 +24,7 @@ pub async fn run(client: &Client) -> Result<(), Failure> {
         .admin()
         .create_topic(&NewTopic::new("payments").partitions(1))
         .await?;
+
     let producer = client.producer(ProducerConfig::default());
     for number in 0..10 {
         drop(
@@ -32,11 +33,13 @@ pub async fn run(client: &Client) -> Result<(), Failure> {
                 .await?,
         );
     }
+
     producer.close().await?;
 
     let mut store = Store::default();
     let mut first = client.group_consumer("ledger", ["payments"], GroupConsumerConfig::default());
     store.apply(&first.next().await?);
+
     // Simulate a crash: the payment is booked, but its offset is not committed.
     drop(first);
 
@@ -48,6 +51,7 @@ pub async fn run(client: &Client) -> Result<(), Failure> {
             seen += 1;
         }
     }
+
     second.close().await?;
     assert_eq!(store.booked, 10);
     println!("{seen} records came, and {} were booked", store.booked);

@@ -26,9 +26,11 @@ pub async fn run(client: &Client) -> Result<(), Failure> {
     admin
         .create_topic(&NewTopic::new("emails").partitions(1))
         .await?;
+
     let dead_letters =
         NewTopic::new("dlq.emails").config("errors.deadletterqueue.group.enable", "true");
     admin.create_topic(&dead_letters.partitions(1)).await?;
+
     let configs = [
         ("share.auto.offset.reset", "earliest"),
         ("raftline.retry.backoff.ms", "100"),
@@ -46,11 +48,13 @@ pub async fn run(client: &Client) -> Result<(), Failure> {
     for address in ["ann@example.com", "busy@example.com", "no address"] {
         drop(producer.send(Record::to("emails").value(address)).await?);
     }
+
     let reminder = Record::to("emails")
         .value("bob@example.com")
         .delay(Duration::from_millis(500));
     drop(producer.send(reminder).await?);
     producer.close().await?;
+
     // ANCHOR_END: setup
 
     // ANCHOR: pattern
@@ -64,11 +68,13 @@ pub async fn run(client: &Client) -> Result<(), Failure> {
         };
         Ok(())
     });
+
     tokio::select! {
         failed = work => failed?,
         stopped = shutdown(client) => stopped?,
     }
     jobs.close().await?;
+
     // ANCHOR_END: pattern
 
     let mut letters = client.consumer(ConsumerConfig::default());
@@ -77,6 +83,7 @@ pub async fn run(client: &Client) -> Result<(), Failure> {
         letters.next().await?.value.as_deref(),
         Some(&b"no address"[..])
     );
+
     println!("3 emails are sent, and 1 is a dead letter");
     admin.delete_share_group("mailers").await?;
     admin.delete_topic("dlq.emails").await?;

@@ -22,6 +22,7 @@ pub async fn run(client: &Client) -> Result<(), Failure> {
         .admin()
         .create_table(&NewTable::new("schedulers"))
         .await?;
+
     let table = client.table("schedulers");
     let mut running = Vec::new();
     for address in ["one.example:80", "two.example:80"] {
@@ -38,11 +39,13 @@ pub async fn run(client: &Client) -> Result<(), Failure> {
         let Some(leader) = leaders.next().await? else {
             continue;
         };
+
         println!(
             "{} leads with token {}",
             String::from_utf8_lossy(&leader.value),
             leader.create_revision
         );
+
         if let Some(index) = running
             .iter()
             .position(|(address, ..)| leader.value == *address)
@@ -52,6 +55,7 @@ pub async fn run(client: &Client) -> Result<(), Failure> {
             task.await??;
         }
     }
+
     Ok(client.admin().delete_topic("schedulers").await?)
 }
 
@@ -75,6 +79,7 @@ async fn scheduler(
         if !table.commit(plan).await?.succeeded {
             continue;
         }
+
         tokio::select! {
             () = leadership.lost() => println!("{address} no longer leads, and campaigns again"),
             _ = &mut stop => return leadership.resign().await,

@@ -29,6 +29,7 @@ pub async fn run(client: &Client) -> Result<(), Failure> {
                 .config("retention.ms", "-1"),
         )
         .await?;
+
     let producer = client.producer(ProducerConfig::default());
     for second in 0..10 {
         producer
@@ -40,6 +41,7 @@ pub async fn run(client: &Client) -> Result<(), Failure> {
             .await?
             .await?;
     }
+
     let partition = [TopicPartition::new("history", PartitionIndex(0))];
 
     // ANCHOR: pattern
@@ -49,6 +51,7 @@ pub async fn run(client: &Client) -> Result<(), Failure> {
     let end = admin.list_offsets(&partition, StartAt::End).await?[0];
     let mut consumer = client.consumer(ConsumerConfig::default());
     consumer.assign("history", PartitionIndex(0), StartAt::Offset(from));
+
     while consumer.position("history", PartitionIndex(0)) < Some(end) {
         // In a compacted topic the last offsets may have no records: then the position moves, and nothing comes.
         let Ok(event) = tokio::time::timeout(Duration::from_secs(1), consumer.next()).await else {
@@ -60,9 +63,11 @@ pub async fn run(client: &Client) -> Result<(), Failure> {
             event.offset, event.timestamp
         );
     }
+
     // ANCHOR_END: pattern
 
     assert_eq!(admin.delete_records(&partition[0], from).await?, Offset(6));
+
     consumer.seek("history", PartitionIndex(0), StartAt::Start)?;
     assert_eq!(
         consumer.map_ok(|event| event.offset).try_next().await?,
@@ -82,5 +87,6 @@ pub async fn run(client: &Client) -> Result<(), Failure> {
             .iter()
             .any(|it| it.name == "retention.ms" && it.value == "-1")
     );
+
     Ok(client.admin().delete_topic("history").await?)
 }

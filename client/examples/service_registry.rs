@@ -25,6 +25,7 @@ pub async fn run(client: &Client) -> Result<(), Failure> {
         .admin()
         .create_table(&NewTable::new("services"))
         .await?;
+
     let table = client.table("services");
     let first = register(&table, "one.example:80").await?;
     let (publish, mut live) = watch::channel(Vec::new());
@@ -71,6 +72,7 @@ async fn discover(table: Table, live: watch::Sender<Vec<String>>) -> Result<(), 
             .into_iter()
             .map(|entry| (entry.key, entry.value))
             .collect();
+
         loop {
             live.send_replace(
                 instances
@@ -78,6 +80,7 @@ async fn discover(table: Table, live: watch::Sender<Vec<String>>) -> Result<(), 
                     .map(|value| String::from_utf8_lossy(value).into_owned())
                     .collect(),
             );
+
             match changes.next().await {
                 Ok(WatchEvent::Put(entry)) => instances.insert(entry.key, entry.value),
                 Ok(WatchEvent::Delete { key, .. }) => instances.remove(&key),

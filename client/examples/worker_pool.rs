@@ -25,6 +25,7 @@ pub async fn run(client: &Client) -> Result<(), Failure> {
         .admin()
         .create_topic(&NewTopic::new("jobs").partitions(3))
         .await?;
+
     let producer = client.producer(ProducerConfig::default());
     for number in 0..100 {
         drop(
@@ -33,6 +34,7 @@ pub async fn run(client: &Client) -> Result<(), Failure> {
                 .await?,
         );
     }
+
     producer.close().await?;
 
     // ANCHOR: pattern
@@ -48,8 +50,10 @@ pub async fn run(client: &Client) -> Result<(), Failure> {
             done.acknowledge(&job);
             Ok(())
         });
+
     pool.await?;
     consumer.close().await?;
+
     // ANCHOR_END: pattern
 
     let group = client.admin().describe_group("workers").await?;
@@ -59,6 +63,7 @@ pub async fn run(client: &Client) -> Result<(), Failure> {
             .iter()
             .all(|partition| partition.lag() == Some(0))
     );
+
     println!("100 jobs are done and committed");
     Ok(client.admin().delete_topic("jobs").await?)
 }

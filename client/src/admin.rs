@@ -176,6 +176,7 @@ impl Admin {
         at: StartAt,
     ) -> Result<Offset, AdminError> {
         use api::list_offset_request::At;
+
         let at = match at {
             StartAt::Start => At::Start(true),
             StartAt::End => At::End(true),
@@ -189,6 +190,7 @@ impl Admin {
             consistency: 0,
             isolation: self.isolation.convert().into(),
         };
+
         let question = format!("get an offset of topic `{topic}` partition {partition}");
         let reply = self
             .request_within(
@@ -201,6 +203,7 @@ impl Admin {
                 },
             )
             .await?;
+
         Ok(Offset(reply.offset))
     }
 
@@ -229,6 +232,7 @@ impl Admin {
             },
         )
         .await?;
+
         Ok(())
     }
 
@@ -318,6 +322,7 @@ impl Admin {
                 |mut stub| async move { stub.finalize_upgrade(request).await },
             )
             .await?;
+
         Ok(reply.feature_level)
     }
 
@@ -339,9 +344,11 @@ impl Admin {
         if let Some(stub) = self.cluster.node_stub(Purpose::Requests, node) {
             return Ok(stub);
         }
+
         let refreshed = self
             .cluster
             .refresh(self.cluster.view().version, MissingTopic::Refuse);
+
         // If the refresh fails, the lookup below reports the broker as unknown.
         let _ = tokio::time::timeout(at_most, refreshed).await;
         self.cluster
@@ -354,6 +361,7 @@ impl Admin {
                     .keys()
                     .map(|node| node.get())
                     .collect();
+
                 AdminError::UnknownNode {
                     asked: node.get(),
                     known,
@@ -414,11 +422,13 @@ impl Admin {
         } else {
             None
         };
+
         let mut was_refused = false;
         let mut silent: Option<String> = None;
         if let Recipient::Leader { topic, .. } = whom {
             self.cluster.track_topic(topic);
         }
+
         loop {
             let Some(left) = time_left(deadline) else {
                 let question = question.to_owned();
@@ -430,6 +440,7 @@ impl Admin {
                     may_be_done,
                 });
             };
+
             let hinted = hint.take();
             match self.target(&whom, hinted, silent.as_deref()) {
                 None => last_failure = NO_LEADER.into(),
@@ -459,17 +470,20 @@ impl Admin {
                                 }
                                 return Ok(reply);
                             };
+
                             hint = error.leader_node.map(NodeId);
                             let refusal = refusal(error);
                             if !is_retriable(refusal.code) {
                                 return Err(refusal.into());
                             }
+
                             last_failure = refusal.message;
                             was_refused = true;
                         }
                     }
                 }
             }
+
             if hint.is_none() {
                 tokio::time::sleep(backoff.next_delay().min(left)).await;
                 let seen = self.cluster.view().version;
@@ -489,10 +503,12 @@ impl Admin {
         let Recipient::Leader { topic, partition } = whom else {
             return Ok(());
         };
+
         let view = self.cluster.view();
         if let Some(refusal) = view.denial(topic) {
             return Err(refusal.into());
         }
+
         let known = view
             .topics
             .get(*topic)
@@ -500,6 +516,7 @@ impl Admin {
         if known > partition.0 as usize {
             return Ok(());
         }
+
         let message = match view.topics.get(*topic) {
             Some(_) => {
                 format!(
@@ -510,6 +527,7 @@ impl Admin {
                 format!("topic `{topic}` does not exist: check the name with `raftline topic list`")
             }
         };
+
         Err(Refusal {
             code: ErrorCode::UnknownTopicOrPartition,
             message,
@@ -532,10 +550,12 @@ impl Admin {
                 // If the refresh fails, the target stays the same.
                 let _ = self.cluster.refresh(seen, MissingTopic::Refuse).await;
             };
+
             tokio::select! {
                 answer = &mut call => return Some(answer),
                 () = look_again => {}
             }
+
             if self
                 .target(whom, None, Some(address))
                 .is_some_and(|(other, _)| other != address)
@@ -575,6 +595,7 @@ impl Admin {
                     candidates.into_iter().next()
                 })?,
         };
+
         let session = self
             .cluster
             .connections

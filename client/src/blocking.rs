@@ -40,6 +40,7 @@ pub fn connect(
     thread
         .spawn(move || driven.block_on(dropped))
         .expect("a thread can be started");
+
     let inner = runtime.block_on(Client::connect(brokers, config))?;
     Ok(Blocking {
         inner,

@@ -51,10 +51,12 @@ impl Client {
             brokers.into_iter().map(Into::into).collect(),
             config,
         )?);
+
         let silent = |address: &String| Attempt {
             address: address.clone(),
             reason: format!("no answer within {}", format_duration(waited)),
         };
+
         let mut tried = Attempts(cluster.bootstrap.iter().map(silent).collect());
         while let Some(time) = time_left(deadline) {
             match tokio::time::timeout(time, cluster.refresh(0, MissingTopic::Refuse)).await {
@@ -68,6 +70,7 @@ impl Client {
                     }) {
                         return Err(ConnectError::WrongPort { tried });
                     }
+
                     if tried
                         .0
                         .iter()
@@ -75,6 +78,7 @@ impl Client {
                     {
                         return Err(ConnectError::NotAuthenticated { tried });
                     }
+
                     tokio::time::sleep(
                         backoff
                             .next_delay()
@@ -85,6 +89,7 @@ impl Client {
                 Err(_) => break,
             }
         }
+
         Err(ConnectError::Unreachable { tried })
     }
 

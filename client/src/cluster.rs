@@ -88,10 +88,12 @@ impl Cluster {
         if bootstrap.is_empty() {
             return Err(ConnectError::NoBrokers);
         }
+
         let connections = Connections::new(&config);
         for address in &bootstrap {
             connections.stub(Purpose::Requests, address)?;
         }
+
         Ok(Self {
             connections,
             config,
@@ -133,10 +135,12 @@ impl Cluster {
         if rand::random_ratio(1, 4) {
             *preferred = None;
         }
+
         let view = self.view();
         if view.version > seen {
             return Ok(view);
         }
+
         let topics: Vec<String> = self.topics_in_use.read().iter().cloned().collect();
         // An empty list would request all topics. To get only the brokers, request a topic that cannot exist.
         let topics = if topics.is_empty() {
@@ -149,10 +153,12 @@ impl Cluster {
             auto_create: missing == MissingTopic::Create,
             consistency: 0,
         };
+
         let (reply, address) = self
             .fetch_merged_metadata(request, preferred.as_deref())
             .await?;
         *preferred = Some(address);
+
         let next = Arc::new(merge(&view, reply));
         *self.view.write() = next.clone();
         Ok(next)
@@ -188,6 +194,7 @@ impl Cluster {
         if !view.brokers.contains_key(&leader) {
             return;
         }
+
         let known = view
             .topics
             .get(topic)
@@ -216,10 +223,12 @@ fn merge(old: &View, reply: api::MetadataReply) -> View {
         .iter()
         .filter(|broker| !broker.alive)
         .map(|broker| broker.grpc_address.clone());
+
     // A broker that sees at least half of the cluster as down is probably partitioned itself.
     let down = Some(down.collect::<BTreeSet<_>>())
         .filter(|down| down.len() * 2 < count)
         .unwrap_or_default();
+
     let mut next = View {
         version: old.version + 1,
         down,
@@ -231,20 +240,24 @@ fn merge(old: &View, reply: api::MetadataReply) -> View {
         controller: reply.coordinator_node.map(NodeId),
         ..View::default()
     };
+
     if next.brokers.is_empty() {
         next.brokers.clone_from(&old.brokers);
     }
+
     for topic in reply.topics {
         if let Some(error) = topic.error {
             next.refused.insert(topic.name, refusal(error));
             continue;
         }
+
         let known = old
             .topics
             .get(&topic.name)
             .filter(|known| known.id == topic.id);
         let mut partitions = topic.partitions;
         partitions.sort_unstable_by_key(|partition| partition.partition);
+
         let partitions = partitions.into_iter().enumerate().map(|(index, heard)| {
             let heard = PartitionView {
                 leader: heard.leader_node.map(NodeId),
@@ -256,6 +269,7 @@ fn merge(old: &View, reply: api::MetadataReply) -> View {
                 _ => heard,
             }
         });
+
         let view = TopicView {
             partitions: partitions.collect(),
             message_bytes_max: message_bytes_max(&topic.configs),
@@ -263,6 +277,7 @@ fn merge(old: &View, reply: api::MetadataReply) -> View {
         };
         next.topics.insert(topic.name, Arc::new(view));
     }
+
     next
 }
 
@@ -335,11 +350,13 @@ mod tests {
             partitions: vec![partition],
             ..Default::default()
         };
+
         let broker = |node| api::BrokerInfo {
             node,
             grpc_address: format!("b:{node}"),
             ..Default::default()
         };
+
         api::MetadataReply {
             brokers: vec![broker(1), broker(2)],
             topics: vec![topic],
@@ -352,12 +369,14 @@ mod tests {
         let view = merge(&View::default(), reply(5, Some(2), "a"));
         let view = merge(&view, reply(4, Some(1), "a"));
         assert_eq!(view.leader("t", 0), Some((NodeId(2), "b:2")));
+
         let view = merge(&view, reply(6, None, "a"));
         assert_eq!(
             view.leader("t", 0),
             None,
             "a newer term without a leader wins"
         );
+
         let view = merge(&view, reply(5, Some(2), "a"));
         assert_eq!(
             view.leader("t", 0),
@@ -386,8 +405,10 @@ mod tests {
                 brokers: brokers.collect(),
                 ..api::MetadataReply::default()
             };
+
             Vec::from_iter(merge(&View::default(), reply).down)
         };
+
         assert_eq!(down_of(&[true, false, true]), ["b:2"]);
         assert!(
             down_of(&[true, false, false]).is_empty(),

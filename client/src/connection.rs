@@ -78,6 +78,7 @@ impl Connections {
                 channel
             }
         };
+
         Ok(channel)
     }
 
@@ -119,6 +120,7 @@ impl Connections {
             .position(|taken| Arc::strong_count(taken) <= SUBSCRIPTIONS_PER_CONNECTION);
         let nth = with_room.unwrap_or(connections.len());
         connections.resize_with(connections.len().max(nth + 1), Arc::default);
+
         Ok((
             self.session(purpose(nth), address)?,
             SubscriptionSlot {
@@ -138,12 +140,14 @@ impl Connections {
         if host.is_empty() || port.parse::<u16>().is_err() {
             return Err(invalid("expected a host, a colon and a port number".into()));
         }
+
         let (stream_window, connection_window) = match purpose {
             Purpose::Requests | Purpose::Queues(_) => {
                 (STREAM_WINDOW_BYTES, CONNECTION_WINDOW_BYTES)
             }
             Purpose::Subscriptions(_) => (SUBSCRIPTION_WINDOW_BYTES, CONSUMER_WINDOW_BYTES),
         };
+
         let (interval, timeout) = match purpose {
             Purpose::Requests | Purpose::Queues(_) => (KEEP_ALIVE_INTERVAL, KEEP_ALIVE_TIMEOUT),
             Purpose::Subscriptions(_) => (CONSUMER_KEEP_ALIVE, CONSUMER_KEEP_ALIVE),
@@ -157,6 +161,7 @@ impl Connections {
             .http2_keep_alive_interval(interval)
             .keep_alive_timeout(timeout)
             .keep_alive_while_idle(false);
+
         Ok(endpoint)
     }
 }
@@ -212,6 +217,7 @@ pub(crate) fn describe_status(status: &tonic::Status) -> String {
         }
         source = error.source();
     }
+
     // Two libraries wrap the broker's message in their own text.
     if let Some(at) = WRONG_PORT_PREFIXES
         .iter()
@@ -219,9 +225,11 @@ pub(crate) fn describe_status(status: &tonic::Status) -> String {
     {
         return text[at..].trim_end_matches(['"', ')']).to_owned();
     }
+
     if status.code() == tonic::Code::Unauthenticated {
         return format!("{NOT_AUTHENTICATED}{text}");
     }
+
     if text.is_empty() {
         format!("the connection ended ({})", status.code())
     } else {
@@ -241,14 +249,17 @@ mod tests {
                 .reserve_subscription("127.0.0.1:9192")
                 .expect("an address")
         };
+
         let count = || connections.channels.lock().len();
         let mut held: Vec<_> = (0..2 * SUBSCRIPTIONS_PER_CONNECTION)
             .map(|_| seat())
             .collect();
         assert_eq!(count(), 2);
+
         drop(held.swap_remove(0));
         held.push(seat());
         assert_eq!(count(), 2);
+
         held.push(seat());
         assert_eq!(count(), 3);
     }
@@ -262,6 +273,7 @@ mod tests {
                 .expect_err(address);
             assert!(error.to_string().contains(address), "{error}");
         }
+
         assert!(
             connections
                 .stub(Purpose::Requests, "127.0.0.1:9192")

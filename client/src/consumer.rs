@@ -91,6 +91,7 @@ impl Assigned {
         } else {
             None
         };
+
         Self {
             generation,
             task,
@@ -138,6 +139,7 @@ impl Consumer {
         let budget = Arc::new(Semaphore::new(
             config.prefetch_bytes.clamp(1, u32::MAX as usize),
         ));
+
         Self {
             cluster,
             config,
@@ -187,6 +189,7 @@ impl Consumer {
         };
         let task = tokio::spawn(subscription.run()).abort_handle();
         let assigned = Assigned::new(self.generation, Some(task), start, raft_group);
+
         self.assigned.insert((topic, partition), assigned);
     }
 
@@ -211,6 +214,7 @@ impl Consumer {
                 break u32::try_from(known.partitions.len())
                     .expect("partition numbers have 32 bits");
             }
+
             if time_left(deadline).is_none() {
                 let waited = self.config.unknown_timeout;
                 let partition = PartitionIndex(0);
@@ -220,6 +224,7 @@ impl Consumer {
                     waited,
                 });
             }
+
             if let Some(refusal) = view.denial(&topic).filter(|_| view.version > first_version) {
                 return Err(ConsumeError::Refused {
                     topic: topic.to_string(),
@@ -227,9 +232,11 @@ impl Consumer {
                     refusal,
                 });
             }
+
             if view.refused.contains_key(&*topic) {
                 tokio::time::sleep(backoff.next_delay()).await;
             }
+
             match self
                 .cluster
                 .refresh(view.version, MissingTopic::Refuse)
@@ -239,6 +246,7 @@ impl Consumer {
                 Err(_) => tokio::time::sleep(backoff.next_delay()).await,
             }
         };
+
         for partition in 0..partitions {
             self.assign(topic.clone(), PartitionIndex(partition), start);
         }
@@ -289,6 +297,7 @@ impl Consumer {
                 .map_or(start, StartAt::Offset),
             raft_group,
         );
+
         Ok(())
     }
 
@@ -438,6 +447,7 @@ impl Consumer {
         if let Some(failure) = self.failure.take() {
             return Err(failure);
         }
+
         loop {
             if let Some(record) = self.records.next() {
                 return Ok(Some(self.intercepted(record)));
@@ -449,6 +459,7 @@ impl Consumer {
                 self.chunk = None;
                 return Ok(None);
             };
+
             let key = (chunk.topic.clone(), chunk.partition);
             match chunk::records(&batch, chunk.next, &chunk.topic, chunk.partition) {
                 Ok(records) => {
@@ -460,6 +471,7 @@ impl Consumer {
                         lag,
                     );
                     self.records = records.into_iter();
+
                     if let Some(assigned) = self.assigned.get_mut(&key) {
                         assigned.position = Some(batch.header().next_offset());
                     }
@@ -473,6 +485,7 @@ impl Consumer {
                         self.generation += 1;
                         assigned.generation = self.generation;
                     }
+
                     let topic = key.0.to_string();
                     return Err(ConsumeError::Corrupt {
                         topic,
@@ -508,6 +521,7 @@ impl Consumer {
                     assigned.position.get_or_insert(chunk.next);
                     self.chunk = Some(chunk);
                 }
+
                 Ok(())
             }
             Message::Failed { generation, error } => {

@@ -31,6 +31,7 @@ impl Cluster {
             };
             asked.spawn(async move { cluster.fetch_from(&address, request).await });
         }
+
         let complete = async {
             while let Some(answer) = asked.join_next().await {
                 if let Ok(Ok(answer)) = answer {
@@ -39,6 +40,7 @@ impl Cluster {
                 }
             }
         };
+
         // Slower brokers are left for the next refresh.
         let _ = tokio::time::timeout(METADATA_HEDGE_DELAY, complete).await;
         Ok((reply, address))
@@ -58,6 +60,7 @@ impl Cluster {
         if !first.0.cluster_id.is_empty() {
             return Ok(first);
         }
+
         // No cluster id: this broker's metadata may be corrupt or still catching up, so try the others.
         let others = self
             .candidates(None)
@@ -72,6 +75,7 @@ impl Cluster {
                     .ok_or_else(String::new)
             }
         });
+
         Ok(tokio::time::timeout(METADATA_HEDGE_DELAY, knowing)
             .await
             .ok()
@@ -106,9 +110,11 @@ impl Cluster {
                 auto_create: false,
                 consistency: 0,
             };
+
             let Ok(mut stub) = self.connections.stub(Purpose::Requests, address) else {
                 return;
             };
+
             // An error counts as a response: the caller's own request will get that error too.
             if tokio::time::timeout(SILENCE_MAX, stub.metadata(request))
                 .await
@@ -116,6 +122,7 @@ impl Cluster {
             {
                 return;
             }
+
             pause = SILENCE_MAX;
         }
     }
@@ -124,6 +131,7 @@ impl Cluster {
     /// random order, and then the bootstrap addresses. Brokers that are reported as down come last.
     pub(crate) fn candidates(&self, preferred: Option<&str>) -> Vec<String> {
         use rand::seq::SliceRandom;
+
         let mut brokers: Vec<String> = self.view().brokers.values().cloned().collect();
         brokers.shuffle(&mut rand::rng());
         let mut all: Vec<String> = preferred.map(str::to_owned).into_iter().collect();
@@ -132,6 +140,7 @@ impl Cluster {
                 all.push(address);
             }
         }
+
         let view = self.view();
         all.sort_by_key(|address| view.down.contains(address));
         all
@@ -157,6 +166,7 @@ where
         } else if asked.is_empty() {
             return Err(attempts);
         }
+
         tokio::select! {
             Some(answer) = asked.join_next() => match answer {
                 Ok((Ok(reply), address)) => return Ok((reply, address)),
@@ -185,6 +195,7 @@ fn brokers_to_query(reply: &api::MetadataReply) -> Vec<String> {
         let may_know = nodes.contains(&broker.node) || reply.coordinator_node.is_none();
         may_know && broker.node != reply.answering_node
     };
+
     reply
         .brokers
         .iter()
@@ -200,6 +211,7 @@ fn learn_leaders(reply: &mut api::MetadataReply, other: api::MetadataReply) {
     for partition in other.topics.into_iter().flat_map(|topic| topic.partitions) {
         known.insert(partition.group, partition);
     }
+
     for partition in reply
         .topics
         .iter_mut()
@@ -231,6 +243,7 @@ mod tests {
                 replicas: vec![2, 3],
                 ..api::PartitionInfo::default()
             });
+
         let topic = api::TopicInfo {
             partitions: partitions.collect(),
             ..api::TopicInfo::default()
@@ -241,6 +254,7 @@ mod tests {
             alive: node != 3,
             ..api::BrokerInfo::default()
         };
+
         api::MetadataReply {
             answering_node,
             coordinator_node: Some(1),
@@ -267,6 +281,7 @@ mod tests {
         );
         assert!(brokers_to_query(&reply(1, &[(7, 1, Some(2))])).is_empty());
         assert_eq!(brokers_to_query(&reply(2, &[(7, 0, None)])), ["b:3"]);
+
         let without_coordinator = api::MetadataReply {
             coordinator_node: None,
             ..reply(1, &[])
@@ -288,6 +303,7 @@ mod tests {
                 (10, 5, None),
             ],
         );
+
         learn_leaders(
             &mut ours,
             reply(

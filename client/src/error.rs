@@ -506,5 +506,6 @@ fn wrong_ports(tried: &Attempts) -> String {
         };
         format!("{address} is {kind} port, but this client uses gRPC. Connect to {grpc}")
     });
+
     each.collect::<Vec<_>>().join(". ")
 }

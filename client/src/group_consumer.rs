@@ -94,6 +94,7 @@ impl GroupConsumer {
         let (commands, inbox) = mpsc::channel(MEMBER_COMMANDS_MAX);
         let admin = client.admin().with_isolation(config.consumer.isolation);
         let membership = Membership::new(admin.clone(), &group, topics, &config, sender, inbox);
+
         Self {
             group,
             admin,
@@ -209,6 +210,7 @@ impl GroupConsumer {
                 .map(|_| asked),
             _ => self.admin.offset(topic, partition, to).await,
         };
+
         let offset = offset.map_err(|error| GroupConsumeError::Offsets {
             group: self.group.clone(),
             error,
@@ -274,6 +276,7 @@ impl GroupConsumer {
             if !self.wait_for_application(deadline).await {
                 return Ok(None);
             }
+
             if let Err(error) = self.finish_rebalance().await {
                 tracing::warn!(
                     group = self.group,
@@ -282,10 +285,12 @@ impl GroupConsumer {
                      confirmed. Their next owner may read some records again."
                 );
             }
+
             self.apply_update().await?;
             if self.rebalance.is_some() {
                 continue;
             }
+
             self.commit_if_due();
             let due = sleep_until(self.commit_at);
             let has_room = self.remaining_capacity() > 0;
@@ -433,6 +438,7 @@ impl GroupConsumer {
                     self.start_rebalance(RebalanceKind::Revoking, revoked);
                     return Ok(());
                 }
+
                 // Release the revoked partitions before the slow lookup of the new offsets.
                 self.report_owned(self.round).await;
                 let added = partitions.difference(&self.reading).cloned().collect();
@@ -444,6 +450,7 @@ impl GroupConsumer {
             | MembershipUpdate::Assigned { .. }
             | MembershipUpdate::NotJoined { .. } => {}
         }
+
         Ok(())
     }
 
@@ -453,12 +460,14 @@ impl GroupConsumer {
         if partitions.is_empty() {
             return;
         }
+
         if kind != RebalanceKind::Assigned {
             self.stop_reading(&partitions);
         }
         if kind == RebalanceKind::Lost {
             self.forget(&partitions);
         }
+
         crate::meters::rebalanced(&self.group, kind);
         self.rebalance = Some(PendingRebalance::begin(&self.config, kind, partitions));
     }
@@ -469,6 +478,7 @@ impl GroupConsumer {
         let Some(announcement) = &self.rebalance else {
             return Ok(());
         };
+
         let kind = announcement.kind;
         let moved = announcement.partitions.clone();
         let set = announcement.positions.borrow().clone();
@@ -485,6 +495,7 @@ impl GroupConsumer {
             }
             self.reset_position(partition.clone(), *offset);
         }
+
         let mut committed = Ok(());
         if kind == RebalanceKind::Revoking {
             let commits_all = self.config.auto_commit != AutoCommit::Never;
@@ -493,6 +504,7 @@ impl GroupConsumer {
                 .await;
             self.forget(&moved);
         }
+
         self.rebalance = None;
         committed
     }
@@ -507,6 +519,7 @@ impl GroupConsumer {
         if added.is_empty() {
             return Ok(());
         }
+
         let added: Vec<TopicPartition> = added.into_iter().collect();
         let unknown = |error| GroupConsumeError::Offsets {
             group: self.group.clone(),
@@ -517,6 +530,7 @@ impl GroupConsumer {
             .committed_offsets(&self.group, &added)
             .await
             .map_err(unknown)?;
+
         let mut known = Positions::new();
         let mut new = Vec::new();
         for (partition, found) in added.iter().cloned().zip(found) {
@@ -525,11 +539,13 @@ impl GroupConsumer {
                 None => new.push(partition),
             }
         }
+
         let starts = self.starts(&new).await.map_err(unknown)?;
         for partition in &new {
             self.committed.remove(partition);
         }
         self.committed.extend(known.clone());
+
         let starts: Positions = new.into_iter().zip(starts).collect();
         self.read.extend(starts.clone());
         for (partition, offset) in known.into_iter().chain(starts) {
@@ -540,6 +556,7 @@ impl GroupConsumer {
             );
             self.reading.insert(partition);
         }
+
         self.start_rebalance(RebalanceKind::Assigned, added.into_iter().collect());
         Ok(())
     }
@@ -593,6 +610,7 @@ impl GroupConsumer {
         if self.commit_at.is_none_or(|at| at > clock::monotonic()) {
             return;
         }
+
         self.commit_at = next_commit(&self.config);
         self.skip_offsets_without_records();
         if let Some((offsets, answer)) = &mut self.committing {
@@ -604,11 +622,13 @@ impl GroupConsumer {
                 Ok(Err(_)) | Err(oneshot::error::TryRecvError::Closed) => {}
             }
         }
+
         self.committing = None;
         let offsets = self.uncommitted(|_| true);
         if offsets.is_empty() {
             return;
         }
+
         let (command, answer) = self.commit_command(&offsets, None);
         if self.commands.try_send(command).is_ok() {
             self.committing = Some((offsets, answer));
@@ -625,6 +645,7 @@ impl GroupConsumer {
         if offsets.is_empty() {
             return Ok(());
         }
+
         let stopped = || CommitError::Stopped {
             group: self.group.clone(),
         };
@@ -645,6 +666,7 @@ impl GroupConsumer {
             .keys()
             .filter_map(|it| Some((it.clone(), self.consumer.raft_group(it)?)))
             .collect();
+
         (
             MemberCommand::Commit {
                 offsets: offsets.clone(),
@@ -668,6 +690,7 @@ impl GroupConsumer {
                         open.map_or(*next, |open| open.min(*next)),
                     )
                 });
+
         processed
             .filter(|(partition, next)| self.committed.get(partition) != Some(next))
             .collect()

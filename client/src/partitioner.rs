@@ -20,6 +20,7 @@ pub fn partition_of_key(key: &[u8], partitions: u32) -> PartitionIndex {
 pub fn murmur2(data: &[u8]) -> u32 {
     const SEED: u32 = 0x9747_b28c;
     const MULTIPLIER: u32 = 0x5bd1_e995;
+
     // Kafka's lengths are Java ints, so a longer key has no Kafka hash to match.
     let length = u32::try_from(data.len() & 0xffff_ffff).unwrap_or(u32::MAX);
     let mut hash = SEED ^ length;
@@ -29,12 +30,14 @@ pub fn murmur2(data: &[u8]) -> u32 {
         k ^= k >> 24;
         hash = hash.wrapping_mul(MULTIPLIER) ^ k.wrapping_mul(MULTIPLIER);
     }
+
     if !tail.is_empty() {
         for (position, byte) in tail.iter().enumerate() {
             hash ^= u32::from(*byte) << (8 * position);
         }
         hash = hash.wrapping_mul(MULTIPLIER);
     }
+
     hash ^= hash >> 13;
     hash = hash.wrapping_mul(MULTIPLIER);
     hash ^ (hash >> 15)
@@ -70,6 +73,7 @@ impl StickyPartitioner {
         if given_bytes < STICKY_BYTES && usable(current) {
             return PartitionIndex(current);
         }
+
         let following = (1..=partitions).map(|step| (current + step) % partitions);
         let next = following.clone().find(|partition| usable(*partition));
         let next = next.unwrap_or((current + 1) % partitions);
@@ -98,6 +102,7 @@ mod tests {
             (b"abc", 479_470_107),
             (b"", 275_646_681),
         ];
+
         for (key, expected) in known {
             assert_eq!(
                 murmur2(key).cast_signed(),

@@ -119,6 +119,7 @@ impl Producer {
             idle_identities: Mutex::default(),
             closed: AtomicBool::new(false),
         });
+
         let (events, receiver) = mpsc::unbounded_channel();
         let sender = Sender::new(shared.clone(), cluster.clone(), receiver, events.clone());
         tokio::spawn(sender.run());
@@ -142,9 +143,11 @@ impl Producer {
         if shared.closed.load(Ordering::Acquire) {
             return Err(SendError::Closed);
         }
+
         for hook in shared.config.interceptors.iter() {
             hook.0.on_send(&mut record);
         }
+
         let known = shared.topics.read().get(&record.topic).cloned();
         let topic = match known {
             Some(topic) => topic,
@@ -153,10 +156,12 @@ impl Producer {
         if let (None, Some(hook)) = (record.partition, &shared.config.partitioner) {
             record.partition = hook.0.partition(&record, topic.partition_count());
         }
+
         let topic = self.with_partition(topic, &record).await?;
         let record_bytes = check_size(&record, topic.message_bytes_max)?;
         let charged_bytes = (record_bytes + RECORD_OVERHEAD_BYTES).min(shared.budget_bytes);
         let permits = u32::try_from(charged_bytes).expect("the budget is bounded by 32 bits");
+
         match shared.budget.try_acquire_many(permits) {
             Ok(taken) => taken.forget(),
             Err(_) => shared
@@ -166,6 +171,7 @@ impl Producer {
                 .map_err(|_| SendError::Closed)?
                 .forget(),
         }
+
         let queue = &topic.partitions[topic.choose(&record, record_bytes)];
         let terms = PushParams {
             durability: record.durability.unwrap_or(shared.config.durability),
@@ -177,6 +183,7 @@ impl Producer {
             timestamp: record.timestamp.unwrap_or_else(clock::wall),
         };
         let (ticket, wake) = queue.push(&record, &terms);
+
         if wake == Wake::Sender {
             // If the sender task is gone, it has dropped the queued batches, which resolves the ticket.
             let _ = self.handle.events.send(Event::Ready { lane: queue.lane });
@@ -197,12 +204,14 @@ impl Producer {
             .events
             .send(Event::Flush(reply))
             .map_err(|_| stopped())?;
+
         let mut first_failure = None;
         for ticket in tickets.await.map_err(|_| stopped())? {
             if let Err(error) = ticket.await {
                 first_failure.get_or_insert(error);
             }
         }
+
         first_failure.map_or(Ok(()), Err)
     }
 
@@ -239,15 +248,18 @@ impl Producer {
         let cluster = &self.handle.cluster;
         let shared = &self.handle.shared;
         cluster.track_topic(name);
+
         let began = clock::monotonic();
         let mut backoff = Backoff::new(&cluster.config);
         let mut view = cluster.view();
         let mut failure: Option<Attempts> = None;
+
         loop {
             if view.topics.contains_key(&**name) {
                 shared.adopt_topic(name, &view.topics[&**name]);
                 return Ok(shared.topics.read()[name].clone());
             }
+
             let waited = cluster.config.request_timeout;
             let limit = match view.refused.get(&**name).filter(|_| failure.is_none()) {
                 // A broker that auto-creates topics does so before it responds, so this error is real even then.
@@ -262,6 +274,7 @@ impl Producer {
                 }
                 _ => waited,
             };
+
             if time_left(began + limit).is_none() {
                 let topic = name.to_string();
                 return Err(match (failure, view.refused.get(&**name)) {
@@ -277,9 +290,11 @@ impl Producer {
                     (None, _) => SendError::UnknownTopic { topic },
                 });
             }
+
             if view.refused.contains_key(&**name) || failure.is_some() {
                 tokio::time::sleep(backoff.next_delay()).await;
             }
+
             match cluster
                 .refresh(view.version, shared.config.missing_topic)
                 .await
@@ -303,6 +318,7 @@ impl Producer {
         else {
             return Ok(topic);
         };
+
         let cluster = &self.handle.cluster;
         let shared = &self.handle.shared;
         if let Ok(view) = cluster
@@ -311,6 +327,7 @@ impl Producer {
         {
             shared.adopt(&view);
         }
+
         let topic = shared
             .topics
             .read()
@@ -321,6 +338,7 @@ impl Producer {
         if asked.0 < partitions {
             return Ok(topic);
         }
+
         Err(SendError::NoSuchPartition {
             topic: record.topic.to_string(),
             asked,
@@ -352,6 +370,7 @@ impl Shared {
         let message_bytes_max = view.message_bytes_max.min(BATCH_BYTES_MAX as usize);
         let known = topics.get(name);
         let known_count = known.map_or(0, |known| known.partitions.len());
+
         // Partitions are never removed, so a view with fewer is stale.
         let count = known_count.max(view.partitions.len());
         if known.is_some_and(|known| {
@@ -359,10 +378,12 @@ impl Shared {
         }) {
             return;
         }
+
         let mut partitions = known
             .map(|known| known.partitions.clone())
             .unwrap_or_default();
         let mut queues = self.queues.lock();
+
         for index in known_count..count {
             let partition =
                 PartitionIndex(u32::try_from(index).expect("partition numbers have 32 bits"));
@@ -370,6 +391,7 @@ impl Shared {
             queues.push(queue.clone());
             partitions.push(queue);
         }
+
         let turns = StickyPartitioner::starting_at(rand::random_range(
             0..u32::try_from(count.max(1)).unwrap_or(1),
         ));
@@ -403,6 +425,7 @@ impl Topic {
                 .sticky
                 .next(record_bytes, self.partition_count(), usable),
         };
+
         partition.0 as usize
     }
 }
@@ -430,6 +453,7 @@ fn check_size(record: &Record, bytes_max: usize) -> Result<usize, SendError> {
             found: record.headers.len(),
         });
     }
+
     let record_bytes = batch::record_bytes_max(record);
     let bytes = batch::single_batch_bytes(record_bytes);
     if bytes > bytes_max {
@@ -439,5 +463,6 @@ fn check_size(record: &Record, bytes_max: usize) -> Result<usize, SendError> {
             bytes_max,
         });
     }
+
     Ok(record_bytes)
 }

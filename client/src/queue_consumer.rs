@@ -121,6 +121,7 @@ impl Client {
             demand: watch::Sender::new(()),
             leaders_changed: Notify::new(),
         });
+
         let topics = topics.into_iter().map(Into::into).collect();
         let membership = ShareMember::join(Arc::clone(&shared), topics).await?;
         let (open, closed) = oneshot::channel();
@@ -169,9 +170,11 @@ impl QueueConsumer {
         if next.is_none() {
             inbox.waker = Some(context.waker().clone());
         }
+
         if !std::mem::replace(&mut inbox.is_wanted, true) || next.is_none() {
             self.shared.demand.send_replace(());
         }
+
         match next {
             Some(next) => Poll::Ready(next),
             None if self.open.is_closed() => Poll::Ready(Err(QueueError::Stopped {

@@ -191,6 +191,7 @@ impl ConsumedRecord {
             .rfind(|header| header.name == DUE_HEADER)?
             .value
             .as_deref()?;
+
         std::str::from_utf8(value)
             .ok()?
             .trim()

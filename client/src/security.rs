@@ -52,6 +52,7 @@ impl TlsConfig {
             .authority()
             .map(ToString::to_string)
             .unwrap_or_default();
+
         endpoint.connect_with_connector_lazy(tower::service_fn(move |_| {
             let config = Arc::clone(&config);
             let address = address.clone();
@@ -151,6 +152,7 @@ impl Login {
                 .take_if(|(ticket, _)| Some(&*ticket) == shown.as_ref());
             return Err(Status::unavailable(LOGIN_EXPIRED).into());
         }
+
         Ok(response)
     }
 
@@ -212,10 +214,12 @@ impl Login {
                 message: message.into(),
             }))
         };
+
         let ended = || Status::unavailable(LOGIN_INTERRUPTED);
         let failed = |error: SaslError| Status::unauthenticated(error.to_string());
         let (client, first) = ScramClient::begin(mechanism, user, scram::nonce());
         send(first);
+
         let mut replies = AuthenticationClient::new(self.channel.clone())
             .authenticate(ReceiverStream::new(requests))
             .await?
@@ -224,10 +228,12 @@ impl Login {
         let proved = tokio::task::spawn_blocking(move || client.prove(&challenge, &password)).await;
         let (proof, expected) = proved.map_err(|_| ended())?.map_err(failed)?;
         send(proof);
+
         let last = replies.message().await?.ok_or_else(ended)?;
         if !expected.is(&last.message) {
             return Err(failed(SaslError::WrongServer));
         }
+
         Ok((
             sensitive("Ticket", &last.ticket)?,
             Duration::from_millis(last.lifetime_ms),
@@ -245,6 +251,7 @@ async fn connect(
     /// The longest wait for the broker's first HTTP/2 frame. A broker sends it at once, so the limit is reached only
     /// behind a proxy that waits for the client to send first.
     const FIRST_FRAME_WAIT: Duration = Duration::from_millis(200);
+
     // Later reads are larger than this buffer, and bypass it.
     let mut stream = BufReader::with_capacity(1, tls::connect(address, Some(config)).await?);
     if let Ok(Err(error)) = tokio::time::timeout(FIRST_FRAME_WAIT, stream.fill_buf()).await
@@ -259,6 +266,7 @@ async fn connect(
         let message = format!("the broker requires a valid client certificate{detail}");
         return Err(io::Error::new(io::ErrorKind::InvalidData, message));
     }
+
     Ok(stream)
 }
 
@@ -292,6 +300,7 @@ mod tests {
         socket
             .bind(([127, 0, 0, 1], 0).into())
             .expect("a free port");
+
         let url = format!("http://{}", socket.local_addr().expect("bound"));
         let channel = Endpoint::from_shared(url).expect("a URL").connect_lazy();
         let login = Arc::new(Login::new(
@@ -300,6 +309,7 @@ mod tests {
         ));
         let mut suspended = Box::pin(login.authorization());
         assert!((&mut suspended).now_or_never().is_none());
+
         let second = tokio::time::timeout(Duration::from_secs(60), login.authorization()).await;
         assert_eq!(
             second.expect("not blocked").expect_err("refused").code(),

@@ -35,6 +35,7 @@ impl Session {
             .client_id
             .as_ref()
             .and_then(|id| id.escape_default().to_string().parse().ok());
+
         Self { channel, client_id }
     }
 }
@@ -54,6 +55,7 @@ impl Service<Request<Body>> for Session {
                 .headers_mut()
                 .insert(CLIENT_ID_HEADER, client_id.clone());
         }
+
         let channel = self.channel.clone();
         #[cfg(feature = "security")]
         let response = async move { channel.call(request).await };

@@ -215,6 +215,7 @@ impl Table {
         let reply = self
             .request("get the status", Resend::Always, StatusRequest {}, call)
             .await?;
+
         Ok(TableStatus {
             revision: Revision::of(reply.header.as_ref()),
             leader: u32::try_from(reply.leader)

@@ -34,6 +34,7 @@ fn main() -> io::Result<()> {
         };
         write("frame", at, &request.encode_to_vec())?;
     }
+
     for (at, body) in bodies.iter().enumerate() {
         write("payload", at, &body.encode_payload().unwrap_or_default())?;
     }
@@ -68,6 +69,7 @@ fn batches() -> Vec<Bytes> {
                 base_sequence: 2,
             });
         }
+
         let headers = [
             Header {
                 name: b"h",
@@ -78,6 +80,7 @@ fn batches() -> Vec<Bytes> {
                 value: None,
             },
         ];
+
         for (key, value, headers) in [
             (Some(&b"k"[..]), Some(&value[..]), &headers[..]),
             (None, Some(b""), &[]),
@@ -87,6 +90,7 @@ fn batches() -> Vec<Bytes> {
                 .push(Timestamp(1_700_000_000_000), key, value, headers)
                 .expect("small");
         }
+
         builder.build()
     })
     .to_vec()
@@ -103,12 +107,14 @@ fn bodies() -> Vec<EntryBody> {
         before: vec![NodeId(1)],
         ..ReplicaChanges::default()
     };
+
     let moving = PartitionRecord {
         changes: Some(changes.into()),
         ..partitions[0].clone()
     };
     let configs = [("retention.ms".to_owned(), "1000".to_owned())].into();
     let id = TopicId(5);
+
     let broker = BrokerRecord {
         node: NodeId(1),
         incarnation: Incarnation(2),
@@ -153,6 +159,7 @@ fn bodies() -> Vec<EntryBody> {
             Acl::from_parts([2, 4, 3, 3], ["t", "User:u", "::/8"]).expect("valid"),
         )),
     ];
+
     let groups = MetadataRecord::Groups {
         next: GroupId(9),
         deleted: vec![(GroupId(1), GroupId(3)), (GroupId(5), GroupId(6))],
@@ -162,6 +169,7 @@ fn bodies() -> Vec<EntryBody> {
         is_last: true,
         records: [records[0].clone(), groups].into(),
     };
+
     let membership = Membership {
         learners: vec![NodeId(4)],
         ..Membership::of_voters(vec![NodeId(1), NodeId(2), NodeId(3)])
@@ -172,10 +180,12 @@ fn bodies() -> Vec<EntryBody> {
         tombstones_before: Offset(2),
         start_offset: Offset(1),
     };
+
     let trim = Command::TrimTo {
         offset: Offset(1),
         reason: TrimReason::Size,
     };
+
     let remembered = RememberedBatch {
         entry: EntryId::new(Term(1), Index(2)),
         base_offset: Offset(3),
@@ -187,6 +197,7 @@ fn bodies() -> Vec<EntryBody> {
         entry: EntryId::new(Term(1), Index(3)),
         ..remembered
     };
+
     let producers = Command::Producers {
         producers: [
             ProducerState {
@@ -204,6 +215,7 @@ fn bodies() -> Vec<EntryBody> {
         ]
         .into(),
     };
+
     vec![
         EntryBody::NoOp,
         EntryBody::Membership(membership),
@@ -228,6 +240,7 @@ fn run(batches: &[Bytes], bodies: &[EntryBody]) -> Vec<u8> {
         (EntryBody::Data(info), Some(batch))
     });
     let bodies = bodies.iter().map(|body| (body.clone(), None)).chain(data);
+
     let mut offset = Offset(0);
     for ((body, batch), index) in bodies.zip(1..) {
         let id = EntryId::new(Term(1), Index(index));
@@ -243,6 +256,7 @@ fn run(batches: &[Bytes], bodies: &[EntryBody]) -> Vec<u8> {
         run.extend(parts.concat());
         offset = entry.header.next_offset();
     }
+
     run
 }
 
@@ -263,6 +277,7 @@ fn frame(entries: Vec<u8>) -> peer::PeerFrame {
         to_incarnation: 2,
         messages,
     };
+
     peer::PeerFrame {
         frame: Some(peer_frame::Frame::Batch(batch)),
     }

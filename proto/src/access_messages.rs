@@ -9,6 +9,7 @@ impl From<&Acl> for api::Acl {
         let resource_name = acl.pattern.name.clone();
         let principal = acl.principal.clone();
         let host = acl.hosts.to_string();
+
         Self {
             resource_type,
             resource_name,

@@ -220,15 +220,18 @@ impl BatchHeader {
         })?);
         let base_offset = i64::from_be_bytes(reader.array()?);
         let batch_bytes = batch_bytes(bytes)?;
+
         reader.bytes(size_of::<i32>())?;
         let leader_epoch = i32::from_be_bytes(reader.array()?);
         let magic = reader.u8()?;
         if magic != MAGIC {
             return Err(BatchError::Magic { found: magic });
         }
+
         let crc = u32::from_be_bytes(reader.array()?);
         let attributes = Attributes(u16::from_be_bytes(reader.array()?));
         attributes.codec()?;
+
         let last_offset_delta = i32::from_be_bytes(reader.array()?);
         let base_timestamp = Timestamp(i64::from_be_bytes(reader.array()?));
         let max_timestamp = Timestamp(i64::from_be_bytes(reader.array()?));
@@ -237,6 +240,7 @@ impl BatchHeader {
         let base_sequence = i32::from_be_bytes(reader.array()?);
         let record_count = i32::from_be_bytes(reader.array()?);
         let (record_count, offset_count) = check_counts(record_count, last_offset_delta)?;
+
         Ok(Self {
             base_offset: u64::try_from(base_offset)
                 .map(Offset)
@@ -262,6 +266,7 @@ impl BatchHeader {
             // Kafka's -1 in each field.
             None => (u64::MAX, u16::MAX, u32::MAX),
         };
+
         let mut bytes = [0; HEADER_BYTES];
         bytes[..STAMP_BYTES].copy_from_slice(&stamp(
             self.base_offset,
@@ -316,6 +321,7 @@ fn batch_bytes(bytes: &[u8]) -> Result<u32, BatchError> {
     if batch_bytes < HEADER_BYTES as i64 {
         return Err(BatchError::Length { found: length });
     }
+
     match u32::try_from(batch_bytes) {
         Ok(batch_bytes) if batch_bytes <= BATCH_BYTES_MAX => Ok(batch_bytes),
         Ok(_) | Err(_) => Err(BatchError::TooLarge {
@@ -334,6 +340,7 @@ fn check_counts(record_count: i32, last_offset_delta: i32) -> Result<(u32, u32),
         .ok_or(BatchError::RecordCount {
             found: record_count,
         })?;
+
     let offsets = u32::try_from(last_offset_delta)
         .ok()
         .map(|last| last.saturating_add(1));
@@ -355,6 +362,7 @@ fn check_producer(
     if id == -1 {
         return Ok(None);
     }
+
     match (
         u64::try_from(id),
         u16::try_from(epoch),
@@ -434,6 +442,7 @@ pub fn next(bytes: &Bytes) -> Option<Result<Bytes, BatchError>> {
     if bytes.is_empty() {
         return None;
     }
+
     Some(batch_bytes(bytes).and_then(|size| {
         let size = size as usize;
         if size > bytes.len() {

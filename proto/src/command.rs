@@ -112,6 +112,7 @@ impl Command {
                 };
                 writer.u8(reason.map_or(TAG_TRIM_TO, |_| TAG_TRIM_BY_RETENTION));
                 writer.u64(offset.0);
+
                 if let Some(reason) = reason {
                     writer.u8(reason);
                 }
@@ -136,6 +137,7 @@ impl Command {
                 writer.bytes(state);
             }
         }
+
         writer.into_bytes()
     }
 
@@ -165,6 +167,7 @@ impl Command {
             VERSION => {}
             found => return Err(PayloadError::Version { found }),
         }
+
         let command = match reader.u8()? {
             TAG_COMPACT => Self::Compact {
                 through: Index(reader.u64()?),
@@ -202,6 +205,7 @@ impl Command {
                     1 => true,
                     found => return Err(PayloadError::Tag { found }),
                 };
+
                 let state = reader.bytes(reader.remaining())?.into();
                 Self::MachineSnapshot {
                     part,
@@ -211,6 +215,7 @@ impl Command {
             }
             found => return Err(PayloadError::Command { found }),
         };
+
         reader.finish()?;
         Ok(command)
     }

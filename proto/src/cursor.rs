@@ -149,6 +149,7 @@ impl<'a> Reader<'a> {
                 max: max as u64,
             });
         }
+
         let needed = count.saturating_mul(item_bytes_min);
         if needed > self.rest.len() {
             return Err(CursorError::Truncated {
@@ -156,6 +157,7 @@ impl<'a> Reader<'a> {
                 available: self.rest.len() as u64,
             });
         }
+
         Ok(count)
     }
 
@@ -171,6 +173,7 @@ impl<'a> Reader<'a> {
                 max: bytes_max as u64,
             });
         }
+
         let bytes = self.bytes(size)?;
         core::str::from_utf8(bytes)
             .map(String::from)
@@ -200,6 +203,7 @@ impl<'a> Reader<'a> {
             if shift > max.ilog2() || bits << shift >> shift != bits {
                 return Err(CursorError::Varint);
             }
+
             value |= bits << shift;
             if byte & 0x80 == 0 {
                 if value > max {
@@ -208,8 +212,10 @@ impl<'a> Reader<'a> {
                 self.rest = &self.rest[at + 1..];
                 return Ok(value);
             }
+
             shift += 7;
         }
+
         Err(CursorError::Truncated {
             needed: self.rest.len() as u64 + 1,
             available: self.rest.len() as u64,

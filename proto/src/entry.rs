@@ -163,6 +163,7 @@ impl EntryHeader {
             total, self.payload_bytes as usize,
             "payload parts must add up to the header's payload size"
         );
+
         let mut bytes = [0; HEADER_BYTES];
         bytes[4..6].copy_from_slice(&MAGIC.to_le_bytes());
         bytes[6] = VERSION;
@@ -173,6 +174,7 @@ impl EntryHeader {
         bytes[32..36].copy_from_slice(&self.record_count.to_le_bytes());
         bytes[36..40].copy_from_slice(&self.payload_bytes.to_le_bytes());
         bytes[40..48].copy_from_slice(&self.group.0.to_le_bytes());
+
         let mut hasher = crc32fast::Hasher::new();
         hasher.update(&bytes[4..]);
         for part in parts {
@@ -199,9 +201,11 @@ impl EntryHeader {
             u32::from_le_bytes([bytes[at], bytes[at + 1], bytes[at + 2], bytes[at + 3]])
         };
         let u64_at = |at: usize| u64::from(u32_at(at)) | u64::from(u32_at(at + 4)) << 32;
+
         if bytes[..8] == [0; 8] {
             return Err(EntryError::Empty);
         }
+
         let magic = u16::from_le_bytes([bytes[4], bytes[5]]);
         if magic != MAGIC {
             return Err(EntryError::Magic { found: magic });
@@ -209,6 +213,7 @@ impl EntryHeader {
         if bytes[6] != VERSION {
             return Err(EntryError::Version { found: bytes[6] });
         }
+
         let kind = match bytes[7] {
             1 => EntryKind::NoOp,
             2 => EntryKind::Data,
@@ -219,6 +224,7 @@ impl EntryHeader {
             7 => EntryKind::Snapshot,
             found => return Err(EntryError::Kind { found }),
         };
+
         let header = Self {
             group: GroupId(u64_at(40)),
             id: EntryId::new(Term(u64_at(8)), Index(u64_at(16))),
@@ -243,11 +249,13 @@ impl EntryHeader {
                 available: bytes.len() as u64,
             });
         }
+
         let stored = u32::from_le_bytes([bytes[0], bytes[1], bytes[2], bytes[3]]);
         let computed = crc32fast::hash(&bytes[4..]);
         if stored != computed {
             return Err(EntryError::Crc { stored, computed });
         }
+
         Ok(header)
     }
 
@@ -255,11 +263,13 @@ impl EntryHeader {
         if self.id.term.0 == 0 || self.id.term.0 > crate::limits::TERM_MAX || self.id.index.0 == 0 {
             return Err(EntryError::Id { found: self.id });
         }
+
         if self.payload_bytes > crate::limits::ENTRY_PAYLOAD_BYTES_MAX {
             return Err(EntryError::PayloadTooLarge {
                 found: self.payload_bytes,
             });
         }
+
         let counts_fit = match self.kind {
             EntryKind::Data => (1..=crate::limits::BATCH_RECORDS_MAX).contains(&self.record_count),
             EntryKind::NoOp
@@ -271,12 +281,14 @@ impl EntryHeader {
                 self.payload_bytes > 0 || self.record_count <= crate::limits::BATCH_RECORDS_MAX
             }
         };
+
         if !counts_fit || self.base_offset.0 > i64::MAX as u64 - u64::from(u32::MAX) {
             return Err(EntryError::RecordCount {
                 kind: self.kind,
                 found: self.record_count,
             });
         }
+
         Ok(())
     }
 }

@@ -127,6 +127,7 @@ mod tests {
             }
             assert_eq!(map.get(&group), model.get(&group));
         }
+
         map.for_each_mut(|value| *value += 1);
         for value in model.values_mut() {
             *value += 1;

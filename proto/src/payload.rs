@@ -92,6 +92,7 @@ pub fn encode_membership(membership: &Membership) -> Result<Vec<u8>, PayloadErro
         true => CHANGED_VERSION,
         false => VERSION,
     });
+
     put_nodes(&mut writer, &membership.voters);
     put_nodes(&mut writer, &membership.learners);
     if has_changed {
@@ -101,6 +102,7 @@ pub fn encode_membership(membership: &Membership) -> Result<Vec<u8>, PayloadErro
             put_voters(&mut writer, &membership.witnesses)?;
         }
     }
+
     Ok(writer.into_bytes())
 }
 
@@ -116,6 +118,7 @@ pub fn decode_membership(bytes: &[u8]) -> Result<Membership, PayloadError> {
         CHANGED_VERSION | WITNESS_VERSION => true,
         found => return Err(PayloadError::Version { found }),
     };
+
     let voters = get_nodes(&mut reader)?;
     let learners = get_nodes(&mut reader)?;
     let outgoing = if has_changed {
@@ -123,16 +126,19 @@ pub fn decode_membership(bytes: &[u8]) -> Result<Membership, PayloadError> {
     } else {
         Vec::new()
     };
+
     let wish = if has_changed { reader.u64()? } else { 0 };
     let witnesses = if version == WITNESS_VERSION {
         get_voters(&mut reader)?
     } else {
         Vec::new()
     };
+
     reader.finish()?;
     if has_changed && outgoing.is_empty() && wish == 0 {
         return Err(PayloadError::NoVoters);
     }
+
     let membership = Membership {
         voters,
         learners,
@@ -182,9 +188,11 @@ pub(crate) fn put_records(
         limits::METADATA_RECORDS_MAX,
     )?;
     put_count(writer, records.len());
+
     for record in records {
         put_record(writer, record)?;
     }
+
     no_longer(
         "metadata change",
         writer.len(),
@@ -229,10 +237,12 @@ fn put_record(writer: &mut Writer, record: &MetadataRecord) -> Result<(), Payloa
                 &broker.grpc_address,
                 limits::TEXT_BYTES_MAX,
             )?;
+
             if let Some(rack) = &broker.rack {
                 put_text(writer, "rack", rack, limits::TEXT_BYTES_MAX)?;
                 return put_listeners(writer, &broker.kafka);
             }
+
             match plain {
                 _ if broker.kafka.is_empty() => {}
                 Some(address) => {
@@ -371,6 +381,7 @@ fn put_record(writer: &mut Writer, record: &MetadataRecord) -> Result<(), Payloa
             writer.u32(next.0);
         }
     }
+
     Ok(())
 }
 
@@ -517,6 +528,7 @@ fn put_ranges(writer: &mut Writer, ranges: &[(GroupId, GroupId)]) -> Result<(), 
         limits::GROUP_RANGES_MAX,
     )?;
     put_count(writer, ranges.len());
+
     for (first, up_to) in ranges {
         writer.u64(first.0);
         writer.u64(up_to.0);
@@ -608,6 +620,7 @@ fn get_texts(
         }
         texts.insert(name, reader.text(limits::TEXT_BYTES_MAX)?);
     }
+
     Ok(texts)
 }
 
@@ -679,18 +692,22 @@ fn check_membership(membership: &Membership) -> Result<(), PayloadError> {
         voters.len().max(outgoing.len()),
         limits::VOTERS_MAX,
     )?;
+
     at_most(
         "replicas",
         voters.len() + learners.len(),
         limits::REPLICAS_MAX,
     )?;
+
     if voters.is_empty() {
         return Err(PayloadError::NoVoters);
     }
+
     let ascending = |nodes: &[NodeId]| nodes.windows(2).all(|pair| pair[0] < pair[1]);
     if !ascending(voters) || !ascending(learners) || !ascending(outgoing) {
         return Err(PayloadError::Order { what: "replicas" });
     }
+
     if learners
         .iter()
         .any(|node| voters.binary_search(node).is_ok())
@@ -699,6 +716,7 @@ fn check_membership(membership: &Membership) -> Result<(), PayloadError> {
             what: "the broker ids",
         });
     }
+
     Ok(())
 }
 

@@ -128,6 +128,7 @@ pub(crate) fn encode(writer: &mut Writer, producers: &[ProducerState]) {
         "{} producers exceed the limit",
         producers.len()
     );
+
     writer.u32(u32::try_from(producers.len()).expect("the bound fits 32 bits"));
     let with_transactions = has_transactions(producers);
     for producer in producers {
@@ -136,9 +137,11 @@ pub(crate) fn encode(writer: &mut Writer, producers: &[ProducerState]) {
             count <= BATCHES_REMEMBERED,
             "{count} batches of a producer exceed the limit"
         );
+
         writer.u64(producer.id.0);
         writer.u16(producer.epoch);
         writer.u8(u8::try_from(count).expect("the bound fits a byte"));
+
         for batch in &producer.batches {
             writer.u64(batch.entry.term.0);
             writer.u64(batch.entry.index.0);
@@ -147,6 +150,7 @@ pub(crate) fn encode(writer: &mut Writer, producers: &[ProducerState]) {
             writer.u32(batch.base_sequence);
             writer.u32(batch.last_sequence);
         }
+
         if with_transactions {
             encode_transaction(writer, producer);
         }
@@ -161,6 +165,7 @@ fn encode_transaction(writer: &mut Writer, producer: &ProducerState) {
         writer.u64(open.index.0);
         writer.u64(open.offset.0);
     }
+
     if let Some(marker) = marker {
         writer.u64(marker.entry.term.0);
         writer.u64(marker.entry.index.0);
@@ -185,22 +190,27 @@ pub(crate) fn decode(
             BATCH_BYTES
         };
     let count = reader.count(PRODUCERS_MAX, item_bytes_min)?;
+
     let mut producers: Vec<ProducerState> = Vec::with_capacity(count);
     for _ in 0..count {
         let mut producer = decode_one(reader)?;
         if with_transactions {
             producer.transaction = decode_transaction(reader)?;
         }
+
         if producer.batches.is_empty() && producer.marker().is_none() {
             return Err(PayloadError::NoBatches {
                 producer: producer.id,
             });
         }
+
         if producers.last().is_some_and(|last| last.id >= producer.id) {
             return Err(PayloadError::Order { what: "producers" });
         }
+
         producers.push(producer);
     }
+
     Ok(producers)
 }
 
@@ -217,6 +227,7 @@ fn decode_one(reader: &mut Reader<'_>) -> Result<ProducerState, PayloadError> {
             max,
         });
     }
+
     let mut batches: Vec<RememberedBatch> = Vec::with_capacity(count);
     for _ in 0..count {
         let batch = RememberedBatch {
@@ -234,6 +245,7 @@ fn decode_one(reader: &mut Reader<'_>) -> Result<ProducerState, PayloadError> {
                 what: "batches of a producer",
             });
         }
+
         let greatest = batch.base_sequence.max(batch.last_sequence);
         if greatest > SEQUENCE_MAX {
             let found = u64::from(greatest);
@@ -244,8 +256,10 @@ fn decode_one(reader: &mut Reader<'_>) -> Result<ProducerState, PayloadError> {
                 max,
             });
         }
+
         batches.push(batch);
     }
+
     Ok(ProducerState {
         id,
         epoch,
@@ -262,12 +276,14 @@ fn decode_transaction(
     if flags > IS_OPEN | HAS_MARKER {
         return Err(PayloadError::Tag { found: flags });
     }
+
     if flags & IS_OPEN != 0 {
         state.open = Some(TransactionStart {
             index: Index(reader.u64()?),
             offset: Offset(reader.u64()?),
         });
     }
+
     if flags & HAS_MARKER != 0 {
         state.marker = Some(RememberedMarker {
             entry: EntryId::new(Term(reader.u64()?), Index(reader.u64()?)),
@@ -276,6 +292,7 @@ fn decode_transaction(
             coordinator_epoch: reader.u32()?,
         });
     }
+
     Ok((flags != 0).then(|| Box::new(state)))
 }
 

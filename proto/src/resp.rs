@@ -17,6 +17,7 @@ pub fn parse_integer(text: &[u8]) -> Option<i64> {
     {
         return None;
     }
+
     digits.iter().try_fold(0_i64, |number, digit| {
         let digit = digit.is_ascii_digit().then(|| i64::from(digit - b'0'))?;
         number.checked_mul(10)?.checked_add(sign * digit)
@@ -36,6 +37,7 @@ fn put_header(into: &mut alloc::vec::Vec<u8>, marker: u8, number: i64) {
             break;
         }
     }
+
     if number < 0 {
         start -= 1;
         line[start] = b'-';

@@ -58,12 +58,14 @@ impl SnapshotPart {
             VERSION => {}
             found => return Err(PayloadError::Version { found }),
         }
+
         let part = reader.u32()?;
         let is_last = match reader.u8()? {
             0 => false,
             1 => true,
             found => return Err(PayloadError::Tag { found }),
         };
+
         let records = get_records(&mut reader)?.into();
         reader.finish()?;
         Ok(Self {

@@ -57,6 +57,7 @@ impl Raft {
             self.arm_election(now);
             return;
         }
+
         assert!(self.is_voter(), "only voters run an election timer");
         if self.is_witness() {
             // A witness never campaigns. It forgets the silent leader so that it may vote for another.
@@ -65,15 +66,18 @@ impl Raft {
             self.announce(outputs);
             return;
         }
+
         if self.hard_state.joining {
             self.arm_election(now);
             return;
         }
+
         if !self.has_term_left() {
             self.leader = None;
             self.refuse_to_campaign(now, outputs);
             return;
         }
+
         match self.config.pre_vote {
             // A candidate whose round timed out also repeats the pre-vote, because it may be isolated by now.
             PreVote::On => self.start_pre_vote(now, outputs),
@@ -106,6 +110,7 @@ impl Raft {
         self.leader = None;
         self.state = RoleState::PreCandidate(ballot);
         self.arm_election(now);
+
         let eager = self.hard_state == HardState::default();
         if let (true, FirstCampaign::AtOnce, Some(timer)) =
             (eager, self.config.first_campaign, &mut self.election)
@@ -114,6 +119,7 @@ impl Raft {
             timer.deadline = now + self.first_wait;
             self.first_wait = (self.first_wait * 2).min(self.config.resend);
         }
+
         self.announce(outputs);
         let message = Message::PreVote {
             term: self.hard_state.term.next(),
@@ -148,10 +154,12 @@ impl Raft {
             self.is_voter() && !self.hard_state.joining,
             "only voters campaign"
         );
+
         if !self.has_term_left() {
             self.refuse_to_campaign(now, outputs);
             return;
         }
+
         let term = self.hard_state.term.next();
         let voted_for = Some(self.config.node);
         self.hard_state = HardState {
@@ -163,6 +171,7 @@ impl Raft {
         self.leader = None;
         self.term_leader = None;
         self.state = RoleState::Candidate(Ballot::new(transfer));
+
         // The timer starts when the requests are sent. Otherwise a disk slower than the timeout would prevent the
         // candidate from ever sending them. Meanwhile the other replicas can elect a leader without it.
         self.election = None;
@@ -179,12 +188,14 @@ impl Raft {
                 // 2. It crashes before term 5 is durable.
                 // 3. It restarts in term 4 and votes for C in term 5, which then has a second leader.
                 let transfer = ballot.transfer == Transfer::Asked;
+
                 ballot.add(self.config.node);
                 let message = Message::Vote {
                     term: self.hard_state.term,
                     last: self.log.last(),
                     transfer,
                 };
+
                 self.arm_election(now);
                 self.send_to_voters(&message, outputs);
                 self.count_votes(now, outputs);
@@ -231,6 +242,7 @@ impl Raft {
         self.forget_campaigning_leader(now, from, term, outputs);
         self.forget_superseded_leader(now, last, outputs);
         self.note_log_end(now, from, last);
+
         let believed = self.live_leader(now);
         let granted = believed.is_none()
             && term > self.hard_state.term
@@ -244,6 +256,7 @@ impl Raft {
             granted,
             leader: believed,
         };
+
         outputs.push(Output::Send { to: from, message });
         if believed.is_some() {
             self.challenge_leader(now, from);
@@ -265,6 +278,7 @@ impl Raft {
             }
             return;
         }
+
         let asked = self.hard_state.term.next();
         if let (RoleState::PreCandidate(ballot), true) = (&mut self.state, term == asked) {
             ballot.add(from);
@@ -286,12 +300,15 @@ impl Raft {
             self.refuse_vote(from, outputs);
             return;
         }
+
         self.forget_campaigning_leader(now, from, term, outputs);
         self.forget_superseded_leader(now, last, outputs);
         self.note_log_end(now, from, last);
+
         if self.hard_state.joining {
             return;
         }
+
         if !transfer {
             // While a leader is alive, neither grant the vote nor adopt the term: a node that cannot hear the leader
             // would depose it repeatedly. If that node is a member, the leader learns the higher term from its append
@@ -304,18 +321,22 @@ impl Raft {
                 return;
             }
         }
+
         if term > self.hard_state.term {
             self.become_follower(now, term, None, outputs);
         }
+
         let free = self
             .hard_state
             .voted_for
             .is_none_or(|candidate| candidate == from);
+
         // The candidate's log must hold every entry that we may have helped commit: compare last term, then length.
         if !free || self.term_leader.is_some() || last < self.log.last() {
             self.refuse_vote(from, outputs);
             return;
         }
+
         self.hard_state.voted_for = Some(from);
         self.grant = Grant::Due;
         if self.is_saved() {
@@ -355,6 +376,7 @@ impl Raft {
             }
             return;
         }
+
         // No request is sent before the term is durable, so ignore any reply that arrives earlier.
         let counts = granted && term == self.hard_state.term && self.is_saved();
         if let (RoleState::Candidate(ballot), true) = (&mut self.state, counts) {
@@ -458,6 +480,7 @@ impl Raft {
             leader != Some(self.config.node),
             "a replica cannot follow itself"
         );
+
         let led = matches!(self.state, RoleState::Leader(_)).then_some(self.hard_state.term);
         self.keep_vouched();
         if term > self.hard_state.term {
@@ -469,12 +492,14 @@ impl Raft {
             self.grant = Grant::None;
             self.term_leader = None;
         }
+
         self.state = RoleState::Follower(FollowerState::new(self.commit));
         self.leader = leader;
         if leader.is_some() {
             self.term_leader = leader;
         }
         self.arm_election(now);
+
         // The term is saved at the end of the step, together with any vote granted in that step.
         self.announce(outputs);
         if let Some(term) = led {
@@ -497,12 +522,14 @@ impl Raft {
         let (Some(place), None) = (place, self.election) else {
             return;
         };
+
         let count = heirs.len() as u64;
         let turn = (place as u64 + self.config.rotation % count) % count;
         let [turn, count] = [turn, count].map(|few| u32::try_from(few).expect("voters are few"));
         let part =
             (self.config.election_timeout_max - self.config.election_timeout_min) / (2 * count - 1);
         let from = self.config.election_timeout_min + part * 2 * turn;
+
         self.election = Some(ElectionTimer {
             since: now,
             deadline: now + self.rng.span(from, from + part),
@@ -556,6 +583,7 @@ mod tests {
             voted_for: None,
             ..HardState::default()
         };
+
         Raft::new(
             config,
             Recovered {
@@ -600,6 +628,7 @@ mod tests {
             ack: crate::types::AckWanted::Durable,
             round: crate::types::Round(0),
         };
+
         let mut outputs = Vec::new();
         raft.step(
             now,
@@ -610,6 +639,7 @@ mod tests {
             },
             &mut outputs,
         );
+
         outputs.clear();
         let message = Message::TimeoutNow { term };
         raft.step(

@@ -101,6 +101,7 @@ impl Raft {
         ) {
             return;
         }
+
         if let Some(entry) = malformed(append) {
             outputs.push(Output::Alarm(Alarm::MalformedAppend {
                 from: append.from,
@@ -108,12 +109,14 @@ impl Raft {
             }));
             return;
         }
+
         if let RoleState::Follower(following) = &mut self.state {
             if append.round > following.round {
                 self.grants_from = now + self.config.election_timeout_min;
             }
             following.round = following.round.max(append.round);
         }
+
         match self.compare(append.previous) {
             Agreement::Holds => self.accept(now, append, outputs),
             Agreement::Fails { hint } => {
@@ -149,6 +152,7 @@ impl Raft {
             self.answer(from, result, outputs);
             return false;
         }
+
         let known = self
             .term_leader
             .filter(|known| term == self.hard_state.term && *known != from);
@@ -160,9 +164,11 @@ impl Raft {
             }));
             return false;
         }
+
         if let Some(torn) = &mut self.torn_wait {
             torn.restart(now);
         }
+
         let follows = matches!(self.state, RoleState::Follower(_));
         if term > self.hard_state.term || !follows {
             self.become_follower(now, term, Some(from), outputs);
@@ -171,12 +177,14 @@ impl Raft {
             self.term_leader = Some(from);
             self.announce(outputs);
         }
+
         if self.is_up(from) {
             // While the leader's node sends heartbeats, silence only means that the group is idle.
             self.election = None;
         } else {
             self.arm_election(now);
         }
+
         true
     }
 
@@ -187,6 +195,7 @@ impl Raft {
             // Trimmed entries are committed, so they match the leader's.
             return Agreement::Holds;
         }
+
         match self.log.id_at(previous.index) {
             Some(ours) if ours == previous => Agreement::Holds,
             Some(_) if previous.index <= self.commit => Agreement::Impossible,
@@ -195,6 +204,7 @@ impl Raft {
                 let below = Index(previous.index.get() - 1);
                 let floor = self.log.floor(below, previous.term).unwrap_or(start);
                 let committed = self.log.id_at(self.commit).unwrap_or(start);
+
                 Agreement::Fails {
                     hint: if floor.index < committed.index {
                         committed
@@ -218,12 +228,14 @@ impl Raft {
             .take_while(|entry| held(entry))
             .count();
         let fresh = &append.entries[skip..];
+
         if let Some(first) = fresh.first() {
             if first.id.index <= self.log.last().index
                 && !self.truncate(now, append.from, first.id, outputs)
             {
                 return;
             }
+
             outputs.push(Output::Accept { skip });
             let mut membership_changed = false;
             for entry in fresh {
@@ -232,21 +244,26 @@ impl Raft {
                     self.forget_vouched();
                 }
             }
+
             if membership_changed {
                 self.membership_changed(now, outputs);
             }
         }
+
         let through = append
             .entries
             .last()
             .map_or(append.previous.index, |entry| entry.id.index);
+
         let RoleState::Follower(following) = &mut self.state else {
             unreachable!("accepting a leader makes this replica a follower")
         };
+
         // Appends of one term may be reordered, and an older one verifies fewer entries.
         following.verified = following.verified.max(through);
         let is_notice = append.entries.is_empty() && append.commit > following.leader_commit;
         following.note_leader_commit(append.commit);
+
         if append.ack == AckWanted::Memory || following.round > following.round_reported {
             following.answer = Some(Urgency::Now);
         } else if fresh.is_empty() {
@@ -257,6 +274,7 @@ impl Raft {
             };
             following.answer = following.answer.max(Some(urgency));
         }
+
         self.advance_follower_commit(outputs);
     }
 
@@ -277,14 +295,17 @@ impl Raft {
             outputs.push(Output::Alarm(alarm));
             return false;
         }
+
         let RoleState::Follower(following) = &self.state else {
             unreachable!("accepting a leader implies following")
         };
+
         if first.index <= following.verified {
             // The leader sent two different entries for this index, which violates Leader Append-Only.
             outputs.push(Output::Alarm(Alarm::MalformedAppend { from, entry: first }));
             return false;
         }
+
         outputs.push(Output::Truncate { from: first.index });
         if self.log.truncate(first.index) {
             self.membership_changed(now, outputs);
@@ -306,9 +327,11 @@ impl Raft {
         let RoleState::Follower(following) = &mut self.state else {
             return;
         };
+
         if following.verified.min(durable) > following.durable_reported {
             following.answer = Some(Urgency::Now);
         }
+
         let through = following.leader_commit.min(following.verified).min(durable);
         let holds_all = through == following.leader_commit;
         if self
@@ -324,6 +347,7 @@ impl Raft {
                 self.torn_wait = None;
             }
         }
+
         self.advance_commit(through, outputs);
     }
 
@@ -341,6 +365,7 @@ impl Raft {
         if !self.follow_leader(now, from, term, start.previous.index, outputs) {
             return;
         }
+
         let first = start.previous;
         let held = first.index <= self.log.start().previous.index || self.log.contains(first);
         if !held {
@@ -352,23 +377,28 @@ impl Raft {
                 outputs.push(Output::Alarm(alarm));
                 return;
             }
+
             outputs.push(Output::Reset {
                 start,
                 membership: membership.clone(),
             });
             self.vouched.clear();
+
             if self
                 .log
                 .reset(start, membership.map(|membership| *membership))
             {
                 self.membership_changed(now, outputs);
             }
+
             // A leader trims only committed entries.
             self.advance_commit(first.index, outputs);
         }
+
         let RoleState::Follower(following) = &mut self.state else {
             unreachable!("accepting a leader makes this replica a follower")
         };
+
         following.verified = following.verified.max(first.index);
         following.note_leader_commit(commit);
         following.answer = Some(Urgency::Now);
@@ -394,6 +424,7 @@ impl Raft {
         if !is_of_leader || held {
             return;
         }
+
         let leader = from;
         let vouched = entry;
         let last = self.log.last();
@@ -425,6 +456,7 @@ impl Raft {
         if self.saved.term != self.hard_state.term {
             return;
         }
+
         let durable = self.log.durable();
         let RoleState::Follower(following) = &mut self.state else {
             return;
@@ -432,12 +464,15 @@ impl Raft {
         let (Some(urgency), Some(leader)) = (following.answer, self.leader) else {
             return;
         };
+
         following.answer = None;
         let received = following.verified;
+
         // Durable entries after `verified` may be from an older leader, so the current leader must not count them.
         let durable = durable.min(received);
         following.durable_reported = durable;
         following.round_reported = following.round;
+
         // Report having joined only once that is durable, because a crash would otherwise undo it.
         let joining = self.saved.joining || self.hard_state.joining;
         let message = self.reply(AppendResult::Matched {
@@ -446,6 +481,7 @@ impl Raft {
             commit: self.commit,
             joining,
         });
+
         outputs.push(match urgency {
             Urgency::Now => Output::Send {
                 to: leader,
@@ -474,6 +510,7 @@ impl Raft {
                 Round(0)
             }
         };
+
         Message::AppendReply {
             term: self.hard_state.term,
             result,
@@ -504,6 +541,7 @@ fn malformed(append: &Append<'_>) -> Option<EntryId> {
     if before.term > append.term {
         return Some(before);
     }
+
     for entry in append.entries {
         let follows = before.index.checked_add(1) == Some(entry.id.index);
         if !follows || entry.id.term < before.term || entry.id.term > append.term {
@@ -511,5 +549,6 @@ fn malformed(append: &Append<'_>) -> Option<EntryId> {
         }
         before = entry.id;
     }
+
     None
 }

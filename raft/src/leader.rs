@@ -36,15 +36,18 @@ impl Raft {
                 leader: self.leader,
             });
         };
+
         if let Some(hand_over) = leading.hand_over {
             return Err(ProposeError::Transferring { to: hand_over.to });
         }
+
         let membership = membership
             .map(|target| self.next_membership(target))
             .transpose()?;
         if !leading.has_capacity(entry_bytes, &self.config) {
             return Err(ProposeError::Busy);
         }
+
         Ok(self.append_own(now, entry_bytes, membership, outputs))
     }
 
@@ -62,11 +65,13 @@ impl Raft {
                 leader: self.leader,
             });
         };
+
         let round = leading.request_confirmation();
         if round <= leading.confirmed {
             // A sole voter already confirmed this round earlier in the batch. Report it again for this caller.
             outputs.push(Output::Confirmed { through: round });
         }
+
         // A sole voter needs no replies.
         self.advance_confirmed(outputs);
         Ok(round)
@@ -113,6 +118,7 @@ impl Raft {
             membership,
         };
         let membership_changed = self.log.push(&entry);
+
         if membership_changed {
             self.forget_vouched();
         }
@@ -123,6 +129,7 @@ impl Raft {
         if membership_changed {
             self.membership_changed(now, outputs);
         }
+
         id
     }
 
@@ -133,6 +140,7 @@ impl Raft {
             "only a candidate can become the leader"
         );
         assert!(self.is_saved(), "the winner's own vote must be durable");
+
         let own = self.config.node;
         let mut leading = LeaderState::new(self.log.last().index.next(), self.commit);
         leading.apply_membership(self.log.membership(), own, &self.log, &self.up);
@@ -143,6 +151,7 @@ impl Raft {
         self.term_leader = Some(own);
         self.election = None;
         self.announce(outputs);
+
         // Older entries count as committed only once an entry of this term is committed, so append one. The first entry
         // of a log also records the group's initial membership.
         let from_the_start = self.log.start().previous == EntryId::ZERO;
@@ -172,6 +181,7 @@ impl Raft {
         let RoleState::Leader(leading) = &self.state else {
             return;
         };
+
         for progress in leading
             .peers()
             .iter()
@@ -245,17 +255,21 @@ impl Raft {
                     && term == self.hard_state.term.next()
                     && self.knows_commit()
                     && self.is_voter();
+
                 self.become_follower(now, term, None, outputs);
                 if goes_on {
                     self.campaign(now, Transfer::Asked, outputs);
                 }
             }
+
             return;
         }
+
         if term < self.hard_state.term {
             // The follower may since have replaced the entries that it held in that term.
             return;
         }
+
         let RoleState::Leader(leading) = &mut self.state else {
             // This replica led the term and stepped down, but the follower missed the announcement. (A rejection proves
             // nothing, because it may answer an append of an older term.)
@@ -267,19 +281,23 @@ impl Raft {
             }
             return;
         };
+
         let Some(progress) = leading.progress_mut(from) else {
             return;
         };
+
         progress.note_reply();
         progress.joined |= matches!(result, AppendResult::Matched { joining: false, .. });
         progress.confirmed = progress.confirmed.max(round);
         self.advance_confirmed(outputs);
+
         let RoleState::Leader(leading) = &mut self.state else {
             return;
         };
         let Some(progress) = leading.progress_mut(from) else {
             return;
         };
+
         match result {
             AppendResult::Matched {
                 durable,
@@ -297,6 +315,7 @@ impl Raft {
                     }));
                     return;
                 }
+
                 let start = self.log.start().previous.index;
                 let moved = progress.acknowledged(durable, claimed, commit, start);
                 progress.rearm(moved, last, self.commit, now, &self.config);
@@ -338,6 +357,7 @@ impl Raft {
         let Some(progress) = leading.progress_mut(from) else {
             return;
         };
+
         if previous <= progress.matched {
             // The follower acknowledged this entry as durable in this term. Either the rejection is older than that, or
             // its disk lost the entry. Only the follower can determine which.
@@ -349,6 +369,7 @@ impl Raft {
             }
             return;
         }
+
         // The same applies to a committed entry that it acknowledged during our earlier leadership.
         let earlier = self
             .vouched
@@ -361,10 +382,13 @@ impl Raft {
             });
             return;
         }
+
         if !progress.is_fresh_rejection(previous) {
             return;
         }
+
         progress.count_error();
+
         // No entry after the hint matches. Neither does one of ours with a higher term than the hint's, because the
         // follower has no such term up to the hint. Each round trip therefore skips at least one whole term.
         let below = Index(previous.get() - 1);
@@ -390,6 +414,7 @@ impl Raft {
                         sent: Sent::Yes,
                     },
                 );
+
                 let membership = Some(self.log.start_membership().clone().into());
                 let message = Message::Reset {
                     term,
@@ -400,6 +425,7 @@ impl Raft {
                 outputs.push(Output::Send { to: from, message });
             }
         }
+
         progress.rearm(true, self.log.last().index, self.commit, now, &self.config);
     }
 
@@ -410,6 +436,7 @@ impl Raft {
         let RoleState::Leader(leading) = &mut self.state else {
             return;
         };
+
         // Like any other voter, the leader counts only its durable entries. Otherwise:
         // 1. It counts its own unsynced entry 7 and B's copy, and acknowledges the write.
         // 2. The leader and B crash.
@@ -421,6 +448,7 @@ impl Raft {
                 leading.counted(voter, |peer| peer.matched)
             }
         });
+
         let received = quorum::majority_reached(membership, |voter| {
             if voter == own {
                 self.log.last().index
@@ -428,8 +456,10 @@ impl Raft {
                 leading.counted(voter, |peer| peer.received)
             }
         });
+
         // Entries proposed in this batch are not written or sent yet, and the disk may still reject them.
         let received = received.min(leading.held);
+
         // Only entries of the current term are counted. Older entries commit with them. Otherwise:
         // 1. (2, 2) is on S1 and S2. S5 leads term 3 and appends (3, 2).
         // 2. S1 leads term 4 and replicates (2, 2) to S3, which makes a majority.
@@ -439,13 +469,16 @@ impl Raft {
                 .id_at(index)
                 .is_some_and(|id| id.term == self.hard_state.term)
         };
+
         if in_term(durable) {
             leading.agreed = durable;
         }
+
         let durable = self.cap_at_data_voters(durable);
         let RoleState::Leader(leading) = &mut self.state else {
             return;
         };
+
         let commit = if durable > self.commit && in_term(durable) {
             durable
         } else {
@@ -457,6 +490,7 @@ impl Raft {
             commit
         };
         let news = received > leading.received.max(commit);
+
         leading.received = leading.received.max(received);
         leading.note_committed(commit);
         self.advance_commit(commit, outputs);
@@ -478,16 +512,20 @@ impl Raft {
         if term != self.hard_state.term {
             return;
         }
+
         let RoleState::Leader(leading) = &mut self.state else {
             return;
         };
+
         assert!(
             from <= up_to && up_to <= self.log.last().index.next(),
             "the replicated range up to {up_to} is not in the log"
         );
+
         let Some(progress) = leading.progress_mut(to) else {
             return;
         };
+
         match outcome {
             ReplicateOutcome::Sent => progress.ordered_sent(from, up_to, bytes, now, &self.config),
             ReplicateOutcome::Busy => progress.ordered_busy(now, &self.config),
@@ -501,9 +539,11 @@ impl Raft {
         let ack_wanted = self.ack_wanted;
         let witnessed = self.await_data_voters(now, outputs);
         let last = self.log.last().index;
+
         let RoleState::Leader(leading) = &mut self.state else {
             return;
         };
+
         leading.held = last;
         let round = leading.mark_round_sent(now);
         for progress in &mut leading.peers {
@@ -516,6 +556,7 @@ impl Raft {
             let Some(order) = progress.order(last, (self.commit, round), &self.config) else {
                 continue;
             };
+
             let before = Index(order.from.get() - 1);
             let previous = self
                 .log
@@ -526,6 +567,7 @@ impl Raft {
                 Phase::Probe { .. } => AckWanted::Memory,
                 Phase::Stream => ack_wanted,
             };
+
             outputs.push(Output::Replicate {
                 to: progress.node,
                 term,
@@ -557,15 +599,18 @@ mod tests {
         let mut raft = Raft::new(config, Recovered::default(), now);
         let mut outputs = Vec::new();
         raft.step(now, Input::Tick, &mut outputs);
+
         let hard_state = HardState {
             term: Term(1),
             voted_for: Some(NodeId(1)),
             ..HardState::default()
         };
         raft.step(now, Input::HardStateDurable { hard_state }, &mut outputs);
+
         let second = raft.propose(now, 100, None, &mut outputs).expect("leads");
         raft.flush(now, &mut outputs);
         outputs.clear();
+
         // In this batch, the completion of an earlier fsync arrives after a new proposal instead of before it.
         raft.propose(now, 100, None, &mut outputs).expect("leads");
         raft.step(now, Input::LogDurable { last: second }, &mut outputs);

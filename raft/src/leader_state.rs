@@ -109,6 +109,7 @@ impl LeaderState {
         self.lease.end();
         self.peers
             .retain(|progress| membership.contains(progress.node));
+
         for node in membership.all().filter(|node| *node != own) {
             if self.progress(node).is_none() {
                 let alive = up.binary_search(&node).is_ok();
@@ -117,6 +118,7 @@ impl LeaderState {
                     .push(Progress::new(node, alive, log.last().index.next()));
             }
         }
+
         self.peers.sort_unstable_by_key(|progress| progress.node);
     }
 
@@ -203,6 +205,7 @@ impl LeaderState {
         if self.hand_over.is_some_and(|hand_over| hand_over.to == node) {
             self.hand_over = None;
         }
+
         match self.quorum_deadline {
             // The pending quorum deadline decides.
             Some(_) => Quorum::Held,
@@ -250,6 +253,7 @@ impl LeaderState {
         for progress in &mut self.peers {
             progress.tick(now, config);
         }
+
         if self
             .hand_over
             .is_some_and(|hand_over| hand_over.deadline <= now)
@@ -257,9 +261,11 @@ impl LeaderState {
             // The target did not take over, so this replica keeps leading.
             self.hand_over = None;
         }
+
         if self.quorum_deadline.is_some_and(|by| now < by) {
             return Quorum::Held;
         }
+
         // Clear the expired deadline, or it would fire forever.
         self.quorum_deadline = None;
         self.count_alive(now, membership, config)
@@ -343,6 +349,7 @@ mod tests {
         let log = LogView::recovered(crate::types::Recovered::default(), &membership);
         let mut leading = LeaderState::new(Index(1), Index::ZERO);
         leading.apply_membership(&membership, NodeId(1), &log, &[NodeId(2)]);
+
         // Node 2 was probed and does not reply. Node 3 comes up, but that is not a majority.
         for progress in &mut leading.peers {
             let _asked = progress.order(Index::ZERO, (Index::ZERO, Round(0)), &config);
@@ -351,6 +358,7 @@ mod tests {
         leading.peer_up(at(2000), NodeId(3), Index::ZERO, &config);
         leading.check_quorum(at(2000), &membership, &config);
         assert_eq!(leading.quorum_deadline, Some(at(2900)));
+
         // Node 2 replies in time, so the quorum holds and the deadline is cleared.
         leading.progress_mut(NodeId(2)).unwrap().note_reply();
         assert_eq!(leading.tick(at(2900), &membership, &config), Quorum::Held);

@@ -29,12 +29,14 @@ impl LogView {
             memberships,
             ..
         } = recovered;
+
         let mut log = Self {
             terms: TermMap::recovered(start.previous, term_starts, last),
             start,
             durable: last.index,
             memberships: alloc::vec![(Index::ZERO, bootstrap.clone())],
         };
+
         check_membership(bootstrap);
         log.begin_with(start, start_membership);
         for (index, membership) in memberships {
@@ -44,6 +46,7 @@ impl LogView {
             );
             log.note_membership(index, membership);
         }
+
         log
     }
 
@@ -174,6 +177,7 @@ impl LogView {
             .iter()
             .filter(|(index, _)| *index <= start.previous.index)
             .count();
+
         // The newest trimmed membership is in force at the new start. The bootstrap membership also stays, so that
         // `has_membership_entry` remains true.
         if gone > 2 {
@@ -252,6 +256,7 @@ mod tests {
         } else {
             Some(membership)
         };
+
         Entry {
             id: EntryId::new(Term(term), Index(index)),
             entry_bytes: 48,

@@ -39,11 +39,13 @@ impl Raft {
         if self.settled_membership().is_none() {
             return Pursuit::UnderWay;
         }
+
         let current = self.log.membership();
         if target.wish < current.wish {
             // The group has already adopted a newer assignment epoch.
             return Pursuit::UnderWay;
         }
+
         if current == target {
             // A departing leader must first transfer leadership. If its replica were deleted, its followers would keep
             // waiting for it, because its node is up.
@@ -53,16 +55,19 @@ impl Raft {
                 Pursuit::UnderWay
             };
         }
+
         let is_new = |node: &NodeId| !current.voters.contains(node);
         let newcomers: Vec<NodeId> = target.voters.iter().copied().filter(is_new).collect();
         let others = target.learners.iter().copied().filter(is_new);
         let mut learners: Vec<NodeId> = newcomers.iter().copied().chain(others).collect();
         learners.sort_unstable();
+
         let last = self.log.last().index;
         let within = self.config.election_timeout_min;
         let RoleState::Leader(leading) = &mut self.state else {
             return Pursuit::UnderWay;
         };
+
         let keeps_up = |node: &NodeId| {
             *node == self.config.node
                 || leading
@@ -86,6 +91,7 @@ impl Raft {
             }
             target.clone()
         };
+
         // The proposal fails while the leader is busy or transferring leadership. A later call retries it.
         let _ = self.propose(now, HEADER_BYTES as u64, Some(next), outputs);
         Pursuit::UnderWay
@@ -107,9 +113,11 @@ impl Raft {
             membership.electors().eq([self.config.node]),
             "other voters remain: {membership:?}"
         );
+
         if matches!(self.state, RoleState::Candidate(_)) {
             return;
         }
+
         self.become_follower(now, term.max(self.hard_state.term.next()), None, outputs);
         self.hard_state.joining = false;
         self.append_own(now, HEADER_BYTES as u64, Some(membership), outputs);
@@ -143,17 +151,20 @@ impl Raft {
             outgoing: Vec::new(),
             ..target
         };
+
         if current.is_joint() {
             return Err(ProposeError::ChangeUnderWay);
         }
         if target.voters == current.voters {
             return Ok(target);
         }
+
         // Another leader may still replace an uncommitted membership with one whose voters do not overlap with
         // `target`.
         if self.log.membership_index() > self.commit || !self.knows_commit() {
             return Err(ProposeError::ChangeUnderWay);
         }
+
         Ok(Membership {
             outgoing: current.voters.clone(),
             ..target
@@ -165,13 +176,16 @@ impl Raft {
         if self.log.membership_index() > self.commit {
             return;
         }
+
         if !self.is_voter() && !self.must_announce_step_down() {
             self.election = None;
         }
+
         if !self.knows_commit() {
             // This replica is not the leader, or has not committed an entry of its term yet.
             return;
         }
+
         let membership = self.membership();
         if membership.is_joint() {
             let settled = Membership {

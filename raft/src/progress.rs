@@ -224,6 +224,7 @@ impl Progress {
         if self.ordered.is_some() {
             return None;
         }
+
         let order = self.next_order(last, (commit, round), config)?;
         assert!(
             self.matched < order.from,
@@ -236,6 +237,7 @@ impl Progress {
             order.up_to <= last.next(),
             "an append extends past the end of the log"
         );
+
         self.ordered = Some(order);
         self.notice = EmptyAppend::None;
         Some(order)
@@ -256,6 +258,7 @@ impl Progress {
             round,
             urgency: Urgency::Now,
         };
+
         let notice = match self.notice {
             EmptyAppend::Due => Some(bare),
             EmptyAppend::None => None,
@@ -263,6 +266,7 @@ impl Progress {
         if !self.alive || self.busy_until.is_some() {
             return notice;
         }
+
         match self.phase {
             Phase::Probe {
                 sent: Sent::Yes, ..
@@ -322,19 +326,23 @@ impl Progress {
         let Some(order) = self.ordered.take() else {
             return;
         };
+
         if up_to == from && order.up_to > order.from {
             // Entries were ordered but none were sent, because the log could not supply them right now.
             self.wait_busy(now, config);
             return;
         }
+
         self.sent_commit = self.sent_commit.max(order.commit);
         self.sent_round = self.sent_round.max(order.round);
         self.asked_since.get_or_insert(now);
         self.resend_at.get_or_insert(now + config.resend);
+
         if from != self.next {
             // A reply changed `next` while the order was pending, so do not track these entries.
             return;
         }
+
         match self.phase {
             Phase::Probe { carry, sent: _ } => {
                 self.phase = Phase::Probe {
@@ -420,6 +428,7 @@ impl Progress {
         self.matched = self.matched.max(matched);
         self.received = self.received.max(received);
         self.commit = self.commit.max(commit);
+
         match self.phase {
             Phase::Probe { .. } => self.probe(self.received.max(start).next(), Phase::Stream),
             Phase::Stream => {
@@ -433,6 +442,7 @@ impl Progress {
                 self.next = self.next.max(self.received.next());
             }
         }
+
         moved
     }
 
@@ -482,6 +492,7 @@ impl Progress {
             "{}: probing below the matched index",
             self.node
         );
+
         if self.phase == Phase::Stream {
             self.broken_at = self.next;
         }
@@ -529,6 +540,7 @@ impl Progress {
                 );
             }
         }
+
         self.resend_at = Some(now + config.resend);
     }
 
@@ -547,6 +559,7 @@ impl Progress {
                 sent: Sent::No,
             },
         );
+
         self.received = self.matched;
         self.commit = Index::ZERO;
         self.asked_since = None;
@@ -571,6 +584,7 @@ impl Progress {
         if self.busy_until.is_some_and(|until| now < until) {
             return;
         }
+
         self.busy_until = None;
         if self.resend_at.is_some_and(|at| at <= now) {
             self.count_error();
@@ -593,9 +607,11 @@ mod tests {
         );
         let mut progress = Progress::new(NodeId(2), true, Index(1));
         progress.reset(Monotonic::ZERO, Index::ZERO, &config);
+
         for waits in 1..=3 {
             progress.tick(Monotonic::ZERO + config.resend * waits, &config);
         }
+
         for (matched, errors) in [(Index::ZERO, 3), (Index(1), 0)] {
             progress.acknowledged(matched, matched, Index::ZERO, Index::ZERO);
             assert_eq!(progress.errors, errors);

@@ -23,16 +23,20 @@ fn median<T: Copy + Default + Ord>(voters: &[NodeId], reached: &mut impl FnMut(N
     if count == 0 {
         return T::default();
     }
+
     assert!(
         count <= VOTERS_MAX,
         "the number of voters was validated on input"
     );
+
     let mut values = [T::default(); VOTERS_MAX];
     for (slot, voter) in values.iter_mut().zip(voters) {
         *slot = reached(*voter);
     }
+
     let values = &mut values[..count];
     values.sort_unstable();
+
     // In ascending order, a majority of the values is at or after this position.
     values[(count - 1) / 2]
 }
@@ -55,6 +59,7 @@ mod tests {
             Index(expected),
             "{reached:?}"
         );
+
         for bar in 0..12 {
             let holds = membership.is_majority(|node| index(node) >= Index(bar));
             // Cross-check by counting: a majority has reached an index exactly if enough voters are at or above it.
@@ -85,6 +90,7 @@ mod tests {
             outgoing: nodes(outgoing),
             ..Membership::of_voters(nodes(voters))
         };
+
         // Nodes 1 to 3 are to be replaced by 4 to 6.
         let replaced = joint(&[4, 5, 6], &[1, 2, 3]);
         check_joint(&replaced, &[9, 9, 9, 2, 2, 0], 2);

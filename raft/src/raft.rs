@@ -111,6 +111,7 @@ impl Raft {
         let torn = recovered.torn;
         let left = recovered.left;
         let log = LogView::recovered(recovered, &config.bootstrap);
+
         // After a crash between the two writes, the log may have a higher term than the hard state. No vote was sent in
         // that term, or it would be in the hard state.
         let returns = left.filter(|_| saved == HardState::default());
@@ -128,11 +129,13 @@ impl Raft {
         } else {
             begun
         };
+
         // A leader may commit before its own fsync, so the hint can exceed the durable end of the log.
         let commit = commit_hint
             .min(log.last().index)
             .max(log.start().previous.index);
         let brand_new = hard_state == HardState::default() && log.last() == EntryId::ZERO;
+
         // A restarted replica delays its votes, because it may have supported a leader just before. Otherwise:
         // 1. It confirms the leader, and thereby promises not to vote.
         // 2. It restarts and forgets the promise.
@@ -142,6 +145,7 @@ impl Raft {
         } else {
             now + config.election_timeout_min
         };
+
         let rng = Random::new(config.seed);
         let mut raft = Self {
             state: RoleState::Follower(FollowerState::new(commit)),
@@ -166,12 +170,14 @@ impl Raft {
             vouched: BTreeMap::new(),
             config,
         };
+
         raft.arm_election(now);
         let alone = raft.membership().electors().eq([raft.config.node]);
         let preferred = brand_new && raft.config.first_campaign == FirstCampaign::AtOnce;
         if let (Some(timer), true) = (&mut raft.election, alone || preferred) {
             timer.deadline = now;
         }
+
         raft
     }
 
@@ -254,6 +260,7 @@ impl Raft {
             Input::Transfer { to } => self.on_transfer(now, to, outputs),
             Input::Trimmed { start } => self.on_trimmed(now, start),
         }
+
         if self.commit > commit {
             self.settle_membership(now, outputs);
         }
@@ -268,6 +275,7 @@ impl Raft {
             "the commit index fell from {commit} to {}",
             self.commit
         );
+
         self.check();
     }
 
@@ -435,16 +443,19 @@ impl Raft {
         if order(&hard_state) <= order(&self.saved) {
             return;
         }
+
         assert!(
             order(&hard_state) <= order(&self.ordered),
             "{hard_state:?} was never passed to the driver"
         );
+
         if let RoleState::Follower(following) = &mut self.state
             && self.saved.joining
             && !hard_state.joining
         {
             following.schedule_reply();
         }
+
         self.saved = hard_state;
         if self.is_saved() {
             self.on_saved(now, outputs);
@@ -475,9 +486,11 @@ impl Raft {
             last.index >= self.commit,
             "the log lost committed entries: it ends at {last}"
         );
+
         if last == self.log.last() {
             return;
         }
+
         if self.role() == Role::Leader {
             self.step_down(now, outputs);
             // Delay our campaign so that a replica with free disk space wins.
@@ -485,6 +498,7 @@ impl Raft {
                 timer.deadline = timer.deadline + self.config.election_timeout_max;
             }
         }
+
         let membership_changed = self.log.truncate(last.index.next());
         if let RoleState::Follower(following) = &mut self.state {
             following.log_ends_at(last.index);
@@ -498,11 +512,13 @@ impl Raft {
         if start.previous.index <= self.log.start().previous.index {
             return;
         }
+
         assert!(
             start.previous.index <= self.commit,
             "{} is trimmed but not committed",
             start.previous
         );
+
         self.log.trim(start);
         if let RoleState::Leader(leading) = &mut self.state {
             leading.trimmed(start.previous.index, now, &self.config);
@@ -519,10 +535,12 @@ impl Raft {
         if node == self.config.node {
             return;
         }
+
         if let Err(place) = self.up.binary_search(&node) {
             self.up.insert(place, node);
             self.note_peer_up(now, node);
         }
+
         match &mut self.state {
             RoleState::Leader(leading) => {
                 let start = self.log.start().previous.index;
@@ -539,6 +557,7 @@ impl Raft {
                 if doubtful && self.election.is_none() {
                     self.arm_election(now);
                 }
+
                 // A non-voter never learns the leader from a vote reply. It assumes this term's leader until another
                 // appears.
                 if self.leader.is_none() && !self.is_voter() && self.term_leader == Some(node) {
@@ -549,6 +568,7 @@ impl Raft {
             }
             RoleState::PreCandidate(_) | RoleState::Candidate(_) => {}
         }
+
         self.transfer_if_not_voter(now, outputs);
     }
 
@@ -556,6 +576,7 @@ impl Raft {
         if let Ok(place) = self.up.binary_search(&node) {
             self.up.remove(place);
         }
+
         match &mut self.state {
             RoleState::Leader(leading) => {
                 let verdict = leading.peer_down(now, node, self.log.membership(), &self.config);
@@ -588,6 +609,7 @@ impl Raft {
             "{} has a future term",
             self.log.last()
         );
+
         let leads = self.role() == Role::Leader;
         assert!(
             leads == (self.leader == Some(self.config.node)),
@@ -595,6 +617,7 @@ impl Raft {
             self.role(),
             self.leader
         );
+
         if leads {
             assert!(self.is_saved(), "a leader's hard state must be durable");
             assert!(
@@ -603,6 +626,7 @@ impl Raft {
             );
             assert!(self.election.is_none(), "a leader runs no election timer");
         }
+
         debug_assert_eq!(
             self.announced,
             (self.role(), self.hard_state.term, self.leader)

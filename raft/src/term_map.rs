@@ -25,6 +25,7 @@ impl TermMap {
             starts: Vec::with_capacity(starts.len()),
             last: previous.index,
         };
+
         for start in starts {
             if !map.starts.is_empty() && start.index > map.last {
                 // A run extends to the start of the next run.
@@ -32,16 +33,19 @@ impl TermMap {
             }
             map.push(start);
         }
+
         assert!(
             last.index >= map.last,
             "the log ends at {last}, before its last term begins"
         );
+
         map.last = last.index;
         assert!(
             map.last() == last,
             "the log's last entry is {last}, its term map says {}",
             map.last()
         );
+
         map
     }
 
@@ -65,6 +69,7 @@ impl TermMap {
         if index < self.previous.index || index > self.last {
             return None;
         }
+
         // Nearly every lookup hits the newest run.
         let term = match self.starts.last() {
             Some(newest) if newest.index <= index => newest.term,
@@ -104,6 +109,7 @@ impl TermMap {
             id.term >= last.term,
             "entry {id} is of an older term than {last}"
         );
+
         if self.starts.is_empty() || id.term > last.term {
             self.starts.reserve_exact(1);
             self.starts.push(id);
@@ -130,10 +136,12 @@ impl TermMap {
             self.contains(previous),
             "the log is trimmed through {previous}, which it does not hold"
         );
+
         let gone = self
             .starts
             .partition_point(|start| start.index <= previous.index);
         let first = previous.index.next();
+
         // A run that spans the trim point now starts right after it.
         let begins_later = self
             .starts
@@ -141,6 +149,7 @@ impl TermMap {
             .is_some_and(|start| start.index == first);
         let cut = gone > 0 && !begins_later && first <= self.last;
         self.starts.drain(..gone - usize::from(cut));
+
         if cut {
             self.starts[0].index = first;
         }
@@ -187,10 +196,12 @@ mod tests {
     fn check(map: &TermMap, plain: &Plain, note: &str) {
         assert_eq!(map.previous(), plain.0[0], "{note}");
         assert_eq!(map.last(), plain.0[plain.0.len() - 1], "{note}");
+
         let top = map.last().index.get() + 2;
         for index in (0..top).map(Index) {
             let expected = plain.0.iter().find(|id| id.index == index).copied();
             assert_eq!(map.id_at(index), expected, "{note}: index {index}");
+
             for term in (0..9).map(Term) {
                 if index >= map.previous().index {
                     assert_eq!(
@@ -203,12 +214,14 @@ mod tests {
                 assert_eq!(map.contains(id), plain.0.contains(&id), "{note}: {id}");
             }
         }
+
         let mut starts = Vec::new();
         for pair in plain.0.windows(2) {
             if starts.is_empty() || pair[1].term > pair[0].term {
                 starts.push(pair[1]);
             }
         }
+
         assert_eq!(map.starts, starts, "{note}");
         assert_eq!(map.runs(), starts.len());
         assert_eq!(
@@ -228,6 +241,7 @@ mod tests {
                     .wrapping_add(1_442_695_040_888_963_407);
                 (state >> 33) % below
             };
+
             let mut map = TermMap::recovered(EntryId::ZERO, Vec::new(), EntryId::ZERO);
             let mut plain = Plain(alloc::vec![EntryId::ZERO]);
             for step in 0..60 {
@@ -257,6 +271,7 @@ mod tests {
                     }
                     _ => {}
                 }
+
                 check(&map, &plain, &alloc::format!("seed {seed} step {step}"));
             }
         }

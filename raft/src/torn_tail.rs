@@ -52,6 +52,7 @@ impl TornTailWait {
         if let Some((_, end)) = heard.filter(|(at, _)| now < *at + SILENT_WAIT) {
             return *end <= last;
         }
+
         let silent_since = heard
             .map(|(at, _)| *at)
             .max(self.up_since.get(&voter).copied());

@@ -43,6 +43,7 @@ impl Raft {
         if leading.hand_over.is_some() {
             return;
         }
+
         // An outgoing voter would have to transfer leadership again.
         let suits = |node: NodeId, alive: bool| {
             alive && membership.data_voters().any(|voter| voter == node)
@@ -63,6 +64,7 @@ impl Raft {
                     )
                 }),
         };
+
         if let Some(target) = target.map(|progress| progress.node) {
             let deadline = now + self.config.election_timeout_max;
             leading.hand_over = Some(LeadershipTransfer {
@@ -83,6 +85,7 @@ impl Raft {
         let Some(hand_over) = leading.hand_over else {
             return;
         };
+
         let has_all = leading
             .progress(hand_over.to)
             .is_some_and(|progress| progress.matched == last);
@@ -92,6 +95,7 @@ impl Raft {
                 ..hand_over
             });
             leading.lease.forfeit();
+
             let message = Message::TimeoutNow {
                 term: self.hard_state.term,
             };

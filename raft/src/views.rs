@@ -133,6 +133,7 @@ impl Raft {
             RoleState::Leader(leading) => leading.peers(),
             RoleState::Follower(_) | RoleState::PreCandidate(_) | RoleState::Candidate(_) => &[],
         };
+
         peers.iter().map(|progress| PeerView {
             node: progress.node,
             alive: progress.alive,

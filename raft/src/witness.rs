@@ -59,9 +59,11 @@ impl Raft {
         let RoleState::Leader(leading) = &mut self.state else {
             return None;
         };
+
         leading
             .lag
             .take_if(|lag| held.is_none_or(|held| held >= lag.index));
+
         let held = held.filter(|held| *held < last)?;
         let deadline = Some(now + self.config.election_timeout_max * LAG_TIMEOUTS_MAX);
         let lag = leading.lag.get_or_insert(Lag {
@@ -69,6 +71,7 @@ impl Raft {
             deadline,
         });
         lag.deadline.take_if(|deadline| *deadline <= now);
+
         let (
             Lag {
                 index,
@@ -79,6 +82,7 @@ impl Raft {
         else {
             return Some(held);
         };
+
         let membership = self.log.membership();
         let lags = |node: &NodeId| *node != self.config.node && leading.matched(*node) < index;
         let Some(lagging) = membership
@@ -88,6 +92,7 @@ impl Raft {
         else {
             return Some(held);
         };
+
         // Raft's ordinary commit rule suffices to start a membership change: a majority holds the last membership and
         // an entry of this term.
         if agreed >= self.log.membership_index() && agreed > Index::ZERO {
@@ -98,6 +103,7 @@ impl Raft {
                 outputs,
             );
         }
+
         None
     }
 
@@ -107,10 +113,12 @@ impl Raft {
         let RoleState::Leader(leading) = &self.state else {
             return None;
         };
+
         membership
             .witnesses
             .iter()
             .find(|node| membership.is_voter(**node))?;
+
         let held = |node| {
             if node == self.config.node {
                 self.log.durable()
@@ -128,12 +136,14 @@ fn step_without(current: &Membership, node: NodeId) -> Membership {
         outgoing: Vec::new(),
         ..current.clone()
     };
+
     if !current.is_joint() {
         next.outgoing.clone_from(&current.voters);
         next.voters.retain(|voter| *voter != node);
         next.learners.push(node);
         next.learners.sort_unstable();
     }
+
     next
 }
 

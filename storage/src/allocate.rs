@@ -180,6 +180,7 @@ impl FillProgress {
             up_to,
             stopped: false,
         };
+
         Arc::new(Self {
             sequence,
             mark: Mutex::new(mark),
@@ -269,6 +270,7 @@ pub(crate) fn create_blank_file<D: Disk>(
         let _ = disk.remove(path);
         return Err(error);
     }
+
     Ok(file)
 }
 
@@ -299,6 +301,7 @@ mod tests {
         while *lengths.last().unwrap() < 16 << 20 {
             lengths.push(next_length(*lengths.last().unwrap(), 0, 16 << 20));
         }
+
         let kib: Vec<u64> = lengths.iter().map(|length| length >> 10).collect();
         assert_eq!(
             kib,
@@ -320,6 +323,7 @@ mod tests {
                 .fill_chunk(CHUNK_BYTES, |_, _| panic!("filled after the stop"))
                 .unwrap()
         );
+
         progress
             .reserve_through(4 * CHUNK_BYTES, |_, _| {
                 panic!("reserved space after the stop")
@@ -341,6 +345,7 @@ mod tests {
             Ok(())
         };
         assert!(progress.fill_chunk(CHUNK_BYTES, make).unwrap());
+
         progress.reserve_through(2 * CHUNK_BYTES, make).unwrap();
         progress.reserve_through(2 * CHUNK_BYTES, make).unwrap();
         while progress.fill_chunk(CHUNK_BYTES, make).unwrap() {}

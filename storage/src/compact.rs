@@ -148,29 +148,35 @@ impl<D: Disk> Log<D> {
         if is_clean || rule.through <= self.start.0.index {
             return Ok(None);
         }
+
         if rule.through > self.durability.last.index {
             return Err(CompactionError::NotDurable {
                 through: rule.through,
                 durable: self.durability.last,
             });
         }
+
         if self.compacting.strong_count() > 0 {
             return Err(CompactionError::Running);
         }
+
         self.seal(rule.through)
             .map_err(|error| CompactionError::Io {
                 file: self.files.dir.clone(),
                 source: error.source,
             })?;
+
         let Some(last) = self.segment_of(rule.through) else {
             return Ok(None);
         };
+
         let files = Arc::new(TempFiles {
             disk: self.files.disk.clone(),
             dir: self.files.dir.clone(),
             paths: Mutex::new(Vec::new()),
         });
         self.compacting = Arc::downgrade(&files);
+
         let piece = |segment: &Segment| {
             let membership = self.memberships.before(segment.base_index()).cloned();
             InputSegment::of(
@@ -179,6 +185,7 @@ impl<D: Disk> Log<D> {
                 self.files.path(segment.header.sequence),
             )
         };
+
         Ok(Some(Compaction {
             files,
             options: self.options,
@@ -199,6 +206,7 @@ impl<D: Disk> Log<D> {
             tombstones_before,
             ..CompactionExtent::default()
         };
+
         for segment in &self.segments {
             let bytes = segment.end - segment.header.entries_at();
             let clean = if segment.up_to <= clean_through.next() {
@@ -212,6 +220,7 @@ impl<D: Disk> Log<D> {
                     .saturating_sub(segment.header.entries_at())
                     .min(bytes)
             };
+
             facts.clean_bytes += clean;
             facts.dirty_bytes += bytes - clean;
             if segment.up_to > clean_through.next() && facts.dirty_since.is_none() {
@@ -224,6 +233,7 @@ impl<D: Disk> Log<D> {
                 };
             }
         }
+
         facts
     }
 
@@ -249,6 +259,7 @@ impl<D: Disk> Log<D> {
         if !concerned {
             return Ok(());
         }
+
         self.open_segment(self.segments.len(), self.last(), self.next_offset())
             .map_err(|source| AppendError {
                 last: self.last(),
@@ -304,6 +315,7 @@ impl InputSegment {
             is_snapshot: false,
             has_footer: false,
         };
+
         Some((
             OutputSegment {
                 segment,

@@ -20,6 +20,7 @@ impl<D: Disk> Log<D> {
         if let Some(cursor) = self.cursor_in_copy(from) {
             return cursor;
         }
+
         match self.segment_of(from) {
             Some(nth) => {
                 let in_tail = self.point_in_tail(nth, |header| header.id.index <= from);
@@ -43,11 +44,13 @@ impl<D: Disk> Log<D> {
         if (last.header.sequence, last.end) != (redo.sequence, redo.end) {
             return None;
         }
+
         let first = EntryHeader::decode(bytes)
             .ok()
             .filter(|first| first.id.index <= from)?;
         let nth = self.segments.len() - 1;
         let at = last.end - bytes.len() as u64;
+
         Some(EntryCursor {
             at,
             index: first.id.index,
@@ -99,12 +102,14 @@ impl<D: Disk> Log<D> {
                 at: 0,
             },
         };
+
         cursor.enter_segment();
         if let Some(point) = point {
             cursor.at = point.at;
             cursor.index = point.index;
             cursor.offset = point.offset;
         }
+
         cursor
     }
 
@@ -121,6 +126,7 @@ impl<D: Disk> Log<D> {
             "bytes {from}..{up_to} of a segment that ends at {}",
             segment.end
         );
+
         let file = || self.files.path(segment.header.sequence);
         let read = match (self.files.get(segment.header.sequence), within) {
             (Ok(open), Source::Disk) => open.read(from, up_to).map(Some),
@@ -133,6 +139,7 @@ impl<D: Disk> Log<D> {
                 });
             }
         };
+
         let position = segment.position(from);
         read.map_err(|source| ReadError::Unreadable {
             file: file(),
@@ -287,6 +294,7 @@ impl<D: Disk> EntryCursor<'_, D> {
         let Some(segment) = self.log.segments.get(self.nth) else {
             return Ok(());
         };
+
         let head = self
             .log
             .bytes_of(segment, 0, segment.header.entries_at(), self.source)?;
@@ -312,6 +320,7 @@ impl<D: Disk> EntryCursor<'_, D> {
         if self.window.holds(nth, from, up_to) {
             return Ok(());
         }
+
         let found = self
             .log
             .tail_of(segment)
@@ -333,6 +342,7 @@ impl<D: Disk> EntryCursor<'_, D> {
                 }
             }
         };
+
         if !self.window.holds(nth, from, up_to) {
             // The file and each chunk of the tail end with a whole entry, so this entry's size is corrupt.
             let available = (self.window.at + self.window.bytes.len() as u64).saturating_sub(from);
@@ -346,6 +356,7 @@ impl<D: Disk> EntryCursor<'_, D> {
                 .into(),
             ));
         }
+
         Ok(())
     }
 
@@ -354,11 +365,13 @@ impl<D: Disk> EntryCursor<'_, D> {
             let Some(segment) = self.log.segments.get(self.nth) else {
                 return Ok(None);
             };
+
             if self.at >= segment.end {
                 self.nth += 1;
                 self.enter_segment();
                 continue;
             }
+
             let header = self.read_header(segment)?;
             let gap = self.read_gap(segment, &header)?;
             let step = FrameLocation {
@@ -370,6 +383,7 @@ impl<D: Disk> EntryCursor<'_, D> {
             self.at = step.end();
             self.index = step.up_to();
             self.offset = header.next_offset();
+
             if self.index > self.skip_below {
                 return Ok(Some(step));
             }
@@ -400,6 +414,7 @@ impl<D: Disk> EntryCursor<'_, D> {
             };
             return Err(self.corrupt(segment, at, error.into()));
         }
+
         self.load_window(segment, self.nth, at, end)?;
         EntryHeader::decode(self.window.view(at, end))
             .map_err(Damage::from)
@@ -415,6 +430,7 @@ impl<D: Disk> EntryCursor<'_, D> {
         if header.kind != EntryKind::Gap {
             return Ok(None);
         }
+
         let at = self.at;
         let payload = self.payload(&FrameLocation {
             nth: self.nth,
@@ -441,18 +457,21 @@ impl<D: Disk> EntryCursor<'_, D> {
                 found: header.group,
             });
         }
+
         if header.id.index != self.index || self.at + header.entry_bytes() > segment.end {
             return Err(Damage::Index {
                 expected: self.index,
                 found: header.id.index,
             });
         }
+
         if header.base_offset != self.offset {
             return Err(Damage::Offset {
                 expected: self.offset,
                 found: header.base_offset,
             });
         }
+
         match self.log.term_at(self.index) {
             Some(term) if term == header.id.term => Ok(()),
             term => Err(Damage::Term {

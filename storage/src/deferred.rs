@@ -82,11 +82,13 @@ impl<D: Disk> Log<D> {
                     next.and_then(|next| index.by_index(next.index))
                 }
             };
+
             Segment {
                 index: index.thinned(&[point, index.by_offset(from)]),
                 ..*segment
             }
         };
+
         let files = OpenFiles::new(self.files.disk.clone(), self.files.dir.clone());
         let excerpt = self.with_only(files, self.segments.iter().map(thinned).collect());
         DeferredRead(Box::new(move || search(&excerpt).ok()))

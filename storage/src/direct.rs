@@ -41,6 +41,7 @@ pub(crate) fn write(file: &File, parts: &[IoSlice<'_>], mut at: u64) -> io::Resu
         Err(Errno::MFILE | Errno::NFILE | Errno::INTR) => return Ok(DirectWrite::NotNow),
         Err(_) => return Ok(DirectWrite::Unsupported),
     };
+
     let written = BUFFER.with(|buffer| {
         let mut buffer = buffer
             .as_ref()
@@ -48,6 +49,7 @@ pub(crate) fn write(file: &File, parts: &[IoSlice<'_>], mut at: u64) -> io::Resu
             .borrow_mut();
         let start = buffer.as_ptr().align_offset(BUFFER_BYTES);
         let buffer = &mut buffer[start..start + BUFFER_BYTES];
+
         let mut filled = 0;
         for mut part in parts.iter().map(|part| &**part) {
             while let Some(piece) = part.split_off(..part.len().min(BUFFER_BYTES - filled))
@@ -62,10 +64,12 @@ pub(crate) fn write(file: &File, parts: &[IoSlice<'_>], mut at: u64) -> io::Resu
                 }
             }
         }
+
         let padded = filled.next_multiple_of(BLOCK_BYTES);
         buffer[filled..padded].fill(0);
         direct.write_all_at(&buffer[..padded], at)
     });
+
     match written {
         Err(error) if error.kind() == io::ErrorKind::InvalidInput => Ok(DirectWrite::Unsupported),
         written => written.map(|()| DirectWrite::Done),

@@ -36,17 +36,20 @@ impl<D: Disk> Log<D> {
         {
             return None;
         }
+
         durability.note_ticket(through);
         let mut files: Vec<Arc<D::File>> = durability
             .files
             .iter()
             .map(|(file, _)| Arc::clone(file))
             .collect();
+
         if let Some(PendingStart { file, .. }) = &self.pending_start
             && !files.iter().any(|other| Arc::ptr_eq(other, file))
         {
             files.push(Arc::clone(file));
         }
+
         // The redo bytes must start at the confirmed position, because the previous ticket may have been dropped.
         let is_all = |redo: &Appends| {
             (redo.base_position + redo.at, redo.base_position + redo.end)
@@ -54,6 +57,7 @@ impl<D: Disk> Log<D> {
         };
         let is_one_append =
             files.len() == 1 && durability.dirs.is_empty() && self.pending_start.is_none();
+
         Some(SyncTicket {
             redo: durability
                 .redo
@@ -113,6 +117,7 @@ impl<D: Disk> Log<D> {
             position <= written,
             "a sync through {position}, but nothing was written above {written}"
         );
+
         let durability = &mut self.durability;
         durability.through = durability.through.max(position);
         durability.is_for_journal = is_for_journal;
@@ -120,18 +125,22 @@ impl<D: Disk> Log<D> {
         durability
             .dirs
             .retain(|(_, through, _)| *through > position);
+
         while let Some((end, id)) = durability.marks.front().copied()
             && end <= position
         {
             durability.last = id;
             durability.marks.pop_front();
         }
+
         durability.dirs.shrink_to_fit();
+
         // If a dead segment cannot be removed now, retry at the next confirmation or startup.
         let files = &self.files;
         durability
             .dead
             .retain(|(sequence, after)| *after > position || files.remove(*sequence).is_err());
+
         let last = durability.last;
         if let Some(beginning) = self
             .pending_start
@@ -139,6 +148,7 @@ impl<D: Disk> Log<D> {
         {
             self.complete_trim(beginning.sequence);
         }
+
         last
     }
 }
@@ -201,9 +211,11 @@ impl<D: Disk> Durability<D> {
         {
             self.marks.pop_back();
         }
+
         if self.last.index > last.index {
             self.last = last;
         }
+
         // The truncation may fall between two marks. An fsync that reaches the end of `last` makes it durable.
         let marked = self
             .marks

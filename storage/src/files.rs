@@ -65,6 +65,7 @@ impl<D: Disk> OpenFiles<D> {
         {
             return Ok(Arc::clone(file));
         }
+
         let mut open = self.open.lock();
         if let Some(at) = open.iter().position(|(held, _)| *held == sequence) {
             let last = open.len() - 1;
@@ -73,6 +74,7 @@ impl<D: Disk> OpenFiles<D> {
             }
             return Ok(Arc::clone(&open[last].1));
         }
+
         let file = self.disk.open(&self.path(sequence))?;
         Self::push(&mut open, sequence, &file);
         Ok(file)

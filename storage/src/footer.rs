@@ -48,6 +48,7 @@ impl<D: Disk> Log<D> {
                 && !segment.ends_before_its_range()
         };
         let nth = self.segments.windows(2).position(wants)?;
+
         self.segments[nth].has_footer = true;
         let Segment { header, end, .. } = self.segments[nth];
         let drafted = self
@@ -62,6 +63,7 @@ impl<D: Disk> Log<D> {
                     }),
                 )
             });
+
         Some(FooterJob {
             disk: self.files.disk.clone(),
             path: self.files.path(header.sequence),
@@ -81,6 +83,7 @@ impl<D: Disk> Log<D> {
             next_offset,
             ..
         } = segment;
+
         let base = segment.base_index();
         let first = self.term_at(base).map(|term| EntryId::new(term, base));
         let later = self
@@ -90,6 +93,7 @@ impl<D: Disk> Log<D> {
             .filter(|start| base < start.index && start.index < up_to);
         let terms = first.into_iter().chain(later).collect();
         let index = segment.index.clone();
+
         Scanned {
             up_to,
             end,
@@ -138,15 +142,18 @@ impl<D: Disk> FooterJob<D> {
         if found.map(identity) != Ok(identity(self.header)) {
             return Ok(());
         }
+
         let mut outliner = SummaryBuilder::default();
         let scanned = scan_entries(&mut reader, self.header, None, |frame| outliner.note(frame))?;
         if scanned.end != undrafted || file.len()? < self.end {
             return Ok(());
         }
+
         let scanned = self.drafted.map_or(scanned, |(_, known)| *known);
         for (header, payload) in scanned.summary.iter() {
             outliner.note_entry(*header, [payload, &[]]);
         }
+
         append(
             &*file,
             &Scanned {
@@ -165,8 +172,10 @@ pub(crate) fn append<F: DiskFile>(file: &F, scanned: &Scanned) -> io::Result<()>
     if bytes > BODY_BYTES_MAX {
         return Ok(());
     }
+
     // The footer gets its own pages, so that a torn write cannot affect an entry.
     let mut at = whole_pages(file.len()?);
+
     // The file's length must signal that there is a footer. See `may_have_one`.
     at += u64::from(!may_have_one(at + bytes, scanned.header));
     file.reserve(at, at + bytes)?;
@@ -186,15 +195,18 @@ pub(crate) fn read<F: DiskFile>(
     else {
         return Ok(None);
     };
+
     let mut trailer = [0; 16];
     file.read_at(&mut trailer, trailer_at)?;
     let body_bytes = u64_at(&trailer, 0);
     if u32_at(&trailer, 12) != MAGIC || body_bytes > trailer_at.min(BODY_BYTES_MAX) {
         return Ok(None);
     }
+
     let at = trailer_at - body_bytes;
     let mut body = vec![0; usize::try_from(body_bytes).map_err(io::Error::other)?];
     file.read_at(&mut body, at)?;
+
     let is_sound = crc32(&body) == u32_at(&trailer, 8);
     let scanned = is_sound.then(|| decode(&body, header)).flatten();
     Ok(scanned
@@ -232,6 +244,7 @@ pub(crate) fn encode(scanned: &Scanned) -> Vec<u8> {
     ] {
         writer.u64(field);
     }
+
     put_timed(&mut writer, scanned.dirty.time);
     scanned.index.encode(&mut writer);
     writer.u64(scanned.terms.len() as u64);
@@ -239,6 +252,7 @@ pub(crate) fn encode(scanned: &Scanned) -> Vec<u8> {
         writer.u64(start.term.0);
         writer.u64(start.index.0);
     }
+
     for (header, payload) in &scanned.summary {
         // Encode it as an entry with the kept part of the payload, followed by the real payload size.
         let payload_bytes = u32::try_from(payload.len()).unwrap_or(u32::MAX);
@@ -249,9 +263,11 @@ pub(crate) fn encode(scanned: &Scanned) -> Vec<u8> {
             }
             .encode(&[payload]),
         );
+
         writer.bytes(payload);
         writer.u32(header.payload_bytes);
     }
+
     let body = writer.into_bytes();
     let body_bytes = body.len() as u64;
     let crc = crc32(&body);
@@ -271,12 +287,14 @@ fn decode(body: &[u8], header: SegmentHeader) -> Option<Scanned> {
     scanned.dirty.at = reader.u64().ok()?;
     scanned.dirty.time = get_timed(&mut reader).ok()?;
     scanned.index = SparseIndex::decode(&mut reader).ok()?;
+
     for _ in 0..reader.u64().ok()? {
         scanned.terms.push(EntryId::new(
             Term(reader.u64().ok()?),
             Index(reader.u64().ok()?),
         ));
     }
+
     while !reader.is_empty() {
         let mut entry = EntryHeader::decode(reader.bytes(HEADER_BYTES).ok()?).ok()?;
         let payload_bytes = usize::try_from(entry.payload_bytes).ok()?;
@@ -287,6 +305,7 @@ fn decode(body: &[u8], header: SegmentHeader) -> Option<Scanned> {
         }
         scanned.summary.push((entry, payload));
     }
+
     Some(scanned)
 }
 

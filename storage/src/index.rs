@@ -52,6 +52,7 @@ impl SparseIndex {
         if self.time_first.is_none() {
             self.time_first = time_max.map(|time| (header.id.index, time));
         }
+
         if self
             .points
             .last()
@@ -61,6 +62,7 @@ impl SparseIndex {
             // An idle log's segment has only one point, so do not over-allocate.
             self.points
                 .reserve_exact(usize::from(self.points.is_empty()));
+
             self.points.push(Point {
                 index: header.id.index,
                 offset,
@@ -68,6 +70,7 @@ impl SparseIndex {
                 time_max: running,
             });
         }
+
         if let Some(last) = self.points.last_mut() {
             last.time_max = running.max(time_max);
         }
@@ -117,6 +120,7 @@ impl SparseIndex {
             .collect();
         points.sort_unstable_by_key(|point| point.at);
         points.dedup();
+
         // A point's timestamp covers all entries up to the next remaining point.
         let mut time_max = self.time_max();
         for point in points.iter_mut().rev() {
@@ -125,6 +129,7 @@ impl SparseIndex {
                 .last_where(|before| before.at < point.at)
                 .and_then(|before| before.time_max);
         }
+
         Self {
             points,
             time_first: self.time_first,
@@ -179,6 +184,7 @@ impl SparseIndex {
                 time_max: get_time(reader)?,
             })
         };
+
         Ok(Self {
             points: (0..count).map(point).collect::<Result<_, CursorError>>()?,
             time_first,
@@ -221,6 +227,7 @@ pub(crate) fn batch_time_max(kind: EntryKind, payload: [&[u8]; 2]) -> Option<Tim
     if kind != EntryKind::Data || payload[0].len() + payload[1].len() < BATCH_HEADER_BYTES {
         return None;
     }
+
     let byte = |at: usize| {
         payload[0]
             .get(at)
@@ -230,6 +237,7 @@ pub(crate) fn batch_time_max(kind: EntryKind, payload: [&[u8]; 2]) -> Option<Tim
     if (RECORD_COUNT_AT..BATCH_HEADER_BYTES).all(|at| byte(at) == 0) {
         return None;
     }
+
     Some(Timestamp(i64::from_be_bytes(std::array::from_fn(|nth| {
         byte(MAX_TIMESTAMP_AT + nth)
     }))))
@@ -268,10 +276,12 @@ mod tests {
     fn searches_return_a_point_at_or_before_the_target() {
         let index = index_of(&[1, 2, 3, 4, 5, 6]);
         assert_eq!(index.points.len(), 3);
+
         for wanted in 1..=6 {
             let point = index.by_index(Index(wanted)).unwrap();
             assert!(point.index.0 <= wanted && wanted < point.index.0 + 2);
         }
+
         for wanted in 0..60 {
             let point = index.by_offset(Offset(wanted)).unwrap();
             assert!(point.offset.0 <= wanted && wanted < point.offset.0 + 20);
@@ -307,10 +317,12 @@ mod tests {
         index.note(&header(2, 0), 64 + every, Some(Timestamp(7)));
         index.note(&header(3, 0), 64 + 2 * every, Some(Timestamp(5)));
         assert_eq!(index.time_first(), Some(Timestamp(7)));
+
         index.truncate(Index(3));
         assert_eq!(index.time_first(), Some(Timestamp(7)));
         index.truncate(Index(2));
         assert_eq!(index.time_first(), None);
+
         index.note(&header(2, 0), 64 + every, Some(Timestamp(9)));
         assert_eq!(index.time_first(), Some(Timestamp(9)));
     }
@@ -324,12 +336,14 @@ mod tests {
             None,
             "it has no records"
         );
+
         batch[60] = 1;
         for cut in 0..=61 {
             let (head, tail) = batch.split_at(cut);
             let time = batch_time_max(EntryKind::Data, [head, tail]);
             assert_eq!(time, Some(Timestamp(0x0102_0304_0506_0708)));
         }
+
         assert_eq!(batch_time_max(EntryKind::Data, [&batch[..60], &[]]), None);
         assert_eq!(batch_time_max(EntryKind::NoOp, [&batch, &[]]), None);
     }

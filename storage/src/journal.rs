@@ -154,6 +154,7 @@ impl<D: Disk> Lap<D> {
         if self.end + redo.record_bytes() > self.header.bytes {
             return false;
         }
+
         let held = self.files.get_mut(&redo.group).into_iter().flatten();
         match held
             .rev()
@@ -169,6 +170,7 @@ impl<D: Disk> Lap<D> {
                 self.file_count += 1;
             }
         }
+
         self.end += redo.record_bytes();
         true
     }
@@ -205,6 +207,7 @@ impl<D: Disk> SharedJournal<D> {
             has_hole: Arc::default(),
             growth: Growth::NotNeeded,
         };
+
         if let Some((file, headers)) = renewed {
             journal.begin(file, headers);
         }
@@ -231,6 +234,7 @@ impl<D: Disk> SharedJournal<D> {
         if self.has_hole.swap(false, Ordering::Relaxed) {
             self.end_lap();
         }
+
         let JournalFile::Open(file) = &self.file else {
             if matches!(self.file, JournalFile::Absent)
                 && tickets.len() >= ROUND_LOGS_MIN
@@ -240,6 +244,7 @@ impl<D: Disk> SharedJournal<D> {
             }
             return None;
         };
+
         let mut small: Vec<_> = tickets.filter(|ticket| ticket.redo.is_some()).collect();
         if small.len() >= ROUND_LOGS_MIN {
             // Also mark the tickets that will not fit. Otherwise their logs would start zero-filling just when the disk
@@ -248,9 +253,11 @@ impl<D: Disk> SharedJournal<D> {
                 ticket.through.is_for_journal = true;
             }
         }
+
         if matches!(self.growth, Growth::Draining | Growth::Creating) {
             return None;
         }
+
         // An open lap also accepts a single log, because an fsync of that log's file would have to write all its
         // journaled bytes.
         let half = self.laps.iter().position(Lap::is_open).or_else(|| {
@@ -267,12 +274,14 @@ impl<D: Disk> SharedJournal<D> {
             lap.end,
             Arc::clone(&self.has_hole),
         );
+
         let mut is_full = false;
         for ticket in small {
             let segment = UnsyncedFile {
                 file: Arc::clone(&ticket.files[0]),
                 tail: ticket.tail.clone(),
             };
+
             match ticket
                 .redo
                 .take_if(|redo| lap.take(redo, &segment, self.limits.files))
@@ -285,12 +294,14 @@ impl<D: Disk> SharedJournal<D> {
                 None => is_full = true,
             }
         }
+
         // End the lap if another round of this size would not fit.
         is_full |= lap.end + write.bytes() > lap.header.bytes;
         if self.growth == Growth::NotNeeded && lap.is_too_small(&self.limits) {
             self.growth = Growth::Draining;
             is_full = true;
         }
+
         lap.is_urgent = is_full
             && !matches!(lap.stage, LapStage::Open(until) if until <= now + self.limits.age * 2 / 3);
         lap.stage = match lap.stage {
@@ -299,6 +310,7 @@ impl<D: Disk> SharedJournal<D> {
             LapStage::Empty => LapStage::Open(now + self.limits.age),
             stage => stage,
         };
+
         (write.logs() > 0).then_some(write)
     }
 
@@ -364,10 +376,12 @@ impl<D: Disk> SharedJournal<D> {
         } else {
             return self.next_checkpoint();
         };
+
         let task = JournalTask::Create {
             dir: self.dir.clone(),
             headers: LapHeader::first(bytes, self.owner),
         };
+
         Some(JournalJob {
             disk: self.disk.clone(),
             task,
@@ -380,11 +394,13 @@ impl<D: Disk> SharedJournal<D> {
         let JournalFile::Open(file) = &self.file else {
             return None;
         };
+
         let lap = self
             .laps
             .iter_mut()
             .find(|lap| lap.stage == LapStage::Ended)?;
         lap.stage = LapStage::InCheckpoint;
+
         let mut segments = Vec::with_capacity(lap.file_count);
         lap.files.for_each_mut(|files| segments.append(files));
         let task = JournalTask::Checkpoint {
@@ -393,6 +409,7 @@ impl<D: Disk> SharedJournal<D> {
             next: lap.header.renewed(),
             is_urgent: lap.is_urgent,
         };
+
         Some(JournalJob {
             disk: self.disk.clone(),
             task,
@@ -410,6 +427,7 @@ impl<D: Disk> SharedJournal<D> {
         if was_growing {
             self.growth = Growth::Tried;
         }
+
         match done.0? {
             JobOutcome::NotCreated if was_growing => {}
             JobOutcome::Created(file, headers) => self.begin(file, headers),
@@ -417,6 +435,7 @@ impl<D: Disk> SharedJournal<D> {
             JobOutcome::Renewed(header) => self.laps[header.half] = Lap::new(header),
             JobOutcome::NotRenewed { half } => self.laps[half].stage = LapStage::Refused(later),
         }
+
         Ok(())
     }
 }

@@ -30,6 +30,7 @@ impl SegmentListing {
             sequences.sort_unstable();
             Some((group, sequences))
         };
+
         Self {
             sequences: disk
                 .list(groups_dir)
@@ -73,6 +74,7 @@ impl<D: Disk> Log<D> {
                 });
             }
         }
+
         Ok(())
     }
 }

@@ -140,6 +140,7 @@ impl<D: Disk> Log<D> {
                 file: dir.to_path_buf(),
                 source,
             })?;
+
         let names = match log.files.disk.list(dir) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
             names => names.map_err(|source| OpenError::Io {
@@ -154,12 +155,14 @@ impl<D: Disk> Log<D> {
             file: dir.to_path_buf(),
             source,
         })?;
+
         if !dead.is_empty() {
             log.resync_start().map_err(|source| OpenError::Io {
                 file: dir.to_path_buf(),
                 source,
             })?;
         }
+
         // Remove dead segments only now that their replacements are durable.
         for sequence in &dead {
             let file = log.files.path(*sequence);
@@ -167,6 +170,7 @@ impl<D: Disk> Log<D> {
                 .remove(*sequence)
                 .map_err(|source| OpenError::Io { file, source })?;
         }
+
         if !dead.is_empty() {
             // Make the removal durable before any append. Otherwise a dead segment could rejoin the log:
             // 1. Segment 33 continues after entry 2.272. A power cut loses that entry, so 33 is dead.
@@ -180,6 +184,7 @@ impl<D: Disk> Log<D> {
                     source,
                 })?;
         }
+
         log.files.close();
         Ok(log)
     }
@@ -218,6 +223,7 @@ impl<D: Disk> Log<D> {
                 except: None,
             },
         );
+
         matches!(found, Err(OpenError::Corrupt { .. }))
     }
 
@@ -252,6 +258,7 @@ impl<D: Disk> Log<D> {
                 recovered.segments,
             )
         };
+
         log.durability.last = log.last();
         log.durability.through = log.end_position();
         log.durability.ticketed = log.durability.through;
@@ -326,16 +333,19 @@ impl<D: Disk> Log<D> {
         if self.end_position() <= floor && !self.segments.iter().any(is_compacted) {
             return Ok(());
         }
+
         // A compacted segment was fsynced before its rename, but the rename may not be durable. It must be, before the
         // replaced files are removed and before a later output is installed.
         let unsettled = |segment: &&Segment| {
             segment.end_position() > floor && segment.header.compacted.is_none()
         };
+
         for segment in self.segments.iter().filter(unsettled) {
             let file = self.files.get(segment.header.sequence)?;
             let from = floor.since(segment.header.base_position);
             let mut reader = recover::Reader::new(&*file, segment.end);
             let mut at = from;
+
             while at < segment.end {
                 let count = (segment.end - at).min(RESYNC_BYTES);
                 let bytes = reader
@@ -344,9 +354,11 @@ impl<D: Disk> Log<D> {
                 file.write_at(&[IoSlice::new(bytes)], at)?;
                 at += count;
             }
+
             self.recovery.bytes_settled += segment.end - from;
             file.sync_data()?;
         }
+
         let dir = self.files.dir.clone();
         let depth = if floor == Position::ZERO {
             NEW_LOG_DIRS
@@ -448,10 +460,12 @@ impl<D: Disk> Log<D> {
         if index == self.start.0.index {
             return Some(self.start.0);
         }
+
         let up_to = self.segments.last().map_or(Index::ZERO, |last| last.up_to);
         if index < self.start.0.index || index >= up_to {
             return None;
         }
+
         let count = self.terms.partition_point(|start| start.index <= index);
         count
             .checked_sub(1)
@@ -472,6 +486,7 @@ impl<D: Disk> Log<D> {
             .iter()
             .rev()
             .take_while(|segment| segment.up_to > index.next());
+
         later
             .map(|segment| {
                 segment.end
@@ -574,6 +589,7 @@ impl<D: Disk> Log<D> {
             self.write_buffer
                 .push_encoded(*header, rest.split_to(bytes));
         }
+
         assert!(rest.is_empty(), "{} bytes after the last entry", rest.len());
     }
 

@@ -81,14 +81,17 @@ impl Map {
             "{from}..{up_to} of a map of {}",
             self.raw.len()
         );
+
         if !self.guarded.is_whole() {
             return None;
         }
+
         let page = rustix::param::page_size();
         let first = from / page * page;
         let pages = (up_to - first).div_ceil(page);
         let mut states = [0_u8; PAGES_MAX];
         let states = states.get_mut(..pages)?;
+
         // SAFETY: the range begins at a page of the map, ends within its last page, and `states` has a byte for each of its
         // pages. The call reads no memory of the range.
         let asked = unsafe {
@@ -99,6 +102,7 @@ impl Map {
             )
         };
         let all = asked == 0 && states.iter().all(|state| state & 1 == 1);
+
         all.then(|| {
             Bytes::from_owner(Slice {
                 map: Arc::clone(self),
@@ -204,9 +208,11 @@ impl SigbusGuard {
             places.extend(&row.places);
             *last = row;
         }
+
         let Some(place) = places.pop() else {
             return Err(io::ErrorKind::OutOfMemory.into());
         };
+
         place.lost.store(0, Ordering::Relaxed);
         place.from.store(from.addr(), Ordering::Release);
         place.up_to.store(from.addr() + len, Ordering::Release);
@@ -243,6 +249,7 @@ fn handle_signal() -> io::Result<()> {
         let set = unsafe { libc::sigaction(libc::SIGBUS, &raw const action, &raw mut before) };
         (set == 0).then(|| (before, rustix::param::page_size()))
     });
+
     if before.is_some() {
         Ok(())
     } else {
@@ -257,10 +264,12 @@ fn handle_signal() -> io::Result<()> {
 extern "C" fn on_signal(_: c_int, info: *mut libc::siginfo_t, _: *mut libc::c_void) {
     // SAFETY: the kernel gives a valid `info` to a handler that was set with SA_SIGINFO.
     let address = unsafe { (*info).si_addr() }.addr();
+
     // Installation has not finished. The instruction is retried and raises the signal again.
     let Some(Some((before, page))) = BEFORE.get() else {
         return;
     };
+
     if let Some(place) = slot_of(address) {
         let flags = MapFlags::PRIVATE | MapFlags::FIXED;
         let first = std::ptr::with_exposed_provenance_mut(address / page * page);
@@ -272,6 +281,7 @@ extern "C" fn on_signal(_: c_int, info: *mut libc::siginfo_t, _: *mut libc::c_vo
             return;
         }
     }
+
     // SAFETY: `before` came from the kernel. It handles the signal when the instruction is retried.
     unsafe { libc::sigaction(libc::SIGBUS, before, null_mut()) };
 }
@@ -288,6 +298,7 @@ fn slot_of(address: usize) -> Option<&'static MapSlot> {
         if let Some(place) = row.places.iter().find(has) {
             return Some(place);
         }
+
         // SAFETY: a row that was published is never freed.
         row = unsafe { row.next.load(Ordering::Acquire).as_ref() }?;
     }
@@ -319,6 +330,7 @@ mod tests {
         let maps: Vec<_> = (0..2 * ROW)
             .map(|_| Map::new(&file, (PAGES * page) as u64).unwrap())
             .collect();
+
         for map in [&maps[0], &maps[2 * ROW - 1]] {
             let before = pages_lost();
             let bytes = map.resident(0, PAGES * page).expect("it was just written");
@@ -330,9 +342,11 @@ mod tests {
                 map.resident(0, page).is_none(),
                 "the file is to be read instead"
             );
+
             file.set_len(0).unwrap();
             std::os::unix::fs::FileExt::write_all_at(&file, &vec![1; PAGES * page], 0).unwrap();
         }
+
         drop(maps);
         let places = FREE
             .lock()
@@ -345,6 +359,7 @@ mod tests {
     #[test]
     fn sigbus_outside_our_maps_still_ends_the_process() {
         const CHILD: &str = "RAFTLINE_TEST_TOUCHES_A_LOST_PAGE";
+
         if std::env::var_os(CHILD).is_some() {
             let page = rustix::param::page_size();
             let file = file_of_ones();
@@ -353,10 +368,13 @@ mod tests {
                 .len(PAGES * page)
                 .map_raw_read_only(&file)
                 .unwrap();
+
             file.set_len(0).unwrap();
+
             // SAFETY: the byte is mapped. The test relies on the read raising SIGBUS.
             std::process::exit(i32::from(unsafe { foreign.as_ptr().read_volatile() }));
         }
+
         let name = "map::tests::sigbus_outside_our_maps_still_ends_the_process";
         let child = Command::new(std::env::current_exe().unwrap())
             .args(["--exact", name])

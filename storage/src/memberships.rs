@@ -71,19 +71,23 @@ mod tests {
         let named = |name: &'static str| Some(Bytes::from_static(name.as_bytes()));
         let mut memberships = Memberships::default();
         assert_eq!(memberships.before(Index(9)), None);
+
         for (index, name) in [(1, "first"), (4, "a"), (7, "b"), (9, "c")] {
             memberships.push(Index(index), named(name).expect("a name"));
         }
+
         let before = |memberships: &Memberships, index| memberships.before(Index(index)).cloned();
         assert_eq!(
             [4, 5, 7, 8].map(|at| before(&memberships, at)),
             [None, named("a"), named("a"), named("b")]
         );
+
         memberships.begin_with(Index(8));
         assert_eq!(
             [8, 9, 10].map(|at| before(&memberships, at)),
             [named("b"), named("b"), named("c")]
         );
+
         memberships.truncate(Index(9));
         assert_eq!(before(&memberships, 10), named("b"));
         assert_eq!(memberships, Memberships::starting_with(named("b")));

@@ -21,9 +21,11 @@ pub(crate) fn is_dedicated(dir: &Path) -> bool {
                 return Ok(false);
             }
         }
+
         let table = std::fs::read("/proc/self/mountinfo")?;
         Ok(is_dedicated_in(&String::from_utf8_lossy(&table), &id, &dir))
     };
+
     inspect().unwrap_or(false)
 }
 
@@ -39,6 +41,7 @@ fn is_dedicated_in(table: &str, id: &str, dir: &Path) -> bool {
     let Some(own) = mounts.iter().find(|mount| mount.id == id) else {
         return false;
     };
+
     let holds_the_system = mounts
         .iter()
         .any(|mount| mount.device == own.device && mount.point == "/");
@@ -66,6 +69,7 @@ impl<'a> Mount<'a> {
         else {
             return None;
         };
+
         Some(Self {
             id,
             device,

@@ -109,6 +109,7 @@ impl<D: Disk> Log<D> {
         } else {
             Source::Memory
         };
+
         match self.read_entries_for(receiver, source, from, up_to, bytes_max) {
             Err(error)
             | Ok(EntriesRead {
@@ -130,10 +131,12 @@ impl<D: Disk> Log<D> {
         if from <= self.start.0.index {
             return Err(self.trimmed());
         }
+
         let mut read = EntriesRead {
             up_to: from,
             ..EntriesRead::default()
         };
+
         match self.read_entries_into(receiver, source, &mut read, up_to, bytes_max) {
             Err(error) if read.bytes == 0 => Err(error),
             done => {
@@ -167,10 +170,12 @@ impl<D: Disk> Log<D> {
                 }
                 continue;
             }
+
             let bytes = step.header.entry_bytes();
             if step.header.id.index >= up_to || (read.bytes > 0 && read.bytes + bytes > bytes_max) {
                 break Ok(());
             }
+
             let frame = match receiver {
                 Receiver::Trusts => cursor.frame(&step),
                 Receiver::Checks => cursor.frame_for_peer(&step),
@@ -179,6 +184,7 @@ impl<D: Disk> Log<D> {
                 Ok(window) => window,
                 Err(error) => break Err(error),
             };
+
             match &mut part {
                 Some(Part {
                     window: held,
@@ -196,9 +202,11 @@ impl<D: Disk> Log<D> {
                     push_part(read, part.replace(next));
                 }
             }
+
             read.bytes += bytes;
             read.up_to = step.header.id.index.next();
         };
+
         push_part(read, part);
         outcome
     }
@@ -251,11 +259,13 @@ impl<D: Disk> Log<D> {
             if segment.index.time_max() < Some(timestamp) {
                 continue;
             }
+
             let mut cursor = self.cursor_from(nth, segment.index.by_time(timestamp));
             while let Some(step) = cursor.next_below(up_to)? {
                 if step.nth != nth {
                     break;
                 }
+
                 let payload = cursor.payload(&step)?;
                 if step.header.next_offset() > up_to {
                     return Ok(None);
@@ -265,6 +275,7 @@ impl<D: Disk> Log<D> {
                 }
             }
         }
+
         Ok(None)
     }
 
@@ -280,6 +291,7 @@ impl<D: Disk> Log<D> {
                 newest = newest.max(segment.index.time_max());
                 continue;
             }
+
             let mut cursor = self.cursor_from(nth, None);
             while let Some(step) = cursor.next_below(up_to)?
                 && step.nth == nth
@@ -290,8 +302,10 @@ impl<D: Disk> Log<D> {
                 }
                 newest = newest.max(batch_time_max(step.header.kind, [&payload, &[]]));
             }
+
             break;
         }
+
         newest.map_or(Ok(None), |newest| self.offset_at(newest, up_to))
     }
 
@@ -310,6 +324,7 @@ impl<D: Disk> Log<D> {
         let Some(found) = count.checked_sub(1).map(|nth| self.terms[nth].term) else {
             return Ok(None);
         };
+
         let end = match self.terms.get(count) {
             None => self.next_offset(),
             Some(next) => match self.cursor_from_index(next.index).next()? {
@@ -332,6 +347,7 @@ impl<D: Disk> Log<D> {
             gap: None,
             from: first,
         };
+
         let mut ended = false;
         std::iter::from_fn(move || {
             let next = if ended {
@@ -399,11 +415,13 @@ impl<D: Disk> EntryCursor<'_, D> {
             {
                 break;
             }
+
             // Verify skipped entries too, because a corrupt record count would hide records.
             let payload = self.payload(&step)?;
             if header.next_offset() > up_to {
                 break;
             }
+
             if header.kind == EntryKind::Data && header.next_offset() > from {
                 read.batches.push(payload);
                 read.bytes += bytes;
@@ -411,6 +429,7 @@ impl<D: Disk> EntryCursor<'_, D> {
                 passed_over += bytes;
             }
         }
+
         Ok(())
     }
 }
@@ -435,6 +454,7 @@ impl<D: Disk> Replay<'_, D> {
                 self.from = header.id.index.next();
                 return Ok(Some((header, Bytes::new())));
             }
+
             let Some(step) = self.cursor.next()? else {
                 return Ok(None);
             };
@@ -442,6 +462,7 @@ impl<D: Disk> Replay<'_, D> {
                 self.gap = None;
                 return Ok(Some((step.header, self.cursor.payload(&step)?)));
             }
+
             self.gap = step.gap;
         }
     }
@@ -471,6 +492,7 @@ fn push_gap(read: &mut EntriesRead, gap: &Gap, up_to: Index, bytes_max: u64) {
         read.bytes += bytes;
         read.up_to = header.id.index.next();
     }
+
     if !made.is_empty() {
         read.parts.push(made.into());
     }

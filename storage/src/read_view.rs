@@ -60,12 +60,14 @@ impl<D: Disk> Log<D> {
         let Some((nth, point)) = self.locate_offset(from)? else {
             return Ok(BegunRead::Done(BatchesRead::default()));
         };
+
         self.has_consumers.store(true, Ordering::Relaxed);
         let last = self.segments.len() - 1;
         let first = &self.segments[nth];
         let ahead = self.segments[last]
             .end_position()
             .since(first.position(point.map_or(0, |point| point.at)));
+
         if ahead.min(bytes_max) <= INLINE_READ_BYTES_MAX {
             match self
                 .cursor_from(nth, point)
@@ -80,6 +82,7 @@ impl<D: Disk> Log<D> {
                 read => return read.map(BegunRead::Done),
             }
         }
+
         let log = self.read_view_from(nth, bytes_max.saturating_add(PASSED_OVER_BYTES_MAX));
         Ok(BegunRead::Deferred(Box::new(ReadView {
             log,
@@ -93,17 +96,20 @@ impl<D: Disk> Log<D> {
     pub(crate) fn read_view_from(&self, nth: usize, bytes: u64) -> Self {
         let first = &self.segments[nth];
         let files = OpenFiles::new(self.files.disk.clone(), self.files.dir.clone());
+
         // Share the open file and its map. If it cannot be opened, the view returns nothing and a direct read reports
         // why.
         if let Ok(file) = self.files.get(first.header.sequence) {
             files.created(first.header.sequence, &file);
         }
+
         let mut lacks = first.end.saturating_add(bytes);
         let wanted = self.segments[nth..].iter().take_while(|segment| {
             let is_wanted = lacks > 0;
             lacks = lacks.saturating_sub(segment.end);
             is_wanted
         });
+
         let unindexed = |segment: &Segment| Segment {
             index: SparseIndex::default(),
             ..*segment

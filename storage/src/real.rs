@@ -47,6 +47,7 @@ impl RealDisk {
         let own = mounts::is_dedicated(data_dir);
         let tells = syncfs_reports_errors();
         let own_filesystem = (own && tells).then(|| Arc::new(directory));
+
         Ok(Self {
             own_filesystem,
             syncfs_failed: Arc::default(),
@@ -99,6 +100,7 @@ impl Disk for RealDisk {
                 names.push(name);
             }
         }
+
         names.sort_unstable();
         Ok(names)
     }
@@ -158,6 +160,7 @@ impl Disk for RealDisk {
                 "an earlier sync of the file system failed",
             )));
         }
+
         // Without a journal, ext4 writes inodes and extents after the flush in `syncfs`. The directory fsync flushes
         // again.
         let synced = rustix::fs::syncfs(directory)
@@ -220,11 +223,13 @@ impl RealFile {
             }
             *map = Some(Map::new(&self.file, len).map_err(|error| self.named(&error))?);
         }
+
         let (Some(map), Ok(first), Ok(end)) =
             (map.as_ref(), usize::try_from(from), usize::try_from(up_to))
         else {
             return Ok(None);
         };
+
         let bytes = map.resident(first, end);
         if bytes.is_some() {
             self.sliced_from.fetch_min(from, Ordering::AcqRel);
@@ -266,6 +271,7 @@ impl RealFile {
     fn write_some(&self, parts: &[IoSlice<'_>], mut at: u64) -> io::Result<()> {
         let mut rest: Vec<IoSlice<'_>> = parts.to_vec();
         let mut rest: &mut [IoSlice<'_>] = &mut rest;
+
         // Drop leading empty parts, so that an empty write is not mistaken for a failure.
         IoSlice::advance_slices(&mut rest, 0);
         while !rest.is_empty() {
@@ -279,6 +285,7 @@ impl RealFile {
                 Err(error) => return Err(error.into()),
             }
         }
+
         Ok(())
     }
 }
@@ -360,9 +367,11 @@ impl DiskFile for RealFile {
                 Some(libc::ENOSYS | libc::EPERM | libc::EINVAL | libc::EOPNOTSUPP)
             )
         };
+
         let Some(_one_at_a_time) = self.syncing.try_lock() else {
             return;
         };
+
         if begin_write_back(&self.file).is_err_and(is_harm) {
             self.sync_failed.store(true, Ordering::Release);
         }
@@ -397,10 +406,12 @@ impl DiskFile for RealFile {
         if let Some(bytes) = self.mapped(from, up_to)? {
             return Ok(bytes);
         }
+
         let count = usize::try_from(up_to.saturating_sub(from)).map_err(io::Error::other)?;
         UNCACHED_BYTES.set(UNCACHED_BYTES.get() + (up_to - from));
         let mut bytes = Vec::new();
         bytes.try_reserve_exact(count).map_err(io::Error::other)?;
+
         while bytes.len() < count {
             // The buffer's capacity may exceed `count`.
             let at = from + bytes.len() as u64;
@@ -416,11 +427,13 @@ impl DiskFile for RealFile {
                 Err(error) => return Err(self.named(&error.into())),
             }
         }
+
         if self.held.bytes() >= COPIED_BYTES_MAX
             && let Some(cached) = self.mapped(from, up_to)?
         {
             return Ok(cached);
         }
+
         bytes.truncate(count);
         Ok(self.held.hold(bytes))
     }
@@ -485,6 +498,7 @@ fn named(path: &Path, error: &io::Error) -> io::Error {
     } else {
         error.kind()
     };
+
     let text = format!("{}: {error}", path.display());
     if is_bad_sector(error) {
         io::Error::new(kind, BadSector(text))
@@ -517,6 +531,7 @@ mod tests {
         let written = vec![7; 1 << 20];
         file.write_at(&[IoSlice::new(&written)], 0).unwrap();
         file.sync_data().unwrap();
+
         let read_cold = |_| {
             file.evict_from_cache(1 << 20);
             file.read(0, 1 << 20).unwrap()

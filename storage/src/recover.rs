@@ -97,6 +97,7 @@ pub(crate) fn recover<D: Disk>(
     let scans = scan_all(disk, dir, group, footers)?;
     let live = chain(&scans);
     check_floor(&scans, &live, dir, floor)?;
+
     let mut recovered = Recovered {
         segments: Vec::with_capacity(live.len()),
         terms: Vec::new(),
@@ -108,6 +109,7 @@ pub(crate) fn recover<D: Disk>(
         tail_is_zero: true,
         report: Recovery::default(),
     };
+
     let is_damaged = |scan: &Scan| scan.state.is_err() && !scan.is_blank && scan.len > 0;
     let behind = scans.iter().skip(live.last().map_or(0, |last| last + 1));
     let damaged_behind = behind.into_iter().any(is_damaged);
@@ -117,6 +119,7 @@ pub(crate) fn recover<D: Disk>(
             .report
             .segments
             .push(report_of(&scan, &path, live.contains(&nth)));
+
         match scan.state {
             Ok(scanned) if live.contains(&nth) => {
                 push_live(disk, &path, scanned, scan.len, &mut recovered)
@@ -131,6 +134,7 @@ pub(crate) fn recover<D: Disk>(
             Ok(_) | Err(_) => recovered.dead.push(scan.sequence),
         }
     }
+
     recovered.report.torn = damaged_behind || recovered.report.bytes_cut > 0;
     Ok(recovered)
 }
@@ -177,9 +181,11 @@ fn push_live<D: Disk>(
     } else {
         recovered.memberships = Memberships::starting_with(scanned.membership);
     }
+
     for (index, payload) in scanned.memberships {
         recovered.memberships.push(index, payload);
     }
+
     for start in scanned.terms {
         if recovered
             .terms
@@ -189,6 +195,7 @@ fn push_live<D: Disk>(
             recovered.terms.push(start);
         }
     }
+
     // A compacted segment is never appended to, because its header records where its entries end.
     let is_compacted = scanned.header.compacted.is_some();
     recovered.tail_is_zero = scanned.tail_used == 0 && !is_compacted && !scanned.has_footer;
@@ -213,6 +220,7 @@ fn push_live<D: Disk>(
         is_snapshot: scanned.is_snapshot,
         has_footer: scanned.has_footer,
     });
+
     Ok(())
 }
 

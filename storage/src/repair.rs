@@ -77,9 +77,11 @@ impl<D: Disk> Repair<D> {
                 except,
             },
         )?;
+
         let Some(&nth) = chain(&scans).last() else {
             return Ok(None);
         };
+
         let Scan {
             state: Ok(last),
             len,
@@ -88,6 +90,7 @@ impl<D: Disk> Repair<D> {
         else {
             return Ok(None);
         };
+
         let later: Vec<SegmentHeader> = scans[nth + 1..]
             .iter()
             .filter_map(|scan| Some(scan.state.as_ref().ok()?.header))
@@ -99,6 +102,7 @@ impl<D: Disk> Repair<D> {
         {
             return Ok(None);
         }
+
         let path = dir.join(last.header.file_name());
         Self::hole_after(disk, &path, last, *len, later.first())
             .map_err(|source| OpenError::Io { file: path, source })
@@ -123,6 +127,7 @@ impl<D: Disk> Repair<D> {
         let previous = EntryId::new(term, up_to.previous().unwrap_or_default());
         let file = disk.open(path)?;
         let len = footer::read(&*file, len, header)?.map_or(len, |(footer_at, _)| footer_at);
+
         // Entries that the next segment truncated no longer exist on any replica.
         let is_later = |entry: &EntryHeader| {
             entry.group == header.group
@@ -141,6 +146,7 @@ impl<D: Disk> Repair<D> {
                 if lost_files > 0 && sound.is_snapshot {
                     return Ok(None);
                 }
+
                 (
                     next.previous,
                     next.base_position.since(header.base_position),
@@ -150,6 +156,7 @@ impl<D: Disk> Repair<D> {
             }
             (None, _) => return Ok(None),
         };
+
         let lost = next
             .filter(|_| headers_bytes > 0)
             .into_iter()
@@ -159,6 +166,7 @@ impl<D: Disk> Repair<D> {
             .collect();
         let path = path.to_path_buf();
         let lacks = EntryRange { previous, last };
+
         Ok(Some(Self {
             disk,
             path,
@@ -188,6 +196,7 @@ impl<D: Disk> Repair<D> {
         let Some(last) = self.check(entries) else {
             return Ok(Patched::Missing(self.missing));
         };
+
         let aside = temporary_path(&self.path);
         let failed = |source| InstallError::Io {
             file: aside.clone(),
@@ -196,9 +205,11 @@ impl<D: Disk> Repair<D> {
         if self.at == self.hole.start {
             self.copy_intact_parts(&aside).map_err(failed)?;
         }
+
         let file = self.disk.open(&aside).map_err(failed)?;
         file.write_at(&[IoSlice::new(entries)], self.at)
             .map_err(failed)?;
+
         if last == self.missing.last {
             // A file that was corrupt only in the page cache would truncate the log after a power cut. Opening the log
             // removes any that remain.
@@ -207,6 +218,7 @@ impl<D: Disk> Repair<D> {
             }
             return swap_in(&self.disk, &*file, &self.path).map(|()| Patched::Complete);
         }
+
         (self.missing.previous, self.at) = (last, self.at + entries.len() as u64);
         Ok(Patched::Missing(self.missing))
     }
@@ -224,14 +236,17 @@ impl<D: Disk> Repair<D> {
             let follows = header.group == self.group
                 && header.id.index == last.index.next()
                 && header.id.term >= last.term;
+
             // A snapshot must have its own segments.
             let is_misplaced = header.kind == EntryKind::Snapshot && self.headers_bytes > 0;
             if !follows || is_misplaced || is_compacted(&header, &entry[HEADER_BYTES..]) {
                 return None;
             }
+
             rest = after;
             last = header.id;
         }
+
         let fills =
             room_left <= self.headers_bytes && room_left.is_multiple_of(SEGMENT_HEADER_BYTES);
         (last.index < self.missing.last.index || last == self.missing.last && fills).then_some(last)
@@ -243,6 +258,7 @@ impl<D: Disk> Repair<D> {
         let damaged = self.disk.open(&self.path)?;
         let copy = create_replacing(&self.disk, aside)?;
         copy.reserve(0, whole_pages(self.hole.end.max(self.kept_up_to)))?;
+
         for Range { start: mut at, end } in [0..self.hole.start, self.hole.end..self.kept_up_to] {
             let mut reader = Reader::new(&*damaged, end);
             while at < end {
@@ -251,6 +267,7 @@ impl<D: Disk> Repair<D> {
                 at += count;
             }
         }
+
         Ok(())
     }
 }
@@ -281,16 +298,19 @@ pub fn salvage<D: Disk>(
         else {
             continue;
         };
+
         let mut reader = Reader::new(&*file, len);
         let is_first = |entry: &EntryHeader| entry.id.index == range.previous.index.next();
         let Some((from, _)) = find_frame(&mut reader, header.entries_at(), is_first)? else {
             break;
         };
+
         // One file holds only one history. The requester verifies the entries in between.
         let Some((at, last)) = find_frame(&mut reader, from, |entry| entry.id == range.last)?
         else {
             break;
         };
+
         let bytes = at + last.entry_bytes() - from;
         return Ok(if bytes <= bytes_max {
             reader.bytes(from, bytes)?.map(Bytes::copy_from_slice)
@@ -298,6 +318,7 @@ pub fn salvage<D: Disk>(
             None
         });
     }
+
     Ok(None)
 }
 
@@ -319,6 +340,7 @@ pub fn discard<D: Disk>(
             .take(NEW_LOG_DIRS)
             .map(|dir| disk.hold_dir(dir))
             .collect::<io::Result<Vec<_>>>()?;
+
         let sequences: Vec<u64> = disk
             .list(dir)?
             .iter()
@@ -327,6 +349,7 @@ pub fn discard<D: Disk>(
         sequences
             .iter()
             .try_for_each(|sequence| disk.remove(&dir.join(file_name(*sequence))))?;
+
         let header = SegmentHeader {
             group,
             sequence: sequences.last().map_or(1, |last| last + 1),
@@ -340,14 +363,17 @@ pub fn discard<D: Disk>(
         };
         let path = dir.join(header.file_name());
         let file = create_replacing(disk, &temporary_path(&path))?;
+
         file.reserve(0, whole_pages(SEGMENT_HEADER_BYTES))?;
         file.write_at(&[IoSlice::new(&header.encode())], 0)?;
         Ok((file, path, held))
     };
+
     let (file, path, _held) = begin().map_err(|source| InstallError::Io {
         file: dir.to_path_buf(),
         source,
     })?;
+
     // The parent directories may be new too. Fsync them first, because a startup that finds the segment assumes they
     // are durable.
     dir.ancestors()
@@ -358,6 +384,7 @@ pub fn discard<D: Disk>(
             file: path.clone(),
             source,
         })?;
+
     swap_in(disk, &*file, &path)
 }
 
@@ -379,6 +406,7 @@ fn find_frame<F: DiskFile>(
             None => at += 1,
         }
     }
+
     Ok(None)
 }
 
@@ -407,6 +435,7 @@ fn swap_in<D: Disk>(disk: &D, file: &D::File, path: &Path) -> Result<(), Install
         file: path.to_path_buf(),
         source,
     };
+
     let dir = path.parent().unwrap_or(path);
     let _held = disk.hold_dir(dir).map_err(failed)?;
     file.sync_data().map_err(not_synced)?;

@@ -44,6 +44,7 @@ impl SpaceDemand {
             _ => None,
         };
         let bytes = entry.header.entry_bytes();
+
         Self {
             bytes,
             largest: bytes,
@@ -116,6 +117,7 @@ impl<D: Disk> Log<D> {
         if lacking != Shortfall::ActiveTooShort && self.creating_blank {
             return SpaceStatus::Allocating;
         }
+
         self.begin_allocation(lacking, demand)
             .map_or(SpaceStatus::Unknown, |work| {
                 SpaceStatus::NeedsAllocation(Allocation::new(work))
@@ -140,6 +142,7 @@ impl<D: Disk> Log<D> {
         let fits_one = !is_spread
             && !demand.may_start_segment
             && self.next_entries_at() + demand.bytes <= segment_bytes;
+
         fits_one || !self.may_roll(demand)
     }
 
@@ -155,6 +158,7 @@ impl<D: Disk> Log<D> {
                 .needs(self.next_entries_at(), true, segment_bytes)
                 .max(step),
         );
+
         Some(match lacking {
             Shortfall::ActiveTooShort => {
                 let active = self.segments.last()?;
@@ -165,6 +169,7 @@ impl<D: Disk> Log<D> {
                 let file = self.files.get(sequence).ok()?;
                 let idle = || FillProgress::new(sequence, allocated, allocated);
                 let progress = Arc::clone(self.filling.get_or_insert_with(idle));
+
                 AllocationWork::Reserve {
                     file,
                     progress,
@@ -200,6 +205,7 @@ impl<D: Disk> Log<D> {
                 return Some(Shortfall::ActiveTooShort);
             }
         }
+
         match self.blank {
             _ if !self.may_roll(demand) => None,
             None => Some(Shortfall::NoBlankFile),
@@ -217,6 +223,7 @@ impl<D: Disk> Log<D> {
         let Some(active) = self.segments.last().filter(|_| !self.sealed) else {
             return true;
         };
+
         let is_late = demand.times.is_some_and(|(first, last)| {
             exceeds_segment_ms(
                 active.index.time_first().or(Some(first)),

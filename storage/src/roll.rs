@@ -42,9 +42,11 @@ impl<D: Disk> Log<D> {
             !self.sealed
                 && (active.is_empty() || active.end + bytes <= segment_bytes && !too_late && placed)
         });
+
         if fits {
             return Ok(());
         }
+
         // Replace an empty sealed segment, which is useless.
         let used = self
             .segments
@@ -55,6 +57,7 @@ impl<D: Disk> Log<D> {
         } else {
             self.segments.len().saturating_sub(1)
         };
+
         self.open_segment(keep, self.last(), self.next_offset())
     }
 
@@ -71,13 +74,16 @@ impl<D: Disk> Log<D> {
             "the log of group {} was opened for reading only",
             self.group
         );
+
         self.write_tail()?;
         self.tail = None;
         *self.has_consumers.get_mut() = false;
+
         let first_ever = self.segments.is_empty();
         if first_ever && self.blank.is_none() {
             self.files.disk.create_dir_all(&self.files.dir)?;
         }
+
         let depth = if first_ever { NEW_LOG_DIRS } else { 1 };
         let hold = |dir: &Path| Ok((dir.to_path_buf(), self.files.disk.hold_dir(dir)?));
         let dirs = self
@@ -87,16 +93,19 @@ impl<D: Disk> Log<D> {
             .take(depth)
             .map(hold)
             .collect::<io::Result<Vec<_>>>()?;
+
         let BlankFile {
             sequence,
             bytes: allocated,
         } = self.blank_file()?;
+
         // If no segment is kept, the new one starts the log, which voids any older files that survive a power cut.
         let start = if keep == 0 {
             SegmentStart::Begins
         } else {
             SegmentStart::Continues
         };
+
         let base_position = self.written_position();
         let before = keep
             .checked_sub(1)
@@ -109,6 +118,7 @@ impl<D: Disk> Log<D> {
             .memberships
             .before(previous.index.next())
             .map(|payload| encode_membership(payload));
+
         let header = SegmentHeader {
             group: self.group,
             sequence,
@@ -126,6 +136,7 @@ impl<D: Disk> Log<D> {
                 self.blank = None;
             }
         })?;
+
         self.blank = None;
         let head = [header.encode(), membership.unwrap_or_default()];
         if let Err(error) = file.write_at(&[IoSlice::new(&head.concat())], 0) {
@@ -141,17 +152,21 @@ impl<D: Disk> Log<D> {
                 }
                 (None, None) => {}
             }
+
             return Err(error);
         }
+
         if let Some(progress) = self.filling.take() {
             progress.abandon();
         }
+
         let position = header.base_position + entries_at;
         let dead = self
             .segments
             .drain(keep..)
             .map(|segment| (segment.header.sequence, position));
         self.durability.dead.extend(dead);
+
         if let Some(owed) = self.pending_segment.take() {
             self.durability
                 .dead
@@ -160,6 +175,7 @@ impl<D: Disk> Log<D> {
                 self.durability.marks.push_back((position, previous));
             }
         }
+
         // Most logs have only one segment, so do not over-allocate.
         self.segments.reserve_exact(usize::from(first_ever));
         self.segments.push(Segment {
@@ -174,6 +190,7 @@ impl<D: Disk> Log<D> {
             is_snapshot: false,
             has_footer: false,
         });
+
         self.sealed = false;
         self.durability.note_written(&file, position);
         self.durability.note_names(dirs, position);
@@ -239,15 +256,18 @@ impl<D: Disk> Log<D> {
         if self.sealed || active.allocated >= self.options.segment_bytes {
             return None;
         }
+
         let up_to = next_length(active.allocated, 0, self.options.segment_bytes);
         // Start when half a step is left, which gives the filler enough time at any rate that the disk sustains.
         if active.allocated - active.end > (up_to - active.allocated) / 2 {
             return None;
         }
+
         let sequence = active.header.sequence;
         let file = self.files.get(sequence).ok()?;
         let progress = FillProgress::new(sequence, active.allocated, up_to);
         self.filling = Some(Arc::clone(&progress));
+
         Some(Allocation::new(AllocationWork::Grow {
             file,
             progress,
@@ -289,6 +309,7 @@ impl<D: Disk> Log<D> {
         if self.blank.is_some() || is_first && !holds_records && active.end < busy_from {
             return None;
         }
+
         // Startup checks that the file is blank, which needs no disk read if the space is only reserved.
         let made = if is_first && active.end < busy_from {
             AllocationMode::Reserved
@@ -331,11 +352,13 @@ impl<D: Disk> Log<D> {
 
     fn blank_created(&mut self, blank: BlankFile, result: io::Result<()>) {
         self.creating_blank = false;
+
         // Use the file only if no later one was created meanwhile, even one that has since left the log. Otherwise:
         // 1. While file 2 is being created, the log is reset into segment 3.
         // 2. It is reset again without disk space, so its next segment is pending.
         // 3. That segment uses file 2, and a startup that still finds 3 starts the log there.
         let is_latest = blank.sequence + 1 == self.next_sequence;
+
         match result {
             Ok(()) if is_latest => self.blank = Some(blank),
             // A later file has superseded this one. If the removal fails, the next startup repeats it.
@@ -353,9 +376,11 @@ impl<D: Disk> Log<D> {
         else {
             return;
         };
+
         if let Some(active) = self.segments.last_mut() {
             active.allocated = active.allocated.max(filling.filled_hint());
         }
+
         // Two references are ours and the finished job's. A third belongs to a job that is still running.
         if Arc::strong_count(progress) > 2 {
             self.filling = Some(filling);
@@ -405,9 +430,11 @@ pub(crate) fn grow<D: Disk>(
     if let Some(progress) = filling {
         active.allocated = active.allocated.max(progress.filled_hint());
     }
+
     if needed <= active.allocated {
         return Ok(());
     }
+
     // Take the lock only now, because it waits for the filler's current chunk.
     if let Some(progress) = filling {
         active.allocated = active.allocated.max(progress.filled());
@@ -420,6 +447,7 @@ pub(crate) fn grow<D: Disk>(
             return Ok(());
         }
     }
+
     let file = files.get(active.header.sequence)?;
     let wanted = next_length(active.allocated, needed, cap);
     let made = match file.reserve(active.allocated, wanted) {
@@ -432,6 +460,7 @@ pub(crate) fn grow<D: Disk>(
         }
         Err(error) => return Err(error),
     };
+
     active.allocated = made;
     Ok(())
 }

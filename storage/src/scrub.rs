@@ -87,6 +87,7 @@ impl<D: Disk> Scrub<D> {
                 ..Scrubbed::default()
             });
         };
+
         let path = self.group_dir(group).join(file_name(sequence));
         let (bytes, ended) = match self
             .disk
@@ -97,6 +98,7 @@ impl<D: Disk> Scrub<D> {
             // The file was just removed or is unreadable. The log decides whether data is missing.
             Err(_) => (0, Ended::At(at)),
         };
+
         let (place, suspect) = match ended {
             Ended::Not { next } => (ScrubPoint { sequence, at: next }, None),
             Ended::At(at) => (
@@ -111,6 +113,7 @@ impl<D: Disk> Scrub<D> {
                 }),
             ),
         };
+
         self.place = place;
         Ok(Scrubbed {
             bytes,
@@ -130,6 +133,7 @@ impl<D: Disk> Scrub<D> {
             groups.sort_unstable();
             self.groups = Some(groups.into());
         }
+
         while let Some(group) = self
             .groups
             .as_ref()
@@ -146,9 +150,11 @@ impl<D: Disk> Scrub<D> {
                 };
                 return Ok(Some((group, ScrubPoint { sequence, at })));
             }
+
             self.place = ScrubPoint::default();
             self.groups.as_mut().and_then(VecDeque::pop_front);
         }
+
         self.groups = None;
         Ok(None)
     }
@@ -179,6 +185,7 @@ fn check_frames<F: DiskFile>(file: &F, at: u64, bytes_max: u64) -> io::Result<(u
     if at >= end {
         return Ok((0, Ended::At(at)));
     }
+
     let bytes = file.read(at, end)?;
     let mut read = end - at;
     let mut place = 0;
@@ -188,6 +195,7 @@ fn check_frames<F: DiskFile>(file: &F, at: u64, bytes_max: u64) -> io::Result<(u
             Err(_) => return Ok((read, Ended::At(0))),
         }
     }
+
     loop {
         let rest = usize::try_from(place)
             .ok()
@@ -203,9 +211,11 @@ fn check_frames<F: DiskFile>(file: &F, at: u64, bytes_max: u64) -> io::Result<(u
             };
             return Ok((read, ended));
         }
+
         let Ok(header) = EntryHeader::decode(rest) else {
             return Ok((read, Ended::At(next)));
         };
+
         let entry_bytes = header.entry_bytes();
         let whole = usize::try_from(entry_bytes)
             .ok()
@@ -221,9 +231,11 @@ fn check_frames<F: DiskFile>(file: &F, at: u64, bytes_max: u64) -> io::Result<(u
             }
             None => false,
         };
+
         if !sound {
             return Ok((read, Ended::At(next)));
         }
+
         place += entry_bytes;
     }
 }
@@ -246,14 +258,17 @@ impl<D: Disk> Log<D> {
         let Some(nth) = self.segments.iter().position(found) else {
             return Ok(());
         };
+
         let segment = &self.segments[nth];
         if at >= segment.end {
             return Ok(());
         }
+
         let mut cursor = self.cursor_from(nth, segment.index.by_file_offset(at));
         if at < segment.header.entries_at() {
             cursor.segment_header()?;
         }
+
         while let Some(step) = cursor.next()? {
             if step.nth != nth {
                 break;
@@ -263,6 +278,7 @@ impl<D: Disk> Log<D> {
                 break;
             }
         }
+
         Ok(())
     }
 }

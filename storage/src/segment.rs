@@ -203,13 +203,16 @@ impl SegmentHeader {
                 range.clean_through.0,
                 range.tombstones_before.0,
             ];
+
             for (into, field) in rest[8..].chunks_exact_mut(8).zip(fields) {
                 into.copy_from_slice(&field.to_le_bytes());
             }
+
             let crc = crc32(&rest[4..]);
             rest[..4].copy_from_slice(&crc.to_le_bytes());
             bytes.extend_from_slice(&rest);
         }
+
         bytes
     }
 
@@ -220,6 +223,7 @@ impl SegmentHeader {
             (false, true) => RAW_WITH_MEMBERSHIP,
             (true, true) => SEGMENT_VERSION,
         };
+
         let mut bytes = [0; HEADER_BYTES];
         bytes[4..8].copy_from_slice(&MAGIC.to_le_bytes());
         bytes[8..10].copy_from_slice(&version.to_le_bytes());
@@ -234,6 +238,7 @@ impl SegmentHeader {
         bytes[40..48].copy_from_slice(&self.base_offset.0.to_le_bytes());
         bytes[48..56].copy_from_slice(&self.previous.term.0.to_le_bytes());
         bytes[56..64].copy_from_slice(&self.base_position.0.to_le_bytes());
+
         let crc = crc32(&bytes[4..]);
         bytes[..4].copy_from_slice(&crc.to_le_bytes());
         bytes
@@ -254,11 +259,13 @@ impl SegmentHeader {
         if magic != MAGIC {
             return Err(HeaderError::Magic { found: magic });
         }
+
         let stored = u32_at(bytes, 0);
         let computed = crc32(&bytes[4..]);
         if stored != computed {
             return Err(HeaderError::Crc { stored, computed });
         }
+
         let version = u16::from_le_bytes([bytes[8], bytes[9]]);
         let (is_compacted, has_membership) = match version {
             RAW_VERSION => (false, false),
@@ -272,6 +279,7 @@ impl SegmentHeader {
         } else {
             None
         };
+
         let start = match bytes[10] {
             0 => SegmentStart::Continues,
             1 => SegmentStart::Begins,
@@ -282,13 +290,16 @@ impl SegmentHeader {
             .previous()
             .ok_or(HeaderError::Range("base_index"))?;
         let base_offset = Offset(u64_at(bytes, 40));
+
         if base_offset.0 > i64::MAX as u64 {
             return Err(HeaderError::Range("base_offset"));
         }
+
         let base_position = Position(u64_at(bytes, 56));
         if base_position.0 > POSITION_MAX {
             return Err(HeaderError::Range("base_position"));
         }
+
         let header = Self {
             group: GroupId(u64_at(bytes, 16)),
             sequence: u64_at(bytes, 24),
@@ -300,6 +311,7 @@ impl SegmentHeader {
             has_membership,
             compacted,
         };
+
         header.membership(whole)?;
         match compacted {
             Some(range) if !range.fits(&header) => Err(HeaderError::Range("compacted range")),
@@ -317,6 +329,7 @@ impl SegmentHeader {
         if !self.has_membership {
             return Ok(None);
         }
+
         let [at, end] = [self.membership_at(), self.entries_at()].map(usize::try_from);
         let range = at.unwrap_or(usize::MAX)..end.unwrap_or(usize::MAX);
         let bytes = head.get(range).ok_or(HeaderError::Absent)?;
@@ -325,6 +338,7 @@ impl SegmentHeader {
         if stored != computed {
             return Err(HeaderError::Crc { stored, computed });
         }
+
         let length = usize::try_from(u32_at(bytes, 4)).unwrap_or(usize::MAX);
         bytes[8..]
             .get(..length)
@@ -357,6 +371,7 @@ impl CompactedRange {
         if stored != computed {
             return Err(HeaderError::Crc { stored, computed });
         }
+
         Ok(Self {
             last_sequence: u64_at(bytes, 8),
             up_to: Index(u64_at(bytes, 16)),
@@ -529,6 +544,7 @@ mod tests {
             clean_through: Index(88),
             tombstones_before: Offset(150),
         };
+
         SegmentHeader {
             compacted: Some(range),
             ..header()
@@ -544,6 +560,7 @@ mod tests {
             ..header()
         };
         assert_eq!(SegmentHeader::decode(&begins.encode()), Ok(begins));
+
         let whole = compacted().encode();
         assert_eq!(SegmentHeader::decode(&whole), Ok(compacted()));
         assert_eq!(
@@ -576,6 +593,7 @@ mod tests {
         assert_eq!(header.position(2128), Position(9000));
         assert_eq!(header.position(2028), Position(8900));
         assert_eq!(header.position(0), Position(6872));
+
         // After recompression, a segment may be larger than the range that it covers.
         let range = CompactedRange {
             end: 6000,
@@ -600,6 +618,7 @@ mod tests {
             };
             [header.encode(), encode_membership(b"1, 2 and 4")].concat()
         });
+
         for whole in [header().encode(), compacted().encode()]
             .into_iter()
             .chain(voted)

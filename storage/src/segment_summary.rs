@@ -60,6 +60,7 @@ impl ProducerEntries {
         if let Some((_, after)) = self.recent.back_mut() {
             after.get_or_insert_with(|| entry.clone());
         }
+
         if marker.serial != Serial::NONE {
             self.last_numbered = Some(entry.clone());
         }
@@ -104,9 +105,11 @@ impl SummaryBuilder {
         let batch = is_batch
             .then(|| BatchHeader::decode(&payload).ok())
             .flatten();
+
         if is_batch && !batch.is_some_and(|batch| batch.attributes.is_control()) {
             payload.truncate(batch::HEADER_BYTES);
         }
+
         let entry = (header, Bytes::from(payload));
         if self.last.is_none()
             || !matches!(
@@ -116,6 +119,7 @@ impl SummaryBuilder {
         {
             self.kept.push(entry.clone());
         }
+
         if let Some(
             batch @ BatchHeader {
                 producer: Some(stamp),
@@ -135,6 +139,7 @@ impl SummaryBuilder {
                 Some(Err(_)) => self.kept.push(entry.clone()),
             }
         }
+
         self.last = Some(entry);
     }
 
@@ -183,6 +188,7 @@ mod tests {
             } else {
                 Outcome::Commit
             };
+
             marker::build(
                 Producer { id, epoch },
                 Marker {
@@ -206,6 +212,7 @@ mod tests {
                 .expect("small");
             builder.build()
         };
+
         let id = EntryId::new(Term(1), Index(index));
         let base_offset = Offset(index);
         let header = EntryHeader {
@@ -216,6 +223,7 @@ mod tests {
             record_count: 1,
             payload_bytes: 0,
         };
+
         (header, payload)
     }
 
@@ -245,6 +253,7 @@ mod tests {
                 aborted.push((first, header.base_offset));
             }
         }
+
         (open, aborted)
     }
 
@@ -252,12 +261,14 @@ mod tests {
     fn summaries_give_the_same_open_and_aborted_transactions_as_the_log() {
         let log: Vec<Entry> = (1..=900).map(entry).collect();
         assert!(transactions(&log).1.len() > 20 && summary(&log).len() < log.len() / 3);
+
         for segment in [1, 2, 7, 30, 111, 450] {
             let mut replayed = Vec::new();
             for (nth, entries) in log.chunks(segment).enumerate() {
                 // A footer combines the scan of a segment's start with the summary that was collected for the rest.
                 let (scanned, drafted) = entries.split_at(entries.len() / 3);
                 replayed.extend(summary(&[scanned, &summary(drafted)].concat()));
+
                 let end = nth * segment + entries.len();
                 if segment > 2 || end % 50 == 0 {
                     assert_eq!(

@@ -32,6 +32,7 @@ impl<D: Disk> Log<D> {
             previous: self.start.0,
             last: EntryId::new(self.term_at(index)?, index),
         };
+
         let named = sealed
             .iter()
             .filter(|segment| !segment.is_empty())
@@ -53,6 +54,7 @@ impl<D: Disk> Log<D> {
             .map(|nth| &self.segments[nth]);
         let found = found.filter(|found| name(found.header, found.end) == segment)?;
         let file = self.files.get(found.header.sequence).ok()?;
+
         Some(DeferredRead(Box::new(move || {
             let mut chunk =
                 vec![0; usize::try_from(segment.bytes.saturating_sub(at).min(bytes_max)).ok()?];
@@ -96,6 +98,7 @@ impl<D: Disk> Staging<D> {
             file: partial.clone(),
             source,
         };
+
         if let Ok(file) = self.disk.open(&whole) {
             // Verify again, because the file may have been staged long ago.
             if matches!(self.verify(&file, segment), Ok(Some(_))) {
@@ -103,11 +106,13 @@ impl<D: Disk> Staging<D> {
             }
             self.disk.remove(&whole).map_err(failed)?;
         }
+
         let file = self
             .disk
             .open(&partial)
             .or_else(|_| self.disk.create(&partial))
             .map_err(failed)?;
+
         let mut stored = file.len().map_err(failed)?;
         if at == stored && at + chunk.len() as u64 <= segment.bytes {
             stored += chunk.len() as u64;
@@ -118,18 +123,21 @@ impl<D: Disk> Staging<D> {
                 self.sync(&file, &partial)?;
             }
         }
+
         if stored < segment.bytes {
             return Ok(stored);
         }
         let Some(scanned) = self.verify(&file, segment).map_err(failed)? else {
             return self.disk.remove(&partial).map(|()| 0).map_err(failed);
         };
+
         // Pad to whole pages, because any other length signals a footer.
         if scanned.header.compacted.is_none() {
             file.reserve(stored, whole_pages(stored)).map_err(failed)?;
         }
         self.sync(&file, &partial)?;
         self.disk.rename(&partial, &whole).map_err(failed)?;
+
         if self.group != GroupId::COORDINATOR {
             // Best effort: without a footer, the segment is just scanned again.
             drop(footer::append(&*file, &scanned));
@@ -153,12 +161,14 @@ impl<D: Disk> Staging<D> {
             file: self.dir.clone(),
             source,
         };
+
         // The log's directory may itself be new.
         let dirs = || self.dir.ancestors().take(crate::roll::NEW_LOG_DIRS);
         let _held = dirs()
             .map(|dir| self.disk.hold_dir(dir))
             .collect::<io::Result<Vec<_>>>()
             .map_err(failed)?;
+
         let old = recover(
             &self.disk,
             &self.dir,
@@ -173,6 +183,7 @@ impl<D: Disk> Staging<D> {
         let mut position = old.segments.last().map_or(floor, Segment::written_position);
         let mut last = range.previous;
         let mut renames = Vec::new();
+
         for (sequence, listed) in (old.next_sequence..).zip(manifest.chunks_exact(24)) {
             let segment = SealedSegment {
                 first: Index(u64_at(listed, 0)),
@@ -188,6 +199,7 @@ impl<D: Disk> Staging<D> {
             };
             let scanned =
                 rebase(&*file, segment.bytes, (sequence, position, start)).map_err(failed)?;
+
             self.sync(&file, &path)?;
             let term = scanned
                 .terms
@@ -199,10 +211,12 @@ impl<D: Disk> Staging<D> {
             position = scanned.header.position(scanned.end);
             renames.push((path, self.dir.join(scanned.header.file_name())));
         }
+
         let (first, later) = renames
             .split_first()
             .filter(|_| last == range.last)
             .ok_or_else(|| failed(misfit()))?;
+
         for step in [later, std::slice::from_ref(first)] {
             step.iter()
                 .try_for_each(|(from, to)| self.disk.rename(from, to))
@@ -214,6 +228,7 @@ impl<D: Disk> Staging<D> {
                     source,
                 })?;
         }
+
         Ok(position)
     }
 
@@ -236,6 +251,7 @@ impl<D: Disk> Staging<D> {
         let Some(header) = read_header(file, segment.bytes)?.filter(is_it) else {
             return Ok(None);
         };
+
         let mut outliner = SummaryBuilder::default();
         let scanned = scan_entries(
             &mut Reader::new(file, segment.bytes),
@@ -243,6 +259,7 @@ impl<D: Disk> Staging<D> {
             None,
             |frame| outliner.note(frame),
         )?;
+
         Ok((scanned.end == segment.bytes).then(|| Scanned {
             summary: outliner.finish(),
             ..scanned
@@ -309,6 +326,7 @@ fn rebase<F: DiskFile>(
         compacted: old.compacted.map(moved),
         ..old
     };
+
     let scanned = match footer::read(file, file.len()?, old)? {
         Some((at, told)) => {
             let scanned = Scanned { header, ..told };
@@ -317,6 +335,7 @@ fn rebase<F: DiskFile>(
         }
         None => scan_entries(&mut Reader::new(file, bytes), header, None, |_| {})?,
     };
+
     file.write_at(&[IoSlice::new(&header.encode())], 0)?;
     Ok(scanned)
 }
@@ -343,10 +362,12 @@ fn name(header: SegmentHeader, bytes: u64) -> SealedSegment {
     })
     .into_iter()
     .chain(bytes.to_le_bytes());
+
     // FNV-1a.
     let tag = hashed.fold(0xcbf2_9ce4_8422_2325, |hash, byte| {
         (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3)
     });
+
     SealedSegment {
         first: header.base_index(),
         bytes,

@@ -230,6 +230,7 @@ impl SimDisk {
             shared.counters.opens += 1;
             shared.open += 1;
         }
+
         Arc::new(SimFile {
             path: path.to_path_buf(),
             bytes,
@@ -300,6 +301,7 @@ impl Disk for SimDisk {
             .lock()
             .holds
             .retain(|(_, held)| held.strong_count() > 0);
+
         let held = Arc::new(());
         self.shared
             .lock()
@@ -356,6 +358,7 @@ impl SimFile {
         {
             return Err(self.error(io::ErrorKind::StorageFull, "no space left"));
         }
+
         shared.used += more;
         Ok(())
     }
@@ -377,6 +380,7 @@ impl DiskFile for SimFile {
         let mut keep = self.shared.lock().next_write_keeps.take();
         let mut bytes = self.bytes.lock();
         self.charge_space(&bytes, at + total)?;
+
         let mut at = at;
         for part in parts {
             let kept = keep.map_or(part.len(), |keep| {
@@ -389,9 +393,11 @@ impl DiskFile for SimFile {
                 break;
             }
         }
+
         if keep.is_some() {
             return Err(self.error(io::ErrorKind::Other, "the write failed half-way"));
         }
+
         let mut shared = self.shared.lock();
         shared.counters.writes += 1;
         shared.counters.bytes_written += total;
@@ -407,6 +413,7 @@ impl DiskFile for SimFile {
             (at..at + Self::BLOCK_BYTES).contains(&new_from),
             "a direct write repeats less than a block"
         );
+
         let mut blocks: Vec<u8> = parts.iter().flat_map(|part| part.iter().copied()).collect();
         let block_bytes = usize::try_from(Self::BLOCK_BYTES).map_err(io::Error::other)?;
         blocks.resize(blocks.len().next_multiple_of(block_bytes), 0);
@@ -438,15 +445,18 @@ impl DiskFile for SimFile {
         let mut bytes = self.bytes.lock();
         let mut shared = self.shared.lock();
         shared.counters.file_syncs += 1;
+
         if self.sync_failed.load(Ordering::Relaxed) {
             return Err(self.error(io::ErrorKind::Other, "an earlier sync of this file failed"));
         }
+
         if shared.syncs_to_fail > 0 {
             shared.syncs_to_fail -= 1;
             self.sync_failed.store(true, Ordering::Relaxed);
             bytes.forget_unsynced();
             return Err(self.error(io::ErrorKind::Other, "the sync failed"));
         }
+
         bytes.sync();
         Ok(())
     }

@@ -57,10 +57,12 @@ pub fn repair_with_snapshot<D: Disk>(
     let Some(damaged) = find_damaged(disk, dir, group, committed)? else {
         return Ok(None);
     };
+
     let failed = |file: &Path| {
         let file = file.to_path_buf();
         move |source| OpenError::Io { file, source }
     };
+
     match damaged {
         RedundantDamage::Before { snapshot } => {
             let file = dir.join(snapshot.file_name());
@@ -86,6 +88,7 @@ pub fn repair_with_snapshot<D: Disk>(
                 clean_through: Index::ZERO,
                 tombstones_before: Offset::ZERO,
             };
+
             let header = SegmentHeader {
                 group,
                 sequence,
@@ -98,6 +101,7 @@ pub fn repair_with_snapshot<D: Disk>(
                 has_membership: next.has_membership,
                 compacted: Some(range),
             };
+
             replace_with_gaps(disk, &file, header, membership.as_deref(), next.previous)
                 .map_err(failed(&file))?;
             Ok(Some(SnapshotRepair::Snapshot(file)))
@@ -139,6 +143,7 @@ fn replace_with_gaps<D: Disk>(
         entries.extend_from_slice(&gap.encode(&[]));
         index = index.next();
     }
+
     let made = temporary_path(name);
     let file = create_replacing(disk, &made)?;
     let head = [
@@ -148,6 +153,7 @@ fn replace_with_gaps<D: Disk>(
     .concat();
     file.write_at(&[IoSlice::new(&head), IoSlice::new(&entries)], 0)?;
     file.sync_data()?;
+
     let dir = name.parent().unwrap_or(name);
     let _held = disk.hold_dir(dir)?;
     disk.rename(&made, name)?;

@@ -236,6 +236,7 @@ impl<D: Disk> StateFile<D> {
         if content.recovery.created {
             disk.create_dir_all(dir).map_err(failed)?;
         }
+
         let mut journal = SlotFile::after(&content, disk.clone(), dir.to_path_buf(), shard);
         let slot_file::Content {
             groups,
@@ -249,10 +250,12 @@ impl<D: Disk> StateFile<D> {
             .map(|(group, state)| StateChange::State(*group, *state));
         let states = states.chain(stale.iter().copied().map(StateChange::Removed));
         let states: Vec<StateChange> = states.chain(deletions_record(followed)).collect();
+
         // The data may have come from the page cache, either unsynced or marked clean by a failed fsync. Rewrite and
         // fsync it before it is acted on.
         journal.begin_rewrite(states).run().map_err(failed)?;
         journal.end_rewrite();
+
         for dir in dir
             .ancestors()
             .skip(1)
@@ -260,6 +263,7 @@ impl<D: Disk> StateFile<D> {
         {
             disk.sync_dir(dir).map_err(failed)?;
         }
+
         let last_vital = journal.last_sequence();
         let known = groups
             .iter()
@@ -267,6 +271,7 @@ impl<D: Disk> StateFile<D> {
         let known = known.map(|(group, state)| (*group, state.floor));
         let floors =
             Floors::begin(disk, dir, journal.known_synced(), known, stale).map_err(failed)?;
+
         Ok(Self {
             slot_file: journal,
             floors,
@@ -297,10 +302,12 @@ impl<D: Disk> StateFile<D> {
             generation,
             recorded,
         } = replacement;
+
         let found = floors::read(&disk, dir).map_err(|source| StateError::Io {
             file: dir.to_path_buf(),
             source,
         })?;
+
         let mut stale = BTreeSet::new();
         for (group, floor) in found.floors {
             match groups.get_mut(&group) {
@@ -319,6 +326,7 @@ impl<D: Disk> StateFile<D> {
                 None => drop(stale.insert(group)),
             }
         }
+
         let generation = found
             .state_synced
             .map_or(generation, |(last, _)| last.max(generation));
@@ -326,6 +334,7 @@ impl<D: Disk> StateFile<D> {
             created: true,
             ..StateRecovery::default()
         };
+
         Self::begin(
             disk,
             dir,
@@ -454,6 +463,7 @@ impl<D: Disk> StateFile<D> {
              once per term",
             before.term
         );
+
         state.hard_state = hard_state;
         self.due.insert(group);
     }
@@ -550,15 +560,18 @@ impl<D: Disk> StateFile<D> {
         if self.slot_file.is_being_rewritten() || !self.is_due(lazy) {
             return Ok(None);
         }
+
         let mut writing = self.due.clone();
         if lazy == LazyWrites::Flush {
             writing.extend(&self.lazily_due);
         }
+
         let mut bodies = self.bodies(&writing);
         bodies.extend(deletions_record(self.deletions_through).filter(|_| self.deletions_due));
         if bodies.is_empty() {
             bodies.push(StateChange::Mark);
         }
+
         let file = self.slot_file.append(&bodies)?;
         let hard_states = self
             .due
@@ -568,9 +581,11 @@ impl<D: Disk> StateFile<D> {
         if !self.due.is_empty() || self.deletions_due {
             self.last_critical_record = self.slot_file.last_sequence();
         }
+
         self.due.clear();
         self.deletions_due = false;
         self.lazily_due.retain(|group| !writing.contains(group));
+
         let written = self.slot_file.written();
         let work = if self
             .slot_file
@@ -589,6 +604,7 @@ impl<D: Disk> StateFile<D> {
         } else {
             StateWork::Sync(file)
         };
+
         Ok(Some(StateTicket {
             work,
             written,

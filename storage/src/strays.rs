@@ -33,21 +33,25 @@ pub fn quarantine_strays<D: Disk>(
             }
             opened => opened?,
         };
+
         match SegmentHeader::decode(&file.read(0, file.len()?.min(HEAD_BYTES_MAX))?) {
             Ok(header) if header.group == group => has_own = true,
             Ok(_) => foreign.push(name),
             Err(_) => {}
         }
     }
+
     if has_own {
         strays.append(&mut foreign);
     }
+
     let mut moved = Vec::new();
     for name in strays {
         let aside = dir.with_added_extension(format!("{name}.stray"));
         disk.rename(&dir.join(name), &aside)?;
         moved.push(aside);
     }
+
     dir.ancestors()
         .take(2)
         .try_for_each(|dir| disk.sync_dir(dir))?;

@@ -35,10 +35,12 @@ impl SummaryDrafts {
         if segment.end < UNDRAFTED_BYTES.min(segment_bytes / 16) || header.kind == EntryKind::Gap {
             return;
         }
+
         let sequence = segment.header.sequence;
         let at = segment.end;
         let goes_on =
             |draft: &Draft| draft.ends_with(segment) && draft.builder.count() < DRAFT_COUNT_MAX;
+
         if !self.0.last().is_some_and(goes_on) {
             self.0.retain(|draft| {
                 draft.sequence < sequence && sequence - draft.sequence < DRAFTS_MAX
@@ -50,6 +52,7 @@ impl SummaryDrafts {
                 builder: SummaryBuilder::default(),
             });
         }
+
         if let Some(draft) = self.0.last_mut() {
             draft.builder.note_entry(header, payload);
             draft.up_to += header.entry_bytes();

@@ -125,6 +125,7 @@ impl<D: Disk> SyncSet<D> {
                 file: Arc::clone(&it.file),
                 ..*it
             }));
+
         for dir in &ticket.dirs {
             if !self.dirs.contains(dir) {
                 self.dirs.insert(dir.clone());
@@ -170,6 +171,7 @@ impl<D: Disk> SyncSet<D> {
         if self.is_empty() {
             return Vec::new();
         }
+
         let count = self.len();
         let has_direct_writes = || self.files.iter().any(UnsyncedFile::is_direct);
         let is_one_call =
@@ -186,6 +188,7 @@ impl<D: Disk> SyncSet<D> {
             })
             .collect();
         let width = split.len();
+
         split[width - 1].evictable = self.evictable;
         split[self.files.len() % width].journal = self.journal;
         for (nth, file) in self.files.into_iter().enumerate() {
@@ -197,6 +200,7 @@ impl<D: Disk> SyncSet<D> {
         for (nth, rewrite) in self.rewrites.into_iter().enumerate() {
             split[nth % width].rewrites.push(rewrite);
         }
+
         split
     }
 
@@ -231,6 +235,7 @@ impl<D: Disk> SyncPart<D> {
                 it.file.start_write_back();
             }
         }
+
         self.journal.iter().try_for_each(|write| write.run())?;
         sync_files(&self.disk, &self.files, &self.dirs)?;
         for unread in self.evictable.iter() {
@@ -277,6 +282,7 @@ fn sync_each<D: Disk>(
         some.iter()
             .try_for_each(|unsynced| unsynced.file.sync_data())?;
     }
+
     for dir in dirs {
         disk.sync_dir(dir)?;
     }

@@ -124,6 +124,7 @@ impl<F: DiskFile> LogTail<F> {
             chunks: VecDeque::new(),
             direct_bytes_min: u64::MAX,
         };
+
         Self {
             sequence,
             budget,
@@ -148,6 +149,7 @@ impl<F: DiskFile> LogTail<F> {
         {
             unwritten.file = Some(Arc::clone(file));
         }
+
         unwritten.direct_bytes_min = direct_bytes_min;
         for chunk in chunks {
             assert!(
@@ -210,6 +212,7 @@ impl<F: DiskFile> LogTail<F> {
         let (Some(file), Some(first)) = (unwritten.file.clone(), unwritten.chunks.front()) else {
             return Ok(());
         };
+
         let at = first.at;
         let bytes = unwritten.bytes();
         let is_direct = may_block && bytes >= unwritten.direct_bytes_min;
@@ -218,6 +221,7 @@ impl<F: DiskFile> LogTail<F> {
             .iter()
             .map(|chunk| chunk.bytes.clone())
             .collect();
+
         drop(unwritten);
 
         let before = last_block.take().filter(|block| block.end() == at);
@@ -263,6 +267,7 @@ fn write_direct<F: DiskFile>(
     if start >= end {
         return Ok(None);
     }
+
     let mut parts = slices(before.iter().map(|block| &block.bytes).chain(chunks));
     let mut parts = &mut parts[..];
     if start > at {
@@ -270,14 +275,17 @@ fn write_direct<F: DiskFile>(
         file.write_at(&[IoSlice::new(&head)], at)?;
         IoSlice::advance_slices(&mut parts, head.len());
     }
+
     if !file.write_direct(parts, start, at.max(start))? {
         return Ok(None);
     }
+
     let last = end - end % F::BLOCK_BYTES;
     IoSlice::advance_slices(
         &mut parts,
         usize::try_from(last - start).map_err(io::Error::other)?,
     );
+
     Ok(Some(Chunk {
         at: last,
         bytes: leading_bytes(parts, end - last).into(),

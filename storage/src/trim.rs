@@ -80,10 +80,12 @@ impl<D: Disk> Log<D> {
             if !(expired || too_much) {
                 break;
             }
+
             // If compaction left a segment without timestamps, its offsets expire with a later batch. A consumer
             // positioned there then does not go out of range early.
             let timeless = time.is_none() && segment.next_offset > segment.header.base_offset;
             let has_records = segment.next_offset > self.start.1;
+
             if has_records && (too_much || !timeless) {
                 let reason = match outlived {
                     // This segment expires for a different reason, so report it after the earlier ones are deleted.
@@ -102,12 +104,14 @@ impl<D: Disk> Log<D> {
                     Some(ExpiredPrefix { reason, .. }) => reason,
                     None => TrimReason::Age,
                 };
+
                 outlived = Some(ExpiredPrefix {
                     below: segment.next_offset,
                     reason,
                 });
             }
         }
+
         outlived
     }
 
@@ -124,15 +128,18 @@ impl<D: Disk> Log<D> {
         if self.pending_start.is_some() {
             return Ok(true);
         }
+
         let nth = self.trimmable_count(below, up_to);
         if nth == 0 || self.files.is_pinned() {
             return Ok(false);
         }
+
         let mut header = self.segments[nth].header;
         header.start = SegmentStart::Begins;
         let file = self.files.get(header.sequence)?;
         file.write_at(&[IoSlice::new(&header.encode())], 0)?;
         self.segments[nth].header = header;
+
         let sequence = header.sequence;
         let first = header.base_index();
         let after = self.durability.tickets;
@@ -142,6 +149,7 @@ impl<D: Disk> Log<D> {
             file,
             after,
         });
+
         Ok(true)
     }
 
@@ -170,6 +178,7 @@ impl<D: Disk> Log<D> {
         else {
             return;
         };
+
         let header = self.segments[nth].header;
         let before = self.start;
         let start = (header.previous, header.base_offset);
@@ -177,6 +186,7 @@ impl<D: Disk> Log<D> {
         self.start = start;
         self.memberships.begin_with(header.base_index());
         self.move_first_term();
+
         for segment in self.segments.drain(..nth) {
             let sequence = segment.header.sequence;
             // If the removal fails, retry after the next fsync or at the next startup.
@@ -184,6 +194,7 @@ impl<D: Disk> Log<D> {
                 self.durability.dead.push((sequence, Position::ZERO));
             }
         }
+
         self.trim_report = Some(Box::new(match self.take_trim_report() {
             Some(earlier) => TrimReport {
                 before: earlier.before,
@@ -261,8 +272,10 @@ impl<D: Disk> Log<D> {
                             };
                         }
                     }
+
                     ControlFlow::Continue(())
                 })?;
+
                 Ok(newest)
             }
             found => Ok(found),
@@ -299,14 +312,17 @@ impl<D: Disk> Log<D> {
         let Some((nth, point)) = self.locate_offset(from.max(self.start.1))? else {
             return Ok(None);
         };
+
         // Use a single cursor, because a read view has too few index points to restart from.
         let mut cursor = self.cursor_from(nth, point);
         cursor.ahead(SEARCH_BYTES);
+
         while let Some(step) = cursor.next_below(up_to)? {
             let batch = cursor.payload(&step)?;
             if step.header.next_offset() > up_to {
                 break;
             }
+
             if step.header.kind == EntryKind::Data && step.header.next_offset() > from {
                 let Ok(header) = BatchHeader::decode(&batch) else {
                     break;
@@ -316,6 +332,7 @@ impl<D: Disk> Log<D> {
                 }
             }
         }
+
         Ok(None)
     }
 }
@@ -327,10 +344,12 @@ fn records_from(batch: &Bytes, from: Offset) -> vec::IntoIter<OffsetAndTime> {
     let Ok(view) = BatchView::open(batch) else {
         return Vec::new().into_iter();
     };
+
     let records = view
         .records()
         .map_while(Result::ok)
         .map(|record| (record.offset, record.timestamp));
+
     records
         .filter(|(offset, _)| *offset >= from)
         .collect::<Vec<_>>()

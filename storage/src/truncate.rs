@@ -44,21 +44,25 @@ impl<D: Disk> Log<D> {
             "truncation from {from}, but the log starts after {}",
             self.start.0
         );
+
         let clean_through = self.clean().0;
         assert!(
             from > clean_through,
             "truncation from {from}, but the log is compacted through {clean_through}"
         );
+
         let begins_at = self.pending_start.as_ref().map(|beginning| beginning.first);
         assert!(
             begins_at.is_none_or(|first| from > first),
             "truncation from {from}, but the log is to begin with entry {begins_at:?}"
         );
+
         self.write_buffer.truncate(from);
         self.write()?;
         if from > self.last().index {
             return Ok(());
         }
+
         self.truncate_written(from).map_err(|source| AppendError {
             last: self.last(),
             source,
@@ -69,14 +73,17 @@ impl<D: Disk> Log<D> {
         let Some(nth) = self.segment_of(from) else {
             return Ok(());
         };
+
         let previous_index = Index(from.0 - 1);
         let term = self.term_at(previous_index).unwrap_or_default();
         let previous = EntryId::new(term, previous_index);
         self.write_tail()?;
+
         // Compute the shortened view on a copy. The log changes only once the new segment exists.
         let mut shortened = self.segments[nth].clone();
         let file = self.files.get(shortened.header.sequence)?;
         recover::truncate(&mut shortened, &*file, from)?;
+
         // If the truncation is at the segment's first entry, the segment is replaced entirely.
         let keep = if shortened.is_empty() { nth } else { nth + 1 };
         let end = shortened.end_position();
@@ -85,6 +92,7 @@ impl<D: Disk> Log<D> {
             Err(error) if is_out_of_resources(&error) => self.defer_segment(keep, false),
             Err(error) => return Err(error),
         }
+
         if keep > nth {
             self.segments[nth] = shortened;
         }
@@ -129,13 +137,16 @@ impl<D: Disk> Log<D> {
                 });
             }
         };
+
         self.pending_start = None;
         self.start = (previous, offset);
         self.terms.clear();
+
         // Until the new segment is durable, a power cut restores the old log. So no entry counts as durable, not even
         // `previous`.
         self.durability.last = EntryId::ZERO;
         self.durability.marks.clear();
+
         if !owes {
             self.durability
                 .marks
@@ -159,6 +170,7 @@ impl<D: Disk> Log<D> {
                 is_reset: anew,
             })
         });
+
         owed.written = written;
         owed.end = end;
         owed.is_reset |= anew;
@@ -167,6 +179,7 @@ impl<D: Disk> Log<D> {
                 .drain(keep..)
                 .map(|segment| segment.header.sequence),
         );
+
         self.sealed = true;
     }
 

@@ -59,6 +59,7 @@ impl<D: Disk> Log<D> {
                 });
             }
         }
+
         self.write_buffer.clear();
         Ok(())
     }
@@ -69,9 +70,11 @@ impl<D: Disk> Log<D> {
             segment_bytes,
             segment_ms,
         } = self.options;
+
         let Some(active) = self.segments.last_mut() else {
             return Ok(());
         };
+
         let header = active.header;
         let at = active.end;
         let free_bytes = segment_bytes.saturating_sub(at);
@@ -81,6 +84,7 @@ impl<D: Disk> Log<D> {
             segment_ms,
             header.base_offset,
         );
+
         grow(
             &self.files,
             active,
@@ -88,6 +92,7 @@ impl<D: Disk> Log<D> {
             at + run.bytes,
             segment_bytes,
         )?;
+
         let file = self.files.get(header.sequence)?;
 
         // Small appends are copied, because they would keep much larger socket buffers alive.
@@ -97,12 +102,14 @@ impl<D: Disk> Log<D> {
             .fits_journal(position)
             .then(|| self.write_buffer.copy(&run));
         let chunk = copy.clone().map(|bytes| Chunk { at, bytes });
+
         if !limits.is_some_and(|limits| self.keep_in_tail(limits, &file, &run, chunk)) {
             self.write_to_file(&file, &run, copy.as_ref())?;
         }
         self.durability.note_appended(&header, at, copy);
         self.note_run(&run);
         self.durability.note_written(&file, position);
+
         let last = self.last();
         self.durability.marks.push_back((position, last));
         Ok(())
@@ -119,6 +126,7 @@ impl<D: Disk> Log<D> {
         let Some(active) = self.segments.last() else {
             return false;
         };
+
         // A leader's consumers, and its followers, are about to read the entries from the page cache.
         let is_direct = self.is_following && !self.has_consumers.load(Ordering::Relaxed);
         let is_allowed = if copy.is_some() {
@@ -129,6 +137,7 @@ impl<D: Disk> Log<D> {
         if !is_allowed || !limits.budget.take(run.bytes, copy.is_some()) {
             return false;
         }
+
         let create = || {
             Arc::new(LogTail::new(
                 active.header.sequence,
@@ -141,6 +150,7 @@ impl<D: Disk> Log<D> {
         } else {
             u64::MAX
         };
+
         match copy {
             Some(chunk) => tail.push(file, [chunk].into_iter(), direct_bytes_min),
             None => tail.push(
@@ -149,6 +159,7 @@ impl<D: Disk> Log<D> {
                 direct_bytes_min,
             ),
         }
+
         true
     }
 
@@ -157,16 +168,19 @@ impl<D: Disk> Log<D> {
         let Some(active) = self.segments.last_mut() else {
             return Ok(());
         };
+
         let written = match copy {
             Some(bytes) => file.write_at(&[IoSlice::new(bytes)], active.end),
             None => file.write_at(&self.write_buffer.slices(run), active.end),
         };
+
         if written.is_err() {
             // Some bytes may have been written. If other entries overwrote part of them, a later scan could mistake the
             // rest for entries, so seal the segment.
             self.sealed = true;
             active.written = active.end + run.bytes;
         }
+
         written
     }
 
@@ -175,6 +189,7 @@ impl<D: Disk> Log<D> {
         let Some(active) = self.segments.last_mut() else {
             return;
         };
+
         active.is_snapshot = self.write_buffer.begins_in_snapshot();
         for entry in self.write_buffer.take(run) {
             let header = entry.header;
@@ -184,6 +199,7 @@ impl<D: Disk> Log<D> {
             if let Some(payload) = entry.membership() {
                 self.memberships.push(header.id.index, payload);
             }
+
             active.index.note(&header, active.end, time_max);
             if self
                 .terms
@@ -193,10 +209,12 @@ impl<D: Disk> Log<D> {
                 self.terms.reserve_exact(1);
                 self.terms.push(header.id);
             }
+
             active.end += header.entry_bytes();
             active.up_to = header.id.index.next();
             active.next_offset = header.next_offset();
         }
+
         active.written = active.end;
     }
 }

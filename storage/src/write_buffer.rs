@@ -169,12 +169,14 @@ impl WriteBuffer {
             if run.count > 0 && !fits {
                 break;
             }
+
             time_first = time_first.or(entry.time_max);
             run = Run {
                 count: run.count + 1,
                 bytes,
             };
         }
+
         run
     }
 

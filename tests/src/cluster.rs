@@ -69,6 +69,7 @@ impl Cluster {
                 process: None,
             })
             .collect();
+
         Self {
             program: program.into(),
             name: name.to_owned(),
@@ -125,6 +126,7 @@ impl Cluster {
             .collect();
         let mut command = Command::new(&self.program);
         let address = self.address(node);
+
         command.args([
             "broker",
             "--node-id",
@@ -134,15 +136,18 @@ impl Cluster {
             "--grpc",
             &address,
         ]);
+
         for peer in &peers {
             command.args(["--peer", peer]);
         }
+
         let broker = self.broker_mut(node);
         command
             .arg("--data-dir")
             .arg(&broker.data_dir)
             .args(&broker.extra)
             .args(more);
+
         let log = File::options()
             .create(true)
             .append(true)
@@ -152,6 +157,7 @@ impl Cluster {
             .stdin(Stdio::null())
             .stdout(log.try_clone().expect("a second handle"))
             .stderr(log);
+
         command.env("RUST_BACKTRACE", "1");
         broker.process = Some(command.spawn().expect("the broker's program can be run"));
     }
@@ -272,6 +278,7 @@ impl Cluster {
                 };
                 partition.leader_node.is_some_and(alive)
             };
+
             let found = wanted
                 .iter()
                 .all(|name| metadata.topics.iter().any(|topic| topic.name == *name));
@@ -303,6 +310,7 @@ impl Cluster {
                 .partitions
                 .into_iter()
                 .find(|found| found.partition == partition)?;
+
             found
                 .leader_node
                 .map(NodeId)
@@ -339,9 +347,11 @@ impl Drop for Cluster {
                 let _ = process.wait();
             }
         }
+
         if !std::thread::panicking() {
             return;
         }
+
         match self.dir.take() {
             Some(dir) => eprintln!(
                 "the brokers' logs and data are kept in {}",
@@ -376,6 +386,7 @@ pub async fn wait_for<T>(what: &str, mut ask: impl AsyncFnMut() -> Option<T>) ->
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     });
+
     match answered.await {
         Ok(answer) => answer,
         Err(_) => panic!("waited {TEST_TIMEOUT:?} for {what}"),

@@ -70,6 +70,7 @@ pub async fn run(program: &str, hostile: Hostile) -> anyhow::Result<()> {
         &flags.iter().map(String::as_str).collect::<Vec<_>>(),
     );
     cluster.start_all();
+
     let node = NodeId(1);
     let client = cluster.client().await;
     cluster.wait_until_ready(&client, &[]).await;
@@ -77,6 +78,7 @@ pub async fn run(program: &str, hostile: Hostile) -> anyhow::Result<()> {
         .admin()
         .set_password(target::USER, &Secret::new(target::PASSWORD), 4096)
         .await?;
+
     let target = &HostileTarget::find(dir.path(), hostile.listener)?;
     let started = wall_clock();
     let rounds = hostile.frames.div_ceil(ROUND_FRAMES_MAX).max(1);
@@ -86,6 +88,7 @@ pub async fn run(program: &str, hostile: Hostile) -> anyhow::Result<()> {
     let mut closed = 0;
     let mut seconds = 0.0;
     let mut before = None;
+
     for round in 0..rounds {
         let part = Hostile {
             frames: hostile.frames / rounds,
@@ -93,20 +96,24 @@ pub async fn run(program: &str, hostile: Hostile) -> anyhow::Result<()> {
             ..hostile
         };
         let meter = LatencyProbe::start(target)?;
+
         tokio::time::sleep(QUIET).await;
         meter.stop(&mut alone)?;
         let meter = LatencyProbe::start(target)?;
         send_from_child_process(target, part, Frames::Valid).await?;
         meter.stop(&mut beside_sound)?;
+
         if before.is_none() {
             before = Some(idle::memory(&cluster, node)?);
         }
+
         let meter = LatencyProbe::start(target)?;
         let begun = wall_clock();
         closed += send_from_child_process(target, part, Frames::Hostile).await?;
         seconds += begun.elapsed().as_secs_f64();
         meter.stop(&mut beside_hostile)?;
     }
+
     let before = before.context("there is a round")?;
     let after = idle::memory(&cluster, node)?;
 
@@ -119,6 +126,7 @@ pub async fn run(program: &str, hostile: Hostile) -> anyhow::Result<()> {
     println!("another connection's Metadata, alone:                         {alone}");
     println!("another connection's Metadata, beside as many sound requests: {beside_sound}");
     println!("another connection's Metadata, beside the hostile ones:       {beside_hostile}");
+
     let ratio = |part| {
         beside_hostile.percentile(part).as_secs_f64() / beside_sound.percentile(part).as_secs_f64()
     };
@@ -127,33 +135,39 @@ pub async fn run(program: &str, hostile: Hostile) -> anyhow::Result<()> {
         ratio(50),
         ratio(99)
     );
+
     println!(
         "resident at most: {} KiB before, {} KiB after",
         before.peak_kib, after.peak_kib
     );
+
     let grown = after.peak_kib.saturating_sub(before.peak_kib);
     ensure!(
         grown <= GROWTH_KIB_MAX,
         "{grown} KiB more than before, {GROWTH_KIB_MAX} allowed"
     );
     ensure!(cluster.exit_status(node).is_none(), "the broker ended");
+
     let log = cluster.log(node);
     let alarms = log
         .lines()
         .filter(|line| line.contains("panicked") || line.contains(" ERROR "));
     let alarms: Vec<&str> = alarms.take(3).collect();
     ensure!(alarms.is_empty(), "the broker's log: {alarms:#?}");
+
     let closes = log
         .lines()
         .filter(|line| line.contains("Kafka connection closed"))
         .count();
     println!("log lines about closed connections: {closes}");
     ensure!(closes > 0 && closed > 0, "the frames were not hostile");
+
     let lines_max = u64::from(KAFKA_CLOSE_LINES_PER_SECOND) * (started.elapsed().as_secs() + 2);
     ensure!(
         closes as u64 <= lines_max,
         "{closes} lines in the log, {lines_max} allowed"
     );
+
     let refusals = log
         .lines()
         .filter(|line| line.contains("event=") && line.contains(" WARN "))
@@ -162,6 +176,7 @@ pub async fn run(program: &str, hostile: Hostile) -> anyhow::Result<()> {
         refusals <= 100 * (started.elapsed().as_secs() / 60 + 1),
         "{refusals} refusals in the log"
     );
+
     let status = cluster.stop(node);
     ensure!(status.success(), "the broker ended with {status}");
     println!("green");
@@ -178,12 +193,14 @@ fn secure(folder: &std::path::Path, listener: ListenerSecurity) -> anyhow::Resul
             NodeId(1),
             &["127.0.0.1".into()],
         )?;
+
         flags.extend([
             file("tls-ca", "ca.pem"),
             file("tls-cert", "node-1.pem"),
             file("tls-key", "node-1.key"),
         ]);
     }
+
     if listener.sasl {
         std::fs::write(folder.join("jwks"), TokenIssuer::new("k").jwks())?;
         flags.extend([
@@ -193,6 +210,7 @@ fn secure(folder: &std::path::Path, listener: ListenerSecurity) -> anyhow::Resul
             "--acls=log".into(),
         ]);
     }
+
     Ok(flags)
 }
 
@@ -214,12 +232,14 @@ async fn send_from_child_process(
         ("--rate", hostile.rate),
         ("--seed", hostile.seed),
     ];
+
     for (name, value) in numbers {
         arguments.extend([name.to_owned(), value.to_string()]);
     }
     if frames == Frames::Valid {
         arguments.push("--sound".to_owned());
     }
+
     let this = std::env::current_exe()?;
     let output = tokio::task::spawn_blocking(move || {
         let yielding = Command::new("chrt")
@@ -227,6 +247,7 @@ async fn send_from_child_process(
             .arg(&this)
             .args(&arguments)
             .output();
+
         match yielding {
             Err(error) if error.kind() == ErrorKind::NotFound => {
                 println!(
@@ -239,11 +260,13 @@ async fn send_from_child_process(
     });
     let output = output.await??;
     let complaint = String::from_utf8_lossy(&output.stderr);
+
     ensure!(
         output.status.success(),
         "the senders ended with {}: {complaint}",
         output.status
     );
+
     String::from_utf8(output.stdout)?
         .trim()
         .parse()
@@ -279,6 +302,7 @@ pub fn send(target: &HostileTarget, hostile: Hostile, frames: Frames) -> u64 {
                         frames_left: 0,
                         closed,
                     };
+
                     let mut rng = Random(hostile.seed.wrapping_mul(1 << 20) + nth);
                     let mut due = wall_clock();
                     for _ in 0..each {
@@ -293,6 +317,7 @@ pub fn send(target: &HostileTarget, hostile: Hostile, frames: Frames) -> u64 {
                 })
         })
         .collect();
+
     for sender in senders.into_iter().flatten() {
         // A sender's panic has already been printed.
         drop(sender.join());
@@ -332,6 +357,7 @@ fn valid_request(rng: &mut Random) -> ValidRequest {
             made.map(|()| encoded.to_vec()).unwrap_or_default()
         }
     };
+
     ValidRequest { api, version, body }
 }
 
@@ -346,10 +372,12 @@ fn hostile_bytes(rng: &mut Random) -> Vec<u8> {
     if !rng.one_in(8) {
         request.body = mutate(&request.body, rng).to_vec();
     }
+
     let mut frame = request.frame();
     if rng.one_in(8) {
         frame = mutate(&frame, rng);
     }
+
     let size = match rng.below(64) {
         0 => i32::from_be_bytes(rng.bytes()),
         1 => -1,
@@ -375,9 +403,11 @@ impl Sender {
             self.stream = None;
             self.closed.fetch_add(1, Ordering::Relaxed);
         }
+
         if self.frames_left == 0 {
             self.stream = None;
         }
+
         if self.stream.is_none() {
             self.frames_left = 1 + rng.below(FRAMES_MAX);
             self.stream = match self.frames {
@@ -390,6 +420,7 @@ impl Sender {
                     .ok(),
             };
         }
+
         self.frames_left -= 1;
         if let Some(TargetConnection { stream, .. }) = &mut self.stream
             && stream.write_all(bytes).is_err()
@@ -406,6 +437,7 @@ fn is_open(TargetConnection { socket, stream }: &mut TargetConnection) -> bool {
     if socket.set_nonblocking(true).is_err() {
         return false;
     }
+
     let open = loop {
         match stream.read(&mut answers) {
             Ok(0) => break false,
@@ -463,14 +495,17 @@ impl LatencyProbe {
                 let request = frame(Api::Metadata, 1, &0_i32.to_be_bytes());
                 let size = i32::try_from(request.len()).unwrap_or(i32::MAX);
                 let request = [&size.to_be_bytes()[..], &request].concat();
+
                 while !stopped.load(Ordering::Relaxed) {
                     let begun = wall_clock();
                     connection.round_trip(&request)?;
                     took.push(begun.elapsed());
                     thread::sleep(Duration::from_millis(2));
                 }
+
                 Ok(took)
             })?;
+
         Ok(Self { stop, asking })
     }
 

@@ -46,17 +46,20 @@ pub async fn measure(program: &str, idle: IdleOptions) -> anyhow::Result<()> {
     let mut cluster = Cluster::start(program, "idle", 3);
     let client = cluster.client().await;
     cluster.wait_until_ready(&client, &[]).await;
+
     let names: Vec<String> = (0..idle.topics).map(|nth| format!("idle-{nth}")).collect();
     for name in &names {
         let topic = NewTopic::new(name.clone()).partitions(3).replication(3);
         client.admin().create_topic(&topic).await?;
     }
+
     let wanted: Vec<&str> = names.iter().map(String::as_str).collect();
     cluster.wait_until_ready(&client, &wanted).await;
     if idle.load_mib > 0 {
         load(&client, &names, idle.load_mib).await?;
     }
     watch(&cluster, idle, "as started").await?;
+
     if idle.load_mib > 0 {
         cluster.kill_all();
         let begun = wall_clock();
@@ -67,9 +70,11 @@ pub async fn measure(program: &str, idle: IdleOptions) -> anyhow::Result<()> {
             idle.load_mib,
             begun.elapsed().as_secs_f64()
         );
+
         cluster.wait_until_ready(&client, &wanted).await;
         watch(&cluster, idle, "restarted").await?;
     }
+
     for node in cluster.nodes() {
         cluster.stop(node);
     }
@@ -88,6 +93,7 @@ async fn load(client: &Client, topics: &[String], mib: u64) -> anyhow::Result<()
             .value(value.clone());
         tickets.push(producer.send(record).await?);
     }
+
     for ticket in tickets {
         ticket.await?;
     }
@@ -120,11 +126,13 @@ async fn watch(cluster: &Cluster, idle: IdleOptions, when: &str) -> anyhow::Resu
         idle.watch.as_secs()
     );
     tokio::time::sleep(idle.settle).await;
+
     let before = cluster
         .nodes()
         .into_iter()
         .map(|node| cpu_time(cluster, node))
         .collect::<Result<Vec<_>, _>>()?;
+
     tokio::time::sleep(idle.watch).await;
     for (node, before) in cluster.nodes().into_iter().zip(before) {
         let used = cpu_time(cluster, node)?.saturating_sub(before);
@@ -136,6 +144,7 @@ async fn watch(cluster: &Cluster, idle: IdleOptions, when: &str) -> anyhow::Resu
             mib_of(cost.anonymous_kib)
         );
     }
+
     Ok(())
 }
 
@@ -191,6 +200,7 @@ fn cpu_time(cluster: &Cluster, node: NodeId) -> anyhow::Result<Duration> {
         || -> anyhow::Result<u64> { Ok(fields.next().context("a short /proc/PID/stat")?.parse()?) };
     let ticks = next()? + next()?;
     let per_second = rustix::param::clock_ticks_per_second();
+
     Ok(Duration::from_nanos(
         ticks.saturating_mul(1_000_000_000 / per_second),
     ))

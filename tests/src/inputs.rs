@@ -50,6 +50,7 @@ pub fn loghub() -> Option<Vec<Input>> {
         .collect();
     paths.retain(|path| path.extension().is_some_and(|extension| extension == "log"));
     paths.sort();
+
     let inputs: Vec<Input> = paths
         .iter()
         .filter_map(|path| {
@@ -79,6 +80,7 @@ pub fn generated(seed: u64) -> Vec<Input> {
             Input::new(&format!("generated-{file}"), &content)
         })
         .collect();
+
     inputs.push(Input::new("generated-empty", b""));
     inputs.push(Input::new("generated-blank", b"\n\n\r\n\r\r\n\n"));
     inputs
@@ -105,6 +107,7 @@ fn generate_line(rng: &mut Random, file: u64, line: u64, content: &mut Vec<u8>) 
             content.extend_from_slice(words.as_bytes());
         }
     }
+
     content.extend_from_slice(if file % 3 == 1 { b"\r\n" } else { b"\n" });
 }
 

@@ -36,6 +36,7 @@ pub async fn measure_deletion(program: &str, deleting: DeletionOptions) -> anyho
     let client = cluster.client().await;
     cluster.wait_until_ready(&client, &[]).await;
     create(&cluster, &client, PACED, 16).await?;
+
     let mut quiet = Vec::new();
     let mut beside = Vec::new();
     for round in 0..deleting.rounds {
@@ -44,6 +45,7 @@ pub async fn measure_deletion(program: &str, deleting: DeletionOptions) -> anyho
         let bytes = (deleting.mib << 20) / u64::from(deleting.partitions);
         let extents = allocate_segments(&cluster, &client, &doomed, bytes).await?;
         quiet.push(longest_gap(&client, deleting.watch, async { Ok(()) }).await?);
+
         let delete = async {
             tokio::time::sleep(deleting.watch / 4).await;
             client
@@ -53,6 +55,7 @@ pub async fn measure_deletion(program: &str, deleting: DeletionOptions) -> anyho
                 .context("the topic is deleted")
         };
         beside.push(longest_gap(&client, deleting.watch, delete).await?);
+
         let without = quiet[quiet.len() - 1];
         let with = beside[beside.len() - 1];
         println!(
@@ -60,19 +63,23 @@ pub async fn measure_deletion(program: &str, deleting: DeletionOptions) -> anyho
             bytes >> 20
         );
     }
+
     let without = quiet.iter().max().copied();
     let with = beside.iter().max().copied();
     let without = without.unwrap_or_default();
     let with = with.unwrap_or_default();
     let ratio = with.as_secs_f64() / without.as_secs_f64();
     println!("longest gaps: {without:.1?} without, {with:.1?} with: {ratio:.2} times");
+
     for node in cluster.nodes() {
         cluster.stop(node);
     }
+
     ensure!(
         ratio <= 2.0,
         "the longest gap is {ratio:.2} times as long beside deletions"
     );
+
     Ok(())
 }
 
@@ -94,11 +101,13 @@ pub async fn measure_starvation(program: &str, starved: StarvationOptions) -> an
     let client = cluster.client().await;
     cluster.wait_until_ready(&client, &[]).await;
     create(&cluster, &client, PACED, 16).await?;
+
     let before = terms(&client).await?;
     let loops = (0..starved.loops)
         .map(|_| BusyLoop::start())
         .collect::<Result<Vec<_>, _>>()?;
     let acknowledged = produce_at_full_speed(&client, starved.watch).await?;
+
     drop(loops);
     let after = terms(&client).await?;
     let changed: u64 = before
@@ -106,6 +115,7 @@ pub async fn measure_starvation(program: &str, starved: StarvationOptions) -> an
         .zip(&after)
         .map(|(before, after)| after - before)
         .sum();
+
     println!(
         "{} busy loops, {} s: {changed} leader changes over {} partitions, {:.0} records of 1 KiB acknowledged a second",
         starved.loops,
@@ -113,10 +123,12 @@ pub async fn measure_starvation(program: &str, starved: StarvationOptions) -> an
         before.len(),
         acknowledged / starved.watch.as_secs_f64()
     );
+
     for node in cluster.nodes() {
         cluster.stop(node);
     }
     ensure!(changed == 0, "{changed} leaders changed");
+
     Ok(())
 }
 
@@ -156,6 +168,7 @@ async fn allocate_segments(
                 .data_dir(node)
                 .join("groups")
                 .join(partition.group.to_string());
+
             for entry in std::fs::read_dir(&folder)? {
                 let path = entry?.path();
                 if path
@@ -168,6 +181,7 @@ async fn allocate_segments(
             }
         }
     }
+
     Ok(count)
 }
 
@@ -195,11 +209,13 @@ async fn longest_gap(
             if begun.elapsed() >= watch {
                 break;
             }
+
             let ticket = producer
                 .send(Record::to(PACED).partition(partition).value(value.clone()))
                 .await?;
             let last = Arc::clone(&last);
             let longest = Arc::clone(&longest);
+
             tokio::spawn(async move {
                 if ticket.await.is_ok() {
                     let now = u64::try_from(begun.elapsed().as_micros()).unwrap_or(u64::MAX);
@@ -208,9 +224,11 @@ async fn longest_gap(
                 }
             });
         }
+
         anyhow::Ok(())
     };
     let (loaded, done) = tokio::join!(load, beside);
+
     loaded?;
     done?;
     producer.close().await?;
@@ -225,16 +243,19 @@ async fn produce_at_full_speed(client: &Client, watch: Duration) -> anyhow::Resu
     let slots = Arc::new(tokio::sync::Semaphore::new(IN_FLIGHT));
     let acknowledged = Arc::new(AtomicU64::new(0));
     let refused = Arc::new(AtomicBool::new(false));
+
     for partition in (0..16).cycle().map(PartitionIndex) {
         if begun.elapsed() >= watch {
             break;
         }
+
         let slot = Arc::clone(&slots).acquire_owned().await?;
         let ticket = producer
             .send(Record::to(PACED).partition(partition).value(value.clone()))
             .await?;
         let acknowledged = Arc::clone(&acknowledged);
         let refused = Arc::clone(&refused);
+
         tokio::spawn(async move {
             match ticket.await {
                 Ok(_) => drop(acknowledged.fetch_add(1, Ordering::Relaxed)),
@@ -243,11 +264,13 @@ async fn produce_at_full_speed(client: &Client, watch: Duration) -> anyhow::Resu
             drop(slot);
         });
     }
+
     producer.close().await?;
     ensure!(
         !refused.load(Ordering::Relaxed),
         "a record was permanently rejected"
     );
+
     let count = acknowledged.load(Ordering::Relaxed);
     Ok(f64::from(u32::try_from(count).unwrap_or(u32::MAX)))
 }

@@ -51,6 +51,7 @@ pub async fn measure(program: &str, rounds: u32) -> anyhow::Result<()> {
     let mut cluster = Cluster::start(program, "interrupted", 3);
     let client = cluster.client().await;
     cluster.wait_until_ready(&client, &[]).await;
+
     let topic = NewTopic::new(TOPIC).partitions(PARTITIONS).replication(3);
     client.admin().create_topic(&topic).await?;
     for fault in FAULTS {
@@ -59,6 +60,7 @@ pub async fn measure(program: &str, rounds: u32) -> anyhow::Result<()> {
             cluster.wait_until_ready(&client, &[TOPIC]).await;
             gaps.push(longest_gap(&mut cluster, &client, fault).await?);
         }
+
         let least = gaps.iter().min();
         let most = gaps.iter().max();
         println!(
@@ -67,6 +69,7 @@ pub async fn measure(program: &str, rounds: u32) -> anyhow::Result<()> {
             most.context("no rounds")?
         );
     }
+
     for node in cluster.nodes() {
         cluster.stop(node);
     }
@@ -83,6 +86,7 @@ async fn longest_gap(
     let last: Arc<Vec<AtomicU64>> = Arc::new((0..PARTITIONS).map(|_| AtomicU64::new(0)).collect());
     let longest = Arc::new(AtomicU64::new(0));
     let found = Arc::clone(&longest);
+
     // The load needs its own task, because waiting for a broker process blocks this thread.
     let load = tokio::spawn(async move {
         let mut pace = tokio::time::interval(PACE);
@@ -92,12 +96,14 @@ async fn longest_gap(
             if begun.elapsed() >= WATCH {
                 break;
             }
+
             let record = Record::to(TOPIC)
                 .partition(PartitionIndex(partition))
                 .value("a record");
             let ticket = producer.send(record).await?;
             let last = Arc::clone(&last);
             let longest = Arc::clone(&longest);
+
             tickets.push(tokio::spawn(async move {
                 ticket.await?;
                 let now = u64::try_from(begun.elapsed().as_micros()).unwrap_or(u64::MAX);
@@ -106,12 +112,14 @@ async fn longest_gap(
                 anyhow::Ok(())
             }));
         }
+
         for ticket in tickets {
             ticket.await?.context("a record was permanently rejected")?;
         }
         producer.close().await?;
         anyhow::Ok(())
     });
+
     inject(cluster, client, fault).await?;
     load.await??;
     Ok(Duration::from_micros(found.load(Ordering::Relaxed)))
@@ -142,6 +150,7 @@ async fn inject(cluster: &mut Cluster, client: &Client, fault: Interruption) -> 
             cluster.start_all();
         }
     }
+
     Ok(())
 }
 

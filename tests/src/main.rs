@@ -182,6 +182,7 @@ fn main() -> ExitCode {
                 "{}",
                 raftline_tests::hostile::send(&target, what.what(), frames)
             );
+
             ExitCode::SUCCESS
         }
         Command::Broker { arguments } => {

@@ -96,6 +96,7 @@ pub fn read(root: &Path) -> Result<Vec<Mutant>> {
         .map(|entry| Ok(entry?.path()))
         .collect::<Result<Vec<_>>>()?;
     lists.sort();
+
     let mut faults: Vec<Mutant> = Vec::new();
     for list in lists {
         let text = fs::read_to_string(&list)?;
@@ -103,6 +104,7 @@ pub fn read(root: &Path) -> Result<Vec<Mutant>> {
             .with_context(|| format!("{} is not a valid list of mutants", list.display()))?;
         faults.extend(fault);
     }
+
     let mut names: Vec<_> = faults.iter().map(|fault| &fault.name).collect();
     names.sort();
     for pair in names.windows(2) {

@@ -40,6 +40,7 @@ pub async fn run(program: &Path, before: &Path) -> anyhow::Result<()> {
     );
     let client = cluster.client().await;
     cluster.wait_until_ready(&client, &[]).await;
+
     let topic = NewTopic::new(TOPIC).partitions(1).replication(3);
     client.admin().create_topic(&topic).await?;
     cluster.wait_until_ready(&client, &[TOPIC]).await;
@@ -58,6 +59,7 @@ pub async fn run(program: &Path, before: &Path) -> anyhow::Result<()> {
         Arc::clone(&stop),
         Arc::clone(&written),
     ));
+
     // Upgrade, roll back and upgrade again, starting with a different broker each time.
     for (next, order) in [
         (program, [1, 2, 3]),
@@ -69,6 +71,7 @@ pub async fn run(program: &Path, before: &Path) -> anyhow::Result<()> {
             cluster.set_program(next);
             cluster.start_broker(node);
             wait_until_in_sync(&cluster, &client, node).await;
+
             let enough = written.load(Ordering::Relaxed) + RECORDS_PER_STEP;
             wait_for("the load", async || {
                 (written.load(Ordering::Relaxed) >= enough).then_some(())
@@ -76,6 +79,7 @@ pub async fn run(program: &Path, before: &Path) -> anyhow::Result<()> {
             .await;
             check_groups(&client, written.load(Ordering::Relaxed)).await?;
             println!("broker {node} runs {}", next.display());
+
             if raises_level && (next == before || node.0 != order[2]) {
                 let finalized = client
                     .admin()
@@ -88,6 +92,7 @@ pub async fn run(program: &Path, before: &Path) -> anyhow::Result<()> {
             }
         }
     }
+
     // Finalizing has no effect until the last broker has reported its supported level.
     let finalize = async || {
         client
@@ -98,6 +103,7 @@ pub async fn run(program: &Path, before: &Path) -> anyhow::Result<()> {
             .filter(|level| *level == FEATURE_LEVEL_MAX)
     };
     let level = wait_for("the upgrade to be finalized", finalize).await;
+
     println!("finalized: feature level {level}");
 
     if raises_level {
@@ -108,10 +114,12 @@ pub async fn run(program: &Path, before: &Path) -> anyhow::Result<()> {
         cluster.stop(NodeId(3));
         cluster.set_program(before);
     }
+
     cluster.start_all();
     wait_until_in_sync(&cluster, &client, NodeId(3)).await;
     stop.store(true, Ordering::Relaxed);
     load.await??;
+
     let written = written.load(Ordering::Relaxed);
     check(&client, written).await?;
     println!("{written} records were acknowledged: each is there once, and in order");
@@ -124,6 +132,7 @@ async fn check_groups(client: &Client, offset: u64) -> anyhow::Result<()> {
         topic: TOPIC.into(),
         partition: PartitionIndex(0),
     };
+
     for group in 0..GROUPS {
         let group = format!("group-{group}");
         client
@@ -133,6 +142,7 @@ async fn check_groups(client: &Client, offset: u64) -> anyhow::Result<()> {
                 &BTreeMap::from([(partition.clone(), Offset(offset))]),
             )
             .await?;
+
         let found = client.admin().committed_offsets(&group, &[]).await?;
         let found: Vec<_> = found.iter().map(|found| found.offset).collect();
         ensure!(
@@ -140,11 +150,13 @@ async fn check_groups(client: &Client, offset: u64) -> anyhow::Result<()> {
             "{offset} was committed for {group}, found {found:?}"
         );
     }
+
     let listed = client.admin().groups(Vec::new(), Vec::new()).await?;
     ensure!(
         listed.len() == GROUPS as usize,
         "{GROUPS} groups have offsets, listed are {listed:?}"
     );
+
     Ok(())
 }
 
@@ -178,6 +190,7 @@ async fn produce_until_stopped(
         tickets.push(producer.send(record).await?);
         written.fetch_add(1, Ordering::Relaxed);
     }
+
     for ticket in tickets {
         ticket.await.context("a record was permanently rejected")?;
     }
@@ -198,6 +211,7 @@ async fn check(client: &Client, written: u64) -> anyhow::Result<()> {
             "{value:?} is where {number} was written"
         );
     }
+
     let end = client
         .admin()
         .offset(TOPIC, PartitionIndex(0), StartAt::End)
@@ -206,6 +220,7 @@ async fn check(client: &Client, written: u64) -> anyhow::Result<()> {
         end.get() == written,
         "{written} records were acknowledged, and there are {end}"
     );
+
     Ok(())
 }
 
@@ -220,6 +235,7 @@ async fn check_old_version_refuses(
     cluster.set_program(before);
     let told = cluster.log(node).len();
     cluster.start_broker(node);
+
     let status = wait_for("the older broker to end", async || {
         cluster.exit_status(node)
     })
@@ -230,6 +246,7 @@ async fn check_old_version_refuses(
         .find(|line| line.contains("run a newer"))
         .context("no reason was logged")?;
     ensure!(!status.success(), "the older broker exited successfully");
+
     println!("the older version says: {line}");
     cluster.kill(node);
     Ok(())

@@ -28,10 +28,12 @@ fn run(root: &Path, out: &mut impl Write) -> Result<()> {
     };
     let mut replicas = start()?;
     settle(&mut replicas, "Started", out)?.increment(5)?;
+
     // The leader fsyncs another increment, but crashes before its messages are delivered.
     let leader = settle(&mut replicas, "Added 5", out)?;
     leader.increment(100)?;
     leader.end_turn()?;
+
     let node = leader.node;
     replicas.retain(|replica| replica.node != node);
     replicas
@@ -39,6 +41,7 @@ fn run(root: &Path, out: &mut impl Write) -> Result<()> {
         .try_for_each(|peer| peer.step(Input::PeerDown { node }, &Bytes::new()))?;
     settle(&mut replicas, "Dropped the leader", out)?.increment(2)?;
     settle(&mut replicas, "Added 2", out)?;
+
     // After the restart, the first leader must truncate the increment of 100, which was never committed.
     drop(replicas);
     settle(&mut start()?, "Restarted all replicas", out).map(drop)
@@ -57,6 +60,7 @@ fn settle<'a>(
             let Some(receiver) = replicas.iter_mut().find(|replica| replica.node == to) else {
                 continue;
             };
+
             receiver.step(
                 Input::Message {
                     from,
@@ -66,6 +70,7 @@ fn settle<'a>(
                 &frames,
             )?;
         }
+
         let raft = &replicas[nth].raft;
         if raft.knows_commit()
             && replicas
@@ -77,6 +82,7 @@ fn settle<'a>(
             return Ok(&mut replicas[nth]);
         }
     }
+
     bail!("the replicas did not agree within {TURNS_MAX} turns")
 }
 
@@ -110,6 +116,7 @@ impl Replica {
         let memberships = entries
             .filter_map(|entry| Some((entry.id.index, entry.membership?)))
             .collect();
+
         let stored = Recovered {
             hard_state,
             term_starts,
@@ -118,6 +125,7 @@ impl Replica {
             memberships,
             ..Recovered::default()
         };
+
         let config = Config::new(node, Membership::of_voters(NODES.into()), node.get().into());
         let raft = Raft::new(config, stored, Monotonic::ZERO);
         let now = Monotonic::ZERO;
@@ -131,6 +139,7 @@ impl Replica {
             applied: Index(0),
             count: 0,
         };
+
         NODES
             .into_iter()
             .try_for_each(|node| replica.step(Input::PeerUp { node }, &Bytes::new()))?;
@@ -142,6 +151,7 @@ impl Replica {
         let mut builder = Builder::new(Codec::None);
         let mut outputs = Vec::new();
         builder.push(Timestamp(0), None, Some(&amount.to_le_bytes()), &[])?;
+
         let batch = builder.build();
         let proposed = self.raft.propose(
             self.now,
@@ -161,13 +171,16 @@ impl Replica {
             ticket.run()?;
             self.state.done(ticket);
         }
+
         if let Some(ticket) = self.log.begin_sync() {
             ticket.run()?;
             self.log.durable_through(ticket.through());
         }
+
         // The floor lets the next start tell corruption of acknowledged entries from an incomplete write.
         self.state.note_floor(GROUP, self.log.durable_position());
         self.state.write_floors()?;
+
         let hard_state = self.state.get(GROUP).hard_state;
         self.step(
             Input::LogDurable {
@@ -178,6 +191,7 @@ impl Replica {
         self.step(Input::HardStateDurable { hard_state }, &Bytes::new())?;
         self.now = self.now + Duration::from_millis(10);
         self.step(Input::Tick, &Bytes::new())?;
+
         let mut outputs = Vec::new();
         self.raft.flush(self.now, &mut outputs);
         outputs
@@ -208,6 +222,7 @@ impl Replica {
                     .encode_payload()
                     .map(|payload| [payload.into(), Bytes::new()]);
                 let payload = payload.unwrap_or_else(|| batch::stamped(bytes, offset, id.term));
+
                 self.log
                     .append(EntryInfo::new(GROUP, id, offset, body).header, payload);
             }
@@ -242,6 +257,7 @@ impl Replica {
                     bytes: frames.len() as u64,
                     outcome: Sent,
                 };
+
                 self.outbox.push((
                     to,
                     Message::Append {
@@ -253,6 +269,7 @@ impl Replica {
                     },
                     frames,
                 ));
+
                 self.step(Input::Replicated(sent), &Bytes::new())?;
             }
             Output::Send { to, message } | Output::SendUnhurried { to, message } => {
@@ -268,6 +285,7 @@ impl Replica {
             Output::Received { .. } | Output::Confirmed { .. } => {}
             Output::RoleChanged { .. } | Output::MembershipChanged(_) => {}
         }
+
         Ok(self.log.write()?)
     }
 
@@ -299,12 +317,14 @@ fn raft_entries(frames: &Bytes) -> Result<Vec<Entry>> {
         } else {
             None
         };
+
         Entry {
             id: header.id,
             entry_bytes: header.entry_bytes(),
             membership,
         }
     };
+
     Ok(decode_run(frames)?.into_iter().map(convert).collect())
 }
 

@@ -30,6 +30,7 @@ async fn run(data_dir: &Path, out: &mut impl Write) -> Result<()> {
             let _ = sender.send(ready.grpc.clone());
         },
     ));
+
     // A broker that fails to start drops the sender. Its task then returns the cause.
     let used = match address
         .await
@@ -55,6 +56,7 @@ fn configure(data_dir: &Path) -> Result<Config> {
         "--grpc=127.0.0.1:0",
         "--data-dir",
     ];
+
     match config::parse(
         flags
             .map(OsString::from)
@@ -79,6 +81,7 @@ async fn use_table(address: &str, out: &mut impl Write) -> Result<()> {
         Err(error) if error.code() == Some(ErrorCode::TopicExists) => {}
         Err(error) => return Err(error.into()),
     }
+
     let table = client.table("settings");
     table.put("greeting", "hello").await?;
     let greeting = table
@@ -90,6 +93,7 @@ async fn use_table(address: &str, out: &mut impl Write) -> Result<()> {
         "greeting = {}",
         String::from_utf8_lossy(&greeting.value)
     )?;
+
     let runs = table.increment("runs", 1).await?;
     Ok(writeln!(out, "runs = {runs}")?)
 }

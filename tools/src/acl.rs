@@ -89,6 +89,7 @@ pub async fn run(common: &GlobalOptions, command: AclCommand) -> anyhow::Result<
             "note: ACLs are not enforced until the brokers run with --acls enforce"
         );
     }
+
     let mut acls = listed.acls;
     match command {
         AclCommand::Create(args) => {
@@ -140,6 +141,7 @@ pub async fn run(common: &GlobalOptions, command: AclCommand) -> anyhow::Result<
                 if found.allowed { "allowed" } else { "denied" },
                 found.reason
             );
+
             common.print(&text, &json!({ "allowed": found.allowed, "reason": found.reason, "acl": acl, "enforced": found.enforced }))?;
             return Ok(if found.allowed {
                 ExitCode::SUCCESS
@@ -148,6 +150,7 @@ pub async fn run(common: &GlobalOptions, command: AclCommand) -> anyhow::Result<
             });
         }
     }
+
     common.print(
         &table(&COLUMNS, &acls.iter().map(row).collect::<Vec<_>>()),
         &acls.iter().map(document).collect(),
@@ -167,6 +170,7 @@ impl AclArgs {
         } else {
             Permission::Allow
         };
+
         let mut acls = Vec::new();
         for (resource_type, name) in &self.resources {
             for operation in &self.operations {
@@ -177,6 +181,7 @@ impl AclArgs {
                     permission.code(),
                 ]
                 .map(i32::from);
+
                 acls.extend(
                     self.host
                         .iter()
@@ -184,6 +189,7 @@ impl AclArgs {
                 );
             }
         }
+
         acls.into_iter()
             .collect::<Result<_, _>>()
             .map_err(anyhow::Error::msg)
@@ -221,6 +227,7 @@ fn row(acl: &Acl) -> Vec<String> {
         operation,
         permission,
     } = acl;
+
     [
         permission.name(),
         principal,

@@ -132,6 +132,7 @@ impl LoadArgs {
                 self.size
             );
         }
+
         Ok(load::Values::new(
             self.size - less..=size_max - less,
             self.values,

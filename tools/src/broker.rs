@@ -41,5 +41,6 @@ pub fn run(args: BrokerArgs) -> ExitCode {
             return ExitCode::FAILURE;
         }
     }
+
     raftline_broker::run(std::iter::once(OsString::from("raftlined")).chain(args.args))
 }

@@ -62,6 +62,7 @@ pub fn run(common: &GlobalOptions, CertCommand::Dev(args): CertCommand) -> anyho
     clients
         .iter()
         .try_for_each(|name| authority.issue_client(name))?;
+
     let out = out.display().to_string();
     let first = &clients[0];
     let text = format!(
@@ -74,6 +75,7 @@ pub fn run(common: &GlobalOptions, CertCommand::Dev(args): CertCommand) -> anyho
          raftline --ca-cert {out}/ca.pem --client-cert {out}/{first}.pem user create alice\n",
         clients.join(", ")
     );
+
     common.print(
         &text,
         &json!({ "directory": out, "cluster": cluster, "nodes": nodes, "clients": clients, "days": days }),

@@ -204,6 +204,7 @@ pub(crate) fn with_kafka_hint(mut error: clap::Error) -> clap::Error {
             ContextValue::StyledStrs(vec![hint.into()]),
         );
     }
+
     error
 }
 
@@ -263,6 +264,7 @@ mod tests {
             );
             commands.extend(command.get_subcommands().cloned());
         }
+
         assert_eq!(missing, Vec::<String>::new());
     }
 

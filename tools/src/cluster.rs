@@ -175,6 +175,7 @@ impl ClusterSnapshot {
             .flat_map(|status| &status.replicas);
         let open =
             replicas.filter(|it| it.group == 0 && it.failure.is_empty() && !it.voters.is_empty());
+
         match open.max_by_key(|replica| replica.commit_index) {
             Some(replica) if replica.voters_before.is_empty() => replica.voters.clone(),
             Some(replica) => replica.voters_before.clone(),
@@ -212,8 +213,10 @@ async fn query_nodes(
                 .await
                 .unwrap_or_else(silent)
         };
+
         asked.push((node, tokio::spawn(status)));
     }
+
     let mut nodes = BTreeMap::new();
     for (node, status) in asked {
         match status.await? {
@@ -223,6 +226,7 @@ async fn query_nodes(
             status => nodes.insert(node, status),
         };
     }
+
     Ok(ClusterSnapshot { metadata, nodes })
 }
 
@@ -269,6 +273,7 @@ pub async fn run(common: &GlobalOptions, command: ClusterCommand) -> anyhow::Res
         ClusterCommand::Restore(args) => restore::run(common, &args),
         _ => return run_bounded(common, command).await,
     };
+
     done.map(|()| ExitCode::SUCCESS)
 }
 
@@ -280,11 +285,13 @@ async fn run_bounded(common: &GlobalOptions, command: ClusterCommand) -> anyhow:
     if let ClusterCommand::Upgrade(UpgradeCommand::Finalize { to }) = command {
         return upgrade::finalize(common, to).await;
     }
+
     let until = common.deadline();
     let sight = timeouts::bounded(common, async {
         take_snapshot(&common.client().await?.admin(), until).await
     })
     .await?;
+
     match (command, common.output) {
         (ClusterCommand::Upgrade(_), output) => upgrade::show(&sight, output)?,
         (ClusterCommand::Nodes, OutputFormat::Json) => print_json(&nodes_json(&sight))?,
@@ -292,6 +299,7 @@ async fn run_bounded(common: &GlobalOptions, command: ClusterCommand) -> anyhow:
         (_, OutputFormat::Json) => print_json(&status_json(&sight))?,
         (_, OutputFormat::Text) => print(&status_text(&sight))?,
     }
+
     Ok(ExitCode::SUCCESS)
 }
 
@@ -308,6 +316,7 @@ async fn trust_clock(common: &GlobalOptions, node: NodeId) -> anyhow::Result<Exi
             time::format_time(says.0)
         ))?,
     }
+
     Ok(ExitCode::SUCCESS)
 }
 
@@ -374,6 +383,7 @@ fn nodes_json(sight: &ClusterSnapshot) -> Value {
             "messages_dropped": answer.and_then(|status| status.dropped.as_ref()).map(dropped_json),
         })
     });
+
     nodes.collect()
 }
 
@@ -409,6 +419,7 @@ fn nodes_text(sight: &ClusterSnapshot) -> String {
                 broker.rack.as_ref().map(|rack| format!("rack {rack}")),
                 broker.cordoned.then(|| "cordoned".to_owned()),
             ];
+
             let mut row = vec![broker.node.to_string(), broker.grpc_address.clone()];
             row.extend(match &sight.nodes[&broker.node] {
                 Ok(status) => [
@@ -428,10 +439,12 @@ fn nodes_text(sight: &ClusterSnapshot) -> String {
                     "-".into(),
                 ],
             });
+
             row.push(notes.into_iter().flatten().collect::<Vec<_>>().join(", "));
             row
         })
         .collect();
+
     let headings = [
         ">NODE",
         "GRPC",
@@ -443,6 +456,7 @@ fn nodes_text(sight: &ClusterSnapshot) -> String {
         "VERSION",
         "",
     ];
+
     table(&headings, &rows)
 }
 
@@ -491,6 +505,7 @@ fn status_text(sight: &ClusterSnapshot) -> String {
         1 => format!("not healthy: {}", problems[0]),
         count => format!("not healthy: {count} problems, see `raftline cluster health`"),
     };
+
     let leaderless = if leaderless == 0 {
         String::new()
     } else {
@@ -501,6 +516,7 @@ fn status_text(sight: &ClusterSnapshot) -> String {
     } else {
         &metadata.cluster_id
     };
+
     format!(
         "cluster {} ({id}), {health}\n{topics} topics with {partitions} partitions{leaderless}\n\n{}",
         metadata.cluster_name,

@@ -129,6 +129,7 @@ pub async fn run(common: &GlobalOptions, mut args: ConsumeArgs) -> anyhow::Resul
     if let Some(group) = args.share.share.clone() {
         return Box::pin(share::run(common, &client, &group, args)).await;
     }
+
     let admin = client.admin();
     let places = async {
         let matched = args.topics.find(&admin).await?;
@@ -140,10 +141,12 @@ pub async fn run(common: &GlobalOptions, mut args: ConsumeArgs) -> anyhow::Resul
     if args.number == Some(0) || ends.as_ref().is_some_and(EndOffsets::reached) {
         return Ok(());
     }
+
     let config = ConsumerConfig::default()
         .out_of_range(OutOfRange::Fail)
         .isolation(args.isolation());
     let mut consumer = client.consumer(config);
+
     for (partition, start) in &starts {
         let unread = ends
             .as_ref()
@@ -152,6 +155,7 @@ pub async fn run(common: &GlobalOptions, mut args: ConsumeArgs) -> anyhow::Resul
             consumer.assign(partition.topic.clone(), partition.partition, *start);
         }
     }
+
     let mut schemas = args
         .schema
         .then(|| SchemaReader::new(client.admin(), args.skip_unreadable));
@@ -160,10 +164,12 @@ pub async fn run(common: &GlobalOptions, mut args: ConsumeArgs) -> anyhow::Resul
     } else {
         Offset::ZERO
     };
+
     let mut printer = Printer::new(common, &mut args);
     let mut printed = 0;
     let mut since = common.began;
     let mut changes = args.topics.watch(&admin, matched.clone());
+
     loop {
         let source = || match &ends {
             Some(ends) => Source::Existing(ends.missing.keys().cloned().collect()),
@@ -178,6 +184,7 @@ pub async fn run(common: &GlobalOptions, mut args: ConsumeArgs) -> anyhow::Resul
             }
             error = timeouts::wait_until_unreachable(common, &admin, since, source) => return Err(error),
         };
+
         since = Instant::now();
         if let (Err(error), None) = (&next, &ends)
             && let Some(
@@ -189,11 +196,14 @@ pub async fn run(common: &GlobalOptions, mut args: ConsumeArgs) -> anyhow::Resul
         {
             continue;
         }
+
         let Some(record) = next? else { return Ok(()) };
+
         let wanted = ends.as_mut().is_none_or(|ends| ends.note(&record));
         if !wanted {
             consumer.unassign(&record.topic, record.partition);
         }
+
         // Skip records below `--from`: a partition that was shorter than that offset may still be growing towards it.
         if wanted && record.offset >= first {
             let record = match &mut schemas {
@@ -205,6 +215,7 @@ pub async fn run(common: &GlobalOptions, mut args: ConsumeArgs) -> anyhow::Resul
                 printed += 1;
             }
         }
+
         if args.number == Some(printed) || ends.as_ref().is_some_and(EndOffsets::reached) {
             printer.flush()?;
             return Ok(());
@@ -264,6 +275,7 @@ impl Printer {
 
     fn print(&mut self, mut record: ConsumedRecord) -> anyhow::Result<()> {
         const FLUSH_AT: usize = 256 << 10;
+
         let ConsumedRecord {
             topic,
             partition,
@@ -272,6 +284,7 @@ impl Printer {
             value,
             ..
         } = &mut record;
+
         for (decoder, (name, bytes)) in self
             .decoders
             .into_iter()
@@ -290,6 +303,7 @@ impl Printer {
                 *bytes = decoder.decode(bytes).with_context(misfit)?.into();
             }
         }
+
         if self.json {
             let mut document = record_json(&record);
             if self.has_schemas
@@ -300,18 +314,21 @@ impl Printer {
             {
                 document["value"] = value;
             }
+
             if self.is_terminal {
                 self.out
                     .extend_from_slice(crate::escape::text(&document.to_string()).as_bytes());
             } else {
                 serde_json::to_writer(&mut self.out, &document).map_err(io::Error::other)?;
             }
+
             self.out.push(b'\n');
         } else if self.is_terminal {
             self.format.print_for_terminal(&record, &mut self.out);
         } else {
             self.format.print(&record, &mut self.out);
         }
+
         if self.out.len() >= FLUSH_AT {
             self.flush()?;
         }

@@ -109,6 +109,7 @@ pub fn run(
             ));
         }
     }
+
     let done = match command {
         ContextCommand::List => return file.list(common),
         ContextCommand::Describe { name } => {
@@ -128,11 +129,13 @@ pub fn run(
                 !file.contexts.contains_key(&name),
                 "context `{name}` already exists: change it with `raftline context set`"
             );
+
             let flags = flags_from_command_line(matches)?;
             ensure!(
                 flags.contains_key(BROKERS),
                 "a context needs the cluster's address: add --brokers HOST:PORT"
             );
+
             if file.contexts.is_empty() {
                 file.current = Some(name.clone());
             }
@@ -145,6 +148,7 @@ pub fn run(
                 flags.len() + unset.len() > 0,
                 "nothing to change: give --brokers, a security flag, or --unset"
             );
+
             if flags.contains_key("token-file") {
                 unset.extend(["username".into(), "password-file".into()]);
             }
@@ -168,6 +172,7 @@ pub fn run(
             format!("Deleted context {name}; ")
         }
     };
+
     file.write()?;
     let current = file.current.as_deref().unwrap_or("no context");
     common.print(
@@ -199,16 +204,19 @@ pub fn command_with_defaults(
     {
         return Ok(None);
     }
+
     let mut file = ContextFile::read()?;
     let Some(name) = named.or(file.current.clone()) else {
         return Ok(None);
     };
+
     let flags = file.find(&name)?;
     let mut grammar = Cli::command();
     if source("token_file") == ValueSource::CommandLine {
         // The saved username would take precedence over the token.
         flags.remove("username");
     }
+
     for flag in savable() {
         let mut value = flags.remove(&flag);
         if let Some(path) = value
@@ -223,6 +231,7 @@ pub fn command_with_defaults(
                 })?;
             *path = expanded.display().to_string();
         }
+
         grammar = grammar.mut_arg(id_of(&flag), |arg| {
             // Ignore the environment, which may describe another cluster.
             value
@@ -230,6 +239,7 @@ pub fn command_with_defaults(
                 .fold(arg.env(None), clap::Arg::default_value)
         });
     }
+
     ensure!(
         flags.is_empty(),
         "context `{name}` has unsupported keys. Remove `{}` from {}",
@@ -240,6 +250,7 @@ pub fn command_with_defaults(
             .join("`, `"),
         path()?.display()
     );
+
     Ok(Some(grammar))
 }
 
@@ -248,6 +259,7 @@ impl ContextFile {
         let Ok(path) = path() else {
             return Ok(Self::default());
         };
+
         let read = || match std::fs::read(&path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Self::default()),
             bytes => {
@@ -261,6 +273,7 @@ impl ContextFile {
                 })
             }
         };
+
         read().with_context(|| {
             format!(
                 "cannot read the contexts file {} (fix or remove it, or bypass it with --brokers)",
@@ -297,12 +310,14 @@ impl ContextFile {
                 flags.get(BROKERS).cloned().unwrap_or_default(),
                 if is_current { "current" } else { "" }.into(),
             ];
+
             (
                 row,
                 json!({ "context": name, "current": is_current, "flags": flags }),
             )
         });
         let (rows, documents): (Vec<_>, Vec<_>) = told.unzip();
+
         common.print(
             &table(&["CONTEXT", "BROKERS", ""], &rows),
             &documents.into(),
@@ -355,8 +370,10 @@ fn flags_from_command_line(matches: &ArgMatches) -> anyhow::Result<SavedFlags> {
             Ok(Some(path)) => std::path::absolute(path)?.display().to_string(),
             _ => written.join(","),
         };
+
         Ok((flag, value))
     };
+
     savable()
         .into_iter()
         .filter(is_given)

@@ -45,12 +45,14 @@ pub async fn run(
     let name = format!("raftline-{}", now.strftime("%Y%m%dT%H%M%SZ"));
     let path = out.unwrap_or_else(|| format!("{name}.tar.gz").into());
     let cannot = || format!("cannot write {} (--out sets this path)", path.display());
+
     // A temporary file is readable only by its owner.
     let mut file = tempfile::NamedTempFile::new_in(path.parent().unwrap_or(Path::new(".")))
         .with_context(cannot)?;
     let admin = common.client().await?.admin();
     let mut bundle = Bundle::default();
     bundle.add_brokers(common, &admin).await?;
+
     if timeout_at(
         Instant::now() + common.timeout(),
         bundle.add_clients(&admin),
@@ -65,6 +67,7 @@ pub async fn run(
                 .to_owned(),
         );
     }
+
     let missing: String = bundle
         .missing
         .iter()
@@ -77,17 +80,20 @@ pub async fn run(
             env!("CARGO_PKG_VERSION")
         ),
     ));
+
     bundle
         .write(&mut file, &name, now.as_second().unsigned_abs())
         .with_context(cannot)?;
     file.persist_noclobber(&path)
         .map_err(|failed| failed.error)
         .with_context(cannot)?;
+
     let text = format!(
         "wrote {} files to {}. The archive contains names and addresses, but no records or secrets\n{missing}",
         bundle.files.len(),
         path.display()
     );
+
     common.print(
         &text,
         &json!({ "file": path.to_string_lossy(), "missing": bundle.missing }),
@@ -101,27 +107,32 @@ impl Bundle {
             .push(("health.txt".to_owned(), described(Health::of(&sight))));
         self.files
             .push(("cluster.txt".to_owned(), described(&sight.metadata)));
+
         for (node, status) in &sight.nodes {
             self.add(
                 &format!("broker-{node}/replicas.txt"),
                 status.as_ref().map(described),
             );
+
             if status.is_ok() {
                 self.add(
                     &format!("broker-{node}/metrics.txt"),
                     admin.node_metrics(NodeId(*node)).await,
                 );
+
                 let told = admin.node_diagnostics(NodeId(*node)).await;
                 self.add(
                     &format!("broker-{node}/config.txt"),
                     told.as_ref().map(|it| it.config.clone()),
                 );
+
                 self.add(
                     &format!("broker-{node}/log.txt"),
                     told.map(|it| console::strip_ansi_codes(&it.log).into_owned()),
                 );
             }
         }
+
         Ok(())
     }
 
@@ -130,6 +141,7 @@ impl Bundle {
         self.add("quotas.txt", admin.quotas().await.map(described));
         let groups = admin.groups(Vec::new(), Vec::new()).await;
         self.add("groups.txt", groups.as_ref().map(described));
+
         // Number the files, because a group's name could be an arbitrary path.
         for (nth, listed) in groups.unwrap_or_default().iter().enumerate() {
             self.add(

@@ -83,16 +83,19 @@ async fn run_to_verdict(common: &GlobalOptions, args: &DemoArgs) -> anyhow::Resu
     });
     let total_bytes = lines.iter().map(|line| line.len() as u64).sum();
     let mut processes = Processes::start(args.nodes)?;
+
     teller.say(&format!(
         "starting {} brokers in {}",
         args.nodes,
         processes.folder().display()
     ));
+
     if let Some(address) = processes.http() {
         teller.say(&format!(
             "broker 1 serves metrics during the demo: curl http://{address}/metrics"
         ));
     }
+
     let mut stage = Scenario {
         narrator: &teller,
         nodes: args.nodes,
@@ -111,6 +114,7 @@ async fn run_to_verdict(common: &GlobalOptions, args: &DemoArgs) -> anyhow::Resu
             });
         }
     };
+
     let replicas_identical = match compare_replicas(&mut processes, args.nodes) {
         Ok(identical) => identical,
         Err(error) => {
@@ -121,6 +125,7 @@ async fn run_to_verdict(common: &GlobalOptions, args: &DemoArgs) -> anyhow::Resu
             false
         }
     };
+
     let failed = act.failed();
     let good = act.findings.good() && failed == 0 && replicas_identical;
     let folder = (!good || args.keep).then(|| processes.keep());
@@ -148,10 +153,12 @@ async fn run_to_verdict(common: &GlobalOptions, args: &DemoArgs) -> anyhow::Resu
         seconds: began.elapsed().as_secs_f64(),
         folder: folder.map(|folder| folder.display().to_string()),
     };
+
     match common.output {
         OutputFormat::Json => print_json(&report)?,
         OutputFormat::Text => teller.print(&report.text()),
     }
+
     Ok(if good {
         ExitCode::SUCCESS
     } else {
@@ -203,6 +210,7 @@ impl Scenario<'_> {
             .partitions(PARTITIONS)
             .replication(self.nodes.min(REPLICATION_MAX));
         client.admin().create_topic(&topic).await?;
+
         let total_bytes = lines.iter().map(|line| line.len() as u64).sum();
         self.narrator.say(&format!(
             "all brokers are up; writing {} lines ({}) into {PARTITIONS} partitions, each on {} brokers",
@@ -210,6 +218,7 @@ impl Scenario<'_> {
             size(total_bytes),
             topic.replication
         ));
+
         let began = clock::monotonic();
         let progress = Progress::new(lines.len() as u64);
         let producer = client.producer(ProducerConfig::default());
@@ -219,25 +228,30 @@ impl Scenario<'_> {
             .await?;
         self.restart(&load, &progress, lines.len() as u64, killed_node)
             .await?;
+
         let restarted = clock::monotonic();
         self.wait(&load, &progress, Load::is_finished).await?;
         load.show(&progress);
         progress.finish();
+
         let histories = load.finish().await?;
         let write_time = began.elapsed();
         self.narrator.say(&format!(
             "finished producing after {:.1} s",
             write_time.as_secs_f64()
         ));
+
         let caught_up = self.catch_up(&client, restarted).await?;
         self.narrator.say(&format!(
             "broker {killed_node} has caught up; reading everything back"
         ));
+
         let mut findings = Findings::default();
         for (partition, history) in (0..).map(PartitionIndex).zip(&histories) {
             let found = verify::read_back(&client, TOPIC, partition).await?;
             verify::compare(history, &found, lines, &mut findings);
         }
+
         Ok(Observations {
             killed_node,
             killed_partitions,
@@ -260,6 +274,7 @@ impl Scenario<'_> {
             load.counts.acknowledged() >= total / 3 || load.is_finished()
         })
         .await?;
+
         let busiest = load.counts.busiest();
         let metadata = client.admin().cluster(vec![TOPIC.into()]).await?;
         let partitions = metadata
@@ -273,17 +288,20 @@ impl Scenario<'_> {
                 .find(|info| info.partition == partition.get());
             found.and_then(|info| info.leader_node)
         };
+
         let Some(node) = leader_of(busiest) else {
             bail!(
                 "partition {busiest} has no leader, although the demo has not killed a broker yet. The \
                  machine may be overloaded: run the demo again"
             )
         };
+
         let led = (0..PARTITIONS)
             .map(PartitionIndex)
             .filter(|partition| leader_of(*partition) == Some(node));
         let led: BTreeSet<PartitionIndex> = led.collect();
         self.processes.kill(node)?;
+
         let names: Vec<String> = led.iter().map(ToString::to_string).collect();
         let text = format!(
             "killed broker {node} with kill -9: it led partition {busiest}, which is the busiest (all \
@@ -335,6 +353,7 @@ impl Scenario<'_> {
             let sight =
                 cluster::take_snapshot(&client.admin(), tokio::time::Instant::now() + CATCH_UP_MAX)
                     .await?;
+
             let mut problems = cluster::health::Health::of(&sight).problems;
             if problems.is_empty() && sight.nodes.len() == self.nodes as usize {
                 problems.extend(lagging(&sight));
@@ -342,6 +361,7 @@ impl Scenario<'_> {
                     return Ok(since.elapsed());
                 }
             }
+
             if since.elapsed() > CATCH_UP_MAX {
                 bail!(
                     "the cluster has not recovered within {CATCH_UP_MAX:?} of the restart. The machine may be \
@@ -349,6 +369,7 @@ impl Scenario<'_> {
                     problems.join("; ")
                 );
             }
+
             tokio::time::sleep(POLL).await;
         }
     }
@@ -370,6 +391,7 @@ fn lagging(sight: &cluster::ClusterSnapshot) -> Vec<String> {
                 .map(move |replica| (status.node, replica))
         })
     };
+
     let mut lagging = Vec::new();
     for (_, leader) in replicas().filter(|(_, replica)| replica.role == "leader") {
         for (node, replica) in replicas().filter(|(_, replica)| replica.group == leader.group) {
@@ -382,6 +404,7 @@ fn lagging(sight: &cluster::ClusterSnapshot) -> Vec<String> {
             }
         }
     }
+
     lagging
 }
 
@@ -390,6 +413,7 @@ fn compare_replicas(processes: &mut Processes, nodes: u32) -> anyhow::Result<boo
     processes.kill_all();
     let dirs: Vec<PathBuf> = (1..=nodes).map(|node| processes.data_dir(node)).collect();
     let comparisons = diff::compare_all(&dirs)?;
+
     // A missing replica is no difference, since with more nodes than replicas not every node has one.
     Ok(comparisons.values().all(|comparison| {
         let mut last = comparison.last.iter().flatten();

@@ -62,6 +62,7 @@ pub async fn run(common: &GlobalOptions, args: DevArgs) -> anyhow::Result<()> {
         print_banner(common, &args, &mut processes, &addresses)?;
         supervise(common, &args, &mut processes).await
     };
+
     tokio::select! {
         failed = serving => failed,
         () = stops.received() => Ok(()),
@@ -76,6 +77,7 @@ fn listeners(port: u32, index: u32) -> anyhow::Result<Listeners> {
             .ok()
             .context("cannot find free ports");
     }
+
     let addresses =
         [0, 100, 200, 300, 400].map(|above| format!("127.0.0.1:{}", port + above + index));
     for address in &addresses {
@@ -84,6 +86,7 @@ fn listeners(port: u32, index: u32) -> anyhow::Result<Listeners> {
             format!("cannot listen on {address} (choose another --port, or 0 for any free port)")
         })?;
     }
+
     Ok(addresses)
 }
 
@@ -104,6 +107,7 @@ fn print_banner(
             redis.clone(),
             crate::output::node(pid),
         ];
+
         (row, json!({ "node": node, "kafka": kafka, "grpc": grpc, "http": http, "etcd": etcd, "redis": redis, "pid": pid }))
     });
     let (rows, nodes): (Vec<_>, Vec<_>) = described.unzip();
@@ -125,6 +129,7 @@ fn print_banner(
             ", and removes the data"
         }
     );
+
     common.print(
         &text,
         &json!({ "event": "ready", "brokers": brokers, "folder": folder, "nodes": nodes }),
@@ -156,6 +161,7 @@ async fn supervise(
                 }
                 _ => continue,
             };
+
             let pid = processes.pid(node);
             let text = match pid {
                 Some(pid) => format!("broker {node} has {event}: process {pid}\n"),
@@ -167,6 +173,7 @@ async fn supervise(
                         .display()
                 ),
             };
+
             common.print(&text, &json!({ "event": event, "node": node, "pid": pid }))?;
         }
     }

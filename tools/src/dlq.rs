@@ -64,6 +64,7 @@ async fn list_topics(common: &GlobalOptions, client: &Client) -> anyhow::Result<
     let mut topics = client.admin().cluster(Vec::new()).await?.topics;
     topics.retain(|topic| topic.name.starts_with(DEAD_LETTER_PREFIX));
     topics.sort_by(|one, other| one.name.cmp(&other.name));
+
     let mut rows = Vec::new();
     let mut documents = Vec::new();
     for topic in topics {
@@ -73,6 +74,7 @@ async fn list_topics(common: &GlobalOptions, client: &Client) -> anyhow::Result<
         documents.push(json!({ "topic": topic.name, "letters": letters, "not_redriven": waiting }));
         rows.push(vec![topic.name, letters.to_string(), waiting.to_string()]);
     }
+
     common.print(
         &table(&["TOPIC", ">LETTERS", ">NOT REDRIVEN"], &rows),
         &documents.into(),
@@ -100,10 +102,12 @@ async fn list_letters(
             offsets,
             Isolation::ReadUncommitted,
         );
+
         while let Some(letter) = reader.next().await? {
             if args.group.is_some() && letter::header(&letter, "group") != args.group.as_deref() {
                 continue;
             }
+
             if rows.len() == args.number {
                 note(&format!(
                     "note: only the first {} dead-letter records are listed. Raise --number to see more",
@@ -111,11 +115,13 @@ async fn list_letters(
                 ));
                 break 'partitions;
             }
+
             let is_redriven = letter.offset < found.next;
             rows.push(letter_row(&letter, is_redriven));
             documents.push(letter_json(&letter, is_redriven));
         }
     }
+
     let headings = [
         "LETTER",
         "TIME",
@@ -156,6 +162,7 @@ fn letter_json(letter: &ConsumedRecord, is_redriven: bool) -> Value {
         "redriven": is_redriven,
         "has_copy": letter::has_copy(letter),
     });
+
     put_bytes(&mut document, "key", letter.key.as_deref());
     put_bytes(&mut document, "value", letter.value.as_deref());
     document

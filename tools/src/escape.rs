@@ -23,6 +23,7 @@ pub(crate) fn text(text: &str) -> Cow<'_, str> {
     {
         return Cow::Borrowed(text);
     }
+
     let mut escaped = String::new();
     for (position, character) in text.char_indices() {
         match needs_escape(position, character) {
@@ -30,6 +31,7 @@ pub(crate) fn text(text: &str) -> Cow<'_, str> {
             false => escaped.push(character),
         }
     }
+
     Cow::Owned(escaped)
 }
 

@@ -73,11 +73,13 @@ pub async fn run(common: &GlobalOptions, command: ExplainCommand) -> anyhow::Res
         }
         ExplainCommand::Unhealthy => unhealthy(&take_snapshot(&admin, common.deadline()).await?),
     };
+
     let evidence: String = found
         .evidence
         .iter()
         .map(|line| format!("  {}\n", printable(line)))
         .collect();
+
     common.print(
         &format!("{}.\n{evidence}", printable(&found.sentence)),
         &serde_json::to_value(&found)?,
@@ -100,6 +102,7 @@ async fn of_partition(
     let found = found.with_context(|| {
         format!("partition {topic}/{index} does not exist: see `raftline partition list`")
     })?;
+
     Ok(partition::explain(&sight, topic, found))
 }
 
@@ -115,6 +118,7 @@ fn unhealthy(sight: &ClusterSnapshot) -> Explanation {
         .iter()
         .filter(|(_, it)| it.leader_node.is_none())
         .collect();
+
     let down: Vec<u32> = sight
         .nodes
         .iter()
@@ -141,6 +145,7 @@ fn unhealthy(sight: &ClusterSnapshot) -> Explanation {
             .count();
         let who = brokers(&down);
         let verb = if down.len() == 1 { "is" } else { "are" };
+
         (
             "broker-down",
             format!(
@@ -157,10 +162,12 @@ fn unhealthy(sight: &ClusterSnapshot) -> Explanation {
     } else {
         ("none", "The cluster is healthy: every broker is up, and every partition has a leader and all its replicas".to_owned())
     };
+
     let evidence = problems
         .into_iter()
         .chain(warnings.iter().map(|warning| format!("warning: {warning}")))
         .collect();
+
     Explanation {
         cause,
         sentence,

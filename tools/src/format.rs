@@ -68,6 +68,7 @@ impl Format {
                             );
                         }
                     };
+
                     if !literal.is_empty() {
                         parts.push(Part::Text(std::mem::take(&mut literal)));
                     }
@@ -77,6 +78,7 @@ impl Format {
                 other => literal.extend_from_slice(other.encode_utf8(&mut [0; 4]).as_bytes()),
             }
         }
+
         if !literal.is_empty() {
             parts.push(Part::Text(literal));
         }
@@ -167,6 +169,7 @@ fn escaped(rest: &mut std::str::Chars<'_>) -> Result<u8, String> {
             let byte = u8::from_str_radix(&digits, 16)
                 .ok()
                 .filter(|_| digits.len() == 2);
+
             byte.ok_or_else(|| {
                 format!(
                     "`\\x{digits}` is incomplete: `\\x` needs two hexadecimal digits, as in `\\x1f`"
@@ -216,6 +219,7 @@ pub fn record_json(record: &ConsumedRecord) -> Value {
     });
     put_bytes(&mut document, "key", record.key.as_deref());
     put_bytes(&mut document, "value", record.value.as_deref());
+
     let headers = record.headers.iter().map(|header| {
         let mut document = json!({ "name": header.name });
         put_bytes(&mut document, "value", header.value.as_deref());
@@ -249,6 +253,7 @@ mod tests {
             name: name.into(),
             value: Some(value.into()),
         };
+
         ConsumedRecord {
             topic: "orders".into(),
             partition: PartitionIndex(2),

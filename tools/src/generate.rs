@@ -87,5 +87,6 @@ pub fn run(command: GenerateCommand) -> anyhow::Result<()> {
             return written.with_context(|| format!("cannot write to {}", out.display()));
         }
     };
+
     Ok(print(&text)?)
 }

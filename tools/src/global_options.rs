@@ -101,6 +101,7 @@ impl GlobalOptions {
                 .map(|problem| format!("\n{problem}"))
                 .unwrap_or_default()
         };
+
         Client::connect(self.brokers.clone(), config).await.map_err(|error| match error {
             // The broker is up in this case, and the message has its own advice.
             ConnectError::Unreachable { tried } if tried.to_string().contains("does not answer in TLS") => {

@@ -95,18 +95,21 @@ async fn list(common: &GlobalOptions, admin: &Admin, args: ListArgs) -> anyhow::
     if groups.is_empty() {
         ensure_formed(&admin.cluster(Vec::new()).await?)?;
     }
+
     let mut described = vec![None; groups.len()];
     if !args.no_lag {
         // List the names even if there are too many groups to describe in time, or a coordinator is down.
         let until = common.deadline() - common.time_left() / 4;
         let _ = timeout_at(until, describe_each(admin, &groups, &mut described)).await;
     }
+
     let mut rows = Vec::new();
     let mut documents = Vec::new();
     for (group, described) in groups.iter().zip(&described) {
         let members = described
             .as_ref()
             .map(|described| described.members.len() as u64);
+
         // Show no lag unless it is known for all partitions, since a partial sum would mislead.
         let is_whole = |it: &&GroupDescription| {
             it.partitions
@@ -117,6 +120,7 @@ async fn list(common: &GlobalOptions, admin: &Admin, args: ListArgs) -> anyhow::
         let mut document = group_json(group);
         (document["members"], document["lag"]) = (json!(members), json!(lag));
         documents.push(document);
+
         let [members, lag] =
             [members, lag].map(|count| count.map_or("-".into(), |count| count.to_string()));
         rows.push(vec![
@@ -128,6 +132,7 @@ async fn list(common: &GlobalOptions, admin: &Admin, args: ListArgs) -> anyhow::
             lag,
         ]);
     }
+
     common.print(
         &table(
             &["GROUP", "STATE", "TYPE", ">COORDINATOR", ">MEMBERS", ">LAG"],
@@ -144,6 +149,7 @@ async fn describe_each(
     described: &mut [Option<GroupDescription>],
 ) {
     const AT_ONCE: usize = 16;
+
     let mut waiting = groups.iter().enumerate();
     let mut asked = JoinSet::new();
     loop {
@@ -176,6 +182,7 @@ async fn delete(common: &GlobalOptions, admin: &Admin, args: DeleteArgs) -> anyh
             OutputFormat::Text => Ok(print(&format!("Deleted group {group}\n"))?),
         };
     };
+
     admin.group_members(&group).await?;
     let committed = admin.committed_offsets(&group, &[]).await?;
     let of_topic: Vec<TopicPartition> = committed
@@ -188,6 +195,7 @@ async fn delete(common: &GlobalOptions, admin: &Admin, args: DeleteArgs) -> anyh
             "group `{group}` has no offsets in topic `{topic}`: see `raftline group describe {group}`"
         );
     }
+
     admin.delete_offsets(&group, &of_topic).await?;
     let count = of_topic.len();
     match common.output {
@@ -219,12 +227,14 @@ fn describe_text(described: &GroupDescription) -> String {
         partitions,
         ..
     } = described;
+
     let lag = total_lag(described).map_or_else(|| "unknown".to_owned(), output::count);
     let assignor = if assignor.is_empty() {
         String::new()
     } else {
         format!(", assignor {assignor}")
     };
+
     let mut text = output::printable(&format!(
         "group {} ({}): {}, members: {}, lag: {lag}, coordinator: broker {}{assignor}",
         group.group,
@@ -233,6 +243,7 @@ fn describe_text(described: &GroupDescription) -> String {
         members.len(),
         group.coordinator_node
     )) + "\n";
+
     if partitions.is_empty() {
         text.push_str("\nThe group has no committed offsets.\n");
     } else {
@@ -250,6 +261,7 @@ fn describe_text(described: &GroupDescription) -> String {
                 .iter()
                 .find(|one| Some(one.member_id.as_str()) == member)
                 .map(host);
+
             vec![
                 found.partition.topic.to_string(),
                 found.partition.partition.to_string(),
@@ -261,6 +273,7 @@ fn describe_text(described: &GroupDescription) -> String {
             ]
         };
         let rows: Vec<Vec<String>> = partitions.iter().map(row).collect();
+
         let headings = [
             "TOPIC",
             ">PARTITION",
@@ -270,9 +283,11 @@ fn describe_text(described: &GroupDescription) -> String {
             "MEMBER",
             "HOST",
         ];
+
         text.push('\n');
         text.push_str(&table(&headings, &rows));
     }
+
     let idle: Vec<String> = members
         .iter()
         .filter(|member| {
@@ -289,6 +304,7 @@ fn describe_text(described: &GroupDescription) -> String {
             )
         })
         .collect();
+
     if !idle.is_empty() {
         text.push_str("\nmembers without partitions:\n");
         text.extend(idle);
@@ -333,6 +349,7 @@ fn describe_json(described: &GroupDescription) -> Value {
             })
         })
         .collect();
+
     document
 }
 
@@ -343,6 +360,7 @@ fn member_json(member: &ConsumerGroupMember) -> Value {
             .map(|of| json!({ "topic": of.topic, "partitions": of.partitions }));
         topics.collect()
     };
+
     json!({
         "member_id": member.member_id,
         "instance_id": member.instance_id,

@@ -51,13 +51,16 @@ pub(crate) async fn confirm_deletion(summary: &str) -> anyhow::Result<()> {
         io::stdin().is_terminal() && io::stderr().is_terminal(),
         "nothing was deleted, because there is no terminal on which to confirm: add --yes, or preview with --dry-run"
     );
+
     note(&format!(
         "{summary}\nThis cannot be undone. Continue? [y/N]"
     ));
+
     let answer = tokio::task::spawn_blocking(read_line).await??;
     ensure!(
         ["y", "yes"].contains(&&*answer.trim().to_ascii_lowercase()),
         "nothing was deleted, because the answer was not y. To skip the question, add --yes"
     );
+
     Ok(())
 }

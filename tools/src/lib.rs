@@ -77,12 +77,15 @@ pub fn run() -> ExitCode {
     if let Command::Broker(args) = command {
         return broker::run(args);
     }
+
     if let Err(error) = log_to_stderr() {
         return fail(&error);
     }
+
     for line in raftline_broker::config::unknown_variable_warnings() {
         output::note(&format!("warning: {line}"));
     }
+
     let runtime = match tokio::runtime::Builder::new_multi_thread()
         .enable_all()
         .build()
@@ -95,6 +98,7 @@ pub fn run() -> ExitCode {
         }
     };
     let result = runtime.block_on(dispatch(common, command, &matches));
+
     // A task that still waits for a broker must not delay the exit.
     runtime.shutdown_background();
     result.unwrap_or_else(|error| fail(&error))
@@ -104,6 +108,7 @@ pub fn run() -> ExitCode {
 /// saved connection profile (context) as defaults.
 fn parse(matches: &ArgMatches) -> anyhow::Result<Cli> {
     use Command::{Broker, Cert, Context, Demo, Dev, Generate, Log};
+
     let cli = Cli::from_arg_matches(matches)?;
     if matches!(
         cli.command,
@@ -111,9 +116,11 @@ fn parse(matches: &ArgMatches) -> anyhow::Result<Cli> {
     ) {
         return Ok(cli);
     }
+
     let Some(grammar) = context::command_with_defaults(&cli.common, matches)? else {
         return Ok(cli);
     };
+
     let mut cli = Cli::from_arg_matches(&grammar.get_matches())?;
     cli.common.login.is_from_context = true;
     Ok(cli)
@@ -228,6 +235,7 @@ fn log_to_stderr() -> anyhow::Result<()> {
         .with_ansi(io::stderr().is_terminal())
         .with_writer(io::stderr)
         .log_internal_errors(false);
+
     // If tests run several commands in one process, the first subscriber stays.
     let _ = subscriber.finish().with(filter).try_init();
     Ok(())

@@ -50,11 +50,13 @@ impl<R: Read> Lines<R> {
 
     fn fill(&mut self) -> io::Result<()> {
         const STEP: usize = 256 << 10;
+
         if self.buffer.len() > LINE_BYTES_MAX {
             let message =
                 format!("a line is longer than {LINE_BYTES_MAX} bytes, the maximum record size");
             return Err(io::Error::new(io::ErrorKind::InvalidData, message));
         }
+
         let held = self.buffer.len();
         self.buffer.resize(held + STEP, 0);
         let read = loop {
@@ -85,11 +87,13 @@ impl<R: Read> Iterator for Lines<R> {
                 self.found_delimiter = true;
                 return Some(Ok(line.freeze()));
             }
+
             self.searched = self.buffer.len().saturating_sub(self.delimiter.len() - 1);
             if self.ended {
                 self.searched = 0;
                 return (!self.buffer.is_empty()).then(|| Ok(self.buffer.split().freeze()));
             }
+
             if let Err(error) = self.fill() {
                 self.ended = true;
                 self.buffer.clear();

@@ -50,12 +50,15 @@ pub async fn run(common: &GlobalOptions, args: LockArgs) -> anyhow::Result<ExitC
     let client = common.client().await?;
     let name = printable(&args.name);
     let ttl = Duration::from_secs(args.ttl);
+
     // Creating a table with a misspelt name would give the command a different lock than its competitors.
     if args.table == DEFAULT_TABLE {
         ensure_table(&client, &args.table).await?;
     }
+
     let mut signals = ForwardedSignals::new().context("cannot handle signals")?;
     let mut interruption = None;
+
     // This future is first polled once the lock has turned out to be taken.
     let give_up = async {
         if !args.no_wait {
@@ -65,6 +68,7 @@ pub async fn run(common: &GlobalOptions, args: LockArgs) -> anyhow::Result<ExitC
             interruption = Some(signals.stop_requested().await);
         }
     };
+
     let table = client.table(&args.table);
     let Some(lock) = Box::pin(table.lock_until(&args.name, ttl, give_up)).await? else {
         if let Some(signal) = interruption {
@@ -76,11 +80,13 @@ pub async fn run(common: &GlobalOptions, args: LockArgs) -> anyhow::Result<ExitC
         ));
         return Ok(ExitCode::from(LOCK_TAKEN));
     };
+
     let result = tokio::select! {
         biased;
         signal = signals.stop_requested() => Ok(signal_exit_code(signal.as_raw())),
         () = std::future::ready(()) => supervise(&args, &lock, &mut signals).await,
     };
+
     if let Err(error) = lock.release().await {
         note(&format!(
             "warning: the request to release the lock `{name}` in table `{}` failed. No action is needed, \
@@ -88,6 +94,7 @@ pub async fn run(common: &GlobalOptions, args: LockArgs) -> anyhow::Result<ExitC
             args.table, args.ttl
         ));
     }
+
     result.map(ExitCode::from)
 }
 
@@ -115,11 +122,13 @@ async fn supervise(
 ) -> anyhow::Result<u8> {
     let mut command = Command::new(&args.command[0]);
     command.args(&args.command[1..]);
+
     // The prefix RAFTLINE_ would make a nested `raftline` warn about unknown settings.
     command
         .env("LOCK_TABLE", &args.table)
         .env("LOCK_KEY", lock.key());
     command.env("LOCK_FENCING_TOKEN", lock.token().to_string());
+
     let mut tree = ProcessTree::new().context(
         "the command was not run, because raftline may not supervise child processes here. Run it outside the \
          sandbox, or allow the `prctl` system call. The system reported",
@@ -135,6 +144,7 @@ async fn supervise(
             NOT_EXECUTABLE
         });
     }
+
     let grace = Duration::from_secs(args.kill_after);
     let mut is_stopping = false;
     loop {

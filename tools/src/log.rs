@@ -90,12 +90,14 @@ fn dump(common: &GlobalOptions, args: &DumpArgs) -> anyhow::Result<ExitCode> {
                  directory.",
             );
         }
+
         if args.segments {
             dump_segments(common, &place)?;
         } else {
             dump_entries(common, args, &place, &mut out)?;
         }
     }
+
     out.flush()?;
     Ok(ExitCode::SUCCESS)
 }
@@ -120,6 +122,7 @@ fn dump_entries(
         let has_records = matches!(info.body, EntryBody::Data(batch) if !matches!(batch.role, BatchRole::Marker(_)));
         let view = has_records.then(|| BatchView::open(&payload)).transpose();
         let view = view.map_err(|error| anyhow::anyhow!("{}: {error:#}", entry_name(&header)))?;
+
         match common.output {
             OutputFormat::Json => {
                 let mut document = entry_json(&header, &info.body);
@@ -144,6 +147,7 @@ fn dump_entries(
                         };
                         let key = lossy(record.key);
                         let value = lossy(record.value);
+
                         writeln!(
                             out,
                             "    offset {}, timestamp {}, key {key}, value {value}",
@@ -155,6 +159,7 @@ fn dump_entries(
             }
         }
     }
+
     Ok(())
 }
 
@@ -196,11 +201,13 @@ fn entry_text(header: &EntryHeader, body: &EntryBody, view: Option<&BatchView>) 
                     }
                     BatchRole::Plain | BatchRole::Marker(_) => String::new(),
                 };
+
                 format!(
                     ", producer {}, first sequence {}{transactional}",
                     producer.id, producer.base_sequence
                 )
             });
+
             let last = header.base_offset + u64::from(header.record_count - 1);
             let left = view
                 .map(|view| view.header().record_count)
@@ -208,6 +215,7 @@ fn entry_text(header: &EntryHeader, body: &EntryBody, view: Option<&BatchView>) 
             let left = left.map_or(String::new(), |left| {
                 format!(" with {left} records left after compaction")
             });
+
             format!(
                 "{place} offsets {} to {last}{left}, {} bytes{producer}",
                 header.base_offset, header.payload_bytes
@@ -319,6 +327,7 @@ fn command_json(command: &Command) -> String {
     let Command::Producers { producers } = command else {
         return format!("{command:?}");
     };
+
     let last = |producer: &ProducerState| {
         format!(
             "{} epoch {} through sequence {}",
@@ -340,6 +349,7 @@ fn entry_json(header: &EntryHeader, body: &EntryBody) -> Value {
         "record_count": header.record_count,
         "payload_bytes": header.payload_bytes,
     });
+
     match body {
         EntryBody::NoOp => document["kind"] = "no-op".into(),
         EntryBody::Data(BatchInfo {
@@ -387,6 +397,7 @@ fn entry_json(header: &EntryHeader, body: &EntryBody) -> Value {
         }
         EntryBody::Gap { .. } => document["kind"] = "gap".into(),
     }
+
     document
 }
 
@@ -402,6 +413,7 @@ fn records_json(view: &BatchView) -> anyhow::Result<Value> {
             "value": record.value.map(lossy),
         }));
     }
+
     Ok(documents.into())
 }
 
@@ -432,8 +444,10 @@ fn dump_segments(common: &GlobalOptions, place: &LogLocation) -> anyhow::Result<
                 "stopped_by": segment.stop.to_string(),
             }))?;
         }
+
         return Ok(());
     }
+
     let rows: Vec<Vec<String>> = segments
         .iter()
         .map(|segment| {
@@ -460,6 +474,7 @@ fn dump_segments(common: &GlobalOptions, place: &LogLocation) -> anyhow::Result<
             ]
         })
         .collect();
+
     let headings = [
         "FILE",
         ">SIZE",
@@ -469,6 +484,7 @@ fn dump_segments(common: &GlobalOptions, place: &LogLocation) -> anyhow::Result<
         ">USED",
         "STATE",
     ];
+
     Ok(print(&format!(
         "Raft group {}\n{}\n",
         place.group,

@@ -58,6 +58,7 @@ impl LoginArgs {
         let own = self.client_cert.as_deref().zip(key.as_deref());
         let tls = (self.tls || self.ca_cert.is_some() || key.is_some())
             .then(|| TlsConfig::from_files(self.ca_cert.as_deref(), own));
+
         Ok(ClientConfig::default()
             .tls(tls.transpose()?)
             .credentials(self.credentials()?)
@@ -88,6 +89,7 @@ impl LoginArgs {
         } else {
             ""
         };
+
         // "other error" is rustls's prefix for a custom certificate error.
         failure
             .replace("other error: ", "")
@@ -107,18 +109,21 @@ impl LoginArgs {
             let password = password.context(
                 "--username needs a password: set RAFTLINE_PASSWORD, or give --password-file",
             )?;
+
             return Ok(Some(Credentials::Scram {
                 user,
                 password,
                 mechanism: self.sasl_mechanism,
             }));
         }
+
         if let Some(file) = self.token_file.clone() {
             read_secret(&file)?;
             return Ok(Some(Credentials::Token(Arc::new(move || {
                 read_secret(&file).map_err(|error| error.to_string())
             }))));
         }
+
         Ok(variable("RAFTLINE_TOKEN")
             .filter(|_| !self.is_from_context)
             .map(|token| Credentials::Token(Arc::new(move || Ok(token.clone())))))

@@ -47,6 +47,7 @@ pub fn table(headings: &[&str], rows: &[Vec<String>]) -> String {
         .iter()
         .map(|row| row.iter().map(|cell| printable(cell)).collect())
         .collect();
+
     table_within(
         console::Term::stdout()
             .size_checked()
@@ -65,6 +66,7 @@ pub fn printable(text: &str) -> String {
 /// addresses and ids, which are useless when split.
 fn table_within(width: Option<u16>, headings: &[&str], rows: &[Vec<String>]) -> String {
     const PROSE_WIDTH_MIN: usize = 30;
+
     let names: Vec<String> = headings
         .iter()
         .map(|heading| heading.trim_start_matches('>').into())
@@ -76,6 +78,7 @@ fn table_within(width: Option<u16>, headings: &[&str], rows: &[Vec<String>]) -> 
             .max()
             .unwrap_or(0)
     };
+
     let whole = aligned(headings, lines());
     let Some(width) = width
         .map(usize::from)
@@ -83,6 +86,7 @@ fn table_within(width: Option<u16>, headings: &[&str], rows: &[Vec<String>]) -> 
     else {
         return whole;
     };
+
     let last = headings.len() - 1;
     let front = aligned(&headings[..last], lines());
     let Some(room) = width
@@ -91,6 +95,7 @@ fn table_within(width: Option<u16>, headings: &[&str], rows: &[Vec<String>]) -> 
     else {
         return stacked(width, &names, rows).unwrap_or(whole);
     };
+
     let is_beside = room >= PROSE_WIDTH_MIN;
     let indent = if is_beside { widest(&front) + 2 } else { 4 };
     let mut text = String::new();
@@ -103,6 +108,7 @@ fn table_within(width: Option<u16>, headings: &[&str], rows: &[Vec<String>]) -> 
         text.extend([format!("{front:indent$}{first}").trim_end(), "\n"]);
         text.extend(parts.map(|part| format!("{:indent$}{part}\n", "")));
     }
+
     text
 }
 
@@ -110,6 +116,7 @@ fn table_within(width: Option<u16>, headings: &[&str], rows: &[Vec<String>]) -> 
 /// so narrow that a number might be split across lines.
 fn stacked(width: usize, names: &[String], rows: &[Vec<String>]) -> Option<String> {
     const VALUE_WIDTH_MIN: usize = 24;
+
     let indent = names.iter().map(String::len).max()? + 2;
     let room = width
         .checked_sub(indent)
@@ -120,6 +127,7 @@ fn stacked(width: usize, names: &[String], rows: &[Vec<String>]) -> Option<Strin
             wrapped(cell, room).join(&format!("\n{:indent$}", ""))
         )
     };
+
     let paragraphs = rows.iter().map(|row| {
         names
             .iter()
@@ -137,6 +145,7 @@ fn aligned<'a>(headings: &[&str], lines: impl Iterator<Item = &'a Vec<String>>) 
     table
         .load_style(presets::NOTHING)
         .add_rows(lines.map(|line| &line[..headings.len()]));
+
     for (column, heading) in table.column_iter_mut().zip(headings) {
         let side = if heading.starts_with('>') {
             CellAlignment::Right
@@ -145,6 +154,7 @@ fn aligned<'a>(headings: &[&str], lines: impl Iterator<Item = &'a Vec<String>>) 
         };
         column.set_padding((0, 2)).set_cell_alignment(side);
     }
+
     table.trim_fmt() + "\n"
 }
 
@@ -242,6 +252,7 @@ mod tests {
                 "{text}"
             );
         }
+
         assert_eq!(
             table_within(Some(10), &["A", "B"], &rows),
             table_within(None, &["A", "B"], &rows)

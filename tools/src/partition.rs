@@ -142,6 +142,7 @@ async fn list(common: &GlobalOptions, admin: &Admin, topic: Option<String>) -> a
     {
         bail!("{}", error.message);
     }
+
     let backlogs = Backlogs::fetch(admin, &metadata).await;
     let topics = metadata.topics.iter();
     let all = topics.flat_map(|topic| {
@@ -150,6 +151,7 @@ async fn list(common: &GlobalOptions, admin: &Admin, topic: Option<String>) -> a
             .iter()
             .map(move |partition| (&topic.name, partition))
     });
+
     match common.output {
         OutputFormat::Json => {
             let documents: Vec<Value> = all.map(|(topic, partition)| json!({
@@ -181,6 +183,7 @@ async fn list(common: &GlobalOptions, admin: &Admin, topic: Option<String>) -> a
                     ]
                 })
                 .collect();
+
             Ok(print(&table(
                 &[
                     "PARTITION",
@@ -203,6 +206,7 @@ fn replicas(partition: &PartitionInfo) -> String {
         .replicas
         .iter()
         .partition(|node| partition.witnesses.contains(node));
+
     if witnesses.is_empty() {
         output::nodes(&others)
     } else {
@@ -235,6 +239,7 @@ fn find(sight: &ClusterSnapshot, wanted: &PartitionArg) -> anyhow::Result<Partit
             wanted.topic
         );
     };
+
     match topic
         .partitions
         .iter()
@@ -272,6 +277,7 @@ async fn describe(
             )
         })
         .collect();
+
     match common.output {
         OutputFormat::Json => {
             let documents: Vec<Value> = replicas
@@ -292,6 +298,7 @@ async fn describe(
                 row
             };
             let rows: Vec<Vec<String>> = replicas.iter().map(row).collect();
+
             let headings = [
                 ">NODE",
                 "ROLE",
@@ -303,6 +310,7 @@ async fn describe(
                 ">HIGH WATERMARK",
                 "FAILURE",
             ];
+
             let leader = output::node(partition.leader_node);
             let text = table(&headings, &rows);
             Ok(print(&format!(
@@ -317,6 +325,7 @@ fn replica_json(node: u32, replica: Option<&ReplicaStatus>) -> Value {
     let Some(replica) = replica else {
         return json!({ "node": node, "role": null });
     };
+
     json!({
         "node": node,
         "role": replica.role,
@@ -339,6 +348,7 @@ fn replica_row(node: u32, replica: Option<&ReplicaStatus>) -> Vec<String> {
         row.extend((0..7).map(|_| String::new()));
         return row;
     };
+
     vec![
         node.to_string(),
         replica.role.clone(),
@@ -367,12 +377,14 @@ async fn transfer(
         term: term_before,
         ..
     } = lookup(admin, &args.partition).await?;
+
     // No transfer is needed if the target already leads.
     if args.to.is_none() || args.to != before {
         admin
             .transfer(topic, *partition, args.to.map(NodeId))
             .await?;
     }
+
     let begun = Instant::now();
     loop {
         let PartitionInfo {
@@ -386,6 +398,7 @@ async fn transfer(
             Some(to) => now == Some(to),
             None => now.is_some() && now != before,
         };
+
         if arrived {
             let to = output::node(now);
             match common.output {
@@ -406,8 +419,10 @@ async fn transfer(
                     ))?;
                 }
             }
+
             return Ok(());
         }
+
         if let (Some(to), Some(now)) = (args.to, now)
             && term > term_before
             && begun.elapsed() >= TRANSFER_WAIT
@@ -418,6 +433,7 @@ async fn transfer(
                  online and caught up"
             );
         }
+
         if Instant::now() >= common.deadline() {
             bail!(
                 "the leadership transfer of {topic}/{partition} began, but after {} s broker {} still \
@@ -426,6 +442,7 @@ async fn transfer(
                 output::node(now)
             );
         }
+
         tokio::time::sleep(POLL).await;
     }
 }
@@ -452,6 +469,7 @@ async fn lookup(admin: &Admin, wanted: &PartitionArg) -> anyhow::Result<Partitio
     {
         bail!("{}", error.message);
     }
+
     find(&sight, wanted)
 }
 

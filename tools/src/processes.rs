@@ -91,6 +91,7 @@ impl Processes {
                 )
             }
         };
+
         let (addresses, flags) = nodes.into_iter().unzip();
         let mut processes = Self {
             folder,
@@ -101,6 +102,7 @@ impl Processes {
             http: None,
             children: Vec::new(),
         };
+
         for node in (1..).take(processes.addresses.len()) {
             let child = processes.spawn(node)?;
             processes.children.push(Some(child));
@@ -163,6 +165,7 @@ impl Processes {
     pub fn check_running(&mut self) -> anyhow::Result<()> {
         for (index, child) in self.children.iter_mut().enumerate() {
             let Some(child) = child else { continue };
+
             if let Some(status) = child.try_wait().context(
                 "cannot check on the broker processes. Make sure that the program that starts raftline does \
                  not ignore SIGCHLD. The system reported",
@@ -175,6 +178,7 @@ impl Processes {
                 );
             }
         }
+
         Ok(())
     }
 
@@ -197,8 +201,10 @@ impl Processes {
                     return Ok(client);
                 }
             }
+
             tokio::time::sleep(START_POLL).await;
         }
+
         let log = tail(&log_path(&self.path, 1));
         bail!("the brokers did not form a cluster in time; the log of broker 1 ends with:\n{log}")
     }
@@ -237,6 +243,7 @@ impl Processes {
                 log.display()
             )
         };
+
         let log = File::options()
             .create(true)
             .append(true)
@@ -248,13 +255,16 @@ impl Processes {
         command.arg("--data-dir").arg(self.data_dir(node));
         command.args(["--grpc", &self.addresses[node as usize - 1]]);
         command.args(&self.flags[node as usize - 1]);
+
         for (index, address) in self.addresses.iter().enumerate() {
             command.args(["--peer", &format!("{}={address}", index + 1)]);
         }
+
         command
             .stdin(Stdio::piped())
             .stdout(log.try_clone().with_context(unwritable)?)
             .stderr(log);
+
         // Use a separate process group, so that Ctrl-C reaches only this process, which then kills the brokers.
         command.process_group(0);
         let child = command.spawn().context(
@@ -265,6 +275,7 @@ impl Processes {
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
             .push(child.id());
+
         Ok(child)
     }
 }
@@ -296,6 +307,7 @@ fn kill_child(child: &mut Child) {
 /// Installs a panic hook that kills the brokers, because the release profile aborts without running destructors.
 fn kill_on_panic() {
     static ONCE: std::sync::Once = std::sync::Once::new();
+
     ONCE.call_once(|| {
         let before = std::panic::take_hook();
         std::panic::set_hook(Box::new(move |panic| {
@@ -311,6 +323,7 @@ fn kill_on_panic() {
                     let _ = rustix::process::kill_process(id, rustix::process::Signal::KILL);
                 }
             }
+
             before(panic);
         }));
     });
@@ -319,6 +332,7 @@ fn kill_on_panic() {
 /// Returns the last few KiB of a log file.
 fn tail(path: &Path) -> String {
     const BYTES: u64 = 4096;
+
     let read = || -> std::io::Result<String> {
         let mut file = File::open(path)?;
         let length = file.metadata()?.len();
@@ -327,6 +341,7 @@ fn tail(path: &Path) -> String {
         file.take(BYTES).read_to_end(&mut bytes)?;
         Ok(String::from_utf8_lossy(&bytes).into_owned())
     };
+
     match read() {
         Ok(text) if text.is_empty() => "(nothing)".into(),
         Ok(text) => text,

@@ -128,6 +128,7 @@ pub async fn run(common: &GlobalOptions, args: ProduceArgs) -> anyhow::Result<()
             .missing_topic(MissingTopic::Create)
             .delivery_timeout(common.time_left()),
     );
+
     let codec = async {
         let Some(subject) = &args.schema else {
             return Ok(None);
@@ -149,6 +150,7 @@ pub async fn run(common: &GlobalOptions, args: ProduceArgs) -> anyhow::Result<()
         report,
         ..DeliveryTotals::default()
     };
+
     let mut tickets = VecDeque::new();
     let result = send_all(
         (&args, codec.as_ref()),
@@ -158,12 +160,14 @@ pub async fn run(common: &GlobalOptions, args: ProduceArgs) -> anyhow::Result<()
         &mut settled,
     )
     .await;
+
     // Even after a failure, wait for the records already queued and count them.
     while let Some((line, ticket)) = tickets.pop_front() {
         settled.note(line, ticket.await);
     }
     result?;
     settled.check()?;
+
     let seconds = began.elapsed().as_secs_f64();
     match common.output {
         OutputFormat::Json => {
@@ -181,6 +185,7 @@ pub async fn run(common: &GlobalOptions, args: ProduceArgs) -> anyhow::Result<()
             } else {
                 "records"
             };
+
             let place = match settled.partitions.iter().next() {
                 Some((partition, range)) if settled.records == 1 => {
                     format!("partition {partition}, offset {}", range.first)
@@ -188,6 +193,7 @@ pub async fn run(common: &GlobalOptions, args: ProduceArgs) -> anyhow::Result<()
                 Some(_) => format!("{} partition(s)", settled.partitions.len()),
                 None => "no partition".into(),
             };
+
             let records = output::count(settled.records);
             print(&format!(
                 "{records} {plural} stored in {}, {place}, {seconds:.2} s\n",
@@ -195,6 +201,7 @@ pub async fn run(common: &GlobalOptions, args: ProduceArgs) -> anyhow::Result<()
             ))?;
         }
     }
+
     Ok(())
 }
 
@@ -209,6 +216,7 @@ async fn send_all(
     let mut number = 0;
     let mut has_warned_of_time = false;
     let mut has_warned_of_blank = false;
+
     while settled.failure.is_none() {
         let line = tokio::select! {
             biased;
@@ -221,6 +229,7 @@ async fn send_all(
         let Some(input::InputLine { bytes, position }) = line else {
             break;
         };
+
         number += 1;
         let place = || args.input.describe(position);
         let earlier = if number > 1 {
@@ -233,6 +242,7 @@ async fn send_all(
         if args.shape.skips(&line, codec) {
             continue;
         }
+
         if !has_warned_of_blank && args.shape.is_stray_blank(&line) {
             has_warned_of_blank = true;
             output::note(&format!(
@@ -240,6 +250,7 @@ async fn send_all(
                 place()
             ));
         }
+
         settled.bytes += line.len() as u64;
         let record = args
             .shape
@@ -249,11 +260,13 @@ async fn send_all(
             has_warned_of_time = true;
             output::note(&format!("warning: {}: {doubt}", place()));
         }
+
         let ticket = producer
             .send(record)
             .await
             .with_context(|| format!("{} was not sent", place()))?;
         tickets.push_back((number, ticket));
+
         while let Some(outcome) = tickets.front().and_then(|(_, ticket)| ticket.outcome_now()) {
             let Some((line, _)) = tickets.pop_front() else {
                 break;
@@ -261,6 +274,7 @@ async fn send_all(
             settled.note(line, outcome);
         }
     }
+
     Ok(())
 }
 
@@ -308,6 +322,7 @@ impl DeliveryTotals {
                 range.records += 1;
                 range.first = range.first.min(offset);
                 range.last = range.last.max(offset);
+
                 let partition = delivery.partition.get();
                 let told = self.report.map(|format| match format {
                     OutputFormat::Text => print(&format!(
@@ -317,6 +332,7 @@ impl DeliveryTotals {
                         &json!({ "line": line, "partition": partition, "offset": offset }),
                     ),
                 });
+
                 if matches!(told, Some(Err(_))) {
                     // Keep producing even if stdout is closed.
                     self.report = None;
@@ -334,12 +350,14 @@ impl DeliveryTotals {
         let Some((line, error)) = self.failure.take() else {
             return Ok(());
         };
+
         let records = self.records;
         let failed = self.failed;
         let unknown = match self.unknown {
             0 => String::new(),
             count => format!(" ({count} of those may be stored too)"),
         };
+
         Err(error).with_context(|| {
             format!(
                 "{records} records stored, {failed} not acknowledged{unknown}.\nThe first failure is at line {line}"

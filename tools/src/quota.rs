@@ -62,6 +62,7 @@ pub async fn run(common: &GlobalOptions, command: QuotaCommand) -> anyhow::Resul
     | QuotaCommand::Delete { entity, .. }) = &command;
     let entity = entity.parts()?;
     let admin = common.client().await?.admin();
+
     let mut quotas = admin.quotas().await?;
     match command {
         QuotaCommand::Create { rates, .. } => {
@@ -88,6 +89,7 @@ pub async fn run(common: &GlobalOptions, command: QuotaCommand) -> anyhow::Resul
                 !quotas.is_empty(),
                 "no such quota is set for {entity}: see `raftline quota list`"
             );
+
             admin
                 .alter_quotas(
                     &quotas
@@ -102,6 +104,7 @@ pub async fn run(common: &GlobalOptions, command: QuotaCommand) -> anyhow::Resul
                 .await?;
         }
     }
+
     common.print(
         &table(
             &["ENTITY", "QUOTA", "RATE"],
@@ -121,6 +124,7 @@ impl EntityArgs {
             .into_iter()
             .zip([user, self.client_id.as_deref(), self.ip.as_deref()])
             .filter(|(_, name)| name.is_some());
+
         let defaults = self
             .default
             .iter()

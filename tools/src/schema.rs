@@ -161,6 +161,7 @@ impl SchemaType {
                 .any(is_protobuf)
                 .then_some(Self::Protobuf);
         };
+
         match json["type"].as_str() {
             Some("record" | "enum" | "fixed" | "map") => Some(Self::Avro),
             Some("object") => Some(Self::Json),
@@ -190,6 +191,7 @@ fn parse_reference(text: &str) -> Result<SchemaReference, String> {
                 .version(version),
         )
     });
+
     parts.ok_or_else(|| {
         format!("`{text}` is not a valid reference: use NAME=SUBJECT:VERSION, for example item.proto=items:2")
     })
@@ -211,6 +213,7 @@ impl SchemaArgs {
             ) {
                 return error.into();
             }
+
             let name = input::name(&self.file);
             let assumed = SchemaType::of(&self.file);
             let Some((language, flag)) = guessed
@@ -224,6 +227,7 @@ impl SchemaArgs {
                     error.into()
                 };
             };
+
             let reason = match assumed {
                 SchemaType::Avro => "the default is Avro",
                 SchemaType::Json => "the extension .json selects JSON Schema",
@@ -241,11 +245,13 @@ impl SchemaArgs {
                 input::name(&self.file)
             );
         }
+
         let language = match self.r#type.unwrap_or_else(|| SchemaType::of(&self.file)) {
             SchemaType::Avro => "AVRO",
             SchemaType::Json => "JSON",
             SchemaType::Protobuf => "PROTOBUF",
         };
+
         Ok(SchemaText::default()
             .language(language.to_owned())
             .text(text)
@@ -276,6 +282,7 @@ pub async fn run(common: &GlobalOptions, command: SchemaCommand) -> anyhow::Resu
             let text = format!(
                 "The schema is registered as version {version} of {subject}, with schema id {id}\n"
             );
+
             (
                 json!({ "subject": subject, "version": version, "id": id }),
                 text,
@@ -299,6 +306,7 @@ pub async fn run(common: &GlobalOptions, command: SchemaCommand) -> anyhow::Resu
                 .as_ref()
                 .map(|schema| schema.text.trim_end())
                 .unwrap_or_default();
+
             (schema_json(&found), format!("{text}\n"))
         }
         SchemaCommand::Check {
@@ -316,6 +324,7 @@ pub async fn run(common: &GlobalOptions, command: SchemaCommand) -> anyhow::Resu
                 }
                 bail!(incompatibility::describe(&subject, &misfits.join(", ")));
             }
+
             (
                 document,
                 format!("the schema is compatible with {subject}\n"),
@@ -332,6 +341,7 @@ pub async fn run(common: &GlobalOptions, command: SchemaCommand) -> anyhow::Resu
             } else {
                 ("versions", "them")
             };
+
             let numbers = numbers(&versions);
             let text = match permanent {
                 true => format!("Permanently deleted {noun} {numbers} of {subject}\n"),
@@ -339,6 +349,7 @@ pub async fn run(common: &GlobalOptions, command: SchemaCommand) -> anyhow::Resu
                     "Soft-deleted {noun} {numbers} of {subject}; repeat with --permanent to remove {it}\n"
                 ),
             };
+
             (
                 json!({ "subject": subject, "versions": versions, "permanent": permanent }),
                 text,
@@ -356,6 +367,7 @@ pub async fn run(common: &GlobalOptions, command: SchemaCommand) -> anyhow::Resu
                 .reset_compatibility(reset);
             let found = alter_and_describe(&admin, request).await?;
             let text = setting(&subject, &found.compatibility, found.own_compatibility);
+
             (
                 json!({ "subject": subject, "compatibility": found.compatibility, "own": found.own_compatibility }),
                 text,
@@ -375,12 +387,14 @@ pub async fn run(common: &GlobalOptions, command: SchemaCommand) -> anyhow::Resu
                 .force(force);
             let found = alter_and_describe(&admin, request).await?;
             let text = setting(&subject, &found.mode, found.own_mode);
+
             (
                 json!({ "subject": subject, "mode": found.mode, "own": found.own_mode }),
                 text,
             )
         }
     };
+
     match common.output {
         OutputFormat::Json => print_json(&document)?,
         OutputFormat::Text => print(&text)?,
@@ -437,6 +451,7 @@ async fn describe(admin: &Admin, subject: &str) -> anyhow::Result<(Value, String
         .find(|found| found.name == subject)
         .unwrap_or_default()
         .versions;
+
     let document = json!({
         "subject": subject,
         "versions": versions,
@@ -444,6 +459,7 @@ async fn describe(admin: &Admin, subject: &str) -> anyhow::Result<(Value, String
         "mode": settings.mode,
         "latest": schema_json(&latest),
     });
+
     let schema = latest.schema.unwrap_or_default();
     let mut text = format!(
         "subject        {subject}\nversions       {}\ncompatibility  {}\nmode           {}\nlatest         schema {}, {}\n",
@@ -453,6 +469,7 @@ async fn describe(admin: &Admin, subject: &str) -> anyhow::Result<(Value, String
         latest.id,
         schema.language,
     );
+
     for SchemaReference {
         name,
         subject,
@@ -466,6 +483,7 @@ async fn describe(admin: &Admin, subject: &str) -> anyhow::Result<(Value, String
             "references     {name} (version {version} of subject {subject})\n"
         ));
     }
+
     text.push_str(&format!("\n{}\n", schema.text.trim_end()));
     Ok((document, text))
 }
@@ -476,12 +494,14 @@ fn schema_json(found: &RegisteredSchema) -> Value {
         json!({ "name": reference.name, "subject": reference.subject, "version": reference.version })
     });
     let references: Value = references.collect();
+
     let mut document = json!({ "id": found.id, "type": schema.language, "schema": schema.text, "references": references });
     // A lookup by id has no subject, since several subjects can share a schema.
     if !found.subject.is_empty() {
         document["subject"] = found.subject.as_str().into();
         document["version"] = found.version.into();
     }
+
     document
 }
 
@@ -493,14 +513,17 @@ fn numbers(versions: &[u32]) -> String {
         let (Some(first), Some(last)) = (run.first(), run.last()) else {
             continue;
         };
+
         let run = if first == last {
             first.to_string()
         } else {
             format!("{first}-{last}")
         };
+
         text.push_str(if text.is_empty() { "" } else { ", " });
         text.push_str(&run);
     }
+
     text
 }
 
@@ -521,6 +544,7 @@ mod tests {
             (&*found.name, &*found.subject, found.version),
             ("shop/item.proto", ":.shop:items", 2)
         );
+
         for wrong in [
             "item.proto",
             "item.proto=items",

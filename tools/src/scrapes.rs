@@ -49,6 +49,7 @@ pub(crate) async fn scrape_all(
                 )
             }
         });
+
     let mut readings = Scrapes::new();
     for (node, reading) in asked.collect::<JoinSet<_>>().join_all().await {
         match reading {
@@ -58,6 +59,7 @@ pub(crate) async fn scrape_all(
             reading => readings.extend(reading.map(|reading| (node, reading))),
         }
     }
+
     Ok(readings)
 }
 
@@ -85,6 +87,7 @@ impl Scrape {
             Regex::new(r#"^([a-z_]+)(?:\{(?:[a-z_]+="((?:[^"\\]|\\.)*)".*)?\})? (\S+)$"#)
                 .expect("it is a pattern")
         });
+
         let mut values: BTreeMap<String, BTreeMap<String, f64>> = BTreeMap::new();
         for found in text
             .lines()
@@ -98,6 +101,7 @@ impl Scrape {
                 .entry(label.to_owned())
                 .or_default() += found[3].parse().unwrap_or(0.0);
         }
+
         Self {
             at: Instant::now(),
             values,

@@ -134,6 +134,7 @@ async fn list(common: &GlobalOptions, admin: &Admin) -> anyhow::Result<()> {
         Ok(groups)
     };
     let groups = bounded(common, listing).await?;
+
     // The names are listed even if there are too many groups to describe in time.
     let describe = |group| timeouts::within(common, admin.describe_share_group(group));
     let described = stream::iter(&groups)
@@ -141,6 +142,7 @@ async fn list(common: &GlobalOptions, admin: &Admin) -> anyhow::Result<()> {
         .buffered(DESCRIPTIONS_AT_ONCE);
     let mut rows = Vec::new();
     let mut documents = Vec::new();
+
     for (info, described) in groups.iter().zip(described.collect::<Vec<_>>().await) {
         let backlog = described
             .and_then(Result::ok)
@@ -150,11 +152,13 @@ async fn list(common: &GlobalOptions, admin: &Admin) -> anyhow::Result<()> {
             ShareBacklog::cells,
         );
         rows.push([vec![info.group.clone(), info.members.to_string()], cells].concat());
+
         documents.push(with_backlog(
             json!({ "group": info.group, "members": info.members }),
             backlog.as_ref(),
         ));
     }
+
     common.print(
         &table(
             &[&["GROUP", ">MEMBERS"][..], &BACKLOG_HEADINGS].concat(),
@@ -171,6 +175,7 @@ async fn describe(common: &GlobalOptions, admin: &Admin, group: &str) -> anyhow:
         ..
     } = admin.describe_share_group(group).await?;
     let total = ShareBacklog::of(&partitions);
+
     if total.pending_dead_letters > 0
         && let Some(problem) = configs::dead_letter_problem(admin, group).await
     {
@@ -178,6 +183,7 @@ async fn describe(common: &GlobalOptions, admin: &Admin, group: &str) -> anyhow:
             format!("warning: the group cannot write its dead-letter records, because {problem}");
         output::note(&output::printable(&warning));
     }
+
     let backlog = total
         .records
         .map_or_else(|| "unknown".to_owned(), output::count);
@@ -185,6 +191,7 @@ async fn describe(common: &GlobalOptions, admin: &Admin, group: &str) -> anyhow:
         "share group {group}, members: {}, backlog: {backlog}",
         members.len()
     )) + "\n\n";
+
     let mut document = with_backlog(json!({ "group": group }), Some(&total));
 
     let described = partitions.iter().map(|found| {
@@ -196,6 +203,7 @@ async fn describe(common: &GlobalOptions, admin: &Admin, group: &str) -> anyhow:
             index.to_string(),
             found.start_offset.to_string(),
         ];
+
         let document =
             json!({ "topic": topic, "partition": index, "start_offset": found.start_offset.get() });
         (
@@ -204,6 +212,7 @@ async fn describe(common: &GlobalOptions, admin: &Admin, group: &str) -> anyhow:
         )
     });
     let (rows, documents): (Vec<_>, Vec<_>) = described.unzip();
+
     document["partitions"] = documents.into();
     text += &match rows.is_empty() {
         true => "The group has not read any topic.\n".to_owned(),
@@ -219,6 +228,7 @@ async fn describe(common: &GlobalOptions, admin: &Admin, group: &str) -> anyhow:
         let host = member.client_host.trim_start_matches('/');
         let document =
             json!({ "member_id": id, "client_id": client, "host": host, "topics": member.topics });
+
         (
             vec![
                 id.clone(),
@@ -230,6 +240,7 @@ async fn describe(common: &GlobalOptions, admin: &Admin, group: &str) -> anyhow:
         )
     });
     let (rows, documents): (Vec<_>, Vec<_>) = described.unzip();
+
     document["members"] = documents.into();
     if !rows.is_empty() {
         text += &format!(
@@ -237,6 +248,7 @@ async fn describe(common: &GlobalOptions, admin: &Admin, group: &str) -> anyhow:
             table(&["MEMBER", "CLIENT ID", "HOST", "TOPICS"], &rows)
         );
     }
+
     common.print(&text, &document)
 }
 
@@ -250,6 +262,7 @@ async fn reset(common: &GlobalOptions, admin: &Admin, args: ShareResetArgs) -> a
         dry_run,
         new,
     } = args;
+
     let (members, progress) = match admin.describe_share_group(&group).await {
         Err(error) if error.code() == Some(ErrorCode::GroupNotFound) => {
             // A mistyped name would otherwise create a group.
@@ -261,11 +274,13 @@ async fn reset(common: &GlobalOptions, admin: &Admin, args: ShareResetArgs) -> a
         }
         described => described.map(|found| (found.members.len(), found.partitions))?,
     };
+
     if dry_run && members > 0 {
         output::note(
             "warning: the group has members. Stop them first, or the reset will be refused",
         );
     }
+
     let mut topics = BTreeSet::from_iter(topic);
     topics.extend(
         progress
@@ -277,6 +292,7 @@ async fn reset(common: &GlobalOptions, admin: &Admin, args: ShareResetArgs) -> a
         !topics.is_empty(),
         "share group `{group}` has not read any topic: name one with --topic"
     );
+
     let partitions = Vec::from_iter(partition.into_iter().map(PartitionIndex));
     let mut resets = Vec::new();
     for topic in &topics {
@@ -286,6 +302,7 @@ async fn reset(common: &GlobalOptions, admin: &Admin, args: ShareResetArgs) -> a
                 .await?,
         );
     }
+
     if !dry_run {
         let offsets = resets
             .iter()
@@ -293,6 +310,7 @@ async fn reset(common: &GlobalOptions, admin: &Admin, args: ShareResetArgs) -> a
             .collect();
         admin.reset_share_group(&group, &offsets).await?;
     }
+
     let partitions: Vec<Value> = resets.iter().map(reset_json).collect();
     let document = json!({ "group": group, "reset": !dry_run, "partitions": partitions });
     common.print(&reset_text(&group, &resets, dry_run), &document)
@@ -311,6 +329,7 @@ async fn delete(
             &json!({ "group": group, "deleted": true }),
         );
     };
+
     ensure!(
         admin
             .describe_share_group(group)
@@ -320,9 +339,11 @@ async fn delete(
             .any(|found| *found.partition.topic == topic),
         "share group `{group}` has no progress in topic `{topic}`: see `raftline share describe {group}`"
     );
+
     admin
         .delete_share_group_offsets(group, vec![topic.clone()])
         .await?;
+
     let text = format!("Deleted the progress of share group {group} in topic {topic}\n");
     common.print(
         &text,

@@ -198,6 +198,7 @@ async fn create(common: &GlobalOptions, args: CreateTableArgs) -> anyhow::Result
         if_not_exists,
         ..
     } = args;
+
     let kind = match (args.sharded, args.redis) {
         (true, _) => TableKind::ShardedRedis { regions },
         (false, true) => TableKind::Redis,
@@ -215,6 +216,7 @@ async fn create(common: &GlobalOptions, args: CreateTableArgs) -> anyhow::Result
                 .chain(region_size)
                 .collect(),
         );
+
     let client = common.client().await?;
     match client.admin().create_table(&table).await {
         Ok(()) => common.print(
@@ -228,12 +230,14 @@ async fn create(common: &GlobalOptions, args: CreateTableArgs) -> anyhow::Result
                     "cannot create table `{name}`: an ordinary topic has that name. Choose another name"
                 );
             };
+
             let found = found.name();
             let wanted = kind.name();
             ensure!(
                 found == wanted,
                 "table `{name}` already exists, but its kind is {found}, not {wanted}: choose another name"
             );
+
             common.print(
                 &format!("Table {name} already exists\n"),
                 &json!({ "table": name, "created": false }),
@@ -249,6 +253,7 @@ async fn list(common: &GlobalOptions) -> anyhow::Result<()> {
     if tables.is_empty() {
         ensure_formed(&admin.cluster(Vec::new()).await?)?;
     }
+
     let described = tables.iter().map(|topic| {
         let kind = TableKind::of(topic).unwrap_or_default().name();
         let regions = topic.partitions.len();
@@ -257,6 +262,7 @@ async fn list(common: &GlobalOptions) -> anyhow::Result<()> {
             .first()
             .filter(|_| regions == 1)
             .and_then(|partition| partition.leader_node);
+
         let (replicas, in_sync) = replicas(topic);
         let row = vec![
             topic.name.clone(),
@@ -269,6 +275,7 @@ async fn list(common: &GlobalOptions) -> anyhow::Result<()> {
             output::nodes(&in_sync),
             kind.to_owned(),
         ];
+
         let document = json!({
             "table": topic.name,
             "kind": kind,
@@ -280,6 +287,7 @@ async fn list(common: &GlobalOptions) -> anyhow::Result<()> {
         (row, document)
     });
     let (rows, documents): (Vec<_>, Vec<_>) = described.unzip();
+
     common.print(
         &output::table(&["TABLE", ">LEADER", "REPLICAS", "IN SYNC", "KIND"], &rows),
         &documents.into(),
@@ -310,6 +318,7 @@ async fn describe(common: &GlobalOptions, name: &str) -> anyhow::Result<()> {
         ("replicas", output::nodes(&replicas)),
         ("in sync", output::nodes(&in_sync)),
     ];
+
     let document = json!({
         "table": name,
         "revision": status.revision.0,
@@ -321,6 +330,7 @@ async fn describe(common: &GlobalOptions, name: &str) -> anyhow::Result<()> {
         "replicas": replicas,
         "in_sync": in_sync,
     });
+
     common.print(
         &lines
             .map(|(label, value)| format!("{label:10}{value}\n"))
@@ -334,6 +344,7 @@ fn replicas(topic: &TopicInfo) -> (Vec<u32>, Vec<u32>) {
     if let [partition] = &topic.partitions[..] {
         return (destination(partition), partition.in_sync.clone());
     }
+
     let all: BTreeSet<u32> = topic.partitions.iter().flat_map(destination).collect();
     let is_in_sync = |node: &u32| {
         topic
@@ -341,6 +352,7 @@ fn replicas(topic: &TopicInfo) -> (Vec<u32>, Vec<u32>) {
             .iter()
             .all(|it| it.in_sync.contains(node) || !destination(it).contains(node))
     };
+
     (
         all.iter().copied().collect(),
         all.into_iter().filter(is_in_sync).collect(),

@@ -17,6 +17,7 @@ pub fn parse(text: &str, now_ms: i64) -> Result<i64, String> {
         _ if text.bytes().all(|byte| byte.is_ascii_digit()) => parse_number(text),
         _ => parse_date(text),
     };
+
     parsed.ok_or_else(|| {
         format!(
             "`{text}` is not a valid time. Examples:\n  @2026-11-22 or @2026-11-22T08:30 (UTC)\n  \
@@ -69,6 +70,7 @@ fn parse_date(text: &str) -> Option<i64> {
     if let Ok(instant) = text.parse::<Timestamp>() {
         return Some(instant.as_millisecond());
     }
+
     if text.contains('[') {
         return Some(
             text.parse::<ZonedDateTime>()
@@ -77,6 +79,7 @@ fn parse_date(text: &str) -> Option<i64> {
                 .as_millisecond(),
         );
     }
+
     let plain = text
         .strip_suffix('Z')
         .unwrap_or(text)

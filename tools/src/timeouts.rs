@@ -67,6 +67,7 @@ impl Source {
             }
             Self::Partitions(partitions) | Self::Existing(partitions) => partitions,
         };
+
         for TopicPartition { topic, partition } in partitions {
             let admin = admin.clone();
             asked.spawn(async move {
@@ -74,6 +75,7 @@ impl Source {
                 (format!("{topic}/{partition}"), end.map(drop))
             });
         }
+
         while let Some(answer) = asked.join_next().await {
             match answer {
                 Ok((_, Ok(()) | Err(AdminError::Refused(_)))) => {}
@@ -81,6 +83,7 @@ impl Source {
                 Err(error) => return Err(error.to_string()),
             }
         }
+
         Ok(())
     }
 }
@@ -107,6 +110,7 @@ pub async fn wait_until_unreachable(
                 places.join(", ")
             );
         }
+
         let until = (since + timeout).max(Instant::now() + PROBE_TIMEOUT_MIN);
         let failure = match tokio::time::timeout_at(until, source().probe(admin.clone())).await {
             Ok(Ok(())) => {
@@ -117,6 +121,7 @@ pub async fn wait_until_unreachable(
             Ok(Err(failure)) => failure,
             Err(_) => "no answer from the brokers".to_owned(),
         };
+
         return anyhow!(
             "could not read any record within --timeout {} s (see `raftline cluster health`). Cause: {failure}",
             common.timeout

@@ -54,6 +54,7 @@ pub async fn run(common: &GlobalOptions, args: TopArgs) -> anyhow::Result<()> {
         tokio::time::sleep(interval).await;
         return print_once(common, &refresh(&admin, &mut readings).await?, &view);
     }
+
     let (open_group, wanted_group) = watch::channel(None);
     let (latest, shown) = watch::channel(first);
     let mut stops = StopSignals::new()?;
@@ -63,6 +64,7 @@ pub async fn run(common: &GlobalOptions, args: TopArgs) -> anyhow::Result<()> {
         ratatui::restore();
         ended
     });
+
     let keep_looking = async {
         loop {
             tokio::time::sleep(interval).await;
@@ -80,12 +82,14 @@ pub async fn run(common: &GlobalOptions, args: TopArgs) -> anyhow::Result<()> {
             }
         }
     };
+
     tokio::select! {
         _ = keep_looking => {}
         () = follow_group(&admin, interval, wanted_group, &latest) => {}
         () = latest.closed() => {}
         () = stops.received() => {}
     }
+
     drop(latest);
     Ok(screen.await??)
 }
@@ -156,5 +160,6 @@ fn interact(
             open_group.send_if_modified(|open| std::mem::replace(open, group.clone()) != group);
         }
     }
+
     Ok(())
 }

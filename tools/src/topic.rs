@@ -199,6 +199,7 @@ async fn list(common: &GlobalOptions, admin: &Admin) -> anyhow::Result<()> {
         let topics: Vec<_> = metadata.topics.iter().map(with_usage).collect();
         return Ok(print_json(&topics)?);
     }
+
     let rows: Vec<Vec<String>> = metadata
         .topics
         .iter()
@@ -209,6 +210,7 @@ async fn list(common: &GlobalOptions, admin: &Admin) -> anyhow::Result<()> {
                 .map(|partition| destination(partition).len())
                 .max()
                 .unwrap_or(0);
+
             let leaderless = topic
                 .partitions
                 .iter()
@@ -221,21 +223,25 @@ async fn list(common: &GlobalOptions, admin: &Admin) -> anyhow::Result<()> {
             let under_replicated = led
                 .filter(|partition| is_under_replicated(partition))
                 .count();
+
             let mut ills = Vec::new();
             if leaderless > 0 {
                 ills.push(format!("{leaderless} without a leader"));
             }
+
             if under_replicated > 0 {
                 ills.push(format!(
                     "{under_replicated} under-replicated{}",
                     backlog_suffix(backlogs.of_partitions(&topic.partitions))
                 ));
             }
+
             let moving = topic
                 .partitions
                 .iter()
                 .filter(|partition| is_moving(partition))
                 .count();
+
             if moving > 0 {
                 // Print the backlog only once per topic.
                 let backlog = backlogs
@@ -243,6 +249,7 @@ async fn list(common: &GlobalOptions, admin: &Admin) -> anyhow::Result<()> {
                     .filter(|_| under_replicated == 0);
                 ills.push(format!("{moving} moving{}", backlog_suffix(backlog)));
             }
+
             vec![
                 topic.name.clone(),
                 topic.partitions.len().to_string(),
@@ -259,6 +266,7 @@ async fn list(common: &GlobalOptions, admin: &Admin) -> anyhow::Result<()> {
             ]
         })
         .collect();
+
     Ok(print(&table(
         &[
             "TOPIC",
@@ -292,11 +300,13 @@ async fn describe(
              brokers run the same Raftline version"
         )
     };
+
     // Take the leaders from the overview, which asks the leaders themselves.
     let told = admin.overview(vec![name.to_owned()]).await?.topics;
     if let Some(told) = told.into_iter().find(|told| told.id == topic.id) {
         topic.partitions = told.partitions;
     }
+
     let ranges = ranges(common, admin, &topic).await;
     match common.output {
         OutputFormat::Json => {
@@ -348,6 +358,7 @@ async fn ranges(
             });
         }
     }
+
     let mut ranges = vec![None; topic.partitions.len()];
     let gather = async {
         while let Some(found) = asked.join_next().await {
@@ -357,6 +368,7 @@ async fn ranges(
         }
     };
     let _ = tokio::time::timeout(common.timeout() / 2, gather).await;
+
     ranges
 }
 
@@ -371,6 +383,7 @@ fn partitions_text(topic: &TopicInfo, ranges: &[Option<(u64, u64)>]) -> String {
                     .as_ref()
                     .map_or("?".into(), |range| pick(range).to_string())
             };
+
             vec![
                 partition.partition.to_string(),
                 output::node(partition.leader_node),
@@ -383,6 +396,7 @@ fn partitions_text(topic: &TopicInfo, ranges: &[Option<(u64, u64)>]) -> String {
             ]
         })
         .collect();
+
     let headings = [
         ">PARTITION",
         ">LEADER",
@@ -393,6 +407,7 @@ fn partitions_text(topic: &TopicInfo, ranges: &[Option<(u64, u64)>]) -> String {
         ">HIGH WATERMARK",
         ">RAFT GROUP",
     ];
+
     format!(
         "topic {} ({})\n\n{}",
         topic.name,
@@ -412,9 +427,11 @@ fn changed_configs_text(configs: &[ConfigEntry]) -> String {
         .filter(|config| !config.is_default)
         .map(row)
         .collect();
+
     if rows.is_empty() {
         return "All configs have their default values. --all shows them.\n".to_owned();
     }
+
     format!(
         "{}\n--all also shows the configs that have their default values.\n",
         table(&["CONFIG", "VALUE", "DEFAULT"], &rows)
@@ -431,6 +448,7 @@ pub(crate) fn configs_text(configs: &[ConfigEntry]) -> String {
             config.documentation.clone(),
         ]
     });
+
     table(
         &["CONFIG", "VALUE", "", "MEANING"],
         &rows.collect::<Vec<_>>(),
@@ -449,6 +467,7 @@ fn list_config_keys(common: &GlobalOptions) -> anyhow::Result<()> {
         (vec![key.name.to_owned(), default, format!("{meaning} Valid values: {values}.")], document)
     });
     let (rows, documents): (Vec<_>, Vec<_>) = told.unzip();
+
     common.print(
         &table(&["CONFIG", "DEFAULT", "MEANING"], &rows),
         &documents.into(),
@@ -469,12 +488,14 @@ async fn alter(common: &GlobalOptions, admin: &Admin, args: AlterArgs) -> anyhow
             "nothing to change: give --config NAME=VALUE, --reset NAME, --partitions N or --replication R"
         );
     }
+
     let is_configured = !configs.is_empty() || !reset.is_empty();
     if is_configured {
         admin
             .alter_topic(&name, units::topic_configs(configs)?, reset)
             .await?;
     }
+
     if let Some(total) = partitions {
         let there = admin
             .describe_topic(&name)
@@ -485,13 +506,16 @@ async fn alter(common: &GlobalOptions, admin: &Admin, args: AlterArgs) -> anyhow
             let text = format!("topic {name} already has {total} partitions: nothing was changed");
             return done(common, json!({ "topic": name, "altered": false }), &text);
         }
+
         if u32::try_from(there) != Ok(total) {
             admin.add_partitions(&name, total).await?;
         }
     }
+
     if let Some(count) = replication {
         return reassign::replicate(common, admin, &name, count, no_wait).await;
     }
+
     done(
         common,
         json!({ "topic": name, "altered": true }),
@@ -535,6 +559,7 @@ pub fn topic_json(topic: &TopicInfo) -> serde_json::Value {
             })
         })
         .collect();
+
     json!({ "topic": topic.name, "id": topic.id, "partitions": partitions, "configs": topic.configs })
 }
 

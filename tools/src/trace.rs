@@ -56,6 +56,7 @@ pub async fn run(
     if !yes {
         confirm(common, &topic).await?;
     }
+
     let record = Record {
         partition: partition.map(PartitionIndex),
         key: key.map(Into::into),
@@ -63,6 +64,7 @@ pub async fn run(
             .value(value)
             .header("raftline-trace", "")
     };
+
     // The timeout starts after the confirmation.
     let common = &GlobalOptions {
         began: Instant::now(),
@@ -82,6 +84,7 @@ pub async fn run(
         .iter()
         .find(|stage| stage.name == "reply")
         .and_then(|stage| stage.up_to_us);
+
     let whole = trace
         .stages
         .iter()
@@ -97,6 +100,7 @@ pub async fn run(
         trace.trace_id,
         table(&["STAGE", ">START ms", ">TOOK ms", ""], &rows),
     );
+
     let stages = trace.stages.iter().map(
         |it| json!({ "name": it.name, "node": it.node, "from_us": it.from_us, "up_to_us": it.up_to_us }),
     );
@@ -115,6 +119,7 @@ async fn confirm(common: &GlobalOptions, topic: &str) -> anyhow::Result<()> {
     if is_json && !io::stderr().is_terminal() {
         return Ok(());
     }
+
     let warning = format!(
         "this command is about to write a real record to {topic}, and its consumers will read it. Prefer a \
          scratch topic"
@@ -125,12 +130,14 @@ async fn confirm(common: &GlobalOptions, topic: &str) -> anyhow::Result<()> {
         note(&format!("note: {warning}"));
         return Ok(());
     }
+
     note(&format!("warning: {warning}.\nWrite the record? [y/N]"));
     let answer = tokio::task::spawn_blocking(input::read_line).await??;
     ensure!(
         ["y", "yes"].contains(&&*answer.trim().to_ascii_lowercase()),
         "no record was written, because the answer was not y. To skip the question, add --yes"
     );
+
     Ok(())
 }
 
@@ -142,6 +149,7 @@ fn row(stage: &TraceStage, whole: u64) -> Vec<String> {
     } else {
         '░'
     };
+
     vec![
         stage.node.map_or_else(
             || label(stage).to_owned(),

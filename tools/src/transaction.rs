@@ -100,6 +100,7 @@ async fn list(
             "warning: some transactional ids are omitted, because you lack permission to describe them",
         );
     }
+
     let row = |it: &TransactionInfo| {
         let producer = it.producer_id.to_string();
         let epoch = it.producer_epoch.to_string();
@@ -112,6 +113,7 @@ async fn list(
         ]
     };
     let rows: Vec<_> = listed.transactions.iter().map(row).collect();
+
     common.print(
         &table(
             &[
@@ -139,6 +141,7 @@ async fn describe(common: &GlobalOptions, admin: &Admin, id: &str) -> anyhow::Re
                 .map(|partition| (&*it.topic, *partition))
         })
         .collect();
+
     let names: Vec<String> = partitions
         .iter()
         .map(|(topic, partition)| format!("{topic}/{partition}"))
@@ -162,6 +165,7 @@ async fn describe(common: &GlobalOptions, admin: &Admin, id: &str) -> anyhow::Re
             },
         ),
     ];
+
     let mut document = document(&info);
     document["timeout_ms"] = described.timeout_ms.into();
     document["coordinator"] = described.coordinator_node.into();
@@ -169,6 +173,7 @@ async fn describe(common: &GlobalOptions, admin: &Admin, id: &str) -> anyhow::Re
         .iter()
         .map(|(topic, partition)| json!({ "topic": topic, "partition": partition }))
         .collect();
+
     common.print(
         &lines
             .map(|(name, value)| format!("{name:18}{value}\n"))
@@ -203,6 +208,7 @@ async fn abort(common: &GlobalOptions, admin: &Admin, args: AbortArgs) -> anyhow
                         .await?
                 }
             }
+
             common.print(
                 &format!("Aborted the transaction of producer {producer} in {topic}/{partition}\n"),
                 &json!({ "topic": topic, "partition": partition, "producer_id": producer, "aborted": true }),

@@ -30,6 +30,7 @@ pub(crate) fn whole_seconds(
                 .filter(|ms| ms.is_multiple_of(1000))
                 .map(|ms| ms / 1000)
         };
+
         text.trim().parse().ok().or_else(with_unit).filter(|seconds| range.contains(seconds)).ok_or_else(
             || {
                 let least = range.start();
@@ -79,6 +80,7 @@ pub(crate) fn topic_configs(
             Some("bytes") if !is_plain => bytes(&value),
             _ => return Ok((name, value)),
         };
+
         let hint = if name.starts_with("retention.") {
             ". For no limit, use -1"
         } else {
@@ -88,6 +90,7 @@ pub(crate) fn topic_configs(
             .map_err(|why| anyhow!("`{value}` is not a valid value for {name}: {why}{hint}"))?;
         Ok((name, number.to_string()))
     };
+
     configs.into_iter().map(convert).collect()
 }
 
@@ -116,6 +119,7 @@ pub(crate) fn format_millis(mut ms: u64) -> String {
             ms %= length;
         }
     }
+
     if text.is_empty() {
         "0s".to_owned()
     } else {

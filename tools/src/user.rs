@@ -77,6 +77,7 @@ pub async fn run(
         | UserCommand::Describe { .. }
         | UserCommand::Delete { .. } => None,
     };
+
     let common = &GlobalOptions {
         began: Instant::now(),
         ..common.clone()
@@ -99,6 +100,7 @@ impl PasswordArgs {
             );
             return Ok(Some(Secret::new(line)));
         }
+
         // A file from the environment or a context holds the operator's own password.
         let is_flag = matches.value_source("password_file") == Some(ValueSource::CommandLine);
         let file = match (
@@ -118,6 +120,7 @@ impl PasswordArgs {
             }
             _ => return Ok(None),
         };
+
         Ok(Some(read_secret(file)?))
     }
 }
@@ -159,6 +162,7 @@ async fn execute(
             (args, "Created")
         }
     };
+
     let generated = Secret::new(format!("{:032x}", u128::from_le_bytes(random_bytes())));
     admin
         .set_password(
@@ -167,10 +171,12 @@ async fn execute(
             args.iterations,
         )
         .await?;
+
     let made_up = given.is_none().then(|| generated.expose());
     let line = made_up
         .map(|password| format!("password, shown only now: {password}\n"))
         .unwrap_or_default();
+
     common.print(
         &format!("{done} user {}\n{line}", args.name),
         &json!({ "name": args.name, "password": made_up }),
@@ -191,11 +197,13 @@ async fn import(common: &GlobalOptions, admin: &Admin, directory: &Path) -> anyh
             passwords.insert(name.to_owned(), read_secret(&path)?);
         }
     }
+
     ensure!(
         !passwords.is_empty(),
         "{} has no files. Add one file per user: the file's name is the user name, and its content is the password",
         directory.display()
     );
+
     for (name, password) in &passwords {
         let stored = admin.set_password(name, password, ITERATIONS).await;
         stored.map_err(|error| {
@@ -205,6 +213,7 @@ async fn import(common: &GlobalOptions, admin: &Admin, directory: &Path) -> anyh
             )
         })?;
     }
+
     let names: Vec<String> = passwords.into_keys().collect();
     common.print(
         &format!("Imported users: {}\n", names.join(", ")),

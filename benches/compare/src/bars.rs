@@ -87,6 +87,7 @@ impl Judge<'_> {
             ("one core", |_| 1.0),
             AtMost(0.35),
         );
+
         for system in [Raftline, RaftlineNative] {
             self.against_limit(
                 Case::Single,
@@ -95,6 +96,7 @@ impl Judge<'_> {
                 ("the floor", |it| it.floor.one_record_ms),
                 AtMost(1.4),
             );
+
             let cpu: Figure = ("brokers' CPU", |turn| {
                 quotient(1e6, turn.records_per_broker_second()?)
             });
@@ -106,6 +108,7 @@ impl Judge<'_> {
                 AtMost(1.8),
             );
         }
+
         self.against_limit(
             KEYED,
             Raftline,
@@ -130,6 +133,7 @@ impl Judge<'_> {
         self.against_system(FLAT, NatsSync, efficiency, Stated);
         self.against_system(FLAT, Rabbitmq, efficiency, AtLeast(12.0));
         self.against_system(Case::Half { of: Kafka }, Kafka, P99, AtMost(0.5));
+
         self.against_system(
             Case::Half { of: KafkaFlush },
             KafkaFlush,
@@ -223,6 +227,7 @@ impl Judge<'_> {
             .filter_map(|(ours, divisor)| quotient(ours, divisor))
             .collect();
         let value = median(ratios.iter().copied());
+
         self.bars.push(Bar {
             measure: format!(
                 "{}: {} of {} ÷ {against}",
@@ -278,6 +283,7 @@ mod tests {
             latency: None,
             rates: Vec::new(),
         };
+
         Row {
             system,
             acknowledgement: "",
@@ -292,6 +298,7 @@ mod tests {
             let mut results = Results::default();
             let mut row = row(Kafka, &[100]);
             row.turns[0].cores.compiling = compiling;
+
             let cluster = Kafka.cluster_kind().unwrap();
             let work = FLAT.work(&results).unwrap();
             results.warm_ups.push(WarmUp {
@@ -331,6 +338,7 @@ mod tests {
             }],
             ..Results::default()
         };
+
         let measured = bars(&results)
             .into_iter()
             .filter(|bar| bar.verdict != Verdict::NotMeasured);

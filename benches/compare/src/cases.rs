@@ -61,14 +61,17 @@ impl Case {
         if has(&[Scenario::Flat, Scenario::Half, Scenario::Partitions]) {
             cases.push(FLAT);
         }
+
         if has(&[Scenario::Half]) {
             cases.extend([System::Kafka, System::KafkaFlush].map(|of| Self::Half { of }));
         }
+
         if has(&[Scenario::Partitions]) {
             for &partitions in many_partitions {
                 cases.extend([Self::Paced { partitions }, Self::Flat { partitions }]);
             }
         }
+
         if has(&[Scenario::Keyed]) {
             cases.push(KEYED);
             cases.extend(
@@ -77,6 +80,7 @@ impl Case {
                     .map(|&partitions| Self::Keyed { partitions }),
             );
         }
+
         if has(&[Scenario::Consume]) {
             cases.extend([CONSUME_LARGE, CONSUME_SMALL]);
         }
@@ -102,12 +106,14 @@ impl Case {
                 Self::Consume { .. } => is_raftline || *system == System::Kafka,
             }
         };
+
         let mut systems: Vec<System> = chosen.iter().copied().filter(takes_part).collect();
         if matches!(self, Self::Flat { .. })
             && systems.iter().any(|system| system.uses_librdkafka())
         {
             systems.push(System::ClientAlone);
         }
+
         systems
     }
 
@@ -123,6 +129,7 @@ impl Case {
                 linger_ms,
             })
         };
+
         Some(match self {
             Self::Paced { partitions } => produce(partitions, Pace::Rate(PACED_RATE), 0),
             Self::Keyed { partitions } => produce(partitions, Pace::Rate(BUSY_RATE.into()), 0),

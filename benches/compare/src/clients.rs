@@ -102,6 +102,7 @@ pub fn settings(system: System, load: Load) -> String {
                 .into()
         }
     };
+
     format!("{own}; records under way ≤ {}", window(system, load))
 }
 
@@ -126,6 +127,7 @@ where
             });
             sender
         };
+
         Self((0..topic.partitions).map(spawn).collect())
     }
 

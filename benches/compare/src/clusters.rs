@@ -49,6 +49,7 @@ impl Cluster {
             ClusterKind::Rabbitmq => rabbitmq::start(folders, folder),
         };
         let cluster = started.with_context(|| format!("{} cannot be started", kind.name()))?;
+
         for (process, port) in cluster.processes.iter().zip(cluster.ports) {
             process.wait_until_listening(port)?;
         }

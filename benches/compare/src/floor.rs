@@ -74,6 +74,7 @@ fn at_busy_rate(mut leader: &TcpStream) -> io::Result<Vec<f64>> {
         .map(Duration::from_millis)
         .take_while(|at| *at < SPAN)
         .map(move |at| start + at);
+
     thread::scope(|scope| {
         let mut schedule = due.clone();
         let burst = &burst;
@@ -83,6 +84,7 @@ fn at_busy_rate(mut leader: &TcpStream) -> io::Result<Vec<f64>> {
                 leader.write_all(burst)
             })
         });
+
         let mut acknowledged = 0;
         let latency = |(bursts, at)| {
             while acknowledged < bursts * burst.len() as u64 {
@@ -100,6 +102,7 @@ fn flat_out(mut leader: &TcpStream) -> io::Result<u64> {
     let burst = vec![7; 256 * RECORD_BYTES];
     let mut sent = 0;
     let mut acknowledged = 0;
+
     while clock::now() < end && sent < NEW_FILE_BYTES - WINDOW_BYTES {
         leader.write_all(&burst)?;
         sent += burst.len() as u64;
@@ -107,6 +110,7 @@ fn flat_out(mut leader: &TcpStream) -> io::Result<u64> {
             acknowledged = read_count(leader)?;
         }
     }
+
     while acknowledged < sent {
         acknowledged = read_count(leader)?;
     }
@@ -127,6 +131,7 @@ fn replicate<T>(
     let (to_leader, from_client) = connect()?;
     let to_first = connect()?;
     let to_second = connect()?;
+
     // A replica ends with an error when its socket closes. An earlier error closes the client's socket.
     let timed = |run: Box<dyn FnOnce() -> io::Result<()> + Send>| {
         thread::Builder::new()
@@ -136,6 +141,7 @@ fn replicate<T>(
                 usage::of_thread()
             })
     };
+
     let replicas = [
         timed(Box::new(move || {
             lead(own, &from_client, [&to_first.0, &to_second.0])
@@ -143,11 +149,13 @@ fn replicate<T>(
         timed(Box::new(move || follow(first, &to_first.1)))?,
         timed(Box::new(move || follow(second, &to_second.1)))?,
     ];
+
     let result = client(&to_leader);
     to_leader.shutdown(Shutdown::Both)?;
     let seconds = replicas
         .into_iter()
         .map(|replica| replica.join().map_err(|_| anyhow!("a replica panicked")));
+
     Ok((
         result.context("a replica of the floor failed")?,
         seconds.sum::<anyhow::Result<f64>>()?,
@@ -161,6 +169,7 @@ fn lead(mut log: Log, mut client: &TcpStream, followers: [&TcpStream; 2]) -> io:
         let mut sockets =
             [followers[0], followers[1], client].map(|socket| PollFd::new(socket, PollFlags::IN));
         poll(&mut sockets, None)?;
+
         let is_ready = sockets.map(|socket| !socket.revents().is_empty());
         for (follower, _) in followers
             .iter()
@@ -169,10 +178,12 @@ fn lead(mut log: Log, mut client: &TcpStream, followers: [&TcpStream; 2]) -> io:
         {
             on_a_follower = read_count(follower)?.max(on_a_follower);
         }
+
         if on_a_follower > answered {
             answered = on_a_follower;
             client.write_all(&answered.to_le_bytes())?;
         }
+
         if is_ready[2] {
             log.append(client, |bytes| {
                 followers
@@ -215,6 +226,7 @@ impl Log {
                 .try_for_each(|_| file.write_all(&[0; BLOCK_BYTES]))?,
             Space::New => rustix::fs::fallocate(&file, FallocateFlags::empty(), 0, NEW_FILE_BYTES)?,
         }
+
         file.sync_all()?;
         let is_direct =
             space == Space::New && rustix::fs::fcntl_setfl(&file, OFlags::DIRECT).is_ok();
@@ -241,6 +253,7 @@ impl Log {
         };
         black_box(crc32c::crc32c(&buffer[start..end]));
         forward(&buffer[start..end])?;
+
         match self.is_direct {
             true => self.file.write_all_at(
                 &buffer[..end.next_multiple_of(BLOCK_BYTES)],
@@ -248,6 +261,7 @@ impl Log {
             )?,
             false => self.file.write_all_at(&buffer[start..end], self.end)?,
         }
+
         self.file.sync_data()?;
         buffer.copy_within(end - end % BLOCK_BYTES..end, 0);
         self.end += (end - start) as u64;

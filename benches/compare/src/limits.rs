@@ -49,6 +49,7 @@ impl Limits {
             black_box(&mut copy).copy_from_slice(&bytes);
             Ok(())
         })?;
+
         let checksums = repeat(|_| {
             black_box(crc32c::crc32c(black_box(&bytes[..64 << 10])));
             Ok(())
@@ -56,6 +57,7 @@ impl Limits {
         let writes = connected(drain, |mut stream| {
             repeat(|_| stream.write_all(&bytes[..256 << 10]))
         })?;
+
         Ok(Self {
             syncs_per_second: syncs.len() as f64 / syncs.iter().sum::<f64>(),
             sync_ms_p50: p50_ms(syncs),
@@ -117,6 +119,7 @@ fn sendfile(file: &File, call_bytes: usize) -> anyhow::Result<f64> {
             )?;
             Ok(())
         })?;
+
         Ok(sent as f64 / 1e6 / (usage::of_thread() - before))
     })
 }

@@ -89,6 +89,7 @@ impl Tally {
                 .expect("the bounds are in range"),
             failure: None,
         };
+
         Self {
             origin: clock::now(),
             counts: Mutex::new(counts),
@@ -102,6 +103,7 @@ impl Tally {
         let now = self.due(clock::now());
         let mut counts = self.counts.lock();
         counts.under_way -= 1;
+
         match outcome {
             Ok(_) => {
                 counts.acknowledged += 1;
@@ -109,6 +111,7 @@ impl Tally {
             }
             Err(error) => _ = counts.failure.get_or_insert_with(|| error.to_string()),
         }
+
         if counts.under_way <= counts.wake_at || counts.failure.is_some() {
             self.room.notify_one();
         }
@@ -154,6 +157,7 @@ impl Tally {
                 counts.under_way
             );
         }
+
         counts
             .failure
             .as_ref()
@@ -239,12 +243,14 @@ impl<'a> Sender<'a> {
                 unsent += 1;
                 continue;
             }
+
             if due > now {
                 std::thread::sleep((due - now).max(SLEEP_MIN));
             }
             self.tally.enter(self.window)?;
             self.send(due)?;
         }
+
         Ok(unsent)
     }
 
@@ -268,6 +274,7 @@ impl<'a> Sender<'a> {
             )?,
             false => u32::try_from(self.sent % self.load.partitions as usize)?,
         };
+
         self.sent += 1;
         self.producer.send(
             partition,

@@ -28,12 +28,14 @@ impl Process {
             .arg(program)
             .stdin(Stdio::null())
             .process_group(0);
+
         // Brokers would read these variables as settings.
         for (name, _) in std::env::vars_os()
             .filter(|(name, _)| name.as_encoded_bytes().starts_with(b"RAFTLINE_"))
         {
             command.env_remove(name);
         }
+
         command
     }
 
@@ -59,6 +61,7 @@ impl Process {
         let Some(status) = child.try_wait()? else {
             return Ok(());
         };
+
         let log = fs::read_to_string(&self.log).unwrap_or_default();
         let lines: Vec<&str> = log.lines().collect();
         let tail = lines[lines.len().saturating_sub(15)..].join("\n");
@@ -91,6 +94,7 @@ impl Process {
             }
             std::thread::sleep(RETRY_AFTER);
         }
+
         Ok(())
     }
 }
@@ -135,6 +139,7 @@ pub fn clean_up_on_signals(runtime: &Runtime, data: &Path) -> anyhow::Result<()>
             std::process::exit(128 + kind.as_raw_value());
         });
     }
+
     Ok(())
 }
 
@@ -153,6 +158,7 @@ pub fn output_of(command: &mut Command) -> anyhow::Result<String> {
             output.status
         );
     }
+
     Ok(said)
 }
 
@@ -169,6 +175,7 @@ pub fn free_ports<const COUNT: usize>() -> anyhow::Result<[u16; COUNT]> {
         .filter(take)
         .take(COUNT)
         .collect();
+
     ports.try_into().ok().context("too few ports are free")
 }
 

@@ -21,12 +21,14 @@ pub fn write(results: &Results, folder: &Path) -> anyhow::Result<()> {
         #[serde(flatten)]
         results: &'a Results,
     }
+
     let bars = bars(results);
     let blocks = blocks(results, &bars);
     let json = serde_json::to_string_pretty(&Document {
         bars: &bars,
         results,
     })?;
+
     for (kind, text) in [
         ("json", json),
         ("md", render::markdown(&blocks)),
@@ -35,6 +37,7 @@ pub fn write(results: &Results, folder: &Path) -> anyhow::Result<()> {
         let path = folder.join("report").with_extension(kind);
         std::fs::write(&path, text).with_context(|| format!("cannot write {}", path.display()))?;
     }
+
     Ok(())
 }
 
@@ -56,6 +59,7 @@ fn blocks(results: &Results, bars: &[Bar]) -> Vec<Block> {
         run_seconds,
         ..
     } = results;
+
     let mut blocks = vec![
         Block::Text(format!(
             "{command} took {run_seconds:.0} s on {machine}. {}.",
@@ -69,6 +73,7 @@ fn blocks(results: &Results, bars: &[Bar]) -> Vec<Block> {
              what kernel threads and other programs did."
         )),
     ];
+
     blocks.extend(
         results
             .failures
@@ -77,6 +82,7 @@ fn blocks(results: &Results, bars: &[Bar]) -> Vec<Block> {
     );
     blocks.extend(results.notes.iter().cloned().map(Block::Text));
     blocks.extend([Block::Heading("Bars".into()), tables::bars(bars)]);
+
     for comparison in &results.cases {
         blocks.push(Block::Heading(comparison.case.title()));
         blocks.extend(tables::comparison(comparison, results));
@@ -86,6 +92,7 @@ fn blocks(results: &Results, bars: &[Bar]) -> Vec<Block> {
                 .map(Block::Chart),
         );
     }
+
     blocks.extend([
         Block::Heading("Limits of the machine".into()),
         tables::limits(results),
@@ -95,6 +102,7 @@ fn blocks(results: &Results, bars: &[Bar]) -> Vec<Block> {
         Block::Text(warm_up::RULE.into()),
         tables::warm_ups(results),
     ]);
+
     blocks.extend(
         charts::of_warm_ups(&results.warm_ups)
             .into_iter()

@@ -154,6 +154,7 @@ impl Latency {
         let curve = Self::curve_nines()
             .map(|nines| at(1.0 - 0.1_f64.powf(nines)))
             .collect();
+
         Self {
             p50: at(0.5),
             p99: at(0.99),

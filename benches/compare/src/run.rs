@@ -44,12 +44,14 @@ pub fn run(options: &Options) -> anyhow::Result<()> {
         data: data.path().to_owned(),
         logs: made(&out.join("logs"))?,
     };
+
     // Use one worker, because the load generator shares the machine with the brokers.
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(1)
         .enable_all()
         .build()?;
     processes::clean_up_on_signals(&runtime, &folders.data)?;
+
     let testbed = Testbed {
         clusters: start_clusters(&systems, options, &folders)?,
         runtime: &runtime,
@@ -77,10 +79,13 @@ pub fn run(options: &Options) -> anyhow::Result<()> {
                 case.title()
             )),
         }
+
         results.run_seconds = (clock::now() - start).as_secs_f64();
+
         // Write after every case, so that an interrupted run leaves a partial report.
         report::write(&results, &out)?;
     }
+
     print!("{}", fs::read_to_string(out.join("report.md"))?);
     eprintln!(
         "report.md, report.json, report.html and the brokers' logs are in {}",
@@ -91,6 +96,7 @@ pub fn run(options: &Options) -> anyhow::Result<()> {
         "not all could be measured:\n{}",
         results.failures.join("\n")
     );
+
     Ok(())
 }
 
@@ -108,6 +114,7 @@ fn start_clusters(
             maximum,
         },
     )?;
+
     let kinds: BTreeSet<ClusterKind> = systems
         .iter()
         .filter_map(|system| system.cluster_kind())
@@ -148,6 +155,7 @@ fn compare(testbed: &Testbed, case: Case, work: Work, options: &Options, results
             }
             Work::Consume { .. } => "raftline-client: its defaults".into(),
         };
+
         Row {
             system,
             acknowledgement: system.acknowledgement(),
@@ -155,11 +163,13 @@ fn compare(testbed: &Testbed, case: Case, work: Work, options: &Options, results
             turns: Vec::new(),
         }
     };
+
     let mut rows: Vec<Row> = case
         .systems(&options.systems())
         .into_iter()
         .map(row)
         .collect();
+
     for number in 0..options.turns() as usize {
         for row in rows.iter_mut().filter(|row| row.turns.len() == number) {
             let name = format!(
@@ -168,6 +178,7 @@ fn compare(testbed: &Testbed, case: Case, work: Work, options: &Options, results
                 number + 1,
                 row.system.label()
             );
+
             match testbed.measure(row.system, work, options.timing()) {
                 Ok(turn) => {
                     let latency = turn.p50().zip(turn.p99());
@@ -183,6 +194,7 @@ fn compare(testbed: &Testbed, case: Case, work: Work, options: &Options, results
             }
         }
     }
+
     results.cases.push(Comparison { case, work, rows });
 }
 
@@ -203,6 +215,7 @@ fn heading(options: &Options, testbed: &Testbed) -> anyhow::Result<Results> {
             .map_or("unknown", |(_, value)| value.trim())
             .to_owned()
     };
+
     let machine = format!(
         "{} processors ({}), {} of memory, Linux {}",
         usage::processors_and_idle()?.0,
@@ -210,6 +223,7 @@ fn heading(options: &Options, testbed: &Testbed) -> anyhow::Result<Results> {
         field("/proc/meminfo", "MemTotal"),
         fs::read_to_string("/proc/sys/kernel/osrelease")?.trim(),
     );
+
     let mut versions: Vec<String> = testbed
         .clusters
         .iter()
@@ -217,10 +231,12 @@ fn heading(options: &Options, testbed: &Testbed) -> anyhow::Result<Results> {
         .collect();
     versions.dedup();
     versions.push(librdkafka::version());
+
     let command: Vec<String> = ["benches/compare/run".into()]
         .into_iter()
         .chain(std::env::args().skip(1))
         .collect();
+
     Ok(Results {
         command: command.join(" "),
         machine,

@@ -42,6 +42,7 @@ impl Testbed<'_> {
         let Some(cluster) = self.cluster(system) else {
             return self.measure_client_alone(work, timing);
         };
+
         cluster.check_alive()?;
         let partitions = match work {
             Work::Produce(load) => load.partitions,
@@ -58,9 +59,11 @@ impl Testbed<'_> {
             name,
             partitions,
         };
+
         topic.create()?;
         let turn = self.measure_on(&topic, work, timing);
         cluster.check_alive()?;
+
         let deleted = topic.delete().and_then(|()| self.wait_until_quiet(cluster));
         turn.and_then(|turn| deleted.map(|()| turn))
     }
@@ -79,6 +82,7 @@ impl Testbed<'_> {
             }
             Work::Consume { batch_records } => self.consume(topic, batch_records, timing)?,
         };
+
         Ok(Turn {
             records_a_batch: topic.records_a_batch()?,
             ..turn
@@ -89,11 +93,13 @@ impl Testbed<'_> {
         let Work::Produce(load) = work else {
             anyhow::bail!("there is nothing to read without a cluster")
         };
+
         let sink = Sink::start(load.partitions)?;
         let tally = Arc::new(Tally::new());
         let config = librdkafka::producer_config(sink.ports(), load);
         let mut producer = librdkafka::producer(&config, Sink::TOPIC, &tally)?;
         let turn = self.produce(System::ClientAlone, &mut *producer, &tally, load, timing)?;
+
         Ok(Turn {
             records_a_batch: Some(sink.records_a_batch()),
             ..turn
@@ -111,6 +117,7 @@ impl Testbed<'_> {
         let mut sender = Sender::new(producer, tally, load, clients::window(system, load));
         // Open the connections and write to every partition before the measurement starts.
         sender.fill(load.partitions)?;
+
         let start = clock::now();
         let from = start + timing.lead_in;
         let compiling = self.watch_compilers(system);
@@ -126,8 +133,10 @@ impl Testbed<'_> {
             let unsent = sending
                 .join()
                 .map_err(|_| anyhow!("the sender panicked"))??;
+
             anyhow::Ok((samples?, unsent))
         })?;
+
         let latency = Some(Latency::of(&tally.latencies_us()));
         Ok(Turn {
             latency,
@@ -146,11 +155,13 @@ impl Testbed<'_> {
         };
         let mut config = librdkafka::producer_config(topic.cluster.ports, load);
         let tally = Arc::new(Tally::new());
+
         // Each batch is one request, so `acks=all` would take minutes. The first read pass waits for replication
         // instead.
         config
             .set("batch.num.messages", batch_records.to_string())
             .set("acks", "1");
+
         let mut producer = librdkafka::producer(&config, &topic.name, &tally)?;
         Sender::new(
             &mut *producer,
@@ -159,6 +170,7 @@ impl Testbed<'_> {
             clients::window(topic.system, load),
         )
         .fill(CONSUMED_RECORDS)?;
+
         drop(producer);
         self.wait_until_quiet(topic.cluster)?;
         let reader = if topic.system.uses_librdkafka() {
@@ -169,10 +181,12 @@ impl Testbed<'_> {
         let mut read_all = reader(topic, CONSUMED_RECORDS)?;
         let compiling = self.watch_compilers(topic.system);
         let from = clock::now() + timing.lead_in;
+
         read_all()?;
         while clock::now() < from {
             read_all()?;
         }
+
         let mut samples = vec![self.sample(topic.system, 0)?];
         while clock::now() < samples[0].moment + timing.measured {
             read_all()?;
@@ -181,6 +195,7 @@ impl Testbed<'_> {
                 samples.len() as u64 * u64::from(CONSUMED_RECORDS),
             )?);
         }
+
         turn_of(&samples, compiling())
     }
 
@@ -200,6 +215,7 @@ impl Testbed<'_> {
         let (processors, machine_idle) = usage::processors_and_idle()?;
         let mut brokers = 0.0;
         let mut idle_systems = 0.0;
+
         for cluster in &self.clusters {
             if Some(cluster.kind) == system.cluster_kind() {
                 brokers = cluster.cpu_seconds()?;
@@ -208,6 +224,7 @@ impl Testbed<'_> {
                 idle_systems += cluster.cpu_seconds().unwrap_or_default();
             }
         }
+
         Ok(Sample {
             moment,
             records,
@@ -230,6 +247,7 @@ impl Testbed<'_> {
                 rustix::fs::fstatvfs(&folder)?.f_bfree,
             ))
         };
+
         let deadline = clock::now() + self.quiet_wait_max;
         // JVMs never become as idle as the other systems, and they are paused next anyway.
         let quiet_cores = if cluster.kind == ClusterKind::Kafka {
@@ -237,6 +255,7 @@ impl Testbed<'_> {
         } else {
             QUIET_CORES
         };
+
         loop {
             rustix::fs::syncfs(&folder)?;
             let (used, free_blocks) = look()?;
@@ -276,6 +295,7 @@ fn turn_of(samples: &[Sample], compiling: f64) -> anyhow::Result<Turn> {
     let seconds = (last.moment - first.moment).as_secs_f64();
     let records = last.records - first.records;
     ensure!(records > 0, "no record came through in {seconds:.1} s");
+
     let cores = |of: fn(&Sample) -> f64| (of(last) - of(first)).max(0.0) / seconds;
     let brokers = cores(|sample| sample.brokers);
     let load = cores(|sample| sample.load);
@@ -287,6 +307,7 @@ fn turn_of(samples: &[Sample], compiling: f64) -> anyhow::Result<Turn> {
             (after.records - before.records) as f64 / (after.moment - before.moment).as_secs_f64();
         ((after.moment - first.moment).as_secs_f64(), rate)
     };
+
     Ok(Turn {
         seconds,
         records,

@@ -25,6 +25,7 @@ pub fn of_compilers(id: u32) -> f64 {
             .filter(|(name, _)| name.contains("CompilerThre"))
             .map(|(_, seconds)| seconds)
     };
+
     stats
         .filter_map(compiling)
         .fold(0.0, |sum, seconds| sum + seconds)

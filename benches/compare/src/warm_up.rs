@@ -46,6 +46,7 @@ impl WarmUp {
         let mut loads = vec![(PACED, 4), (Case::Single, 1), (FLAT, 1)];
         let is_jvm = cluster == ClusterKind::Kafka;
         loads.extend((is_jvm && cases.contains(&CONSUME_SMALL)).then_some((CONSUME_SMALL, 1)));
+
         let stretch = if is_jvm { 4 } else { 1 };
         let start = clock::now();
         let mut rounds = Vec::new();
@@ -59,6 +60,7 @@ impl WarmUp {
                     lead_in: LEAD_IN,
                     measured: Duration::from_secs(seconds * stretch),
                 };
+
                 for system in case
                     .systems(systems)
                     .into_iter()
@@ -67,6 +69,7 @@ impl WarmUp {
                     turns.push((case, testbed.measure(system, work, timing)?));
                 }
             }
+
             let efficiency = |of: Case| {
                 let turns = turns.iter().filter(|(case, _)| *case == of);
                 median(turns.filter_map(|(_, turn)| turn.records_per_broker_second()))
@@ -76,6 +79,7 @@ impl WarmUp {
                 .iter()
                 .map(|(_, turn)| turn.cores.compiling * turn.seconds)
                 .sum();
+
             let used = turns
                 .iter()
                 .map(|(_, turn)| turn.cores.brokers * turn.seconds)
@@ -86,6 +90,7 @@ impl WarmUp {
                 flat_efficiency: efficiency(FLAT),
                 compiling_share: quotient(compiling, used).unwrap_or_default(),
             };
+
             eprintln!(
                 "warming {}: {:.0} s; records a broker CPU-second: {:.0} paced, {:.0} flat out; compiling {:.1} %",
                 cluster.name(),
@@ -94,8 +99,10 @@ impl WarmUp {
                 round.flat_efficiency,
                 100.0 * round.compiling_share,
             );
+
             rounds.push(round);
         }
+
         Ok(Self {
             cluster,
             is_level: is_level(&rounds),

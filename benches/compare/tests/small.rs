@@ -59,12 +59,14 @@ fn ctrl_c_leaves_nothing_behind() {
         4,
         "the kit and its brokers"
     );
+
     rustix::process::kill_process(
         rustix::process::Pid::from_child(&kit),
         rustix::process::Signal::INT,
     )
     .unwrap();
     assert_eq!(kit.wait().unwrap().code(), Some(130));
+
     check_nothing_is_left(folder.path());
 }
 
@@ -80,6 +82,7 @@ fn check(systems: &str, scenarios: &str, rows: &[usize], bars: usize) {
     let text = String::from_utf8_lossy(&output.stdout);
     println!("{text}");
     assert!(output.status.success(), "{}", output.status);
+
     check_nothing_is_left(folder.path());
     let read =
         |name: &str| fs::read_to_string(folder.path().join(name)).expect("the report is written");
@@ -96,6 +99,7 @@ fn check(systems: &str, scenarios: &str, rows: &[usize], bars: usize) {
             .collect::<Vec<_>>(),
         rows
     );
+
     for row in cases.iter().flat_map(|case| list(&case["rows"])) {
         assert_eq!(list(&row["turns"]).len(), 1, "{row}");
         for terms in
@@ -107,6 +111,7 @@ fn check(systems: &str, scenarios: &str, rows: &[usize], bars: usize) {
             );
         }
     }
+
     assert_eq!(
         list(&json["bars"])
             .iter()
@@ -120,6 +125,7 @@ fn check(systems: &str, scenarios: &str, rows: &[usize], bars: usize) {
         "a cold figure must not pass for a warm one"
     );
     assert_eq!(list(&json["limits"]).len(), cases.len());
+
     for expected in [
         "librdkafka 2.",
         "NO WARM-UP",
@@ -131,6 +137,7 @@ fn check(systems: &str, scenarios: &str, rows: &[usize], bars: usize) {
             "{expected}"
         );
     }
+
     assert!(!text.contains("NaN") && !text.contains(" inf "));
     assert_eq!(page.matches("<svg").count(), cases.len());
     assert!(
@@ -177,6 +184,7 @@ fn processes_in(folder: &Path) -> Vec<String> {
         let name = folder.file_name()?.to_str()?;
         (command.contains(name) || environment.contains(name)).then_some(command)
     });
+
     told.collect()
 }
 

@@ -30,6 +30,7 @@ pub(crate) async fn list_users(
             .or_default()
             .insert(mechanism.to_string(), credential.iterations);
     }
+
     Ok(pb::ListUsersReply {
         users: users
             .into_iter()
@@ -48,6 +49,7 @@ pub(crate) async fn set_user(
         .admission
         .require_credential_change(context, &request.name)
         .map_err(errors::not_authorized)?;
+
     let changes = ScramMechanism::ALL.iter().map(|&mechanism| {
         let made = request
             .credentials
@@ -60,11 +62,13 @@ pub(crate) async fn set_user(
         })
     });
     let changes = changes.collect();
+
     if !request.credentials.is_empty() {
         return Err(invalid(
             "unknown mechanism: use SCRAM-SHA-256 or SCRAM-SHA-512",
         ));
     }
+
     change(broker, context, changes).await
 }
 
@@ -82,6 +86,7 @@ pub(crate) async fn list_acls(
         .iter()
         .map(pb::Acl::from)
         .collect();
+
     Ok(pb::ListAclsReply {
         acls,
         enforced: broker.security.config.acls == AclMode::Enforce,
@@ -121,6 +126,7 @@ pub(crate) async fn test_acl(
             "`resource_type` must be one specific type, such as TOPIC. It cannot be unset or ANY",
         )
     })?;
+
     let address = (!request.host.is_empty())
         .then(|| request.host.parse())
         .transpose()
@@ -139,6 +145,7 @@ pub(crate) async fn test_acl(
             name: &request.resource_name,
         },
     );
+
     let (reason, acl) = match ground {
         AclDecision::SuperUser => ("the principal is among the super-users".to_owned(), None),
         AclDecision::Acl(acl) => (format!("by the ACL `{acl}`"), Some(acl.into())),
@@ -148,6 +155,7 @@ pub(crate) async fn test_acl(
         ),
         AclDecision::NothingAllows => ("no ACL allows it".to_owned(), None),
     };
+
     Ok(pb::TestAclReply {
         allowed: ground.allows(),
         reason,
@@ -175,6 +183,7 @@ pub(crate) async fn list_quotas(
             key: kind.to_string(),
             rate: Some(rate.get()),
         });
+
     Ok(pb::ListQuotasReply {
         quotas: quotas.collect(),
         error: None,

@@ -39,6 +39,7 @@ pub(crate) async fn create_topic(
         Ok(other) => errors::unexpected(&other),
         Err(refused) => errors::rejection(refused),
     };
+
     CreateTopicReply {
         error: Some(error),
         ..CreateTopicReply::default()
@@ -54,6 +55,7 @@ pub(crate) async fn delete_topic(
         "" => Ok(None),
         id => parse_topic_id(id).map(Some),
     };
+
     execute(
         broker,
         id.map(|id| ControllerCommand::DeleteTopic {
@@ -80,6 +82,7 @@ pub(crate) async fn add_partitions(
         total,
         assignment: assignment(replicas),
     };
+
     execute(broker, Ok(command), deadline).await
 }
 
@@ -99,6 +102,7 @@ pub(crate) async fn move_partition(
         replicas: request.replicas.into_iter().map(NodeId).collect(),
         witness: request.witness.map(NodeId),
     };
+
     execute(broker, Ok(command), deadline).await
 }
 
@@ -124,12 +128,14 @@ pub(crate) async fn remove_broker(
                 .await
                 .map_err(errors::rejection)?;
         }
+
         Ok(ControllerCommand::RemoveBroker {
             node,
             incarnation,
             removal,
         })
     };
+
     execute(broker, command.await, deadline).await
 }
 
@@ -166,6 +172,7 @@ pub(crate) async fn cordon_broker(
         request.cordoned.then(|| "*".to_owned()),
     )]
     .into();
+
     execute(
         broker,
         Ok(ControllerCommand::AlterBroker {
@@ -187,6 +194,7 @@ pub(crate) async fn prioritize_broker(
         Some(request.leader_priority.to_string()),
     )]
     .into();
+
     execute(
         broker,
         Ok(ControllerCommand::AlterBroker {
@@ -215,6 +223,7 @@ pub(crate) async fn recover_partition(
         .check_recovery(&command)
         .await
         .map_err(errors::rejection);
+
     execute(broker, checked.map(|()| command), deadline).await
 }
 
@@ -228,6 +237,7 @@ pub(crate) async fn recover_metadata(
         .iter()
         .map(|lost| Ok((NodeId(lost.node), parse_incarnation(&lost.incarnation)?)))
         .collect();
+
     execute(
         broker,
         lost.map(|lost| ControllerCommand::RecoverMetadata { lost }),
@@ -247,11 +257,13 @@ pub(crate) async fn alter_topic(
         .map(|(name, value)| (name, Some(value)))
         .collect();
     let mut twice = None;
+
     for name in request.reset {
         if let Some(Some(_)) = configs.insert(name.clone(), None) {
             twice = Some(name);
         }
     }
+
     let command = match twice {
         None => Ok(ControllerCommand::AlterTopic {
             name: request.name,
@@ -265,6 +277,7 @@ pub(crate) async fn alter_topic(
             Err(errors::error(ErrorCode::InvalidRequest, text))
         }
     };
+
     execute(broker, command, deadline).await
 }
 
@@ -286,6 +299,7 @@ pub(crate) async fn finalize_upgrade(
         Ok(other) => errors::unexpected(&other),
         Err(refused) => errors::rejection(refused),
     };
+
     FinalizeUpgradeReply {
         feature_level: 0,
         error: Some(error),

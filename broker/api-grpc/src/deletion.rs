@@ -25,6 +25,7 @@ pub(crate) async fn delete_records(
     let deadline = broker
         .clock
         .no_later_than(deadline, limits::PRODUCE_TIMEOUT);
+
     let deleted = broker
         .partitions
         .delete_records(writable, group, up_to, deadline)
@@ -32,6 +33,7 @@ pub(crate) async fn delete_records(
     let start = deleted
         .unwrap_or(Err(DeleteError::Busy))
         .map_err(|why| refusal(place, &why))?;
+
     Ok(DeleteRecordsReply {
         start_offset: start.0,
         error: None,

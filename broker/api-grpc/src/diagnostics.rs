@@ -31,6 +31,7 @@ pub(crate) fn list_clients(broker: &Broker) -> ListClientsReply {
             received_bytes: client.received_bytes,
             sent_bytes: client.sent_bytes,
         });
+
     ListClientsReply {
         connections: listed.collect(),
         total: clients.len() as u64,
@@ -54,6 +55,7 @@ pub(crate) async fn set_log_level(
             details,
         )
     };
+
     let set =
         async { logging::set_level(level.as_deref(), duration_ms.map(Duration::from_millis)) };
     reply(audit::recorded(change, set, changes::outcome).await)

@@ -168,6 +168,7 @@ pub(crate) fn not_leader(what: impl fmt::Display, leader: Option<NodeId>) -> Err
         }
         None => format!("{what} has no known leader at the moment. Try again shortly"),
     };
+
     let leader_node = leader.map(|node| node.0);
     Error {
         leader_node,
@@ -215,6 +216,7 @@ pub(crate) fn batch(place: PartitionName<'_>, found: &BatchError) -> Error {
         BatchError::TooLarge { .. } => ErrorCode::BatchTooLarge,
         _ => ErrorCode::InvalidBatch,
     };
+
     let message = match found {
         BatchError::Crc { stored, computed } => format!(
             "the batch for {place} was rejected, because its checksum is wrong ({stored:08x} in its header, \
@@ -236,6 +238,7 @@ pub(crate) fn produce(place: PartitionName<'_>, found: &ProduceError) -> Error {
                  risking duplicates"
             );
             let leader_node = leader.map(|node| node.0);
+
             Error {
                 leader_node,
                 ..error(ErrorCode::LeadershipLost, message)
@@ -403,6 +406,7 @@ pub(crate) fn rejection(found: Refused) -> Error {
         | Reason::SchemaIdTaken => ErrorCode::InvalidRequest,
         Reason::LimitExceeded => ErrorCode::LimitExceeded,
     };
+
     Error {
         leader_node: found.leader.map(|node| node.0),
         ..error(code, found.text)
@@ -441,6 +445,7 @@ mod tests {
             "{}",
             found.message
         );
+
         let range = FetchError::OffsetOutOfRange {
             asked: Offset(9),
             start_offset: Offset(1),
@@ -501,6 +506,7 @@ mod tests {
             )
             .message,
         ];
+
         for text in texts {
             assert!(
                 [

@@ -42,6 +42,7 @@ pub fn routes(broker: &Arc<Broker>) -> Routes {
     fn gated<S>(service: S, broker: &Arc<Broker>) -> GatedService<S> {
         GatedService::for_tables(service, Arc::clone(broker))
     }
+
     let service = || EtcdService(Arc::clone(broker));
     let auth = auth_server::AuthServer::new(service()).max_decoding_message_size(LOGIN_BYTES_MAX);
     Routes::new(gated(kv_server::KvServer::new(service()), broker))

@@ -56,6 +56,7 @@ pub(crate) async fn fetch(
         topic: &request.topic,
         partition: request.partition,
     };
+
     match resolve(broker, place, &request).await {
         Ok(resolved) => {
             match read(
@@ -88,12 +89,14 @@ pub(crate) async fn subscribe(
         topic: &request.topic,
         partition: request.partition,
     };
+
     // The first reply is admitted before any lookup. Each later reply is admitted once it has records.
     let mut first = match admit(&broker, &mut context, place).await {
         Ok(first) => Some(first),
         Err(error) => return drop(replies.send(failed(&broker, &context, error)).await),
     };
     let share = broker.budgets.subscribe();
+
     let mut resolved = match resolve(&broker, place, &request).await {
         Ok(resolved) => ResolvedFetch {
             wait: Duration::ZERO,
@@ -101,6 +104,7 @@ pub(crate) async fn subscribe(
         },
         Err(error) => return drop(replies.send(failed(&broker, &context, error)).await),
     };
+
     // The channel holds one reply, so a slow client pauses the reads here.
     while let Ok(room) = replies.reserve().await {
         let shared = resolved.within(
@@ -126,10 +130,12 @@ pub(crate) async fn subscribe(
                 return room.send(ReplyPieces::new(&fields, Vec::new()));
             }
         };
+
         let next = match next_offset(place, &batches) {
             Ok(next) => next.unwrap_or(resolved.from),
             Err(error) => return room.send(failed(&broker, &context, error)),
         };
+
         if first.is_some() || next > resolved.from {
             let _admitted = match first.take() {
                 Some(admitted) => admitted,
@@ -144,11 +150,13 @@ pub(crate) async fn subscribe(
                     }
                 }
             };
+
             tokio::select! {
                 () = charge_quota(&broker, &context, &batches) => room.send(reply(resolved, batches)),
                 () = replies.closed() => return,
             }
         }
+
         resolved.from = next;
         resolved.wait = limits::SUBSCRIBE_WAIT;
     }
@@ -164,10 +172,12 @@ async fn admit(
     if context.has_expired(&broker.clock) {
         return Err(errors::login_expired());
     }
+
     broker
         .admission
         .require(context, Operation::Read, Resource::topic(place.topic))
         .map_err(errors::not_authorized)?;
+
     broker
         .admission
         .admit_after_throttle(context)
@@ -203,6 +213,7 @@ pub(crate) async fn list_offset(broker: &Broker, request: ListOffsetRequest) -> 
             Some(At::TimestampMs(ms)) => OffsetQuery::AtOrAfter(Timestamp(ms)),
             None => return Err(missing("at", "start, end or timestamp_ms")),
         };
+
         offset(
             broker,
             place,
@@ -213,6 +224,7 @@ pub(crate) async fn list_offset(broker: &Broker, request: ListOffsetRequest) -> 
         .await
         .map(|offset| (offset, freshness))
     };
+
     match found.await {
         Ok((offset, freshness)) => ListOffsetReply {
             offset: offset.0,
@@ -245,12 +257,14 @@ async fn resolve(
         Some(FetchFrom::End(_)) => look_up(OffsetQuery::Latest).await?,
         None => return Err(missing("from", "offset, timestamp_ms, start or end")),
     };
+
     let bytes_max = match request.max_bytes {
         0 => limits::FETCH_BYTES,
         asked => u64::from(asked).min(limits::FETCH_BYTES_MAX),
     };
     let bytes_min = u64::from(request.min_bytes).clamp(1, bytes_max);
     let wait = Duration::from_millis(u64::from(request.max_wait_ms)).min(limits::FETCH_WAIT_MAX);
+
     Ok(ResolvedFetch {
         group,
         from,
@@ -276,6 +290,7 @@ async fn read(
         freshness,
         isolation,
     } = resolved;
+
     let fetch = Fetch {
         group,
         from,
@@ -290,6 +305,7 @@ async fn read(
         known_term: None,
         isolation,
     };
+
     let found = tokio::select! {
         found = broker.partitions.fetch(fetch) => found,
         // Otherwise a long poll would delay the shutdown.
@@ -356,6 +372,7 @@ fn next_offset(
     let Some(last) = batches.batches.last() else {
         return Ok(None);
     };
+
     let header = BatchHeader::decode(last).map_err(|found| {
         errors::error(
             ErrorCode::StorageError,

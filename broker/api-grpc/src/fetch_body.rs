@@ -45,6 +45,7 @@ impl ReplyPieces {
         if self.0.front()?.len() >= REPLY_SLICE_BYTES_MIN {
             return self.0.pop_front();
         }
+
         let mut count = 0;
         let mut bytes = 0;
         for piece in self
@@ -58,6 +59,7 @@ impl ReplyPieces {
             count = count + 1;
             bytes = bytes + piece.len();
         }
+
         let mut chunk = Vec::with_capacity(bytes);
         for piece in self.0.drain(..count) {
             chunk.extend_from_slice(&piece);
@@ -133,6 +135,7 @@ impl hyper::body::Body for FetchBody {
             let _closed = ready!(Pin::new(written).poll(context));
             self.written = None;
         }
+
         loop {
             if let Some(bytes) = self.reply.next_chunk() {
                 // Checked after the copy, because the copy itself may have read zeros from a lost page.
@@ -141,6 +144,7 @@ impl hyper::body::Body for FetchBody {
                          response was sent: try again";
                     return Poll::Ready(Some(Err(Status::unavailable(why))));
                 }
+
                 let (_unwritten, written) = oneshot::channel();
                 self.written = Some(written);
                 return Poll::Ready(Some(Ok(Frame::data(Bytes::from_owner(ReplyChunk {
@@ -148,6 +152,7 @@ impl hyper::body::Body for FetchBody {
                     _unwritten,
                 })))));
             }
+
             // Frees the previous reply's list, so that an idle stream does not keep its capacity.
             self.reply = ReplyPieces::default();
             let Some(replies) = &mut self.replies else {
@@ -158,6 +163,7 @@ impl hyper::body::Body for FetchBody {
             };
             self.reply = reply;
         }
+
         self.replies = None;
         let mut trailers = http::HeaderMap::new();
         Poll::Ready(Some(
@@ -220,6 +226,7 @@ mod tests {
             from_offset: 7,
             ..FetchReply::default()
         };
+
         for sizes in [
             &[][..],
             &[70],
@@ -236,6 +243,7 @@ mod tests {
                 .try_send(ReplyPieces::new(&fields, batches.clone()))
                 .unwrap();
             drop(sender);
+
             let mut response = http::Response::new(Body::empty());
             *response.extensions_mut() = body.respond(()).into_parts().2;
             let mut body = with_own_body(response).into_body();
@@ -247,6 +255,7 @@ mod tests {
                 let Some(chunk) = frame.data_ref() else {
                     break frame.into_trailers().unwrap();
                 };
+
                 let is_copy = batches.iter().all(|batch| batch.as_ptr() != chunk.as_ptr());
                 assert!(
                     !is_copy || chunk.len() <= REPLY_CHUNK_BYTES,
@@ -257,12 +266,16 @@ mod tests {
                     poll(&mut body).is_pending(),
                     "a chunk before the last one is written"
                 );
+
                 sent.extend_from_slice(chunk);
             };
+
             assert_eq!(trailers["grpc-status"], "0");
             assert!(matches!(poll(&mut body), Poll::Ready(None)));
+
             let (prefix, message) = sent.split_at(PREFIX_BYTES);
             assert_eq!(prefix, &(message.len() as u64).to_be_bytes()[3..]);
+
             let whole = FetchReply {
                 batches: batches.concat().into(),
                 ..fields.clone()

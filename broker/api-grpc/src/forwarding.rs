@@ -70,6 +70,7 @@ impl Forwarding for ForwardingService {
                 "this broker's version does not support the forwarded group request",
             )
         })?;
+
         let partition = asked
             .group()
             .and_then(|group| self.0.groups.partition_of(group));
@@ -85,6 +86,7 @@ impl Forwarding for ForwardingService {
             _ => None,
         };
         let reply = group_requests::encode_reply(answer, coordinator);
+
         reply.map(Response::new).ok_or_else(|| {
             Status::internal(
                 "internal error: the group coordinator's response does not match the request",
@@ -102,12 +104,14 @@ impl Forwarding for ForwardingService {
             types,
         } = request.into_inner();
         self.check(&cluster_name)?;
+
         let (found, _) = self.0.groups.list(&ListGroups { states, types }).await;
         let groups = found
             .groups
             .into_iter()
             .map(group_requests::encode_listing)
             .collect();
+
         Ok(Response::new(ListConsumerGroupsReply {
             groups,
             partitions: found.partitions,
@@ -124,6 +128,7 @@ impl Forwarding for ForwardingService {
             to,
         } = request.into_inner();
         self.check(&cluster_name)?;
+
         let done = self
             .0
             .leadership
@@ -147,6 +152,7 @@ impl Forwarding for ForwardingService {
                  audit topic",
             )
         })?;
+
         Ok(Response::new(AppendAuditReply {}))
     }
 
@@ -174,12 +180,14 @@ impl Forwarding for ForwardingService {
             groups,
         } = request.into_inner();
         self.check(&cluster_name)?;
+
         if groups.len() > ENDS_MAX {
             return Err(Status::invalid_argument(format!(
                 "the request names {} partitions, but the limit is {ENDS_MAX}",
                 groups.len()
             )));
         }
+
         let ends = self
             .0
             .replicas
@@ -203,12 +211,14 @@ impl Forwarding for ForwardingService {
             applied,
         } = request.into_inner();
         self.check(&cluster_name)?;
+
         let told = self.0.replicas.terms_here(Index(applied)).await.ok_or_else(|| {
             Status::unavailable(
                 "this broker has not yet applied the metadata changes that the request depends on",
             )
         })?;
         let ids = |nodes: &[NodeId]| nodes.iter().map(|node| node.0).collect();
+
         Ok(Response::new(ReadTermsReply {
             led: told
                 .led
@@ -258,12 +268,14 @@ impl Forwarding for ForwardingService {
         let DescribeMembersRequest { cluster_name, node } = request.into_inner();
         self.check(&cluster_name)?;
         let image = self.0.view.image();
+
         // A broker that joined before any founder had registered would reject the founders as unknown peers.
         if image.cluster.is_none() || image.brokers.is_empty() {
             return Err(Status::unavailable(
                 "the cluster has not formed yet: start a majority of its founding brokers first",
             ));
         }
+
         if image.feature_level < MOVES_LEVEL {
             return Err(Status::failed_precondition(format!(
                 "brokers cannot join until the cluster's upgrade is finalized. Upgrade all brokers, then \
@@ -272,6 +284,7 @@ impl Forwarding for ForwardingService {
                 image.feature_level
             )));
         }
+
         let node = NodeId(node);
         let is_new = !image.brokers.contains_key(&node)
             && (image.was_removed(node) || !self.0.identity.members().contains(&node));
@@ -286,6 +299,7 @@ impl Forwarding for ForwardingService {
                 Vec::new()
             }
         };
+
         let admit = self
             .0
             .cluster
@@ -300,6 +314,7 @@ impl Forwarding for ForwardingService {
             }
             Err(refused) => return Err(Status::unavailable(refused.text)),
         };
+
         let mut changes = self.0.view.changes();
         while joined.is_some_and(|joined| self.0.view.image().applied < joined.applied) {
             changes
@@ -307,6 +322,7 @@ impl Forwarding for ForwardingService {
                 .await
                 .map_err(|_| Status::unavailable("the contacted broker is stopping"))?;
         }
+
         let image = self.0.view.image();
         let founders = self
             .0
@@ -315,11 +331,13 @@ impl Forwarding for ForwardingService {
             .iter()
             .map(|node| node.0)
             .collect();
+
         let brokers = image
             .brokers
             .values()
             .map(|broker| controller_requests::encode_broker(broker.clone()))
             .collect();
+
         Ok(Response::new(DescribeMembersReply {
             founders,
             brokers,

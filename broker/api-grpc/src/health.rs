@@ -58,6 +58,7 @@ impl Health for HealthService {
                 if last != Some(now) && sender.send(Ok(health_response(now))).await.is_err() {
                     return;
                 }
+
                 last = Some(now);
                 tokio::select! {
                     () = sleep(WATCH_INTERVAL) => {}
@@ -66,6 +67,7 @@ impl Health for HealthService {
                 }
             }
         });
+
         Ok(Response::new(Box::pin(ReceiverStream::new(replies))))
     }
 }

@@ -34,6 +34,7 @@ impl Authentication for LoginService {
                 "SASL is not enabled on this listener: connect without a user name and password",
             ));
         }
+
         let (sender, replies) = mpsc::channel(2);
         tokio::spawn(async move {
             let exchanging = timeout(
@@ -45,6 +46,7 @@ impl Authentication for LoginService {
                 () = sender.closed() => {}
             }
         });
+
         Ok(Response::new(Box::pin(ReceiverStream::new(replies))))
     }
 }
@@ -69,6 +71,7 @@ async fn exchange(
         .map(Mechanism::Scram)
         .ok()
         .filter(|it| broker.security.config.mechanisms.contains(it));
+
     let mut exchange = SaslExchange::Begun(offered.ok_or_else(|| {
         let scram = broker.security.config.mechanisms.iter().filter(|it| matches!(it, Mechanism::Scram(_)));
         let accepted: Vec<_> = scram.map(|it| it.name()).collect();
@@ -79,6 +82,7 @@ async fn exchange(
             if accepted.is_empty() { "none".to_owned() } else { accepted.join(", ") }
         ))
     })?);
+
     let (challenge, _) = broker
         .admission
         .sasl_step(context, &mut exchange, &first.message)
@@ -88,6 +92,7 @@ async fn exchange(
         message: challenge.into(),
         ..AuthenticateReply::default()
     })));
+
     let second = requests.message().await?.ok_or_else(early)?;
     let (proof, login) = broker
         .admission
@@ -97,6 +102,7 @@ async fn exchange(
     let (ticket, lifetime) = login
         .and_then(|login| broker.admission.ticket(&login))
         .ok_or_else(early)?;
+
     Ok(AuthenticateReply {
         message: proof.into(),
         ticket: ticket.expose().to_owned(),

@@ -29,6 +29,7 @@ pub(crate) fn replies(
             if let Err(why) = broker.identity.check_cluster(&batch.cluster_name) {
                 return Poll::Ready(Some(Err(Status::failed_precondition(why))));
             }
+
             for Call {
                 id,
                 group,
@@ -61,9 +62,11 @@ pub(crate) fn replies(
                         .answer_forwarded(group, request)
                         .right_future()
                 };
+
                 pending.push(answering.map(move |answer| Reply { id, answer }));
             }
         }
+
         let mut replies = Vec::new();
         let mut bytes = 0;
         while bytes < MACHINE_BATCH_BYTES
@@ -72,11 +75,13 @@ pub(crate) fn replies(
             bytes += reply.answer.as_ref().map_or(0, bytes::Bytes::len);
             replies.push(reply);
         }
+
         if replies.is_empty() {
             Poll::Pending
         } else {
             Poll::Ready(Some(Ok(MachineReplies { replies })))
         }
     });
+
     Box::pin(batches.take_until(stopped))
 }

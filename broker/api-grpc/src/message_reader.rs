@@ -83,12 +83,14 @@ impl MessageReader {
         let Some(ReceivedMessage { mut framed, memory }) = self.next().await? else {
             return Ok(None);
         };
+
         if framed[0] != 0 {
             return Err(Status::internal(
                 "gRPC compression is not supported: turn it off in the client. Record batches can still be \
                  compressed",
             ));
         }
+
         framed.advance(PREFIX_BYTES);
         let message = M::decode(framed).map_err(|error| Status::internal(error.to_string()))?;
         Ok(Some((message, memory)))
@@ -99,6 +101,7 @@ impl MessageReader {
         let Some(message) = self.next().await? else {
             return Ok(None);
         };
+
         let drained = async {
             while self.read_chunk().await? {}
             Ok::<_, Status>(())
@@ -115,6 +118,7 @@ impl MessageReader {
                 return Ok(None);
             }
         }
+
         let mut prefix = [0; PREFIX_BYTES];
         for byte in &mut prefix {
             if self.chunk.is_empty() {
@@ -122,22 +126,26 @@ impl MessageReader {
             }
             *byte = self.chunk.get_u8();
         }
+
         let [_, length @ ..] = prefix;
         let size = u32::from_be_bytes(length) as usize;
         let memory = self.reserve(size).await?;
         let mut framed = Vec::with_capacity(PREFIX_BYTES + size);
         framed.extend_from_slice(&prefix);
+
         loop {
             let missing = PREFIX_BYTES + size - framed.len();
             let taken = missing.min(self.chunk.len());
             framed.extend_from_slice(&self.chunk[..taken]);
             self.chunk.advance(taken);
+
             if taken == missing {
                 return Ok(Some(ReceivedMessage {
                     framed: framed.into(),
                     memory,
                 }));
             }
+
             self.continue_message(memory.as_ref()).await?;
         }
     }
@@ -149,14 +157,17 @@ impl MessageReader {
                 "a message of {size} bytes exceeds the length limit of {limit} bytes"
             )));
         }
+
         if size <= UNCOUNTED_BYTES_MAX {
             return Ok(None);
         }
+
         let reserving = self.broker.admission.reserve_memory(
             &self.broker.budgets.grpc_messages,
             &self.principal,
             size,
         );
+
         timeout(GRPC_MEMORY_WAIT, reserving).await.map(Some).map_err(|_| {
             Status::resource_exhausted(format!(
                 "a message of {size} bytes was not read, because other requests have used up the memory for \
@@ -178,6 +189,7 @@ impl MessageReader {
                 ));
             }
         }
+
         Ok(())
     }
 

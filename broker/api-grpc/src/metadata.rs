@@ -33,6 +33,7 @@ pub(crate) async fn metadata(
      again or use another broker. To accept metadata that may be stale, request CONSISTENCY_LOCAL",
             )
         })?;
+
     let applied = broker.view.image().applied.0;
     let mut topics = Vec::new();
     if request.topics.is_empty() {
@@ -45,8 +46,10 @@ pub(crate) async fn metadata(
                 .filter(|topic| broker.admission.may_see_topic(context, &topic.name))
                 .map(|topic| topic_info(broker, context, topic)),
         );
+
         topics.sort_by(|left, right| left.name.cmp(&right.name));
     }
+
     let too_many = request.topics.len() > limits::METADATA_TOPICS_MAX;
     for name in request.topics {
         let found = if too_many {
@@ -67,15 +70,18 @@ pub(crate) async fn metadata(
                 .map(|topic| topic_info(broker, context, &topic))
                 .map_err(|why| errors::no_topic(&name, why))
         };
+
         topics.push(found.unwrap_or_else(|error| TopicInfo {
             name,
             error: Some(error),
             ..TopicInfo::default()
         }));
+
         if too_many {
             break;
         }
     }
+
     let image = broker.view.image();
     let alive = broker.view.alive();
     let own = broker.identity.node();
@@ -99,6 +105,7 @@ pub(crate) async fn metadata(
         leader_priority: Some(leader_priority(&image, record.node)),
         voter: voters.contains(&record.node),
     });
+
     Ok(MetadataReply {
         applied,
         freshness: freshness.into(),
@@ -145,6 +152,7 @@ pub(crate) fn describe_topic(
             is_default: !topic.configs.contains_key(key.name),
             documentation: key.documentation.to_owned(),
         });
+
     DescribeTopicReply {
         topic: Some(topic_info(broker, context, &topic)),
         configs: configs.collect(),
@@ -158,6 +166,7 @@ fn topic_info(broker: &Broker, context: &RequestContext, topic: &TopicImage) -> 
     let partitions = topic.partitions.iter().zip(0..).map(|(record, partition)| {
         let known = broker.view.leader(record.group);
         let leader = known.and_then(|group| group.leader);
+
         // Operators see a replica as in sync only if this broker has evidence, so a leader that seems down is ignored.
         let heard = leader.filter(|node| *node == own || alive.contains(node));
         let in_sync = replicas(&broker.view, (own, &alive), record, heard).in_sync;
@@ -187,6 +196,7 @@ fn topic_info(broker: &Broker, context: &RequestContext, topic: &TopicImage) -> 
             awaited: record.awaited().map(|node| node.0).collect(),
         }
     });
+
     let mut configs = topic.configs.clone();
     let is_shown = shown_configs(broker, context, topic);
     configs.retain(|name, _| is_shown(name));

@@ -97,6 +97,7 @@ impl<S> GatedService<S> {
             .iter()
             .copied()
             .find(|(name, ..)| name.trim_start_matches(etcd::METHOD_PREFIX) == method)?;
+
         let header = |name| request.headers().get(name)?.to_str().ok();
         let patience = header("grpc-timeout").and_then(parse_timeout);
         let connection = request.extensions().get::<ConnectionInfo>()?;
@@ -112,6 +113,7 @@ impl<S> GatedService<S> {
             deadline: patience.map(|patience| self.broker.clock.after(patience.mul_f64(0.9))),
             ..(self.caller)(&connection.identity)
         };
+
         Some((connection.clone(), context, right))
     }
 }
@@ -151,6 +153,7 @@ where
             ));
             return Box::pin(std::future::ready(Ok(unknown.into_http())));
         };
+
         if !is_grpc(&request) {
             self.broker.admission.count_unadmitted(&context);
             let mut refusal = Status::invalid_argument(
@@ -160,6 +163,7 @@ where
             *refusal.status_mut() = http::StatusCode::UNSUPPORTED_MEDIA_TYPE;
             return Box::pin(std::future::ready(Ok(refusal)));
         }
+
         // Use the service that `poll_ready` found ready. The clone must be polled again.
         let clone = self.service.clone();
         let mut service = std::mem::replace(&mut self.service, clone);
@@ -168,10 +172,12 @@ where
             ETCD => etcd::authorization(request.headers_mut(), right),
             _ => request.headers_mut().remove(http::header::AUTHORIZATION),
         };
+
         let is_from_client = &*context.listener != BROKERS;
         if let Some(read_ahead) = read_ahead.filter(|_| is_from_client) {
             request = request.map(|body| Body::new(read_ahead.track(body)));
         }
+
         Box::pin(async move {
             let is_of_etcd = &*context.listener == ETCD;
             let has_token = authorization.is_some();
@@ -183,6 +189,7 @@ where
                     }
                     Err(refusal) => return Ok(refusal.into_http()),
                 };
+
             let budgeted = match is_from_client {
                 true => budget_body(&broker, (&context, right), &mut request).await,
                 false => Ok(None),
@@ -194,10 +201,12 @@ where
                     return Ok(refusal.into_http());
                 }
             };
+
             request.extensions_mut().insert(Arc::clone(&context));
             request
                 .extensions_mut()
                 .insert((context.address, visitor.peer));
+
             let response = broker
                 .admission
                 .serve(&context, std::pin::pin!(service.call(request)))
@@ -207,6 +216,7 @@ where
             {
                 broker.admission.count_error(&context);
             }
+
             Ok(with_own_body(response))
         })
     }
@@ -222,6 +232,7 @@ async fn budget_body(
     if SMALL_MESSAGES.contains(&context.api) {
         return Ok(None);
     }
+
     let is_of_tables = context.api.starts_with(etcd::METHOD_PREFIX);
     let is_stream = REQUEST_STREAMS.contains(&context.api);
     let needs_decoding_to_authorize =
@@ -235,6 +246,7 @@ async fn budget_body(
     } else {
         MESSAGE_BYTES_MAX
     };
+
     let body = std::mem::take(request.body_mut());
     let reader = MessageReader::new(
         Arc::clone(broker),
@@ -248,6 +260,7 @@ async fn budget_body(
             .insert(ReaderExtension::new(reader));
         return Ok(None);
     }
+
     let received = reader.only_message().await;
     let received = if is_of_tables {
         received.map_err(etcd::errors::of_receiving)
@@ -257,6 +270,7 @@ async fn budget_body(
     let Some(ReceivedMessage { framed, memory }) = received? else {
         return Ok(None);
     };
+
     *request.body_mut() = Body::new(Full::new(framed));
     Ok(memory)
 }
@@ -288,6 +302,7 @@ async fn admit(
         .await
         .inspect_err(|_| broker.admission.count_unadmitted(&context))
         .map_err(errors::login_status)?;
+
     let mut context = Arc::new(context);
     let admitted = match STREAMS.contains(&context.api) {
         true => broker.admission.ask_gate(&context).map(|()| None),
@@ -297,6 +312,7 @@ async fn admit(
             .await
             .map(Some),
     };
+
     let admitted =
         admitted.map_err(|Denied| Status::permission_denied(errors::denied(&context).message))?;
     broker
@@ -332,6 +348,7 @@ fn parse_timeout(value: &str) -> Option<Duration> {
         'n' => Duration::from_nanos(1),
         _ => return None,
     };
+
     Some(unit * count)
 }
 
@@ -467,6 +484,7 @@ mod tests {
         let standard = ["Check", "Watch", "ServerReflectionInfo"];
         let api = include_str!("../../../proto/proto/api.proto");
         let peer = include_str!("../../../proto/proto/peer.proto");
+
         for (text, methods) in [(api, METHODS.as_slice()), (peer, PEER_METHODS.as_slice())] {
             let described = text
                 .lines()
@@ -508,6 +526,7 @@ mod tests {
                 .flatten()
                 .eq(seconds.into_iter().chain(short))
         );
+
         for none in ["", "S", "5", "5s", "-1S", "1.5S", "é", "99999999999S"] {
             assert_eq!(parse_timeout(none), None, "{none}");
         }

@@ -69,6 +69,7 @@ async fn classify(
     if connection.identity.peer_protocol != Some(PeerProtocol::Frames) {
         return Some(connection);
     }
+
     let caller = connection.identity.as_broker();
     let proof = connection.identity.peer;
     if proof == PeerProof::Missing {
@@ -77,6 +78,7 @@ async fn classify(
             .admission
             .reject_unauthenticated(&caller, PeerProof::MISSING);
     }
+
     let address = caller.address;
     let is_allowed = |api| {
         let request = RequestContext {
@@ -86,6 +88,7 @@ async fn classify(
         };
         broker.admission.ask_gate(&request).is_ok()
     };
+
     if let Err(error) = peers
         .serve_frames(connection, (address, proof), is_allowed)
         .await
@@ -93,5 +96,6 @@ async fn classify(
         tracing::debug!(address = address.map(tracing::field::display), %error, "a Raft connection from \
             another broker ended");
     }
+
     None
 }

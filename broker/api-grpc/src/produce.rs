@@ -58,6 +58,7 @@ pub(crate) async fn trace(
         broker.clock.monotonic(),
         Some(listener),
     ));
+
     let (reader, mut replies) = new_stream(broker, context);
     Box::pin(ProduceReader { trace, ..reader }.run_one(request)).await;
     let base_offset = match replies
@@ -69,6 +70,7 @@ pub(crate) async fn trace(
         ReplyResult::Produced(produced) => produced.base_offset,
         ReplyResult::Error(error) => return Err(error),
     };
+
     let (id, stages) = traced.await.map_err(|_| errors::stopping())?;
     let micros = |time: Duration| time.as_micros().try_into().unwrap_or(u64::MAX);
     let stages = stages.into_iter().map(
@@ -84,6 +86,7 @@ pub(crate) async fn trace(
             up_to_us: up_to.map(micros),
         },
     );
+
     Ok(api::TraceProduceReply {
         error: None,
         trace_id: format!("{id:032x}"),
@@ -109,6 +112,7 @@ pub(crate) async fn at(
         .run_one(request.produce.unwrap_or_default()),
     )
     .await;
+
     match replies
         .next()
         .await
@@ -141,6 +145,7 @@ fn new_stream(broker: Arc<Broker>, context: Arc<RequestContext>) -> (ProduceRead
         trace: None,
         precondition: Precondition::None,
     };
+
     (
         reader,
         Replies {
@@ -215,10 +220,12 @@ impl ProduceReader {
             let Ok(place) = Arc::clone(&self.in_flight_permits).acquire_owned().await else {
                 return;
             };
+
             let request = tokio::select! {
                 request = requests.decode_next::<ProduceRequest>() => request,
                 () = stop.cancelled() => return,
             };
+
             match request {
                 Ok(Some((request, memory))) if self.context.has_expired(&self.broker.clock) => {
                     let correlation_id = request.correlation_id;
@@ -266,6 +273,7 @@ impl ProduceReader {
         if self.trace.is_some() {
             admitted.arrival.trace = self.trace.take();
         }
+
         let broker = Arc::clone(&self.broker);
         let context = Arc::clone(&self.context);
         let for_bytes = broker
@@ -276,6 +284,7 @@ impl ProduceReader {
             .admission
             .require(&context, Operation::Write, Resource::topic(&request.topic))
             .map_err(errors::not_authorized)?;
+
         if !request.transactional_id.is_empty() {
             let id = Resource::transactional_id(&request.transactional_id);
             broker
@@ -283,6 +292,7 @@ impl ProduceReader {
                 .require(&context, Operation::Write, id)
                 .map_err(errors::not_authorized)?;
         }
+
         broker
             .admission
             .metered(
@@ -325,6 +335,7 @@ impl ProduceReader {
             transactional_id,
             ..
         } = request;
+
         let named = PartitionName {
             topic: &topic,
             partition,
@@ -353,10 +364,12 @@ impl ProduceReader {
                 BatchRefusal::OverBudget => errors::error(ErrorCode::Busy, OVER_BUDGET),
             })?;
         let transactional = transactional::producer(named, &info, &transactional_id)?;
+
         if transactional.is_some() && self.precondition != Precondition::None {
             let why = "a transactional batch cannot have an expected offset: append it outside the transaction";
             return Err(errors::error(ErrorCode::InvalidRequest, why));
         }
+
         let share = self
             .flow
             .take(self.broker.clock.monotonic(), bytes.len() as u64)
@@ -372,9 +385,11 @@ impl ProduceReader {
             0 => limits::PRODUCE_TIMEOUT,
             ms => Duration::from_millis(u64::from(ms)).min(limits::PRODUCE_TIMEOUT_MAX),
         });
+
         let tag = self.next_tag;
         let arrival = held.1.arrival.clone();
         self.next_tag += 1;
+
         let in_flight = InFlight {
             correlation_id,
             topic,
@@ -383,11 +398,13 @@ impl ProduceReader {
             held,
         };
         self.in_flight_requests.lock().insert(tag, in_flight);
+
         let sink = ReplySink::Stream {
             replies: self.decided.clone(),
             tag,
         };
         let sink = ReplySink::Holding(Box::new(sink), Arc::new((permit, share)));
+
         let append = Append {
             group,
             bytes,
@@ -409,6 +426,7 @@ impl ProduceReader {
             self.spawn_admission(tag, batch);
             return Ok(());
         }
+
         self.admissions.wait_for(group).await;
         partitions
             .append(writable, append, sink)
@@ -468,6 +486,7 @@ impl Replies {
                 ReplyResult::Error(errors::produce(place, &found))
             }
         };
+
         Some(ProduceReply {
             correlation_id: in_flight.correlation_id,
             result: Some(result),
@@ -483,6 +502,7 @@ impl Stream for Replies {
         if let Poll::Ready(Some(reply)) = refused {
             return Poll::Ready(Some(reply));
         }
+
         loop {
             match self.decided.poll_recv(context) {
                 Poll::Ready(Some((tag, answer))) => {
@@ -531,8 +551,10 @@ mod tests {
             .admission
             .admit(&mut context, broker.clock.monotonic())
             .unwrap();
+
         let (decided, decided_here) = mpsc::unbounded_channel();
         let (refused, refused_here) = mpsc::channel(limits::PRODUCE_IN_FLIGHT_MAX);
+
         // One request holds the stream's only permit, and is never answered.
         let places = Arc::new(Semaphore::new(1));
         let in_flight = InFlight {
@@ -544,6 +566,7 @@ mod tests {
         };
         let flight: InFlightRequests = Arc::new(Mutex::new(HashMap::from([(0, in_flight)])));
         let requests = MessageReader::new(Arc::clone(&broker), "User:a".into(), 0, <_>::default());
+
         let reader = ProduceReader {
             flow: broker.partitions.produce_flow(),
             broker,
@@ -557,6 +580,7 @@ mod tests {
             trace: None,
             precondition: Precondition::None,
         };
+
         let replies = Replies {
             decided: decided_here,
             refused: refused_here,
@@ -565,11 +589,13 @@ mod tests {
         let mut reading = stepped(reader.run(requests));
         assert!(reading.poll().is_pending(), "the reader waits for a permit");
         assert_eq!(places.available_permits(), 0);
+
         drop(replies);
         assert!(
             reading.poll().is_ready(),
             "the reader still waits after the client disconnected"
         );
+
         drop(reading);
         assert_eq!(places.available_permits(), 1);
     }

@@ -177,6 +177,7 @@ fn share_error(failure: Failure) -> Error {
         Code::GroupMaxSizeReached => ErrorCode::LimitExceeded,
         Code::InvalidRecordState => ErrorCode::RecordNotLocked,
     };
+
     errors::error(code, failure.message)
 }
 

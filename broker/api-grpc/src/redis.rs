@@ -54,11 +54,13 @@ impl RedisTables for RedisService {
                 .require(&context, operation, Resource::topic(&table.topic.name))
                 .map_err(denial_status)?;
         }
+
         if writes {
             admission
                 .throttle(admission.charge(&context, QuotaKind::Produce, pipeline.bytes()))
                 .await;
         }
+
         let mut replies = Vec::new();
         while !pipeline.is_empty() {
             match pipeline.pop_reply() {
@@ -72,6 +74,7 @@ impl RedisTables for RedisService {
                 None => self.0.tables.advance(&mut table, &mut pipeline, &|_| true).await,
             }
         }
+
         admission
             .throttle(admission.charge(&context, QuotaKind::Fetch, replies.len()))
             .await;
@@ -94,6 +97,7 @@ impl RedisTables for RedisService {
                 .map(|it| tables.region_usage(table.partition(it.partition), deadline)),
         )
         .await;
+
         let regions = regions.iter().zip(usages).map(|(region, usage)| Region {
             partition: region.partition.0,
             slots: Some(slots_message(&region.slots)),
@@ -106,6 +110,7 @@ impl RedisTables for RedisService {
                 .split_of(region.partition)
                 .map(|split| split.slots.start.into()),
         });
+
         Ok(Response::new(DescribeReply {
             is_sharded: table.is_sharded,
             regions: regions.collect(),
@@ -148,10 +153,12 @@ impl RedisService {
                 "the request names no Redis table: set the header {TABLE_HEADER}"
             ))
         })?;
+
         self.0
             .admission
             .require(&context, operation, Resource::topic(name))
             .map_err(denial_status)?;
+
         let table = self.0.tables.redis_table(name, None);
         Ok((
             context,
@@ -166,17 +173,20 @@ fn parse(mut encoded: &[u8], table: &RedisTable) -> Result<(Pipeline, [bool; 2])
     let mut arguments = Vec::new();
     let mut reads = false;
     let mut writes = false;
+
     while !encoded.is_empty() {
         if pipeline.len() >= COMMANDS_MAX {
             return Err(Status::invalid_argument(
                 "the request has more than 10,000 commands: split it",
             ));
         }
+
         let rest = split_command(encoded, &mut arguments).ok_or_else(|| {
             Status::invalid_argument("a command in the request is not a valid RESP array")
         })?;
         let known = arguments.first().and_then(|name| commands::find(name));
         let command = known.filter(|it| it.accepts(arguments.len()));
+
         match command.map(|command| (command.access_for(&arguments), table.route(command, &arguments))) {
             None => match known {
                 Some(known) => {
@@ -194,8 +204,10 @@ fn parse(mut encoded: &[u8], table: &RedisTable) -> Result<(Pipeline, [bool; 2])
                 pipeline.push(route, &[&encoded[..encoded.len() - rest.len()]]);
             }
         }
+
         encoded = rest;
     }
+
     Ok((pipeline, [reads, writes]))
 }
 

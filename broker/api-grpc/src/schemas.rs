@@ -44,6 +44,7 @@ fn schema_error(found: SchemaRefusal) -> Error {
         | SchemaRefusal::NotPermitted(_)
         | SchemaRefusal::Referenced(_) => ErrorCode::SchemaRefused,
     };
+
     let text = match &found {
         // The default texts are those of Confluent's registry, and mention its HTTP query parameters.
         SchemaRefusal::SubjectDeleted(subject) => {
@@ -70,6 +71,7 @@ fn schema_error(found: SchemaRefusal) -> Error {
         }
         found => found.to_string(),
     };
+
     errors::error(code, text)
 }
 
@@ -85,6 +87,7 @@ pub(crate) async fn register_schema(
         .register(subject, draft, request.normalize, deadline)
         .await
         .map_err(schema_error)?;
+
     Ok(pb::RegisterSchemaReply {
         registered: Some(encode_registered(&registered)),
         error: None,
@@ -105,6 +108,7 @@ pub(crate) async fn check_schema(
         .check(subject, draft(request.schema)?, beside, deadline)
         .await
         .map_err(schema_error)?;
+
     Ok(pb::CheckSchemaReply {
         misfits,
         error: None,
@@ -129,6 +133,7 @@ pub(crate) async fn get_schema(
                 0 => WhichVersion::Latest,
                 version => WhichVersion::Number(version),
             };
+
             encode_registered(
                 &find(
                     &image.schemas,
@@ -149,6 +154,7 @@ pub(crate) async fn get_schema(
                 .admission
                 .require_schema(context, [(&*within, SchemaId(id))])
                 .map_err(errors::not_authorized)?;
+
             pb::RegisteredSchema {
                 id,
                 schema: Some(text(&schema)),
@@ -156,6 +162,7 @@ pub(crate) async fn get_schema(
             }
         }
     };
+
     Ok(pb::GetSchemaReply {
         schema: Some(schema),
         error: None,
@@ -182,6 +189,7 @@ pub(crate) async fn list_subjects(
             versions: versions.into_keys().collect(),
         })
     });
+
     Ok(pb::ListSubjectsReply {
         subjects: subjects.collect(),
         error: None,
@@ -206,6 +214,7 @@ pub(crate) async fn delete_schema(
         .delete(normal_name(&request.subject), which, deletion, deadline)
         .await
         .map_err(schema_error)?;
+
     Ok(pb::DeleteSchemaReply {
         versions,
         error: None,
@@ -224,6 +233,7 @@ pub(crate) async fn describe_subject(
         .map_err(schema_error)?;
     let schemas = &image.schemas;
     let scope = normal_name(&request.subject);
+
     Ok(pb::DescribeSubjectReply {
         compatibility: settings::compatibility(schemas, scope).name().to_owned(),
         own_compatibility: settings::own_compatibility(schemas, scope).is_some(),
@@ -254,10 +264,12 @@ pub(crate) async fn alter_subject(
                 .ok_or_else(|| invalid("compatibility", name, Compatibility::names()))?,
         ),
     };
+
     let mode = match request.mode.as_str() {
         "" => None,
         name => Some(Mode::named(name).ok_or_else(|| invalid("mode", name, Mode::names()))?),
     };
+
     if let Some(compatibility) = compatibility {
         schemas
             .configure(
@@ -271,24 +283,28 @@ pub(crate) async fn alter_subject(
             .await
             .map_err(schema_error)?;
     }
+
     if let Some(mode) = mode {
         schemas
             .set_mode(scope, mode, request.force, deadline)
             .await
             .map_err(schema_error)?;
     }
+
     if request.reset_compatibility {
         schemas
             .reset(scope, Settings::Compatibility, deadline)
             .await
             .map_err(schema_error)?;
     }
+
     if request.reset_mode {
         schemas
             .reset(scope, Settings::Mode, deadline)
             .await
             .map_err(schema_error)?;
     }
+
     Ok(pb::AdminReply { error: None })
 }
 
@@ -316,6 +332,7 @@ fn draft(sent: Option<pb::SchemaText>) -> Result<SchemaDraft, Error> {
             errors::error(ErrorCode::InvalidRequest, text)
         })?,
     };
+
     let reference = |pb::SchemaReference {
                          name,
                          subject,
@@ -326,6 +343,7 @@ fn draft(sent: Option<pb::SchemaText>) -> Result<SchemaDraft, Error> {
         version,
     };
     let references = references.into_iter().map(reference).collect();
+
     Ok(SchemaDraft {
         language,
         text,
@@ -343,6 +361,7 @@ fn encode_registered(registered: &RegisteredSchema) -> pb::RegisteredSchema {
         id,
         schema,
     } = registered;
+
     pb::RegisteredSchema {
         subject: subject.clone(),
         version: *version,
@@ -358,12 +377,14 @@ fn text(schema: &Arc<Schema>) -> pb::SchemaText {
             subject,
             version,
         } = reference.clone();
+
         pb::SchemaReference {
             name,
             subject,
             version,
         }
     };
+
     pb::SchemaText {
         language: schema.language.clone(),
         text: schema.text.clone(),

@@ -115,6 +115,7 @@ impl pb::broker_server::Broker for BrokerService {
     ) -> Result<Response<pb::MetadataReply>, Status> {
         let broker = Arc::clone(&self.0);
         let context = middleware::context(&request)?;
+
         // The request may auto-create several topics. It runs in its own task, so that all are created even if the
         // client stops waiting.
         let asked = async move {
@@ -133,6 +134,7 @@ impl pb::broker_server::Broker for BrokerService {
                      repeats, please report it with `raftline debug bundle`",
             )
         })??);
+
         // A client asks for an invalid topic name to get only the broker list. That does not count as an error.
         let is_refused = |topic: &pb::TopicInfo| {
             topic.error.is_some()
@@ -141,6 +143,7 @@ impl pb::broker_server::Broker for BrokerService {
         if response.get_ref().topics.iter().any(is_refused) {
             response.extensions_mut().insert(errors::HasError);
         }
+
         Ok(response)
     }
 

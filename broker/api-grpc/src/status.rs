@@ -37,6 +37,7 @@ pub(crate) async fn node_status(broker: &Broker, request: NodeStatusRequest) -> 
             .filter(|group| names.contains_key(group))
             .collect()
     };
+
     groups.truncate(limits::STATUS_GROUPS_MAX);
     let reports = groups
         .iter()
@@ -49,6 +50,7 @@ pub(crate) async fn node_status(broker: &Broker, request: NodeStatusRequest) -> 
             })
         })
         .collect();
+
     let not_safe_to_stop = match request.without_safe_to_stop {
         true => vec![
             "not checked, because the request set without_safe_to_stop. Unset it to learn whether the \
@@ -57,6 +59,7 @@ pub(crate) async fn node_status(broker: &Broker, request: NodeStatusRequest) -> 
         ],
         false => broker.health.not_safe_to_stop().await,
     };
+
     let alive = broker.view.alive();
     let peers = broker
         .peers
@@ -70,11 +73,13 @@ pub(crate) async fn node_status(broker: &Broker, request: NodeStatusRequest) -> 
             last_error: state.last_error,
             condition: Some(condition(&broker.view.condition(node))),
         });
+
     let now = broker.clock.monotonic();
     let alarms = broker.view.alarms();
     let (descriptors_open, descriptors_max) = host::descriptors();
     let slow_sync = broker.view.slow_sync(now, TROUBLE_KEPT).unwrap_or_default();
     let disk = host::disk(broker.identity.directory());
+
     NodeStatusReply {
         node: own.0,
         incarnation: broker.identity.incarnation().to_string(),
@@ -130,6 +135,7 @@ fn condition(condition: &types::Condition) -> Condition {
         clock_off,
         ..
     } = condition;
+
     Condition {
         stuck_shards: stuck.clone(),
         disk_full: *full,
@@ -177,6 +183,7 @@ fn replica(
     if let Some(failure) = broker.view.failure(group) {
         status.failure = failure;
     }
+
     if let Some(Some(WaitingLog { last, offsets })) = broker.view.waiting_logs.read().get(&group) {
         "voteless".clone_into(&mut status.role);
         status.term = last.term.0;
@@ -186,6 +193,7 @@ fn replica(
         status.high_watermark = offsets.start.0;
         status.end_offset = offsets.end.0;
     }
+
     if let Some((since, last_leader)) = broker.view.counts.leaderless.lock().get(&group) {
         status.leaderless_ms = broker
             .clock
@@ -196,6 +204,7 @@ fn replica(
             .ok();
         status.last_leader_node = last_leader.map(NodeId::get);
     }
+
     status.topic.clone_from(topic);
     status.partition = *partition;
     status
@@ -219,6 +228,7 @@ fn describe(description: ReplicaDescription, now: Monotonic) -> ReplicaStatus {
         Role::Candidate => "candidate",
         Role::Leader => "leader",
     };
+
     let followers = description.followers.iter().map(|follower| FollowerStatus {
         node: follower.node.0,
         matched_index: follower.matched.0,
@@ -226,6 +236,7 @@ fn describe(description: ReplicaDescription, now: Monotonic) -> ReplicaStatus {
         bytes_behind: follower.bytes_behind,
         bytes_per_second: follower.bytes_per_second,
     });
+
     ReplicaStatus {
         group: description.group.0,
         topic: String::new(),
@@ -283,6 +294,7 @@ async fn try_transfer(broker: &Broker, request: TransferRequest) -> Result<(), E
     let to = request.to_node.map(NodeId);
     let invalid = |text| errors::error(ErrorCode::InvalidRequest, text);
     let wanted = to.map_or_else(String::new, |node| node.to_string());
+
     broker.leadership.transfer_leadership(group, to).await.map(drop).map_err(|why| match why {
         TransferFailure::NoReplica(replicas) => {
             let replicas: Vec<String> = replicas.iter().map(NodeId::to_string).collect();

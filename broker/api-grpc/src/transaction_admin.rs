@@ -35,15 +35,18 @@ pub(crate) async fn list(
         .into_iter()
         .filter(|state| named.contains(state))
         .collect();
+
     let producers = BTreeSet::from_iter(request.producer_ids);
     let mut listed = list_all(broker, states).await?;
     listed.retain(|it| producers.is_empty() || producers.contains(&it.producer.id.0));
+
     let matching = listed.len();
     listed.retain(|it| {
         broker
             .admission
             .may(context, Describe, Resource::transactional_id(&it.id))
     });
+
     let is_incomplete =
         listed.len() < matching && broker.admission.may(context, Describe, Resource::CLUSTER);
     Ok(ListTransactionsReply {
@@ -73,6 +76,7 @@ pub(crate) async fn describe(
                 .collect(),
         })
         .collect();
+
     let coordinator = transactions::coordinator(broker, &id).await.ok().flatten();
     let listing = TransactionListing {
         id,
@@ -80,6 +84,7 @@ pub(crate) async fn describe(
         state: found.state,
         started: found.started,
     };
+
     Ok(DescribeTransactionReply {
         error: None,
         transaction: Some(info(listing)),
@@ -127,6 +132,7 @@ pub(crate) async fn describe_producers(
                 .open
                 .map(|(first, age)| open_transaction(it.producer.id, first, age)),
         });
+
     Ok(DescribeProducersReply {
         error: None,
         producers: producers.collect(),
@@ -148,6 +154,7 @@ pub(crate) async fn abort_in_partition(
         partition: request.partition.cast_signed(),
         group,
     };
+
     let refuse = |cause: &str| {
         let text = format!(
             "nothing was aborted in {place}, because producer {} {cause}",
@@ -163,6 +170,7 @@ pub(crate) async fn abort_in_partition(
         open.ok_or_else(|| refuse("has no open transaction in that partition"))
     };
     let open = find_open().await?;
+
     if !request.force {
         // The coordinator's answer applies only if the same transaction was open before and after it.
         let start = |it: &ProducerSummary| {
@@ -179,6 +187,7 @@ pub(crate) async fn abort_in_partition(
             ));
         }
     }
+
     let epoch = open.coordinator_epoch.unwrap_or(0);
     match broker
         .transactions
@@ -230,6 +239,7 @@ async fn is_coordinated(
     else {
         return Ok(false);
     };
+
     let described = broker.transactions.describe(&id, Reach::Anywhere).await;
     // The message omits the id, which the client may not be allowed to see.
     let found = described

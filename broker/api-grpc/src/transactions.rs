@@ -28,11 +28,13 @@ pub(crate) async fn init(
         .map(|resumes| producer(Some(resumes)))
         .transpose()?;
     let timeout_ms = i32::try_from(request.timeout_ms).unwrap_or(i32::MAX);
+
     coordinator(broker, id).await?;
     let operation = Operation::Init {
         timeout_ms,
         resumes,
     };
+
     reply(
         id,
         broker
@@ -64,11 +66,13 @@ pub(crate) async fn end(
             ErrorCode::NotCoordinator,
             format!("transactional id `{}` {text}", display_name(id)),
         );
+
         return Err(Error {
             leader_node: leader.map(NodeId::get),
             ..error
         });
     }
+
     let outcome = if request.commit {
         Outcome::Commit
     } else {
@@ -79,6 +83,7 @@ pub(crate) async fn end(
         outcome,
         raises_epoch: true,
     };
+
     reply(
         id,
         broker
@@ -100,6 +105,7 @@ pub(crate) async fn commit_offsets(
         producer,
         version: TransactionVersion::Two,
     };
+
     let commit = request.commit.unwrap_or_default();
     groups::commit_with(broker, context, commit, |commit| {
         submit_offsets(broker, sender, commit)
@@ -117,6 +123,7 @@ async fn submit_offsets(
         // A failure is already logged, and leaves the group without a coordinator.
         drop(broker.cluster.create_internal_topic(&GROUPS).await);
     }
+
     match broker.transactions.commit_offsets(sender, commit).await {
         Ok(response) => Ok(Ok(response)),
         Err(Refusal::Participant(GroupError::NotCoordinator)) => {
@@ -154,6 +161,7 @@ fn producer(identity: Option<ProducerIdentity>) -> Result<Producer, Error> {
             epoch,
         })
     });
+
     valid.ok_or_else(|| {
         let text = "the producer id or epoch is missing or out of range: use the values from the transaction \
              coordinator's last response";

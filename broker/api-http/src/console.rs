@@ -487,6 +487,7 @@ async fn file(uri: Uri) -> Response {
             }
         };
     }
+
     files! {
         "/console" => "index.html", "text/html; charset=utf-8";
         "/console/icon.svg" => "icon.svg", "image/svg+xml";
@@ -501,6 +502,7 @@ async fn file(uri: Uri) -> Response {
 pub(crate) fn add_security_headers(headers: &mut HeaderMap) {
     const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; base-uri 'none'; \
                           form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'";
+
     for (name, value) in [
         ("content-security-policy", POLICY),
         ("x-content-type-options", "nosniff"),
@@ -510,6 +512,7 @@ pub(crate) fn add_security_headers(headers: &mut HeaderMap) {
     ] {
         headers.insert(name, HeaderValue::from_static(value));
     }
+
     // With a Basic challenge, the browser would show its own login dialog and remember the password after logout.
     if let Some(challenge) = headers.get_mut(header::WWW_AUTHENTICATE) {
         *challenge = HeaderValue::from_static(r#"Bearer realm="raftline""#);

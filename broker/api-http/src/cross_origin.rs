@@ -23,6 +23,7 @@ pub(crate) fn check(
     let config = &broker.security.config;
     let trusts_loopback =
         !config.http.authenticates() && !config.http.needs_tls() && !config.insecure_listen;
+
     // DNS rebinding: any site can point its own name at 127.0.0.1, and then counts as the same origin.
     if trusts_loopback && (is_for_browsers || !origin.is_empty()) && !is_ip_or_localhost(host) {
         return forbidden(
@@ -31,6 +32,7 @@ pub(crate) fn check(
              start the broker with --insecure-listen",
         );
     }
+
     let is_own = match site {
         // Browsers send `Sec-Fetch-Site` only over TLS and to localhost.
         "" => {
@@ -41,12 +43,14 @@ pub(crate) fn check(
         }
         _ => matches!(site, "same-origin" | "none"),
     };
+
     if !is_own && !request.method().is_safe() {
         return forbidden(
             "the request was rejected, because cross-origin pages cannot make changes. Use a proxy to serve \
              the page and this API from the same origin",
         );
     }
+
     Ok(())
 }
 

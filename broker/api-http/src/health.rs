@@ -24,11 +24,13 @@ pub(crate) fn routes(paths: Routes) -> Routes {
             },
         )
     };
+
     let safe_to_stop = get(
         async |State(broker): State<Arc<Broker>>, client: HealthClient| {
             health_response(&broker, &client, broker.health.not_safe_to_stop().await)
         },
     );
+
     paths
         .serve(
             "/health/live",
@@ -67,12 +69,14 @@ fn health_response(
         #[serde(skip_serializing_if = "Vec::is_empty")]
         warnings: Vec<String>,
     }
+
     let ok = reasons.is_empty();
     let status = if ok {
         StatusCode::OK
     } else {
         StatusCode::SERVICE_UNAVAILABLE
     };
+
     let is_stranger =
         broker.security.config.http.authenticates() && &*client.principal == ANONYMOUS;
     let is_told = !is_stranger
@@ -84,6 +88,7 @@ fn health_response(
     } else {
         Default::default()
     };
+
     (
         status,
         Json(HealthBody {

@@ -52,6 +52,7 @@ pub(crate) async fn negotiate_media_type(request: Request, next: Next) -> Respon
             ["*/*", "application/*", kind].contains(&range.trim()) && !is_excluded
         })
     };
+
     let Some(kind) = MEDIA_TYPES
         .into_iter()
         .find(|kind| ranges.is_empty() || wants(kind))
@@ -62,6 +63,7 @@ pub(crate) async fn negotiate_media_type(request: Request, next: Next) -> Respon
         );
         return HttpError::new(StatusCode::NOT_ACCEPTABLE, 406, text).into_response();
     };
+
     let mut response = next.run(request).await;
     response
         .headers_mut()
@@ -96,6 +98,7 @@ pub(crate) fn stream_json_array<T: Serialize>(
     let mut all = all.map(item).peekable();
     let end = if all.peek().is_none() { "[]" } else { "]" };
     let parts = all.chain(std::iter::once(Ok(Bytes::from_static(end.as_bytes()))));
+
     (
         [(header::CONTENT_TYPE, MEDIA_TYPE)],
         Body::from_stream(tokio_stream::iter(parts)),
@@ -151,6 +154,7 @@ impl IntoResponse for HttpError {
             error_code: u32,
             message: String,
         }
+
         (
             self.status,
             RegistryJson(ErrorBody {
@@ -193,6 +197,7 @@ impl From<SchemaRefusal> for HttpError {
             }
             SchemaRefusal::Failed(_) => (StatusCode::INTERNAL_SERVER_ERROR, 50001),
         };
+
         Self::new(status, code, found.to_string())
     }
 }
@@ -259,6 +264,7 @@ impl<S: Send + Sync, T: DeserializeOwned> FromRequest<S> for JsonBody<T> {
                 text,
             ));
         }
+
         let bytes =
             Bytes::from_request(request, state)
                 .await
@@ -273,6 +279,7 @@ impl<S: Send + Sync, T: DeserializeOwned> FromRequest<S> for JsonBody<T> {
                     ),
                     _ => HttpError::malformed(error.body_text()),
                 })?;
+
         if bytes
             .trim_ascii_start()
             .first()
@@ -282,6 +289,7 @@ impl<S: Send + Sync, T: DeserializeOwned> FromRequest<S> for JsonBody<T> {
                 "invalid JSON body: it must be an object",
             ));
         }
+
         let read = serde_json::from_slice(&bytes);
         read.map(Self)
             .map_err(|error| HttpError::malformed(format!("invalid JSON body: {error}")))

@@ -58,10 +58,12 @@ pub async fn serve(
             Some(_) = connections.join_next() => continue,
             () = closes.cancelled() => break,
         };
+
         // A failed connection does not affect the listener.
         let Some(Ok(connection)) = accepted else {
             continue;
         };
+
         connections.spawn(serve_connection(
             Arc::clone(&broker),
             connection,
@@ -70,6 +72,7 @@ pub async fn serve(
             closes.clone(),
         ));
     }
+
     // Close the socket, so that new clients are refused instead of waiting in the backlog.
     drop(incoming);
     if !connections.is_empty() {
@@ -78,6 +81,7 @@ pub async fn serve(
             "shutting down: finishing HTTP requests in progress"
         );
     }
+
     let all = async { while connections.join_next().await.is_some() {} };
     // No request may take longer than this. A client that does not read its response by then is disconnected.
     drop(timeout(limits::HTTP_REQUEST_TIMEOUT, all).await);
@@ -102,14 +106,17 @@ async fn serve_connection(
     else {
         return;
     };
+
     let caller = tokio::select! {
         // Prefer reading: a request that was sent before the listener closed is still served.
         biased;
         said = timeout(limits::HTTP_HEADER_TIMEOUT, connection.detect_protocol()) => said,
         () = closes.cancelled() => return,
     };
+
     // The client sent nothing in time, or disconnected.
     let Ok(Ok(caller)) = caller else { return };
+
     if let Some(why) = signposts.at_http(caller)
         && (caller != ClientProtocol::Tls || broker.security.config.http.tls == TlsMode::Off)
     {
@@ -122,11 +129,14 @@ async fn serve_connection(
             };
             drop(timeout(limits::PROTOCOL_MISMATCH_WAIT, explain).await);
         }
+
         return;
     }
+
     let Some(connection) = reception.finish(connection).await else {
         return;
     };
+
     let visitor = Arc::clone(&connection.identity);
     let service = TowerToHyperService::new(router);
     let service = service_fn(move |mut request: hyper::Request<hyper::body::Incoming>| {
@@ -135,11 +145,13 @@ async fn serve_connection(
         request.extensions_mut().insert(Arc::clone(&visitor));
         service.call(request)
     });
+
     let mut server = http1::Builder::new();
     server
         .timer(TokioTimer::new())
         .header_read_timeout(limits::HTTP_HEADER_TIMEOUT)
         .max_buf_size(limits::HTTP_HEADER_BYTES_MAX);
+
     let patient = WriteTimeout::new(connection, limits::HTTP_WRITE_TIMEOUT);
     let mut serving = std::pin::pin!(server.serve_connection(TokioIo::new(patient), service));
     let served = tokio::select! {
@@ -150,6 +162,7 @@ async fn serve_connection(
             serving.await
         }
     };
+
     if let Err(error) = served {
         tracing::debug!(peer = from.map(tracing::field::display), %error, "an HTTP connection ended");
     }
@@ -171,6 +184,7 @@ fn router(broker: &Arc<Broker>) -> Router {
     });
     let paths = schemas::console_routes(paths);
     let router = paths.router.with_state(Arc::clone(broker));
+
     router
         .method_not_allowed_fallback(json::no_such_method)
         .fallback(json::no_such_path)
@@ -260,6 +274,7 @@ async fn handle_request(asked: Endpoint, mut request: Request, next: Next) -> Re
         right,
         audience,
     } = asked;
+
     let visitor: Arc<ClientIdentity> = request
         .extensions_mut()
         .remove()
@@ -272,6 +287,7 @@ async fn handle_request(asked: Endpoint, mut request: Request, next: Next) -> Re
         deadline,
         ..visitor.client.clone()
     };
+
     let authorization = request.headers_mut().remove(header::AUTHORIZATION);
     let session = match audience.browser_session(&broker, &request) {
         Ok(session) => session.filter(|_| authorization.is_none()),
@@ -285,6 +301,7 @@ async fn handle_request(asked: Endpoint, mut request: Request, next: Next) -> Re
     } else {
         right
     };
+
     if let Err(error) = visitor
         .identify(
             &broker,
@@ -297,12 +314,14 @@ async fn handle_request(asked: Endpoint, mut request: Request, next: Next) -> Re
         broker.admission.count_unadmitted(&context);
         return not_logged_in(&visitor, error);
     }
+
     if let Some(session) = &session {
         context.principal = Arc::clone(&session.login.principal);
         context.expires = session.login.expires;
         visitor.trusted.cancel();
         visitor.activity.note_request(&context);
     }
+
     let mut context = Arc::new(context);
     let Ok(admitted) = broker.admission.admit_after_throttle(&mut context).await else {
         let text = format!(
@@ -311,6 +330,7 @@ async fn handle_request(asked: Endpoint, mut request: Request, next: Next) -> Re
         );
         return HttpError::new(StatusCode::FORBIDDEN, 40301, text).into_response();
     };
+
     let named = request.extract_parts::<RawPathParams>().await;
     let subject = named.iter().flatten().find(|(name, _)| *name == "subject");
     if let Err(denial) =
@@ -321,6 +341,7 @@ async fn handle_request(asked: Endpoint, mut request: Request, next: Next) -> Re
         admitted.count_error();
         return HttpError::from(denial).into_response();
     }
+
     request.extensions_mut().insert(Arc::clone(&context));
     let negotiates = matches!(audience, Audience::RegistryClients);
     if let Audience::Browsers(console) = audience {
@@ -337,6 +358,7 @@ async fn handle_request(asked: Endpoint, mut request: Request, next: Next) -> Re
             login,
         });
     }
+
     DefaultBodyLimit::max(limits::HTTP_BODY_BYTES_MAX).apply(&mut request);
     let answer = async {
         let _memory = match body_bytes_max(&request) {
@@ -348,12 +370,14 @@ async fn handle_request(asked: Endpoint, mut request: Request, next: Next) -> Re
                     .await,
             ),
         };
+
         if negotiates {
             json::negotiate_media_type(request, next).await
         } else {
             next.run(request).await
         }
     };
+
     match timeout(
         limits::HTTP_REQUEST_TIMEOUT,
         broker.admission.serve(&context, std::pin::pin!(answer)),

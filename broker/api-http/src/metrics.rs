@@ -36,6 +36,7 @@ async fn metrics(State(broker): State<Arc<Broker>>, headers: HeaderMap) -> impl 
                 "text/plain; version=0.0.4; charset=utf-8",
             ),
         };
+
     (
         [(header::CONTENT_TYPE, media_type)],
         broker.metrics.text(format).await,

@@ -17,6 +17,7 @@ pub(crate) fn canonicalize(uri: &mut Uri) {
     if path.len() == uri.path().len() && within.is_none() {
         return;
     }
+
     let query = uri.query().unwrap_or_default();
     let (path, query) = match within {
         Some((context, rest)) => in_context(context, rest, query),
@@ -26,6 +27,7 @@ pub(crate) fn canonicalize(uri: &mut Uri) {
     let question = if query.is_empty() { "" } else { "?" };
     let mut parts = uri.clone().into_parts();
     parts.path_and_query = format!("{path}{question}{query}").parse().ok();
+
     if let Ok(plain) = Uri::from_parts(parts) {
         *uri = plain;
     }
@@ -39,6 +41,7 @@ fn in_context(context: &str, path: &str, query: &str) -> (String, String) {
         "" => DEFAULT_CONTEXT.to_owned(),
         name => format!(":.{name}:"),
     };
+
     let says_its_own = |name: &str| {
         let start = name
             .get(..6)
@@ -47,6 +50,7 @@ fn in_context(context: &str, path: &str, query: &str) -> (String, String) {
             .replace("%3a", ":");
         start.starts_with(":.") || start.starts_with(":*:")
     };
+
     let mut plain = String::new();
     let mut is_subject = false;
     for (at, part) in path.split('/').enumerate() {
@@ -58,9 +62,11 @@ fn in_context(context: &str, path: &str, query: &str) -> (String, String) {
         is_subject =
             !is_subject && (part == "subjects" || (at == 0 && matches!(part, "config" | "mode")));
     }
+
     if matches!(plain.as_str(), "/config" | "/mode") {
         plain = format!("{plain}/{prefix}");
     }
+
     let named = match plain.as_str() {
         "/subjects" | "/schemas" => Some("subjectPrefix="),
         path if path.starts_with("/schemas/ids/") => Some("subject="),
@@ -69,6 +75,7 @@ fn in_context(context: &str, path: &str, query: &str) -> (String, String) {
     let Some(named) = named else {
         return (plain, query.to_owned());
     };
+
     let mut is_named = false;
     let parts = query
         .split('&')
@@ -84,6 +91,7 @@ fn in_context(context: &str, path: &str, query: &str) -> (String, String) {
             }
             None => part.to_owned(),
         });
+
     let mut parts: Vec<String> = parts.collect();
     if !is_named {
         parts.push(format!("{named}{prefix}"));

@@ -26,6 +26,7 @@ pub(crate) fn routes(mut paths: Routes) -> Routes {
     const SUBJECT: &str = "/subjects/{subject}";
     const VERSIONS: &str = "/subjects/{subject}/versions";
     const VERSION: &str = "/subjects/{subject}/versions/{version}";
+
     paths = paths
         .serve(
             "/",
@@ -147,6 +148,7 @@ pub(crate) fn routes(mut paths: Routes) -> Routes {
             ("CheckCompatibility", Describe, READS),
             post(subjects::check),
         );
+
     for path in ["/config", "/config/{subject}"] {
         paths = paths
             .serve(
@@ -165,6 +167,7 @@ pub(crate) fn routes(mut paths: Routes) -> Routes {
                 delete(settings::reset_config),
             );
     }
+
     for path in ["/mode", "/mode/{subject}"] {
         paths = paths
             .serve(
@@ -183,12 +186,14 @@ pub(crate) fn routes(mut paths: Routes) -> Routes {
                 delete(settings::reset_mode),
             );
     }
+
     paths
 }
 
 /// Adds the routes through which the console changes schemas. They accept a session cookie, unlike the registry's own.
 pub(crate) fn console_routes(paths: Routes) -> Routes {
     const SUBJECT: &str = "/console/api/subjects/{subject}";
+
     paths
         .serve(
             SUBJECT,

@@ -34,10 +34,12 @@ impl<C> WriteTimeout<C> {
             self.timer = None;
             return written;
         }
+
         let at_most = self.at_most;
         let waits = self
             .timer
             .get_or_insert_with(|| Box::pin(tokio::time::sleep(at_most)));
+
         waits
             .as_mut()
             .poll(context)

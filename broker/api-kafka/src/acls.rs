@@ -44,6 +44,7 @@ pub(crate) async fn describe(
             request.host_filter,
         ],
     );
+
     let resources = found
         .as_deref()
         .unwrap_or_default()
@@ -56,6 +57,7 @@ pub(crate) async fn describe(
                     .with_operation(acl.operation.code())
                     .with_permission_type(acl.permission.code())
             });
+
             let pattern = &acls[0].pattern;
             DescribeAclsResource::default()
                 .with_resource_type(pattern.resource_type.code())
@@ -65,6 +67,7 @@ pub(crate) async fn describe(
         });
     let answer = DescribeAclsResponse::default().with_resources(resources.collect());
     let (error, why) = outcome(found.map(drop));
+
     answer.with_error_code(error).with_error_message(why)
 }
 
@@ -82,6 +85,7 @@ pub(crate) async fn create(
             asked.operation,
             asked.permission_type,
         ];
+
         Acl::from_parts(
             codes.map(i32::from),
             [&asked.resource_name, &asked.principal, &asked.host],
@@ -95,6 +99,7 @@ pub(crate) async fn create(
         .cloned()
         .map(AccessRecord::AclCreated)
         .collect();
+
     let done = listener
         .broker
         .cluster
@@ -107,6 +112,7 @@ pub(crate) async fn create(
             .with_error_code(error)
             .with_error_message(why)
     });
+
     CreateAclsResponse::default().with_results(results.collect())
 }
 
@@ -134,6 +140,7 @@ pub(crate) async fn delete(
                 filter.host_filter,
             ],
         );
+
         let changes: Vec<_> = found
             .iter()
             .flatten()
@@ -150,8 +157,10 @@ pub(crate) async fn delete(
         let result = DeleteAclsFilterResult::default()
             .with_matching_acls(found.iter().flatten().map(deleted).collect());
         let (error, why) = outcome(found.map(drop));
+
         results.push(result.with_error_code(error).with_error_message(why));
     }
+
     DeleteAclsResponse::default().with_filter_results(results)
 }
 
@@ -202,10 +211,12 @@ fn matching(
             "a field of the ACL filter has the value UNKNOWN: use ANY or a specific value",
         ));
     }
+
     // A filter with a value that no ACL can have matches nothing.
     let Some(filter) = filter(codes, texts) else {
         return Ok(Vec::new());
     };
+
     Ok(access
         .acls
         .iter()
@@ -225,12 +236,14 @@ fn filter(
             certain(code).map(Some)
         }
     }
+
     let [name, principal, host] = texts.map(|text| text.map(|text| text.to_string()));
     let pattern = match pattern {
         ANY => PatternFilter::Any,
         MATCH => PatternFilter::Match,
         code => PatternFilter::Only(PatternType::from_code(code)?),
     };
+
     Some(AclFilter {
         resource_type: any_or(resource_type, ResourceType::from_code)?,
         name,

@@ -41,6 +41,7 @@ pub(crate) fn all(listener: &ListenerState) -> Vec<BrokerConfig> {
         .chain(built_in().map(config(true)))
         .chain(topic_defaults(listener))
         .collect();
+
     all.sort_unstable();
     all
 }
@@ -153,6 +154,7 @@ fn startup_configs(listener: &ListenerState) -> Vec<ConfigRow> {
             "How long an unused transactional id is kept (--transactional-id-expiration-ms).",
         ),
     ];
+
     let image = broker.view.image();
     if let Some(record) = image
         .brokers
@@ -164,6 +166,7 @@ fn startup_configs(listener: &ListenerState) -> Vec<ConfigRow> {
             .kafka
             .iter()
             .map(|(name, address)| format!("{name}://{address}"));
+
         values.push((
             "advertised.listeners",
             listeners.collect::<Vec<_>>().join(","),
@@ -171,6 +174,7 @@ fn startup_configs(listener: &ListenerState) -> Vec<ConfigRow> {
             meaning,
         ));
     }
+
     if let Some(rack) = image.rack(node) {
         values.push((
             "broker.rack",
@@ -179,6 +183,7 @@ fn startup_configs(listener: &ListenerState) -> Vec<ConfigRow> {
             "The rack or zone of this broker (--rack).",
         ));
     }
+
     let segment = broker
         .cluster
         .new_topics()
@@ -192,6 +197,7 @@ fn startup_configs(listener: &ListenerState) -> Vec<ConfigRow> {
         INT,
         "The same as node.id.",
     ));
+
     values.push((
         "log.dirs",
         broker.identity.directory().display().to_string(),
@@ -204,6 +210,7 @@ fn startup_configs(listener: &ListenerState) -> Vec<ConfigRow> {
         LIST,
         "The listeners for Kafka clients (--kafka).",
     ));
+
     values
 }
 
@@ -230,6 +237,7 @@ fn built_in() -> impl Iterator<Item = ConfigRow> {
     let fixed = fixed.map(|(name, value, meaning)| (name, value.to_owned(), BOOLEAN, meaning));
     let meaning = "The Kafka version whose client protocol this broker supports. Admin tools read it to \
         decide which features to use.";
+
     fixed.into_iter().chain([(
         "inter.broker.protocol.version",
         KAFKA_VERSION.to_owned(),
@@ -249,6 +257,7 @@ fn topic_defaults(listener: &ListenerState) -> Vec<BrokerConfig> {
         ("message.max.bytes", "max.message.bytes"),
         ("min.insync.replicas", "min.insync.replicas"),
     ];
+
     let replicas =
         usize::try_from(listener.broker.cluster.default_replication()).unwrap_or(usize::MAX);
     let set: BTreeMap<_, _> = listener
@@ -258,6 +267,7 @@ fn topic_defaults(listener: &ListenerState) -> Vec<BrokerConfig> {
         .configs
         .entries()
         .collect();
+
     let mut configs = Vec::new();
     for (name, key) in of_topics
         .into_iter()
@@ -276,6 +286,7 @@ fn topic_defaults(listener: &ListenerState) -> Vec<BrokerConfig> {
                 is_default,
             });
         }
+
         configs.push(BrokerConfig {
             name,
             value,
@@ -284,6 +295,7 @@ fn topic_defaults(listener: &ListenerState) -> Vec<BrokerConfig> {
             is_default,
         });
     }
+
     configs
 }
 

@@ -50,6 +50,7 @@ pub(crate) async fn commit(
                 metadata: owned(partition.committed_metadata.as_ref()).unwrap_or_default(),
             })
         });
+
     let asked = OffsetCommit {
         group: group.clone(),
         member_id: request.member_id.to_string(),
@@ -58,12 +59,14 @@ pub(crate) async fn commit(
         offsets: offsets.collect(),
     };
     let answer = listener.groups.ask(GroupRequest::OffsetCommit(asked)).await;
+
     // Until this broker has all the metadata, it cannot claim that a partition is unknown.
     let is_refused = answer.is_err()
         && !listener
             .broker
             .view
             .may_lack_topics(listener.broker.identity.node());
+
     let mut codes = codes(answer);
     let topics = request.topics.into_iter().map(|topic| {
         // An error for the whole request applies only to the partitions that exist.
@@ -87,11 +90,13 @@ pub(crate) async fn commit(
                 .with_error_code(code)
         });
         let partitions = partitions.collect();
+
         OffsetCommitResponseTopic::default()
             .with_name(topic.name)
             .with_partitions(partitions)
     });
     let topics = topics.collect();
+
     OffsetCommitResponse::default().with_topics(topics)
 }
 
@@ -117,6 +122,7 @@ pub(crate) async fn delete(
                 .iter()
                 .map(|partition| topic_partition(&topic.name, partition.partition_index))
         });
+
     let asked = OffsetDelete {
         group: group.clone(),
         partitions: partitions.collect(),
@@ -125,6 +131,7 @@ pub(crate) async fn delete(
     if let Err(error) = &answer {
         return OffsetDeleteResponse::default().with_error_code(error.code());
     }
+
     let mut codes = codes(answer);
     let topics = request.topics.into_iter().map(|topic| {
         let partitions = topic.partitions.iter().map(|partition| {
@@ -137,11 +144,13 @@ pub(crate) async fn delete(
                 })
         });
         let partitions = partitions.collect();
+
         OffsetDeleteResponseTopic::default()
             .with_name(topic.name)
             .with_partitions(partitions)
     });
     let topics = topics.collect();
+
     OffsetDeleteResponse::default().with_topics(topics)
 }
 
@@ -224,6 +233,7 @@ pub(crate) async fn fetch(
                 require_stable: request.require_stable,
                 partitions: partitions.map(|topics| topic_partitions(&topics)),
             };
+
             let response = OffsetFetchResponseGroup::default().with_group_id(group.group_id);
             groups.push(match fetch_group_offsets(listener, call, asked).await {
                 Ok(offsets) => response.with_topics(by_topic(offsets, |name, partitions| {
@@ -242,8 +252,10 @@ pub(crate) async fn fetch(
                 Err(error) => response.with_error_code(error),
             });
         }
+
         return OffsetFetchResponse::default().with_groups(groups);
     }
+
     let topics = request.topics.map(|topics| {
         topics
             .into_iter()
@@ -257,6 +269,7 @@ pub(crate) async fn fetch(
         require_stable: request.require_stable,
         partitions: topics.as_ref().map(|topics| topic_partitions(topics)),
     };
+
     let response = OffsetFetchResponse::default();
     match fetch_group_offsets(listener, call, asked).await {
         Ok(offsets) => response.with_topics(by_topic(offsets, |name, partitions| {
@@ -266,6 +279,7 @@ pub(crate) async fn fetch(
                 } else {
                     -1
                 };
+
                 OffsetFetchResponsePartition::default()
                     .with_partition_index(found.topic_partition.partition)
                     .with_error_code(code)
@@ -273,6 +287,7 @@ pub(crate) async fn fetch(
                     .with_committed_leader_epoch(epoch)
                     .with_metadata(Some(text(found.metadata)))
             });
+
             OffsetFetchResponseTopic::default()
                 .with_name(name)
                 .with_partitions(partitions.collect())
@@ -295,6 +310,7 @@ pub(crate) async fn fetch(
                         .with_name(name)
                         .with_partitions(partitions.collect())
                 });
+
             response.with_topics(refused.collect())
         }
     }
@@ -332,6 +348,7 @@ async fn fetch_group_offsets(
                 .may_see_topic(&call.context, topic)
                 .then_some((found, code));
         }
+
         Some(
             match listener.require_topic(call, Operation::Describe, topic) {
                 Ok(()) => (found, code),
@@ -347,6 +364,7 @@ async fn fetch_group_offsets(
             },
         )
     };
+
     let deadline = call.arrived + crate::limits::OFFSET_FETCH_FORWARD_WAIT;
     match listener
         .broker
@@ -374,6 +392,7 @@ fn by_topic<T>(
             _ => topics.push((offset.0.topic_partition.topic.clone(), vec![offset])),
         }
     }
+
     topics
         .into_iter()
         .map(|(topic, partitions)| make(TopicName(text(topic)), partitions))

@@ -28,12 +28,14 @@ pub(crate) async fn list(
     {
         return response.with_error_code(ErrorCode::UnsupportedVersion.code());
     }
+
     let is_wanted = |kind| call.version() > 0 && (types.is_empty() || types.contains(&kind));
     let resource = |kind, name: &str| {
         ConfigResource::default()
             .with_resource_type(kind)
             .with_resource_name(text(name))
     };
+
     let image = listener.broker.view.image();
     let mut resources = Vec::new();
     if is_wanted(TOPIC) {
@@ -45,6 +47,7 @@ pub(crate) async fn list(
         });
         resources.extend(shown.map(|topic| resource(TOPIC, &topic.name)));
     }
+
     if is_wanted(BROKER) {
         resources.extend(
             image
@@ -53,6 +56,7 @@ pub(crate) async fn list(
                 .map(|node| resource(BROKER, &node.to_string())),
         );
     }
+
     if is_wanted(GROUP) {
         resources.extend(
             image
@@ -61,5 +65,6 @@ pub(crate) async fn list(
                 .map(|group| resource(GROUP, group)),
         );
     }
+
     response.with_config_resources(resources)
 }

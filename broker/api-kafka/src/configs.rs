@@ -40,6 +40,7 @@ pub(crate) async fn describe(
             Operation::DescribeConfigs,
             acl_resource(resource.resource_type, &resource.resource_name),
         );
+
         match allowed.and_then(|()| described(listener, &resource, synonyms, documentation)) {
             Ok(configs) => result
                 .with_error_code(OK)
@@ -50,6 +51,7 @@ pub(crate) async fn describe(
                 .with_error_message(Some(text(why))),
         }
     });
+
     DescribeConfigsResponse::default().with_results(results.collect())
 }
 
@@ -65,6 +67,7 @@ fn described(
             .as_ref()
             .is_none_or(|keys| keys.iter().any(|key| &**key == name))
     };
+
     match resource.resource_type {
         TOPIC => {
             let topic = listener
@@ -73,6 +76,7 @@ fn described(
                 .find(&resource.resource_name)
                 .map_err(errors::no_topic)?;
             let keys = CONFIG_KEYS.iter().filter(|key| asked(key.name));
+
             Ok(keys
                 .map(|key| {
                     describe_key(
@@ -95,10 +99,12 @@ fn described(
                 );
                 return Err((ErrorCode::InvalidRequest, why));
             }
+
             // Settings from the broker's flags and config file are read-only.
             let values = broker_configs::all(listener)
                 .into_iter()
                 .filter(|config| asked(config.name));
+
             let mut told: Vec<_> = values
                 .map(|config| read_only(config, documentation))
                 .collect();
@@ -112,6 +118,7 @@ fn described(
                     describe_key(key, (&set, FROM_RUNNING_BROKER), 1, synonyms, documentation)
                 }));
             }
+
             told.sort_by(|one, other| one.name.cmp(&other.name));
             Ok(told)
         }
@@ -157,6 +164,7 @@ fn describe_key(
         })
         .with_config_type(config_type(key.kind))
         .with_documentation(documentation.then(|| text(key.documentation)));
+
     if synonyms {
         // The synonyms are in order of precedence, starting with the effective value.
         let synonym = |value: String, source| {
@@ -169,8 +177,10 @@ fn describe_key(
             .get(key.name)
             .map(|value| synonym(value.clone(), set_by));
         let default = synonym(key.default_for(configs, replicas), FROM_DEFAULT);
+
         result.synonyms = own.into_iter().chain([default]).collect();
     }
+
     result
 }
 
@@ -229,6 +239,7 @@ pub(crate) async fn alter(
                 Operation::AlterConfigs,
                 acl_resource(resource.resource_type, &resource.resource_name),
             )?;
+
             let owner = owner(resource.resource_type, &resource.resource_name)?;
             let wanted: BTreeMap<_, _> = wanted
                 .filter(|(name, value)| value.is_some() || is_known(owner, name))
@@ -238,6 +249,7 @@ pub(crate) async fn alter(
                 call,
                 wanted.get(DEAD_LETTER_TOPIC.name).and_then(Option::as_ref),
             )?;
+
             let cluster = &listener.broker.cluster;
             let done = cluster
                 .replace_configs(owner, wanted, request.validate_only)
@@ -245,6 +257,7 @@ pub(crate) async fn alter(
             done.map_err(errors::no_topic)
         };
         let (error, why) = outcome(done.await);
+
         responses.push(
             alter_configs_response::AlterConfigsResourceResponse::default()
                 .with_error_code(error)
@@ -253,6 +266,7 @@ pub(crate) async fn alter(
                 .with_resource_name(resource.resource_name),
         );
     }
+
     AlterConfigsResponse::default().with_responses(responses)
 }
 
@@ -289,6 +303,7 @@ pub(crate) async fn alter_incrementally(
                     return Err((ErrorCode::InvalidRequest, why));
                 }
             };
+
             Ok((name, change))
         });
         let changes: Result<Vec<_>, KafkaError> = changes.collect();
@@ -298,10 +313,12 @@ pub(crate) async fn alter_incrementally(
                 Operation::AlterConfigs,
                 acl_resource(resource.resource_type, &resource.resource_name),
             )?;
+
             let mut changes = changes?;
             let owner = owner(resource.resource_type, &resource.resource_name)?;
             changes
                 .retain(|(name, change)| *change != ConfigChange::Reset || is_known(owner, name));
+
             for (name, change) in &changes {
                 if let ConfigChange::Set(topic) = change
                     && name == DEAD_LETTER_TOPIC.name
@@ -309,6 +326,7 @@ pub(crate) async fn alter_incrementally(
                     require_dead_letter_topic(listener, call, Some(topic))?;
                 }
             }
+
             let cluster = &listener.broker.cluster;
             let done = cluster
                 .alter_configs(owner, changes, request.validate_only)
@@ -316,6 +334,7 @@ pub(crate) async fn alter_incrementally(
             done.map_err(errors::no_topic)
         };
         let (error, why) = outcome(done.await);
+
         responses.push(
             incremental_alter_configs_response::AlterConfigsResourceResponse::default()
                 .with_error_code(error)
@@ -324,6 +343,7 @@ pub(crate) async fn alter_incrementally(
                 .with_resource_name(resource.resource_name),
         );
     }
+
     IncrementalAlterConfigsResponse::default().with_responses(responses)
 }
 
@@ -361,6 +381,7 @@ fn owner(resource_type: i8, name: &str) -> Result<ConfigOwner<'_>, KafkaError> {
         GROUP => Ok(ConfigOwner::Group(name)),
         _ => Err("only the configs of topics, brokers and groups can be changed"),
     };
+
     owner.map_err(|why| (ErrorCode::InvalidRequest, why.into()))
 }
 

@@ -57,6 +57,7 @@ pub(crate) async fn serve(listener: Arc<ListenerState>, connection: Connection) 
     else {
         return;
     };
+
     let visitor = Arc::clone(&connection.identity);
     if let Some(why) = visitor.refusal {
         return listener
@@ -64,6 +65,7 @@ pub(crate) async fn serve(listener: Arc<ListenerState>, connection: Connection) 
             .admission
             .reject_unauthenticated(&visitor.client, why);
     }
+
     let (reader, writer) = tokio::io::split(connection);
     let (answers, queue) = mpsc::channel(limits::KAFKA_PIPELINE_MAX);
     let inbound = ConnectionReader {
@@ -81,16 +83,19 @@ pub(crate) async fn serve(listener: Arc<ListenerState>, connection: Connection) 
         muted: Duration::ZERO,
         gaps: Arc::default(),
     };
+
     let written = tokio::spawn(poll_inline(write_responses(writer, queue)));
     let ended = tokio::select! {
         ended = with_batched_wakes(inbound.run()) => ended,
         () = listener.stop.cancelled() => Err(CloseReason::Stopping),
     };
+
     listener.share_sessions.close_all(number);
     let ended = match written.await {
         Ok(Err(close)) => Err(close),
         Ok(Ok(())) | Err(_) => ended,
     };
+
     match ended {
         Ok(())
         | Err(CloseReason::Stopping | CloseReason::WrongProtocol | CloseReason::Unauthenticated) => {
@@ -159,6 +164,7 @@ impl ConnectionReader {
                     () = answers.closed() => return Ok(()),
                 }
             }
+
             let splitter = Splitter::new(self.session.bytes_max());
             let frame = tokio::select! {
                 frame = self.frame(splitter) => frame?,
@@ -181,6 +187,7 @@ impl ConnectionReader {
         if let Some(frame) = self.split(splitter).await? {
             return Ok(Some((frame, None)));
         }
+
         let mut permit = None;
         loop {
             let expected = announced(&self.received);
@@ -200,10 +207,12 @@ impl ConnectionReader {
                         .reserve_memory(&broker.budgets.kafka_frames, principal, expected)
                         .await,
                 );
+
                 // The frame's memory is now accounted for. Growing the buffer in steps would copy it again.
                 self.received
                     .reserve((size_of::<i32>() + expected).saturating_sub(arrived));
             }
+
             let begun = !self.received.is_empty();
             let read = self.reader.read_buf(&mut self.received);
             let read = if begun {
@@ -223,6 +232,7 @@ impl ConnectionReader {
             } else {
                 read.await
             };
+
             match read {
                 Ok(0) if begun => {
                     return Err(CloseReason::Gone(io::ErrorKind::UnexpectedEof.into()));
@@ -231,6 +241,7 @@ impl ConnectionReader {
                 Ok(_) => {}
                 Err(error) => return Err(CloseReason::Gone(error)),
             }
+
             if let Some(frame) = self.split(splitter).await? {
                 if frame.len() > limits::KAFKA_BUFFER_KEPT_BYTES_MAX {
                     self.received = BytesMut::from(&self.received[..]);
@@ -248,6 +259,7 @@ impl ConnectionReader {
             .first_chunk::<4>()
             .copied()
             .unwrap_or_default();
+
         match splitter.next(&mut self.received) {
             Ok(frame) => Ok(frame),
             Err(error) => Err(self
@@ -275,6 +287,7 @@ impl ConnectionReader {
                 .await,
             );
         }
+
         Some(CloseReason::WrongProtocol)
     }
 
@@ -288,6 +301,7 @@ impl ConnectionReader {
             let answer = Box::pin(self.session.handle_bare_frame(frame)).await?;
             return self.respond_now(answer).await;
         }
+
         let request = match request::open(frame, dispatch::SERVED) {
             Ok(request) => request,
             Err(HeaderError::ApiVersions { correlation_id, .. }) => {
@@ -300,12 +314,14 @@ impl ConnectionReader {
             let (answer, goes_on) = Box::pin(self.session.handle_request(&request)).await?;
             return self.respond_now(answer).await.and(goes_on);
         }
+
         let body = Body::decode(&request).map_err(CloseReason::refused)?;
         let lost_before = pages_lost();
         let properties = dispatch::properties(request.header.api);
         let mut call = self.call(&request.header, properties, body.client_timeout());
         self.wait_out_earlier_throttle(request.header.api, &call.context)
             .await?;
+
         let admitted = match self.admit(&mut call, &body, frame.len()) {
             Ok(admitted) => admitted,
             Err(Denied) => {
@@ -318,6 +334,7 @@ impl ConnectionReader {
                         ErrorCode::TopicAuthorizationFailed.name().to_owned(),
                     ));
                 }
+
                 return self.respond_now(refusal).await;
             }
         };
@@ -328,6 +345,7 @@ impl ConnectionReader {
                 .await
                 .map_err(|_| CloseReason::Stopping)?;
             let share = self.flow.take(call.arrived, frame.len() as u64).await;
+
             // All batches that await a majority share one budget, including those of the gRPC API.
             let kibibytes = u32::try_from(frame.len().div_ceil(1024))
                 .unwrap_or(u32::MAX)
@@ -337,6 +355,7 @@ impl ConnectionReader {
                 .await;
             let bytes = bytes.map_err(|_| CloseReason::Stopping)?;
             call.permits = Some(Arc::new((share, bytes, memory)));
+
             let decided = self
                 .listener
                 .broker
@@ -346,12 +365,14 @@ impl ConnectionReader {
                     pin!(dispatch::handle(&self.listener, &call, body)),
                 )
                 .await?;
+
             drop(call);
             let later = async move {
                 let answer = decided.await;
                 drop((place, admitted));
                 answer
             };
+
             return self
                 .queue(QueuedResponse {
                     later: Box::pin(later),
@@ -359,6 +380,7 @@ impl ConnectionReader {
                 })
                 .await;
         }
+
         // Once every permit has been returned, all earlier requests have completed.
         let all = u32::try_from(limits::KAFKA_PIPELINE_MAX).unwrap_or(u32::MAX);
         drop(
@@ -367,6 +389,7 @@ impl ConnectionReader {
                 .await
                 .map_err(|_| CloseReason::Stopping)?,
         );
+
         let context = Arc::clone(&call.context);
         let later = self.serve(properties.overlap, call, body).await?;
         if matches!(request.header.api, Api::Fetch | Api::ShareFetch) {
@@ -377,6 +400,7 @@ impl ConnectionReader {
                 0,
             ));
         }
+
         drop((memory, admitted));
         self.queue(QueuedResponse { later, lost_before }).await
     }
@@ -394,6 +418,7 @@ impl ConnectionReader {
             Api::Fetch | Api::ShareFetch => &[QuotaKind::Fetch, QuotaKind::RequestTime],
             _ => &[QuotaKind::RequestTime],
         };
+
         for kind in kinds {
             if !self.settled.contains(kind) {
                 self.settled.push(*kind);
@@ -404,6 +429,7 @@ impl ConnectionReader {
                 .await?;
             }
         }
+
         Ok(())
     }
 
@@ -418,6 +444,7 @@ impl ConnectionReader {
         let broker = &self.listener.broker;
         let admitted = broker.admission.admit(&mut call.context, call.arrived)?;
         call.trace.clone_from(&admitted.arrival.trace);
+
         if let Body::Produce(_) = body {
             call.throttle(
                 broker
@@ -425,6 +452,7 @@ impl ConnectionReader {
                     .charge(&call.context, QuotaKind::Produce, frame_bytes),
             );
         }
+
         self.muted = call.context.throttled;
         if let Some((operation, resource)) = permissions::required_by_request(body) {
             broker
@@ -432,6 +460,7 @@ impl ConnectionReader {
                 .require(&call.context, operation, resource)
                 .or(Err(Denied))?;
         }
+
         Ok(admitted)
     }
 
@@ -447,6 +476,7 @@ impl ConnectionReader {
             self.settled.clear();
             self.client_id = client_id.into();
         }
+
         let arrived = self.listener.broker.clock.monotonic();
         let context = RequestContext {
             principal: Arc::clone(&self.session.client.principal),
@@ -462,12 +492,14 @@ impl ConnectionReader {
                 .map(|client_timeout| arrived + client_timeout.max(limits::LEADER_WAIT_MIN)),
             throttled: Duration::ZERO,
         };
+
         self.session.identity.activity.note_request(&context);
         tracing::trace!(
             ?context,
             correlation_id = header.correlation_id,
             "Kafka request"
         );
+
         let correlation_id = header.correlation_id;
         Call {
             context: Arc::new(context),
@@ -521,6 +553,7 @@ async fn mute(listener: &ListenerState, time: Duration) -> Result<(), CloseReaso
         .admission
         .throttle(time.min(limits::MUTE_MAX))
         .await;
+
     if time > limits::MUTE_MAX {
         Err(CloseReason::refused(format!(
             "the client exceeded a quota by so much that it would be throttled for more than {}s. Slow the \
@@ -571,6 +604,7 @@ async fn write_responses(
                 `raftline cluster health` to find affected partitions";
             return Err(CloseReason::refused(why));
         }
+
         let written = timeout(limits::KAFKA_WRITE_TIMEOUT, write_all(&mut writer, answer)).await;
         match written {
             Ok(Ok(())) => {}
@@ -584,6 +618,7 @@ async fn write_responses(
             }
         }
     }
+
     // The connection is finished, so a shutdown error does not matter.
     drop(writer.shutdown().await);
     Ok(())
@@ -597,6 +632,7 @@ async fn write_all(
     let mut first = 0;
     let mut skip = 0;
     pieces.retain(|piece| !piece.is_empty());
+
     while first < pieces.len() {
         let mut slices: Vec<_> = pieces[first..]
             .iter()
@@ -604,10 +640,12 @@ async fn write_all(
             .map(|piece| IoSlice::new(piece))
             .collect();
         slices[0].advance(skip);
+
         let mut written = writer.write_vectored(&slices).await?;
         if written == 0 {
             return Err(io::ErrorKind::WriteZero.into());
         }
+
         while written > 0 {
             let left = pieces[first].len() - skip;
             if written < left {
@@ -619,6 +657,7 @@ async fn write_all(
             skip = 0;
         }
     }
+
     writer.flush().await
 }
 

@@ -37,12 +37,14 @@ pub(crate) async fn heartbeat(
             .with_error_code(error.code())
             .with_error_message(Some(text(why)));
     }
+
     if request.member_epoch == 0 && listener.broker.shares.exists(&group).await {
         let why = "the group is a share group, not a consumer group: choose another id";
         return response
             .with_error_code(GroupError::GroupIdNotFound.code())
             .with_error_message(Some(text(why)));
     }
+
     let names = |names: Vec<TopicName>| names.iter().map(|name| name.to_string()).collect();
     let asked = ConsumerHeartbeat {
         group: group.clone(),
@@ -65,6 +67,7 @@ pub(crate) async fn heartbeat(
         client_host: call.context.host(),
         fresh_id: rand::random(),
     };
+
     match listener
         .groups
         .ask(GroupRequest::ConsumerHeartbeat(asked))
@@ -92,6 +95,7 @@ fn accepted(
                 .admission
                 .may_see_topic(&call.context, topic)
         });
+
         let topics = by_id(listener, &assignment).map(|(_, id, partitions)| {
             told::TopicPartitions::default()
                 .with_topic_id(metadata::uuid(id))
@@ -99,6 +103,7 @@ fn accepted(
         });
         told::Assignment::default().with_topic_partitions(topics.collect())
     });
+
     response
         .with_member_id(Some(text(answer.member_id)))
         .with_member_epoch(answer.member_epoch)
@@ -121,6 +126,7 @@ fn by_name(listener: &ListenerState, topics: Vec<asked::TopicPartitions>) -> Ass
                 .extend(topic.partitions);
         }
     }
+
     assignment
 }
 
@@ -152,12 +158,14 @@ pub(crate) async fn describe(
             groups.push(response.with_error_code(code));
             continue;
         }
+
         if request.include_authorized_operations {
             response.authorized_operations = listener
                 .broker
                 .admission
                 .allowed_operations(&call.context, Resource::group(&group));
         }
+
         groups.push(match listener.groups.ask(asked).await {
             Ok(GroupResponse::ConsumerDescribed(mut found)) => {
                 let is_shown = |topic: &String| {
@@ -166,6 +174,7 @@ pub(crate) async fn describe(
                         .admission
                         .may_see_topic(&call.context, topic)
                 };
+
                 for member in &mut found.members {
                     member.subscribed_topics.retain(is_shown);
                     member.assignment.retain(|topic, _| is_shown(topic));
@@ -185,6 +194,7 @@ pub(crate) async fn describe(
             }
         });
     }
+
     ConsumerGroupDescribeResponse::default().with_groups(groups)
 }
 
@@ -203,6 +213,7 @@ fn described_group(
         });
         described::Assignment::default().with_topic_partitions(topics.collect())
     };
+
     let members = found.members.into_iter().map(|member| {
         let topics = member
             .subscribed_topics
@@ -219,18 +230,21 @@ fn described_group(
             .with_assignment(assignment(&member.assignment))
             .with_target_assignment(assignment(&member.target))
             .with_member_id(text(member.member_id));
+
         // Version 1 adds the protocol that each member uses.
         let member_type = if member.is_classic {
             CLASSIC_MEMBER
         } else {
             CONSUMER_MEMBER
         };
+
         if version >= 1 {
             described.with_member_type(member_type)
         } else {
             described
         }
     });
+
     response
         .with_group_state(text(found.state))
         .with_group_epoch(found.group_epoch)

@@ -31,12 +31,14 @@ pub(crate) async fn delete(
         limits::PRODUCE_TIMEOUT_MAX,
     );
     let deadline = listener.broker.clock.after(wait);
+
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in request.topics {
         let image = listener
             .require_topic(call, Operation::Delete, &topic.name)
             .map(|()| metadata::topic(listener, &topic.name));
         let mut partitions = Vec::with_capacity(topic.partitions.len());
+
         for wanted in topic.partitions {
             let result = DeleteRecordsPartitionResult::default()
                 .with_partition_index(wanted.partition_index);
@@ -51,6 +53,7 @@ pub(crate) async fn delete(
                 )
                 .await
             };
+
             partitions.push(match deleted.await {
                 Ok(low) => {
                     let low = i64::try_from(low.0).unwrap_or(i64::MAX);
@@ -59,12 +62,14 @@ pub(crate) async fn delete(
                 Err(error) => result.with_error_code(error.code()).with_low_watermark(-1),
             });
         }
+
         topics.push(
             DeleteRecordsTopicResult::default()
                 .with_name(topic.name)
                 .with_partitions(partitions),
         );
     }
+
     DeleteRecordsResponse::default().with_topics(topics)
 }
 
@@ -83,6 +88,7 @@ async fn delete_from_partition(
     let topic = topic.ok_or(missing)?;
     let writable = Writable::of(topic).or(Err(ErrorCode::InvalidTopicException))?;
     let record = metadata::hosted_partition(listener, Some(topic), index)?;
+
     let up_to = match offset {
         ALL => DeleteUpTo::HighWatermark,
         offset => {
@@ -95,6 +101,7 @@ async fn delete_from_partition(
         .partitions
         .delete_records(writable, record.group, up_to, deadline)
         .await;
+
     deleted
         .map_err(errors::overloaded)?
         .map_err(|found| errors::deletion(&found))

@@ -151,6 +151,7 @@ async fn versions(
     if error != raftline_kafka::error::ErrorCode::None {
         listener.broker.admission.count_error(&call.context);
     }
+
     EncodedResponse::now(Ok(vec![request.encode_response(
         call.correlation_id,
         error,

@@ -37,6 +37,7 @@ pub(crate) async fn elect(
     if !matches!(request.election_type, PREFERRED | UNCLEAN) {
         return ElectLeadersResponse::default().with_error_code(ErrorCode::InvalidRequest.code());
     }
+
     let is_unclean = request.election_type == UNCLEAN;
     let wants_all = request.topic_partitions.is_none();
     let asked: Vec<(TopicName, i32)> = match request.topic_partitions {
@@ -53,6 +54,7 @@ pub(crate) async fn elect(
         }
         None => all(listener),
     };
+
     let mut results: BTreeMap<TopicName, Vec<PartitionResult>> = BTreeMap::new();
     let mut note = |(topic, index, elected): (TopicName, i32, Result<(), KafkaError>)| {
         let result = PartitionResult::default().with_partition_id(index);
@@ -65,6 +67,7 @@ pub(crate) async fn elect(
         };
         results.entry(topic).or_default().push(result);
     };
+
     let mut under_way = JoinSet::new();
     for (topic, index) in asked {
         if under_way.len() >= AT_ONCE
@@ -72,6 +75,7 @@ pub(crate) async fn elect(
         {
             note(done);
         }
+
         let admission = &listener.broker.admission;
         let listener = Arc::clone(listener);
         under_way.spawn(admission.on_behalf(&call.context, async move {
@@ -79,9 +83,11 @@ pub(crate) async fn elect(
             (topic, index, elected)
         }));
     }
+
     while let Some(done) = under_way.join_next().await {
         done.into_iter().for_each(&mut note);
     }
+
     let results = results.into_iter().map(|(topic, mut partitions)| {
         partitions.sort_by_key(|partition| partition.partition_id);
         ReplicaElectionResult::default()
@@ -124,6 +130,7 @@ async fn elect_one(
             "there is no such partition",
         );
     };
+
     let leader = listener
         .broker
         .view
@@ -142,6 +149,7 @@ async fn elect_one(
             ),
         };
     }
+
     let Some(preferred) = preferred_leader(&listener.broker.view.image(), partition) else {
         return refused(
             ErrorCode::PreferredLeaderNotAvailable,
@@ -149,12 +157,14 @@ async fn elect_one(
              it with `raftline debug bundle`",
         );
     };
+
     if leader == Some(preferred) {
         return refused(
             ErrorCode::ElectionNotNeeded,
             "the preferred replica is already the leader",
         );
     }
+
     match listener
         .broker
         .leadership
@@ -202,5 +212,6 @@ fn unavailable(listener: &ListenerState, preferred: NodeId, why: &TransferFailur
         }
         TransferFailure::AlreadyLeader(_) => "leads",
     };
+
     format!("the preferred replica, on broker {preferred}, {why}")
 }

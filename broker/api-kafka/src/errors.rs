@@ -162,6 +162,7 @@ mod tests {
                 56,
             ),
         ];
+
         for (refusal, code) in refusals {
             let error = produce(&refusal);
             assert_eq!(
@@ -170,6 +171,7 @@ mod tests {
                 "{refusal:?}"
             );
         }
+
         let finals = [
             (
                 ProduceError::TooLarge {
@@ -193,6 +195,7 @@ mod tests {
                 47,
             ),
         ];
+
         for (refusal, code) in finals {
             assert_eq!(produce(&refusal).code(), code);
         }
@@ -205,6 +208,7 @@ mod tests {
             start_offset: Offset(0),
             high_watermark: Offset(3),
         };
+
         for refusal in [
             FetchError::UnknownGroup,
             FetchError::NotLeader {

@@ -53,6 +53,7 @@ async fn handle_fetch(
             return Ok(encode(listener, call, told));
         }
     };
+
     let FetchRequest {
         wait_ms_max,
         bytes_min,
@@ -61,6 +62,7 @@ async fn handle_fetch(
         rack_id,
         ..
     } = request;
+
     let bytes = |bytes: i32| u64::try_from(bytes).unwrap_or(0);
     let wait = Duration::from_millis(bytes(wait_ms_max)).min(limits::FETCH_WAIT_MAX);
     let bytes_max = bytes(bytes_max)
@@ -72,6 +74,7 @@ async fn handle_fetch(
         isolation,
     };
     let (topics, mut reads) = reads(listener, call, partitions, shared);
+
     // If any partition has an error, respond at once.
     let waits = !wait.is_zero() && reads.iter().all(|read| read.fetch.is_ok());
     let deadline = waits.then(|| listener.broker.clock.after(wait));
@@ -79,6 +82,7 @@ async fn handle_fetch(
         .iter_mut()
         .filter_map(|read| read.fetch.as_mut().ok())
         .collect();
+
     let enough = FetchLimits {
         bytes_min: bytes(bytes_min),
         bytes_max,
@@ -89,6 +93,7 @@ async fn handle_fetch(
             .as_ref()
             .map(|trace| trace.advance(from, to, listener.broker.clock.monotonic()))
     };
+
     advance(trace::API_STAGE, trace::READ);
     listener
         .broker
@@ -96,6 +101,7 @@ async fn handle_fetch(
         .fetch_all(&mut fetches, enough)
         .await;
     advance(trace::READ, trace::ENCODE);
+
     if listener.stop.is_cancelled()
         && fetches
             .iter()
@@ -103,6 +109,7 @@ async fn handle_fetch(
     {
         return Err(CloseReason::Stopping);
     }
+
     let found = topics
         .into_iter()
         .zip(reads)
@@ -111,6 +118,7 @@ async fn handle_fetch(
             asked: read.wanted,
             answer: read.answer(listener, isolation),
         });
+
     let told = listener
         .sessions
         .finish(listener.broker.clock.monotonic(), turn, found.collect());
@@ -147,11 +155,13 @@ fn reads(
                         known
                     }
                 };
+
                 (
                     topic,
                     PartitionRead::new(listener, (partition, shared), known),
                 )
             });
+
     reads.unzip()
 }
 
@@ -173,6 +183,7 @@ fn readable<'a>(
             (found.name.as_str(), Some(found))
         }
     };
+
     listener.require_topic(call, Operation::Read, name)?;
     Ok(found.ok_or_else(|| listener.missing_partition(ErrorCode::UnknownTopicOrPartition))?)
 }
@@ -184,6 +195,7 @@ fn encode(listener: &ListenerState, call: &Call, told: SessionAnswer) -> Respons
         session_id,
         partitions,
     } = told;
+
     if error != ErrorCode::None
         || partitions
             .iter()
@@ -191,6 +203,7 @@ fn encode(listener: &ListenerState, call: &Call, told: SessionAnswer) -> Respons
     {
         listener.broker.admission.count_error(&call.context);
     }
+
     let mut call = call.clone();
     let records = partitions.iter().flat_map(|found| &found.answer.records);
     call.throttle(listener.broker.admission.charge(
@@ -198,6 +211,7 @@ fn encode(listener: &ListenerState, call: &Call, told: SessionAnswer) -> Respons
         QuotaKind::Fetch,
         records.map(|batch| batch.len()).sum(),
     ));
+
     let leaders: Vec<i32> = partitions
         .iter()
         .filter_map(|found| Some(found.answer.current_leader?.id))
@@ -209,6 +223,7 @@ fn encode(listener: &ListenerState, call: &Call, told: SessionAnswer) -> Respons
             .filter(|endpoint| leaders.contains(&endpoint.id))
             .collect()
     };
+
     let mut topics: Vec<FetchTopicResponse> = Vec::new();
     let mut places: HashMap<TopicKey, usize> = HashMap::new();
     for FetchedPartition { topic, answer, .. } in partitions {
@@ -222,10 +237,13 @@ fn encode(listener: &ListenerState, call: &Call, told: SessionAnswer) -> Respons
                 id,
                 partitions: Vec::new(),
             });
+
             topics.len() - 1
         });
+
         topics[place].partitions.push(answer);
     }
+
     let answer = FetchResponse {
         throttle_ms: call.throttle_ms(),
         error,
@@ -260,6 +278,7 @@ impl PartitionRead {
                 };
             }
         };
+
         let (record, fetch) = match listener.broker.partitions.find(topic, wanted.index) {
             Ok(record) => (
                 Some(record),
@@ -273,6 +292,7 @@ impl PartitionRead {
                 Err(listener.missing_partition(ErrorCode::UnknownTopicOrPartition)),
             ),
         };
+
         Self {
             wanted,
             record: record.cloned(),
@@ -319,6 +339,7 @@ impl PartitionRead {
             }) => Some(metadata::node_id(node)),
             _ => None,
         };
+
         let found = self.fetch.and_then(|fetch| {
             if let Some(record) = &self.record {
                 // The leader may have changed while the fetch waited.
@@ -330,6 +351,7 @@ impl PartitionRead {
                 None => Err(ErrorCode::NotLeaderOrFollower),
             }
         });
+
         match found {
             Ok(found) => FetchPartitionResponse {
                 high_watermark: Some(found.high_watermark),

@@ -108,10 +108,12 @@ impl Sessions {
         if epoch != FIRST_EPOCH && epoch != NO_EPOCH {
             return self.next(now, naming, request);
         }
+
         if id != NO_SESSION {
             // The client is closing its session, or replacing it with a new one.
             self.cache.lock().remove(id);
         }
+
         let turn = if epoch == FIRST_EPOCH {
             SessionUse::First { connection, naming }
         } else {
@@ -136,6 +138,7 @@ impl Sessions {
         if session.naming() != naming {
             return Err(ErrorCode::FetchSessionTopicIdError);
         }
+
         for topic in &request.topics {
             let key = TopicKey::of(naming, &topic.name, topic.id).detached();
             for partition in &topic.partitions {
@@ -147,18 +150,22 @@ impl Sessions {
                 }
             }
         }
+
         for topic in &request.forgotten {
             let key = TopicKey::of(naming, &topic.name, topic.id);
             for partition in &topic.partitions {
                 session.forget(&key, *partition);
             }
         }
+
         if session.is_empty() {
             cache.remove(id);
             return Ok((SessionUse::Sessionless, Vec::new()));
         }
+
         session.advance();
         let wanted = session.wanted();
+
         // The cache may now exceed its total limit, in which case this session is evicted.
         cache
             .mark_used(now, id)
@@ -178,6 +185,7 @@ impl Sessions {
             session_id,
             partitions,
         };
+
         match turn {
             SessionUse::Sessionless => told(ErrorCode::None, NO_SESSION, found),
             SessionUse::First { connection, naming } => {
@@ -188,9 +196,11 @@ impl Sessions {
                     }
                     session.add_or_update(&found.topic.detached(), found.asked);
                 }
+
                 for found in &found {
                     session.record_result(found);
                 }
+
                 let id = self.cache.lock().insert(now, session, rand::random);
                 told(ErrorCode::None, id.unwrap_or(NO_SESSION), found)
             }
@@ -203,6 +213,7 @@ impl Sessions {
                 if !session.is_latest_request(epoch) {
                     return told(ErrorCode::InvalidFetchSessionEpoch, id, Vec::new());
                 }
+
                 found.retain(|found| session.record_result(found));
                 told(ErrorCode::None, id, found)
             }
@@ -246,6 +257,7 @@ fn wanted(request: &FetchRequest, naming: Naming) -> Vec<RequestedPartition> {
                 partition: *partition,
             })
     });
+
     each.collect()
 }
 

@@ -45,6 +45,7 @@ pub(crate) async fn find(
     } else {
         vec![request.key]
     };
+
     let mut coordinators = Vec::with_capacity(keys.len());
     for key in keys {
         let found = match request.key_type {
@@ -57,6 +58,7 @@ pub(crate) async fn find(
         };
         coordinators.push((key, found));
     }
+
     if version >= BATCHED_FROM {
         let all = coordinators.into_iter().map(|(key, found)| match found {
             Ok(endpoint) => Coordinator::default()
@@ -71,8 +73,10 @@ pub(crate) async fn find(
                 .with_error_code(error.code())
                 .with_error_message(Some(text(why))),
         });
+
         return FindCoordinatorResponse::default().with_coordinators(all.collect());
     }
+
     match coordinators.pop().map(|(_, found)| found) {
         Some(Ok(endpoint)) => FindCoordinatorResponse::default()
             .with_node_id(BrokerId(endpoint.id))
@@ -98,6 +102,7 @@ async fn group_coordinator(
     if group.is_empty() {
         return Err((ErrorCode::InvalidGroupId, "the group id is empty".into()));
     }
+
     if listener.groups.partition_of(group).is_none()
         && let Err(refused) = listener
             .broker
@@ -107,6 +112,7 @@ async fn group_coordinator(
     {
         return Err((ErrorCode::CoordinatorNotAvailable, refused.text));
     }
+
     let unavailable = || {
         (
             ErrorCode::CoordinatorNotAvailable,
@@ -118,6 +124,7 @@ async fn group_coordinator(
         .partition_of(group)
         .ok_or_else(unavailable)?;
     let leader = metadata::leader(listener, &partition).id;
+
     metadata::endpoints(listener)
         .find(|endpoint| endpoint.id == leader)
         .ok_or_else(unavailable)
@@ -136,6 +143,7 @@ pub(crate) async fn join(
         name: protocol.name.to_string(),
         metadata: protocol.metadata.to_vec(),
     });
+
     let rebalance_timeout_ms = match version {
         0 => request.session_timeout_ms,
         _ => request.rebalance_timeout_ms,
@@ -158,6 +166,7 @@ pub(crate) async fn join(
         can_skip_assignment: version >= 9,
         fresh_id: rand::random(),
     };
+
     let answer = match asked.member_id.is_empty() && listener.broker.shares.exists(&group).await {
         true => Err(GroupError::InconsistentGroupProtocol),
         false => listener.groups.ask(GroupRequest::Join(asked)).await,
@@ -170,6 +179,7 @@ pub(crate) async fn join(
     let response = JoinGroupResponse::default()
         .with_generation_id(-1)
         .with_protocol_name(no_protocol);
+
     match answer {
         Ok(GroupResponse::Joined(joined)) => has_joined(response, version, joined),
         Ok(other) => response
@@ -191,6 +201,7 @@ fn has_joined(response: JoinGroupResponse, version: i16, joined: Joined) -> Join
             .with_group_instance_id(member.instance_id.filter(|_| version >= 5).map(text))
             .with_metadata(Bytes::from(member.metadata))
     });
+
     response
         .with_error_code(OK)
         .with_generation_id(joined.generation)
@@ -222,6 +233,7 @@ pub(crate) async fn sync(
             .map(|one| (one.member_id.to_string(), one.assignment.to_vec()))
             .collect(),
     };
+
     let response = SyncGroupResponse::default();
     match listener.groups.ask(GroupRequest::Sync(asked)).await {
         Ok(GroupResponse::Synced(synced)) => response
@@ -270,11 +282,13 @@ pub(crate) async fn leave(
             instance_id: None,
         }]
     };
+
     let asked = LeaveGroup {
         group: group.clone(),
         members,
     };
     let response = LeaveGroupResponse::default();
+
     match listener.groups.ask(GroupRequest::Leave(asked)).await {
         Ok(GroupResponse::Left(left)) if version >= BATCHED_LEAVE_FROM => {
             let members = left.into_iter().map(|member| {
@@ -311,12 +325,14 @@ pub(crate) async fn describe(
             groups.push(described.with_error_code(code));
             continue;
         }
+
         if request.include_authorized_operations {
             described.authorized_operations = listener
                 .broker
                 .admission
                 .allowed_operations(&call.context, Resource::group(&group));
         }
+
         groups.push(match listener.groups.ask(asked).await {
             Ok(GroupResponse::Described(found)) => described_group(described, found),
             Ok(other) => described.with_error_code(unexpected(&other)),
@@ -336,6 +352,7 @@ pub(crate) async fn describe(
             }
         });
     }
+
     DescribeGroupsResponse::default().with_groups(groups)
 }
 
@@ -352,6 +369,7 @@ fn described_group(described: DescribedGroup, found: ClassicDescription) -> Desc
                 .with_member_metadata(Bytes::from(member.metadata))
                 .with_member_assignment(Bytes::from(member.assignment))
         });
+
     described
         .with_group_state(text(found.state))
         .with_protocol_type(text(found.protocol_type))
@@ -375,6 +393,7 @@ pub(crate) async fn list(
     if let Some(error) = refused {
         return ListGroupsResponse::default().with_error_code(error.code());
     }
+
     let shown = found.groups.into_iter().filter(|found| {
         listener
             .broker
@@ -393,11 +412,13 @@ pub(crate) async fn list(
         if version < 5 {
             return listed;
         }
+
         listed.with_group_type(text(match found.group_type {
             GroupType::Classic => "classic",
             GroupType::Consumer => "consumer",
         }))
     });
+
     match share_groups::list(listener, call, &asked).await {
         Ok(shared) => ListGroupsResponse::default().with_groups(groups.chain(shared).collect()),
         Err(code) => ListGroupsResponse::default().with_error_code(code),
@@ -425,12 +446,14 @@ pub(crate) async fn delete(
             Ok(()) => done(ask_audited(listener, asked).await),
             Err(code) => code,
         };
+
         results.push(
             DeletableGroupResult::default()
                 .with_group_id(group)
                 .with_error_code(error),
         );
     }
+
     DeleteGroupsResponse::default().with_results(results)
 }
 

@@ -91,6 +91,7 @@ pub async fn serve(
     let share_sessions = Arc::default();
     let closes = Arc::new(LogLimit::new(limits::KAFKA_CLOSE_LINES_PER_SECOND));
     let transactional = Arc::new(KeyedLogLimit::new(limits::REPEATED_LOG_INTERVAL));
+
     let bound = listeners.iter().filter_map(|listener| {
         Some(format!(
             "{}://{}",
@@ -99,6 +100,7 @@ pub async fn serve(
         ))
     });
     let bound: Arc<str> = bound.collect::<Vec<_>>().join(",").into();
+
     let mut listening = JoinSet::new();
     for Listener {
         name,
@@ -122,11 +124,13 @@ pub async fn serve(
             hints: Arc::clone(&signposts),
             stop: stop.clone(),
         });
+
         listening.spawn(accept_connections(
             listener,
             Incoming::new(socket, Arc::clone(&places), security),
         ));
     }
+
     while let Some(ended) = listening.join_next().await {
         if let Err(error) = ended
             && let Ok(panic) = error.try_into_panic()
@@ -138,6 +142,7 @@ pub async fn serve(
             return;
         }
     }
+
     stop.cancelled().await;
 }
 
@@ -148,6 +153,7 @@ async fn accept_connections(listener: Arc<ListenerState>, mut incoming: Incoming
         () = listener.broker.view.current() => {}
         () = listener.stop.cancelled() => return,
     }
+
     let mut connections = JoinSet::new();
     loop {
         let connection: Connection = tokio::select! {
@@ -160,6 +166,7 @@ async fn accept_connections(listener: Arc<ListenerState>, mut incoming: Incoming
         };
         connections.spawn(connection::serve(Arc::clone(&listener), connection));
     }
+
     // Without a requested stop, the listener has failed and the broker is about to exit, so do not wait for
     // connections.
     while listener.stop.is_cancelled() && connections.join_next().await.is_some() {}

@@ -36,6 +36,7 @@ pub(crate) async fn describe(
                 partitions.push(partition);
             }
         }
+
         if !partitions.is_empty() {
             let name = TopicName(text(topic.name.as_str()));
             topics.push(
@@ -45,6 +46,7 @@ pub(crate) async fn describe(
             );
         }
     }
+
     let directory = listener.broker.identity.directory();
     let result = DescribeLogDirsResult::default()
         .with_error_code(OK)
@@ -56,6 +58,7 @@ pub(crate) async fn describe(
             .with_usable_bytes(wire(facts.f_bavail.saturating_mul(facts.f_frsize))),
         Err(_) => result.with_error_code(ErrorCode::KafkaStorageError.code()),
     };
+
     DescribeLogDirsResponse::default()
         .with_error_code(OK)
         .with_results(vec![result])
@@ -78,6 +81,7 @@ fn asked(
                     None => asked.push((topic, wanted.partitions.into_iter().collect())),
                 }
             }
+
             asked
         }
         None => {
@@ -90,6 +94,7 @@ fn asked(
                 .cloned()
                 .collect();
             all.sort_by(|left, right| left.name.cmp(&right.name));
+
             let indexes = |topic: &TopicImage| (0..).take(topic.partitions.len()).collect();
             all.into_iter()
                 .map(|topic| (Arc::clone(&topic), indexes(&topic)))
@@ -114,6 +119,7 @@ async fn describe_partition(
         .with_partition_index(index)
         .with_partition_size(wire(log_bytes))
         .with_offset_lag(wire(lag));
+
     Some(partition)
 }
 

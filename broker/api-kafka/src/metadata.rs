@@ -33,10 +33,12 @@ pub(crate) async fn wait_until_registered(listener: &ListenerState) {
     if listener.registered.load(Ordering::Relaxed) {
         return;
     }
+
     let own = listener.broker.identity.node();
     let is_known = || endpoints(listener).any(|endpoint| endpoint.id == node_id(own));
     let mut changes = listener.broker.view.changes();
     let known = async { while !is_known() && changes.changed().await.is_ok() {} };
+
     if tokio::time::timeout(limits::REGISTRATION_WAIT, known)
         .await
         .is_ok()
@@ -55,6 +57,7 @@ pub(crate) async fn metadata(
     let broker = &listener.broker;
     let of_cluster = request.include_cluster_authorized_operations;
     let of_topics = request.include_topic_authorized_operations;
+
     let mut topics = match request.topics {
         // Version 0 has no null list, so an empty list means all topics.
         Some(topics) if !(topics.is_empty() && version == 0) => {
@@ -64,6 +67,7 @@ pub(crate) async fn metadata(
                 .filter_map(|wanted| named(&image, wanted))
                 .collect();
             broker.view.first_leaders(&known).await;
+
             let mut found = Vec::with_capacity(topics.len());
             for topic in topics {
                 found.push(
@@ -76,6 +80,7 @@ pub(crate) async fn metadata(
                     .await,
                 );
             }
+
             found
         }
         _ => {
@@ -88,6 +93,7 @@ pub(crate) async fn metadata(
                 .collect()
         }
     };
+
     let brokers = endpoints(listener).map(|endpoint| {
         MetadataResponseBroker::default()
             .with_node_id(BrokerId(endpoint.id))
@@ -95,6 +101,7 @@ pub(crate) async fn metadata(
             .with_port(endpoint.port)
             .with_rack(endpoint.rack)
     });
+
     if of_topics {
         // Set this for missing topics too, as Kafka does, because kafka-python 2 cannot parse the "unknown" value.
         for topic in &mut topics {
@@ -104,10 +111,12 @@ pub(crate) async fn metadata(
                 .allowed_operations(&call.context, Resource::topic(name));
         }
     }
+
     let mut answer = MetadataResponse::default();
     if of_cluster {
         answer.cluster_authorized_operations = cluster_operations(listener, call);
     }
+
     answer
         .with_brokers(brokers.collect())
         .with_cluster_id(Some(text(cluster_id(listener))))
@@ -131,6 +140,7 @@ pub(crate) async fn describe_cluster(
             ),
         ));
     }
+
     let outlook = listener.broker.liveness.snapshot();
     let brokers = registered_endpoints(listener).filter_map(|(node, endpoint)| {
         let is_fenced = !outlook.is_advertised(node);
@@ -142,10 +152,12 @@ pub(crate) async fn describe_cluster(
             .with_is_fenced(is_fenced);
         (!is_fenced || request.include_fenced_brokers).then_some(broker)
     });
+
     let answer = match request.include_cluster_authorized_operations {
         true => answer.with_cluster_authorized_operations(cluster_operations(listener, call)),
         false => answer,
     };
+
     answer
         .with_cluster_id(text(cluster_id(listener)))
         .with_controller_id(BrokerId(controller(listener)))
@@ -181,6 +193,7 @@ async fn describe_requested_topic(
             // These versions do not allow a null name in the response either.
             return refused(Some(TopicName(text(""))), ErrorCode::InvalidRequest);
         }
+
         let id = TopicId(wanted.topic_id.as_u128());
         return match listener.broker.view.image().topics.get(id) {
             Some(topic) => match listener.require_topic(call, Operation::Describe, &topic.name) {
@@ -194,12 +207,14 @@ async fn describe_requested_topic(
             .with_topic_id(wanted.topic_id),
         };
     };
+
     if check_topic_name(&name).is_err() {
         return refused(Some(name), ErrorCode::InvalidTopicException);
     }
     if let Err(error) = listener.require_topic(call, Operation::Describe, &name) {
         return refused(Some(name), error);
     }
+
     match listener
         .broker
         .cluster
@@ -243,6 +258,7 @@ fn describe(listener: &ListenerState, version: i16, topic: &TopicImage) -> Metad
         if told.leader_id.0 < 0 || found.contains(&told.leader_id.0) {
             return told;
         }
+
         // The leader has no listener of this name. Use the same codes as Kafka.
         let error = if version >= LISTENER_NOT_FOUND_FROM {
             ErrorCode::ListenerNotFound
@@ -253,6 +269,7 @@ fn describe(listener: &ListenerState, version: i16, topic: &TopicImage) -> Metad
             .with_leader_id(BrokerId(-1))
     });
     let partitions = partitions.collect();
+
     MetadataResponseTopic::default()
         .with_name(Some(TopicName(text(topic.name.as_str()))))
         .with_topic_id(uuid(topic.id))
@@ -273,27 +290,32 @@ pub(crate) fn partition(
         mut in_sync,
         offline,
     } = outlook.replicas(&listener.broker.view, record, leading);
+
     if outlook.has_unreachable_majority(&record.replicas) {
         // The leader is unreachable from here, so the reachable replicas cannot be in sync with it.
         in_sync.retain(leads);
     }
+
     let all: Vec<NodeId> = record
         .replicas
         .iter()
         .copied()
         .chain(record.awaited())
         .collect();
+
     let ids = |nodes: &[NodeId]| {
         nodes
             .iter()
             .map(|node| BrokerId(node_id(*node)))
             .collect::<Vec<_>>()
     };
+
     let error = if leader.id < 0 {
         ErrorCode::LeaderNotAvailable
     } else {
         ErrorCode::None
     };
+
     MetadataResponsePartition::default()
         .with_error_code(error.code())
         .with_partition_index(index)
@@ -336,6 +358,7 @@ pub(crate) fn check_epoch(
     let Some(known) = known.and_then(|epoch| u64::try_from(epoch).ok()) else {
         return Ok(());
     };
+
     listener
         .broker
         .liveness
@@ -408,6 +431,7 @@ fn registered_endpoints(
             Some((record.node, endpoint))
         })
         .collect();
+
     endpoints.into_iter()
 }
 

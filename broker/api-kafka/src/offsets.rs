@@ -39,6 +39,7 @@ pub(crate) async fn list(
             .require_topic(call, Operation::Describe, &topic.name)
             .map(|()| metadata::topic(listener, &topic.name));
         let mut partitions = Vec::with_capacity(topic.partitions.len());
+
         for wanted in topic.partitions {
             let answer = ListOffsetsPartitionResponse::default()
                 .with_partition_index(wanted.partition_index);
@@ -51,6 +52,7 @@ pub(crate) async fn list(
                 )
                 .await
             };
+
             partitions.push(match found.await {
                 Ok(found) => answer
                     .with_error_code(OK)
@@ -67,12 +69,14 @@ pub(crate) async fn list(
                     .with_timestamp(-1),
             });
         }
+
         topics.push(
             ListOffsetsTopicResponse::default()
                 .with_name(topic.name)
                 .with_partitions(partitions),
         );
     }
+
     ListOffsetsResponse::default().with_topics(topics)
 }
 
@@ -89,6 +93,7 @@ pub(crate) async fn of_leader_epochs(
             .require_topic(call, Operation::Describe, &topic.topic)
             .map(|()| metadata::topic(listener, &topic.topic));
         let mut partitions = Vec::with_capacity(topic.partitions.len());
+
         for wanted in topic.partitions {
             let answer = EpochEndOffset::default().with_partition(wanted.partition);
             let found = async { end_of_epoch(listener, image.clone()?.as_deref(), &wanted).await };
@@ -103,12 +108,14 @@ pub(crate) async fn of_leader_epochs(
                     .with_end_offset(-1),
             });
         }
+
         topics.push(
             OffsetForLeaderTopicResult::default()
                 .with_topic(topic.topic)
                 .with_partitions(partitions),
         );
     }
+
     OffsetForLeaderEpochResponse::default().with_topics(topics)
 }
 
@@ -122,11 +129,13 @@ async fn end_of_epoch(
     let Ok(term) = u64::try_from(wanted.leader_epoch) else {
         return Ok(None);
     };
+
     let found = listener
         .broker
         .partitions
         .end_of_term(record.group, Term(term))
         .await;
+
     // The leader may have changed while the request waited.
     metadata::check_epoch(listener, record, Some(wanted.current_leader_epoch))?;
     match found.map_err(errors::overloaded)? {
@@ -169,6 +178,7 @@ async fn list_partition_offset(
     if version < known_from(wanted.timestamp) {
         return Err(ErrorCode::UnsupportedVersion);
     }
+
     let record = metadata::hosted_partition(listener, topic, wanted.partition_index)?;
     metadata::check_epoch(listener, record, Some(wanted.current_leader_epoch))?;
     let query = match wanted.timestamp {
@@ -189,6 +199,7 @@ async fn list_partition_offset(
         _ => return Err(ErrorCode::UnsupportedVersion),
     };
     let found = listener.broker.partitions.offset(record.group, query).await;
+
     // The leader may have changed while the request waited.
     metadata::check_epoch(listener, record, Some(wanted.current_leader_epoch))?;
     let found = found
@@ -208,6 +219,7 @@ async fn list_partition_offset(
         }
         found => found,
     };
+
     let epoch = metadata::leader(listener, record).epoch;
     Ok(match found {
         FoundOffset::End(offset) => OffsetFound {

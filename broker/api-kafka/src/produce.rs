@@ -63,6 +63,7 @@ pub(crate) async fn submit(
             trace: call.trace.clone(),
         },
     };
+
     let of_transaction = request
         .transactional_id
         .as_deref()
@@ -74,6 +75,7 @@ pub(crate) async fn submit(
         budget: ScanBudget::new(&call.context),
         compressed: BTreeSet::new(),
     };
+
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in request.topics {
         let image = find(listener, version, &topic.name, TopicId(topic.id.as_u128()));
@@ -83,6 +85,7 @@ pub(crate) async fn submit(
             .map(|image| image.name.as_str())
             .or((version < TOPIC_IDS_FROM).then_some(&topic.name));
         let denied = denied.or_else(|| listener.require_topic(call, Operation::Write, name?).err());
+
         let mut waiting = Vec::with_capacity(topic.partitions.len());
         for partition in topic.partitions {
             waiting.push(match denied {
@@ -92,6 +95,7 @@ pub(crate) async fn submit(
                 None => begin(listener, &terms, &mut work, image.as_ref(), partition).await,
             });
         }
+
         // Copy the name: the original would keep the whole request in memory until the client reads the response.
         topics.push((
             text(topic.name.to_string()),
@@ -100,6 +104,7 @@ pub(crate) async fn submit(
             waiting,
         ));
     }
+
     if let Some(id) = &request.transactional_id {
         let waiting = topics
             .iter_mut()
@@ -107,6 +112,7 @@ pub(crate) async fn submit(
             .collect();
         Box::pin(transactional::admit(listener, &terms, id, waiting)).await;
     }
+
     let listener = Arc::clone(listener);
     let gaps = Arc::clone(&call.gaps);
     let context = Arc::clone(&call.context);
@@ -115,6 +121,7 @@ pub(crate) async fn submit(
             throttle_ms,
             ..ProduceResponse::default()
         };
+
         for (name, id, known, waiting) in topics {
             let mut partitions = Vec::with_capacity(waiting.len());
             for partition in waiting {
@@ -126,12 +133,14 @@ pub(crate) async fn submit(
                 }
                 partitions.push(answer);
             }
+
             answer.topics.push(ProduceTopicResponse {
                 name,
                 id,
                 partitions,
             });
         }
+
         if answer
             .topics
             .iter()
@@ -140,6 +149,7 @@ pub(crate) async fn submit(
         {
             listener.broker.admission.count_error(&context);
         }
+
         finish(&listener, acks, version, correlation_id, answer)
     }))
 }
@@ -189,10 +199,12 @@ async fn begin(
             String::new(),
         );
     };
+
     let writable = match Writable::of(topic) {
         Ok(writable) => writable,
         Err(why) => return refused(ErrorCode::InvalidTopicException, why),
     };
+
     let (record, is_here) = match listener.broker.partitions.find(topic, index) {
         Ok(record) => (record, true),
         Err(NotHosted::Elsewhere(record)) => (record, false),
@@ -203,6 +215,7 @@ async fn begin(
             );
         }
     };
+
     let durability = match requested_durability(terms.acks, &topic.configs) {
         Ok(durability) => durability,
         Err(why) => return refused(ErrorCode::InvalidRequiredAcks, why),
@@ -211,6 +224,7 @@ async fn begin(
     if is_compressed(&bytes) && !work.compressed.insert(record.group) {
         return refused(ErrorCode::InvalidRequest, REPEATED_PARTITION.into());
     }
+
     let info = match listener
         .broker
         .batches
@@ -231,6 +245,7 @@ async fn begin(
                 found,
             ))
             .await;
+
             return PendingPartition::Decided(Box::new(ProducePartitionResponse {
                 message: Some(text(found.to_string())),
                 record_errors: record_errors(culprits, &found),
@@ -238,6 +253,7 @@ async fn begin(
             }));
         }
     };
+
     let codec = BatchHeader::decode(&bytes).and_then(|header| header.attributes.codec());
     match codec.map(|codec| check_codec(terms.version, codec)) {
         Ok(ErrorCode::None) => {}
@@ -253,9 +269,11 @@ async fn begin(
             );
         }
     }
+
     if !is_here {
         return PendingPartition::Decided(Box::new(not_leader(listener, index, record)));
     }
+
     let group = record.group;
     let deadline = terms.deadline;
     let arrival = terms.arrival.clone();
@@ -270,6 +288,7 @@ async fn begin(
         deadline,
         arrival,
     };
+
     match (info.role, terms.transactional) {
         (BatchRole::Plain, _) => send(listener, terms, (writable, index, record), append).await,
         (_, false) => refused(
@@ -301,6 +320,7 @@ async fn send(
     if let Some(permits) = terms.permits.clone() {
         sink = ReplySink::Holding(Box::new(sink), permits);
     }
+
     match listener.broker.partitions.append(topic, append, sink).await {
         Ok(()) => {
             let times = timestamp_type(&topic.topic().configs);
@@ -324,6 +344,7 @@ fn record_errors(culprits: Vec<u32>, found: &BatchError) -> Vec<RecordError> {
     let BatchError::Record { reason, .. } = found else {
         return Vec::new();
     };
+
     let why = text(reason.to_string());
     culprits
         .into_iter()
@@ -383,6 +404,7 @@ impl PendingPartition {
                 reply,
             } => (index, record, times, reply),
         };
+
         // The reply is dropped only when the broker stops, and then another broker will take over.
         match reply.await.map_or(Err(ProduceError::Stopping), produced) {
             Ok(produced) => appended(index, times, &produced),
@@ -511,6 +533,7 @@ fn finish(
             None => Ok(Vec::new()),
         };
     }
+
     let leaders: Vec<Leader> = partitions()
         .filter_map(|partition| partition.current_leader)
         .collect();
@@ -520,6 +543,7 @@ fn finish(
             .filter(|endpoint| named(endpoint.id))
             .collect();
     }
+
     Ok(vec![answer.encode(version, correlation_id)])
 }
 
@@ -577,6 +601,7 @@ mod tests {
             );
             assert!(requested_durability(Acks::Invalid(2), &configs).is_err());
         }
+
         assert_eq!(
             requested_durability(Acks::All, &BTreeMap::new()),
             Ok(Durability::Quorum)

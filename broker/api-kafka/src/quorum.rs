@@ -49,6 +49,7 @@ pub(crate) async fn describe(
             ),
         )),
     };
+
     let partition = described.unwrap_or_else(|(error, why)| {
         PartitionData::default()
             .with_error_code(error.code())
@@ -65,9 +66,11 @@ pub(crate) async fn describe(
             .with_topic_name(topic.topic_name)
     });
     let response = response.with_topics(topics.collect());
+
     if call.version() < ENDPOINTS_FROM {
         return response;
     }
+
     response.with_nodes(
         listener
             .broker
@@ -98,6 +101,7 @@ async fn metadata_partition(
     else {
         return Err(no_leader());
     };
+
     let leader = own.leader.ok_or_else(no_leader)?;
     let voters = &own.membership.voters;
     let learners = &own.membership.learners;
@@ -124,6 +128,7 @@ async fn metadata_partition(
             .get(node)
             .filter(|_| version >= ENDPOINTS_FROM)
             .map(|record| record.incarnation.0);
+
         ReplicaState::default()
             .with_replica_id(BrokerId(node_id(*node)))
             .with_replica_directory_id(Uuid::from_u64_pair(0, disk.unwrap_or(0)))
@@ -135,6 +140,7 @@ async fn metadata_partition(
                 UNKNOWN
             })
     };
+
     Ok(PartitionData::default()
         .with_error_message(None)
         .with_leader_id(BrokerId(node_id(leader)))
@@ -158,6 +164,7 @@ fn node(record: &BrokerRecord) -> Node {
                     .with_port(port.parse().ok()?),
             )
         });
+
     Node::default()
         .with_node_id(BrokerId(node_id(record.node)))
         .with_listeners(endpoint.into_iter().collect())

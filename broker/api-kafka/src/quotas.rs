@@ -48,6 +48,7 @@ async fn entries(
              (exact) with a name, 1 (the default entity) or 2 (any name)",
         ));
     }
+
     let named = parts.iter().map(|part| {
         (
             &*part.entity_type,
@@ -61,6 +62,7 @@ async fn entries(
         .confirmed_access(&call.context)
         .await
         .map_err(errors::controller_error)?;
+
     let mut found: BTreeMap<&QuotaEntity, Vec<ValueData>> = BTreeMap::new();
     for ((entity, kind), rate) in &access.quotas {
         let has = |part: &ComponentData| {
@@ -69,6 +71,7 @@ async fn entries(
                     && (part.match_type == ANY || wanted.parts().any(|it| it == own))
             })
         };
+
         if parts.iter().all(has) && (!request.strict || entity.parts().count() == parts.len()) {
             found.entry(entity).or_default().push(
                 ValueData::default()
@@ -77,6 +80,7 @@ async fn entries(
             );
         }
     }
+
     let entries = found.into_iter().map(|(entity, values)| {
         let parts = entity.parts().map(|(of, name)| {
             EntityData::default()
@@ -87,6 +91,7 @@ async fn entries(
             .with_entity(parts.collect())
             .with_values(values)
     });
+
     Ok(entries.collect())
 }
 
@@ -111,12 +116,14 @@ pub(crate) async fn alter(
                     .map_err(errors::controller_error)
             }
         });
+
         results.push(
             quota_result(entry)
                 .with_error_code(error)
                 .with_error_message(why),
         );
     }
+
     AlterClientQuotasResponse::default().with_entries(results)
 }
 
@@ -127,6 +134,7 @@ fn changes(entry: &alter_client_quotas_request::EntryData) -> Result<Vec<AccessR
             .iter()
             .map(|part| (&*part.entity_type, part.entity_name.as_deref())),
     )?;
+
     let mut changes = BTreeMap::new();
     for asked in &entry.ops {
         if &*asked.key == MUTATION_RATE && entity.ip.is_none() {
@@ -135,6 +143,7 @@ fn changes(entry: &alter_client_quotas_request::EntryData) -> Result<Vec<AccessR
                 .transpose()?;
             continue;
         }
+
         let kind = asked
             .key
             .parse()
@@ -146,6 +155,7 @@ fn changes(entry: &alter_client_quotas_request::EntryData) -> Result<Vec<AccessR
                 .then(|| QuotaRate::new(asked.value))
                 .transpose()?,
         };
+
         check(&change)?;
         if changes.insert(kind, change).is_some() {
             return Err(format!(
@@ -153,6 +163,7 @@ fn changes(entry: &alter_client_quotas_request::EntryData) -> Result<Vec<AccessR
             ));
         }
     }
+
     Ok(changes.into_values().collect())
 }
 
@@ -161,6 +172,7 @@ fn warn_of_mutation_rate(listener: &ListenerState, entry: &alter_client_quotas_r
         .ops
         .iter()
         .any(|op| &*op.key == MUTATION_RATE && !op.remove);
+
     if is_set
         && listener
             .log_limit

@@ -45,12 +45,14 @@ pub(crate) async fn alter(
                 },
             );
         }
+
         topics.push(
             ReassignableTopicResponse::default()
                 .with_name(topic.name)
                 .with_partitions(partitions),
         );
     }
+
     AlterPartitionReassignmentsResponse::default()
         .with_allow_replication_factor_change(may_change_count)
         .with_error_code(OK)
@@ -73,6 +75,7 @@ async fn reassign(
         );
         return wrong(ErrorCode::UnknownTopicOrPartition, &why);
     };
+
     // A null list cancels the reassignment.
     let replicas = match partition.replicas {
         None => Vec::new(),
@@ -84,6 +87,7 @@ async fn reassign(
         }
         Some(brokers) => brokers.iter().map(metadata::node).collect(),
     };
+
     if !may_change_count && !replicas.is_empty() {
         let image = metadata::topic(listener, topic);
         let known = image
@@ -99,6 +103,7 @@ async fn reassign(
             return wrong(ErrorCode::InvalidReplicationFactor, &why);
         }
     }
+
     let command = ControllerCommand::PlacePartition {
         name: topic.to_string(),
         index: PartitionIndex(index),
@@ -111,6 +116,7 @@ async fn reassign(
         .cluster
         .execute(command, call.context.deadline)
         .await;
+
     placed
         .map(drop)
         .map_err(|found| errors::placement(found, true))
@@ -138,6 +144,7 @@ pub(crate) async fn list(
             found.collect()
         }
     };
+
     ListPartitionReassignmentsResponse::default()
         .with_error_code(OK)
         .with_error_message(None)
@@ -160,6 +167,7 @@ fn ongoing_in_topic(
     let moving = (0..)
         .zip(&topic.partitions)
         .filter(|(_, partition)| moves(partition));
+
     let partitions: Vec<OngoingPartitionReassignment> = moving
         .filter(|(index, _)| is_asked(*index))
         .map(|(index, partition)| describe_reassignment(index, partition))
@@ -205,6 +213,7 @@ mod tests {
             replicas: nodes(&[1, 2]),
             changes: None,
         };
+
         let changes = ReplicaChanges {
             first: nodes(&[1, 2]),
             before: nodes(&[1, 2]),
@@ -219,6 +228,7 @@ mod tests {
         let partitions = vec![there.clone(), moving];
         let topic = TopicImage::new(TopicId(1), "t".into(), partitions, BTreeMap::new());
         let all = ongoing_in_topic(&topic, |_| true).expect("one moves");
+
         assert_eq!((all.name.as_str(), all.partitions.len()), ("t", 1));
         let told = &all.partitions[0];
         assert_eq!(
@@ -234,6 +244,7 @@ mod tests {
             None,
             "the moving partition was not requested"
         );
+
         let still = TopicImage {
             partitions: vec![there],
             ..topic

@@ -57,6 +57,7 @@ impl SaslSession {
         } else {
             SaslState::Serving
         };
+
         Self {
             broker,
             client: visitor.client.clone(),
@@ -86,6 +87,7 @@ impl SaslSession {
                      security.protocol and sasl.mechanism",
             ));
         }
+
         Ok(matches!(
             self.state,
             SaslState::Exchanging { is_bare: true, .. }
@@ -125,6 +127,7 @@ impl SaslSession {
             .as_deref()
             .unwrap_or_default()
             .into();
+
         let (frame, goes_on) = match Body::decode(request).map_err(CloseReason::refused)? {
             Body::SaslHandshake(asked) => {
                 let offered = self
@@ -135,6 +138,7 @@ impl SaslSession {
                     .iter()
                     .map(|mechanism| text(mechanism.name()))
                     .collect();
+
                 let begun = self.begin(&asked.mechanism, version);
                 let code = begun
                     .as_ref()
@@ -143,6 +147,7 @@ impl SaslSession {
                 let answer = SaslHandshakeResponse::default()
                     .with_mechanisms(offered)
                     .with_error_code(code.code());
+
                 (
                     encode(version, correlation_id, &answer),
                     begun.map_err(|(_, why)| self.reject(&why)),
@@ -161,6 +166,7 @@ impl SaslSession {
                     // Any error code would be fatal for the client, whereas it retries after a closed connection.
                     Err(unavailable) => return Err(CloseReason::refused(unavailable)),
                 };
+
                 (encode(version, correlation_id, &answer), goes_on)
             }
             _ => {
@@ -170,6 +176,7 @@ impl SaslSession {
                 ));
             }
         };
+
         Ok((vec![frame.map_err(CloseReason::refused)?], goes_on))
     }
 
@@ -211,6 +218,7 @@ impl SaslSession {
             );
             (ErrorCode::UnsupportedSaslMechanism, why)
         })?;
+
         if self
             .logged_in_by
             .is_some_and(|first| first != mechanism || version == 0)
@@ -223,6 +231,7 @@ impl SaslSession {
             };
             return Err((ErrorCode::IllegalSaslState, why.to_owned()));
         }
+
         self.state = SaslState::Exchanging {
             mechanism,
             exchange: SaslExchange::Begun(mechanism),
@@ -240,6 +249,7 @@ impl SaslSession {
         else {
             return Err(LoginError::Unavailable);
         };
+
         let request = RequestContext {
             api: "SaslAuthenticate",
             ..self.client.clone()
@@ -249,6 +259,7 @@ impl SaslSession {
             .admission
             .sasl_step(&request, exchange, message)
             .await?;
+
         if let Some(login) = login {
             if self.logged_in_by.replace(*mechanism).is_some()
                 && login.principal != self.client.principal
@@ -257,11 +268,13 @@ impl SaslSession {
                 self.broker.admission.reject_unauthenticated(&request, why);
                 return Err(LoginError::Refused(why.to_owned()));
             }
+
             self.client.principal = login.principal;
             self.client.expires = login.expires;
             self.state = SaslState::Serving;
             self.identity.trusted.cancel();
         }
+
         Ok(answer)
     }
 

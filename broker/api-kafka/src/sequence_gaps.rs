@@ -30,6 +30,7 @@ impl SequenceGaps {
             _ if TRANSIENT_ERRORS.contains(&error) => (error, BATCHES_REMEMBERED),
             _ => return error,
         };
+
         if self.0.len() >= CLUSTER_PARTITIONS_MAX {
             self.0.clear();
         }
@@ -61,14 +62,17 @@ mod tests {
                 gap,
                 "of another partition"
             );
+
             for _ in 0..BATCHES_REMEMBERED {
                 assert_eq!(gaps.error_to_report(partition, gap), refusal);
             }
+
             assert_eq!(
                 gaps.error_to_report(partition, gap),
                 gap,
                 "no producer pipelines this many batches"
             );
+
             gaps.error_to_report(partition, refusal);
             gaps.error_to_report(partition, ErrorCode::None);
             assert_eq!(

@@ -48,6 +48,7 @@ async fn respond(
         .await
         .unwrap_or_else(ShareResponse::of_error);
     add_leader_hints(listener, &mut response);
+
     let admission = &listener.broker.admission;
     let mut call = call.clone();
     let partitions = || {
@@ -56,11 +57,13 @@ async fn respond(
             .values()
             .flat_map(|partitions| partitions.values())
     };
+
     if response.error.code != 0
         || partitions().any(|it| it.fetch_error.code != 0 || it.acknowledge_error.code != 0)
     {
         admission.count_error(&call.context);
     }
+
     if api == Api::ShareFetch {
         let bytes = partitions()
             .flat_map(|partition| &partition.records)
@@ -68,6 +71,7 @@ async fn respond(
             .sum();
         call.throttle(admission.charge(&call.context, QuotaKind::Fetch, bytes));
     }
+
     response.throttle_ms = call.throttle_ms();
     EncodedResponse::now(Ok(response.encode(
         api,
@@ -93,6 +97,7 @@ async fn handle(
         .as_millis()
         .try_into()
         .unwrap_or(i32::MAX);
+
     let mut response = ShareResponse {
         lock_timeout_ms,
         ..ShareResponse::default()
@@ -114,6 +119,7 @@ async fn handle(
             }
         }
     }
+
     if request.session_epoch == CLOSE {
         session.release_all();
     } else if api == Api::ShareFetch && !request.is_renewal {
@@ -126,6 +132,7 @@ async fn handle(
         )
         .await;
     }
+
     for (asked, acknowledgement) in pending {
         if let Err(failure) = acknowledgement.durable().await {
             response
@@ -133,6 +140,7 @@ async fn handle(
                 .acknowledge_error = share_error(failure);
         }
     }
+
     Ok(response)
 }
 
@@ -153,6 +161,7 @@ async fn acquire(
             }),
         }
     }
+
     let number = |number: i32| u64::try_from(number).unwrap_or(0);
     let bytes_max = number(request.bytes_max)
         .min(KAFKA_FETCH_BYTES_MAX)
@@ -167,6 +176,7 @@ async fn acquire(
         bytes_max: usize::try_from(bytes_max).unwrap_or(usize::MAX),
         is_strict: request.is_strict,
     };
+
     let wait = Duration::from_millis(number(request.wait_ms_max)).min(FETCH_WAIT_MAX);
     for (fetched, result) in session.fetch(&readable, limits, wait).await {
         let answer = response.partition(metadata::uuid(fetched.topic()), fetched.index);
@@ -192,6 +202,7 @@ fn check_read(listener: &ListenerState, call: &Call, id: Uuid) -> Result<(), Sha
             "the topic does not exist".to_owned(),
         )
     };
+
     let allowed = topic
         .ok_or_else(unknown)
         .and_then(|topic| listener.require(call, Operation::Read, Resource::topic(&topic.name)));
@@ -221,11 +232,13 @@ fn verdicts(
                     "an acknowledgement batch's first offset must be between 0 and its last offset",
                 )
             })?;
+
         if types.len() != 1 && types.len() as u64 != last - first + 1 {
             return Err(invalid(
                 "an acknowledgement batch needs either one acknowledgement type, or one type per offset",
             ));
         }
+
         for run in types.chunk_by(|one, next| one == next) {
             let verdict = match run[0] {
                 0 => Verdict::Gap,
@@ -246,12 +259,14 @@ fn verdicts(
                     ));
                 }
             };
+
             if runs.len() >= SHARE_ACKNOWLEDGEMENTS_MAX {
                 return Err(invalid(&format!(
                     "the request acknowledges more than {SHARE_ACKNOWLEDGEMENTS_MAX} separate offset ranges in \
                      one partition. Commit acknowledgements more often"
                 )));
             }
+
             let through = if types.len() == 1 {
                 last
             } else {
@@ -261,9 +276,11 @@ fn verdicts(
                 offsets: first..=through,
                 verdict,
             });
+
             first = through + 1;
         }
     }
+
     Ok(runs)
 }
 
@@ -289,6 +306,7 @@ fn add_leader_hints(listener: &ListenerState, response: &mut ShareResponse) {
             }
         }
     }
+
     if !leaders.is_empty() {
         response.node_endpoints = metadata::endpoints(listener)
             .filter(|endpoint| leaders.contains(&endpoint.id))

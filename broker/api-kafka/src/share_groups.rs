@@ -44,6 +44,7 @@ pub(crate) async fn heartbeat(
             .with_error_code(error.code())
             .with_error_message(Some(text(why)));
     }
+
     let heartbeat = Heartbeat {
         member_id: request.member_id.to_string(),
         member_epoch: request.member_epoch,
@@ -55,6 +56,7 @@ pub(crate) async fn heartbeat(
         client_host: call.context.host(),
         session_timeout_ms: 0,
     };
+
     let membership = match listener
         .broker
         .shares
@@ -68,6 +70,7 @@ pub(crate) async fn heartbeat(
                 .with_error_message(Some(text(failure.message)));
         }
     };
+
     let assignment = membership.assignment.map(|assignment| {
         let topics = assignment.topics.iter().filter(|topic| {
             listener
@@ -80,8 +83,10 @@ pub(crate) async fn heartbeat(
                 .with_topic_id(metadata::uuid(topic.id()))
                 .with_partitions((0..topic.partitions).collect())
         });
+
         assigned::Assignment::default().with_topic_partitions(topics.collect())
     });
+
     response
         .with_member_id(Some(request.member_id))
         .with_member_epoch(membership.member_epoch)
@@ -108,12 +113,14 @@ pub(crate) async fn describe(
             groups.push(response.with_error_code(code));
             continue;
         }
+
         if request.include_authorized_operations {
             response.authorized_operations = listener
                 .broker
                 .admission
                 .allowed_operations(&call.context, Resource::group(&group));
         }
+
         groups.push(match listener.broker.shares.describe(&group).await {
             Ok(found) => response
                 .with_group_state(text(state(found.members.len())))
@@ -132,6 +139,7 @@ pub(crate) async fn describe(
                 .with_error_message(Some(text(failure.message))),
         });
     }
+
     ShareGroupDescribeResponse::default().with_groups(groups)
 }
 
@@ -162,6 +170,7 @@ fn member(
                 .with_partitions((0..topic.partitions).collect())
                 .with_topic_name(TopicName(text(topic.name)))
         });
+
     described::Member::default()
         .with_member_id(text(id))
         .with_rack_id(member.rack.map(text))
@@ -190,6 +199,7 @@ pub(crate) async fn list(
     if !is_among(&filter.types, SHARE) {
         return Ok(Vec::new());
     }
+
     let found = listener
         .broker
         .shares
@@ -212,6 +222,7 @@ pub(crate) async fn list(
             } else {
                 listed
             };
+
             if call.version() >= 5 {
                 listed.with_group_type(text(SHARE))
             } else {
@@ -219,6 +230,7 @@ pub(crate) async fn list(
             }
         })
     });
+
     Ok(listed.collect())
 }
 
@@ -239,17 +251,20 @@ pub(crate) async fn describe_offsets(
             Err(error) => GroupOffsets { error, ..answer },
         });
     }
+
     let partitions = || {
         groups
             .iter()
             .flat_map(|group| &group.topics)
             .flat_map(|topic| &topic.partitions)
     };
+
     if groups.iter().any(|group| group.error.code != 0)
         || partitions().any(|partition| partition.error.code != 0)
     {
         listener.broker.admission.count_error(&call.context);
     }
+
     EncodedResponse::now(Ok(vec![offsets::encode(
         call.version(),
         call.correlation_id,
@@ -268,6 +283,7 @@ async fn group_offsets(
     listener
         .require(call, Operation::Describe, Resource::group(&group.group_id))
         .map_err(denied)?;
+
     let statuses = match shares.describe(&group.group_id).await {
         Ok(description) => shares.statuses(&description).await,
         // As in Kafka, an unknown group has no offsets.
@@ -279,6 +295,7 @@ async fn group_offsets(
             });
         }
     };
+
     let offset = |status: &PartitionStatus| PartitionOffset {
         index: status.partition.index,
         start_offset: Some(Offset(status.start_offset())),
@@ -293,6 +310,7 @@ async fn group_offsets(
                 .admission
                 .may_see_topic(&call.context, &topic[0].topic)
         });
+
         let topic = |all: &[PartitionStatus]| TopicOffsets {
             name: all[0].topic.clone(),
             id: metadata::uuid(all[0].partition.topic()),
@@ -300,6 +318,7 @@ async fn group_offsets(
         };
         return Ok(shown.map(topic).collect());
     };
+
     let topics = topics.into_iter().map(|(name, indexes)| {
         let error = listener
             .require(call, Operation::Describe, Resource::topic(&name))
@@ -308,6 +327,7 @@ async fn group_offsets(
         let id = metadata::topic(listener, &name)
             .filter(|_| error.is_none())
             .map(|topic| metadata::uuid(topic.id));
+
         let partition = |index| {
             let found = statuses.binary_search_by(|status| {
                 (&*status.topic, status.partition.index).cmp(&(&*name, index))
@@ -321,12 +341,14 @@ async fn group_offsets(
                 },
             }
         };
+
         TopicOffsets {
             partitions: indexes.into_iter().map(partition).collect(),
             name: name.to_string(),
             id: id.unwrap_or_default(),
         }
     });
+
     Ok(topics.collect())
 }
 
@@ -349,6 +371,7 @@ pub(crate) async fn alter_offsets(
                         "the topic has no such partition".into(),
                     ));
                 }
+
                 let offset = partition
                     .start_offset
                     .try_into()
@@ -356,11 +379,13 @@ pub(crate) async fn alter_offsets(
                 starts.push((Partition::new(topic.id, index), offset));
                 Ok(())
             }));
+
             altered::AlterShareGroupOffsetsResponsePartition::default()
                 .with_partition_index(index)
                 .with_error_code(error)
                 .with_error_message(why)
         });
+
         let answer = altered::AlterShareGroupOffsetsResponseTopic::default()
             .with_partitions(partitions.collect());
         responses.push(
@@ -371,6 +396,7 @@ pub(crate) async fn alter_offsets(
             ),
         );
     }
+
     let response = AlterShareGroupOffsetsResponse::default();
     let done = if starts.is_empty() {
         Ok(())
@@ -381,6 +407,7 @@ pub(crate) async fn alter_offsets(
             .reset(&request.group_id, &starts)
             .await
     };
+
     match done {
         Ok(()) => response.with_responses(responses),
         Err(failure) => response
@@ -404,12 +431,14 @@ pub(crate) async fn delete_offsets(
             .as_ref()
             .map(|topic| metadata::uuid(topic.id))
             .unwrap_or_default();
+
         let (error, why) = outcome(topic.map(drop));
         let answer = deleted::DeleteShareGroupOffsetsResponseTopic::default()
             .with_topic_name(asked.topic_name)
             .with_topic_id(id);
         responses.push(answer.with_error_code(error).with_error_message(why));
     }
+
     let response = DeleteShareGroupOffsetsResponse::default();
     let done = if names.is_empty() {
         Ok(())
@@ -420,6 +449,7 @@ pub(crate) async fn delete_offsets(
             .delete_offsets(&request.group_id, &names)
             .await
     };
+
     match done {
         Ok(()) => response.with_responses(responses),
         Err(failure) => response

@@ -46,6 +46,7 @@ impl ShareSessions {
             );
             return Err(ShareError::new(ErrorCode::InvalidRequest, why));
         }
+
         let key = (request.group_id.to_string(), request.member_id.to_string());
         let mut sessions = self.0.lock();
         if request.session_epoch == OPEN {
@@ -58,11 +59,13 @@ impl ShareSessions {
                 );
                 return Err(ShareError::new(ErrorCode::ShareSessionLimitReached, why));
             }
+
             // A consumer that has reconnected has given up its locks, even if the old connection seems open.
             let kept = before
                 .filter(|before| before.connection == connection)
                 .map(|before| before.session);
             let session = kept.unwrap_or_else(|| Arc::new(shares.open_session(&key.0)));
+
             sessions.insert(
                 key.clone(),
                 OpenSession {
@@ -73,6 +76,7 @@ impl ShareSessions {
                 },
             );
         }
+
         let not_found = || {
             ShareError::new(
                 ErrorCode::ShareSessionNotFound,
@@ -85,6 +89,7 @@ impl ShareSessions {
                 .map(|closed| (closed.session, Vec::new()))
                 .ok_or_else(not_found);
         }
+
         let open = sessions.get_mut(&key).ok_or_else(not_found)?;
         if open.epoch != request.session_epoch {
             let why = format!(
@@ -93,19 +98,23 @@ impl ShareSessions {
             );
             return Err(ShareError::new(ErrorCode::InvalidShareSessionEpoch, why));
         }
+
         open.epoch = open.epoch.checked_add(1).unwrap_or(1);
         if api == Api::ShareAcknowledge {
             return Ok((Arc::clone(&open.session), Vec::new()));
         }
+
         open.partitions.extend(
             request
                 .partitions
                 .iter()
                 .map(|partition| (partition.topic_id, partition.index)),
         );
+
         for partition in &request.forgotten {
             open.partitions.remove(partition);
         }
+
         if open.partitions.len() > SHARE_SESSION_PARTITIONS_MAX {
             let why = format!(
                 "this share consumer reads {} partitions from one broker, but the fixed limit is \
@@ -115,6 +124,7 @@ impl ShareSessions {
             sessions.remove(&key);
             return Err(ShareError::new(ErrorCode::InvalidRequest, why));
         }
+
         Ok((
             Arc::clone(&open.session),
             open.partitions.iter().copied().collect(),

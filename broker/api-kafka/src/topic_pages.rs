@@ -42,6 +42,7 @@ pub(crate) async fn describe(
             .map(|topic| topic.name.as_str())
             .collect(),
     };
+
     let (from, index) = request
         .cursor
         .as_ref()
@@ -55,10 +56,12 @@ pub(crate) async fn describe(
                 .collect(),
         );
     };
+
     let mut room = usize::try_from(request.response_partition_limit)
         .unwrap_or(0)
         .clamp(1, limits::PARTITIONS_PER_PAGE_MAX);
     let mut page = Vec::new();
+
     for &name in names.range(from..) {
         if !request.topics.is_empty()
             && let Err(error) = listener.require_topic(call, Operation::Describe, name)
@@ -66,6 +69,7 @@ pub(crate) async fn describe(
             answer.topics.push(refused(name, error));
             continue;
         }
+
         let Some(topic) = image.topics.named(name) else {
             let is_valid = check_topic_name(name).is_ok();
             let error = if is_valid {
@@ -79,12 +83,14 @@ pub(crate) async fn describe(
             answer.topics.push(refused(name, error));
             continue;
         };
+
         let count = topic.partitions.len();
         let first = if name == from { index.min(count) } else { 0 };
         let end = count.min(first + room);
         if room > 0 {
             page.push((topic.clone(), first..end));
         }
+
         room -= end - first;
         if end < count {
             let cursor = Cursor::default().with_topic_name(TopicName(text(name)));
@@ -93,6 +99,7 @@ pub(crate) async fn describe(
             break;
         }
     }
+
     view.first_leaders(
         &page
             .iter()
@@ -100,12 +107,14 @@ pub(crate) async fn describe(
             .collect::<Vec<_>>(),
     )
     .await;
+
     let outlook = listener.broker.liveness.snapshot();
     answer.topics.extend(page.into_iter().map(|(topic, range)| {
         let partitions = (0..)
             .zip(&topic.partitions)
             .skip(range.start)
             .take(range.len());
+
         Topic::default()
             .with_name(Some(TopicName(text(topic.name.as_str()))))
             .with_topic_id(metadata::uuid(topic.id))
@@ -122,6 +131,7 @@ pub(crate) async fn describe(
                     .collect(),
             )
     }));
+
     answer
 }
 

@@ -35,6 +35,7 @@ pub(crate) async fn create(
     for topic in &request.topics {
         *named.entry(topic.name.clone()).or_default() += 1;
     }
+
     let mut results = Vec::with_capacity(request.topics.len());
     for topic in request.topics {
         let name = topic.name.clone();
@@ -58,6 +59,7 @@ pub(crate) async fn create(
             )
             .await
         };
+
         let is_told = call.version() < 5
             || listener.broker.admission.may(
                 &call.context,
@@ -71,6 +73,7 @@ pub(crate) async fn create(
                 without_configs(result)
             }
         });
+
         let result = created.unwrap_or_else(|(error, why)| {
             CreatableTopicResult::default()
                 .with_error_code(error.code())
@@ -80,6 +83,7 @@ pub(crate) async fn create(
         });
         results.push(result.with_name(name));
     }
+
     CreateTopicsResponse::default().with_topics(results)
 }
 
@@ -105,6 +109,7 @@ async fn create_one(
         let why = "specify either the partition count and replication factor or a replica assignment, not both";
         return Err(refused(ErrorCode::InvalidRequest, why));
     }
+
     assignment.sort_by_key(|partition| partition.partition_index);
     if !assignment
         .iter()
@@ -114,6 +119,7 @@ async fn create_one(
         let why = "the partitions of an assignment must be numbered consecutively from 0, without duplicates";
         return Err(refused(ErrorCode::InvalidReplicaAssignment, why));
     }
+
     let assignment = assigned(assignment.into_iter().map(|partition| partition.broker_ids));
     let partitions = match topic.num_partitions {
         -1 => 0,
@@ -125,6 +131,7 @@ async fn create_one(
             ));
         }
     };
+
     let replication = match topic.replication_factor {
         -1 => 0,
         count if count > 0 => u32::try_from(count).unwrap_or(u32::MAX),
@@ -135,6 +142,7 @@ async fn create_one(
             ));
         }
     };
+
     let mut configs = BTreeMap::new();
     for config in topic.configs {
         // A null value means the default.
@@ -142,6 +150,7 @@ async fn create_one(
             configs.insert(config.name.to_string(), value.to_string());
         }
     }
+
     let cluster = &listener.broker.cluster;
     let numbers = (partitions, replication);
     let creation = cluster.create_topic_command(
@@ -150,6 +159,7 @@ async fn create_one(
         configs.clone(),
         assignment.clone(),
     );
+
     let refused = |found| errors::placement(found, !assignment.is_empty());
     if validate_only {
         cluster.validate(&creation).map_err(refused)?;
@@ -163,11 +173,13 @@ async fn create_one(
         } else {
             partitions
         };
+
         let replication = if replication == 0 {
             cluster.default_replication()
         } else {
             replication
         };
+
         return Ok(described(
             CreatableTopicResult::default(),
             partitions,
@@ -175,6 +187,7 @@ async fn create_one(
             &configs,
         ));
     }
+
     let partitions = match cluster.execute(creation, deadline).await.map_err(refused)? {
         ControllerReply::TopicCreated { partitions, .. } => partitions,
         ControllerReply::Done
@@ -184,6 +197,7 @@ async fn create_one(
         | ControllerReply::SchemaRegistered(_)
         | ControllerReply::Through(_) => 0,
     };
+
     // This broker usually knows the topic by now. If not, the client gets these details from Metadata.
     let image = metadata::topic(listener, &topic.name);
     let empty = BTreeMap::new();
@@ -193,6 +207,7 @@ async fn create_one(
         .as_ref()
         .and_then(|image| image.partitions.first())
         .map_or(0, |p| p.replicas.len());
+
     let result = CreatableTopicResult::default()
         .with_error_code(OK)
         .with_topic_id(id.unwrap_or_default());
@@ -224,6 +239,7 @@ fn described(
             .with_value(Some(text(effective(key, configs, replicas))))
             .with_config_source(super::configs::source(key, configs))
     });
+
     result
         .with_error_message(None)
         .with_num_partitions(i32::try_from(partitions).unwrap_or(i32::MAX))
@@ -243,6 +259,7 @@ pub(crate) async fn delete(
         let named = |name| DeleteTopicState::default().with_name(Some(name));
         request.topic_names.into_iter().map(named).collect()
     };
+
     let mut results = Vec::with_capacity(topics.len());
     for topic in topics {
         let image = listener.broker.view.image();
@@ -261,6 +278,7 @@ pub(crate) async fn delete(
                 )
             }
         };
+
         let named = found
             .as_ref()
             .map(|found| found.name.as_str())
@@ -281,6 +299,7 @@ pub(crate) async fn delete(
             );
             continue;
         }
+
         let result = DeletableTopicResult::default()
             .with_name(None)
             .with_error_message(None)
@@ -289,6 +308,7 @@ pub(crate) async fn delete(
                     .as_ref()
                     .map_or(topic.topic_id, |found| metadata::uuid(found.id)),
             );
+
         let name = match (found, topic.name) {
             (Some(found), _) => TopicName(text(found.name.as_str())),
             // This broker's metadata may be behind, so let the controller decide.
@@ -298,6 +318,7 @@ pub(crate) async fn delete(
                 continue;
             }
         };
+
         // The id prevents deleting a newer topic that has taken the name.
         let deletion = ControllerCommand::DeleteTopic {
             name: name.to_string(),
@@ -308,6 +329,7 @@ pub(crate) async fn delete(
             .cluster
             .execute(deletion, call.context.deadline)
             .await;
+
         let result = result.with_name(Some(name));
         results.push(match deleted {
             Ok(_) => result.with_error_code(OK),
@@ -322,6 +344,7 @@ pub(crate) async fn delete(
             }
         });
     }
+
     DeleteTopicsResponse::default().with_responses(results)
 }
 
@@ -363,6 +386,7 @@ pub(crate) async fn add_partitions(
                 total: count,
                 assignment,
             };
+
             let cluster = &listener.broker.cluster;
             let done = match request.validate_only {
                 true => cluster.validate(&more),
@@ -370,6 +394,7 @@ pub(crate) async fn add_partitions(
             };
             done.map_err(|found| errors::placement(found, wants_places))
         };
+
         let result = CreatePartitionsTopicResult::default().with_name(topic.name);
         results.push(match done {
             Ok(()) => result.with_error_code(OK),
@@ -378,5 +403,6 @@ pub(crate) async fn add_partitions(
                 .with_error_message(Some(text(why))),
         });
     }
+
     CreatePartitionsResponse::default().with_results(results)
 }

@@ -43,10 +43,12 @@ pub(crate) async fn describe_producers(
                 listener.require_topic(call, Read, &topic.name)?;
                 let image = metadata::topic(listener, &topic.name);
                 let group = metadata::hosted_partition(listener, image.as_deref(), *index)?.group;
+
                 // Repeating one partition could otherwise make the response arbitrarily large.
                 if !seen.insert(group) {
                     return Err(ErrorCode::InvalidRequest);
                 }
+
                 let producers = listener
                     .broker
                     .transactions
@@ -54,6 +56,7 @@ pub(crate) async fn describe_producers(
                     .await;
                 producers.map_err(|found| errors::fetch(&found))
             };
+
             results.push(match describing.await {
                 Ok(found) => PartitionResponse::default()
                     .with_active_producers(found.iter().map(producer_state).collect()),
@@ -61,6 +64,7 @@ pub(crate) async fn describe_producers(
             });
         }
     }
+
     let mut results = results.into_iter();
     described_producers(&request, || results.next().unwrap_or_default())
 }
@@ -90,6 +94,7 @@ pub(crate) async fn describe(
     let mut seen = BTreeSet::new();
     let mut ids = request.transactional_ids;
     ids.retain(|id| seen.insert(id.clone()));
+
     for id in ids {
         let found = match listener.require(call, Describe, Resource::transactional_id(&id)) {
             Ok(()) => listener
@@ -100,12 +105,14 @@ pub(crate) async fn describe(
                 .map_err(|it| it.code()),
             Err((denied, _)) => Err(denied.code()),
         };
+
         let state = match found {
             Ok(transaction) => description(listener, call, &transaction),
             Err(code) => described::TransactionState::default().with_error_code(code),
         };
         states.push(state.with_transactional_id(id));
     }
+
     m::DescribeTransactionsResponse::default().with_transaction_states(states)
 }
 
@@ -127,6 +134,7 @@ fn description(
             let topic = TopicData::default().with_topic(m::TopicName(text(all[0].topic.clone())));
             topic.with_partitions(all.iter().map(|one| one.partition).collect())
         });
+
     let (id, epoch) = wire(Some(transaction.producer));
     described::TransactionState::default()
         .with_transaction_state(text(transaction.state.name()))
@@ -160,12 +168,14 @@ pub(crate) async fn list(
         .transactional_id_pattern
         .as_deref()
         .filter(|pattern| !pattern.is_empty());
+
     let Ok(pattern) = pattern.map(whole_id_pattern).transpose() else {
         return answer.with_error_code(ErrorCode::InvalidRegularExpression.code());
     };
     if states.is_empty() && !names.is_empty() {
         return answer;
     }
+
     let listed = match listener
         .broker
         .transactions
@@ -175,6 +185,7 @@ pub(crate) async fn list(
         Ok(listed) => listed,
         Err(error) => return answer.with_error_code(error.code()),
     };
+
     let producers: BTreeSet<i64> = request.producer_id_filters.iter().map(|id| id.0).collect();
     let started_before = listener
         .broker
@@ -196,6 +207,7 @@ pub(crate) async fn list(
                 Resource::transactional_id(&it.id),
             )
     };
+
     let states = listed.into_iter().filter(matches).map(|it| {
         m::list_transactions_response::TransactionState::default()
             .with_transactional_id(m::TransactionalId(text(it.id)))
@@ -228,6 +240,7 @@ pub(crate) async fn abort(
             .topics
             .iter()
             .flat_map(|it| it.partition_indexes.iter().map(move |at| (it, *at)));
+
         for (topic, index) in partitions.collect::<Vec<_>>() {
             let aborting = async {
                 let sender = producer(marker.producer_id, marker.producer_epoch).ok();
@@ -243,20 +256,24 @@ pub(crate) async fn abort(
                     partition: index,
                     group,
                 };
+
                 let epoch = u32::try_from(marker.coordinator_epoch).unwrap_or(0);
                 let aborted = listener
                     .broker
                     .transactions
                     .abort_in_partition(&partition, sender, epoch)
                     .await;
+
                 aborted.map_err(|error| match error.is_retriable() {
                     true => ErrorCode::NotLeaderOrFollower.code(),
                     false => code(error, false),
                 })
             };
+
             codes.push(aborting.await.err().unwrap_or(OK));
         }
     }
+
     let mut codes = codes.into_iter();
     written_markers(&request, || codes.next().unwrap_or(OK))
 }

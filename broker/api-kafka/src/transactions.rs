@@ -101,6 +101,7 @@ pub(crate) async fn init_producer(
     let answer = m::InitProducerIdResponse::default()
         .with_producer_id(id)
         .with_producer_epoch(epoch);
+
     answer.with_error_code(issued.err().unwrap_or(OK))
 }
 
@@ -110,6 +111,7 @@ async fn init_idempotent(listener: &ListenerState, call: &Call) -> Result<Produc
         .admission
         .require_producer_id(&call.context)
         .or(Err(ErrorCode::ClusterAuthorizationFailed))?;
+
     let id = listener
         .broker
         .cluster
@@ -120,6 +122,7 @@ async fn init_idempotent(listener: &ListenerState, call: &Call) -> Result<Produc
             Reason::NotLeader | Reason::Busy => ErrorCode::CoordinatorNotAvailable,
             reason => errors::controller_code(reason),
         })?;
+
     Ok(Producer {
         id: ProducerId(id),
         epoch: 0,
@@ -135,13 +138,16 @@ async fn init_transactional(
     listener
         .require(call, Write, Resource::transactional_id(id))
         .map_err(|(code, _)| code.code())?;
+
     let resumes = producer(request.producer_id, request.producer_epoch).ok();
     if resumes.is_none() && (request.producer_id.0, request.producer_epoch) != (-1, -1) {
         return Err(ErrorCode::InvalidRequest.code());
     }
+
     find(listener, call, id)
         .await
         .map_err(|(code, _)| code.code())?;
+
     let operation = Operation::Init {
         timeout_ms: request.transaction_timeout_ms,
         resumes,
@@ -151,6 +157,7 @@ async fn init_transactional(
         .transactions
         .ask_owner(id, operation, Reach::Local)
         .await;
+
     if let Err(
         error @ (TransactionError::InvalidId
         | TransactionError::InvalidTimeout
@@ -164,12 +171,14 @@ async fn init_transactional(
             ),
             _ => error.to_string(),
         };
+
         log_rejection(
             listener,
             call,
             &format!("rejected a transactional producer: {why}"),
         );
     }
+
     owner.map_err(|error| code(error, call.version() >= INIT_FENCED_FROM))
 }
 
@@ -184,16 +193,19 @@ pub(crate) async fn add_partitions(
         let unknown = || listener.missing_partition(ErrorCode::UnknownTopicOrPartition);
         let topic = metadata::topic(listener, name).ok_or_else(unknown)?;
         Writable::of(&topic).or(Err(ErrorCode::TopicAuthorizationFailed))?;
+
         let record = usize::try_from(index)
             .ok()
             .and_then(|at| topic.partitions.get(at))
             .ok_or_else(unknown)?;
+
         Ok(Participant {
             topic: topic.name.clone(),
             partition: index,
             group: record.group,
         })
     };
+
     let named = request
         .v3_and_below_topics
         .iter()
@@ -209,6 +221,7 @@ pub(crate) async fn add_partitions(
         });
         return added_partitions(&request, |_, _| errors.next().map_or(OK, ErrorCode::code));
     }
+
     let sender = producer(
         request.v3_and_below_producer_id,
         request.v3_and_below_producer_epoch,
@@ -221,6 +234,7 @@ pub(crate) async fn add_partitions(
         participants,
     )
     .await;
+
     added_partitions(&request, |_, _| code)
 }
 
@@ -238,10 +252,12 @@ pub(crate) async fn add_offsets(
             // A failure is already logged, and leaves the group without a coordinator.
             drop(listener.broker.cluster.create_internal_topic(&GROUPS).await);
         }
+
         let partition = transactions
             .offsets_participant(group)
             .ok_or(TransactionError::Loading.code())?;
         let sender = producer(request.producer_id, request.producer_epoch);
+
         Ok(add(
             listener,
             call,
@@ -250,6 +266,7 @@ pub(crate) async fn add_offsets(
         )
         .await)
     };
+
     m::AddOffsetsToTxnResponse::default().with_error_code(adding.await.unwrap_or_else(|code| code))
 }
 
@@ -273,6 +290,7 @@ async fn add(
             )
             .await
     };
+
     adding
         .await
         .map_or_else(|error| code(error, call.version() >= FENCED_FROM), |_| OK)
@@ -297,6 +315,7 @@ pub(crate) async fn end(
             outcome,
             raises_epoch,
         };
+
         listener
             .broker
             .transactions
@@ -308,6 +327,7 @@ pub(crate) async fn end(
     let answer = m::EndTxnResponse::default()
         .with_producer_id(id)
         .with_producer_epoch(epoch);
+
     answer.with_error_code(
         ended.map_or_else(|error| code(error, call.version() >= FENCED_FROM), |_| OK),
     )
@@ -322,6 +342,7 @@ pub(crate) async fn commit_offsets(
     if let Err(code) = listener.require_group(call, Read, &request.group_id) {
         return offsets_response(&request, |_| code);
     }
+
     let denied = committed_offsets::denied(
         listener,
         call,
@@ -346,6 +367,7 @@ pub(crate) async fn commit_offsets(
                     .into(),
             })
         });
+
     let commit = OffsetCommit {
         group: request.group_id.to_string(),
         member_id: request.member_id.to_string(),
@@ -367,16 +389,19 @@ pub(crate) async fn commit_offsets(
             producer,
             version,
         };
+
         listener
             .broker
             .transactions
             .commit_offsets(sender, commit)
             .await
     };
+
     let mut codes = match committing.await {
         Ok(response) => committed_offsets::codes(Ok(response)),
         Err(refusal) => Codes::all(commit_code(refusal, call.version())),
     };
+
     offsets_response(&request, |topic| {
         if denied.contains(topic) {
             DENIED
@@ -393,6 +418,7 @@ fn commit_code(refusal: Refusal<GroupError>, version: i16) -> i16 {
         Refusal::Coordinator(error) => code(error, false),
         Refusal::Participant(error) => error.code(),
     };
+
     match ErrorCode::from_code(code) {
         Some(ErrorCode::CoordinatorLoadInProgress) if version < LOADING_FROM => {
             ErrorCode::CoordinatorNotAvailable.code()

@@ -21,6 +21,7 @@ pub(crate) async fn unregister(
         let why = format!("there is no broker {}", request.broker_id.0);
         return answer(ErrorCode::BrokerIdNotRegistered.code(), Some(why));
     };
+
     let node = broker.node;
     let incarnation = broker.incarnation;
     let command = ControllerCommand::RemoveBroker {
@@ -28,6 +29,7 @@ pub(crate) async fn unregister(
         incarnation,
         removal: Removal::Drained,
     };
+
     match listener.broker.cluster.execute(command, None).await {
         Ok(_) => answer(OK, None),
         Err(refused) => {

@@ -31,6 +31,7 @@ pub(crate) async fn describe(
         .confirmed_access(&call.context)
         .await
         .map_err(errors::controller_error);
+
     let mut results = Vec::new();
     if let Ok(access) = &found {
         let mut named: BTreeMap<&str, usize> = BTreeMap::new();
@@ -40,12 +41,14 @@ pub(crate) async fn describe(
         if named.is_empty() {
             named.extend(access.credentials.keys().map(|(user, _)| (&**user, 1)));
         }
+
         results.extend(
             named
                 .into_iter()
                 .map(|(user, times)| described(access, user, times)),
         );
     }
+
     let (error, why) = outcome(found.map(drop));
     DescribeUserScramCredentialsResponse::default()
         .with_results(results)
@@ -78,6 +81,7 @@ fn described(
         _ if found.is_empty() => Err(not_found()),
         _ => Ok(()),
     });
+
     DescribeUserScramCredentialsResult::default()
         .with_user(text(user))
         .with_credential_infos(found)
@@ -101,18 +105,21 @@ pub(crate) async fn alter(
             .or_default()
             .push((it.mechanism, None))
     }
+
     for it in request.upsertions.iter() {
         asked
             .entry(&it.name)
             .or_default()
             .push((it.mechanism, Some(it)))
     }
+
     let access = listener
         .broker
         .cluster
         .confirmed_access(&call.context)
         .await
         .map_err(errors::controller_error);
+
     let mut results = Vec::new();
     for (user, asked) in asked {
         let done = async {
@@ -121,6 +128,7 @@ pub(crate) async fn alter(
                 .admission
                 .require_credential_change(&call.context, user)
                 .map_err(|denial| (ErrorCode::ClusterAuthorizationFailed, denial.0))?;
+
             let changes = changes(&access.clone()?, user, &asked)?;
             listener
                 .broker
@@ -130,6 +138,7 @@ pub(crate) async fn alter(
                 .map_err(errors::controller_error)
         };
         let (error, why) = outcome(done.await);
+
         results.push(
             AlterUserScramCredentialsResult::default()
                 .with_user(text(user))
@@ -137,6 +146,7 @@ pub(crate) async fn alter(
                 .with_error_message(why),
         );
     }
+
     AlterUserScramCredentialsResponse::default().with_results(results)
 }
 
@@ -154,12 +164,14 @@ fn changes(
             )
         };
         let mechanism = ScramMechanism::from_code(code).ok_or_else(unknown)?;
+
         if asked[..at].iter().any(|(earlier, _)| *earlier == code) {
             return Err(duplicate_credential());
         }
         if new.is_none() && !access.credentials.contains_key(&(user.into(), mechanism)) {
             return Err(not_found());
         }
+
         let made = new.map(|new| {
             credential(
                 mechanism,
@@ -168,6 +180,7 @@ fn changes(
                 new.iterations.try_into().unwrap_or(0),
             )
         });
+
         let change = AccessRecord::Credential {
             user: user.into(),
             mechanism,
@@ -175,6 +188,7 @@ fn changes(
         };
         check(&change).map(|()| change).map_err(unacceptable)
     });
+
     changes.collect()
 }
 

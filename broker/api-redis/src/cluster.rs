@@ -67,6 +67,7 @@ impl Directory {
             }
             return nodes;
         }
+
         let _alone = self.refresh.lock().await;
         if known().is_none() {
             self.known.send_replace(ask_brokers(&self.broker).await);
@@ -101,6 +102,7 @@ async fn ask_brokers(broker: &Broker) -> Arc<Nodes> {
             (host.trim_matches(['[', ']']).to_owned(), port.parse().ok()?),
         ))
     });
+
     Arc::new(Nodes {
         addresses: addresses.collect(),
         asked,
@@ -155,6 +157,7 @@ impl Redirects {
                     .or_insert(address.map(|(host, port)| format!("{host}:{port}")))
             }
         };
+
         address
             .as_ref()
             .map_or(Ok(()), |address| Err(format!("MOVED {slot} {address}")))
@@ -182,6 +185,7 @@ pub(crate) async fn answer(
     let broker = &session.listener.broker;
     let nodes = session.listener.directory.nodes().await;
     let id = |node: NodeId| format!("{:08x}{:032x}", node.0, table.topic.id.0);
+
     // One pass over the regions, so that a change of leader cannot leave a region with no master or with two.
     let mut slots = BTreeMap::<_, Vec<_>>::new();
     for region in table.map.regions() {
@@ -190,6 +194,7 @@ pub(crate) async fn answer(
             .or_default()
             .push(region.slots.clone());
     }
+
     let masters = nodes.addresses.iter().map(|(node, (host, port))| {
         let is_own = *node == broker.identity.node();
         let slots = slots.remove(&Some(*node)).unwrap_or_default();
@@ -202,6 +207,7 @@ pub(crate) async fn answer(
         }
     });
     let masters: Vec<_> = masters.collect();
+
     match (&*subcommand(args), &args[2..]) {
         ("slots", []) => write_slots(&masters, out),
         ("shards", []) => write_shards(&masters, out),
@@ -218,6 +224,7 @@ pub(crate) async fn answer(
         }
         _ => return Err(unknown_subcommand(args)),
     }
+
     Ok(())
 }
 
@@ -228,6 +235,7 @@ fn write_slots(masters: &[Master<'_>], out: &mut ReplyWriter) {
         .collect();
     ranges.sort_by_key(|(slots, _)| slots.start);
     out.array(ranges.len());
+
     for (slots, master) in ranges {
         out.array(3);
         write_bounds(slots, out);
@@ -255,15 +263,18 @@ fn write_shards(masters: &[Master<'_>], out: &mut ReplyWriter) {
         for slots in slots.iter() {
             write_bounds(slots, out);
         }
+
         out.bulk("nodes");
         out.array(1);
         out.map(7);
+
         let texts = [
             "id", id, "ip", host, "endpoint", host, "role", "master", "health", "online",
         ];
         for text in texts.iter() {
             out.bulk(text);
         }
+
         for (name, number) in [("port", *port), ("replication-offset", 0)] {
             out.bulk(name);
             out.integer(number.into());

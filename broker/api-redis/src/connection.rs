@@ -33,6 +33,7 @@ pub(crate) async fn serve(listener: Arc<RedisListener>, socket: Connection, id: 
     let Some(socket) = secure(broker, REDIS.into(), listener.policy, socket).await else {
         return;
     };
+
     let identity = Arc::clone(&socket.identity);
     let (mut reader, writer) = tokio::io::split(socket);
     let (output, writing) = output(writer, Arc::clone(&broker.budgets.redis_replies));
@@ -48,6 +49,7 @@ pub(crate) async fn serve(listener: Arc<RedisListener>, socket: Connection, id: 
             let Err(ending) = read_commands(&mut session, &mut reader).await;
             ending
         };
+
         // The commands before an error or a `QUIT` are still executed and answered.
         drop(session.flush().await);
         if ending == Ending::ProtocolError {
@@ -61,6 +63,7 @@ pub(crate) async fn serve(listener: Arc<RedisListener>, socket: Connection, id: 
             );
         }
     };
+
     let mut writing = std::pin::pin!(writing);
     let written = tokio::select! {
         biased;
@@ -81,6 +84,7 @@ async fn read_commands(
     let mut scanner = CommandScanner::default();
     let mut memory = None;
     let mut stopped = std::pin::pin!(broker.stop.cancelled());
+
     loop {
         if memory.is_none() && input.len() + session.transaction.bytes() > UNRESERVED_BYTES_MAX {
             let budget = &broker.budgets.redis_commands;
@@ -94,25 +98,31 @@ async fn read_commands(
                 .await,
             );
         }
+
         input.reserve(READ_BYTES_MIN);
+
         // A client that holds reserved memory must keep sending.
         let patience = memory
             .as_ref()
             .map_or(Duration::MAX, |memory| memory.read_timeout());
+
         let mut limited = (&mut reader).take(READ_BYTES_MAX);
         tokio::select! {
             biased;
             () = &mut stopped => return Err(Ending::Closed),
             read = timeout(patience, limited.read_buf(&mut input)) => read.ok().and_then(Result::ok).filter(|bytes| *bytes > 0).ok_or(Closed)?,
         };
+
         let was_filled = input.len() == input.capacity();
         let consumed = handle_commands(session, &mut scanner, &input).await?;
         session.flush().await?;
         input.drain(..consumed);
+
         if consumed > 0 && session.transaction.bytes() <= UNRESERVED_BYTES_MAX {
             memory = None;
             input.shrink_to(UNRESERVED_BYTES_MAX);
         }
+
         if was_filled {
             input.reserve(
                 (input.capacity() * 2)
@@ -139,6 +149,7 @@ async fn handle_commands(
         let Some(frame) = frame else {
             return Ok(input.len() - rest.len());
         };
+
         let (encoded, after) = rest.split_at(frame.bytes);
         rest = after;
         if let Some(converted) = &frame.converted {

@@ -27,11 +27,13 @@ pub(crate) fn command(args: &[&[u8]], out: &mut ReplyWriter) -> Result<(), Refus
     let local = LOCAL_COMMANDS
         .into_iter()
         .map(|(name, arity)| (name, arity, None, local_keys(name)));
+
     let all: Vec<CommandEntry> = COMMANDS
         .iter()
         .map(|it| (it.name, it.arity, Some(it.access), it.key_spec))
         .chain(local)
         .collect();
+
     match (&*subcommand(args), args.get(2..).unwrap_or_default()) {
         ("" | "info", []) => {
             out.array(all.len());
@@ -66,6 +68,7 @@ pub(crate) fn command(args: &[&[u8]], out: &mut ReplyWriter) -> Result<(), Refus
         }
         _ => return Err(unknown_subcommand(args)),
     }
+
     Ok(())
 }
 
@@ -80,6 +83,7 @@ fn write_entry(out: &mut ReplyWriter, (name, arity, access, keys): CommandEntry)
         KeySpec::Counted => ([0, 0, 0], true),
         KeySpec::OneAndCounted => ([1, 1, 1], true),
     };
+
     let access = access.map(|access| {
         if access == Access::Read {
             "readonly"
@@ -91,6 +95,7 @@ fn write_entry(out: &mut ReplyWriter, (name, arity, access, keys): CommandEntry)
         .into_iter()
         .chain(is_movable.then_some("movablekeys"))
         .collect();
+
     out.array(10);
     out.bulk(name);
     out.integer(arity.into());
@@ -101,6 +106,7 @@ fn write_entry(out: &mut ReplyWriter, (name, arity, access, keys): CommandEntry)
     for position in positions {
         out.integer(position);
     }
+
     // The ACL categories, tips, key specifications and subcommands.
     for _ in 0..4 {
         out.array(0);
@@ -131,6 +137,7 @@ pub(crate) fn config(
         ("save", ""),
         ("timeout", "0"),
     ];
+
     match (&*subcommand(args), &args[2..]) {
         ("get", patterns @ [_, ..]) => {
             let patterns = || {
@@ -142,6 +149,7 @@ pub(crate) fn config(
             settings
                 .retain(|(name, _)| patterns().any(|pattern| matches(&pattern, name.as_bytes())));
             out.map(settings.len());
+
             for text in settings.iter().flat_map(|(name, value)| [name, value]) {
                 out.bulk(text);
             }
@@ -159,6 +167,7 @@ pub(crate) fn config(
                     .iter()
                     .any(|(name, value)| pair == [name.as_bytes(), value.as_bytes()])
             };
+
             if let Some([name, _]) = pairs
                 .chunks(2)
                 .find(|pair| !is_encoding(pair[0]) && !is_unchanged(pair))
@@ -170,10 +179,12 @@ pub(crate) fn config(
                      raftline.table.quota.bytes"
                 ));
             }
+
             out.ok();
         }
         _ => return Err(unknown_subcommand(args)),
     }
+
     Ok(())
 }
 
@@ -189,6 +200,7 @@ pub(crate) async fn info(session: &Session, wanted: &[&[u8]]) -> String {
     let is_wanted = |name: &str| {
         wanted.is_empty() || [name, "all", "default", "everything"].into_iter().any(has)
     };
+
     let usage = if is_wanted("memory") || is_wanted("keyspace") {
         usage(session).await
     } else {
@@ -201,6 +213,7 @@ pub(crate) async fn info(session: &Session, wanted: &[&[u8]]) -> String {
         .monotonic()
         .since(listener.started)
         .as_secs();
+
     let Usage {
         keys,
         expiring_keys,
@@ -244,6 +257,7 @@ pub(crate) async fn info(session: &Session, wanted: &[&[u8]]) -> String {
             },
         ),
     ];
+
     let section = |(name, fields): &(&str, String)| {
         fields
             .split_whitespace()
@@ -252,6 +266,7 @@ pub(crate) async fn info(session: &Session, wanted: &[&[u8]]) -> String {
                 text
             })
     };
+
     sections
         .iter()
         .filter(|(name, _)| is_wanted(name))
@@ -270,6 +285,7 @@ async fn usage(session: &Session) -> Usage {
     let Some(table) = session.existing_table().filter(|_| may_describe) else {
         return Usage::default();
     };
+
     let nodes = if table.is_sharded {
         Some(session.listener.directory.nodes().await)
     } else {
@@ -280,6 +296,7 @@ async fn usage(session: &Session) -> Usage {
         .regions()
         .iter()
         .map(|region| table.partition(region.partition));
+
     let own = partitions.filter(|partition| {
         nodes
             .as_ref()
@@ -293,6 +310,7 @@ async fn usage(session: &Session) -> Usage {
         })
         .collect();
     let quota_bytes = quota_bytes(&table.topic.configs).saturating_mul(asked.len() as u64);
+
     join_all(asked).await.into_iter().flatten().fold(
         Usage {
             quota_bytes,

@@ -47,9 +47,11 @@ pub async fn serve(mut incoming: Incoming, broker: Arc<Broker>, policy: Listener
         started,
         connections,
     });
+
     // Until the metadata is current, clients wait in the socket's backlog.
     stop.run_until_cancelled(listener.broker.view.current())
         .await;
+
     let mut tasks = JoinSet::new();
     let mut last_id = 0;
     loop {
@@ -63,6 +65,7 @@ pub async fn serve(mut incoming: Incoming, broker: Arc<Broker>, policy: Listener
             () = stop.cancelled() => break,
         }
     }
+
     tasks.join_all().await;
 }
 

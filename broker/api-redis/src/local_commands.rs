@@ -58,12 +58,14 @@ impl Session {
         if !has_arity(arity, args.len()) {
             return Ok(Err(wrong_arity(name)));
         }
+
         if let (Err(refusal), false) = (
             self.check_login(),
             matches!(name, "auth" | "hello" | "quit" | "reset"),
         ) {
             return Ok(Err(refusal));
         }
+
         match name {
             "quit" => {
                 self.pipeline.push_reply("+OK\r\n");
@@ -84,16 +86,20 @@ impl Session {
                 ) {
                     self.flush().await?;
                 }
+
                 let mut out = ReplyWriter::new(self.pipeline.protocol);
                 if let Err(refusal) = self.answer(name, args, &mut out).await {
                     out.error(&refusal);
                 }
+
                 if self.transaction.is_open() {
                     return Ok(self.queue(&fixed_reply(&out.into_bytes()), Route::default(), None));
                 }
+
                 self.pipeline.push_reply(out.into_bytes());
             }
         }
+
         Ok(Ok(()))
     }
 
@@ -155,6 +161,7 @@ impl Session {
             ("cluster", _) => cluster::answer(self, args, out).await?,
             _ => return Err(wrong_arity(name)),
         }
+
         Ok(())
     }
 
@@ -174,6 +181,7 @@ impl Session {
                 let user = self.context.principal.trim_start_matches("User:");
                 let resp = 2 + u8::from(out.is_resp3());
                 let user = user.replace(char::is_whitespace, "_");
+
                 out.verbatim(&format!(
                     "id={} addr={address} name={name} db=0 user={user} resp={resp}\n",
                     self.id
@@ -181,6 +189,7 @@ impl Session {
             }
             _ => return Err(unknown_subcommand(args)),
         }
+
         Ok(())
     }
 }
@@ -203,12 +212,14 @@ pub(crate) fn unknown_subcommand(args: &[&[u8]]) -> Refusal {
         "FUNCTION" => "FLUSH",
         _ => "none",
     };
+
     if supported
         .split(", ")
         .any(|known| known.eq_ignore_ascii_case(&word))
     {
         return format!("ERR wrong number of arguments for '{command} {word}'");
     }
+
     format!(
         "ERR unknown subcommand '{word}'. Raftline supports only these {command} subcommands: {supported}"
     )

@@ -19,22 +19,26 @@ impl Session {
             [user, password] => (user, password),
             _ => return Err("ERR syntax error".into()),
         };
+
         if !self.identity.policy.sasl {
             return Err("ERR AUTH <password> called without any password configured for the default user. \
                  This listener does not use passwords, so connect without one. To require passwords, start \
                  the broker with --redis sasl+tls://HOST:PORT"
                 .into());
         }
+
         let [user, password] =
             [user, password].map(|text| String::from_utf8_lossy(text).into_owned());
         let evidence = Ok(Evidence::Password {
             user,
             password: Secret::new(password),
         });
+
         let request = RequestContext {
             api: "RedisAuth",
             ..self.identity.client.clone()
         };
+
         let has_plain = self
             .listener
             .broker
@@ -58,6 +62,7 @@ impl Session {
                 }
                 LoginError::Unavailable => format!("TRYAGAIN {error}"),
             })?;
+
         let context = Arc::make_mut(&mut self.context);
         context.principal = Arc::clone(&login.principal);
         context.expires = login.expires;
@@ -77,6 +82,7 @@ impl Session {
                 return Err("ERR Protocol version is not an integer or out of range".into());
             }
         };
+
         let mut options = arguments.get(1..).unwrap_or_default();
         let mut name = None;
         while let [option, rest @ ..] = options {
@@ -97,21 +103,25 @@ impl Session {
                 }
             };
         }
+
         self.check_login()?;
         name.map(|name| self.set_name(name)).transpose()?;
         self.pipeline.protocol = protocol;
+
         let mut out = ReplyWriter::new(protocol);
         let mode = self.mode();
         out.map(7);
         for text in ["server", "redis", "version", REDIS_VERSION, "proto"].iter() {
             out.bulk(text);
         }
+
         out.integer(2 + i64::from(protocol == Protocol::Resp3));
         out.bulk("id");
         out.integer(self.id.cast_signed());
         for text in ["mode", mode, "role", "master", "modules"].iter() {
             out.bulk(text);
         }
+
         out.array(0);
         Ok(out)
     }

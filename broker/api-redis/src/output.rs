@@ -34,6 +34,7 @@ pub(crate) fn output(
         }
         timeout(WRITE_TIMEOUT, socket.shutdown()).await?
     };
+
     (
         ReplyQueue {
             sender,

@@ -79,6 +79,7 @@ impl Session {
         let Some(name) = args.first() else {
             return Ok(());
         };
+
         let handled = if let Some(command) = commands::find(name) {
             self.handle_data(command, encoded, args).await
         } else if let Some(command) = local_commands::find(name) {
@@ -92,10 +93,12 @@ impl Session {
         } else {
             Err(unknown_command(args))
         };
+
         if let Err(refusal) = handled {
             self.transaction.note_error();
             self.pipeline.push_error(&refusal);
         }
+
         if self.pipeline.len() >= PIPELINE_STEPS_MAX {
             self.flush().await
         } else {
@@ -120,6 +123,7 @@ impl Session {
         if !command.accepts(args.len()) {
             return Err(wrong_arity(command.name));
         }
+
         self.authorize(command.access_for(args)).await?;
         let table = self.table.as_ref().ok_or(
             "ERR internal error: the command was not executed. Please report it with `raftline debug \
@@ -133,6 +137,7 @@ impl Session {
                     .into(),
             );
         }
+
         self.batch.concerns_all_keys |= route.concerns_all_keys && table.is_sharded;
         if let Some(slot) = route
             .slot
@@ -143,6 +148,7 @@ impl Session {
                 .check(&self.listener, table, slot)
                 .await?;
         }
+
         Ok(route)
     }
 
@@ -153,10 +159,12 @@ impl Session {
             self.require(Operation::Read)?;
             self.batch.may_read = true;
         }
+
         if access != Access::Read && !self.batch.may_write {
             self.require(Operation::Write)?;
             self.batch.may_write = true;
         }
+
         if !self.batch.has_table {
             let tables = &self.listener.broker.tables;
             let name = self.listener.table_name();
@@ -166,9 +174,11 @@ impl Session {
                     Box::pin(tables.create_if_missing(name, TableKind::Redis, None)).await;
                 found = created.and_then(|()| tables.redis_table(name, None));
             }
+
             self.table = Some(found.map_err(|error| cannot_open(name, error))?);
             self.batch.has_table = true;
         }
+
         Ok(())
     }
 
@@ -183,6 +193,7 @@ impl Session {
             work,
             ..RequestContext::clone(&self.context)
         };
+
         let table = self.listener.table_name();
         let allowed =
             self.listener
@@ -234,6 +245,7 @@ impl Session {
         let listener = Arc::clone(&self.listener);
         let broker = &listener.broker;
         let mut admitted = None;
+
         if self.pipeline.bytes() > 0 {
             let context = Arc::make_mut(&mut self.context);
             (context.api, context.work) = if batch.may_write { WRITE } else { READ };
@@ -247,11 +259,13 @@ impl Session {
                     ))
                     .await;
             }
+
             admitted = broker
                 .admission
                 .admit_after_throttle(&mut self.context)
                 .await
                 .ok();
+
             if admitted.is_none() {
                 self.pipeline.fail(
                     "NOPERM the application that embeds this broker denied the command, so changing ACLs will \
@@ -259,6 +273,7 @@ impl Session {
                 );
             }
         }
+
         // As in Redis Cluster, a command such as `SCAN` covers the slots of the node that receives it.
         let nodes = if batch.concerns_all_keys {
             Some(Box::pin(listener.directory.nodes()).await)
@@ -270,6 +285,7 @@ impl Session {
                 .as_ref()
                 .is_none_or(|nodes| nodes.is_own(broker, partition))
         };
+
         let mut last = None;
         let mut has_failed = false;
         loop {
@@ -282,6 +298,7 @@ impl Session {
                     replies.extend_from_slice(&reply)
                 }
             }
+
             if !replies.is_empty() {
                 let bytes = if admitted.is_some() { replies.len() } else { 0 };
                 broker
@@ -292,15 +309,19 @@ impl Session {
                             .charge(&self.context, QuotaKind::Fetch, bytes),
                     )
                     .await;
+
                 self.output.send(replies).await?;
             }
+
             let Some(table) = self.table.as_mut().filter(|_| !self.pipeline.is_empty()) else {
                 break;
             };
+
             let advancing =
                 std::pin::pin!(broker.tables.advance(table, &mut self.pipeline, &scope));
             broker.admission.metered(&self.context, advancing).await;
         }
+
         admitted
             .filter(|_| has_failed)
             .inspect(|admitted| admitted.count_error());

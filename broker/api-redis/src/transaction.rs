@@ -83,10 +83,12 @@ impl Session {
         if !queued.has_error {
             queued.encoded.extend_from_slice(encoded);
         }
+
         match queued.route.join(route) {
             Some(joined) => queued.route = joined,
             None => queued.crosses_slots = true,
         }
+
         queued.access = queued
             .access
             .into_iter()
@@ -107,14 +109,17 @@ impl Session {
             watched_route,
             ..
         } = std::mem::take(&mut self.transaction);
+
         if queued.has_error {
             return Err("EXECABORT Transaction discarded because of previous errors.".into());
         }
+
         let route = queued
             .route
             .join(watched_route)
             .filter(|_| !queued.crosses_slots)
             .ok_or(CROSS_SLOT)?;
+
         // The permissions may have changed since the commands were queued.
         self.authorize(queued.access.unwrap_or(Access::Read))
             .await?;
@@ -126,6 +131,7 @@ impl Session {
                 TRANSACTION_END,
             ],
         );
+
         Ok(())
     }
 
@@ -139,9 +145,11 @@ impl Session {
                 .push_error("ERR WATCH inside MULTI is not allowed");
             return Ok(Ok(()));
         }
+
         let bytes = encoded.len() + args.len() * WATCH_OVERHEAD_BYTES;
         let route = self.route(&WATCH, args).await.and_then(|route| {
             self.check_size(bytes)?;
+
             // Only the leader knows the stamps.
             Ok(self
                 .transaction
@@ -152,6 +160,7 @@ impl Session {
                 })
                 .ok_or(CROSS_SLOT)?)
         });
+
         let route = match route {
             Ok(route) => route,
             Err(refusal) => return Ok(Err(refusal)),
@@ -163,6 +172,7 @@ impl Session {
         };
         self.pipeline
             .push_reply(if stamps.is_empty() { reply } else { OK.into() });
+
         // After a failed `WATCH`, the keys get empty stamps, so a client that has pipelined its `EXEC` is still safe.
         let stamps = stamps.into_iter().map(|it| {
             if let RedisReply::Bytes(stamp) = it {
@@ -171,6 +181,7 @@ impl Session {
                 Vec::new()
             }
         });
+
         let state = &mut self.transaction;
         state.watched.extend(
             args[1..]

@@ -50,10 +50,12 @@ impl LogLimit {
             state.begun = Some(now);
             state.logged = 0;
         }
+
         if state.logged == self.lines {
             state.suppressed += 1;
             return None;
         }
+
         state.logged += 1;
         Some(std::mem::take(&mut state.suppressed))
     }

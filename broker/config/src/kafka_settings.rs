@@ -42,6 +42,7 @@ impl Reader<'_> {
                 i64::try_from(super::size(text)?).ok()
             }
         };
+
         Ok(TopicConfigDefaults {
             retention_ms: self.optional(
                 "default-retention-ms",
@@ -116,12 +117,14 @@ impl Reader<'_> {
             filters_topics: acls == AclMode::Enforce,
             ..GroupsConfig::default()
         };
+
         if groups.consumer_session_timeout < groups.consumer_heartbeat_interval * 2 {
             let least = groups.consumer_heartbeat_interval.as_millis() * 2;
             let expected =
                 format!("at least {least}, which is twice --group-consumer-heartbeat-interval-ms");
             return Err(self.invalid("group-consumer-session-timeout-ms", &expected));
         }
+
         if groups.session_timeout_max < groups.session_timeout_min {
             let expected = format!(
                 "at least {}, which is the value of --group-min-session-timeout-ms",
@@ -129,6 +132,7 @@ impl Reader<'_> {
             );
             return Err(self.invalid("group-max-session-timeout-ms", &expected));
         }
+
         Ok(groups)
     }
 }

@@ -73,6 +73,7 @@ pub fn unknown_variables(names: impl IntoIterator<Item = String>) -> Vec<(String
         .chain(OTHER_VARIABLES.map(str::to_owned))
         .collect();
     let unknown = |name: &String| name.starts_with(PREFIX) && !known.contains(name);
+
     let with_nearest = |name: String| {
         let own_part = |name: &str| name.trim_start_matches(PREFIX).to_owned();
         let best = nearest(
@@ -81,6 +82,7 @@ pub fn unknown_variables(names: impl IntoIterator<Item = String>) -> Vec<(String
         );
         (name, best.map(|best| format!("{PREFIX}{best}")))
     };
+
     names
         .into_iter()
         .filter(unknown)

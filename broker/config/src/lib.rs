@@ -235,6 +235,7 @@ fn parse_with(
             refused: resolve(&values, cores).err(),
         });
     }
+
     let config = Box::new(resolve(&values, cores)?);
     Ok(if matches.get_flag("check") {
         Invocation::Check(config)
@@ -258,6 +259,7 @@ pub fn unknown_variable_warnings() -> Vec<String> {
             "the environment sets {name}, which is not a known setting and is ignored: unset it"
         ),
     };
+
     keys::unknown_variables(names)
         .into_iter()
         .map(line)
@@ -281,12 +283,14 @@ fn resolve(values: &Values, cores: usize) -> Result<Config, ConfigError> {
     } else {
         CopyPolicy::Refused
     };
+
     let node = NodeId(reader.number("node-id", 1, u64::from(u32::MAX))?);
     let name_rule = "1 to 255 letters, digits, dots, underscores or dashes";
     let cluster_name = reader.required("cluster", name_rule, |text| {
         let legal = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-');
         ((1..=255).contains(&text.len()) && text.chars().all(legal)).then(|| text.to_owned())
     })?;
+
     let data_dir = reader.required("data-dir", "a path", |text| {
         (!text.is_empty()).then(|| PathBuf::from(text))
     })?;
@@ -296,19 +300,23 @@ fn resolve(values: &Values, cores: usize) -> Result<Config, ConfigError> {
     };
     let grpc = reader.grpc(node, &peers)?;
     let advertise_grpc = reader.advertise_grpc(&grpc)?;
+
     if advertise_grpc.is_none() {
         reader.check_own_peer(node, peers.as_ref(), &grpc)?;
     }
+
     let kafka = reader.kafka()?;
     let http = reader.listener("http")?.map(|(_, address)| address);
     let tables = reader.tables()?;
     reader.check_ports_differ(&grpc, &kafka, http.as_deref(), &tables)?;
+
     let advertise_http = reader.advertise_http(http.as_deref())?;
     let peers = match peers {
         Some(peers) => peers,
         None if !join.is_empty() => BTreeMap::new(),
         None => BTreeMap::from([(node, advertise_grpc.clone().unwrap_or_else(|| grpc.clone()))]),
     };
+
     let default_shards = u64::try_from(if cores <= 2 { 1 } else { cores }).unwrap_or(1);
     let replication_max = u64::try_from(REPLICAS_MAX.min(VOTERS_MAX)).unwrap_or(1);
     let security = reader.security(&kafka, &tables, peers.len() > 1 || !join.is_empty())?;
@@ -474,6 +482,7 @@ impl Reader<'_> {
             drain: self.duration("drain-timeout-ms", 0, 600_000)?,
             broker_session: self.duration("broker-session-timeout-ms", 100, 600_000)?,
         };
+
         if timings.heartbeat_timeout < timings.heartbeat_interval * 3 {
             let least = timings.heartbeat_interval.as_millis() * 3;
             return Err(self.invalid(
@@ -481,12 +490,14 @@ impl Reader<'_> {
                 &format!("at least {least}, which is three times --alive-interval-ms"),
             ));
         }
+
         if timings.election_timeout_max < timings.election_timeout_min * 3 / 2 {
             let least = timings.election_timeout_min.as_millis() * 3 / 2;
             let expected =
                 format!("at least {least}, which is 1.5 times --election-timeout-min-ms");
             return Err(self.invalid("election-timeout-max-ms", &expected));
         }
+
         Ok(timings)
     }
 
@@ -495,6 +506,7 @@ impl Reader<'_> {
         let Some(value) = self.values.get("peer") else {
             return Ok(None);
         };
+
         let mut peers = BTreeMap::new();
         for text in &value.texts {
             let (id, address) = peer(text)
@@ -507,6 +519,7 @@ impl Reader<'_> {
                 ));
             }
         }
+
         if peers.len() > VOTERS_MAX {
             return Err(self.invalid(
                 "peer",
@@ -515,6 +528,7 @@ impl Reader<'_> {
                 ),
             ));
         }
+
         Ok(Some(peers))
     }
 
@@ -523,6 +537,7 @@ impl Reader<'_> {
         let Some(value) = self.values.get("join") else {
             return Ok(Vec::new());
         };
+
         if self.values.get("peer").is_some() {
             return Err(self.invalid(
                 "join",
@@ -530,6 +545,7 @@ impl Reader<'_> {
                  lists the initial brokers of a new cluster",
             ));
         }
+
         let address = |text: &String| host_port(text).filter(|address| !address.ends_with(":0"));
         let addresses: Option<Vec<String>> = value.texts.iter().map(address).collect();
         addresses.ok_or_else(|| {
@@ -569,6 +585,7 @@ impl Reader<'_> {
         let Some(own) = peers.and_then(|peers| peers.get(&node)) else {
             return Ok(());
         };
+
         match (own.rsplit_once(':'), grpc.rsplit_once(':')) {
             (Some((host, port)), Some((bound, listening)))
                 if host == bound && port != listening && listening != "0" =>

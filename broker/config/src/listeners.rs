@@ -42,6 +42,7 @@ impl Reader<'_> {
                 );
                 return Err(self.unusable("kafka", &why));
             }
+
             if listeners
                 .iter()
                 .any(|other| other.bind == bind && !is_any_port(&bind))
@@ -50,6 +51,7 @@ impl Reader<'_> {
                     format!("two listeners have the address {bind}. Give each a different address");
                 return Err(self.unusable("kafka", &why));
             }
+
             listeners.push(KafkaListener {
                 name,
                 bind,
@@ -57,9 +59,11 @@ impl Reader<'_> {
                 security,
             });
         }
+
         if listeners.len() > KAFKA_LISTENERS_MAX {
             return Err(self.invalid("kafka", &format!("at most {KAFKA_LISTENERS_MAX} listeners")));
         }
+
         self.advertise_kafka(&mut listeners)?;
         if let Some(wild) = listeners
             .iter()
@@ -72,6 +76,7 @@ impl Reader<'_> {
             );
             return Err(self.invalid("kafka", &expected));
         }
+
         Ok(listeners)
     }
 
@@ -90,6 +95,7 @@ impl Reader<'_> {
             .filter(|(_, it)| !it.is_implied)
             .map(|(key, it)| (key, &*it.bind));
         let kafka = kafka.iter().map(|it| ("kafka", &*it.bind));
+
         for (key, address) in kafka.chain(http.map(|it| ("http", it))).chain(tables) {
             if let Some((other, at)) = taken
                 .iter()
@@ -100,13 +106,16 @@ impl Reader<'_> {
                     &format!("an unused port, but the {other} listener already uses {at}"),
                 ));
             }
+
             taken.push((key, address));
         }
+
         Ok(())
     }
 
     fn advertise_kafka(&self, listeners: &mut [KafkaListener]) -> Result<(), ConfigError> {
         const KEY: &str = "advertise-kafka";
+
         let mut told = BTreeMap::new();
         for ListenerAddress { name, address, .. } in self.named(KEY)? {
             if is_wildcard(&address) || is_any_port(&address) {
@@ -116,6 +125,7 @@ impl Reader<'_> {
                         The wildcard host (such as 0.0.0.0) and port 0 cannot be advertised",
                 ));
             }
+
             let name = match (name, &*listeners) {
                 (Some(name), _) => name,
                 (None, [only]) => only.name.clone(),
@@ -132,6 +142,7 @@ impl Reader<'_> {
                     ));
                 }
             };
+
             if told.insert(name.clone(), address).is_some() {
                 return Err(self.invalid(
                     KEY,
@@ -139,9 +150,11 @@ impl Reader<'_> {
                 ));
             }
         }
+
         for listener in &mut *listeners {
             listener.advertise = told.remove(&listener.name);
         }
+
         match told.into_keys().next() {
             None => Ok(()),
             Some(unknown) => {
@@ -159,6 +172,7 @@ impl Reader<'_> {
                         )
                     }
                 };
+
                 Err(self.invalid(KEY, &expected))
             }
         }
@@ -193,6 +207,7 @@ fn named(text: &str) -> Result<ListenerAddress, String> {
             "a listener's name of 1 to 64 letters, digits, dots, underscores or dashes".to_owned(),
         );
     }
+
     let name = name.map(str::to_ascii_uppercase);
     if let Some(taken @ ("GRPC" | "HTTP" | "BROKERS" | "ETCD-V3" | "REDIS-RESP")) = name.as_deref()
     {
@@ -201,6 +216,7 @@ fn named(text: &str) -> Result<ListenerAddress, String> {
              protocol"
         ));
     }
+
     let (security, address) = match rest.split_once("://") {
         // As in Kafka, a name such as SASL_SSL selects the protocol. The operator relies on that protection.
         None => (
@@ -216,12 +232,14 @@ fn named(text: &str) -> Result<ListenerAddress, String> {
                      {scheme}={address}"
                 )
             };
+
             (
                 ListenerSecurity::of_scheme(scheme).ok_or_else(expected)?,
                 address,
             )
         }
     };
+
     let address = host_port(address).ok_or(
         "[NAME=][SCHEME://]HOST:PORT, such as 127.0.0.1:9092 or OUTSIDE=sasl+tls://10.0.0.1:9093",
     )?;

@@ -28,6 +28,7 @@ pub fn filter(text: &str) -> Option<Targets> {
     let clear = parts
         .iter()
         .all(|part| is_level(part) || part.contains(['=', ':', '_']));
+
     // Rejoin the trimmed parts, because the library treats a space as part of a module name.
     parts
         .join(",")
@@ -69,6 +70,7 @@ pub fn start(config: &Config) {
         // The library would report a failed write to stderr, and panic when that fails too.
         .log_internal_errors(false)
         .with_target(false);
+
     let lines = match config.log_format {
         LogFormat::Text => lines
             .with_ansi(io::IsTerminal::is_terminal(&io::stderr()))
@@ -78,6 +80,7 @@ pub fn start(config: &Config) {
     let subscriber = Registry::default().with(lines);
     #[cfg(feature = "otlp")]
     let subscriber = subscriber.with(otlp::layer(config));
+
     if subscriber.with(filter).try_init().is_ok() {
         // A reload fails only after the subscriber is dropped, and the global one never is.
         level::install(&config.log_level, move |filter| {

@@ -50,6 +50,7 @@ impl Security {
             .map(TokenKeys::load)
             .transpose()?
             .map(Arc::new);
+
         Ok(Self {
             certificates: certificates.transpose()?.map(Arc::new),
             token_keys,
@@ -83,6 +84,7 @@ impl Security {
             .certificates
             .iter()
             .flat_map(|certificates| certificates.warnings(now));
+
         certificates
             .chain(
                 self.token_keys

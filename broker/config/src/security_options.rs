@@ -38,6 +38,7 @@ impl Reader<'_> {
             "redis" => 6379,
             _ => 9192,
         };
+
         self.optional(
             key,
             &format!("HOST:PORT, such as 127.0.0.1:{port}, or SCHEME://HOST:PORT where SCHEME is {SCHEMES}"),
@@ -62,6 +63,7 @@ impl Reader<'_> {
             .chain([grpc, http])
             .chain(tables.listeners().map(|(_, it)| it.security))
             .collect();
+
         let peers = self.choice(
             "peer-tls",
             [
@@ -70,10 +72,12 @@ impl Reader<'_> {
                 ("required", PeerTls::Required),
             ],
         )?;
+
         let peers = peers
             .or((grpc.needs_tls() && self.values.get("tls-ca").is_some())
                 .then_some(PeerTls::Required))
             .unwrap_or_default();
+
         let acls = self
             .choice(
                 "acls",
@@ -84,6 +88,7 @@ impl Reader<'_> {
                 ],
             )?
             .unwrap_or_default();
+
         let tells_users_apart = acls != AclMode::Off
             || listeners
                 .iter()
@@ -123,18 +128,21 @@ impl Reader<'_> {
             },
             insecure_listen: self.switch("insecure-listen")?.unwrap_or_default(),
         };
+
         if has_peers && peers != PeerTls::Required && !config.accepts_uncertified_peers() {
             let key = if acls == AclMode::Enforce {
                 "acls"
             } else {
                 "grpc"
             };
+
             return Err(self.unusable(
                 key,
                 "it also needs `--peer-tls required`. Otherwise anyone could bypass authentication by \
                  posing as a broker",
             ));
         }
+
         Ok(config)
     }
 
@@ -158,18 +166,21 @@ impl Reader<'_> {
             };
             return server.map_or(Ok(None), unused);
         }
+
         let server = server.ok_or(ConfigError::Needed {
             key: "tls-cert",
             by: "TLS (`raftline cert dev` creates certificates for testing)",
         })?;
         let authorities = self.path("tls-ca")?;
         let client_authorities = self.path("tls-client-ca")?.or_else(|| authorities.clone());
+
         if peers != PeerTls::Plaintext && authorities.is_none() {
             return Err(ConfigError::Needed {
                 key: "tls-ca",
                 by: "peer-tls",
             });
         }
+
         if client_authorities.is_none()
             && listeners
                 .iter()
@@ -180,6 +191,7 @@ impl Reader<'_> {
                 by: "a listener that uses mutual TLS (mtls)",
             });
         }
+
         let peer = self
             .key_pair("peer-tls-cert", "peer-tls-key")?
             .unwrap_or_else(|| server.clone());
@@ -220,6 +232,7 @@ impl Reader<'_> {
                 .map(|name| Mechanism::named(name.trim()).filter(is_possible))
                 .collect()
         })?;
+
         Ok(named.unwrap_or_else(|| Mechanism::ALL.into_iter().filter(is_possible).collect()))
     }
 
@@ -229,6 +242,7 @@ impl Reader<'_> {
         let Some(jwks) = self.optional("oauth-jwks", expected, jwks_source)? else {
             return Ok(None);
         };
+
         // Without both the issuer and the audience, a token for another service would be accepted.
         let needed = |key| {
             self.text(key)?.ok_or(ConfigError::Needed {
@@ -246,6 +260,7 @@ impl Reader<'_> {
             clock_skew: self.duration("oauth-clock-skew-ms", 0, 3_600_000)?,
             user_claim: needed("oauth-user-claim")?,
         };
+
         Ok(Some(OAuthConfig {
             jwks,
             jwks_authorities: self.path("oauth-jwks-ca")?,
@@ -268,6 +283,7 @@ impl Reader<'_> {
                     .collect()
             },
         );
+
         Ok(named?.unwrap_or_default())
     }
 
@@ -285,6 +301,7 @@ impl Reader<'_> {
                 .then_some(name)
                 .zip(ranged(number, 1, u32::MAX.into()))
         };
+
         let expected = "a positive number, or LISTENER=NUMBER where LISTENER is GRPC, HTTP, ETCD-V3, REDIS-RESP or \
              the name of a --kafka listener";
         self.texts(key)
@@ -341,6 +358,7 @@ fn jwks_source(text: &str) -> Option<String> {
     if !text.contains("://") {
         return Some(text.to_owned());
     }
+
     let url: hyper::Uri = text.parse().ok()?;
     url.authority()
         .filter(|server| !server.as_str().contains('@'))?;

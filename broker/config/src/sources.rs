@@ -104,6 +104,7 @@ impl Values {
             };
             text.push_str(&format!("{:<width$} {value:<40} {origin}\n", key.name));
         }
+
         text
     }
 }
@@ -135,11 +136,13 @@ pub fn command(name: &'static str) -> Command {
             "Validate the configuration and certificates, then exit; the exit code is 0 if they are \
                  valid",
         ));
+
     for key in KEYS {
         let mut help = key.help.to_owned();
         if let (Some(default), Arity::One) = (key.default, key.arity) {
             help.push_str(&format!(" [default: {default}]"));
         }
+
         let arg = Arg::new(key.name).long(key.name).help(help);
         command = command.arg(match key.arity {
             Arity::Switch => arg.action(ArgAction::SetTrue),
@@ -147,6 +150,7 @@ pub fn command(name: &'static str) -> Command {
             Arity::Many => arg.value_name(key.value).action(ArgAction::Append),
         });
     }
+
     command
 }
 
@@ -160,6 +164,7 @@ pub fn gather(
     let home = environment("HOME").map(PathBuf::from);
     let file = matches.get_one::<String>("config").map(PathBuf::from);
     let file = file.or_else(|| environment("RAFTLINE_CONFIG").map(PathBuf::from));
+
     if let Some(file) = file {
         let file = file
             .to_str()
@@ -167,6 +172,7 @@ pub fn gather(
             .unwrap_or(file);
         read_file(&file, &mut values)?;
     }
+
     for key in KEYS {
         if let Some(value) = from_environment(key, environment)? {
             values.0.insert(key.name, value);
@@ -178,6 +184,7 @@ pub fn gather(
             expand_paths(key, value, home.as_deref())?;
         }
     }
+
     let dev = values
         .get("dev")
         .is_some_and(|value| value.texts == ["true"]);
@@ -186,6 +193,7 @@ pub fn gather(
             Some(default) if dev => (Some(default), Origin::Dev),
             _ => (key.default, Origin::Default),
         };
+
         if let Some(default) = default {
             let value = || Value {
                 texts: vec![default.to_owned()],
@@ -194,6 +202,7 @@ pub fn gather(
             values.0.entry(key.name).or_insert_with(value);
         }
     }
+
     derived::derive(&mut values)?;
     Ok(values)
 }
@@ -204,6 +213,7 @@ fn expand_paths(key: &Key, value: &mut Value, home: Option<&Path>) -> Result<(),
     if !["DIR", "FILE", "FILE|URL"].contains(&key.value) {
         return Ok(());
     }
+
     for text in &mut value.texts {
         let expanded =
             files::expand_home(text.trim(), home).map_err(|expected| ConfigError::Invalid {
@@ -214,6 +224,7 @@ fn expand_paths(key: &Key, value: &mut Value, home: Option<&Path>) -> Result<(),
             })?;
         *text = expanded.display().to_string();
     }
+
     Ok(())
 }
 
@@ -221,10 +232,12 @@ fn from_flags(key: &Key, matches: &ArgMatches) -> Option<Value> {
     if matches.value_source(key.name) != Some(ValueSource::CommandLine) {
         return None;
     }
+
     let texts = match key.arity {
         Arity::Switch => vec![matches.get_flag(key.name).to_string()],
         Arity::One | Arity::Many => matches.get_many::<String>(key.name)?.cloned().collect(),
     };
+
     Some(Value {
         texts,
         origin: Origin::Flag,
@@ -239,6 +252,7 @@ fn from_environment(
     let Some(text) = environment(&variable) else {
         return Ok(None);
     };
+
     let origin = Origin::Environment(variable);
     let Ok(text) = text.into_string() else {
         return Err(ConfigError::Invalid {
@@ -248,6 +262,7 @@ fn from_environment(
             expected: "plain text".to_owned(),
         });
     };
+
     let texts = match key.arity {
         Arity::Switch | Arity::One => vec![text],
         Arity::Many => text.split(',').map(|part| part.trim().to_owned()).collect(),
@@ -261,6 +276,7 @@ fn read_file(path: &Path, values: &mut Values) -> Result<(), ConfigError> {
         reason,
     };
     let text = files::read_text(path).map_err(|error| unreadable(error.reason))?;
+
     // No TOML document starts with a brace.
     let is_json = path
         .extension()
@@ -277,11 +293,13 @@ fn read_file(path: &Path, values: &mut Values) -> Result<(), ConfigError> {
         }),
     };
     let has_unknown_key = |table: &toml::Table| table.keys().any(|name| Key::find(name).is_none());
+
     if table.as_ref().map_or(true, has_unknown_key)
         && let Some(explanation) = kafka_properties::explain(&text)
     {
         return Err(unreadable(explanation));
     }
+
     for (name, value) in table.map_err(unreadable)? {
         let Some(key) = Key::find(&name) else {
             return Err(ConfigError::UnknownKey {
@@ -290,6 +308,7 @@ fn read_file(path: &Path, values: &mut Values) -> Result<(), ConfigError> {
                 path: path.to_owned(),
             });
         };
+
         let origin = Origin::File(path.to_owned());
         let texts = file_texts(key, &value).ok_or_else(|| ConfigError::Invalid {
             key: key.name,
@@ -301,8 +320,10 @@ fn read_file(path: &Path, values: &mut Values) -> Result<(), ConfigError> {
                 Arity::Many => format!("a list of strings of the form {}", key.value),
             },
         })?;
+
         values.0.insert(key.name, Value { texts, origin });
     }
+
     Ok(())
 }
 
@@ -316,6 +337,7 @@ fn file_texts(key: &Key, value: &toml::Value) -> Option<Vec<String>> {
         | toml::Value::Array(_)
         | toml::Value::Table(_) => None,
     };
+
     match (key.arity, value) {
         (Arity::Many, toml::Value::Array(items)) => items.iter().map(scalar).collect(),
         _ => Some(vec![scalar(value)?]),
@@ -330,11 +352,13 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join(name);
         std::fs::write(&path, bytes).unwrap();
+
         let matches = command("raftlined").get_matches_from([
             "raftlined",
             "--config",
             path.to_str().unwrap(),
         ]);
+
         gather(&matches, &|name| {
             (name == "HOME").then(|| "/home/ann".into())
         })
@@ -347,6 +371,7 @@ mod tests {
             .encode_utf16()
             .flat_map(u16::to_le_bytes)
             .collect();
+
         for (name, bytes) in [
             (
                 "raftline.json",
@@ -372,6 +397,7 @@ mod tests {
             b"data-dir = '~/raftline'\ntls-ca = '~/ca.pem'\nrack = '~'",
         )
         .unwrap();
+
         for (key, expected) in [
             ("data-dir", "/home/ann/raftline"),
             ("tls-ca", "/home/ann/ca.pem"),

@@ -52,8 +52,10 @@ impl Reader<'_> {
                     self.unusable(key, "an internal topic has that name. Choose another name")
                 );
             }
+
             Ok(name)
         };
+
         let config = TablesConfig {
             etcd_table: table("etcd-table")?,
             etcd: self.table_listener("etcd", "advertise-etcd", "broker1.example:2379")?,
@@ -71,6 +73,7 @@ impl Reader<'_> {
                  stored in separate topics",
             ));
         }
+
         Ok(config)
     }
 
@@ -87,10 +90,12 @@ impl Reader<'_> {
             );
             return advertise.map_or(Ok(None), |_| Err(self.invalid(advertise_key, &expected)));
         };
+
         if key == "redis" && advertise.is_none() && is_wildcard(&bind) {
             let expected = "--advertise-redis HOST:PORT as well, because clients cannot be redirected to a wildcard address";
             return Err(self.invalid(key, expected));
         }
+
         let is_default = |key| {
             self.values
                 .get(key)
@@ -104,6 +109,7 @@ impl Reader<'_> {
                 is_implied: false,
             }));
         }
+
         // A listener that --dev adds must not bypass the gRPC listener's TLS and logins, so it inherits them. It takes
         // its default port only if the gRPC listener uses its default port too.
         let (security, _) = self.listener("grpc")?.unwrap_or_default();
@@ -112,6 +118,7 @@ impl Reader<'_> {
         } else {
             "127.0.0.1:0".to_owned()
         };
+
         Ok(Some(TableListener {
             bind,
             advertise,

@@ -45,12 +45,14 @@ impl Template {
             Part::Id(_) | Part::Rack => true,
             Part::Hostname => false,
         };
+
         let ids = pattern
             .0
             .iter()
             .filter(|part| matches!(part, Part::Id(_)))
             .count();
         let racks = pattern.0.iter().filter(|part| **part == Part::Rack).count();
+
         ((1..=255).contains(&text.len())
             && pattern.0.iter().all(is_legal)
             && ids <= 1
@@ -101,6 +103,7 @@ fn placeholder(text: &str) -> Option<(Part, &str)> {
             Part::Id(offset.parse::<i32>().ok()?.into())
         }
     };
+
     Some((part, rest))
 }
 
@@ -108,6 +111,7 @@ fn capture(parts: &[Part], name: &str) -> Option<Placeholders> {
     let Some((part, later)) = parts.split_first() else {
         return name.is_empty().then(Placeholders::default);
     };
+
     let mut splits = (1..=name.len()).filter_map(|length| name.split_at_checked(length));
     match part {
         Part::Literal(letter) => capture(
@@ -179,6 +183,7 @@ mod tests {
                 .map(|found| (found.id.unwrap().0, found.rack.as_deref()));
             assert_eq!(found, expected, "{pattern} on {name}");
         }
+
         for pattern in ["", "{id}{id}", "{hostname}", "a-{ID}", "a b"] {
             assert_eq!(Template::parse_host_pattern(pattern), None, "{pattern}");
         }

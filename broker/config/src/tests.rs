@@ -69,6 +69,7 @@ fn two_listeners_cannot_have_one_port() {
         let error = check(flag).unwrap_err().to_string();
         assert!(error.contains(told), "{flag}: {error}");
     }
+
     for flag in [
         "--http=127.0.0.2:9192",
         "--http=[::1]:9192",
@@ -87,6 +88,7 @@ fn a_flag_wins_over_environment_over_file_over_default() {
         ("RAFTLINE_RESEND_MS", "400"),
         ("RAFTLINE_CONFIG", path),
     ];
+
     let args = [BASE, &["--workers", "7"]].concat();
     let config = config(&args, &environment);
     assert_eq!(config.workers, 7);
@@ -127,6 +129,7 @@ fn print_config_shows_every_origin() {
     ];
     let (text, refused) = listing(&args, &[("RAFTLINE_RESEND_MS", "400")]);
     assert_eq!(refused, None);
+
     let origin = |key: &str| {
         let line = text
             .lines()
@@ -161,6 +164,7 @@ fn peers_come_from_flags_environment_and_lists() {
         config(BASE, &[("RAFTLINE_PEER", "1=a:1, 2=b:2")]).peers,
         wanted
     );
+
     let file = file("peer = [\"1=a:1\", \"2=b:2\"]\n");
     let args = [BASE, &["--config", file.path().to_str().unwrap()]].concat();
     let config = config(&args, &[]);
@@ -185,6 +189,7 @@ fn one_file_configures_initial_and_later_brokers() {
     };
     let initial = on("k-1.east");
     let later = on("k-3.west.example.com");
+
     assert_eq!(
         (initial.node, initial.rack.as_deref()),
         (NodeId(2), Some("east"))
@@ -213,6 +218,7 @@ fn an_explicit_id_wins_over_a_file_over_the_host_name() {
         "--rack-file",
         rack.path().to_str().unwrap(),
     ];
+
     for (args, node, rack) in [
         (by_name.to_vec(), 5, "r"),
         ([&by_name[..], &files].concat(), 7, "zone a"),
@@ -228,6 +234,7 @@ fn an_explicit_id_wins_over_a_file_over_the_host_name() {
             (NodeId(node), Some(rack))
         );
     }
+
     let wrong = file("seven");
     let path = wrong.path().to_str().unwrap();
     let message = error(&["--dev", "--node-id-file", path], &[]);
@@ -302,10 +309,12 @@ fn errors_name_key_value_origin_and_expected_values() {
             "at least 450, which is 1.5 times --election-timeout-min-ms",
         ),
     ];
+
     for (args, expected) in cases {
         let found = error(&[BASE, args].concat(), &[]);
         assert!(found.contains(expected), "{args:?}: {found}");
     }
+
     let found = error(BASE, &[("RAFTLINE_WORKERS", "many")]);
     assert!(
         found.contains("(from environment RAFTLINE_WORKERS)"),
@@ -329,6 +338,7 @@ fn unknown_variables_are_reported_with_a_suggestion() {
         .iter()
         .map(|(name, nearest)| (name.as_str(), nearest.as_deref()))
         .collect();
+
     assert_eq!(
         unknown,
         [
@@ -349,6 +359,7 @@ fn an_invalid_log_level_is_rejected() {
             "{found}"
         );
     }
+
     for text in [
         "warn",
         "raftline_broker=debug,info",
@@ -372,6 +383,7 @@ fn kafka_listeners_have_names_and_addresses() {
         advertise: advertise.map(str::to_owned),
         security: <_>::default(),
     };
+
     let kafka = |args: &[&str]| config(&[BASE, args].concat(), &[]).kafka;
     assert_eq!(kafka(&[]), []);
     assert_eq!(
@@ -391,6 +403,7 @@ fn kafka_listeners_have_names_and_addresses() {
             Some("a.example:9092")
         )]
     );
+
     let both = [
         listener("INSIDE", "10.0.0.1:9092", None),
         listener("OUTSIDE", "0.0.0.0:19092", Some("a:1")),
@@ -402,6 +415,7 @@ fn kafka_listeners_have_names_and_addresses() {
         "Outside=a:1",
     ];
     assert_eq!(kafka(&args), both);
+
     let environment = [
         (
             "RAFTLINE_KAFKA",
@@ -410,6 +424,7 @@ fn kafka_listeners_have_names_and_addresses() {
         ("RAFTLINE_ADVERTISE_KAFKA", "OUTSIDE=a:1"),
     ];
     assert_eq!(config(BASE, &environment).kafka, both);
+
     let file = file(
         "kafka = [\"INSIDE=10.0.0.1:9092\", \"OUTSIDE=0.0.0.0:19092\"]\nadvertise-kafka = \"OUTSIDE=a:1\"\n",
     );
@@ -460,6 +475,7 @@ fn kafka_listener_errors_describe_the_expected_values() {
         ),
         (&["--advertise-kafka", "a:1"], "--kafka to be set too"),
     ];
+
     for (args, expected) in cases {
         let found = error(&[BASE, args].concat(), &[]);
         assert!(found.contains(expected), "{args:?}: {found}");
@@ -475,6 +491,7 @@ fn invalid_cluster_names_and_node_ids_are_rejected() {
         );
         assert!(found.contains("`cluster`"), "{found}");
     }
+
     let found = error(
         &["--node-id", "0", "--cluster", "c", "--data-dir", "d"],
         &[],
@@ -500,10 +517,13 @@ fn invalid_config_files_are_rejected() {
         found.contains("`node_id`") && found.contains(path) && found.contains("`node-id`"),
         "{found}"
     );
+
     let found = error(&["--config", "/nowhere/raftline.toml"], &[]);
     assert!(found.contains("/nowhere/raftline.toml"), "{found}");
+
     let broken = file("node-id = = 1\n");
     assert!(error(&["--config", broken.path().to_str().unwrap()], &[]).contains("line 1"));
+
     let table = file("[grpc]\nhost = 1\n");
     assert!(error(&["--config", table.path().to_str().unwrap()], &[]).contains("`grpc`"));
 }
@@ -519,6 +539,7 @@ fn sizes_have_binary_suffixes() {
     for (text, expected) in cases {
         assert_eq!(size(text), expected, "{text}");
     }
+
     for text in ["", "MiB", "-1", "1.5MiB", "99999999999TiB"] {
         assert_eq!(size(text), None, "{text}");
     }

@@ -16,6 +16,7 @@ pub fn millis(text: &str) -> Option<u64> {
         total = Some(scaled(number, unit_millis(unit)?)?.checked_add(total.unwrap_or(0))?);
         rest = tail.trim_start();
     }
+
     total
 }
 
@@ -34,6 +35,7 @@ pub(crate) fn size(text: &str) -> Option<u64> {
         "tb" => 1_000_000_000_000,
         _ => return None,
     };
+
     digits.parse::<u64>().ok()?.checked_mul(unit)
 }
 
@@ -49,6 +51,7 @@ pub(crate) fn option_number<T: TryFrom<u64>>(
         Some("bytes") => size(text),
         _ => None,
     };
+
     text.parse()
         .ok()
         .or_else(with_unit)
@@ -62,6 +65,7 @@ fn unit_millis(unit: &str) -> Option<u64> {
     if unit == "M" {
         return None;
     }
+
     Some(match unit.to_ascii_lowercase().as_str() {
         "ms" | "millisecond" | "milliseconds" => 1,
         "s" | "sec" | "secs" | "second" | "seconds" => 1_000,
@@ -81,6 +85,7 @@ fn scaled(number: &str, factor: u64) -> Option<u64> {
         .ok()?
         .checked_mul(factor.into())?;
     let divisor = 10_u128.checked_pow(fraction.len().try_into().ok()?)?;
+
     product
         .is_multiple_of(divisor)
         .then(|| product / divisor)?
@@ -102,6 +107,7 @@ mod tests {
         ] {
             assert_eq!(millis(text), Some(expected), "{text}");
         }
+
         for text in [
             "",
             "7",

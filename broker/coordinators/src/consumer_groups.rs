@@ -156,9 +156,11 @@ impl Groups {
             }
             return Ok(());
         }
+
         for record in codec::earlier::decode(key, value).map_err(unknown)? {
             self.store.apply(&record);
         }
+
         if value.is_some() {
             self.legacy_keys.insert(key.to_vec());
         } else {
@@ -188,10 +190,12 @@ impl Groups {
             log: &mut lead.log,
             outputs,
         };
+
         let topics = self.topics.as_ref();
         let groups = &mut lead.groups;
         let expressions = &mut lead.expressions;
         let markers = &mut lead.markers;
+
         Some(LeaderContext {
             store: &self.store,
             topics,
@@ -262,6 +266,7 @@ impl Machine for Groups {
         if !lead.log.applied(record) {
             return;
         }
+
         while let Some(after) = lead.log.take_ready() {
             match after {
                 CommitAction::Respond {
@@ -284,6 +289,7 @@ impl Machine for Groups {
                     if let Some(group) = lead.groups.classic(&group) {
                         group.complete_sync(generation, turn);
                     }
+
                     lead.groups.rearm(&group);
                 }
             }
@@ -323,12 +329,15 @@ impl Machine for Groups {
                 gone.insert(name);
             }
         }
+
         if !is_news {
             return;
         }
+
         if let Some(lead) = &mut self.lead {
             lead.expressions.forget_matches();
         }
+
         if let Some(mut leading) = self.leader_context(now, outputs) {
             let change = if gone.is_empty() {
                 TopicsChange::Added
@@ -347,6 +356,7 @@ impl Machine for Groups {
         let Some(mut lead) = self.lead.take() else {
             return;
         };
+
         let withheld = lead
             .log
             .take_all()
@@ -355,6 +365,7 @@ impl Machine for Groups {
                 CommitAction::Respond { request, .. } => Some(request),
                 CommitAction::Synced { .. } => None,
             });
+
         for request in withheld.chain(lead.groups.take_waiting()) {
             outputs.push(GroupOutput::Respond {
                 request,
@@ -377,6 +388,7 @@ impl Machine for Groups {
             });
             return;
         };
+
         let checked = validation::check(&request, &self.config).and_then(|()| {
             let full = lead.log.withheld() >= limits::COMMIT_WAITERS_MAX;
             if full {
@@ -392,6 +404,7 @@ impl Machine for Groups {
             });
             return;
         }
+
         if let Some(leading) = self.leader_context(now, outputs) {
             leading.handle(id, request);
         }
@@ -404,6 +417,7 @@ impl Machine for Groups {
     /// Handles commit timeouts, session and rebalance timeouts, and offset expiry.
     fn tick(&mut self, now: Now, expiry: Expiry, outputs: &mut Vec<GroupOutput>) {
         let Some(lead) = &mut self.lead else { return };
+
         while let Some(after) = lead.log.take_overdue(now.monotonic) {
             match after {
                 CommitAction::Respond { request, .. } => {
@@ -420,14 +434,17 @@ impl Machine for Groups {
                     if let Some(group) = lead.groups.classic(&group) {
                         group.sync_failed(generation, turn);
                     }
+
                     lead.groups.rearm(&group);
                 }
             }
         }
+
         let cleans_up = lead.cleanup_at <= now.monotonic;
         let Some(mut leading) = self.leader_context(now, outputs) else {
             return;
         };
+
         leading.tick_groups();
         if cleans_up {
             let more = expiry == Expiry::Allowed && leading.expire();

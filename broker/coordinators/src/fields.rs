@@ -115,6 +115,7 @@ pub(crate) fn tagged_fields<'a>(
             field.finish()?;
         }
     }
+
     Ok(())
 }
 
@@ -161,11 +162,13 @@ fn counted(reader: &Reader<'_>, found: i32, max: usize, item_bytes_min: usize) -
         }
         .into());
     }
+
     let needed = count.saturating_mul(item_bytes_min) as u64;
     let available = reader.remaining() as u64;
     if needed > available {
         return Err(CursorError::Truncated { needed, available }.into());
     }
+
     Ok(count)
 }
 

@@ -88,6 +88,7 @@ impl Transactions {
         else {
             return;
         };
+
         act(&mut Coordinator {
             now,
             config,

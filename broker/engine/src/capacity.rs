@@ -93,6 +93,7 @@ impl Connections {
         let Some(descriptors) = descriptors.and_then(|all| usize::try_from(all).ok()) else {
             return wanted;
         };
+
         // No single API may use the last eighth of the descriptors.
         let available = descriptors - descriptors / 8;
         let total = wanted.grpc + wanted.kafka + wanted.http;
@@ -104,6 +105,7 @@ impl Connections {
                  listener that needs them (--max-connections LISTENER=N)"
             );
         }
+
         let cap = |count: usize| count.min(available.max(CONNECTIONS_MIN));
         Self {
             grpc: cap(wanted.grpc),
@@ -127,12 +129,14 @@ impl Connections {
             } else {
                 spare
             };
+
             if limited == 0 {
                 default
             } else {
                 default.max(limited + unlimited)
             }
         };
+
         Self {
             grpc: raise(
                 self.grpc,
@@ -153,6 +157,7 @@ impl Connections {
                 .unwrap_or(usize::MAX)
                 .clamp(CONNECTIONS_MIN, limits::CONNECTIONS_MAX)
         };
+
         Self {
             grpc: part(5),
             kafka: part(3),
@@ -168,6 +173,7 @@ fn capacity_for(descriptors: Option<u64>, maps: Option<u64>, disk_bytes: u64) ->
             Bound::Descriptors(all),
         )
     };
+
     let of_maps = |all: u64| (all.saturating_sub(RESERVED_MAPS), Bound::Maps(all));
     let bounds = [
         descriptors.map(of_descriptors),
@@ -179,6 +185,7 @@ fn capacity_for(descriptors: Option<u64>, maps: Option<u64>, disk_bytes: u64) ->
         .flatten()
         .min_by_key(|(replicas, _)| *replicas);
     let (replicas, bound) = least.unwrap_or((u64::MAX, Bound::Disk(disk_bytes)));
+
     Capacity {
         replicas: u32::try_from(replicas.max(1)).unwrap_or(u32::MAX),
         bound,
@@ -219,6 +226,7 @@ mod tests {
             capacity_for(Some(65_536), Some(65_530), 1 << 40).replicas,
             57_344
         );
+
         let found = capacity_for(Some(1 << 20), Some(65_530), 1 << 40);
         assert_eq!(
             found,
@@ -227,6 +235,7 @@ mod tests {
                 bound: Bound::Maps(65_530)
             }
         );
+
         let found = capacity_for(None, None, 64 << 20);
         assert_eq!(
             found,

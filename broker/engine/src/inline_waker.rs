@@ -28,10 +28,12 @@ pub async fn poll_inline<F: Future<Output: Send> + Send + 'static>(future: F) ->
         runtime: Handle::current(),
     }));
     let own = Waker::from(Arc::clone(&eager.0));
+
     std::future::poll_fn(|context| {
         eager.0.task.lock().clone_from(context.waker());
         let mut stage = eager.0.stage.lock();
         stage.poll(&own);
+
         match std::mem::replace(&mut *stage, Stage::Gone) {
             Stage::Done(output) => Poll::Ready(output),
             other => {
@@ -77,6 +79,7 @@ impl<F: Future<Output: Send> + Send + 'static> Wake for InlineWaker<F> {
                 return;
             }
         }
+
         let task = self.task.lock().clone();
         task.wake();
     }
@@ -108,6 +111,7 @@ mod tests {
             }
             7
         }));
+
         let elsewhere = |work: &(dyn Fn() + Sync)| {
             thread::scope(|scope| {
                 thread::Builder::new()
@@ -119,6 +123,7 @@ mod tests {
         };
         elsewhere(&|| ask.send(()).unwrap());
         assert_eq!(told.recv().await, Some(thread::current().id()));
+
         let other = elsewhere(&|| with_inline_polling(|| ask.send(()).unwrap()));
         assert_eq!(told.recv().await, Some(other));
         with_inline_polling(|| drop(ask));

@@ -140,6 +140,7 @@ impl Engine {
             sync_threads,
             ..
         } = options;
+
         let EngineOptions {
             promised,
             copies,
@@ -150,6 +151,7 @@ impl Engine {
         } = options;
         shard_dirs::check_promised(&disk, &data_dir, &promised, copies)?;
         shard_dirs::check(&disk, &data_dir, configs.len())?;
+
         let reserve_bytes = match reserve_bytes {
             Some(reserve_bytes) => reserve_bytes,
             None => default_reserve(&data_dir).map_err(EngineError::DiskSize)?,
@@ -163,6 +165,7 @@ impl Engine {
             capacity.bound,
             capacity.bound.advice()
         );
+
         let (senders, receivers): (Vec<_>, Vec<_>) = configs
             .iter()
             .map(|_| inbox::inbox(InboxBounds::default()))
@@ -171,6 +174,7 @@ impl Engine {
         let view = Arc::new(NodeView::default());
         let (pulse, pulse_inbox) = heartbeat::channel();
         let busy = Arc::new(ShardActivity::new(configs.len()));
+
         let pool = {
             let shards = shards.clone();
             let done = move |shard, round, result| {
@@ -178,6 +182,7 @@ impl Engine {
             };
             Arc::new(SyncPool::start(sync_threads, Arc::new(done))?)
         };
+
         let openers = {
             let shards = shards.clone();
             let open = move |(shard, job): (usize, OpenJob<RealDisk>)| {
@@ -185,6 +190,7 @@ impl Engine {
             };
             Arc::new(ThreadPool::start("open", limits::OPEN_THREADS, open)?)
         };
+
         let readers = {
             let shards = shards.clone();
             let read = move |(shard, job): (usize, ReadJob<RealDisk>)| {
@@ -200,8 +206,10 @@ impl Engine {
                 shards.notify(shard, Completion::Read(Box::new(done), cold));
                 raftline_common::allocator::trim_thread_arena();
             };
+
             Arc::new(ThreadPool::start("read", limits::READ_THREADS, read)?)
         };
+
         let filer = {
             let shards = shards.clone();
             let work_on = move |(shard, work): (usize, FileWork<RealDisk>)| {
@@ -209,6 +217,7 @@ impl Engine {
             };
             Arc::new(ThreadPool::start("files", limits::FILE_THREADS, work_on)?)
         };
+
         let freer = FileReclaimer {
             disk: disk.clone(),
             data_dir: data_dir.clone(),
@@ -217,6 +226,7 @@ impl Engine {
             view: Arc::clone(&view),
         };
         let (trash, freer) = freer.spawn()?;
+
         let compactor = {
             let shards = shards.clone();
             let compact = move |(shard, job): (usize, CompactionJob<RealDisk>)| {
@@ -228,6 +238,7 @@ impl Engine {
                 compact,
             )?)
         };
+
         let preallocator = {
             let shards = shards.clone();
             let pulse = pulse.clone();
@@ -273,7 +284,9 @@ impl Engine {
                                 tracing::warn!(%error, "failed to reserve disk space for the next start, so \
                                 the broker may be unable to restart if the disk fills up: check the disk");
                             }
+
                             pulse.send(HeartbeatEvent::Full(space != DiskSpace::Enough));
+
                             // Node-level broadcasts are never rejected: see `Shards::submit`.
                             let _ = shards.submit(Event::DiskSpace(space));
                         }
@@ -281,6 +294,7 @@ impl Engine {
                 },
             )?
         };
+
         let scrubber = {
             let shards = shards.clone();
             let count = configs.len() as u64;
@@ -299,12 +313,14 @@ impl Engine {
                 },
             )?
         };
+
         let (drained_sender, drained) = mpsc::unbounded_channel();
         let own = configs.first().map_or(NodeId(0), |config| config.node);
         if let Some(doubt) = clock_doubt {
             // The shards must know this before their first decision. The heartbeat thread repeats it later.
             clock.sync_to_system(doubt.ahead.unwrap_or(0));
             view.set_clock_doubt(Some(doubt));
+
             let condition = Condition {
                 clock_off: true,
                 ..Condition::default()
@@ -314,6 +330,7 @@ impl Engine {
                 change: LivenessChange::Condition(condition),
             });
         }
+
         let pulse_thread = HeartbeatThread {
             own,
             logged_condition: Condition::default(),
@@ -329,6 +346,7 @@ impl Engine {
         let pulse_thread = pulse_thread.spawn()?;
         let disk_probe = DiskProbe::start(&data_dir, Arc::clone(&busy), clock, Arc::clone(&view))?;
         let mut threads = Vec::with_capacity(configs.len());
+
         // The budget is one file per possible replica. Logs with many readers borrow the unused share.
         let files_open =
             usize::try_from(capacity.replicas).unwrap_or(usize::MAX) / configs.len().max(1);
@@ -337,6 +355,7 @@ impl Engine {
             log_bytes_max: limits::LOG_TAIL_BYTES_MAX,
             direct_bytes_min: limits::DIRECT_BYTES_MIN,
         };
+
         let mut generations = Vec::with_capacity(configs.len());
         let mut found = 0;
         for (number, (config, inbox)) in configs.into_iter().zip(receivers).enumerate() {
@@ -349,6 +368,7 @@ impl Engine {
             generations.push(executor.state_generation());
             found += executor.recorded();
             recorded.raise(executor.recorded());
+
             let links = ShardLinks {
                 shard: number,
                 shards: shards.clone(),
@@ -364,6 +384,7 @@ impl Engine {
                 busy: Arc::clone(&busy),
                 recorded: recorded.clone(),
             };
+
             threads.push(ShardThread::spawn(
                 config,
                 clock,
@@ -373,6 +394,7 @@ impl Engine {
                 peers(number),
             )?);
         }
+
         Ok(Self {
             shards,
             view,
@@ -459,6 +481,7 @@ impl Engine {
         for shard in 0..self.shards.count() {
             self.shards.notify(shard, Completion::Stop);
         }
+
         let mut result = Ok(());
         for thread in self.threads {
             // A shard thread that panics aborts the process.
@@ -466,7 +489,9 @@ impl Engine {
                 result = Err(error);
             }
         }
+
         self.heartbeat.send(HeartbeatEvent::Stop);
+
         // A thread that panics aborts the process.
         let _ = self.heartbeat_thread.join();
         let _ = self.reclaimer.join();
@@ -477,6 +502,7 @@ impl Engine {
         if let Some(readers) = Arc::into_inner(self.readers) {
             readers.stop(Queued::Drop);
         }
+
         if let Some(filer) = Arc::into_inner(self.file_workers) {
             filer.stop(Queued::Drop);
         }
@@ -486,6 +512,7 @@ impl Engine {
         if let Some(pool) = Arc::into_inner(self.pool) {
             pool.stop();
         }
+
         result
     }
 }

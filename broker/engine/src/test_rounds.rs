@@ -21,6 +21,7 @@ pub fn rounds(disk: &SimDisk, shard: usize, groups: u64) -> SyncRound<SimDisk> {
     let data_dir = Path::new("/data");
     let shard = u32::try_from(shard).unwrap();
     disk.create_dir_all(data_dir).unwrap();
+
     let mut executor = Executor::new(disk.clone(), data_dir, shard, Incarnation(1)).unwrap();
     let mut catcher = RoundCatcher(None);
     let mut turn = |mut effects| {
@@ -29,6 +30,7 @@ pub fn rounds(disk: &SimDisk, shard: usize, groups: u64) -> SyncRound<SimDisk> {
         executor.end_turn(Now::default(), &mut catcher, &mut answers);
         answers
     };
+
     let groups = (0..groups).map(|group| GroupId(1000 * u64::from(shard) + group));
     for group in groups.clone() {
         let config = LogConfig {
@@ -40,6 +42,7 @@ pub fn rounds(disk: &SimDisk, shard: usize, groups: u64) -> SyncRound<SimDisk> {
             [Event::Opened { .. }]
         ));
     }
+
     turn(groups.map(first_append).collect());
     catcher.0.expect("the appends started a round")
 }
@@ -49,6 +52,7 @@ fn first_append(group: GroupId) -> Effect<Payload> {
     builder
         .push(Timestamp(0), None, Some(&[b'v'; 100]), &[])
         .unwrap();
+
     let batch = builder.build();
     let body = EntryBody::Data(batch::validate(&batch).unwrap());
     let entry = EntryInfo::new(group, EntryId::new(Term(1), Index(1)), Offset(0), body);

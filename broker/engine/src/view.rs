@@ -210,6 +210,7 @@ impl NodeView {
         };
         let known =
             async { while self.alive().iter().any(lacks) && changes.changed().await.is_ok() {} };
+
         if tokio::time::timeout(wait, known).await.is_err() {
             let late: Vec<NodeId> = self.alive().into_iter().filter(lacks).collect();
             tracing::info!(
@@ -266,6 +267,7 @@ impl NodeView {
                 .map(|partition| partition.group)
                 .collect()
         };
+
         let mut changes = self.changes();
         let waits = || {
             let leaderships = self.leaderships.read();
@@ -278,6 +280,7 @@ impl NodeView {
                 .any(|group| leaderships.awaits_first_leader(group))
         };
         let led = async { while waits() && changes.changed().await.is_ok() {} };
+
         if tokio::time::timeout(FIRST_LEADER_WAIT, led).await.is_err() {
             let mut leaderships = self.leaderships.write();
             for group in topics.iter().flat_map(|topic| groups(topic)) {
@@ -304,12 +307,14 @@ impl NodeView {
         if !leaderships.record_announcement(group, news, from) {
             return false;
         }
+
         // Forget deleted groups once they make up most of the map.
         let image = self.image();
         if leaderships.heard_count() > 2 * image.topics.partition_count() + ANNOUNCED_KEPT_MIN {
             let partitions = image.topics.iter().flat_map(|topic| &topic.partitions);
             leaderships.retain_heard(&partitions.map(|partition| partition.group).collect());
         }
+
         true
     }
 
@@ -363,6 +368,7 @@ impl NodeView {
         let Some(leaders) = self.leader_changes.due(now) else {
             return;
         };
+
         let image = self.image();
         let mut names = HashMap::from([(GroupId::COORDINATOR, unnamed(GroupId::COORDINATOR))]);
         for topic in image.topics.iter() {
@@ -372,6 +378,7 @@ impl NodeView {
                 }
             }
         }
+
         tracing::info!(
             "leaders changed: {}",
             leader_change_log::line(&leaders, &names)
@@ -422,6 +429,7 @@ impl NodeView {
             alarms.repaired_tail = Some(group);
             return;
         }
+
         alarms.count += 1;
         alarms.last.push_back((group, alarm.to_string()));
         if alarms.last.len() > ALARMS_KEPT {
@@ -509,6 +517,7 @@ impl NodeView {
                 self.leaderships.write().forget_node(gone.node);
             }
         }
+
         self.changed();
     }
 
@@ -556,6 +565,7 @@ impl NodeView {
                 return;
             }
         };
+
         self.peers.write().insert(node, state);
         self.changed();
     }

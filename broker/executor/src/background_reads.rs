@@ -78,6 +78,7 @@ impl BackgroundReads {
             next_number,
             ..
         } = self;
+
         // Peers repeat these requests for as long as the disk hangs.
         let may_repeat = matches!(
             order,
@@ -90,6 +91,7 @@ impl BackgroundReads {
         {
             return false;
         }
+
         orders.insert((group, *next_number), order);
         queued.push_back((group, *next_number));
         *next_number += 1;
@@ -120,6 +122,7 @@ impl BackgroundRead {
                     .map(ReadResult::Entries),
             )
         };
+
         match *self {
             Self::Replicate(Replicate {
                 from,
@@ -194,6 +197,7 @@ impl<D: Disk> Executor<D> {
                 self.answer_order(key, None, outside, answers);
                 continue;
             };
+
             self.background_reads.running += 1;
             if let Some(job) = outside.read(ReadJob(JobKind::Deferred(key, read))) {
                 self.read_done(job.run(), outside, answers);
@@ -211,12 +215,14 @@ impl<D: Disk> Executor<D> {
         let Some(order) = self.background_reads.orders.remove(&key) else {
             return;
         };
+
         let (entries, bytes, reply) = match result {
             Some(ReadResult::Entries(entries)) => (Some(entries), None, None),
             Some(ReadResult::Chunk(bytes)) => (None, Some(bytes), None),
             Some(ReadResult::Reply(reply)) => (None, None, Some(reply)),
             None => (None, None, None),
         };
+
         match order {
             BackgroundRead::Replicate(replicate) => {
                 self.replicate_late(replicate, entries, outside, answers)

@@ -153,10 +153,12 @@ impl<D: Disk> Executor<D> {
             && let Some((group, rule, aborted)) = self.compactions.waiting.pop_front()
         {
             self.logs.write(group, &mut self.shortages);
+
             // The group may have been deleted or closed meanwhile.
             let Some(open) = self.logs.touch(group) else {
                 continue;
             };
+
             let memory_bytes_max = limits::COMPACTION_MEMORY_BYTES;
             let types::CompactionRule {
                 through,
@@ -167,6 +169,7 @@ impl<D: Disk> Executor<D> {
                 tombstones_before,
                 memory_bytes_max,
             };
+
             match open.log.compaction(storage_rule) {
                 Ok(None) => answers.push(Event::Compacted { group, rule }),
                 Ok(Some(compaction)) => {
@@ -181,6 +184,7 @@ impl<D: Disk> Executor<D> {
                         placing: false,
                         trim: None,
                     });
+
                     outside.compact(CompactionJob {
                         group,
                         compaction: compaction.with_aborted(aborted),
@@ -212,9 +216,11 @@ impl<D: Disk> Executor<D> {
         let Some(running) = running else {
             panic!("internal error: received the result of a compaction that was not running")
         };
+
         if self.rounds.has_failed() {
             return;
         }
+
         match result {
             Ok(made) => {
                 running.output = Some(made);
@@ -222,10 +228,12 @@ impl<D: Disk> Executor<D> {
             }
             Err(error) => {
                 self.compactions.running = None;
+
                 // The group may have been deleted or closed meanwhile.
                 if !self.logs.groups.contains_key(&group) {
                     return;
                 }
+
                 answers.push(Event::CompactionFailed { group });
                 match error {
                     CompactionError::Corrupt { ref file, .. } => {
@@ -262,11 +270,13 @@ impl<D: Disk> Executor<D> {
         let Some(mut made) = running.output.take() else {
             return;
         };
+
         let Some(open) = self.logs.touch(group) else {
             // The group was deleted or closed meanwhile.
             self.garbage.old_files.extend(made.into_files());
             return;
         };
+
         match open.log.next_install(&mut made) {
             Ok(Some(placement)) => {
                 running.output = Some(made);
@@ -315,11 +325,13 @@ impl<D: Disk> Executor<D> {
             running.placing = false;
             running.trim.take()
         });
+
         let taken = match self.logs.groups.get_mut(&group) {
             Some(open) => open.log.finish_install(placement, result),
             // The group was deleted or closed meanwhile, but a failed fsync is still fatal.
             None => result,
         };
+
         if let Err(error) = taken {
             let made = self
                 .compactions
@@ -331,6 +343,7 @@ impl<D: Disk> Executor<D> {
                 .extend(made.into_iter().flat_map(Compacted::into_files));
             self.placement_failed(group, &error, outside, answers);
         }
+
         if let Some(open) = self.logs.groups.get_mut(&group) {
             self.garbage.gather(&mut open.log);
         }

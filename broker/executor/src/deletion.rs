@@ -129,16 +129,19 @@ impl<D: Disk> Executor<D> {
         self.state.remove(group, followed);
         self.vote_recovery.groups.remove(&group);
         self.openings.forget_faults(group);
+
         if let Some(departure) = self.deletions.unfinished.get_mut(&group) {
             // The next replica is deleted before it was ever opened.
             departure.opens_again = None;
             return;
         }
+
         let is_being_opened = self.openings.cancel(group);
         let allocations = self.logs.close(group);
         self.logs.needing_segment.remove(&group);
         self.logs.dirty.remove(&group);
         self.shipments.forget(group);
+
         let jobs = allocations + self.repairs.forget(group) + usize::from(is_being_opened);
         self.deletions.unfinished.insert(
             group,
@@ -147,6 +150,7 @@ impl<D: Disk> Executor<D> {
                 ..DeletionProgress::default()
             },
         );
+
         self.deletions.unrecorded.push(group);
     }
 

@@ -101,6 +101,7 @@ impl PendingFetches {
         self.completed.clear();
         self.outdated
             .retain(|request| self.reads.contains_key(request));
+
         for event in events {
             if let Event::CompleteFetch { request, .. } = event {
                 self.completed.insert(*request);
@@ -128,6 +129,7 @@ impl<D: Disk> Executor<D> {
             ..
         } = read.fetch;
         read.force |= self.pending_fetches.completed.contains(&request);
+
         if outside
             .fetch_share(request)
             .is_some_and(|share| !share.has_room())
@@ -142,6 +144,7 @@ impl<D: Disk> Executor<D> {
                 answers,
             );
         }
+
         self.logs.write(group, &mut self.shortages);
         let bytes_max = self.bytes_max(&read);
         match self
@@ -180,6 +183,7 @@ impl<D: Disk> Executor<D> {
         let Some(read) = self.pending_fetches.reads.remove(&request) else {
             return;
         };
+
         let bytes_max = self.bytes_max(&read);
         // If the job returned nothing, the log reads again. The job has already cached the readable pages.
         let found = self.logs.touch_for_read(read.fetch.group).map(|open| {
@@ -191,10 +195,12 @@ impl<D: Disk> Executor<D> {
                 Ok,
             )
         });
+
         match found {
             Ok(found) => self.answer(&read, found, outside, answers),
             Err(why) => outside.reply(request, refusal(why)),
         }
+
         while self.pending_fetches.has_room()
             && let Some(next) = self.pending_fetches.queued.pop_front()
             && let Some(read) = self.pending_fetches.reads.remove(&next)
@@ -247,6 +253,7 @@ impl<D: Disk> Executor<D> {
             last_stable_offset,
             ..
         } = read;
+
         let FetchRequest {
             request,
             group,
@@ -257,6 +264,7 @@ impl<D: Disk> Executor<D> {
         if self.pending_fetches.outdated.remove(&request) {
             return outside.reply(request, refusal(FetchError::NotYet));
         }
+
         let found = match found {
             Ok(found) => found,
             Err(error) => {
@@ -273,6 +281,7 @@ impl<D: Disk> Executor<D> {
             });
             return;
         }
+
         let BatchesRead {
             batches,
             bytes,
@@ -281,6 +290,7 @@ impl<D: Disk> Executor<D> {
         if let Some(share) = outside.fetch_share(request) {
             share.spend(bytes);
         }
+
         let aborted = aborted_among(&batches, &read.aborted);
         let fetched = FetchedBatches {
             batches,
@@ -290,6 +300,7 @@ impl<D: Disk> Executor<D> {
             last_stable_offset,
         };
         outside.reply(request, OutReply::Fetched(fetched));
+
         if let Some(error) = failed {
             self.read_failed(group, &error, outside, answers);
         }
@@ -302,6 +313,7 @@ fn aborted_among(batches: &[Bytes], candidates: &[AbortedRange]) -> Vec<AbortedR
     if candidates.is_empty() {
         return Vec::new();
     }
+
     let candidates = AbortedSet::new(candidates);
     let mut found: Vec<AbortedRange> = batches
         .iter()

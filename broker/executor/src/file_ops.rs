@@ -72,10 +72,12 @@ impl<D: Disk> FileWork<D> {
             files,
         } = self;
         let journal = journal.map(JournalJob::run);
+
         if let Some(Err(error)) = footer.map(|footer| footer.run()) {
             tracing::debug!(%error, "failed to write the index of a closed segment, so the broker must scan \
                 the whole segment at its next start");
         }
+
         let stored = staging.into_iter().filter_map(StagingJob::run).collect();
         let placed = placement.map(|(group, placement)| {
             let result = placement.run();
@@ -85,6 +87,7 @@ impl<D: Disk> FileWork<D> {
                 result,
             }
         });
+
         let mut trash = Vec::new();
         let mut outcomes = Vec::new();
         let held = if groups.is_empty() {
@@ -102,6 +105,7 @@ impl<D: Disk> FileWork<D> {
             // If the parent directory is missing, there is nothing to delete, and the renames will find that.
             held => held.ok().flatten(),
         };
+
         for (group, from, to) in groups {
             let outcome = match disk.rename(&from, &to) {
                 Ok(()) => {
@@ -114,11 +118,13 @@ impl<D: Disk> FileWork<D> {
             };
             outcomes.push((group, outcome));
         }
+
         let synced = if trash.is_empty() {
             Ok(())
         } else {
             disk.sync_dir(&groups_dir)
         };
+
         drop(held);
         for (from, to) in files {
             match disk.rename(&from, &to) {
@@ -127,6 +133,7 @@ impl<D: Disk> FileWork<D> {
                 Err(_) => Trash::Named(from).free(&disk),
             }
         }
+
         FileWorkDone {
             stored,
             journal,
@@ -181,6 +188,7 @@ impl FileQueue {
             if job.is_some() {
                 return job;
             }
+
             self.footers_due.pop_first();
         }
     }
@@ -209,6 +217,7 @@ impl<D: Disk> Executor<D> {
                 None => self.file_queue.is_busy = true,
             }
         }
+
         for trash in self.garbage.take_trash() {
             if let Some(trash) = outside.free(trash) {
                 trash.free(&self.disk);
@@ -221,8 +230,10 @@ impl<D: Disk> Executor<D> {
         if self.file_queue.is_busy {
             return None;
         }
+
         let footer = self.file_queue.next_footer(&mut self.logs, &self.state);
         let repair = self.next_repair();
+
         // A compaction opens files by name, so its group's directory is renamed only after it returns.
         let now = self
             .deletions
@@ -233,9 +244,11 @@ impl<D: Disk> Executor<D> {
             || repair.is_some()
             || !(self.garbage.old_files.is_empty() && self.shipments.jobs.is_empty());
         let is_idle = now.is_empty() && !has_files;
+
         if is_idle && !self.compactions.has_placement() {
             return None;
         }
+
         let placement = self.compactions.take_placement();
         let groups = now.into_iter().map(|group| {
             let dir = self.group_dir(group);
@@ -255,6 +268,7 @@ impl<D: Disk> Executor<D> {
             staging: std::mem::take(&mut self.shipments.jobs),
         };
         let has_dirs = !work.groups.is_empty();
+
         (has_dirs || has_files || work.placement.is_some()).then_some(work)
     }
 
@@ -269,19 +283,23 @@ impl<D: Disk> Executor<D> {
         for stored in done.stored {
             self.chunk_stored(stored, outside);
         }
+
         if self.rounds.has_failed() {
             return;
         }
         if let Some(Err(error)) = done.journal.map(|done| self.journal.done(self.now, done)) {
             return self.rounds.fail(&error, outside);
         }
+
         if let Some(placed) = done.placed {
             self.file_queue.check_footers(placed.group);
             self.placed(placed, outside, answers);
         }
+
         if let Some(repaired) = done.repaired {
             self.repair_done(repaired, outside, answers);
         }
+
         for (group, outcome) in done.groups {
             match outcome {
                 Ok(()) => {
@@ -299,11 +317,13 @@ impl<D: Disk> Executor<D> {
                 }
             }
         }
+
         // This is as fatal as any failed fsync. The kernel may report the error only once, so the next fsync of this
         // directory would succeed without making a new group's name durable.
         if let Err(error) = done.synced {
             return self.rounds.fail(&error, outside);
         }
+
         self.garbage.renamed.extend(done.trash);
     }
 }

@@ -87,6 +87,7 @@ impl<D: Disk> OpenLogs<D> {
             logs.idle.active.iter().map(open).sum::<usize>()
         };
         let mut left = self.idle.files_max.saturating_sub(files(self)) / OPEN_FILES_MAX;
+
         // Nearly full counts as full, because each of the last few slots would cost another count over thousands of
         // logs.
         let few = self.idle.files_max / 32;
@@ -98,6 +99,7 @@ impl<D: Disk> OpenLogs<D> {
             }
             left = self.idle.files_max.saturating_sub(files(self)) / OPEN_FILES_MAX;
         }
+
         if left <= few {
             self.close_unused();
             self.idle.active_max = (self.idle.files_max / OPEN_FILES_MAX).max(1);
@@ -123,6 +125,7 @@ impl<D: Disk> OpenLogs<D> {
         if self.idle.is_crowded {
             self.close_unused();
         }
+
         // Each active log may have opened more files since the last count.
         if self.idle.active.len().saturating_mul(OPEN_FILES_MAX) > self.idle.files_max
             && self
@@ -133,15 +136,18 @@ impl<D: Disk> OpenLogs<D> {
             self.idle.counted = Some(now);
             self.count_files();
         }
+
         let Some(looked) = self.idle.checked_at else {
             if !self.idle.active.is_empty() || !self.idle.previously_active.is_empty() {
                 self.idle.checked_at = Some(now);
             }
             return;
         };
+
         if now < looked + limits::IDLE_LOG_INTERVAL {
             return;
         }
+
         self.close_unused();
         self.idle.is_crowded = false;
         self.idle.became_idle = self.idle.closed
@@ -164,12 +170,14 @@ impl<D: Disk> OpenLogs<D> {
                 None => {}
             }
         }
+
         self.idle.previously_active = std::mem::take(&mut self.idle.active);
         for group in &self.idle.previously_active {
             if let Some(open) = self.groups.get_mut(group) {
                 open.is_active = false;
             }
         }
+
         self.idle.is_crowded = !busy.is_empty();
         self.idle.previously_active.append(&mut busy);
     }

@@ -37,12 +37,14 @@ pub fn open_journal<D: Disk>(
         file: file.clone(),
         source,
     })?;
+
     let Replayed {
         records,
         was_damaged,
         is_torn,
         ..
     } = replayed;
+
     if was_damaged {
         tracing::warn!(file = %file.display(), records,
             "the write-ahead journal was damaged: check the disk. The broker recovered {records} writes \
@@ -51,6 +53,7 @@ pub fn open_journal<D: Disk>(
     } else if records > 0 || is_torn {
         tracing::info!(shard, records, is_torn, "journal replayed");
     }
+
     Ok((opened, replayed))
 }
 

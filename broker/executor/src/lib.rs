@@ -143,6 +143,7 @@ impl<D: Disk> Executor<D> {
                 file: groups_dir.clone(),
                 source,
             })?;
+
         Ok(Self {
             vote_recovery: VoteRecovery::of(&state),
             disk,
@@ -219,9 +220,11 @@ impl<D: Disk> Executor<D> {
         if let Some(error) = self.logs.lost_write.take() {
             self.rounds.fail(&error, outside);
         }
+
         if self.rounds.has_failed() {
             return;
         }
+
         self.now = now.monotonic;
         self.logs.write_all(&mut self.shortages);
         self.journal.tick(self.now);
@@ -231,10 +234,12 @@ impl<D: Disk> Executor<D> {
         self.retry_after_shortage(now.monotonic, outside, answers);
         self.replay_some(now.monotonic, outside, answers);
         self.begin_compaction(outside, answers);
+
         if self.rounds.is_idle() {
             self.start_file_work(outside, answers);
         }
         self.rounds.end_turn(now.monotonic);
+
         if self.rounds.is_idle()
             && let Some(round) =
                 self.begin_round(now.monotonic, self.rounds.lazy_due(now.monotonic), outside)
@@ -242,9 +247,11 @@ impl<D: Disk> Executor<D> {
             self.rounds.start();
             outside.start_sync(round);
         }
+
         if self.shortages.missing.descriptors {
             self.journal.end_lap();
         }
+
         if self.rounds.is_idle() {
             // No round was needed, so some deletions may have become ready.
             self.start_file_work(outside, answers);
@@ -267,13 +274,16 @@ impl<D: Disk> Executor<D> {
             self.rounds.fail(error, outside);
             return;
         }
+
         if self.deletions.absorb_allocation(group) {
             return;
         }
+
         if !allocation.can_wait() {
             self.space_wait.allocation_done(group, result.is_ok());
         }
         self.repairs.allocated(group);
+
         if let Some(open) = self.logs.groups.get_mut(&group) {
             open.allocations = open.allocations.saturating_sub(1);
             open.allocating &= allocation.is_awaited();
@@ -321,6 +331,7 @@ impl<D: Disk> Executor<D> {
         if self.rounds.has_failed() {
             return None;
         }
+
         let deadlines = [
             self.rounds.deadline(),
             self.logs.idle.deadline(),
@@ -368,12 +379,15 @@ impl<D: Disk> Executor<D> {
         if self.rounds.has_failed() {
             return Ok(());
         }
+
         assert!(
             self.rounds.is_idle(),
             "shutdown requires that no sync round is in flight"
         );
+
         self.compactions.cancel();
         self.logs.write_all(&mut self.shortages);
+
         // The second round persists the floors that the first round raised.
         for _ in 0..2 {
             let Some(round) = self.begin_round(Monotonic::ZERO, LazyWrites::Flush, outside) else {
@@ -384,7 +398,9 @@ impl<D: Disk> Executor<D> {
             self.sync_done(round, &result, outside, &mut Vec::new());
             result?;
         }
+
         self.empty_journal()?;
+
         // File work that is already running finishes on its own thread, or at the next start.
         if let Some(work) = self.next_file_work() {
             self.files_done(work.run(), outside, &mut Vec::new());
@@ -580,6 +596,7 @@ impl<D: Disk> Executor<D> {
         self.logs.close(group);
         self.logs.dirty.remove(&group);
         outside.group_failed(group, &reason);
+
         answers.push(Event::Failed {
             group,
             cause,

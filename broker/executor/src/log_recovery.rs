@@ -102,6 +102,7 @@ impl<D: Disk> Executor<D> {
         if self.refuses_voteless(group, outside, answers) {
             return;
         }
+
         self.openings.being_opened.insert(group, config);
         let job = OpenJob {
             disk: self.disk.clone(),
@@ -112,6 +113,7 @@ impl<D: Disk> Executor<D> {
             floor: self.state.get(group).floor,
             committed: self.state.get(group).commit_hint,
         };
+
         if let Some(job) = outside.open_log(job) {
             self.log_opened(job.run(), outside, answers);
         }
@@ -132,6 +134,7 @@ impl<D: Disk> Executor<D> {
         let Some(config) = self.openings.being_opened.remove(&group) else {
             return;
         };
+
         if !matches!(result, Err(OpenError::Io { .. })) && self.openings.unopened.remove(&group) {
             // The shard has closed the replica, and will open the log again for a new one. Remember a torn tail,
             // because only this attempt saw it.
@@ -139,11 +142,13 @@ impl<D: Disk> Executor<D> {
                 .torn
                 .extend(result.is_ok_and(|log| log.recovery().torn).then_some(group));
             outside.group_reopened(group);
+
             return answers.push(Event::Repaired {
                 group,
                 outcome: RepairOutcome::Done,
             });
         }
+
         match result {
             Ok(mut log) => {
                 log.configure(log_options(config));
@@ -152,6 +157,7 @@ impl<D: Disk> Executor<D> {
                 self.shipments
                     .staged
                     .extend(recovery.has_staged.then_some(group));
+
                 let partition = self.logs.name_of(group);
                 let last = log.last();
                 if recovery.bytes_cut > 0 {
@@ -166,17 +172,20 @@ impl<D: Disk> Executor<D> {
                          needed. `last` is the log's last entry, as TERM.INDEX",
                         recovery.bytes_settled);
                 }
+
                 tracing::debug!(
                     partition = self.logs.name_of(group),
                     ?recovery,
                     "log opened"
                 );
+
                 // All recovered entries are durable now, and may be acknowledged.
                 if log.durable_position() > self.state.get(group).floor {
                     self.state.note_floor(group, log.durable_position());
                     self.rounds.note_lazy();
                     self.write_floors();
                 }
+
                 let first = log.start().0.index.next();
                 self.logs.insert(group, log);
                 self.openings.replaying.push_back((group, first));
@@ -198,6 +207,7 @@ impl<D: Disk> Executor<D> {
                     self.openings.unopened.insert(group);
                     self.openings.retry_later(group, config);
                 }
+
                 if !is_retry {
                     self.fail(group, cause, error.to_string(), outside, answers);
                 }
@@ -261,6 +271,7 @@ impl<D: Disk> Executor<D> {
             entries: limits::REPLAY_ENTRIES_MAX,
             bytes: limits::REPLAY_BYTES_MAX,
         };
+
         while !budget.is_spent()
             && let Some((group, from)) = self.openings.replaying.pop_front()
         {
@@ -270,6 +281,7 @@ impl<D: Disk> Executor<D> {
             let Some(open) = self.logs.touch(group) else {
                 continue;
             };
+
             let last = open.log.last();
             let outline = open.log.take_summary(from);
             let outlined = outline
@@ -280,6 +292,7 @@ impl<D: Disk> Executor<D> {
                 .commit_hint
                 .min(last.index)
                 .max(outlined.unwrap_or_default());
+
             let chunk = match outline {
                 Some(outline) => outline
                     .iter()
@@ -287,6 +300,7 @@ impl<D: Disk> Executor<D> {
                     .collect(),
                 None => replay_chunk(&open.log, from, &mut budget),
             };
+
             match chunk {
                 Ok(entries) => {
                     let next = entries
@@ -299,10 +313,12 @@ impl<D: Disk> Executor<D> {
                             entries,
                         });
                     }
+
                     if next <= last.index {
                         self.openings.replaying.push_front((group, next));
                         continue;
                     }
+
                     let (previous, offset) = open.log.start();
                     let membership = open
                         .log
@@ -320,6 +336,7 @@ impl<D: Disk> Executor<D> {
                             continue;
                         }
                     };
+
                     let recovered = OpenedGroup {
                         hard_state: state.hard_state,
                         commit_hint,
@@ -329,6 +346,7 @@ impl<D: Disk> Executor<D> {
                         torn: open.log.recovery().torn || is_torn,
                         term_starts: open.log.term_starts(),
                     };
+
                     self.openings.torn.remove(&group);
                     answers.push(Event::Opened { group, recovered });
                 }
@@ -417,6 +435,7 @@ impl<D: Disk> OpenJob<D> {
             committed,
         } = self;
         let open = || Log::open(disk.clone(), &dir, group, options, floor);
+
         let mut result = open();
         if result.as_ref().is_err_and(may_be_stray_file)
             && let Ok(files) = quarantine_strays(&disk, &dir, group)
@@ -432,6 +451,7 @@ impl<D: Disk> OpenJob<D> {
                  they may be the only copy of another partition's records");
             result = open();
         }
+
         for _ in 0..MENDED_MAX {
             let Err(OpenError::Corrupt {
                 file, at, reason, ..
@@ -439,10 +459,12 @@ impl<D: Disk> OpenJob<D> {
             else {
                 break;
             };
+
             let error = format!("{} is damaged at byte {at}: {reason}", file.display());
             let Ok(Some(mended)) = repair_with_snapshot(&disk, &dir, group, committed) else {
                 break;
             };
+
             tracing::warn!(
                 partition = names(group), %group, error, dropped = mended.to_string(),
                 "dropped a corrupt part of the log. Nothing is lost, because the rest of the log holds the \
@@ -450,6 +472,7 @@ impl<D: Disk> OpenJob<D> {
             );
             result = open();
         }
+
         if let Ok(log) = &mut result {
             log.prepare();
         }
@@ -522,9 +545,11 @@ fn replay_chunk<D: Disk>(
             ),
         })?;
         entries.push(budget.decode(header, &payload)?);
+
         if budget.is_spent() || log.next_summary() == Some(header.id.index.next()) {
             break;
         }
     }
+
     Ok(entries)
 }

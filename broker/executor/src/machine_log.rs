@@ -93,6 +93,7 @@ pub fn event(question: LogRequest, group: GroupId, now: Now) -> Result<EventBuil
                     u64::MAX
                 };
                 let batch_bytes = u32::try_from(found).unwrap_or(u32::MAX);
+
                 ProduceError::TooLarge {
                     batch_bytes,
                     bytes_max: BATCH_BYTES_MAX,
@@ -103,6 +104,7 @@ pub fn event(question: LogRequest, group: GroupId, now: Now) -> Result<EventBuil
             let in_term = Some(term);
             let precondition = Precondition::None;
             let durability = Durability::Quorum;
+
             Box::new(move |request| {
                 let produce = ProduceRequest {
                     request,
@@ -113,6 +115,7 @@ pub fn event(question: LogRequest, group: GroupId, now: Now) -> Result<EventBuil
                     durability,
                     deadline,
                 };
+
                 Event::Produce {
                     produce,
                     payload: Payload::Batch(bytes),
@@ -131,6 +134,7 @@ pub fn marker_event(write: MarkerWrite, group: GroupId, now: Now) -> EventBuilde
     } else {
         Precondition::None
     };
+
     let durability = Durability::Quorum;
     let deadline = now.monotonic + CALL_TIMEOUT;
     Box::new(move |request| {
@@ -143,6 +147,7 @@ pub fn marker_event(write: MarkerWrite, group: GroupId, now: Now) -> EventBuilde
             durability,
             deadline,
         };
+
         Event::Produce {
             produce,
             payload: Payload::Batch(bytes),
@@ -166,6 +171,7 @@ fn batch_of(records: &[EncodedRecord], now: Timestamp) -> Result<bytes::Bytes, B
         }));
         builder.push(now, Some(key), value.as_deref(), &borrowed)?;
     }
+
     Ok(builder.build())
 }
 
@@ -234,6 +240,7 @@ fn with_records(found: &FetchedBatches, pass: impl FnOnce(LogReply<'_>)) -> Resu
         .iter()
         .flat_map(BatchView::records)
         .collect::<Result<Vec<_>, _>>()?;
+
     let next = views.last().map(|view| view.header().next_offset());
     pass(LogReply::Records {
         records: &records,
@@ -251,6 +258,7 @@ pub fn changed_topics(before: &Topics, now: &Topics) -> BTreeMap<String, Option<
         .iter()
         .filter_map(|id| before.get(*id))
         .map(|topic| (topic.name.clone(), None));
+
     let there = ids.iter().filter_map(|id| now.get(*id)).map(|topic| {
         let partitions = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
         (
@@ -261,5 +269,6 @@ pub fn changed_topics(before: &Topics, now: &Topics) -> BTreeMap<String, Option<
             }),
         )
     });
+
     gone.chain(there).collect()
 }

@@ -95,6 +95,7 @@ impl<D: Disk> OpenLogs<D> {
             allocations: 0,
             is_active: false,
         };
+
         self.groups.insert(group, Box::new(open));
     }
 
@@ -131,9 +132,11 @@ impl<D: Disk> OpenLogs<D> {
             let Some(open) = self.groups.get_mut(&group) else {
                 continue;
             };
+
             if let Some(ticket) = open.log.begin_sync() {
                 logs.push((group, ticket));
             }
+
             if !open.allocating
                 && let Some(allocation) = open.log.allocation_wanted()
             {
@@ -142,6 +145,7 @@ impl<D: Disk> OpenLogs<D> {
                 outside.allocate(group, allocation);
             }
         }
+
         logs
     }
 
@@ -154,6 +158,7 @@ impl<D: Disk> OpenLogs<D> {
         if open.refused {
             return;
         }
+
         let parts = match (header.kind, payload) {
             (EntryKind::Data, Some(payload)) => {
                 batch::stamped(payload.bytes(), header.base_offset, header.id.term)
@@ -179,6 +184,7 @@ impl<D: Disk> OpenLogs<D> {
                 [encoded.into(), bytes::Bytes::new()]
             }
         };
+
         open.log.append(header, parts);
         self.bytes_appended += header.entry_bytes();
         self.stage(header.group);
@@ -199,6 +205,7 @@ impl<D: Disk> OpenLogs<D> {
         if open.refused || entries.is_empty() {
             return false;
         }
+
         let skip = usize::try_from(skip_bytes).expect("within a message");
         let entry_bytes: u64 = entries.iter().map(EntryHeader::entry_bytes).sum();
         let up_to = skip + usize::try_from(entry_bytes).expect("within a message");
@@ -245,13 +252,16 @@ impl<D: Disk> OpenLogs<D> {
         let Some(open) = self.groups.get_mut(&group).filter(|open| open.unwritten) else {
             return;
         };
+
         open.unwritten = false;
+
         // Even a failed write may have written its first entries.
         self.dirty.insert(group);
         let written = match self.lazy_writes.limits_for(group) {
             Some(limits) => open.log.write_lazily(limits),
             None => open.log.write(),
         };
+
         match written {
             Ok(()) => {
                 if std::mem::take(&mut open.full) {
@@ -264,6 +274,7 @@ impl<D: Disk> OpenLogs<D> {
                 shortages.missing.descriptors |= is_out_of_descriptors(&source);
                 shortages.missing.disk_space |=
                     group == GroupId::COORDINATOR && source.kind() == io::ErrorKind::StorageFull;
+
                 // Log only the first failure, because a leader retries several times a second.
                 if !std::mem::replace(&mut open.full, true) {
                     tracing::warn!(partition = (self.names)(group), %last, error = %source,
@@ -271,6 +282,7 @@ impl<D: Disk> OpenLogs<D> {
                          stores no new records until a retry succeeds. `last` is the log's last entry, as \
                          TERM.INDEX");
                 }
+
                 if !std::mem::replace(&mut open.refused, true) {
                     self.refused.push(group);
                 }
@@ -305,6 +317,7 @@ impl<D: Disk> OpenLogs<D> {
             let Some(open) = self.touch(group) else {
                 continue;
             };
+
             match open.log.create_pending_segment() {
                 Ok(()) => {
                     self.dirty.insert(group);
@@ -356,6 +369,7 @@ impl<D: Disk> Executor<D> {
         let Some(open) = self.logs.groups.get_mut(&group) else {
             return;
         };
+
         let mut changed = change(&mut open.log);
         if changed
             .as_ref()
@@ -370,9 +384,11 @@ impl<D: Disk> Executor<D> {
             };
             changed = change(&mut open.log);
         }
+
         let Some(open) = self.logs.groups.get_mut(&group) else {
             return;
         };
+
         match changed {
             Ok(()) => {
                 if open.log.has_pending_segment() {
@@ -385,6 +401,7 @@ impl<D: Disk> Executor<D> {
                     );
                     self.logs.needing_segment.insert(group);
                 }
+
                 self.logs.dirty.insert(group);
             }
             // The log still holds entries that Raft has dropped, so the replica must stay closed.
@@ -395,6 +412,7 @@ impl<D: Disk> Executor<D> {
                     "failed to truncate the log, which now ends at entry {index} of term {term}: {source}. \
                      Check the disk. If the replica stays offline, restart the broker"
                 );
+
                 let cause = match source.kind() {
                     io::ErrorKind::InvalidData
                     | io::ErrorKind::UnexpectedEof
@@ -433,16 +451,19 @@ impl<D: Disk> Executor<D> {
         if self.compactions.postpones_trim(group, trim) {
             return;
         }
+
         let Trim {
             below,
             reason,
             up_to: commit_limit,
             kept_from,
         } = trim;
+
         self.logs.touch(group);
         let Some(open) = self.logs.groups.get_mut(&group) else {
             return;
         };
+
         let up_to = kept_from.map_or(commit_limit, |kept_from| kept_from.min(commit_limit));
         match open.log.trim(below, up_to) {
             Ok(false) => {}
@@ -455,6 +476,7 @@ impl<D: Disk> Executor<D> {
                 tracing::warn!(partition = (self.logs.names)(group), %error, "old segments could not be removed; retrying at the next retention check")
             }
         }
+
         // Report only segments that the limit held back. Segments below the limit remain only after a failed write.
         if let Some(first_left) = open.log.first_retained(below, commit_limit)
             && first_left > up_to

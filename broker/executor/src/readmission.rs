@@ -79,16 +79,20 @@ impl ReplicaTerms {
         if replica.failure.as_deref() == Some(VOTES_LOST) {
             return self.voteless.push(group);
         }
+
         self.terms.push((group, replica.term));
+
         // A replica that is being opened has its term, but no entries yet.
         let abstains =
             replica.is_joining || replica.failure.is_some() || replica.last.term == Term::ZERO;
         self.abstaining.extend(abstains.then_some(group));
         self.ends
             .extend(replica.failure.is_none().then_some((group, replica.last)));
+
         if replica.failure.is_none() && replica.role == Role::Leader {
             self.led.push((group, replica.membership.clone()));
         }
+
         let Membership {
             voters, outgoing, ..
         } = &replica.membership;
@@ -118,9 +122,11 @@ impl Survey {
                 .into_iter()
                 .map(|(group, end)| ((group, from), end)),
         );
+
         for (group, term) in told.terms {
             self.terms.entry(group).or_default().insert(from, term);
         }
+
         for (group, membership) in told.led {
             let term = self.terms.get(&group).and_then(|terms| terms.get(&from));
             self.led
@@ -146,6 +152,7 @@ impl Survey {
             // Reports from a majority cover every term that had a leader.
             voters => voters - 1 - (voters / 2 + 1),
         };
+
         self.silent(partition, own).nth(spared)
     }
 
@@ -251,10 +258,12 @@ impl Readmitted {
             file: logs_dir(data_dir),
             source,
         })?;
+
         let Self {
             mut groups,
             followed,
         } = self;
+
         for (group, floor) in missed_floors(disk, data_dir, shard) {
             if followed == GROUPS_UNKNOWN {
                 groups.entry(group).or_insert(GroupState {
@@ -266,6 +275,7 @@ impl Readmitted {
                 .entry(group)
                 .and_modify(|state| state.floor = state.floor.max(floor));
         }
+
         // Exceed any count that peers may have seen, or they would reject the directory as an old copy.
         let recorded = starts
             .max(generation)
@@ -277,6 +287,7 @@ impl Readmitted {
             generation,
             recorded,
         };
+
         StateFile::replace(
             disk.clone(),
             &data_dir.join(format!("shard-{shard}")),
@@ -355,6 +366,7 @@ impl Readmission<'_> {
             survey,
             shards,
         } = *self;
+
         let dir_of = |group: GroupId| log_dir(data_dir, group);
         let is_unknown = |it: &&PartitionRecord| match unknown {
             Unknown::Terms(groups) => groups.contains(&it.group),
@@ -369,10 +381,12 @@ impl Readmission<'_> {
                         && disk.list(&dir_of(it.group)).is_ok()
             }
         };
+
         let states = partitions(image)
             .filter(is_unknown)
             .map(|it| (it.group, self.state_of(it, disk, &dir_of(it.group))));
         let mut groups: BTreeMap<GroupId, GroupState> = states.collect();
+
         if shard == 0 && *unknown == Unknown::Groups {
             let term = survey.highest(GroupId::COORDINATOR).next();
             let hard_state = HardState {
@@ -380,6 +394,7 @@ impl Readmission<'_> {
                 voted_for: None,
                 joining: true,
             };
+
             groups.insert(
                 GroupId::COORDINATOR,
                 GroupState {
@@ -388,6 +403,7 @@ impl Readmission<'_> {
                 },
             );
         }
+
         Readmitted {
             groups,
             followed: image.applied,
@@ -407,11 +423,13 @@ impl Readmission<'_> {
                 ..GroupState::default()
             };
         }
+
         let is_held = partition.replicas.contains(&own);
         let is_one_of_two = partition.quorums().any(|voters| voters.len() <= 2 && voters.contains(&own))
             // With a witness, a full replica can become a learner, which the metadata does not show.
             || is_held && !partition.witnesses().is_empty()
                 && partition.replicas.iter().any(|other| self.survey.partners.get(&(group, *other)) == Some(&own));
+
         // With two voters no election can succeed without this replica, so it votes at once. That requires its complete
         // log, which also holds the membership:
         // 1. A partition starts on this broker alone, and later gets a second replica.
@@ -425,9 +443,11 @@ impl Readmission<'_> {
         let last = log.as_ref().map_or(EntryId::ZERO, Log::last);
         let is_whole =
             is_survivor(partition, own) || self.survey.is_up_to_date(partition, own, last);
+
         // Otherwise the replica does not vote, as when terms are lost permanently, and an operator may have to recover
         // the partition.
         let joining = !(may_count && is_whole);
+
         // A sole replica whose log is missing stays closed, or it would assign its offsets again. It cannot be
         // distinguished from a new replica here, because this broker's metadata may be lost too, or too old.
         let is_only_copy = !joining && partition.quorums().any(|voters| voters == [own]);
@@ -435,11 +455,13 @@ impl Readmission<'_> {
             .filter(|_| !joining)
             .and_then(|log| cautious_floor(&log))
             .unwrap_or(Position(is_only_copy.into()));
+
         let term = self
             .survey
             .highest(group)
             .max(changes.map_or(Term::ZERO, |it| it.settled))
             .next();
+
         GroupState {
             hard_state: HardState {
                 term,
@@ -481,6 +503,7 @@ impl WaitingLog {
         if floor.is_none() && has_unreadable_tail(&log) {
             return None;
         }
+
         Some(Self {
             last: log.last(),
             offsets: log.start().1..log.next_offset(),
@@ -508,6 +531,7 @@ fn missed_floors(disk: &impl Disk, data_dir: &Path, shard: u32) -> Vec<(GroupId,
         !told.contains_key(group)
             && Log::ends_below(disk, &log_dir(data_dir, *group), *group, *floor)
     };
+
     floors.filter(is_missed).collect()
 }
 
@@ -557,6 +581,7 @@ mod tests {
             replicas: (1..=replicas).map(NodeId).collect(),
             changes: None,
         };
+
         let mut survey = Survey::default();
         for node in answering {
             let terms = vec![(GroupId(0), Term(1)), (GroupId(1), Term(1))];
@@ -568,6 +593,7 @@ mod tests {
                 },
             );
         }
+
         survey.awaited(&partition, NodeId(1)).map(|node| node.0)
     }
 
@@ -580,6 +606,7 @@ mod tests {
             replicas: [1, 2, 3].map(NodeId).into(),
             changes: None,
         };
+
         let mut survey = Survey::default();
         survey.add(
             NodeId(2),
@@ -592,6 +619,7 @@ mod tests {
             !survey.is_up_to_date(&partition, NodeId(1), id(9, 9)),
             "node 3 has not reported"
         );
+
         survey.add(
             NodeId(3),
             ReplicaTerms {
@@ -599,6 +627,7 @@ mod tests {
                 ..ReplicaTerms::default()
             },
         );
+
         let judged = [id(2, 5), id(3, 5), id(2, 4), id(1, 9)]
             .map(|last| survey.is_up_to_date(&partition, NodeId(1), last));
         assert_eq!(judged, [true, true, false, false]);
@@ -607,6 +636,7 @@ mod tests {
     #[test]
     fn majority_in_its_leaders_term_suffices_regardless_of_the_metadata() {
         use raftline_proto::metadata::ReplicaChanges;
+
         let group = GroupId(1);
         let changes = ReplicaChanges {
             witnesses: vec![NodeId(4)],
@@ -617,6 +647,7 @@ mod tests {
             replicas: (1..=5).map(NodeId).collect(),
             changes: Some(changes.into()),
         };
+
         let is_enough = |terms: &[u64], outgoing: &[u32]| {
             let mut survey = Survey::default();
             for (node, term) in (2..).zip(terms) {
@@ -626,6 +657,7 @@ mod tests {
                     ..Membership::of_voters(partition.replicas.clone())
                 };
                 let led = (node == 2).then_some((group, voters)).into_iter().collect();
+
                 survey.add(
                     NodeId(node),
                     ReplicaTerms {
@@ -635,8 +667,10 @@ mod tests {
                     },
                 );
             }
+
             survey.awaited(&partition, NodeId(1)).is_none()
         };
+
         assert!(is_enough(&[3, 3, 3], &[]));
         assert!(
             !is_enough(&[3, 3], &[]),
@@ -673,6 +707,7 @@ mod tests {
             failure: None,
             oldest_transaction: None,
         };
+
         let joining = ReplicaDescription {
             is_joining: true,
             ..open.clone()
@@ -681,10 +716,12 @@ mod tests {
             failure: Some("bad sector".into()),
             ..open.clone()
         };
+
         let opening = ReplicaDescription {
             last: EntryId::ZERO,
             ..open.clone()
         };
+
         let mut told = ReplicaTerms::default();
         for (group, replica) in (1..).zip([open, joining, closed, opening]) {
             told.add(NodeId(1), GroupId(group), &replica);

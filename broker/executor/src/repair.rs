@@ -74,6 +74,7 @@ impl<D: Disk> RepairJob<D> {
             mut repair,
             order,
         } = self;
+
         let outcome = match (order, &mut repair) {
             (RepairOrder::Locate, _) => {
                 // A log that cannot be read is rebuilt instead of repaired.
@@ -102,6 +103,7 @@ impl<D: Disk> RepairJob<D> {
                             installed.map(|floor| (floor, range.last.index)),
                         )),
                     };
+
                 return RepairJobDone {
                     group,
                     repair,
@@ -119,6 +121,7 @@ impl<D: Disk> RepairJob<D> {
                 };
             }
         };
+
         RepairJobDone {
             group,
             repair,
@@ -182,8 +185,10 @@ impl<D: Disk> Executor<D> {
                     joining: true,
                 },
             );
+
             self.set_damaged(group);
         }
+
         if matches!(order, RepairOrder::Install { .. }) {
             if !self.logs.groups.contains_key(&group) {
                 // The log has just failed, and the shard will be notified.
@@ -191,6 +196,7 @@ impl<D: Disk> Executor<D> {
             }
             self.set_damaged(group);
         }
+
         match (self.repairs.damaged.get_mut(&group), order) {
             (Some(damaged), order @ RepairOrder::Serve { to, .. }) => {
                 drop(damaged.orders.insert(Some(to), order))
@@ -220,6 +226,7 @@ impl<D: Disk> Executor<D> {
         let Some(open) = self.logs.touch(group) else {
             return;
         };
+
         let EntryRange { previous, last } = range;
         let is_held = open.log.holds(previous) && open.log.holds(last);
         let read = is_held.then(|| {
@@ -230,6 +237,7 @@ impl<D: Disk> Executor<D> {
                 Ok,
             )
         });
+
         match read.transpose() {
             Ok(read) => send_side(
                 group,
@@ -259,6 +267,7 @@ impl<D: Disk> Executor<D> {
         let floor = self.state.get(group).floor;
         let damaged = self.repairs.damaged.get_mut(&group)?;
         let (_, order) = damaged.orders.pop_first()?;
+
         Some(RepairJob {
             disk,
             dir,
@@ -307,10 +316,12 @@ impl<D: Disk> Executor<D> {
         if let Err(InstallError::SyncFailed { source, .. }) = &result {
             return self.rounds.fail(source, outside);
         }
+
         // The group may have been deleted meanwhile.
         let Some(damaged) = self.repairs.damaged.get_mut(&group) else {
             return;
         };
+
         damaged.repair = repair;
         let outcome = match result {
             Ok(RepairResult::Own(outcome)) => outcome,
@@ -338,6 +349,7 @@ impl<D: Disk> Executor<D> {
                 RepairOutcome::Failed
             }
         };
+
         if outcome == RepairOutcome::Done {
             self.repairs.damaged.remove(&group);
             outside.group_repaired(group);

@@ -51,6 +51,7 @@ impl Replicate {
                 self.message
             )
         };
+
         Event::Replicated {
             group,
             replicated: Replicated {
@@ -96,10 +97,12 @@ impl OffsetSearch {
             );
             return Ok(OutReply::Shard(Reply::Offset(Err(why))));
         }
+
         let at_time = |found| OutReply::FoundOffset {
             found,
             high_watermark: up_to,
         };
+
         match by {
             FindBy::AtOrAfter(timestamp) => log.offset_at_from(timestamp, from, up_to).map(at_time),
             FindBy::MaxTimestamp => log.newest_from(from, up_to).map(at_time),
@@ -149,10 +152,12 @@ impl<D: Disk> Executor<D> {
             ..
         } = replicate;
         self.logs.write(group, &mut self.shortages);
+
         let Some(open) = self.logs.touch(group).filter(|open| !open.refused) else {
             // The entries may be missing from the log. The shard learns of the failed append before it retries.
             return answers.push(replicate.unsent(ReplicateOutcome::Busy));
         };
+
         let read = if from == up_to {
             Some(Ok(EntriesRead {
                 up_to,
@@ -168,6 +173,7 @@ impl<D: Disk> Executor<D> {
             open.log
                 .read_entries_in_memory(receiver, from, up_to, bytes_max)
         };
+
         match read {
             Some(read) => self.send_entries(replicate, read, outside, answers),
             None => self.defer(
@@ -198,6 +204,7 @@ impl<D: Disk> Executor<D> {
         let Some(open) = self.logs.touch(group) else {
             return answers.push(replicate.unsent(ReplicateOutcome::Busy));
         };
+
         let read = found.map_or_else(|| open.log.read_entries(from, up_to, bytes_max), Ok);
         self.send_entries(replicate, read, outside, answers);
     }
@@ -231,6 +238,7 @@ impl<D: Disk> Executor<D> {
                 return self.read_failed(group, &error, outside, answers);
             }
         };
+
         let parts = if headers_only {
             parts.iter().map(|part| without_records(part)).collect()
         } else {
@@ -240,12 +248,14 @@ impl<D: Disk> Executor<D> {
             message: replicate.message.clone(),
             entries: parts,
         };
+
         answers.push(
             match send(outside, urgency, to, PeerMessage { group, body }) {
                 SendOutcome::Sent => replicate.answer(up_to, bytes, ReplicateOutcome::Sent),
                 SendOutcome::Busy => replicate.unsent(ReplicateOutcome::Busy),
             },
         );
+
         if let Some(error) = failed {
             self.read_failed(group, &error, outside, answers);
         }
@@ -273,10 +283,12 @@ impl<D: Disk> Executor<D> {
                 return;
             }
         }
+
         let body = PeerBody::Raft {
             message,
             entries: Vec::new(),
         };
+
         // A rejected message is like a lost one, which Raft tolerates.
         let _ = send(outside, urgency, to, PeerMessage { group, body });
     }
@@ -294,6 +306,7 @@ impl<D: Disk> Executor<D> {
             sequence,
             at,
         } = suspect;
+
         // Usually the scrub has only reached the end of the file's entries. That must not mark an idle log as active.
         if self
             .logs
@@ -306,6 +319,7 @@ impl<D: Disk> Executor<D> {
             self.read_failed(group, &error, outside, answers);
             return false;
         }
+
         self.logs.groups.contains_key(&group)
     }
 
@@ -367,6 +381,7 @@ impl<D: Disk> Executor<D> {
             .touch_for_read(group)
             .map(|open| found.map_or_else(|| search.run(&open.log), Ok));
         let refuse = |why| OutReply::Shard(Reply::Offset(Err(why)));
+
         match found {
             Ok(Ok(reply)) => outside.reply(request, reply),
             Ok(Err(error)) => {
@@ -394,6 +409,7 @@ impl<D: Disk> Executor<D> {
                 .touch_for_read(group)
                 .map(|open| open.log.read_entries(index, index.next(), u64::MAX)),
         };
+
         let mut reply = OutReply::Shard(Reply::NoSnapshot);
         match read {
             Ok(Ok(found)) => {
@@ -401,6 +417,7 @@ impl<D: Disk> Executor<D> {
                     .parts
                     .first()
                     .and_then(|bytes| decode_run(bytes).ok()?.pop());
+
                 if let Some(EntryInfo {
                     header,
                     body: EntryBody::Command(command),
@@ -417,6 +434,7 @@ impl<D: Disk> Executor<D> {
             Ok(Err(error)) => self.read_failed(group, &error, outside, answers),
             Err(_) => {}
         }
+
         outside.reply(request, reply);
     }
 
@@ -431,6 +449,7 @@ impl<D: Disk> Executor<D> {
                 if self.vote_recovery.groups.contains_key(&description.group) {
                     description.failure = Some(VOTES_LOST.to_owned());
                 }
+
                 for follower in &mut description.followers {
                     follower.bytes_behind = self.log(description.group).map_or(0, |log| {
                         log.bytes_after(follower.matched)
@@ -484,6 +503,7 @@ fn without_records(mut entries: &[u8]) -> Bytes {
             _ => kept.extend(entry),
         }
     }
+
     kept.into()
 }
 

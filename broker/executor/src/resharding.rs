@@ -51,6 +51,7 @@ impl<D: Disk> Resharding<'_, D> {
         if before == 0 || before == wanted {
             return Ok(wanted);
         }
+
         let old_shards = self.gather()?;
         let (obstacle, advice) = if old_shards.state.deletions_through == GROUPS_UNKNOWN {
             // Every new shard would inherit the unknown groups, and shard 0 cannot start in that state.
@@ -81,6 +82,7 @@ impl<D: Disk> Resharding<'_, D> {
                 Err(error) => return Err(ShardDirsError::State(error).into()),
             }
         };
+
         tracing::warn!(
             shards = before,
             wanted,
@@ -98,14 +100,17 @@ impl<D: Disk> Resharding<'_, D> {
             promised,
             copies,
         } = *self;
+
         // Check first, because new files would hide that the old ones were copies or missing.
         shard_dirs::check_promised(disk, data_dir, promised, copies)?;
         shard_dirs::check(disk, data_dir, promised.len())?;
+
         let OldShards {
             mut state,
             mut is_torn,
         } = OldShards::default();
         let shards = shard_dirs::count(promised);
+
         for shard in 0..shards {
             let dir = shard_dir(data_dir, shard);
             // Open the file instead of only reading it, so that the counted records are durable even if the resharding
@@ -119,6 +124,7 @@ impl<D: Disk> Resharding<'_, D> {
                         source,
                     }
                 })?;
+
             if replayed.was_damaged {
                 tracing::warn!(file = %file.display(), "the write-ahead journal was damaged: check the \
                     disk. Replicas that lost entries are taken offline and repaired automatically");
@@ -128,10 +134,12 @@ impl<D: Disk> Resharding<'_, D> {
                 old.groups()
                     .filter(|(group, _)| is_on(*group, shard, shards)),
             );
+
             state.deletions_through = state.deletions_through.max(old.deletions_through());
             state.generation = state.generation.max(old.generation());
             state.recorded += old.recorded();
         }
+
         Ok(OldShards { state, is_torn })
     }
 
@@ -149,9 +157,11 @@ impl<D: Disk> Resharding<'_, D> {
                 .iter()
                 .filter(|(group, _)| is_on(**group, shard, shards));
             let groups = groups.map(|(group, state)| (*group, *state)).collect();
+
             // Keep the sum exact. With a lower sum, peers would reject the directory. With a higher one, they would
             // accept a rolled-back directory.
             let recorded = (state.recorded + u64::from(shard)) / u64::from(shards);
+
             // If this file is lost, its generation bounds the number of records that it may have had.
             let generation = state.generation.max(recorded.div_ceil(RECORDED_STEP));
             let replacement = StateReplacement {
@@ -161,12 +171,14 @@ impl<D: Disk> Resharding<'_, D> {
                 recorded,
             };
             StateFile::replace(self.disk.clone(), &dir, shard, replacement)?;
+
             if *is_torn {
                 journal::mark_torn(self.disk, &dir)
                     .map_err(|source| StateError::Io { file: dir, source })?;
             }
             Ok(generation + 1)
         };
+
         (0..shards).map(stage_one).collect()
     }
 }
@@ -190,6 +202,7 @@ pub fn settle(disk: &impl Disk, data_dir: &Path, promised: &[u64]) -> Result<(),
             due.push((staged, dir));
         }
     }
+
     for name in disk.list(data_dir)? {
         let path = data_dir.join(&name);
         let is_void = match name.strip_prefix("shard-").map(str::parse::<u32>) {
@@ -201,10 +214,12 @@ pub fn settle(disk: &impl Disk, data_dir: &Path, promised: &[u64]) -> Result<(),
             }
             None => false,
         };
+
         if is_void {
             disk.remove_dir_all(&path)?;
         }
     }
+
     if !due.is_empty() {
         // Make the removals durable first, because only the staged names mark the old directories as obsolete.
         disk.sync_dir(data_dir)?;
@@ -212,5 +227,6 @@ pub fn settle(disk: &impl Disk, data_dir: &Path, promised: &[u64]) -> Result<(),
             .try_for_each(|(staged, dir)| disk.rename(staged, dir))?;
         disk.sync_dir(data_dir)?;
     }
+
     Ok(())
 }

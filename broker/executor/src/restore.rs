@@ -141,6 +141,7 @@ impl<'p, D: Disk> Backup<'p, D> {
         let states = (0..shards).flat_map(|shard| {
             StateFile::inspect(&disk, &current_dir(&disk, directory, shard, shards), shard)
         });
+
         Ok(Self {
             states: states.flatten().collect(),
             disk,
@@ -164,6 +165,7 @@ impl Restore {
             if *cluster.get_or_insert(id) != id {
                 return Err(RestoreError::MismatchedDirectory(directory.clone()));
             }
+
             if let Some(Backup {
                 directory: first, ..
             }) = backups.get(&node)
@@ -176,6 +178,7 @@ impl Restore {
                     second,
                 });
             }
+
             backups.insert(
                 node,
                 Backup::new(
@@ -186,6 +189,7 @@ impl Restore {
                 )?,
             );
         }
+
         Self::of_backups(&backups, ClusterId(rand::random()))
     }
 
@@ -201,6 +205,7 @@ impl Restore {
             .iter()
             .map(|(node, backup)| (*node, backup.shards))
             .collect();
+
         let (
             log,
             BestLog {
@@ -214,6 +219,7 @@ impl Restore {
         else {
             return Err(RestoreError::NoMetadata);
         };
+
         let mut image = inherited(&old, (id, cluster_name.clone()));
         let mut partitions = Vec::new();
         let mut topics: Vec<TopicImage> = old
@@ -222,6 +228,7 @@ impl Restore {
             .map(|topic| TopicImage::clone(topic))
             .collect();
         topics.sort_by(|left, right| left.name.cmp(&right.name));
+
         for mut topic in topics {
             for (index, record) in topic.partitions.iter_mut().enumerate() {
                 let source =
@@ -233,8 +240,10 @@ impl Restore {
                     source,
                 });
             }
+
             image.topics.insert(Arc::new(topic));
         }
+
         Ok(Self {
             cluster_name,
             nodes,
@@ -271,6 +280,7 @@ impl Restore {
         if let Some(taken) = self.nodes.keys().flat_map(names).find(|name| name.exists()) {
             return Err(RestoreError::Exists(taken));
         }
+
         for node in self.nodes.keys() {
             let [directory, partial] = names(node);
             let identity = Identity::claim(
@@ -284,9 +294,12 @@ impl Restore {
                 .cluster
                 .iter()
                 .try_for_each(|(id, _)| identity.save_cluster_id(*id))?;
+
             identity.save_feature_level(self.image.feature_level)?;
+
             // Record the shard count, so that even the first start can use a different one.
             identity.save_shard_generations(vec![1; self.nodes[node] as usize], 0)?;
+
             // Copy only the contents, not the permissions: a backup may be read-only.
             let copy = |_, from: &Path, to: &Path| {
                 io::copy(&mut File::open(from)?, &mut File::create(to)?).map(drop)
@@ -297,11 +310,13 @@ impl Restore {
                 std::fs::rename(&partial, &directory)?;
                 File::open(to)?.sync_all()
             });
+
             written.map_err(|error| RestoreError::Io {
                 directory: partial,
                 error,
             })?;
         }
+
         Ok(())
     }
 
@@ -332,16 +347,19 @@ impl Restore {
             )
             .map_err(io::Error::other)
         };
+
         // Start the log as if all entries before the snapshot had been trimmed.
         let mut metadata = open(GroupId::COORDINATOR, Position::ZERO)?;
         metadata
             .reset(EntryId::new(Term(1), Index(1)), Offset::ZERO, None)
             .map_err(io::Error::other)?;
+
         let snapshot = snapshots::parts(&self.image)
             .into_iter()
             .map(EntryBody::Snapshot);
         let mut states =
             BTreeMap::from([(GroupId::COORDINATOR, commit(metadata, Term(1), snapshot)?)]);
+
         for RestoredPartition { record, source, .. } in self
             .partitions
             .iter()
@@ -350,6 +368,7 @@ impl Restore {
             let (Some(source), Some(changes)) = (source, &record.changes) else {
                 continue;
             };
+
             let dir = log_dir(directory, record.group);
             disk.create_dir_all(&dir)?;
             for file in &source.files {
@@ -359,16 +378,19 @@ impl Restore {
                     &dir.join(file.file_name().unwrap_or_default()),
                 )?;
             }
+
             write_back(disk, directory, &source.journaled)?;
             let members = EntryBody::Membership(Membership {
                 wish: changes.wish,
                 ..Membership::of_voters(record.replicas.clone())
             });
+
             states.insert(
                 record.group,
                 commit(open(record.group, source.end)?, changes.settled, [members])?,
             );
         }
+
         (0..shards).try_for_each(|shard| {
             let groups = states
                 .extract_if(.., |group, _| {
@@ -379,6 +401,7 @@ impl Restore {
                 groups,
                 ..StateReplacement::default()
             };
+
             StateFile::replace(
                 disk.clone(),
                 &directory.join(format!("shard-{shard}")),
@@ -410,16 +433,20 @@ fn commit(
                 Bytes::new(),
             ],
         );
+
         log.write().map_err(io::Error::other)?;
     }
+
     if let Some(ticket) = log.begin_sync() {
         ticket.run()?;
         log.durable_through(ticket.through());
     }
+
     let hard_state = HardState {
         term,
         ..HardState::default()
     };
+
     Ok(GroupState {
         hard_state,
         commit_hint: log.last().index,
@@ -441,15 +468,18 @@ fn placed(
         .copied()
         .filter(|node| !replicas.contains(node))
         .collect();
+
     replicas.retain(|node| nodes.contains_key(node));
     replicas.extend(others);
     replicas.truncate(count);
+
     let changes = source.map(|source| ReplicaChanges {
         first: old.first().to_vec(),
         settled: source.last.term.next(),
         wish: 1,
         ..ReplicaChanges::default()
     });
+
     PartitionRecord {
         group: old.group,
         replicas,
@@ -472,6 +502,7 @@ fn best_log<D: Disk>(
         .ok()?;
         let last = log.last();
         let end = log.durable_position();
+
         let files: Vec<PathBuf> = log
             .recovery()
             .segments
@@ -479,6 +510,7 @@ fn best_log<D: Disk>(
             .filter(|segment| segment.live)
             .map(|segment| segment.file.clone())
             .collect();
+
         let is_cut = backup
             .states
             .get(&group)
@@ -497,8 +529,10 @@ fn best_log<D: Disk>(
                 .collect(),
             files,
         };
+
         (last != EntryId::ZERO).then_some((log, best))
     };
+
     let mut logs = Vec::new();
     let mut damaged = Vec::new();
     for (node, backup) in backups.iter().filter(|(node, _)| !witnesses.contains(node)) {
@@ -511,18 +545,22 @@ fn best_log<D: Disk>(
                 .is_ok_and(|names| !names.is_empty())
         };
         let had_entries = || state.map_or_else(has_files, |state| state.floor > Position::ZERO);
+
         if log
             .as_ref()
             .map_or_else(had_entries, |(_, log)| log.is_truncated)
         {
             damaged.push(*node);
         }
+
         logs.extend(log);
     }
+
     let (log, best) = logs
         .into_iter()
         .max_by_key(|(_, best)| (best.last, !best.is_truncated))?;
     damaged.retain(|node| *node != best.node);
+
     Some((
         log,
         BestLog {
@@ -554,6 +592,7 @@ fn read_image<D: Disk>(log: &Log<D>) -> Option<MetadataImage> {
             _ => {}
         }
     }
+
     Some(image)
 }
 

@@ -122,11 +122,13 @@ pub fn check_promised<D: Disk>(
             }
             Some(_) => {}
         }
+
         for (group, state) in StateFile::inspect(disk, &folder, shard)? {
             if state.hard_state.term > Term::ZERO && !is_on(group, shard, shards) {
                 return Err(ShardDirsError::Misplaced { file, group });
             }
         }
+
         let file = folder.join("floors");
         match StateFile::floors_file(disk, &folder)? {
             FloorsFile::Missing => {
@@ -147,6 +149,7 @@ pub fn check_promised<D: Disk>(
             FloorsFile::Copied | FloorsFile::Own => {}
         }
     }
+
     Ok(())
 }
 
@@ -158,10 +161,12 @@ pub fn check<D: Disk>(disk: &D, data_dir: &Path, configured: usize) -> Result<()
     if !has_logs(disk, data_dir)? {
         return Ok(());
     }
+
     let number = |name: String| {
         name.strip_prefix("shard-")
             .and_then(|number| number.parse::<usize>().ok())
     };
+
     // An extra empty directory is not a shard. If it had been one, the identity check would report its missing state
     // file.
     let is_shard = |shard: &usize| {
@@ -175,6 +180,7 @@ pub fn check<D: Disk>(disk: &D, data_dir: &Path, configured: usize) -> Result<()
         .filter(is_shard)
         .collect();
     let found = numbers.iter().max().map_or(0, |last| last + 1);
+
     for shard in 0..found.max(1) {
         let folder = data_dir.join(format!("shard-{shard}"));
         if !list(disk, &folder)?.iter().any(|name| name == "state") {
@@ -183,6 +189,7 @@ pub fn check<D: Disk>(disk: &D, data_dir: &Path, configured: usize) -> Result<()
             });
         }
     }
+
     if found != configured {
         return Err(ShardDirsError::Count {
             data_dir: data_dir.to_owned(),
@@ -190,6 +197,7 @@ pub fn check<D: Disk>(disk: &D, data_dir: &Path, configured: usize) -> Result<()
             configured,
         });
     }
+
     Ok(())
 }
 
@@ -259,12 +267,14 @@ pub(crate) fn torn_logs<D: Disk>(replayed: Replayed, state: &StateFile<D>) -> BT
         ..
     } = replayed;
     homeless.retain(|group| state.get(*group).floor > Position::ZERO);
+
     if !homeless.is_empty() {
         let groups: Vec<_> = homeless.iter().map(GroupId::to_string).collect();
         tracing::warn!(groups = %groups.join(","), "the logs of some replicas are missing: the data \
             directory lacks groups/{}. The broker rebuilds each log if its partition has other replicas. \
             Run `raftline cluster health` to see the affected partitions and the next step", groups.join(", groups/"));
     }
+
     state
         .groups()
         .map(|(group, _)| group)
@@ -315,13 +325,16 @@ mod tests {
         let folder = folder(&[]);
         let disk = RealDisk::new(folder.path()).expect("the folder is there");
         assert!(check_promised(&disk, folder.path(), &[], CopyPolicy::Refused).is_ok());
+
         let shard = folder.path().join("shard-0");
         let open = || drop(StateFile::open(disk.clone(), &shard, 0).expect("it can be made"));
         open();
+
         let old = std::fs::read(shard.join("state")).expect("it is there");
         open();
         let check = |copies| check_promised(&disk, folder.path(), &[2], copies);
         assert!(check(CopyPolicy::Refused).is_ok());
+
         let floors = std::fs::read(shard.join("floors")).expect("it is there");
         std::fs::write(shard.join("floors"), b"").expect("it can be written");
         let error = check(CopyPolicy::Adopted).expect_err("the durable floors are unknown");
@@ -329,12 +342,14 @@ mod tests {
             error.to_string().contains("shard-0/floors is damaged"),
             "{error}"
         );
+
         std::fs::remove_file(shard.join("floors")).expect("it can be removed");
         let error = check(CopyPolicy::Adopted).expect_err("the durable floors are unknown");
         assert!(
             error.to_string().contains("shard-0/floors is missing"),
             "{error}"
         );
+
         std::fs::write(shard.join("floors"), floors).expect("it can be written");
         let error = check(CopyPolicy::Refused).expect_err("it may be an older one");
         assert!(
@@ -344,12 +359,14 @@ mod tests {
             "{error}"
         );
         assert!(check(CopyPolicy::Adopted).is_ok());
+
         std::fs::write(shard.join("state"), old).expect("it can be written");
         let error = check(CopyPolicy::Adopted).expect_err("votes are missing");
         assert!(
             error.to_string().contains("shard-0/state is an old copy"),
             "{error}"
         );
+
         std::fs::remove_dir_all(&shard).expect("it can be removed");
         let error = check(CopyPolicy::Adopted).expect_err("all votes are gone");
         assert!(

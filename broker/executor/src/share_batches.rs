@@ -22,6 +22,7 @@ pub fn scan(fetched: Vec<Bytes>, read: &QueueRead, settings: &ShareSettings) -> 
         let Ok(header) = BatchHeader::decode(&bytes) else {
             break;
         };
+
         let from = header.base_offset.0;
         let up_to = header.next_offset().0;
         let mut records = VecDeque::new();
@@ -32,6 +33,7 @@ pub fn scan(fetched: Vec<Bytes>, read: &QueueRead, settings: &ShareSettings) -> 
                 &all[all.partition_point(|it| *it < from)..all.partition_point(|it| *it < up_to)],
             ),
         };
+
         let is_wanted = |offset| {
             offset >= read.from && wanted.is_none_or(|wanted| wanted.binary_search(&offset).is_ok())
         };
@@ -46,6 +48,7 @@ pub fn scan(fetched: Vec<Bytes>, read: &QueueRead, settings: &ShareSettings) -> 
                 .then(|| BatchView::open(&bytes).ok())
                 .flatten();
             decoded_bytes += view.as_ref().map_or(0, BatchView::decompressed_bytes);
+
             // A batch that cannot be decoded is delivered as it is, so that consumers can reject it.
             records = view
                 .as_ref()
@@ -61,6 +64,7 @@ pub fn scan(fetched: Vec<Bytes>, read: &QueueRead, settings: &ShareSettings) -> 
                         .map(info)
                         .collect()
                 });
+
             // Redelivering one record should not resend its whole batch.
             if let Some(view) = view.filter(|_| is_trimmed)
                 && let Ok(Left::Some(trimmed)) =
@@ -69,7 +73,9 @@ pub fn scan(fetched: Vec<Bytes>, read: &QueueRead, settings: &ShareSettings) -> 
                 part = Some(trimmed);
             }
         }
+
         records_total += records.len();
+
         // A cached batch must not pin a memory map, or a buffer that counts against the memory for fetches.
         let copy = || {
             if records.is_empty() {
@@ -79,16 +85,19 @@ pub fn scan(fetched: Vec<Bytes>, read: &QueueRead, settings: &ShareSettings) -> 
             }
         };
         let bytes = part.unwrap_or_else(copy);
+
         batches.push(Batch {
             from,
             up_to,
             bytes,
             records,
         });
+
         if records_total >= SHARE_SCAN_RECORDS_MAX || decoded_bytes >= SHARE_SCAN_BYTES_MAX {
             break;
         }
     }
+
     batches
 }
 
@@ -112,6 +121,7 @@ fn decoded(
             });
         }
     }
+
     Some(records)
 }
 
@@ -122,6 +132,7 @@ fn due_time(record: &Record<'_>, name: &str) -> Option<Timestamp> {
         .filter(|header| header.name == name.as_bytes())
         .last()?
         .value?;
+
     std::str::from_utf8(value)
         .ok()?
         .trim()
@@ -171,6 +182,7 @@ pub fn dead_letters(
                 value: Some(value.as_bytes()),
             })
             .collect();
+
         let copied = record.into_iter().flat_map(|record| record.headers);
         let copied = copied.filter(|header| own.iter().all(|own| own.name != header.name));
         let headers: Vec<_> = copied.chain(own.iter().copied()).collect();
@@ -182,22 +194,26 @@ pub fn dead_letters(
         count += usize::from(is_added);
         is_added
     };
+
     let mut rest = letters;
     'batches: for bytes in source {
         let up_to = BatchHeader::decode(bytes).map_or(0, |header| header.next_offset().0);
         let within;
         (within, rest) = rest.split_at(rest.partition_point(|letter| letter.offset < up_to));
+
         let view = within.first().and_then(|_| BatchView::open(bytes).ok());
         let mut records = view
             .iter()
             .flat_map(BatchView::records)
             .map_while(Result::ok)
             .peekable();
+
         for letter in within {
             while records
                 .next_if(|record| record.offset.0 < letter.offset)
                 .is_some()
             {}
+
             if !add(
                 letter,
                 records
@@ -208,6 +224,7 @@ pub fn dead_letters(
             }
         }
     }
+
     if rest.len() == letters.len() {
         let _all_fit = letters.iter().all(|letter| add(letter, None));
     }

@@ -65,10 +65,12 @@ impl<D: Disk> StagingJob<D> {
             self.staging.discard(Index(u64::MAX));
             return None;
         };
+
         if chunk.at == 0 {
             // Retention on the sender may have removed the first segments of an earlier shipment.
             self.staging.discard(chunk.previous);
         }
+
         Some(StagingJobDone {
             group: self.group,
             from,
@@ -98,6 +100,7 @@ impl<D: Disk> Executor<D> {
         let Some(open) = self.logs.touch(group) else {
             return;
         };
+
         match order {
             ShipOrder::List { committed } => {
                 let found = open.log.sealed_segments(committed).filter(|(_, segments)| {
@@ -175,6 +178,7 @@ impl<D: Disk> Executor<D> {
                 0
             }
         };
+
         self.logs.bytes_appended += bytes.saturating_sub(chunk.at);
         send_side(
             group,

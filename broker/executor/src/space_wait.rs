@@ -101,6 +101,7 @@ impl SpaceWait {
         let Some(mut queue) = self.queues.remove(&group) else {
             return;
         };
+
         let goes_on = queue.room == Preallocation::Failed || self.is_full();
         while let Some(held) = queue.events.pop_front() {
             let let_in = match queue.room {
@@ -116,6 +117,7 @@ impl SpaceWait {
                 self.queues.insert(group, queue);
                 return;
             }
+
             self.bytes -= held.demand.bytes();
             admitted.push(held.event);
         }
@@ -136,10 +138,12 @@ impl SpaceWait {
         if demand.is_empty() {
             return Ok(());
         }
+
         logs.touch(group);
         let Some(open) = logs.groups.get_mut(&group).filter(|open| !open.full) else {
             return Ok(());
         };
+
         // Preallocate only for a group's first event of the turn. A preallocation borrows the next segment file, which
         // admitted events may need.
         if let Some(before) = self.let_in.get_mut(&group) {
@@ -150,6 +154,7 @@ impl SpaceWait {
             *before = coming;
             return Ok(());
         }
+
         match open.log.request_space(demand) {
             SpaceStatus::Available | SpaceStatus::Unknown => {}
             SpaceStatus::Allocating => return Err(Preallocation::UnderWay),
@@ -159,6 +164,7 @@ impl SpaceWait {
                 return Err(Preallocation::UnderWay);
             }
         }
+
         self.let_in.insert(group, demand);
         Ok(())
     }
@@ -190,11 +196,13 @@ impl<D: Disk> Executor<D> {
             self.space_wait
                 .admit_some(now, group, &mut self.logs, outside, &mut admitted);
         }
+
         for event in events {
             let Some((group, demand)) = space_needed(&event, &appends) else {
                 admitted.push(event);
                 continue;
             };
+
             match self
                 .space_wait
                 .let_in(group, demand, &mut self.logs, outside)
@@ -211,10 +219,12 @@ impl<D: Disk> Executor<D> {
                         demand,
                         since: now,
                     });
+
                     self.space_wait.bytes += demand.bytes();
                 }
             }
         }
+
         self.pending_fetches.note_completed(&admitted);
         self.logs
             .lazy_writes

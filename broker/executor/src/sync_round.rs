@@ -64,6 +64,7 @@ impl<D: Disk> SyncRound<D> {
         if let Some(write) = &self.journal {
             set.add_journal(write);
         }
+
         set.split(parts)
     }
 
@@ -185,15 +186,18 @@ impl<D: Disk> Executor<D> {
             // Every pending state file record is in this round or an earlier one.
             self.deletions.round_begun();
         }
+
         if state.is_none() && logs.is_empty() {
             self.deletions.round_done();
             return None;
         }
+
         let tickets = logs.iter_mut().map(|(_, ticket)| ticket);
         let journal = self
             .journal
             .absorb_tickets(now, tickets, || outside.may_journal())
             .map(Arc::new);
+
         Some(SyncRound {
             disk: self.disk.clone(),
             logs,
@@ -214,14 +218,17 @@ impl<D: Disk> Executor<D> {
             // Another fsync failed meanwhile, so this result cannot be trusted.
             return;
         }
+
         assert!(
             self.rounds.is_in_flight(),
             "received the result of a sync round that was not in flight"
         );
+
         if let Err(error) = result {
             self.rounds.fail(error, outside);
             return;
         }
+
         self.rounds.sync = SyncState::Idle;
         self.deletions.round_done();
         for (group, ticket) in round.logs {
@@ -238,11 +245,13 @@ impl<D: Disk> Executor<D> {
                     };
                     answers.push(Event::Trimmed { group, start });
                 }
+
                 self.rounds.note_lazy();
                 answers.push(Event::LogDurable { group, last });
                 self.garbage.gather(&mut open.log);
             }
         }
+
         if let Some(ticket) = round.state {
             for &(group, hard_state) in ticket.hard_states() {
                 if self.logs.groups.contains_key(&group) {
@@ -251,12 +260,14 @@ impl<D: Disk> Executor<D> {
             }
             self.garbage.nameless.extend(self.state.done(ticket));
             self.release_readmitted(outside, answers);
+
             if self.state.is_due(LazyWrites::Flush) {
                 // No later record yet marks these hard states as fsynced. Schedule one, or corruption of the last hard
                 // state would look like a torn tail.
                 self.rounds.note_lazy();
             }
         }
+
         self.write_floors();
     }
 
@@ -273,12 +284,14 @@ impl<D: Disk> Executor<D> {
                         votes: leader elections on this broker are delayed. Check the disk and its free \
                         space");
                 }
+
                 self.rounds.lazy = LazyState::ChangedSince(now);
                 if error.kind() == io::ErrorKind::StorageFull {
                     // Deletions free disk space, so they must not wait for it. If the process dies now, the next one
                     // may treat such a group as corrupt until it learns of the deletion.
                     self.deletions.skip_round();
                 }
+
                 None
             }
             Ok(ticket) => {

@@ -63,11 +63,13 @@ impl<D: Disk> Garbage<D> {
         let mut names = TrashNames::default();
         let mut found = disk.list(groups_dir).unwrap_or_default();
         found.retain(|name| names.note(name));
+
         let mut renamed = Vec::new();
         if shard == 0 && !found.is_empty() {
             renamed.extend(found.iter().map(|name| groups_dir.join(name)));
             disk.sync_dir(groups_dir)?;
         }
+
         Ok(Self {
             old_files: Vec::new(),
             renamed,

@@ -48,6 +48,7 @@ impl<D: Disk> Executor<D> {
         if self.state.deletions_through() == GROUPS_UNKNOWN {
             self.state.advance_deletions(followed);
             self.vote_recovery.followed = Some(followed);
+
             // These groups were known only from the floors file.
             for (group, _) in self
                 .vote_recovery
@@ -56,11 +57,13 @@ impl<D: Disk> Executor<D> {
             {
                 self.state.remove(group, followed);
             }
+
             groups.retain(|group, _| self.state.get(*group).hard_state.term.get() == 0);
         } else {
             groups
                 .retain(|group, _| self.state.get(*group).hard_state == GroupState::VOTES_UNKNOWN);
         }
+
         for (
             group,
             GroupState {
@@ -86,6 +89,7 @@ impl<D: Disk> Executor<D> {
         let Some(is_told) = self.vote_recovery.groups.get_mut(&group) else {
             return false;
         };
+
         *is_told = true;
         self.fail(
             group,
@@ -94,6 +98,7 @@ impl<D: Disk> Executor<D> {
             outside,
             answers,
         );
+
         true
     }
 
@@ -109,6 +114,7 @@ impl<D: Disk> Executor<D> {
         let is_known = |group: &GroupId, _: &mut bool| {
             state.get(*group).hard_state != GroupState::VOTES_UNKNOWN && !state.is_due_for(*group)
         };
+
         for (group, _) in self
             .vote_recovery
             .groups
@@ -121,6 +127,7 @@ impl<D: Disk> Executor<D> {
                 outcome: RepairOutcome::Done,
             });
         }
+
         let followed = self
             .vote_recovery
             .followed

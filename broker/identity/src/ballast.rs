@@ -50,6 +50,7 @@ pub fn release_some(directory: &Path) -> io::Result<bool> {
     if free.f_bavail.saturating_mul(free.f_frsize) >= RELEASE_STEP_BYTES / 2 {
         return Ok(false);
     }
+
     let file = match std::fs::OpenOptions::new()
         .write(true)
         .open(directory.join(NAME))
@@ -61,6 +62,7 @@ pub fn release_some(directory: &Path) -> io::Result<bool> {
     if left < BALLAST_BYTES / 2 {
         return Ok(false);
     }
+
     file.set_len(left).map(|()| true)
 }
 
@@ -75,6 +77,7 @@ pub fn reserve(directory: &Path) -> io::Result<()> {
         directory,
         (free.f_bavail.saturating_mul(free.f_frsize) / 2).min(BALLAST_BYTES),
     );
+
     // If the file system reserves no blocks for root, the remaining space is left for votes.
     if kept.is_err() && free.f_bfree > free.f_bavail {
         reserve_from_root_blocks(directory)
@@ -94,6 +97,7 @@ fn reserve_from_root_blocks(directory: &Path) -> io::Result<()> {
             return Err(error);
         }
     }
+
     std::fs::OpenOptions::new()
         .write(true)
         .open(directory.join(NAME))?
@@ -110,12 +114,14 @@ fn reserve_bytes(directory: &Path, bytes: u64) -> io::Result<()> {
     if bytes < BALLAST_BYTES_MIN {
         return Err(io::ErrorKind::StorageFull.into());
     }
+
     disk.remove(&path).or_else(ignore_not_found)?;
     let made = disk.create(&path).and_then(|file| file.reserve(0, bytes));
     if made.is_err() {
         // Release the space that was allocated before the failure.
         drop(disk.remove(&path));
     }
+
     made
 }
 
@@ -141,6 +147,7 @@ mod tests {
             std::fs::metadata(&file).expect("it is there").len(),
             BALLAST_BYTES
         );
+
         remove_if_disk_full(directory.path()).expect("nothing to do");
         assert!(file.exists(), "this disk has room");
         assert!(

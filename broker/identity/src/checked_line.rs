@@ -29,6 +29,7 @@ mod tests {
     fn every_flipped_bit_is_detected() {
         let text = encode("812 1050626 1764590000.123456789");
         assert_eq!(decode(&text), Some("812 1050626 1764590000.123456789"));
+
         for bit in 0..text.len() * 8 {
             let mut bytes = text.clone().into_bytes();
             bytes[bit / 8] ^= 1 << (bit % 8);

@@ -32,12 +32,14 @@ impl Identity {
                 .write_all(reason.as_bytes())
                 .and_then(|()| marker.sync_all())
         });
+
         if let Err(error) = written {
             tracing::warn!(file = %file.display(), %error, "do not restart the broker on this data \
                 directory: the broker created a new cluster in it by mistake, so clients would write to \
                 the wrong cluster. The file that prevents such a restart could not be written. The next \
                 error says how to recover");
         }
+
         IdentityError::SecondCluster { file, reason }
     }
 }

@@ -21,11 +21,13 @@ pub fn copy_token(directory: &Path) -> String {
             file.read_to_end(&mut content)
                 .and_then(|_| FileId::of(&file))
         });
+
         // A missing file is part of what identifies the copy.
         if let Ok(FileId { inode, born }) = birth {
             hasher.update(format!("{inode} {born} ").as_bytes());
             hasher.update(&content);
         }
     }
+
     format!("{:08x}", hasher.finalize())
 }

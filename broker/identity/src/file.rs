@@ -157,12 +157,14 @@ pub(crate) fn read(directory: &Path) -> Result<Option<LoadedIdentity>, IdentityE
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(io_error("read", &path, error)),
     };
+
     let decoded = decode(&bytes).or_else(|flaw| {
         let corrected = correct_one_bit(bytes).ok_or(flaw)?;
         tracing::warn!(file = %path.display(), "corrected a flipped bit in the identity file, which records \
             the broker and cluster that own the data directory. Nothing was lost, but check the disk");
         Ok(corrected)
     });
+
     match decoded {
         Ok((facts, recorded)) => {
             let is_copy = recorded.is_some_and(|recorded| !recorded.is(&birth));
@@ -219,11 +221,14 @@ pub(crate) fn write(directory: &Path, facts: &IdentityRecord) -> Result<(), Iden
         file.set_len(bytes.len() as u64)?;
         file.sync_all()
     });
+
     written.map_err(|error| io_error("write", &other, error))?;
+
     // The first write has no file to exchange with, and some file systems cannot exchange.
     renameat_with(CWD, &other, CWD, &path, RenameFlags::EXCHANGE)
         .or_else(|_| std::fs::rename(&other, &path))
         .map_err(|error| io_error("rename", &other, error))?;
+
     // Without this fsync, a power failure could restore the old file, which does not record the peer's disk.
     let synced = File::open(directory).and_then(|directory| directory.sync_all());
     synced.map_err(|error| io_error("sync", directory, error))
@@ -291,6 +296,7 @@ fn encode(facts: &IdentityRecord, birth: &FileId) -> Vec<u8> {
             )
         },
     );
+
     let peers = facts
         .peers
         .iter()
@@ -321,6 +327,7 @@ fn encode(facts: &IdentityRecord, birth: &FileId) -> Vec<u8> {
         peer_starts: peer_starts.collect(),
     };
     let body = toml::to_string(&layout).expect("texts and numbers are always TOML");
+
     let format = match facts {
         IdentityRecord {
             joined: Some(_), ..
@@ -336,6 +343,7 @@ fn encode(facts: &IdentityRecord, birth: &FileId) -> Vec<u8> {
         } => FORMAT_OF_LEVEL_1,
         _ => FORMAT_OF_FOUNDERS,
     };
+
     format!(
         "{MAGIC}{format}, crc {:08x}\n{body}",
         checksum(format, &body)
@@ -371,18 +379,21 @@ fn decode(bytes: &[u8]) -> Result<(IdentityRecord, Option<FileId>), DecodeError>
     let (format, crc) = rest
         .split_once(", crc ")
         .ok_or_else(|| damaged("its header has no checksum"))?;
+
     let format: u32 = format
         .parse()
         .map_err(|_| damaged("its header has no format number"))?;
     if format > FORMAT {
         return Err(DecodeError::Newer(format));
     }
+
     let computed = format!("{:08x}", checksum(format, body));
     if format == 0 || crc != computed {
         return Err(DecodeError::Damaged(format!(
             "checksum mismatch: {crc} stored, {computed} computed"
         )));
     }
+
     let layout: Layout =
         toml::from_str(body).map_err(|error| DecodeError::Damaged(error.to_string()))?;
     let peers = layout.peers.iter().map(|(node, incarnation)| {
@@ -391,12 +402,14 @@ fn decode(bytes: &[u8]) -> Result<(IdentityRecord, Option<FileId>), DecodeError>
             .map_err(|_| damaged("its list of the cluster's brokers has an invalid id"))?;
         Ok((NodeId(node), hexadecimal(incarnation)?))
     });
+
     let addresses = layout.addresses.into_iter().map(|(node, address)| {
         let node: u32 = node
             .parse()
             .map_err(|_| damaged("its list of the cluster's brokers has an invalid id"))?;
         Ok((NodeId(node), address))
     });
+
     let peer_starts = layout.peer_starts.iter().map(|(node, last)| {
         let node: u32 = node
             .parse()
@@ -408,12 +421,14 @@ fn decode(bytes: &[u8]) -> Result<(IdentityRecord, Option<FileId>), DecodeError>
         let boot = parts
             .next()
             .and_then(|part| u64::from_str_radix(part, 16).ok());
+
         let boot = boot
             .map(BootId)
             .ok_or_else(|| damaged("its list of the cluster's brokers has an invalid entry"))?;
         let recorded = parts.next().map_or(Ok(0), str::parse);
         let recorded = recorded
             .map_err(|_| damaged("its list of the cluster's brokers has an invalid entry"))?;
+
         Ok((
             NodeId(node),
             StartStamp {
@@ -423,6 +438,7 @@ fn decode(bytes: &[u8]) -> Result<(IdentityRecord, Option<FileId>), DecodeError>
             },
         ))
     });
+
     let cluster_id = match layout.cluster_id {
         Some(text) => Some(ClusterId(
             u128::from_str_radix(&text, 16)
@@ -430,10 +446,12 @@ fn decode(bytes: &[u8]) -> Result<(IdentityRecord, Option<FileId>), DecodeError>
         )),
         None => None,
     };
+
     let birth = layout.inode.map(|inode| FileId {
         inode,
         born: layout.born,
     });
+
     let facts = IdentityRecord {
         node: NodeId(layout.node),
         incarnation: hexadecimal(&layout.incarnation)?,
@@ -456,6 +474,7 @@ fn decode(bytes: &[u8]) -> Result<(IdentityRecord, Option<FileId>), DecodeError>
         peers: peers.collect::<Result<_, DecodeError>>()?,
         peer_starts: peer_starts.collect::<Result<_, DecodeError>>()?,
     };
+
     Ok((facts, birth))
 }
 

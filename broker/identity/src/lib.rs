@@ -107,6 +107,7 @@ impl Identity {
         conflict::check(directory)?;
         ballast::remove_if_disk_full(directory)
             .map_err(|error| io_error("check the free disk space in", directory, error))?;
+
         let (mut facts, is_copy, formatted) = match file::read(directory)? {
             Some(found) => (found.facts, found.is_copy, false),
             None => {
@@ -118,6 +119,7 @@ impl Identity {
                 )
             }
         };
+
         if facts.node != node {
             let directory = directory.to_owned();
             return Err(IdentityError::OtherNode {
@@ -126,6 +128,7 @@ impl Identity {
                 configured: node,
             });
         }
+
         if facts.cluster_name != cluster_name {
             return Err(IdentityError::OtherClusterName {
                 directory: directory.to_owned(),
@@ -133,6 +136,7 @@ impl Identity {
                 configured: cluster_name.to_owned(),
             });
         }
+
         if facts.feature_level > FEATURE_LEVEL_MAX {
             let directory = directory.to_owned();
             let found = facts.feature_level;
@@ -142,17 +146,20 @@ impl Identity {
                 known: FEATURE_LEVEL_MAX,
             });
         }
+
         if is_copy && copies == CopyPolicy::Refused {
             return Err(IdentityError::Copied {
                 directory: directory.to_owned(),
             });
         }
+
         if let Some(message) = facts.refused {
             return Err(IdentityError::OldCopy {
                 directory: directory.to_owned(),
                 message,
             });
         }
+
         let noted = match rollback_marker::read(directory, facts.has_rollback_marker)? {
             RollbackMarker::Missing
                 if facts.has_rollback_marker && copies == CopyPolicy::Refused =>
@@ -167,13 +174,16 @@ impl Identity {
             RollbackMarker::Missing | RollbackMarker::Unreadable => Ok(0),
             RollbackMarker::Own(recorded) | RollbackMarker::Copied(recorded) => Ok(recorded),
         };
+
         let noted = noted.map_err(|what| IdentityError::Overwritten {
             directory: directory.to_owned(),
             what,
         })?;
+
         // Save the new count before sending any message, so that no two processes share a start number.
         facts.starts += 1;
         file::write(directory, &facts)?;
+
         let directory = directory.to_owned();
         Ok(Self {
             directory,
@@ -309,6 +319,7 @@ impl Identity {
                 found: recorded,
             });
         }
+
         // A full disk must not prevent the start.
         let is_witnessed = rollback_marker::write(&self.directory, recorded, true).is_ok();
         self.update(&self.lock.lock(), |facts| {
@@ -395,6 +406,7 @@ impl Identity {
                 configured,
             });
         }
+
         self.members
             .get_or_init(|| if known.is_empty() { configured } else { known });
         Ok(())
@@ -450,6 +462,7 @@ impl Identity {
                 facts.disks_through,
             )
         };
+
         // An unknown peer needs no update: its first handshake records its disk.
         let is_news = if disk.is_some() {
             is_gone || known.is_some() && known != disk
@@ -459,6 +472,7 @@ impl Identity {
         if !is_news || through < disks_through {
             return Ok(false);
         }
+
         self.heard.lock().remove(&node);
         self.update(&lock, |facts| {
             facts.disks_through = through;
@@ -473,6 +487,7 @@ impl Identity {
                 }
             }
         })?;
+
         Ok(true)
     }
 
@@ -547,6 +562,7 @@ impl Identity {
         if let Some(known) = known.filter(|known| *known != incarnation) {
             return Ok(PeerDiskStatus::Other { known });
         }
+
         let heard = self.heard.lock().get(&peer).copied().unwrap_or(0);
         let last = last.map(|last| StartStamp {
             recorded: last.recorded.max(heard),
@@ -557,12 +573,14 @@ impl Identity {
         {
             return Ok(PeerDiskStatus::RolledBack(outdated));
         }
+
         if last.is_none_or(|last| (last.number, last.boot) != (start.number, start.boot)) {
             self.update(&lock, |facts| {
                 facts.peers.insert(peer, incarnation);
                 facts.peer_starts.insert(peer, start);
             })?;
         }
+
         self.heard(peer, incarnation, start.recorded);
         Ok(if known.is_none() {
             PeerDiskStatus::First
@@ -596,6 +614,7 @@ impl Identity {
         if !self.facts.lock().peer_starts.iter().any(is_news) {
             return Ok(());
         }
+
         self.update(&self.lock.lock(), |facts| {
             for (peer, start) in &mut facts.peer_starts {
                 start.recorded = heard.get(peer).copied().unwrap_or(0).max(start.recorded);
@@ -631,16 +650,19 @@ fn lock(directory: &Path) -> Result<File, IdentityError> {
         .truncate(false)
         .open(&path)
         .map_err(|error| io_error("open", &path, error))?;
+
     match flock(&file, FlockOperation::NonBlockingLockExclusive) {
         Ok(()) => {}
         Err(rustix::io::Errno::WOULDBLOCK) => {
             let mut holder = String::new();
             // The process id only improves the message.
             drop(file.read_to_string(&mut holder));
+
             let holder = match holder.trim() {
                 "" => "another process".to_owned(),
                 process => format!("process {process}"),
             };
+
             return Err(IdentityError::Locked {
                 directory: directory.to_owned(),
                 holder,
@@ -648,6 +670,7 @@ fn lock(directory: &Path) -> Result<File, IdentityError> {
         }
         Err(error) => return Err(io_error("lock", &path, error.into())),
     }
+
     match file
         .set_len(0)
         .and_then(|()| writeln!(file, "{}", std::process::id()))
@@ -675,6 +698,7 @@ fn refuse_foreign_data(directory: &Path) -> Result<(), IdentityError> {
             });
         }
     }
+
     Ok(())
 }
 

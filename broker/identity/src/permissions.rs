@@ -20,11 +20,13 @@ pub fn restrict_permissions(directory: &Path) -> Result<(), IdentityError> {
         .map_err(failed)?
         .permissions()
         .mode();
+
     if mode & 0o007 != 0 {
         std::fs::set_permissions(directory, PermissionsExt::from_mode(mode & !0o007))
             .map_err(failed)?;
         tracing::warn!(directory = %directory.display(), "every user of this machine had access to the \
             data directory, so the broker removed other users' access (`chmod o=`). No action is needed");
     }
+
     Ok(())
 }

@@ -43,12 +43,14 @@ pub(crate) fn read(directory: &Path, is_certain: bool) -> Result<RollbackMarker,
         }
         Err(error) => return Err(io_error("read", &path, error)),
     };
+
     let mut words = checked_line::decode(&text)
         .unwrap_or_default()
         .split_whitespace();
     let Some(recorded) = words.next().and_then(|number| number.parse().ok()) else {
         return Ok(RollbackMarker::Unreadable);
     };
+
     let is_own = match words.next() {
         Some(inode) => {
             let born = words.next().unwrap_or_default().to_owned();
@@ -60,6 +62,7 @@ pub(crate) fn read(directory: &Path, is_certain: bool) -> Result<RollbackMarker,
         // Earlier versions wrote only the count.
         None => !is_certain,
     };
+
     Ok(if is_own {
         RollbackMarker::Own(recorded)
     } else {

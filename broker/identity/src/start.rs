@@ -50,18 +50,21 @@ impl StartStamp {
             // The same process: this report may have been delayed behind a later one.
             return Ok(());
         }
+
         if self.number <= last.number {
             return Err(Rollback::Started {
                 known: last.number,
                 found: self.number,
             });
         }
+
         if self.recorded < last.recorded {
             return Err(Rollback::Recorded {
                 known: last.recorded,
                 found: self.recorded,
             });
         }
+
         Ok(())
     }
 }
@@ -103,6 +106,7 @@ mod tests {
             Ok(()),
             "the same process, heard late"
         );
+
         let started = |found| Err(Rollback::Started { known: 5, found });
         assert_eq!(
             start(5, 0xb6, 900).follows(&last),
@@ -110,6 +114,7 @@ mod tests {
             "two processes, one start"
         );
         assert_eq!(start(4, 0xb4, 900).follows(&last), started(4));
+
         let recorded = Err(Rollback::Recorded {
             known: 800,
             found: 799,

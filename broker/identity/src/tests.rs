@@ -28,6 +28,7 @@ fn identity_survives_a_restart() {
             .unwrap(),
         PeerDiskStatus::First
     );
+
     identity.save_cluster_id(ClusterId(9)).unwrap();
     drop(identity);
 
@@ -42,6 +43,7 @@ fn identity_survives_a_restart() {
             .unwrap(),
         PeerDiskStatus::Known
     );
+
     let other = identity
         .check_peer(NodeId(2), Incarnation(8), START)
         .unwrap();
@@ -64,6 +66,7 @@ fn identity_survives_a_restart() {
 #[test]
 fn writes_alternate_between_two_files() {
     use std::os::unix::fs::MetadataExt;
+
     let directory = tempfile::tempdir().unwrap();
     let identity = claim(directory.path()).unwrap();
     let inode = |name: &str| {
@@ -71,9 +74,11 @@ fn writes_alternate_between_two_files() {
             .unwrap()
             .ino()
     };
+
     identity
         .check_peer(NodeId(2), Incarnation(7), START)
         .unwrap();
+
     let [mut own, mut other] = ["identity", "identity.tmp"].map(inode);
     for node in 3..6 {
         identity
@@ -118,6 +123,7 @@ fn a_directory_of_another_node_or_cluster_is_rejected() {
         text.contains("belongs to broker 1") && text.contains("configured as broker 2"),
         "{text}"
     );
+
     let text = refusal(Identity::claim(directory.path(), NodeId(1), "prod", DISK));
     assert!(
         text.contains("cluster `test`") && text.contains("cluster `prod`"),
@@ -144,6 +150,7 @@ fn every_corrupt_byte_of_the_file_is_detected() {
         .check_peer(NodeId(2), Incarnation(7), START)
         .unwrap();
     drop(identity);
+
     let path = directory.path().join(file::NAME);
     let good = std::fs::read(&path).unwrap();
     for at in 0..good.len() {
@@ -157,6 +164,7 @@ fn every_corrupt_byte_of_the_file_is_detected() {
         );
         assert!(refused, "byte {at}: {found:?}");
     }
+
     for length in 0..good.len() {
         std::fs::write(&path, &good[..length]).unwrap();
         assert!(
@@ -164,6 +172,7 @@ fn every_corrupt_byte_of_the_file_is_detected() {
             "length {length}"
         );
     }
+
     std::fs::write(&path, &good).unwrap();
     claim(directory.path()).unwrap();
 }
@@ -175,6 +184,7 @@ fn every_single_flipped_bit_of_the_file_is_corrected() {
         .unwrap()
         .check_peer(NodeId(2), Incarnation(7), START)
         .unwrap();
+
     let path = directory.path().join(file::NAME);
     let good = std::fs::read(&path).unwrap();
     let facts = file::read(directory.path()).unwrap().unwrap().facts;
@@ -187,6 +197,7 @@ fn every_single_flipped_bit_of_the_file_is_corrected() {
             .unwrap()
             .write_all(&bad)
             .unwrap();
+
         let found = file::read(directory.path()).unwrap().unwrap();
         assert_eq!((&found.facts, found.is_copy), (&facts, false), "bit {bit}");
     }
@@ -199,12 +210,14 @@ fn no_flipped_bit_in_the_record_count_refuses_the_directory() {
         .unwrap()
         .save_shard_generations(vec![1], 812)
         .unwrap();
+
     let path = directory.path().join(rollback_marker::NAME);
     let good = std::fs::read(&path).unwrap();
     assert_eq!(
         rollback_marker::read(directory.path(), true).unwrap(),
         RollbackMarker::Own(812)
     );
+
     for bit in 0..good.len() * 8 {
         let mut bad = good.clone();
         bad[bit / 8] ^= 1 << (bit % 8);
@@ -220,6 +233,7 @@ fn no_flipped_bit_in_the_record_count_refuses_the_directory() {
             "bit {bit}"
         );
     }
+
     claim(directory.path())
         .unwrap()
         .save_shard_generations(vec![2], 812)
@@ -231,16 +245,19 @@ fn a_copy_is_rejected_until_it_is_adopted_once() {
     let directory = tempfile::tempdir().unwrap();
     drop(claim(directory.path()).unwrap());
     let path = directory.path().join(file::NAME);
+
     // Simulate a restored backup: the same bytes in a different file.
     let aside = directory.path().join("aside");
     std::fs::copy(&path, &aside).unwrap();
     drop(claim(directory.path()).unwrap());
     std::fs::rename(&aside, &path).unwrap();
+
     let text = refusal(claim(directory.path()));
     assert!(
         text.contains("is a copy") && text.contains("Put the original back"),
         "{text}"
     );
+
     let taken = Identity::claim_with_policy(
         directory.path(),
         NodeId(1),
@@ -250,6 +267,7 @@ fn a_copy_is_rejected_until_it_is_adopted_once() {
     )
     .unwrap();
     assert_eq!(taken.starts(), 2);
+
     drop(taken);
     assert_eq!(
         claim(directory.path()).unwrap().starts(),
@@ -272,9 +290,11 @@ fn a_peer_with_an_older_start_count_is_detected() {
             .check_peer(NodeId(2), Incarnation(7), start)
             .unwrap()
     };
+
     assert_eq!(meet(&identity, 5, 1), PeerDiskStatus::First);
     assert_eq!(meet(&identity, 5, 1), PeerDiskStatus::Known);
     assert_eq!(meet(&identity, 6, 2), PeerDiskStatus::Known);
+
     drop(identity);
     let identity = claim(directory.path()).unwrap();
     let older = |found| PeerDiskStatus::RolledBack(Rollback::Started { known: 6, found });
@@ -297,18 +317,22 @@ fn a_peer_with_a_lower_record_count_is_detected() {
             .check_peer(NodeId(2), Incarnation(7), start)
             .unwrap()
     };
+
     let older = |known, found| PeerDiskStatus::RolledBack(Rollback::Recorded { known, found });
     assert_eq!(meet(&identity, 1, 40), PeerDiskStatus::First);
     identity.heard(NodeId(2), Incarnation(7), 90);
     identity.heard(NodeId(2), Incarnation(7), 70);
     assert_eq!(meet(&identity, 2, 89), older(90, 89));
+
     // After this node restarts, it knows the count from the handshake, and later counts only if they were saved.
     drop(identity);
     let identity = claim(directory.path()).unwrap();
     assert_eq!(meet(&identity, 2, 39), older(40, 39));
+
     identity.heard(NodeId(2), Incarnation(7), 90);
     identity.save_peer_counts().unwrap();
     drop(identity);
+
     let identity = claim(directory.path()).unwrap();
     assert_eq!(meet(&identity, 2, 89), older(90, 89));
     assert_eq!(meet(&identity, 2, 90), PeerDiskStatus::Known);
@@ -322,6 +346,7 @@ fn a_directory_rejected_as_an_old_copy_never_starts_again() {
         .mark_refused("broker 2 says: start 7 of its \"directory\"")
         .unwrap();
     drop(identity);
+
     for copies in [CopyPolicy::Refused, CopyPolicy::Adopted] {
         let text = refusal(Identity::claim_with_policy(
             directory.path(),
@@ -341,6 +366,7 @@ fn format_1_is_read_and_upgraded() {
     let crc = crc32fast::hash(body.as_bytes());
     let text = format!("raftline identity, format 1, crc {crc:08x}\n{body}");
     std::fs::write(directory.path().join(file::NAME), text).unwrap();
+
     let identity = Identity::claim(directory.path(), NodeId(1), "test", Incarnation(9)).unwrap();
     assert_eq!((identity.incarnation(), identity.starts()), (DISK, 1));
     assert_eq!(
@@ -349,6 +375,7 @@ fn format_1_is_read_and_upgraded() {
             .unwrap(),
         PeerDiskStatus::Known
     );
+
     drop(identity);
     assert_eq!(claim(directory.path()).unwrap().starts(), 2);
 }
@@ -361,6 +388,7 @@ fn a_newer_format_is_rejected_with_its_number() {
         "raftline identity, format 9, crc 00000000\n",
     )
     .unwrap();
+
     let text = refusal(claim(directory.path()));
     assert!(
         text.contains("format 9") && text.contains("newer Raftline"),
@@ -376,6 +404,7 @@ fn a_lower_record_count_than_saved_is_a_rollback() {
     identity.recorded().raise(812);
     identity.write_rollback_marker().unwrap();
     drop(identity);
+
     let next = claim(directory.path()).unwrap();
     let text = next
         .save_shard_generations(vec![2], 811)
@@ -385,6 +414,7 @@ fn a_lower_record_count_than_saved_is_a_rollback() {
         text.contains("write counter went back from 812 to 811"),
         "{text}"
     );
+
     next.save_shard_generations(vec![2], 812).unwrap();
 }
 
@@ -394,11 +424,13 @@ fn an_overwritten_or_missing_rollback_marker_is_rejected() {
     let directory = tempfile::tempdir().unwrap();
     let identity = claim(directory.path()).unwrap();
     identity.save_shard_generations(vec![1], 0).unwrap();
+
     let note = directory.path().join(rollback_marker::NAME);
     let old = std::fs::read(&note).unwrap();
     identity.recorded().raise(812);
     identity.write_rollback_marker().unwrap();
     drop(identity);
+
     let right = std::fs::read(&note).unwrap();
 
     let words = [
@@ -412,12 +444,14 @@ fn an_overwritten_or_missing_rollback_marker_is_rejected() {
             "{text}"
         );
     };
+
     std::fs::write(&note, old).unwrap();
     refused("`recorded` is a copy");
     std::fs::write(&note, "0812\n").unwrap();
     refused("`recorded` is a copy");
     std::fs::remove_file(&note).unwrap();
     refused("`recorded` is missing");
+
     let taken = Identity::claim_with_policy(
         directory.path(),
         NodeId(1),
@@ -443,11 +477,13 @@ fn a_rollback_marker_of_the_previous_version_is_accepted() {
     drop(claim(directory.path()).unwrap());
     let note = directory.path().join(rollback_marker::NAME);
     std::fs::write(&note, "00000000000000000812\n").unwrap();
+
     let identity = claim(directory.path()).unwrap();
     assert!(matches!(
         identity.save_shard_generations(vec![1], 811),
         Err(IdentityError::RolledBack { known: 812, .. })
     ));
+
     identity.save_shard_generations(vec![1], 812).unwrap();
     drop(identity);
     claim(directory.path()).unwrap();
@@ -463,13 +499,16 @@ fn initial_brokers_are_fixed_once_the_directory_has_joined() {
             .map(NodeId)
             .collect::<std::collections::BTreeSet<_>>()
     };
+
     let claim = || Identity::claim(directory.path(), NodeId(1), "c", Incarnation(1)).unwrap();
     // Before the directory joins, a mistaken list can still be corrected.
     claim().configure_members(brokers(2)).unwrap();
+
     let joined = claim();
     joined.configure_members(brokers(3)).unwrap();
     joined.save_feature_level(2).unwrap();
     drop(joined);
+
     let again = claim();
     again.configure_members(brokers(4)).unwrap();
     assert_eq!(
@@ -477,6 +516,7 @@ fn initial_brokers_are_fixed_once_the_directory_has_joined() {
         [1, 2, 3].map(NodeId),
         "the fourth has joined since"
     );
+
     drop(again);
     let refused = claim()
         .configure_members(brokers(2))
@@ -504,6 +544,7 @@ fn older_metadata_cannot_undo_a_disk_replacement() {
     assert!(
         identity.replace_peer(peer, Some(new), Index(9)).unwrap() && !identity.is_removed(peer)
     );
+
     let addresses = BTreeMap::from([(peer, "b:2".to_owned())]);
     identity.save_addresses(addresses.clone()).unwrap();
     let joined = Joined {
@@ -542,6 +583,7 @@ fn the_peers_of_a_directory_of_the_first_release_are_known_until_it_is_converted
         first_release_peers(directory.path()),
         Some([NodeId(3)].into())
     );
+
     drop(claim(directory.path()).unwrap());
     assert_eq!(first_release_peers(directory.path()), None);
 }

@@ -288,10 +288,12 @@ impl ServedApis {
             handshake |= matches!(list[at].api, Api::ApiVersions);
             at += 1;
         }
+
         assert!(
             handshake,
             "ApiVersions must be served: every client sends it first"
         );
+
         Self { list }
     }
 
@@ -314,6 +316,7 @@ impl ServedApis {
         let api = serving.api;
         let first = serving.api.row().first;
         let last = serving.last;
+
         if first <= version && version <= last {
             Ok(api)
         } else {
@@ -412,6 +415,7 @@ mod tests {
                     && row.recommended <= row.last
             );
         }
+
         assert!(
             TABLE.is_sorted_by_key(|row| row.key),
             "lookups use binary search"
@@ -440,6 +444,7 @@ mod tests {
                 range.min <= api.first_version() && is_covered,
                 "{api}: {range}"
             );
+
             for version in api.first_version()..=api.last_version() {
                 let request = theirs(api).request_header_version(version);
                 let answer = theirs(api).response_header_version(version);
@@ -469,6 +474,7 @@ mod tests {
         ] {
             assert_eq!(api.row().advertised_min, 0, "{api}");
         }
+
         assert!(Api::OffsetForLeaderEpoch.row().advertised_min <= 2);
         assert!(Api::ConsumerGroupHeartbeat.last_version() >= 1);
     }
@@ -480,6 +486,7 @@ mod tests {
             Api::Fetch.up_to(11),
             Api::ApiVersions.recommended(),
         ]);
+
         assert_eq!(SERVED.find(1, 11), Ok(Api::Fetch));
         let refused = NotServed::Version {
             api: Api::Fetch,
@@ -492,6 +499,7 @@ mod tests {
             SERVED.find(3, 1),
             Err(NotServed::Api { key: 3, version: 1 })
         );
+
         let shown: Vec<_> = SERVED
             .advertised()
             .map(|line| (line.key, line.min, line.max))

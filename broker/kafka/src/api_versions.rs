@@ -50,6 +50,7 @@ impl ApiVersionsRequest {
         if version >= SOFTWARE_FROM {
             (request.software_name, request.software_version) = (input.text()?, input.text()?);
         }
+
         if version >= TARGET_FROM {
             request.cluster_id = input.optional_text()?;
             request.node_id = Some(input.i32()?).filter(|id| *id != -1);
@@ -69,6 +70,7 @@ impl ApiVersionsRequest {
         if self.version >= SOFTWARE_FROM && !is_named {
             return ErrorCode::InvalidRequest;
         }
+
         match (self.cluster_id.as_deref(), self.node_id) {
             (None, None) => ErrorCode::None,
             (Some(cluster), Some(node))
@@ -142,6 +144,7 @@ fn encode_features(output: &mut FrameWriter, Features { has_transactions }: Feat
             }
         })
     };
+
     let epoch = FrameWriter::tag(|field| field.i64(has_transactions.into()));
     output.tags(&[
         Some((0, features())),
@@ -164,12 +167,14 @@ fn encode(
     output.set_encoding(Api::ApiVersions.encoding(version));
     output.i16(error.code());
     output.size(Some(lines.len()));
+
     for AdvertisedApi { key, min, max } in lines {
         output.i16(key);
         output.i16(min);
         output.i16(max);
         output.no_tags();
     }
+
     if version >= THROTTLE_FROM {
         output.i32(throttle_ms);
     }
@@ -215,6 +220,7 @@ mod tests {
                 .correlation_id,
             7
         );
+
         let response = ApiVersionsResponse::decode(&mut answer, version).expect("a body");
         assert!(answer.is_empty());
         response
@@ -239,6 +245,7 @@ mod tests {
                 .iter()
                 .any(|it| &*it.name == "transaction.version")
         };
+
         assert!(!has(&before) && has(&after));
         assert!(before.finalized_features_epoch < after.finalized_features_epoch);
     }
@@ -287,6 +294,7 @@ mod tests {
                 ),
                 version,
             );
+
             let finalized = response
                 .finalized_features
                 .iter()
@@ -318,6 +326,7 @@ mod tests {
         for name in ["librdkafka", "apache-kafka.java", "x"] {
             assert_eq!(request(3, name).check("", 1), ErrorCode::None, "{name}");
         }
+
         for name in ["", "-x", "x.", "a b", "ö"] {
             assert_eq!(
                 request(3, name).check("", 1),
@@ -326,6 +335,7 @@ mod tests {
             );
             assert_eq!(request(2, name).check("", 1), ErrorCode::None, "{name}");
         }
+
         let refused = read(
             request(3, "").encode_response(7, ErrorCode::InvalidRequest, 0, SERVED, ALL),
             3,

@@ -93,6 +93,7 @@ mod tests {
         );
         assert_eq!(answer(22, 7), ErrorCode::UnsupportedCompressionType);
         assert_eq!(answer(8, 0x7f), ErrorCode::MessageTooLarge);
+
         let twice = [batch(), batch()].concat();
         assert_eq!(
             error_code(&validate(&twice).expect_err("two batches")),

@@ -90,6 +90,7 @@ impl FetchRequest {
         if version < REPLICA_STATE_FROM {
             input.i32()?;
         }
+
         let wait_ms_max = input.i32()?;
         let bytes_min = input.i32()?;
         let bytes_max = input.i32()?;
@@ -99,6 +100,7 @@ impl FetchRequest {
         } else {
             (0, -1)
         };
+
         let topics = decode_all(&mut input, topic_bytes_min(encoding), |input| {
             decode_topic(input, version)
         })?;
@@ -109,11 +111,13 @@ impl FetchRequest {
         } else {
             Vec::new()
         };
+
         let rack_id = if version >= RACK_FROM {
             input.text()?
         } else {
             StrBytes::new()
         };
+
         input.skip_tags()?;
         input.finish()?;
         Ok(Self {
@@ -160,16 +164,19 @@ fn decode_partition(input: &mut Input<'_>, version: i16) -> Result<FetchPartitio
     } else {
         None
     };
+
     let fetch_offset = u64::try_from(input.i64()?).ok().map(Offset);
     let last_fetched_epoch = if version >= DIVERGENCE_FROM {
         input.epoch()?
     } else {
         None
     };
+
     if version >= LOG_START_FROM {
         // Skips the follower's log start offset, which consumers do not set.
         input.i64()?;
     }
+
     let bytes_max = input.i32()?;
     input.skip_tags()?;
     Ok(FetchPartition {

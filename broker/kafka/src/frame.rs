@@ -34,6 +34,7 @@ impl Splitter {
             received.reserve(FRAME_RESERVE_BYTES_MIN);
             return Ok(None);
         };
+
         let found = i32::from_be_bytes(*size);
         let size = u32::try_from(found)
             .ok()
@@ -42,11 +43,13 @@ impl Splitter {
             found,
             max: self.bytes_max,
         })? as usize;
+
         let arrived = received.len() - SIZE_BYTES;
         if arrived < size {
             received.reserve((size - arrived).min(arrived.max(FRAME_RESERVE_BYTES_MIN)));
             return Ok(None);
         }
+
         received.advance(SIZE_BYTES);
         Ok(Some(received.split_to(size).freeze()))
     }
@@ -91,6 +94,7 @@ mod tests {
                     frames.push(frame);
                 }
             }
+
             assert_eq!(
                 frames,
                 [&b"abc"[..], b"", b"d"],
@@ -117,6 +121,7 @@ mod tests {
         for arrived in [0, 1 << 10, 1 << 18, 1 << 20] {
             received.resize(SIZE_BYTES + arrived, 0);
             assert_eq!(Splitter::new(100 << 20).next(&mut received), Ok(None));
+
             // `BytesMut` doubles its capacity when it grows.
             let bound = 2 * (2 * arrived.max(FRAME_RESERVE_BYTES_MIN) + SIZE_BYTES);
             assert!(

@@ -261,6 +261,7 @@ pub fn encode<A: Response>(
             version,
             reason: error.to_string(),
         })?;
+
     Ok(output.finish(0))
 }
 
@@ -289,6 +290,7 @@ fn decode<M: Decodable>(
         version,
         reason,
     };
+
     let mut rest = body.slice(..cost.body_bytes);
     let message = M::decode(&mut rest, version).map_err(|error| refused(error.to_string()))?;
     if !rest.is_empty() {
@@ -297,6 +299,7 @@ fn decode<M: Decodable>(
             rest.len()
         )));
     }
+
     Ok(message)
 }
 
@@ -342,6 +345,7 @@ impl fmt::Display for DecodeError {
             }
             _ => "the client sent a malformed request. Check or upgrade its Kafka library",
         };
+
         match self {
             Self::Precheck(error) => write!(formatter, "{summary}. Detail: {error}"),
             Self::Refused {

@@ -52,6 +52,7 @@ pub fn precheck(
         encoding,
         cost: Cost::default(),
     };
+
     let whole = |reason| PrecheckError {
         structure: shape.name(),
         field: "",
@@ -59,11 +60,13 @@ pub fn precheck(
         reason,
     };
     bound(body.len(), BODY_BYTES_MAX).map_err(whole)?;
+
     let from_start = |error: PrecheckError| PrecheckError {
         at: body.len() - error.at,
         ..error
     };
     walk.structure(shape).map_err(from_start)?;
+
     Ok(Cost {
         body_bytes: body.len() - walk.reader.remaining(),
         ..walk.cost
@@ -91,6 +94,7 @@ impl Walk<'_> {
                 }
             }
         }
+
         self.tags()
             .map_err(|reason| self.error(shape, "tagged fields", reason))
     }
@@ -120,12 +124,14 @@ impl Walk<'_> {
             Kind::Text => wire::text_size(&mut self.reader, self.encoding)?,
             Kind::Bytes | Kind::Array(_) => wire::long_size(&mut self.reader, self.encoding)?,
         };
+
         let Some(size) = size else {
             return match field.null() {
                 Null::Allowed => Ok(None),
                 Null::Refused => Err(WireError::Size { found: -1 }),
             };
         };
+
         match field.kind() {
             Kind::Array(element) => return self.array(element, size),
             Kind::Text => self.text(size)?,
@@ -154,6 +160,7 @@ impl Walk<'_> {
         self.cost.elements += count;
         bound(self.cost.elements, REQUEST_ELEMENTS_MAX)?;
         self.charge(count.saturating_mul(element.decoded_bytes()))?;
+
         match element {
             Element::Fixed(bytes) => {
                 self.reader.bytes(count * bytes)?;
@@ -166,6 +173,7 @@ impl Walk<'_> {
             }
             Element::Structure(shape) => return Ok(Some((shape, count))),
         }
+
         Ok(None)
     }
 
@@ -216,6 +224,7 @@ impl fmt::Display for PrecheckError {
             at,
             reason,
         } = self;
+
         match *field {
             "" => write!(formatter, "{reason} (in {structure}, at byte {at})"),
             field => write!(

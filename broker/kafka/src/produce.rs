@@ -70,12 +70,14 @@ impl ProduceRequest {
         let acks = Acks::from_wire(input.i16()?);
         let timeout_ms = input.i32()?;
         let count = input.count(topic_bytes_min(encoding))?;
+
         let mut topics = Vec::with_capacity(count);
         for _ in 0..count {
             topics.push(decode_topic(&mut input, version)?);
         }
         input.skip_tags()?;
         input.finish()?;
+
         Ok(Self {
             transactional_id,
             acks,
@@ -106,6 +108,7 @@ fn decode_topic(input: &mut Input<'_>, version: i16) -> Result<ProduceTopic, Wir
         input.skip_tags()?;
         partitions.push(ProducePartition { index, records });
     }
+
     input.skip_tags()?;
     Ok(ProduceTopic {
         name,
@@ -192,6 +195,7 @@ impl ProduceResponse {
         output.i32(correlation_id);
         output.no_tags();
         output.size(Some(self.topics.len()));
+
         for topic in &self.topics {
             output.topic(version, TOPIC_IDS_FROM, &topic.name, topic.id);
             output.size(Some(topic.partitions.len()));
@@ -200,6 +204,7 @@ impl ProduceResponse {
             }
             output.no_tags();
         }
+
         output.i32(self.throttle_ms);
         if version >= LEADER_FROM && !self.node_endpoints.is_empty() {
             output.tags(&[Some((
@@ -209,6 +214,7 @@ impl ProduceResponse {
         } else {
             output.no_tags();
         }
+
         output.finish(0)
     }
 }
@@ -221,6 +227,7 @@ fn encode_partition(output: &mut FrameWriter, version: i16, partition: &ProduceP
     if version >= LOG_START_FROM {
         output.offset(partition.log_start_offset);
     }
+
     if version >= RECORD_ERRORS_FROM {
         output.size(Some(partition.record_errors.len()));
         for record in &partition.record_errors {
@@ -230,6 +237,7 @@ fn encode_partition(output: &mut FrameWriter, version: i16, partition: &ProduceP
         }
         output.optional_text(partition.message.as_deref());
     }
+
     match partition.current_leader {
         Some(leader) if version >= LEADER_FROM => {
             output.tags(&[Some((CURRENT_LEADER_TAG, leader.encode()))])

@@ -50,10 +50,12 @@ pub fn open(frame: &Bytes, served: ServedApis) -> Result<Request, HeaderError> {
         }
         Err(refused) => return Err(HeaderError::NotServed(refused)),
     };
+
     // The client id has a fixed-width size even in flexible versions, so that any broker can read it.
     let client_id = input.optional_text()?;
     input.set_encoding(api.encoding(version));
     input.skip_tags()?;
+
     Ok(Request {
         header: Header {
             api,
@@ -134,6 +136,7 @@ mod tests {
             assert_eq!(request.header.client_id.as_deref(), Some("me"));
             assert_eq!(request.body, [1, 2][..]);
         }
+
         let nameless = open(&frame(3, 8, &[0xff, 0xff]), SERVED).expect("null is a client id");
         assert_eq!((nameless.header.client_id, nameless.body.len()), (None, 0));
     }
@@ -151,6 +154,7 @@ mod tests {
                 "{bytes}: {cut:?}"
             );
         }
+
         assert!(open(&whole, SERVED).is_ok());
     }
 
@@ -166,6 +170,7 @@ mod tests {
             open(&frame(3, 9, &rest), SERVED)
         };
         assert!(header(0).is_ok());
+
         let too_many = WireError::TooMany {
             found: 257,
             max: 256,
@@ -187,6 +192,7 @@ mod tests {
             open(&frame(3, 14, &[]), SERVED),
             Err(HeaderError::NotServed(_))
         ));
+
         for version in [-1, 6, 99] {
             let refused = HeaderError::ApiVersions {
                 version,
@@ -194,6 +200,7 @@ mod tests {
             };
             assert_eq!(open(&frame(18, version, &[]), SERVED), Err(refused));
         }
+
         let malformed = open(&frame(3, 0, &[0, 1, 0xff]), SERVED);
         assert_eq!(malformed, Err(HeaderError::Malformed(WireError::Text)));
     }

@@ -68,6 +68,7 @@ impl ShareRequest {
             session_epoch: input.i32()?,
             ..Self::default()
         };
+
         if api == Api::ShareFetch {
             request.wait_ms_max = input.i32()?;
             let _bytes_min = input.i32()?;
@@ -75,6 +76,7 @@ impl ShareRequest {
             let _batch_size = input.i32()?;
             request.is_strict = version >= RENEWAL_FROM && input.i8()? == RECORD_LIMIT_MODE;
         }
+
         request.is_renewal = version >= RENEWAL_FROM && input.i8()? != 0;
         for_each_partition(input, |input, topic_id, index| {
             let acknowledgements = (0..input.count(BATCH_BYTES_MIN)?)
@@ -87,12 +89,14 @@ impl ShareRequest {
             });
             input.skip_tags()
         })?;
+
         if api == Api::ShareFetch {
             for_each_partition(input, |_, topic_id, index| {
                 request.forgotten.push((topic_id, index));
                 Ok(())
             })?;
         }
+
         input.skip_tags()?;
         input.finish()?;
         Ok(request)
@@ -109,18 +113,21 @@ fn for_each_partition<'a>(
         let topic_id = input.uuid()?;
         let count = input.count(size_of::<i32>())?;
         total += count;
+
         if total > REQUEST_ELEMENTS_MAX {
             return Err(WireError::TooMany {
                 found: total as u64,
                 max: REQUEST_ELEMENTS_MAX as u64,
             });
         }
+
         for _ in 0..count {
             let index = input.i32()?;
             visit(input, topic_id, index)?;
         }
         input.skip_tags()?;
     }
+
     Ok(())
 }
 
@@ -130,6 +137,7 @@ fn decode_batch(input: &mut Input<'_>) -> Result<AcknowledgementBatch, WireError
     let types = input
         .optional_bytes()?
         .ok_or(WireError::Size { found: -1 })?;
+
     input.skip_tags()?;
     Ok(AcknowledgementBatch {
         first_offset,

@@ -11,6 +11,7 @@ pub fn added_partitions(
     use m::add_partitions_to_txn_response::{
         AddPartitionsToTxnPartitionResult, AddPartitionsToTxnTopicResult,
     };
+
     let topics = request.v3_and_below_topics.iter().map(|topic| {
         let partitions = topic.partitions.iter().map(|&index| {
             let result = AddPartitionsToTxnPartitionResult::default().with_partition_index(index);
@@ -30,6 +31,7 @@ pub fn committed_offsets(
     use m::txn_offset_commit_response::{
         TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
     };
+
     let topics = request.topics.iter().map(|topic| {
         let partitions = topic.partitions.iter().map(|partition| {
             let result = TxnOffsetCommitResponsePartition::default()
@@ -40,6 +42,7 @@ pub fn committed_offsets(
             .with_name(topic.name.clone())
             .with_partitions(partitions.collect())
     });
+
     m::TxnOffsetCommitResponse::default().with_topics(topics.collect())
 }
 
@@ -51,6 +54,7 @@ pub fn written_markers(
     use m::write_txn_markers_response::{
         WritableTxnMarkerPartitionResult, WritableTxnMarkerResult, WritableTxnMarkerTopicResult,
     };
+
     let markers = request.markers.iter().map(|marker| {
         let topics = marker.topics.iter().map(|topic| {
             let partitions = topic.partition_indexes.iter().map(|&index| {
@@ -62,10 +66,12 @@ pub fn written_markers(
                 .with_name(topic.name.clone())
                 .with_partitions(partitions.collect())
         });
+
         WritableTxnMarkerResult::default()
             .with_producer_id(marker.producer_id)
             .with_topics(topics.collect())
     });
+
     m::WriteTxnMarkersResponse::default().with_markers(markers.collect())
 }
 

@@ -124,6 +124,7 @@ pub fn deny(
                 .into_iter()
                 .map(|group| denied(group.group_id))
                 .collect();
+
             offsets::encode(version, correlation_id, 0, &groups)
         }
         Body::AlterShareGroupOffsets(_) => {
@@ -195,6 +196,7 @@ pub fn deny(
             call.encode(&m::UnregisterBrokerResponse::default().with_error_code(CLUSTER))?
         }
     };
+
     Ok(vec![frame])
 }
 
@@ -223,6 +225,7 @@ fn produce(body: ProduceRequest) -> ProduceResponse {
         id: topic.id,
         partitions: each(topic.partitions, |partition| refused(partition.index)),
     });
+
     ProduceResponse {
         topics,
         ..ProduceResponse::default()
@@ -237,12 +240,14 @@ fn fetch(body: FetchRequest) -> FetchResponse {
         id: topic.id,
         partitions: each(topic.partitions, |partition| refused(partition.index)),
     });
+
     // An incremental fetch may name no topics, so the error must be reported at the top level.
     let error = if topics.is_empty() {
         ErrorCode::TopicAuthorizationFailed
     } else {
         ErrorCode::None
     };
+
     FetchResponse {
         throttle_ms: 0,
         error,
@@ -254,6 +259,7 @@ fn fetch(body: FetchRequest) -> FetchResponse {
 
 fn list_offsets(body: m::ListOffsetsRequest) -> m::ListOffsetsResponse {
     use m::list_offsets_response::{ListOffsetsPartitionResponse, ListOffsetsTopicResponse};
+
     m::ListOffsetsResponse::default().with_topics(each(body.topics, |topic| {
         let partitions = each(topic.partitions, |partition| {
             ListOffsetsPartitionResponse::default()
@@ -272,6 +278,7 @@ fn offset_for_leader_epoch(
     body: m::OffsetForLeaderEpochRequest,
 ) -> m::OffsetForLeaderEpochResponse {
     use m::offset_for_leader_epoch_response::{EpochEndOffset, OffsetForLeaderTopicResult};
+
     m::OffsetForLeaderEpochResponse::default().with_topics(each(body.topics, |topic| {
         let partitions = each(topic.partitions, |partition| {
             EpochEndOffset::default()
@@ -286,6 +293,7 @@ fn offset_for_leader_epoch(
 
 fn delete_records(body: m::DeleteRecordsRequest) -> m::DeleteRecordsResponse {
     use m::delete_records_response::{DeleteRecordsPartitionResult, DeleteRecordsTopicResult};
+
     m::DeleteRecordsResponse::default().with_topics(each(body.topics, |topic| {
         let partitions = each(topic.partitions, |partition| {
             DeleteRecordsPartitionResult::default()
@@ -338,6 +346,7 @@ fn create_topics(body: m::CreateTopicsRequest) -> m::CreateTopicsResponse {
 
 fn delete_topics(version: i16, body: m::DeleteTopicsRequest) -> m::DeleteTopicsResponse {
     use m::delete_topics_response::DeletableTopicResult;
+
     let refused = DeletableTopicResult::default().with_error_code(TOPIC);
     let responses = if version >= 6 {
         each(body.topics, |topic| {
@@ -351,11 +360,13 @@ fn delete_topics(version: i16, body: m::DeleteTopicsRequest) -> m::DeleteTopicsR
             refused.clone().with_name(Some(name))
         })
     };
+
     m::DeleteTopicsResponse::default().with_responses(responses)
 }
 
 fn elect_leaders(version: i16, body: m::ElectLeadersRequest) -> m::ElectLeadersResponse {
     use m::elect_leaders_response::{PartitionResult, ReplicaElectionResult};
+
     let refused = |index| {
         PartitionResult::default()
             .with_partition_id(index)
@@ -367,6 +378,7 @@ fn elect_leaders(version: i16, body: m::ElectLeadersRequest) -> m::ElectLeadersR
             .with_topic(topic.topic)
             .with_partition_result(partitions)
     });
+
     // Version 0 has no top-level error code.
     let whole = if version >= 1 { CLUSTER } else { 0 };
     m::ElectLeadersResponse::default()
@@ -427,6 +439,7 @@ fn incremental_alter_configs(
 
 fn offset_commit(body: m::OffsetCommitRequest) -> m::OffsetCommitResponse {
     use m::offset_commit_response::{OffsetCommitResponsePartition, OffsetCommitResponseTopic};
+
     m::OffsetCommitResponse::default().with_topics(each(body.topics, |topic| {
         let partitions = each(topic.partitions, |partition| {
             OffsetCommitResponsePartition::default()
@@ -443,6 +456,7 @@ fn offset_fetch(version: i16, body: m::OffsetFetchRequest) -> m::OffsetFetchResp
     use m::offset_fetch_response::{
         OffsetFetchResponseGroup, OffsetFetchResponsePartition, OffsetFetchResponseTopic,
     };
+
     let response = m::OffsetFetchResponse::default();
     match version {
         // These versions have only per-partition error codes.
@@ -469,6 +483,7 @@ fn offset_fetch(version: i16, body: m::OffsetFetchRequest) -> m::OffsetFetchResp
 
 fn find_coordinator(version: i16, body: m::FindCoordinatorRequest) -> m::FindCoordinatorResponse {
     use m::find_coordinator_response::Coordinator;
+
     let response = m::FindCoordinatorResponse::default();
     let nobody = m::BrokerId(-1);
     if version < 4 {
@@ -477,6 +492,7 @@ fn find_coordinator(version: i16, body: m::FindCoordinatorRequest) -> m::FindCoo
             .with_node_id(nobody)
             .with_port(-1);
     }
+
     response.with_coordinators(each(body.coordinator_keys, |key| {
         Coordinator::default()
             .with_key(key)
@@ -578,6 +594,7 @@ fn alter_credentials(
     body: &m::AlterUserScramCredentialsRequest,
 ) -> m::AlterUserScramCredentialsResponse {
     use m::alter_user_scram_credentials_response::AlterUserScramCredentialsResult as UserResult;
+
     let users: std::collections::BTreeSet<_> = body
         .deletions
         .iter()
@@ -589,6 +606,7 @@ fn alter_credentials(
             .with_user(user.clone())
             .with_error_code(CLUSTER)
     });
+
     m::AlterUserScramCredentialsResponse::default().with_results(results.collect())
 }
 

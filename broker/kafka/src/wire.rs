@@ -206,6 +206,7 @@ impl<'a> Input<'a> {
         let Some(count) = long_size(&mut self.reader, self.encoding)? else {
             return Ok(None);
         };
+
         check_count(count, element_bytes_min, self.reader.remaining())?;
         match self.elements_left.checked_sub(count) {
             Some(left) => self.elements_left = left,
@@ -217,6 +218,7 @@ impl<'a> Input<'a> {
                 });
             }
         }
+
         Ok(Some(count))
     }
 
@@ -261,15 +263,18 @@ pub(crate) fn varint(reader: &mut Reader<'_>) -> Result<u32, WireError> {
     for shift in [0, 7, 14, 21, 28] {
         let byte = reader.u8()?;
         let bits = u32::from(byte & 0x7f);
+
         // Shifting out and back shows whether bits were lost at the top.
         if bits << shift >> shift != bits {
             return Err(WireError::Varint);
         }
+
         value |= bits << shift;
         if byte & 0x80 == 0 {
             return Ok(value);
         }
     }
+
     Err(WireError::Varint)
 }
 
@@ -282,6 +287,7 @@ pub(crate) fn text_size(
         Encoding::Fixed => signed_size(i16::from_be_bytes(reader.array()?).into())?,
         Encoding::Flexible => compact_size(reader)?,
     };
+
     match size {
         Some(found) if found > TEXT_BYTES_MAX => Err(WireError::TooMany {
             found: found as u64,
@@ -311,12 +317,14 @@ pub(crate) fn skip_tags(reader: &mut Reader<'_>) -> Result<usize, WireError> {
             max: REQUEST_TAGS_MAX as u64,
         });
     }
+
     check_count(count, TAG_BYTES_MIN, reader.remaining())?;
     for _ in 0..count {
         varint(reader)?;
         let size = varint(reader)? as usize;
         reader.bytes(size)?;
     }
+
     Ok(count)
 }
 

@@ -44,6 +44,7 @@ fn body(api: Api, version: i16, rng: &mut Random) -> Bytes {
         (_, None) => return messages::share_request(rng, api, version),
     }
     .expect("a message of its version");
+
     encoded.freeze()
 }
 
@@ -69,6 +70,7 @@ fn decoding_allocates_in_proportion_to_the_request_size() {
                     Ok(_) => DECODED_FACTOR_MAX * body.len(),
                     Err(_) => 0,
                 };
+
                 let promised =
                     DECODED_FACTOR_MAX * body.len() + REQUEST_TAGS_MAX * TAG_DECODED_BYTES;
                 assert!(
@@ -76,15 +78,18 @@ fn decoding_allocates_in_proportion_to_the_request_size() {
                     "seed {seed}: {api} {version}: {bound} for {} bytes",
                     body.len()
                 );
+
                 let (peak, is_decoded) = peak(&frame(api, version, &body));
                 assert!(
                     peak <= bound + SLACK_BYTES,
                     "seed {seed}: {api} {version}: {peak} bytes, {bound} allowed, for {body:02x?}"
                 );
+
                 passed += usize::from(is_decoded);
             }
         }
     }
+
     assert!(passed > 10_000, "only {passed} bodies were decoded");
     check_huge_counts();
     check_random_frames();
@@ -144,17 +149,20 @@ fn check_densest_requests() {
         (Api::Produce, 9, &[0, 0, 1, 0, 0, 0, 0], &[1, 1, 0]),
         (Api::ConsumerGroupDescribe, 0, &[], &[1]),
     ];
+
     for (api, version, before, element) in dense {
         let mut body = BytesMut::from(before);
         body.put_slice(&count);
         for _ in 0..elements {
             body.put_slice(element);
         }
+
         body.put_slice(if api == Api::ConsumerGroupDescribe {
             &[0, 0]
         } else {
             &[0]
         });
+
         let body = body.freeze();
         let (peak, is_decoded) = peak(&frame(api, version, &body));
         assert!(is_decoded, "{api}");

@@ -77,6 +77,7 @@ impl Incoming {
                     .peer_addr()
                     .map(|address| address.to_string())
                     .unwrap_or_default();
+
                 tracing::warn!(
                     from,
                     refused = self.refused + 1,
@@ -84,19 +85,24 @@ impl Incoming {
                      or close idle clients."
                 );
             }
+
             self.refused += 1;
             return None;
         };
+
         self.refused = 0;
+
         // Replies are written whole, so delaying their last packet would only add latency.
         if let Err(error) = stream.set_nodelay(true) {
             tracing::debug!(%error, "TCP_NODELAY could not be set, so this connection may be slower. No \
                 action is needed.");
         }
+
         let preface = self.grpc_only.clone().map(|signposts| Preface {
             hints: signposts,
             seen: 0,
         });
+
         Some(Connection {
             stream,
             slot: place,
@@ -115,6 +121,7 @@ impl Stream for Incoming {
                 ready!(pause.as_mut().poll(context));
                 self.pause = None;
             }
+
             match ready!(self.listener.poll_accept(context)) {
                 Ok((stream, _)) => {
                     if std::mem::take(&mut self.starved) {
@@ -189,6 +196,7 @@ impl Preface {
             self.hints.warn_at_grpc(stream.peer_addr().ok(), &why);
             return Err(io::Error::new(io::ErrorKind::InvalidData, why));
         }
+
         self.seen += found.len();
         Ok(self.seen == HTTP2_PREFACE.len())
     }
@@ -225,11 +233,13 @@ impl Connection {
         if self.probation.is_none() {
             return Poll::Ready(Ok(()));
         }
+
         let polled = Probation::poll(&mut self.probation, context);
         let has_slot = match self.probation {
             Some(_) => !self.slot.check_evicted(context),
             None => self.slot.promote(),
         };
+
         if has_slot {
             polled
         } else {
@@ -250,6 +260,7 @@ impl Connection {
                 peeked => peeked,
             }
         });
+
         match peeked.await? {
             0 => Err(io::ErrorKind::UnexpectedEof.into()),
             _ => Ok(judge(first.filled())),
@@ -271,6 +282,7 @@ impl AsyncRead for Connection {
             Poll::Pending if self.slot.check_evicted(context) => return Poll::Ready(Ok(())),
             Poll::Pending => return Poll::Pending,
         }
+
         self.slot.mark_active();
         let Connection {
             stream,
@@ -278,9 +290,11 @@ impl AsyncRead for Connection {
             probation,
             ..
         } = &mut *self;
+
         if let Some(Probation { bytes_left, .. }) = probation {
             *bytes_left = bytes_left.saturating_sub(into.filled().len() - before);
         }
+
         if let Some(expected) = preface
             && expected.check(&into.filled()[before..], stream)?
         {
@@ -347,6 +361,7 @@ mod tests {
             closed = second.read(&mut byte) => closed,
             _ = incoming.next() => panic!("a connection was accepted although no slot was free"),
         };
+
         assert!(matches!(closed, Ok(0) | Err(_)), "{closed:?}");
         drop(taken);
         let _third = TcpStream::connect(address).await.unwrap();

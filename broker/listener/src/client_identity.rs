@@ -74,6 +74,7 @@ impl ClientIdentity {
         if self.peer == PeerProof::Missing && config.accepts_uncertified_peers() {
             self.peer = PeerProof::NotNeeded;
         }
+
         let is_trusted = if self.peer_protocol.is_some() {
             self.refusal = Some(
                 "this connection cannot carry client requests, because it was opened as a connection \
@@ -87,6 +88,7 @@ impl ClientIdentity {
         } else {
             self.refusal.is_none() && !self.needs_login()
         };
+
         if is_trusted {
             self.trusted.cancel();
         }
@@ -135,10 +137,12 @@ impl ClientIdentity {
                 .refusal
                 .or(lacks_login.then_some("this listener needs a login")),
         };
+
         if let Some(why) = refusal {
             broker.admission.reject_unauthenticated(request, why);
             return Err(LoginError::Refused(why.to_owned()));
         }
+
         if is_of_brokers {
             self.trusted.cancel();
         } else if let Some(header) = header {
@@ -150,6 +154,7 @@ impl ClientIdentity {
             // Wait, so that the request is not checked against ACLs that changed while this broker was down.
             broker.view.current().await;
         }
+
         self.activity.note_request(request);
         Ok(())
     }
@@ -176,6 +181,7 @@ impl ClientIdentity {
                 return Ok(login.clone());
             }
         }
+
         let login = Box::pin(
             broker
                 .admission

@@ -67,6 +67,7 @@ impl Probation {
         else {
             return Poll::Ready(Ok(()));
         };
+
         match trusted.as_mut().poll(context) {
             Poll::Pending if *bytes_left > 0 => {}
             trusted => {
@@ -76,6 +77,7 @@ impl Probation {
                 *probation = None;
             }
         }
+
         Poll::Ready(Ok(()))
     }
 }
@@ -121,9 +123,11 @@ impl<'a> ConnectionSetup<'a> {
         };
         let is_counted_late =
             reception.has_peers() && broker.security.config.connections != <_>::default();
+
         if starts_unauthenticated(policy) || is_counted_late {
             reception.put_on_probation(connection).ok()?;
         }
+
         // On the listener that peers also use, the first bytes determine whether the limits for clients apply.
         if !reception.has_peers() {
             reception.count().await.ok()?;
@@ -137,6 +141,7 @@ impl<'a> ConnectionSetup<'a> {
             .stop
             .run_until_cancelled(Box::pin(self.open(connection)))
             .await?;
+
         if let Err(error) = &opened
             && error.kind() == io::ErrorKind::InvalidData
         {
@@ -144,6 +149,7 @@ impl<'a> ConnectionSetup<'a> {
                 .admission
                 .reject_unauthenticated(&self.identity.client, &format!("TLS: {error}"));
         }
+
         let stream = opened.ok()?;
         self.identity.decide_trust(&broker.security.config);
         let is_grpc =
@@ -156,6 +162,7 @@ impl<'a> ConnectionSetup<'a> {
                 .list_client(&identity.client, identity.has_tls, &identity.activity)
         };
         let _listing = identity.peer_protocol.is_none().then(list);
+
         Some(SecuredConnection {
             identity,
             stream,
@@ -182,6 +189,7 @@ impl<'a> ConnectionSetup<'a> {
             )
             .await?;
         }
+
         if has_peers && connection.begins_with(FIRST_BYTE).await? {
             self.identity.peer_protocol = Some(PeerProtocol::Frames);
         } else {
@@ -201,12 +209,14 @@ impl<'a> ConnectionSetup<'a> {
                 self.broker.security.config.login_timeout,
                 self.identity.trusted.clone().cancelled_owned(),
             );
+
             connection.probation = Some(Probation {
                 trusted: Box::pin(trusted),
                 bytes_left: UNPROVEN_BYTES_MAX,
                 _permit: permit,
             });
         }
+
         Ok(())
     }
 
@@ -217,6 +227,7 @@ impl<'a> ConnectionSetup<'a> {
             } else {
                 CountFrom::Now
             };
+
             self.permit = Some(
                 self.broker
                     .admission
@@ -225,6 +236,7 @@ impl<'a> ConnectionSetup<'a> {
                     .ok_or(io::ErrorKind::QuotaExceeded)?,
             );
         }
+
         Ok(())
     }
 
@@ -236,6 +248,7 @@ impl<'a> ConnectionSetup<'a> {
                  start the broker with --tls-cert",
             )
         })?;
+
         let begun = LazyConfigAcceptor::new(Acceptor::default(), read_ahead(connection)).await?;
         let policy = self.identity.policy;
         let listener = Arc::clone(&self.identity.client.listener);
@@ -244,6 +257,7 @@ impl<'a> ConnectionSetup<'a> {
             .alpn()
             .and_then(|mut names| names.find_map(PeerProtocol::named));
         self.identity.peer_protocol = named.filter(|_| self.has_peers());
+
         let config = match self.identity.peer_protocol {
             Some(protocol) => certificates.for_peer(protocol).ok_or_else(|| {
                 unserved(
@@ -266,6 +280,7 @@ impl<'a> ConnectionSetup<'a> {
             }
         };
         let stream = begun.into_stream(config).await.map_err(without_prefix)?;
+
         self.identity.has_tls = true;
         if let Some([shown, ..]) = stream.get_ref().1.peer_certificates() {
             self.adopt_certificate(&Holder::of(shown).ok_or_else(|| {
@@ -275,6 +290,7 @@ impl<'a> ConnectionSetup<'a> {
                 )
             })?);
         }
+
         Ok(Box::new(stream))
     }
 
@@ -291,6 +307,7 @@ impl<'a> ConnectionSetup<'a> {
                 };
             return;
         }
+
         let rules = self.broker.security.config.principal_rules.as_ref();
         self.identity.certify(rules.map_or_else(
             || Some(holder.subject.clone()),
@@ -344,23 +361,28 @@ impl AsyncRead for SecuredConnection {
             read_ahead,
             ..
         } = &mut *self;
+
         if let Some(permit) = permit
             && permit.is_deferred()
             && visitor.trusted.is_cancelled()
         {
             permit.count_deferred()?;
         }
+
         if let Some(read_ahead) = read_ahead {
             ready!(read_ahead.poll_capacity(context));
         }
+
         let before = into.filled().len();
         let read = ready!(Pin::new(stream).poll_read(context, into));
         visitor
             .activity
             .count_received(into.filled().len() - before);
+
         if let Some(read_ahead) = read_ahead {
             read_ahead.received(into.filled().len() - before);
         }
+
         match read {
             // Few clients send TLS `close_notify`. Every protocol here is length-prefixed and detects truncation
             // itself.

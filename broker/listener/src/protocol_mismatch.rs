@@ -73,6 +73,7 @@ impl ListenerHints {
             .collect();
         let lines = || LogLimit::once_in(limits::PROTOCOL_MISMATCH_LOG_INTERVAL);
         let kafka = kafka.join(", ");
+
         Self {
             clock,
             grpc,
@@ -213,9 +214,11 @@ pub fn go_away(why: &str) -> Vec<u8> {
     const SETTINGS: u8 = 4;
     const GO_AWAY: u8 = 7;
     const PROTOCOL_ERROR: u32 = 1;
+
     let why = why.as_bytes();
     let mut bytes = frame_header(0, SETTINGS);
     bytes.extend(frame_header(8 + why.len(), GO_AWAY));
+
     // The last stream id: no stream was processed.
     bytes.extend(0_u32.to_be_bytes());
     bytes.extend(PROTOCOL_ERROR.to_be_bytes());
@@ -270,6 +273,7 @@ mod tests {
             let text = text.expect("wrong");
             assert!(ports.iter().all(|port| text.contains(port)), "{text}");
         }
+
         let posts = ListenerHints::new(Clock::start(), "a:9192".to_owned(), &[], None);
         assert!(posts.at_grpc(ClientProtocol::Kafka).contains("--kafka"));
         assert!(posts.at_grpc(ClientProtocol::Http).contains("--http"));

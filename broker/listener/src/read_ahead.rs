@@ -84,6 +84,7 @@ impl<B> TrackedBody<B> {
         if before.is_none() && bytes.is_none() {
             return;
         }
+
         let mut state = self.account.state.lock();
         state.busy_bodies =
             state.busy_bodies + usize::from(bytes.is_some()) - usize::from(before.is_some());
@@ -92,6 +93,7 @@ impl<B> TrackedBody<B> {
         } else {
             state.bytes.saturating_sub(before.unwrap_or(0))
         };
+
         let needed = state.bytes / READ_AHEAD_STEP_BYTES;
         state.steps.truncate(needed);
         if let Some(reader) = state.paused.take() {
@@ -141,6 +143,7 @@ mod tests {
         let data = || Full::new(Bytes::from(vec![0; 3 * READ_AHEAD_STEP_BYTES]));
         let mut body = Arc::clone(&first).track(data());
         let _other = Arc::clone(&second).track(data());
+
         first.received(3 * READ_AHEAD_STEP_BYTES);
         second.received(READ_AHEAD_STEP_BYTES - 1);
         assert!(!has_room(&first));

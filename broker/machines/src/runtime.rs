@@ -130,6 +130,7 @@ impl<M: Machine> Runtime<M> {
             },
             tickets: 0,
         };
+
         runtime.describe(actions);
         runtime
     }
@@ -181,6 +182,7 @@ impl<M: Machine> Runtime<M> {
             None
         };
         let leadership = self.leadership.as_ref();
+
         if self.feed.awaits(ticket) {
             self.fed(now, reply, actions);
         } else if self.reads.awaits(ticket) {
@@ -205,6 +207,7 @@ impl<M: Machine> Runtime<M> {
             request: id,
             answer,
         };
+
         match freshness {
             Freshness::ReplicaLocal | Freshness::ReplicaLinearizable => {
                 self.read_at_replica(now, (id, request), freshness, actions);
@@ -252,6 +255,7 @@ impl<M: Machine> Runtime<M> {
         if is_due(self.reads.deadline()) {
             self.tick_reads(now, actions);
         }
+
         self.retry_calls(now, actions);
         let expiry = self.check_clock(now, clock_is_doubted);
         if is_due(self.machine.next_deadline()) {
@@ -278,6 +282,7 @@ impl<M: Machine> Runtime<M> {
             .leadership
             .as_ref()
             .and_then(|leadership| leadership.calls.deadline());
+
         [
             self.feed.deadline(),
             self.append_deadline(),

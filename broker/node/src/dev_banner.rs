@@ -31,10 +31,12 @@ fn text(data_dir: &str, ready: &Ready, makes_topics: bool, security: &SecurityCo
         etcd,
         redis,
     } = ready;
+
     let mut text = format!(
         "\nraftlined {} is ready: one broker for development, data in {data_dir}\n\n",
         env!("CARGO_PKG_VERSION")
     );
+
     for (name, address) in kafka {
         let name = if kafka.len() > 1 {
             format!(" ({name})")
@@ -43,6 +45,7 @@ fn text(data_dir: &str, ready: &Ready, makes_topics: bool, security: &SecurityCo
         };
         let _ = writeln!(text, "  Kafka clients     {address}{name}");
     }
+
     let _ = writeln!(text, "  raftline (gRPC)   {grpc}");
     if let Some(etcd) = etcd {
         let _ = writeln!(text, "  etcd clients      {etcd}");
@@ -50,6 +53,7 @@ fn text(data_dir: &str, ready: &Ready, makes_topics: bool, security: &SecurityCo
     if let Some(redis) = redis {
         let _ = writeln!(text, "  Redis clients     {redis}");
     }
+
     if let Some(http) = http {
         let scheme = if security.http.needs_tls() {
             "https"
@@ -59,11 +63,13 @@ fn text(data_dir: &str, ready: &Ready, makes_topics: bool, security: &SecurityCo
         let _ = writeln!(text, "  Schema registry   {scheme}://{http}");
         let _ = writeln!(text, "  Console           {scheme}://{http}/console");
     }
+
     let brokers = if grpc == GRPC_DEFAULT {
         String::new()
     } else {
         format!(" --brokers {grpc}")
     };
+
     text.push_str(match security.insecure_listen {
         _ if security.tls.is_some() || security.grpc.sasl => {
             "\nAdd TLS and login options to the commands below, to match the schemes that you gave the \
@@ -73,10 +79,12 @@ fn text(data_dir: &str, ready: &Ready, makes_topics: bool, security: &SecurityCo
         true => "\nNo login is needed: anyone who can reach these addresses has full access.\n",
         false => "\nNo login is needed, so the broker listens on loopback only (see --insecure-listen).\n",
     });
+
     text.push_str("\nTry next, in another terminal:\n");
     if !makes_topics {
         let _ = writeln!(text, "  raftline topic create events{brokers}");
     }
+
     let _ = writeln!(text, "  seq 1000 | raftline produce events{brokers}");
     let _ = writeln!(
         text,
@@ -86,6 +94,7 @@ fn text(data_dir: &str, ready: &Ready, makes_topics: bool, security: &SecurityCo
     if let Some((_, address)) = kafka.first() {
         let _ = writeln!(text, "  kcat -b {address} -C -t events -e");
     }
+
     text.push_str(
         "\nCtrl-C stops the broker. Only warnings are logged here; --log-level info shows more.\n\n",
     );
@@ -110,12 +119,14 @@ mod tests {
             usual.contains("kcat -b 127.0.0.1:9092") && !usual.contains("--brokers"),
             "{usual}"
         );
+
         let other = text("d", &ready("127.0.0.1:7777"), true, &<_>::default());
         assert!(
             other.contains("raftline produce events --brokers 127.0.0.1:7777\n"),
             "{other}"
         );
         assert!(!other.contains("topic create"), "{other}");
+
         let without = text("d", &ready("127.0.0.1:7777"), false, &<_>::default());
         let made = without.find("topic create events --brokers");
         let used = without.find("produce events");

@@ -43,6 +43,7 @@ pub fn free_ports(count: usize) -> io::Result<Vec<u16>> {
         );
         return Err(io::Error::new(io::ErrorKind::AddrNotAvailable, text));
     }
+
     Ok(free)
 }
 

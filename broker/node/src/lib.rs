@@ -36,6 +36,7 @@ pub fn run(args: impl IntoIterator<Item = OsString>) -> ExitCode {
         commit: env!("RAFTLINE_BUILD_COMMIT"),
     }
     .register();
+
     let parsed = config::parse(args);
     let unread = config::unknown_variable_warnings();
     if !matches!(parsed, Ok(Invocation::Run(_))) {
@@ -44,6 +45,7 @@ pub fn run(args: impl IntoIterator<Item = OsString>) -> ExitCode {
             print_error(line);
         }
     }
+
     match parsed {
         Ok(Invocation::Run(config)) => run_broker(*config, &unread),
         Ok(Invocation::Check(config)) => check(&config).map_or_else(
@@ -60,6 +62,7 @@ pub fn run(args: impl IntoIterator<Item = OsString>) -> ExitCode {
                     "a broker would not start with this configuration: {refused}"
                 ));
             }
+
             if printed.is_ok() {
                 ExitCode::SUCCESS
             } else {
@@ -90,6 +93,7 @@ fn check(config: &Config) -> Result<(), Box<dyn std::error::Error>> {
     for warning in security.warnings(clock::Clock::start().now().wall).iter() {
         print_error(warning);
     }
+
     Ok(writeln!(
         std::io::stdout(),
         "the configuration of broker {} of cluster {} is valid; its ports and its data directory were not checked",
@@ -124,22 +128,26 @@ fn run_broker(config: Config, unread: &[String]) -> ExitCode {
             return ExitCode::FAILURE;
         }
     };
+
     let served = runtime.block_on(async {
         logging::start(&config);
         for line in unread.iter() {
             tracing::warn!("{line}");
         }
         raise_descriptor_limit();
+
         let asked = Stop::on_signals().map_err(server::ServeError::Signals)?;
         // SIGHUP must not kill a broker that has nothing to reload. A development broker does exit with its terminal.
         let _reloads = (!config.dev)
             .then(|| signal(SignalKind::hangup()))
             .transpose()
             .map_err(server::ServeError::Signals)?;
+
         let greet = dev_banner::banner_printer(&config);
         notify_systemd(&[NotifyState::Status(
             "starting (in a new cluster, this lasts until a majority of the brokers is running)",
         )]);
+
         let ready = |ready: &server::Ready| {
             greet(ready);
             notify_systemd(&[
@@ -149,6 +157,7 @@ fn run_broker(config: Config, unread: &[String]) -> ExitCode {
         };
         server::serve_with(None, config, asked, ready).await
     });
+
     // Do not wait for remaining tasks, such as slow connections: the engine has already stopped.
     runtime.shutdown_background();
     match served {
@@ -159,6 +168,7 @@ fn run_broker(config: Config, unread: &[String]) -> ExitCode {
                 error,
                 server::ServeError::Exposed { .. } | server::ServeError::Security(_)
             );
+
             if is_misconfigured {
                 ExitCode::from(2)
             } else {
@@ -172,6 +182,7 @@ fn run_broker(config: Config, unread: &[String]) -> ExitCode {
 /// than the usual soft limit allows, and the hard limit is the one that the administrator means to enforce.
 fn raise_descriptor_limit() {
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+
     let limit = getrlimit(Resource::Nofile);
     if let Err(error) = setrlimit(
         Resource::Nofile,

@@ -122,6 +122,7 @@ async fn open_and_run(
     for warning in security.warnings(clock.now().wall).iter() {
         tracing::warn!("{warning}");
     }
+
     let identity = Arc::new(rejoin::claim_or_replace(&mut config)?);
     let boot = BootId(rand::random());
     let peers = Peers::with_connector(
@@ -134,18 +135,22 @@ async fn open_and_run(
         joins = join::learn_members(&config, &identity, &peers) => joins?,
         () = asked.graceful.cancelled() => return Ok(()),
     };
+
     let disk = RealDisk::new(&config.data_dir)
         .map_err(|error| at_path("cannot access the data directory", &config.data_dir, error))?;
+
     // Finish an interrupted resharding first. A shard directory that is only staged would otherwise count as lost.
     resharding::settle(&disk, &config.data_dir, &identity.shards())?;
     tokio::select! {
         replaced = readmission::replace_states(&config, &identity, &peers, &disk) => replaced?,
         () = asked.graceful.cancelled() => return Ok(()),
     }
+
     // Remove stale address files, so that a reader finds this process's address or none.
     drop(std::fs::remove_file(config.data_dir.join(ADDRESS_FILE)));
     remove_addresses(&config);
     config.shards = reshard(&config, &identity, &disk)?;
+
     let pending = readmission::pending(&config, &disk);
 
     let own = StartupContext {
@@ -157,8 +162,10 @@ async fn open_and_run(
         pending: &pending,
         security: &security,
     };
+
     let clock_note = ClockFile::read(&config.data_dir);
     let mut engine = start_engine(&config, own, &clock_note, &peers)?;
+
     // Check for a rollback before any peer sees this node.
     let noted = identity.save_shard_generations(engine.generations().to_vec(), engine.recorded());
     let is_right = noted.is_ok();
@@ -173,6 +180,7 @@ async fn open_and_run(
         }
         Err(error) => Err(error.into()),
     };
+
     // Stop the engine even after an error. It would otherwise keep writing to a directory that may be deleted, or owned
     // by another process.
     stop_engine(engine).await;
@@ -202,6 +210,7 @@ fn claim(config: &Config) -> Result<Identity, IdentityError> {
         drawn,
         config.copies,
     )?;
+
     if config.security.identifies_users {
         raftline_identity::restrict_permissions(&config.data_dir)?;
     }
@@ -243,6 +252,7 @@ fn start_engine(
              using syncfs. This is slower with many active partitions"
         );
     }
+
     let options = EngineOptions {
         disk: disk.clone(),
         data_dir: config.data_dir.clone(),
@@ -255,6 +265,7 @@ fn start_engine(
         recorded: identity.recorded().clone(),
         reserve_bytes: config.disk_reserve_bytes,
     };
+
     Ok(Engine::start(options, |_| peers.outbox())?)
 }
 
@@ -283,6 +294,7 @@ async fn release_directory(identity: &Arc<Identity>, is_right: bool) {
         }
         own.save_peer_counts()
     };
+
     match tokio::task::spawn_blocking(keeping).await {
         Ok(Ok(())) => {}
         Ok(Err(error)) => {
@@ -301,6 +313,7 @@ async fn release_directory(identity: &Arc<Identity>, is_right: bool) {
             )
         }
     }
+
     identity.release();
 }
 
@@ -338,6 +351,7 @@ async fn run(
         }
         () = asked.graceful.cancelled() => {}
     }
+
     let stop = CancellationToken::new();
     let _stopped_in_any_case = stop.clone().drop_guard();
     let listeners = listen(config).await?;
@@ -354,6 +368,7 @@ async fn run(
         addresses: &addresses,
         view: engine.view(),
     };
+
     if own.joins {
         tokio::select! {
             biased;
@@ -362,16 +377,19 @@ async fn run(
             () = asked.graceful.cancelled() => return Ok(()),
         }
     }
+
     let options = service_options(config, own.security, gate, &told);
     let broker = Arc::new(Broker::new(
         local_node(own, peers, engine, &stop),
         options,
         asked.graceful.clone(),
     ));
+
     let bound = listeners.bound;
     let mut serving = tasks::start(config, own, peers, engine, &broker, listeners);
     write_address(&config.data_dir.join(ADDRESS_FILE), bound)?;
     log_start(config, own, bound, &told.grpc, engine.reserve_bytes());
+
     let cluster = &broker.cluster;
     let registered = Arc::clone(cluster);
     let wanted = addresses.clone();
@@ -388,6 +406,7 @@ async fn run(
             Ok(())
         })
     };
+
     let registering = async {
         preflight::wait_for_former_members(config, own.identity).await;
         registration::register(cluster, &addresses).await
@@ -401,6 +420,7 @@ async fn run(
         error = directory_watch::wait_for_identity_loss(own.identity) => Err(error.into()),
         error = serving.failed() => Err(error),
     };
+
     drop(std::fs::remove_file(config.data_dir.join(ADDRESS_FILE)));
     if ended.is_ok() {
         tracing::info!("stopping: handing leadership over to other brokers");
@@ -409,12 +429,14 @@ async fn run(
             () = asked.immediate.cancelled() => false,
         };
         tracing::info!(handed_over, "closing connections");
+
         // Finish HTTP requests while the other brokers are still reachable, since a response may need them.
         tokio::select! {
             () = serving.finish_http() => {}
             () = asked.immediate.cancelled() => {}
         }
     }
+
     stop.cancel();
     serving.close().await;
     remove_addresses(config);
@@ -477,6 +499,7 @@ fn local_node(
 fn connection_limits(config: &Config) -> Connections {
     let limits = &config.security.connections.count;
     let of = |listener: &str| limits.get(listener).or_else(|| limits.get("")).copied();
+
     // The Redis listener shares the connection slots of the Kafka listeners, and the etcd listener those of gRPC.
     let redis = config.tables.redis.as_ref().map(|_| of(REDIS));
     let kafka = config
@@ -485,6 +508,7 @@ fn connection_limits(config: &Config) -> Connections {
         .map(|listener| of(&listener.name))
         .chain(redis)
         .collect();
+
     let etcd = config.tables.etcd.as_ref().and_then(|_| of(ETCD));
     let grpc = of(GRPC).into_iter().chain(etcd).reduce(u32::saturating_add);
     Connections::of_this_process(&RequestedConnections {
@@ -509,6 +533,7 @@ async fn wait_for_metadata(view: &NodeView, peers: &Peers) -> Result<(), ServeEr
                 Err(ServeError::Metadata { reason })
             };
         }
+
         if view.leader(GroupId::COORDINATOR).is_some() || changes.changed().await.is_err() {
             return Ok(());
         }
@@ -524,6 +549,7 @@ async fn persist_cluster_identity(identity: &Arc<Identity>, view: &NodeView) -> 
         let image = view.image();
         let known = identity.cluster_id();
         let level = image.feature_level;
+
         if let Some((id, _)) = image.cluster
             && (known != Some(id) || level > identity.feature_level())
         {
@@ -533,6 +559,7 @@ async fn persist_cluster_identity(identity: &Arc<Identity>, view: &NodeView) -> 
                     .save_cluster_id(id)
                     .and_then(|()| noting.save_feature_level(level))
             };
+
             match tokio::task::spawn_blocking(note).await {
                 Ok(Ok(())) if known.is_none() => {
                     tracing::info!(cluster_id = %id, feature_level = level, "joined the cluster");
@@ -548,6 +575,7 @@ async fn persist_cluster_identity(identity: &Arc<Identity>, view: &NodeView) -> 
                 }
             }
         }
+
         if changes.changed().await.is_err() {
             std::future::pending::<()>().await;
         }
@@ -587,6 +615,7 @@ fn shard_configs(config: &Config, identity: &Identity, boot: BootId) -> Vec<Shar
             replication: config.default_replication.unwrap_or(3),
         },
     };
+
     (0..config.shards).map(shard).collect()
 }
 

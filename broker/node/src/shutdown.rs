@@ -32,6 +32,7 @@ impl Stop {
                 request.cancel();
             }
         });
+
         Ok(stop)
     }
 }

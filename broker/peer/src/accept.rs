@@ -99,6 +99,7 @@ impl PeerService {
             LocalController::new(shards.clone(), Arc::clone(&view), clock, brokers_max);
         let streams = <_>::default();
         let refused = Arc::new(KeyedLogLimit::new(limits::PEER_LOG_INTERVAL));
+
         Self {
             shared,
             shards,
@@ -126,10 +127,12 @@ impl PeerService {
         let (from, mut to) = tokio::io::split(socket);
         let mut reader = FrameReader::new(from);
         let class = timeout(limits::PEER_HANDSHAKE_TIMEOUT, reader.preface()).await??;
+
         // A caller that receives no preface sends a gRPC request to learn the reason.
         if !is_allowed(class.method()) {
             return Ok(());
         }
+
         let mut watch = reader.keep_alive_timer(class);
         let mut outgoing = SendBuffer::with_preface(class);
         let mut verdicts = self.serve(class, caller, reader).await?;
@@ -142,6 +145,7 @@ impl PeerService {
                 },
                 due = watch.tick() => due.map(|()| outgoing.push_keep_alive())?,
             }
+
             timeout(
                 class.ping_timeout(),
                 poll_fn(|context| outgoing.poll_write(&mut to, context)),
@@ -169,6 +173,7 @@ impl PeerService {
                         .to_owned(),
             }),
         };
+
         let (sender, verdicts) = mpsc::channel(2);
         match judged {
             Ok(remote) => {
@@ -176,10 +181,12 @@ impl PeerService {
                 drop(sender.try_send(PeerVerdict {
                     verdict: Some(welcome),
                 }));
+
                 let ends = self.replace(remote.node, class);
                 self.shared
                     .known
                     .with_peer(remote.node, |peer| peer.reconnect.notify_one());
+
                 let stream = InboundConnection {
                     service: self.clone(),
                     remote,
@@ -199,6 +206,7 @@ impl PeerService {
                 }));
             }
         }
+
         Ok(verdicts)
     }
 
@@ -207,6 +215,7 @@ impl PeerService {
         if !self.refused.admit(&refusal.message, self.clock.monotonic()) {
             return;
         }
+
         let address = address
             .map(|address| address.to_string())
             .unwrap_or_default();
@@ -234,6 +243,7 @@ impl PeerService {
                 message,
             }));
         }
+
         let shared = Arc::clone(&self.shared);
         let uptime = self.clock.monotonic().since(Monotonic::ZERO);
         let judge = move || {
@@ -242,6 +252,7 @@ impl PeerService {
                 .check_hello(&hello)
                 .inspect_err(|_| shared.stop_if_second_cluster(&hello, uptime))
         };
+
         // The first handshake with a disk writes the identity file.
         Ok(tokio::task::spawn_blocking(judge).await?)
     }
@@ -267,6 +278,7 @@ impl PeerService {
             .identity
             .check_cluster(&request.cluster_name)
             .map_err(refused)?;
+
         let command = controller_requests::decode_command(request).ok_or_else(|| {
             refused(
                 "nothing was changed, because the controller does not understand the request that another \
@@ -274,6 +286,7 @@ impl PeerService {
                     .to_owned(),
             )
         })?;
+
         // Use a known broker's new address immediately. Without that broker, there may be no majority to commit its
         // registration.
         if let ControllerCommand::RegisterBroker(broker) = &command
@@ -282,6 +295,7 @@ impl PeerService {
         {
             self.shared.known.add(broker.node, &broker.grpc_address);
         }
+
         self.controller.execute(command).await
     }
 }
@@ -325,6 +339,7 @@ impl InboundConnection {
             .known
             .get(peer)
             .map(|peer| peer.gone.clone());
+
         let (queue, handing_over) = InboundQueue::new(&self.service.shards, self.class);
         let receiving = receive(&self.service, self.remote, &mut self.frames, queue);
         let outcome = tokio::select! {
@@ -333,9 +348,11 @@ impl InboundConnection {
             () = self.verdicts.closed() => Ok(()),
             (outcome, ()) = async { tokio::join!(receiving, handing_over) } => outcome,
         };
+
         if self.class == ConnectionClass::Control {
             self.service.shared.save_peer_counts().await;
         }
+
         if let Err(why) = outcome {
             let local = &self.service.shared.local;
             let summary = format!(
@@ -343,11 +360,13 @@ impl InboundConnection {
                  reconnect automatically. If this repeats, check that both run the same version of Raftline",
                 local.identity.node()
             );
+
             let class = match self.class {
                 ConnectionClass::Bulk => "replication",
                 ConnectionClass::Control => "votes and heartbeats",
             };
             tracing::error!(%peer, class, reason = %why, "{summary}");
+
             let message = format!("{summary}. Detail: {why}");
             let refusal = Refusal {
                 reason: RefusalReason::Malformed.into(),
@@ -389,6 +408,7 @@ async fn receive(
             }
             None => return Ok(()),
         };
+
         check_incarnations(service, remote, &batch)?;
         let mut has_news = false;
         for message in batch.messages {
@@ -415,6 +435,7 @@ async fn receive(
                                 "replica closed: this broker took its replica offline"
                             );
                         }
+
                         service.view.set_failed(group, reason.clone());
                         let failed = Event::Failed {
                             group,
@@ -424,10 +445,12 @@ async fn receive(
                         if queue.submit(failed).await.is_err() {
                             return Ok(());
                         }
+
                         continue;
                     }
                 },
             };
+
             let event = match inbound {
                 Inbound::Leads { group, news }
                     if news.leader == Some(service.shared.local.identity.node()) =>
@@ -460,6 +483,7 @@ async fn receive(
                         sign,
                         at,
                     });
+
                     continue;
                 }
                 Inbound::Side {
@@ -485,10 +509,12 @@ async fn receive(
                     payload: payload.map(Payload::Entries),
                 },
             };
+
             if queue.submit(event).await.is_err() {
                 return Ok(());
             }
         }
+
         if has_news {
             service.view.changed();
         }
@@ -506,6 +532,7 @@ fn check_incarnations(service: &PeerService, remote: Remote, batch: &Batch) -> R
     if pair == (remote.incarnation, ours) {
         return Ok(());
     }
+
     let (whose, expected, found) = if pair.0 == remote.incarnation {
         ("receiver", ours, pair.1)
     } else {

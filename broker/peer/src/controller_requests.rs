@@ -195,6 +195,7 @@ pub(crate) fn encode_command(
         } => Command::ChangeSchemas(schemas::request(judged, change)),
         ControllerCommand::ConfirmMetadata => Command::ConfirmMetadata(pb::ConfirmMetadata {}),
     };
+
     pb::CoordinateRequest {
         cluster_name,
         command: Some(command),
@@ -368,6 +369,7 @@ pub(crate) fn encode_reply(decided: Result<ControllerReply, Refused>) -> pb::Coo
             })
         }
     };
+
     pb::CoordinateReply {
         outcome: Some(outcome),
     }
@@ -592,6 +594,7 @@ mod tests {
             ControllerCommand::RaiseFeatureLevel { level: 2 },
             ControllerCommand::ConfirmMetadata,
         ];
+
         for sent in commands.into_iter().chain(schemas::tests::commands()) {
             let asked = encode_command("test".into(), sent.clone());
             assert_eq!(
@@ -617,6 +620,7 @@ mod tests {
                 max: 9,
             },
         ];
+
         let answers = [
             ControllerReply::Done,
             ControllerReply::Admitted(None),
@@ -633,6 +637,7 @@ mod tests {
             ControllerReply::SchemaRegistered(SchemaId(7)),
             ControllerReply::Through(Index(9)),
         ];
+
         let all = answers
             .into_iter()
             .map(Ok)

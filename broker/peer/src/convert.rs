@@ -168,6 +168,7 @@ pub(crate) fn encode(message: PeerMessage, boot: BootId) -> pb::GroupMessage {
         PeerBody::Side { message, entries } => Body::Side(side::encode(message, entries)),
         PeerBody::Raft { message, entries } => encode_raft(message, entries),
     };
+
     pb::GroupMessage {
         group,
         message: Some(message),
@@ -241,6 +242,7 @@ fn encode_raft(message: Message, entries: Vec<Bytes>) -> Body {
                     last: Some(entry_id(last)),
                 }),
             };
+
             Body::AppendReply(pb::AppendReply {
                 term: term.0,
                 result: Some(result),
@@ -298,6 +300,7 @@ pub(crate) fn decode(message: pb::GroupMessage) -> Result<Inbound, Malformed> {
         entries: Vec::new(),
         payload: None,
     };
+
     Ok(match body {
         Body::Alive(alive) => {
             let pb::Alive {
@@ -310,10 +313,12 @@ pub(crate) fn decode(message: pb::GroupMessage) -> Result<Inbound, Malformed> {
                 held_us,
                 ..
             } = alive;
+
             let echo = (echoed_us > 0).then_some(Echo {
                 sent: Monotonic(echoed_us),
                 held: Duration::from_micros(held_us),
             });
+
             let pb::Alive {
                 shards,
                 stuck,
@@ -323,6 +328,7 @@ pub(crate) fn decode(message: pb::GroupMessage) -> Result<Inbound, Malformed> {
                 replicas_max,
                 ..
             } = alive;
+
             let feature_level_max = alive.feature_level_max;
             let condition = Condition {
                 slow: alive.slow,
@@ -335,6 +341,7 @@ pub(crate) fn decode(message: pb::GroupMessage) -> Result<Inbound, Malformed> {
                 replicas_max,
                 feature_level_max,
             };
+
             Inbound::Heartbeat {
                 boot: BootId(boot),
                 sign: HeartbeatPayload {
@@ -351,6 +358,7 @@ pub(crate) fn decode(message: pb::GroupMessage) -> Result<Inbound, Malformed> {
             let in_sync: Vec<NodeId> = leads.in_sync.into_iter().map(NodeId).collect();
             let found = in_sync.len() as u64;
             fields.bounded("in_sync", found, VOTERS_MAX as u64)?;
+
             let term = fields.term(leads.term)?;
             let leader = leads.leader.map(NodeId);
             Inbound::Leads {
@@ -408,6 +416,7 @@ pub(crate) fn decode(message: pb::GroupMessage) -> Result<Inbound, Malformed> {
                     last: fields.entry_id("last", torn.last)?,
                 },
             };
+
             raft(Message::AppendReply {
                 term: fields.term(body.term)?,
                 result,
@@ -470,6 +479,7 @@ impl Fields {
             },
             round: Round(body.round),
         };
+
         if body.entries.is_empty() {
             return Ok(Inbound::Raft {
                 group,
@@ -478,6 +488,7 @@ impl Fields {
                 payload: None,
             });
         }
+
         let entries = decode_run(&body.entries)
             .map_err(|error| classify_entry_error(group, &body.entries, error))?;
         let mut before = previous;
@@ -490,6 +501,7 @@ impl Fields {
                     addressed: entry.header.group,
                 });
             }
+
             if found.index != before.index.next() || found.term < before.term {
                 return Err(Malformed::NotConsecutive {
                     group,
@@ -497,8 +509,10 @@ impl Fields {
                     found,
                 });
             }
+
             before = found;
         }
+
         Ok(Inbound::Raft {
             group,
             message,
@@ -555,6 +569,7 @@ fn classify_entry_error(group: GroupId, entries: &[u8], error: EntryError) -> Ma
     {
         rest = after;
     }
+
     if starts_with_intact_entry(rest) {
         Malformed::NotUnderstood { group, error }
     } else {
@@ -621,6 +636,7 @@ mod tests {
             commit: Index(3),
             joining: false,
         };
+
         let rejected = AppendResult::Rejected {
             previous: Index(9),
             hint: id(2, 4),
@@ -695,6 +711,7 @@ mod tests {
                 commit: Index(120),
             },
         ];
+
         for sent in messages {
             let Inbound::Raft {
                 group,
@@ -705,9 +722,11 @@ mod tests {
             else {
                 panic!("{sent:?} was not decoded as a Raft message")
             };
+
             assert_eq!((group, message), (GROUP, sent));
             assert!(entries.is_empty() && payload.is_none());
         }
+
         let condition = Condition {
             shards: 4,
             stuck: vec![1, 3],
@@ -719,6 +738,7 @@ mod tests {
             slow: false,
             stopping: true,
         };
+
         let echo = Some(Echo {
             sent: Monotonic(70),
             held: Duration::from_micros(8),
@@ -739,6 +759,7 @@ mod tests {
             },
             BOOT,
         );
+
         let Inbound::Heartbeat {
             boot: BOOT,
             sign: come,
@@ -758,6 +779,7 @@ mod tests {
         else {
             panic!("not a raft message")
         };
+
         assert_eq!(
             entries
                 .iter()
@@ -779,6 +801,7 @@ mod tests {
             (no_op(GROUP, id(4, 11)), "does not follow entry 9 of term 4"),
             (no_op(GROUP, id(3, 10)), "does not follow entry 9 of term 4"),
         ];
+
         for (part, expected) in cases {
             let malformed = through_the_wire(append(id(4, 9)), vec![part]).unwrap_err();
             assert_eq!(malformed.impact(), Impact::Message);
@@ -798,6 +821,7 @@ mod tests {
             Bytes::from(entry)
         };
         let good = no_op(GROUP, id(4, 10));
+
         for at in [6, 7] {
             let mut newer = no_op(GROUP, id(4, 11)).to_vec();
             newer[at] = 99;
@@ -819,6 +843,7 @@ mod tests {
             };
             decode(message).unwrap_err().to_string()
         };
+
         let vote = |term, last| {
             Some(Body::Vote(pb::Vote {
                 term,
@@ -828,6 +853,7 @@ mod tests {
         };
         assert!(decode_body(None).contains("without a body"));
         assert!(decode_body(vote(1, None)).contains("`last` is missing"));
+
         let last = Some(pb::EntryId {
             term: 1,
             index: u64::MAX,
@@ -836,8 +862,10 @@ mod tests {
             "`last` of a message for Raft group {GROUP} is {}",
             u64::MAX
         )));
+
         let last = Some(pb::EntryId::default());
         assert!(decode_body(vote(u64::MAX, last)).contains("`term`"));
+
         let reply = Some(Body::AppendReply(pb::AppendReply {
             term: 1,
             result: None,

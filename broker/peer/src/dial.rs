@@ -147,10 +147,12 @@ impl Dialler {
                 () = tokio::time::sleep(backoff) => {}
                 () = known.reconnect.notified() => {}
             }
+
             let began = self.clock.monotonic();
             let ended = self.session_with_fallback(known).await;
             let lived = self.clock.monotonic().since(began);
             self.report(&ended);
+
             // Retry immediately after a long-lived connection breaks. The result shows whether the peer's process has
             // exited.
             backoff = match ended {
@@ -168,15 +170,18 @@ impl Dialler {
         if !first.is_wrong_address() || !known.switch_address() {
             return first;
         }
+
         if self.reach == Reach::Reached {
             // Report the loss now. An attempt at the other address may take until its timeout.
             self.report(&first);
         }
+
         let before = std::mem::replace(&mut self.address, known.address());
         let second = self.session().await;
         if !second.is_wrong_address() {
             return second;
         }
+
         known.switch_address();
         self.address = before;
         first
@@ -198,11 +203,13 @@ impl Dialler {
             }
             Err(ended) => return ended,
         };
+
         if control.remote != bulk.remote {
             return LinkFailure::Broke(
                 "the other broker restarted while this broker was connecting to it".to_owned(),
             );
         }
+
         control.open(control.remote);
         bulk.open(bulk.remote);
         self.shared.was_accepted.store(true, Ordering::Release);
@@ -217,6 +224,7 @@ impl Dialler {
             peer = %self.peer, address = %self.address, incarnation = %control.remote.incarnation, boot = %control.remote.boot, protocol = control.remote.protocol,
             "connected to broker {}", self.peer
         );
+
         tokio::select! {
             ended = control.run_until_closed() => ended,
             ended = bulk.run_until_closed() => ended,
@@ -250,6 +258,7 @@ impl Dialler {
                     .to_owned(),
             )
         })?;
+
         let guard = QueueGuard {
             connection: queue.attach(),
             queue: Arc::clone(&queue),
@@ -262,6 +271,7 @@ impl Dialler {
             connection: guard.connection,
             remote: Arc::clone(&remote),
         };
+
         let Ok(called) = timeout(
             limits::PEER_HANDSHAKE_TIMEOUT,
             OutboundConnection::handshake(socket, class, frames),
@@ -274,6 +284,7 @@ impl Dialler {
                 found: AddressState::Listener,
             });
         };
+
         let (line, verdict) = called?;
         let welcome = match verdict.verdict {
             Some(Verdict::Welcome(welcome)) => welcome,
@@ -286,13 +297,16 @@ impl Dialler {
                 });
             }
         };
+
         let shared = Arc::clone(&self.shared);
         let peer = self.peer;
+
         // The first handshake with a disk writes the identity file.
         let judged =
             tokio::task::spawn_blocking(move || shared.local.check_welcome(peer, &welcome)).await;
         let judged = judged.unwrap_or_else(|error| Err(error.to_string()));
         let met = judged.map_err(LinkFailure::PeerRejected)?;
+
         Ok(Link {
             guard,
             line,
@@ -314,6 +328,7 @@ impl Dialler {
             LinkFailure::PeerRejected(message) => (message.clone(), ReportedLink::Broken),
             LinkFailure::Broke(error) => (error.clone(), ReportedLink::Broken),
         };
+
         self.shared.update(self.peer, |state| {
             state.connected = false;
             state.last_error.clone_from(&text);
@@ -322,6 +337,7 @@ impl Dialler {
         });
         self.notify_heartbeat(told);
         self.log(ended, text);
+
         if let LinkFailure::Refused(refusal) = ended {
             let identity = &self.shared.local.identity;
             let own_fault = match refusal.reason() {
@@ -330,6 +346,7 @@ impl Dialler {
                 RefusalReason::UnknownNode => identity.members().contains(&identity.node()),
                 _ => false,
             };
+
             if refusal.reason() == RefusalReason::OldCopy {
                 self.shared.refuse_directory(refusal.message.clone());
             } else if own_fault && !self.shared.was_accepted.load(Ordering::Acquire) {
@@ -356,9 +373,11 @@ impl Dialler {
             tracing::debug!(%peer, %address, error = %text, "broker {peer} is not reachable yet");
             return;
         }
+
         if !self.logged.admit(&text, now) {
             return;
         }
+
         match ended {
             // Warn once per outage, whatever the errors. The heartbeat thread reports a peer that was reachable before.
             LinkFailure::NotReached { found, .. } if self.reach == Reach::Never => {
@@ -381,6 +400,7 @@ impl Dialler {
                          --peer-tls setting"
                     }
                 };
+
                 tracing::warn!(%peer, %address, error = %text, "broker {peer} cannot be reached: retrying. \
                     If this persists, check {check}");
                 self.reach = Reach::Missed;
@@ -417,6 +437,7 @@ impl Dialler {
         if !news {
             return;
         }
+
         self.reported = told;
         let peer = self.peer;
         let at = self.clock.monotonic();
@@ -493,12 +514,14 @@ impl Stream for Frames {
                 frame: Some(Frame::Hello(hello)),
             }));
         }
+
         let Some(messages) = ready!(self.queue.poll_batch(self.connection, context)) else {
             return Poll::Ready(None);
         };
         let Some(remote) = self.remote.get() else {
             return Poll::Ready(None);
         };
+
         let local = &self.shared.local;
         let messages = messages
             .into_iter()

@@ -145,12 +145,14 @@ impl RemoteBroker {
                 coordinator: None,
             });
         };
+
         let reply = client(self.channel)
             .ask_consumer_group(timed(request))
             .await?
             .into_inner();
         let coordinator = reply.coordinator.map(NodeId);
         let answer = group_requests::decode_reply(reply).ok_or_else(unknown)?;
+
         Ok(GroupAnswer {
             answer,
             coordinator,
@@ -208,6 +210,7 @@ impl RemoteBroker {
             states: states.clone(),
             types: types.clone(),
         };
+
         let reply = match client(channel.clone())
             .list_consumer_groups(timed(request))
             .await
@@ -217,11 +220,13 @@ impl RemoteBroker {
             }
             reply => reply?.into_inner(),
         };
+
         let groups = reply
             .groups
             .into_iter()
             .map(group_requests::decode_listing)
             .collect();
+
         Ok(CoordinatedGroups {
             groups,
             partitions: reply.partitions,
@@ -248,6 +253,7 @@ impl RemoteBroker {
             .transfer_leadership(timed(request))
             .await?
             .into_inner();
+
         Ok(match reply.outcome.ok_or_else(unknown)? {
             Outcome::Begun(_) => TransferOutcome::Begun,
             Outcome::Nobody(_) => TransferOutcome::NoCandidate,
@@ -267,6 +273,7 @@ impl RemoteBroker {
             .read_ends(timed(request))
             .await?
             .into_inner();
+
         Ok(reply
             .ends
             .into_iter()
@@ -284,11 +291,13 @@ impl RemoteBroker {
             .read_terms(timed(request))
             .await?
             .into_inner();
+
         let nodes = |ids: Vec<u32>| ids.into_iter().map(NodeId).collect();
         let voting = |told: pb::Electorate| Membership {
             outgoing: nodes(told.outgoing),
             ..Membership::of_voters(nodes(told.voters))
         };
+
         Ok(ReplicaTerms {
             led: reply
                 .led
@@ -333,6 +342,7 @@ impl RemoteBroker {
             .describe_members(timed(request))
             .await?
             .into_inner();
+
         Ok(Members {
             founders: reply.founders.into_iter().map(NodeId).collect(),
             brokers: reply
@@ -357,6 +367,7 @@ impl RemoteBroker {
             .read_metadata(timed(request))
             .await?
             .into_inner();
+
         let mut applied = Index::ZERO;
         let mut parts = Vec::new();
         while let Some(part) = told.message().await? {
@@ -366,12 +377,14 @@ impl RemoteBroker {
                     .map_err(|error| Status::unknown(error.to_string()))?,
             );
         }
+
         if parts.last().is_none_or(|last| !last.is_last) {
             return Err(Status::data_loss(
                 "the other broker's response ended before it had sent all of the \
                 cluster's metadata",
             ));
         }
+
         Ok((applied, parts))
     }
 }
@@ -401,6 +414,7 @@ async fn list_groups_of_older(
     request
         .metadata_mut()
         .insert(FORWARDED_HEADER, MetadataValue::from_static("1"));
+
     let mut client = BrokerClient::new(broker).max_decoding_message_size(MESSAGE_BYTES_MAX);
     let reply = client.list_consumer_groups(request).await?.into_inner();
     let groups = reply.groups.into_iter().map(|group| GroupListing {
@@ -414,6 +428,7 @@ async fn list_groups_of_older(
             GroupType::Classic
         },
     });
+
     Ok(CoordinatedGroups {
         groups: groups.collect(),
         partitions: reply.partitions,

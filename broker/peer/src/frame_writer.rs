@@ -45,6 +45,7 @@ impl FrameWriter {
             to: Box::new(to),
             failure: None,
         };
+
         Arc::new(Self {
             queue,
             writing: Mutex::new(writing),
@@ -61,6 +62,7 @@ impl FrameWriter {
             if let Some(failure) = writing.failure.take() {
                 return Poll::Ready(failure);
             }
+
             loop {
                 if let Err(failure) = ready!(writing.poll_step(context.waker(), &own)) {
                     return Poll::Ready(failure);
@@ -101,6 +103,7 @@ impl Wake for FrameWriter {
                 }
             }
         }
+
         task.wake();
     }
 }
@@ -113,6 +116,7 @@ impl WriterState {
             self.outgoing
                 .poll_write(&mut self.to, &mut Context::from_waker(of_stream))
         )?;
+
         let frame = ready!(
             self.frames
                 .as_mut()

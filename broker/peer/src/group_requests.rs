@@ -87,6 +87,7 @@ pub(crate) fn encode_request(
         | GroupRequest::PendingProducers
         | GroupRequest::List(_) => return None,
     };
+
     Some(pb::ConsumerGroupRequest {
         cluster_name,
         request: Some(request),
@@ -214,6 +215,7 @@ pub fn encode_reply(answer: Answer, coordinator: Option<NodeId>) -> Option<pb::C
             | GroupResponse::Listed(_),
         ) => return None,
     };
+
     Some(pb::ConsumerGroupReply {
         reply: Some(reply),
         coordinator: coordinator.map(|node| node.0),
@@ -245,6 +247,7 @@ pub(crate) fn decode_reply(reply: pb::ConsumerGroupReply) -> Option<Answer> {
                     error,
                 })
             };
+
             GroupResponse::Partitions(each_of(outcomes.outcomes, outcome)?)
         }
         Reply::Offsets(offsets) => {
@@ -256,6 +259,7 @@ pub(crate) fn decode_reply(reply: pb::ConsumerGroupReply) -> Option<Answer> {
                     leader_epoch,
                     metadata,
                 } = to_commit(found)?;
+
                 Some(FetchedOffset {
                     topic_partition,
                     offset,
@@ -264,6 +268,7 @@ pub(crate) fn decode_reply(reply: pb::ConsumerGroupReply) -> Option<Answer> {
                     is_unstable,
                 })
             };
+
             GroupResponse::Offsets(each_of(offsets.offsets, offset)?)
         }
         Reply::Classic(found) => GroupResponse::Described(ClassicDescription {
@@ -299,6 +304,7 @@ pub(crate) fn decode_reply(reply: pb::ConsumerGroupReply) -> Option<Answer> {
             }),
         }),
     };
+
     Some(Ok(response))
 }
 
@@ -479,6 +485,7 @@ mod tests {
             client_host: String::new(),
             fresh_id: u128::MAX - 1,
         };
+
         let full = ConsumerHeartbeat {
             instance_id: Some(name("i")),
             rack_id: Some(String::new()),
@@ -491,6 +498,7 @@ mod tests {
             client_host: name("/::1"),
             ..bare.clone()
         };
+
         let offset = |offset, metadata| CommitOffset {
             topic_partition: place(3),
             offset,
@@ -504,6 +512,7 @@ mod tests {
             generation: -1,
             offsets: vec![offset(7, "x"), offset(i64::MAX, "")],
         };
+
         let fetch = |partitions| {
             let member_id = Some(name("m"));
             let member_epoch = 4;
@@ -515,6 +524,7 @@ mod tests {
                 require_stable: member_epoch > 0,
             })
         };
+
         let requests = [
             GroupRequest::ConsumerHeartbeat(bare),
             GroupRequest::ConsumerHeartbeat(full),
@@ -530,6 +540,7 @@ mod tests {
             GroupRequest::Describe { group: name("g") },
             GroupRequest::ConsumerDescribe { group: name("g") },
         ];
+
         for sent in requests {
             let passed =
                 encode_request(name("test"), sent.clone()).expect("the request can be forwarded");
@@ -541,6 +552,7 @@ mod tests {
                 ("test", Some(sent))
             );
         }
+
         assert_eq!(
             decode_request(pb::ConsumerGroupRequest::default(), filter_of),
             None
@@ -555,10 +567,12 @@ mod tests {
             },
             GroupError::NotCoordinator,
         ];
+
         let outcome = |error| PartitionOutcome {
             topic_partition: place(1),
             error,
         };
+
         let heartbeat = |assignment| {
             GroupResponse::ConsumerHeartbeat(ConsumerHeartbeatAnswer {
                 member_id: name("m"),
@@ -568,6 +582,7 @@ mod tests {
                 assignment,
             })
         };
+
         let topic_partition = place(9);
         let metadata = name("x");
         let offset = FetchedOffset {
@@ -577,6 +592,7 @@ mod tests {
             metadata,
             is_unstable: true,
         };
+
         let classic = ClassicMemberDescription {
             member_id: name("m"),
             instance_id: Some(name("i")),
@@ -585,6 +601,7 @@ mod tests {
             metadata: vec![1, 0],
             assignment: vec![255],
         };
+
         let consumer = ConsumerMemberDescription {
             member_id: name("m"),
             instance_id: None,
@@ -598,6 +615,7 @@ mod tests {
             target: Assignment::new(),
             is_classic: true,
         };
+
         let responses = [
             GroupResponse::Done,
             heartbeat(None),
@@ -621,6 +639,7 @@ mod tests {
                 members: vec![consumer],
             }),
         ];
+
         for given in responses.into_iter().map(Ok).chain(refusals.map(Err)) {
             let told =
                 encode_reply(given.clone(), Some(NodeId(2))).expect("the response can be encoded");
@@ -629,6 +648,7 @@ mod tests {
                 (Some(2), Some(given))
             );
         }
+
         assert_eq!(decode_reply(pb::ConsumerGroupReply::default()), None);
         for group_type in [GroupType::Classic, GroupType::Consumer] {
             let group = name("g");

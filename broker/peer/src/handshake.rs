@@ -85,12 +85,14 @@ impl Local {
             );
             return Err(self.refusal(RefusalReason::ProtocolVersion, hello, text));
         };
+
         self.check_cluster(hello)?;
         if let Some(text) =
             self.feature_level_error(NodeId(hello.from_node), hello.feature_level_max)
         {
             return Err(self.refusal(RefusalReason::ProtocolVersion, hello, text));
         }
+
         self.check_receiver(hello)?;
         self.check_sender(hello, protocol)
     }
@@ -121,6 +123,7 @@ impl Local {
             );
             return Err(self.refusal(RefusalReason::OtherCluster, hello, text));
         }
+
         let theirs = match cluster_id(&hello.cluster_id) {
             Ok(theirs) => theirs,
             Err(length) => {
@@ -131,6 +134,7 @@ impl Local {
                 return Err(self.refusal(RefusalReason::Malformed, hello, text));
             }
         };
+
         match (self.identity.cluster_id(), theirs) {
             (Some(ours), Some(theirs)) if ours != theirs => {
                 let text = format!(
@@ -154,6 +158,7 @@ impl Local {
             );
             return Err(self.refusal(RefusalReason::NotTheReceiver, hello, text));
         }
+
         let ours = self.identity.incarnation();
         if hello.to_incarnation != 0 && hello.to_incarnation != ours.0 {
             let text = format!(
@@ -165,6 +170,7 @@ impl Local {
             );
             return Err(self.refusal(RefusalReason::NotTheReceiver, hello, text));
         }
+
         Ok(())
     }
 
@@ -178,10 +184,12 @@ impl Local {
             );
             return Err(self.refusal(RefusalReason::UnknownNode, hello, text));
         }
+
         if self.members.was_removed(from, found) {
             let text = removed_disk(from, found);
             return Err(self.refusal(RefusalReason::OldCopy, hello, text));
         }
+
         if self.members.get(from).is_none() {
             let members: Vec<String> = self
                 .members
@@ -195,14 +203,17 @@ impl Local {
                  --join and an empty data directory",
                 members.join(", ")
             );
+
             return Err(self.refusal(RefusalReason::UnknownNode, hello, text));
         }
+
         let boot = BootId(hello.from_boot);
         let start = StartStamp {
             number: hello.from_starts,
             boot,
             recorded: hello.from_recorded,
         };
+
         match self.identity.check_peer(from, found, start) {
             Ok(PeerDiskStatus::Known) => {}
             Ok(PeerDiskStatus::First) => {
@@ -222,6 +233,7 @@ impl Local {
                 return Err(self.refusal(RefusalReason::Unspecified, hello, text));
             }
         }
+
         Ok(Remote {
             node: from,
             incarnation: found,
@@ -250,6 +262,7 @@ impl Local {
             format!("broker {from}")
         };
         let message = format!("broker {own} refuses connections from {caller}: {why}");
+
         Refusal {
             reason: reason.into(),
             message,
@@ -271,12 +284,14 @@ impl Local {
                  Correct the addresses in --peer"
             ));
         }
+
         let theirs = cluster_id(&welcome.cluster_id).map_err(|length| {
             format!(
                 "broker {node} sent a cluster id of {length} bytes instead of 16. Run the same version of \
                  Raftline on both brokers"
             )
         })?;
+
         match (self.identity.cluster_id(), theirs) {
             (Some(ours), Some(theirs)) if ours != theirs => {
                 return Err(format!(
@@ -286,9 +301,11 @@ impl Local {
             }
             _ => {}
         }
+
         if let Some(text) = self.feature_level_error(node, welcome.feature_level_max) {
             return Err(text);
         }
+
         let protocol = match welcome.protocol_version {
             // An older broker reports no version, and supports only the oldest one.
             0 => *PROTOCOL_VERSIONS.start(),
@@ -301,12 +318,14 @@ impl Local {
                  same version of Raftline on both brokers"
             ));
         }
+
         let boot = BootId(welcome.boot);
         let start = StartStamp {
             number: welcome.starts,
             boot,
             recorded: welcome.recorded,
         };
+
         match self.identity.check_peer(node, found, start) {
             Ok(PeerDiskStatus::Known) => {}
             Ok(PeerDiskStatus::First) => {
@@ -317,6 +336,7 @@ impl Local {
             Ok(PeerDiskStatus::RolledBack(outdated)) => return Err(old_copy(node, outdated)),
             Err(error) => return Err(self.write_failure(&error)),
         }
+
         self.identity
             .mark_accepted()
             .map_err(|error| self.write_failure(&error))?;
@@ -421,10 +441,12 @@ mod tests {
             Incarnation(incarnation),
         )
         .unwrap();
+
         let members = KnownPeers::new(
             NodeId(node),
             &[1, 2, 3].map(|node| (NodeId(node), String::new())).into(),
         );
+
         (
             directory,
             Local {
@@ -452,6 +474,7 @@ mod tests {
         let (_two, two) = local(2, "c", 0xa2);
         let hello = two.hello(NodeId(1));
         assert_eq!(hello.to_incarnation, 0);
+
         let met = one.check_hello(&hello).unwrap();
         let protocol = *PROTOCOL_VERSIONS.end();
         assert_eq!(
@@ -463,6 +486,7 @@ mod tests {
                 protocol
             }
         );
+
         let met = two
             .check_welcome(NodeId(1), &one.welcome(met.protocol))
             .unwrap();
@@ -476,6 +500,7 @@ mod tests {
         let newest = *PROTOCOL_VERSIONS.end();
         let (reason, text) = refusal(|hello| hello.protocol_version = newest + 1);
         assert_eq!(reason, RefusalReason::ProtocolVersion);
+
         let versions = [
             format!("speaks protocol version {},", newest + 1),
             format!("speaks {newest}"),
@@ -535,6 +560,7 @@ mod tests {
 
         let (_one, one) = local(1, "c", 0xa1);
         let (_two, two) = local(2, "c", 0xa2);
+
         // Simulate a version that predates these fields.
         let hello = Hello {
             protocol_version_max: 0,
@@ -542,6 +568,7 @@ mod tests {
             ..two.hello(NodeId(1))
         };
         assert_eq!(one.check_hello(&hello).unwrap().protocol, oldest);
+
         let welcome = Welcome {
             protocol_version: 0,
             feature_level_max: 0,
@@ -551,6 +578,7 @@ mod tests {
             two.check_welcome(NodeId(1), &welcome).unwrap().protocol,
             oldest
         );
+
         let welcome = one.welcome(newest + 1);
         assert!(
             two.check_welcome(NodeId(1), &welcome)
@@ -569,11 +597,14 @@ mod tests {
         };
         one.check_hello(&hello).unwrap();
         one.identity.save_feature_level(2).unwrap();
+
         let refusal = one.check_hello(&hello).unwrap_err();
         assert_eq!(refusal.reason(), RefusalReason::ProtocolVersion);
+
         let told = "broker 2 is too old for the features that this cluster uses (it supports feature levels \
                     up to 1, but this cluster is at 2)";
         assert!(refusal.message.contains(told), "{}", refusal.message);
+
         let welcome = Welcome {
             feature_level_max: 1,
             ..two.welcome(6)
@@ -583,6 +614,7 @@ mod tests {
                 .unwrap_err()
                 .contains(told)
         );
+
         one.check_hello(&two.hello(NodeId(1))).unwrap();
     }
 
@@ -609,14 +641,17 @@ mod tests {
         let (_one, one) = local(1, "c", 0xa1);
         let (_two, two) = local(2, "c", 0xa2);
         one.check_hello(&two.hello(NodeId(1))).unwrap();
+
         let (_empty, emptied) = local(2, "c", 0xff);
         let refusal = one.check_hello(&emptied.hello(NodeId(1))).unwrap_err();
         assert_eq!(refusal.reason(), RefusalReason::SenderIncarnation);
+
         let text = refusal.message;
         assert!(
             text.contains("00000000000000a2") && text.contains("00000000000000ff"),
             "{text}"
         );
+
         let text = one
             .check_welcome(NodeId(2), &emptied.welcome(6))
             .unwrap_err();
@@ -628,6 +663,7 @@ mod tests {
         let (_one, one) = local(1, "c", 0xa1);
         let (directory, two) = local(2, "c", 0xa2);
         one.check_hello(&two.hello(NodeId(1))).unwrap();
+
         let old = two.hello(NodeId(1));
         drop(two);
         let next = Identity::claim(directory.path(), NodeId(2), "c", Incarnation(1)).unwrap();
@@ -637,6 +673,7 @@ mod tests {
             members: Arc::clone(&one.members),
         };
         one.check_hello(&next.hello(NodeId(1))).unwrap();
+
         // The directory's state before that start is rejected, whichever process runs on it.
         for boot in [2, 0x33] {
             let refusal = one
@@ -646,12 +683,14 @@ mod tests {
                 })
                 .unwrap_err();
             assert_eq!(refusal.reason(), RefusalReason::OldCopy);
+
             let text = refusal.message;
             assert!(
                 text.contains("start counter went back from 2 to 1"),
                 "{text}"
             );
         }
+
         let twin = Hello {
             from_boot: 0x44,
             ..next.hello(NodeId(1))
@@ -660,6 +699,7 @@ mod tests {
             one.check_hello(&twin).unwrap_err().reason(),
             RefusalReason::OldCopy
         );
+
         let welcome = Welcome {
             starts: 1,
             ..next.welcome(6)
@@ -669,6 +709,7 @@ mod tests {
                 .unwrap_err()
                 .contains("an old copy")
         );
+
         one.check_hello(&next.hello(NodeId(1))).unwrap();
     }
 
@@ -678,15 +719,19 @@ mod tests {
         let (directory, two) = local(2, "c", 0xa2);
         two.identity.recorded().raise(377);
         one.check_hello(&two.hello(NodeId(1))).unwrap();
+
         // Start 1 reports a higher count. Its disk is then rolled back to the time of the handshake, and restarted.
         one.identity.heard(NodeId(2), Incarnation(0xa2), 812);
         drop(two);
+
         let claim = || Identity::claim(directory.path(), NodeId(2), "c", Incarnation(1)).unwrap();
         // No peer is reachable at first, and the node writes more records.
         claim().save_shard_generations(vec![2], 377).unwrap();
+
         let back = claim();
         back.recorded().raise(900);
         back.save_shard_generations(vec![3], 900).unwrap();
+
         let back = Local {
             identity: Arc::new(back),
             boot: BootId(0x22),
@@ -694,6 +739,7 @@ mod tests {
         };
         let refusal = one.check_hello(&back.hello(NodeId(1))).unwrap_err();
         assert_eq!(refusal.reason(), RefusalReason::OldCopy);
+
         let text = refusal.message;
         assert!(
             text.contains("went back from 812")
@@ -706,6 +752,7 @@ mod tests {
                 .unwrap_err()
                 .contains("went back from 812")
         );
+
         back.identity.mark_accepted().unwrap();
         one.check_hello(&back.hello(NodeId(1))).unwrap();
     }
@@ -717,14 +764,17 @@ mod tests {
         one.identity.save_cluster_id(ClusterId(0x11)).unwrap();
         one.check_hello(&two.hello(NodeId(1))).unwrap();
         two.identity.save_cluster_id(ClusterId(0x22)).unwrap();
+
         let refusal = one.check_hello(&two.hello(NodeId(1))).unwrap_err();
         assert_eq!(refusal.reason(), RefusalReason::OtherCluster);
         assert!(refusal.message.contains("00000022") && refusal.message.contains("00000011"));
+
         let text = two.check_welcome(NodeId(1), &one.welcome(6)).unwrap_err();
         assert!(
             text.contains("00000022") && text.contains("00000011"),
             "{text}"
         );
+
         let text = two.check_welcome(NodeId(3), &one.welcome(6)).unwrap_err();
         assert!(
             text.contains("reach broker 3, but broker 1 answers"),

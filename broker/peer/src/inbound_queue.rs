@@ -35,6 +35,7 @@ impl<'a> InboundQueue<'a> {
                 }
             }
         };
+
         let places = Arc::new(Semaphore::new(limits::PEER_CONTROL_WAITING_MAX));
         (
             Self {
@@ -64,15 +65,18 @@ impl<'a> InboundQueue<'a> {
                 ..
             }
         );
+
         if has_entries || self.class == ConnectionClass::Bulk {
             return self.shards.submit_when_room(event).await;
         }
+
         if self.permits.available_permits() == limits::PEER_CONTROL_WAITING_MAX {
             let Some(refused) = self.shards.offer(event) else {
                 return Ok(());
             };
             event = refused;
         }
+
         let place = Arc::clone(&self.permits)
             .acquire_owned()
             .await
@@ -123,6 +127,7 @@ mod tests {
             is_over = is_ready(&mut handing_over);
             shard.take(usize::MAX, &mut taken, &mut Vec::new());
         }
+
         assert_eq!(taken.len(), room);
         for (number, it) in (0..).zip(taken) {
             assert!(

@@ -109,6 +109,7 @@ impl KnownPeers {
         if node == self.own {
             return false;
         }
+
         if let Some(known) = self.get(node) {
             if std::mem::replace(&mut known.addresses.lock().registered, address.to_owned())
                 != address
@@ -117,6 +118,7 @@ impl KnownPeers {
             }
             return false;
         }
+
         let before = self.peers.rcu(|peers| {
             let mut peers = Map::clone(peers);
             peers
@@ -192,15 +194,18 @@ mod tests {
         assert!(!known.add(NodeId(1), "x:1") && !known.add(NodeId(2), "x:1"));
         assert!(known.add(NodeId(4), "d:1") && !known.add(NodeId(4), "d:2"));
         assert_eq!(known.members(), [1, 2, 4].map(NodeId));
+
         let at = |node| known.get(NodeId(node)).map(|peer| peer.address());
         assert_eq!(
             (at(2).as_deref(), at(4).as_deref()),
             (Some("b:1"), Some("d:2"))
         );
+
         let before = known.get(NodeId(2)).expect("known");
         assert!(before.switch_address() && before.address() == "x:1");
         assert!(before.switch_address() && before.address() == "b:1");
         assert!(!known.get(NodeId(4)).expect("known").switch_address());
+
         known.remove(NodeId(2));
         assert!(before.gone.is_cancelled() && known.get(NodeId(2)).is_none());
         assert!(known.add(NodeId(2), "c:1"), "it may come back elsewhere");

@@ -121,6 +121,7 @@ impl Peers {
         for (node, address) in identity.addresses() {
             known.add(node, &address);
         }
+
         for node in known
             .all()
             .keys()
@@ -128,6 +129,7 @@ impl Peers {
         {
             known.remove(*node);
         }
+
         let local = Local {
             identity,
             boot,
@@ -142,6 +144,7 @@ impl Peers {
             unknown_caller: Notify::new(),
             peer_added: Notify::new(),
         };
+
         Self {
             shared: Arc::new(shared),
         }
@@ -184,6 +187,7 @@ impl Peers {
         tasks.spawn(async move {
             until.run_until_cancelled_owned(following).await;
         });
+
         let shared = Arc::clone(&self.shared);
         let stop = stop.clone();
         tasks.spawn(async move {
@@ -275,10 +279,12 @@ impl Peers {
                 .wait_for(Option::is_some)
                 .await
                 .map(|unwanted| unwanted.clone());
+
             // The channel cannot close, because `self` owns the sender.
             let Ok(Some(unwanted)) = unwanted else {
                 continue;
             };
+
             let knows_better =
                 tokio::time::timeout(limits::PEER_REFUSED_GRACE, refused.wait_for(is_old_copy));
             if let Ok(Ok(known)) = knows_better.await
@@ -286,9 +292,11 @@ impl Peers {
             {
                 return message.clone();
             }
+
             if !self.shared.was_accepted.load(Ordering::Acquire) {
                 return unwanted.message;
             }
+
             self.shared.refused.send_if_modified(|refused| {
                 let passes = !is_old_copy(refused);
                 if passes {
@@ -329,11 +337,13 @@ impl SharedPeers {
                 }
             }
         };
+
         dial_new(&mut dialling);
         let mut changes = view.changes();
         let mut followed = None::<Arc<MetadataImage>>;
         let mut told = None;
         let mut asked = clock.monotonic();
+
         loop {
             changes.borrow_and_update();
             let image = told.take().unwrap_or_else(|| view.image());
@@ -341,6 +351,7 @@ impl SharedPeers {
                 !Arc::ptr_eq(&known.brokers, &image.brokers)
                     || !Arc::ptr_eq(&known.removed, &image.removed)
             };
+
             let is_older = followed
                 .as_ref()
                 .is_some_and(|known| image.applied < known.applied);
@@ -359,8 +370,10 @@ impl SharedPeers {
                             "discovered a broker of the cluster");
                     }
                 }
+
                 followed = Some(image);
             }
+
             dial_new(&mut dialling);
             tokio::select! {
                 changed = changes.changed() => if changed.is_err() { return },
@@ -391,6 +404,7 @@ impl SharedPeers {
                 return Some(told);
             }
         }
+
         None
     }
 
@@ -402,9 +416,11 @@ impl SharedPeers {
             self.local.identity.incarnation(),
         );
         self.known.set_removed(&image.removed);
+
         if image.removed.contains(&own) {
             self.refuse_directory(removed_disk(own.0, own.1));
         }
+
         let disks = image
             .brokers
             .values()
@@ -414,6 +430,7 @@ impl SharedPeers {
             .iter()
             .map(|(node, _)| *node)
             .filter(|node| !image.brokers.contains_key(node));
+
         for (node, disk) in disks
             .chain(gone.map(|node| (node, None)))
             .filter(|(node, _)| *node != own.0)
@@ -423,6 +440,7 @@ impl SharedPeers {
             let noted = tokio::task::spawn_blocking(move || {
                 shared.local.identity.replace_peer(node, disk, through)
             });
+
             match noted.await {
                 Ok(Ok(true)) => self.known.remove(node),
                 Ok(Ok(false)) => {}
@@ -435,6 +453,7 @@ impl SharedPeers {
                 }
             }
         }
+
         let others = image.brokers.values().filter(|broker| broker.node != own.0);
         let addresses = others.filter(|broker| {
             !self
@@ -448,6 +467,7 @@ impl SharedPeers {
         let kept =
             tokio::task::spawn_blocking(move || shared.local.identity.save_addresses(addresses))
                 .await;
+
         matches!(kept, Ok(Ok(())))
     }
 
@@ -462,6 +482,7 @@ impl SharedPeers {
                     failed to save the marker that blocks a restart. The next error gives the reason for the \
                     rejection");
             }
+
             shared.refused.send_replace(Some(Rejection {
                 message,
                 is_old_copy: true,

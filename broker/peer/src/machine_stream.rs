@@ -92,10 +92,12 @@ impl MachineStream {
             is_redis,
             is_share,
         };
+
         self.0
             .queue
             .try_send((call, sender))
             .or(Err(Unanswered::NotDelivered))?;
+
         reply
             .await
             .or(Err(Unanswered::OutcomeUnknown))?
@@ -114,6 +116,7 @@ pub(crate) async fn open(
         stream: stream.clone(),
         cluster_name,
     };
+
     let mut client = client.max_decoding_message_size(MACHINE_REPLY_BYTES_MAX);
     let mut replies = client.ask_machines(calls).await?.into_inner();
     let receiving = async move {
@@ -164,6 +167,7 @@ impl Stream for CallBatches {
         let Some(open) = state.as_mut() else {
             return Poll::Ready(None);
         };
+
         let mut calls = Vec::new();
         let mut bytes = 0;
         while bytes < MACHINE_BATCH_BYTES
@@ -180,6 +184,7 @@ impl Stream for CallBatches {
                 });
             }
         }
+
         match calls.is_empty() {
             true => Poll::Pending,
             false => Poll::Ready(Some(MachineCalls {
@@ -221,15 +226,18 @@ mod tests {
         let mut timed_out = ask();
         assert!(poll(&mut timed_out).is_pending());
         assert_eq!(send(&stream), [1]);
+
         drop(timed_out);
         let mut next = ask();
         assert!(poll(&mut next).is_pending());
         assert_eq!(send(&stream), [2], "the first request is not sent again");
+
         closer.deliver(vec![Reply {
             id: 1,
             answer: Some("late".into()),
         }]);
         assert!(poll(&mut next).is_pending());
+
         closer.deliver(vec![Reply {
             id: 2,
             answer: Some("own".into()),
@@ -246,6 +254,7 @@ mod tests {
         assert!(poll(&mut sent).is_pending());
         assert_eq!(send(&stream), [1]);
         assert!(poll(&mut unsent).is_pending());
+
         drop(Closer(stream.clone()));
         assert_eq!(
             poll(&mut sent),

@@ -185,6 +185,7 @@ impl PeerQueue {
             state.dropped += 1;
             return SendOutcome::Busy;
         }
+
         state.bytes += weight;
         state.queue.push_back(message);
         SendOutcome::Sent
@@ -209,6 +210,7 @@ impl PeerQueue {
             state.waker = Some(context.waker().clone());
             return Poll::Pending;
         }
+
         let mut batch = Vec::new();
         let mut batch_bytes = 0;
         while let Some(next) = state.queue.front().map(weight) {
@@ -218,6 +220,7 @@ impl PeerQueue {
             batch_bytes += next;
             batch.extend(state.queue.pop_front());
         }
+
         state.bytes -= batch_bytes;
         if state.queue.is_empty() && state.queue.capacity() > QUEUE_KEPT {
             state.queue = VecDeque::new();
@@ -326,6 +329,7 @@ mod tests {
             ack: AckWanted::Durable,
             round: raftline_raft::types::Round(0),
         };
+
         let entries = vec![Bytes::from(vec![0; entry_bytes])];
         PeerMessage {
             group: GroupId(1),
@@ -359,6 +363,7 @@ mod tests {
         let (mut outbox, peer) = outbox();
         assert_eq!(outbox.send(PEER, alive()), SendOutcome::Busy);
         assert_eq!(outbox.send(NodeId(9), alive()), SendOutcome::Busy);
+
         let queue = peer.queues.queue(ConnectionClass::Control);
         let first = queue.attach();
         assert_eq!(
@@ -366,18 +371,22 @@ mod tests {
             SendOutcome::Busy,
             "not welcomed yet"
         );
+
         queue.open(first);
         assert_eq!(outbox.send(PEER, alive()), SendOutcome::Sent);
+
         let second = queue.attach();
         queue.open(second);
         assert_eq!(taken(queue, first), None, "the old connection ends");
         assert_eq!(taken(queue, second), Some(0), "its messages were discarded");
+
         queue.close(first);
         assert_eq!(
             outbox.send(PEER, alive()),
             SendOutcome::Sent,
             "a late close changes nothing"
         );
+
         queue.close(second);
         assert_eq!(outbox.send(PEER, alive()), SendOutcome::Busy);
         assert_eq!(taken(queue, second), None);
@@ -391,6 +400,7 @@ mod tests {
                 self.0.send(()).unwrap();
             }
         }
+
         let (mut outbox, peer) = outbox();
         let (woken, wakes) = std::sync::mpsc::channel();
         let waker = Waker::from(Arc::new(Woken(woken)));
@@ -399,6 +409,7 @@ mod tests {
         let connection = bulk.attach();
         bulk.open(connection);
         control.open(control.attach());
+
         let turn_ends = |outbox: &mut Outbox, now| {
             outbox.flush_unhurried(Monotonic(now));
             outbox.flush();
@@ -409,17 +420,21 @@ mod tests {
                         .is_pending()
                 );
             }
+
             (left, outbox.deadline())
         };
+
         assert!(
             bulk.poll_batch(connection, &mut Context::from_waker(&waker))
                 .is_pending()
         );
+
         outbox.send_by(Monotonic(5), PEER, append(0));
         outbox.send_by(Monotonic(6), PEER, append(0));
         outbox.send(PEER, alive());
         assert_eq!(turn_ends(&mut outbox, 4), (None, Some(Monotonic(5))));
         assert_eq!(turn_ends(&mut outbox, 5), (Some(2), None));
+
         outbox.send_by(Monotonic(11), PEER, append(0));
         outbox.send(PEER, append(9));
         assert_eq!(turn_ends(&mut outbox, 6), (Some(2), None));
@@ -431,15 +446,18 @@ mod tests {
         let queue = peer.queues.queue(ConnectionClass::Bulk);
         let connection = queue.attach();
         queue.open(connection);
+
         let quarter = usize::try_from(PEER_BATCH_BYTES / 4).unwrap();
         let mut sent = 0;
         while outbox.send(PEER, append(quarter)) == SendOutcome::Sent {
             sent += 1;
         }
+
         assert!(
             sent >= 8 && sent as u64 * (quarter as u64) <= PEER_BULK_BYTES_MAX,
             "{sent}"
         );
+
         outbox.flush();
         let mut left = sent;
         while left > 0 {
@@ -450,6 +468,7 @@ mod tests {
             );
             left -= batch;
         }
+
         assert_eq!(taken(queue, connection), Some(0));
         let huge = usize::try_from(PEER_BULK_BYTES_MAX * 2).unwrap();
         assert_eq!(

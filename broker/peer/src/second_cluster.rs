@@ -20,16 +20,19 @@ impl SharedPeers {
             && hello.to_node == node.0
             && expected.0 != 0
             && expected != identity.incarnation();
+
         let is_other_cluster = !hello.cluster_id.is_empty()
             && identity
                 .cluster_id()
                 .is_some_and(|own| hello.cluster_id != own.0.to_be_bytes()[..]);
+
         // A leftover broker of an earlier cluster must not stop an established cluster of several brokers.
         let is_new =
             self.known.all().is_empty() || (identity.formatted() && uptime < NEW_CLUSTER_AGE_MAX);
         if !(is_for_lost_disk && is_other_cluster && is_new) {
             return;
         }
+
         let reason = format!(
             "This broker was started on a new data directory without --join, and so created a second \
              cluster, although it is broker {node} of the running cluster `{name}`. Put the original \
@@ -38,6 +41,7 @@ impl SharedPeers {
             name = hello.cluster_name,
         );
         let message = identity.mark_as_second_cluster(reason).to_string();
+
         self.refused.send_replace(Some(Rejection {
             message,
             is_old_copy: true,

@@ -69,10 +69,12 @@ fn shards(
             drop(heard.send(Delivery::Heartbeat(news)));
         }
     };
+
     std::thread::Builder::new()
         .name("test-pulse".to_owned())
         .spawn(hear)
         .unwrap();
+
     let forward = move || {
         let mut submissions: Vec<Submission> = Vec::new();
         let mut completions: Vec<raftline_engine::threads::completion::Completion> = Vec::new();
@@ -83,17 +85,20 @@ fn shards(
                 64
             };
             receiver.take(count, &mut submissions, &mut completions);
+
             for completion in completions.drain(..) {
                 if let raftline_engine::threads::completion::Completion::Event(event) = completion {
                     drop(events.send(Delivery::Shard(*event)));
                 }
             }
+
             for submission in submissions.drain(..) {
                 drop(events.send(Delivery::Shard(submission.event)));
             }
             receiver.park(Duration::from_millis(50));
         }
     };
+
     std::thread::Builder::new()
         .name("test-shard".to_owned())
         .spawn(forward)
@@ -150,6 +155,7 @@ impl Node {
         let clock = Clock::start();
         let view: Arc<NodeView> = Arc::default();
         let mut tasks = JoinSet::new();
+
         let service = peers.service(
             shards.clone(),
             pulse.clone(),
@@ -157,6 +163,7 @@ impl Node {
             clock,
             stop.clone(),
         );
+
         let (for_grpc, incoming) = mpsc::channel(8);
         let server = Server::builder()
             .add_service(PeerServer::new(service.clone()))
@@ -167,6 +174,7 @@ impl Node {
         tasks.spawn(async move { server.await.unwrap() });
         tasks.spawn(route_connections(listener, service, for_grpc));
         peers.dial(&pulse, &view, clock, &stop, &mut tasks);
+
         Self {
             peers,
             is_behind,
@@ -217,6 +225,7 @@ impl Node {
                 tokio::task::yield_now().await;
             }
         };
+
         tokio::time::timeout(WAIT_MAX, seen)
             .await
             .expect("the refusal comes")
@@ -240,6 +249,7 @@ fn append(group: u64, entries: Vec<Bytes>) -> PeerMessage {
         ack: AckWanted::Durable,
         round: Round(0),
     };
+
     PeerMessage {
         group: GroupId(group),
         body: PeerBody::Raft { message, entries },
@@ -271,6 +281,7 @@ async fn nodes_connect_and_messages_arrive_intact() {
         outbox.send(NodeId(2), append(7, vec![entry(7, 5), entry(7, 6)])),
         SendOutcome::Sent
     );
+
     let body = PeerBody::Raft {
         message: vote.clone(),
         entries: Vec::new(),
@@ -285,6 +296,7 @@ async fn nodes_connect_and_messages_arrive_intact() {
         ),
         SendOutcome::Sent
     );
+
     outbox.flush();
 
     let mut seen_alive = false;
@@ -326,6 +338,7 @@ async fn a_heartbeat_arrives_behind_more_replies_than_the_inbox_holds() {
     let mut two = Node::start(2, "c", &addresses, two);
     two.is_behind.store(true, Ordering::SeqCst);
     one.connected().await;
+
     let mut outbox = one.peers.outbox();
     let groups = (1..=10_000).map(GroupId);
     for group in groups.clone() {
@@ -342,6 +355,7 @@ async fn a_heartbeat_arrives_behind_more_replies_than_the_inbox_holds() {
             SendOutcome::Sent
         );
     }
+
     assert_eq!(outbox.send(NodeId(2), alive()), SendOutcome::Sent);
     outbox.flush();
     two.event(|told| matches!(told, Delivery::Heartbeat(HeartbeatEvent::Sign { .. })))
@@ -365,6 +379,7 @@ async fn appends_of_all_sizes_arrive_in_order() {
     let mut one = Node::start(1, "c", &addresses, one);
     let mut two = Node::start(2, "c", &addresses, two);
     one.connected().await;
+
     let counts: Vec<u64> = [1, 1, 20, 1, 5000, 2, 1000].repeat(30);
     let mut outbox = one.peers.outbox();
     for (group, count) in (1..).zip(&counts) {
@@ -377,6 +392,7 @@ async fn appends_of_all_sizes_arrive_in_order() {
         );
         outbox.flush();
     }
+
     for sent in (1..).zip(counts) {
         let heard = two
             .event(|told| matches!(told, Delivery::Shard(Event::Peer { .. })))
@@ -404,6 +420,7 @@ async fn reports_the_reason_of_a_peer_without_frames(status: tonic::Status, reas
             tokio::task::yield_now().await;
         }
     };
+
     tokio::select! {
         ended = peer => panic!("the peer's server ended: {ended:?}"),
         reported = tokio::time::timeout(WAIT_MAX, reported) => assert!(reported.is_ok(), "{:?}", one.peers.states()),
@@ -440,9 +457,11 @@ async fn an_oversized_frame_is_refused_with_a_message() {
         .hello(NodeId(1));
     let mut caller = Caller::call(&addresses, Frame::Hello(hello)).await;
     assert!(matches!(caller.verdict().await, Verdict::Welcome(_)));
+
     tokio::io::AsyncWriteExt::write_all(&mut caller.writer, &[0xff; 4])
         .await
         .unwrap();
+
     let verdict = caller.verdict().await;
     assert!(
         matches!(&verdict, Verdict::Refusal(it) if it.message.contains("bytes exceeds the limit")),
@@ -457,6 +476,7 @@ async fn a_stopped_process_is_detected_and_can_reconnect() {
     let mut two = Node::start(2, "c", &addresses, two);
     one.connected().await;
     two.connected().await;
+
     let old_boot = two.peers.shared.local.boot;
     let directory = two.die().await;
     one.event(|told| matches!(told, Delivery::Heartbeat(HeartbeatEvent::Refused { .. })))
@@ -466,9 +486,11 @@ async fn a_stopped_process_is_detected_and_can_reconnect() {
     let mut two = Node::start_in(directory, 2, "c", &addresses, listener);
     one.connected().await;
     two.connected().await;
+
     let mut outbox = two.peers.outbox();
     outbox.send(NodeId(1), alive());
     outbox.flush();
+
     let told = one
         .event(|told| matches!(told, Delivery::Heartbeat(HeartbeatEvent::Sign { .. })))
         .await;
@@ -491,6 +513,7 @@ async fn a_node_of_another_cluster_is_rejected_and_stops() {
         "{text}"
     );
     assert!(two.refusal_text(NodeId(1)).await.contains("--cluster"));
+
     let mut outbox = two.peers.outbox();
     assert_eq!(
         outbox.send(NodeId(1), append(1, Vec::new())),
@@ -506,6 +529,7 @@ async fn an_emptied_directory_is_rejected_with_both_disk_ids() {
     let mut two = Node::start(2, "c", &addresses, two);
     one.connected().await;
     two.connected().await;
+
     let known = two.peers.shared.local.identity.incarnation();
     drop(two.die().await);
     one.event(|told| {
@@ -526,6 +550,7 @@ async fn an_emptied_directory_is_rejected_with_both_disk_ids() {
         text.contains(&known.to_string()) && text.contains(&found.to_string()),
         "{text}"
     );
+
     let text = one.refusal_text(NodeId(2)).await;
     assert!(
         text.contains(&known.to_string()) && text.contains(&found.to_string()),
@@ -545,16 +570,19 @@ async fn a_rejected_entry_affects_only_its_group() {
     let hello = Frame::Hello(caller.shared.local.hello(NodeId(1)));
     let mut stream = Caller::call(&addresses, hello).await;
     assert!(matches!(stream.verdict().await, Verdict::Welcome(_)));
+
     let message = |group, entry| pb::GroupMessage {
         group,
         message: convert::encode(append(group, vec![entry]), BootId(5)).message,
     };
     let mut damaged = entry(7, 5).to_vec();
     damaged[9] ^= 0x10;
+
     let mut newer = entry(8, 5).to_vec();
     newer[6] = 99;
     let crc = crc32fast::hash(&newer[4..]);
     newer[..4].copy_from_slice(&crc.to_le_bytes());
+
     let batch = pb::Batch {
         from_incarnation: 0xa2,
         to_incarnation: disk.0,
@@ -565,6 +593,7 @@ async fn a_rejected_entry_affects_only_its_group() {
         ],
     };
     stream.send(Frame::Batch(batch)).await;
+
     let failed = one
         .event(|event| {
             matches!(
@@ -577,6 +606,7 @@ async fn a_rejected_entry_affects_only_its_group() {
         matches!(&failed, Delivery::Shard(Event::Failed { group: GroupId(8), reason, .. }) if reason.contains("version 99")),
         "{failed:?}"
     );
+
     let next = one
         .event(|event| {
             matches!(
@@ -617,6 +647,7 @@ impl Caller {
             writer,
             outgoing,
         };
+
         caller.send(first).await;
         caller.reader.preface().await.unwrap();
         caller
@@ -654,6 +685,7 @@ impl Caller {
 async fn protocol_violations_close_only_the_offending_connection() {
     let (addresses, one, two) = listeners().await;
     let mut one = Node::start(1, "c", &addresses, one);
+
     // The test builds node 2's frames itself from this identity.
     let directory = tempfile::tempdir().unwrap();
     let identity = Identity::claim(directory.path(), NodeId(2), "c", Incarnation(0xa2)).unwrap();
@@ -677,11 +709,13 @@ async fn protocol_violations_close_only_the_offending_connection() {
 
     let mut stream = Caller::call(&addresses, hello()).await;
     assert!(matches!(stream.verdict().await, Verdict::Welcome(_)));
+
     let text = stream.malformed(batch(None)).await;
     assert!(text.contains("without a body"), "{text}");
 
     let mut stream = Caller::call(&addresses, hello()).await;
     assert!(matches!(stream.verdict().await, Verdict::Welcome(_)));
+
     let stale = pb::Batch {
         from_incarnation: 0xbb,
         ..batch(None)
@@ -694,6 +728,7 @@ async fn protocol_violations_close_only_the_offending_connection() {
 
     let mut stream = Caller::call(&addresses, hello()).await;
     assert!(matches!(stream.verdict().await, Verdict::Welcome(_)));
+
     let body = convert::encode(append(7, vec![entry(7, 5)]), BootId(5)).message;
     stream.send(Frame::Batch(batch(body))).await;
     one.event(|told| {
@@ -715,5 +750,6 @@ async fn protocol_violations_close_only_the_offending_connection() {
         ended.is_err(),
         "a new stream of the same peer ends the old one"
     );
+
     drop((again, two));
 }

@@ -59,6 +59,7 @@ impl TransactionCall {
                 (Some(write.producer), Wire::Marker(marker))
             }
         };
+
         message.producer = sender.map(encode_producer);
         message.operation = Some(operation);
         message.encode_to_vec().into()
@@ -111,6 +112,7 @@ impl TransactionCall {
                     marker,
                     raises_epoch: end?.raises_epoch,
                 };
+
                 let request = if is_for_offsets {
                     CallRequest::OffsetsMarker
                 } else {
@@ -119,6 +121,7 @@ impl TransactionCall {
                 return Some(Self::Participant(request(write)));
             }
         };
+
         let id = message.transactional_id;
         let spare = message.spare_producer_id.map(ProducerId);
         Some(Self::Coordinator(TransactionRequest::One {
@@ -156,6 +159,7 @@ pub fn encode_answer(answer: TransactionAnswer) -> Bytes {
             Replied::Error(TransactionError::Unavailable.code().into())
         }
     };
+
     pb::TransactionReply {
         outcome: Some(outcome),
     }
@@ -175,6 +179,7 @@ pub fn decode_answer(bytes: Bytes) -> TransactionAnswer {
             started: it.started_ms.map(Timestamp),
         })
     };
+
     let decode = || {
         Some(Ok(
             match pb::TransactionReply::decode(bytes).ok()?.outcome? {
@@ -199,6 +204,7 @@ pub fn decode_answer(bytes: Bytes) -> TransactionAnswer {
             },
         ))
     };
+
     decode().unwrap_or(Err(TransactionError::Unavailable))
 }
 
@@ -228,6 +234,7 @@ fn encode_operation(operation: Operation) -> (Option<Producer>, Wire) {
             participants: participants.into_iter().map(one).collect(),
         }
     };
+
     match operation {
         Operation::Init {
             timeout_ms,

@@ -72,10 +72,12 @@ impl SendBuffer {
         let mut small = BytesMut::with_capacity(SIZE_BYTES + listed + copied);
         put_size(&mut small, listed + sizes().sum::<usize>());
         put_size(&mut small, head_bytes);
+
         // Encode into a slice: prost writes one byte at a time, and `BytesMut` would call `memcpy` for each.
         small.put_bytes(0, head_bytes);
         head.encode(&mut &mut small[2 * SIZE_BYTES..])
             .expect("it is as long as it says");
+
         for (number, entries) in entries {
             small.put_u32_le(number);
             put_size(&mut small, entries.len());
@@ -85,6 +87,7 @@ impl SendBuffer {
                 self.parts.extend([small.split().freeze(), entries]);
             }
         }
+
         self.parts
             .extend(Some(small.freeze()).filter(|rest| !rest.is_empty()));
     }
@@ -106,6 +109,7 @@ impl SendBuffer {
             if written == 0 {
                 return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
             }
+
             while let Some(first) = self.parts.pop_front_if(|first| first.len() <= written) {
                 written -= first.len();
             }
@@ -113,6 +117,7 @@ impl SendBuffer {
                 first.advance(written);
             }
         }
+
         Pin::new(to).poll_flush(context)
     }
 }
@@ -181,6 +186,7 @@ impl FrameReader {
                 invalid("log entries are attached to a type of message that cannot carry any")
             })? = entries;
         }
+
         Ok(frame)
     }
 
@@ -191,16 +197,19 @@ impl FrameReader {
             self.fill(SIZE_BYTES).await?;
             size = self.buffer.get_u32_le() as usize;
         }
+
         if size > self.bytes_max {
             return Err(invalid(format!(
                 "a message of {size} bytes exceeds the limit of {}",
                 self.bytes_max
             )));
         }
+
         if size <= BUFFER_BYTES.max(self.buffer.len()) {
             self.fill(size).await?;
             return Ok(self.buffer.split_to(size).freeze());
         }
+
         // A large frame gets its own buffer, which is freed with it.
         let mut own = BytesMut::with_capacity(size);
         own.extend_from_slice(&self.buffer);
@@ -208,6 +217,7 @@ impl FrameReader {
         while let lacks @ 1.. = size - own.len() {
             read_some(&mut self.from, &mut (&mut own).limit(lacks), &self.silence).await?;
         }
+
         Ok(own.freeze())
     }
 
@@ -230,6 +240,7 @@ async fn read_some(
     silence.0.store(1, Ordering::Relaxed);
     let read = from.read_buf(into).await;
     silence.0.store(0, Ordering::Relaxed);
+
     // TLS reports a close without `close_notify` as an error. Treat it like a normal close.
     match read.or_else(|error| {
         if error.kind() == io::ErrorKind::UnexpectedEof {
@@ -274,6 +285,7 @@ impl KeepAliveTimer {
             .0
             .fetch_update(Ordering::Relaxed, Ordering::Relaxed, more)
             .unwrap_or(0);
+
         match limits::PEER_PING_INTERVAL * ticks.saturating_sub(1) > self.class.ping_timeout() {
             true => Err(io::Error::new(
                 io::ErrorKind::TimedOut,

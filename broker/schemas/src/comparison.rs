@@ -74,11 +74,14 @@ pub(crate) fn compare<R: Rules>(rules: &R, root: R::Pair) -> ComparisonResult {
             has_assumed,
             ..
         } = round;
+
         judged.retain(|_, found| !found.is_empty());
+
         // Assumptions are optimistic, so an incompatibility found despite them is real.
         if !found.is_empty() || !has_assumed || judged.len() == refuted.len() {
             return Ok(found);
         }
+
         refuted = judged;
     }
 }
@@ -89,6 +92,7 @@ impl<R: Rules> Comparison<'_, R> {
         if let Some(judged) = self.results.get(&pair) {
             return Ok(judged.to_vec());
         }
+
         if self.open.contains(&pair) {
             self.has_assumed |= !self.refuted.contains_key(&pair);
             return Ok(self
@@ -97,9 +101,11 @@ impl<R: Rules> Comparison<'_, R> {
                 .map(|found| found.to_vec())
                 .unwrap_or_default());
         }
+
         if self.open.len() >= DEPTH_MAX {
             return Err(TooComplex);
         }
+
         self.work(1)?;
         self.open.insert(pair);
         let mut found = self.rules.compare(pair, self)?;

@@ -29,12 +29,14 @@ pub fn message(data: &[u8]) -> Option<(Vec<usize>, &[u8])> {
         // A single zero is short for the first message, which is the most common case.
         return Some((vec![0], rest));
     }
+
     let mut places = Vec::new();
     for _ in 0..Some(count).filter(|count| *count <= MESSAGE_DEPTH_MAX)? {
         let (place, after) = number(rest)?;
         places.push(place);
         rest = after;
     }
+
     Some((places, rest))
 }
 
@@ -44,6 +46,7 @@ pub fn message_head(place: &[usize]) -> Vec<u8> {
     if place == [0] {
         return vec![0];
     }
+
     let mut bytes = Vec::new();
     for number in [place.len()].iter().chain(place) {
         let mut left = (*number as u64) << 1;
@@ -57,6 +60,7 @@ pub fn message_head(place: &[usize]) -> Vec<u8> {
             bytes.push(low | 0x80);
         }
     }
+
     bytes
 }
 
@@ -86,6 +90,7 @@ fn number(data: &[u8]) -> Option<(usize, &[u8])> {
             return Some((found, &data[at + 1..]));
         }
     }
+
     None
 }
 
@@ -97,6 +102,7 @@ mod tests {
     fn header_and_message_indexes_are_parsed() {
         assert_eq!(split(&[0, 0, 0, 1, 2, 9]), Some((258, &[9][..])));
         assert_eq!(split(&head(258)), Some((258, &[][..])));
+
         for none in [&[][..], &[0, 0, 0, 1], &[1, 0, 0, 0, 1], b"{\"a\": 1}"] {
             assert_eq!(split(none), None, "{none:?}");
         }
@@ -106,12 +112,14 @@ mod tests {
             Some((vec![1, 64], &[7][..])),
             "the 65th in the second"
         );
+
         for place in [&[0][..], &[1], &[0, 0], &[3, 64, 9000]] {
             assert_eq!(
                 message(&message_head(place)),
                 Some((place.to_vec(), &[][..]))
             );
         }
+
         for none in [&[][..], &[4, 2], &[1], &[0xff; 9]] {
             assert_eq!(message(none), None, "{none:?}");
         }

@@ -42,12 +42,14 @@ pub(crate) fn parse(
              {BASE_URI_BYTES_MAX} bytes"
         )));
     }
+
     let mut schema = written.clone();
     let is_faulty = repair::repair(&mut schema, draft);
     if is_faulty && (validation == Validation::Strict || !written.is_object()) {
         // Validating against the meta-schema yields an error with the location and the cause.
         check(&written, draft)?;
     }
+
     match graph_of(&schema, references, draft) {
         Ok(graph) => Ok(ParsedSchema::Json(JsonSchema { normal_form, graph })),
         // Another registry may have fetched a reference from its URL, or never followed it.
@@ -73,11 +75,13 @@ fn graph_of(
         for (at, other) in &others {
             registry = registry.add(at.as_str(), draft_of(other).create_resource_ref(other))?;
         }
+
         let registry = registry
             .add(base.as_str(), draft.create_resource_ref(schema))?
             .prepare()?;
         parser::read(schema, registry.resolver(base.clone()), draft)
     };
+
     // A missing resource matters only if the schema refers to it.
     Ok(read(false).or_else(|error| read(true).map_err(|_| error))?)
 }
@@ -147,15 +151,18 @@ pub fn validator(text: &str, references: &[Reference<'_>]) -> Result<Validator, 
     let mut schema = json_text::read(text)?;
     let draft = draft_of(&schema);
     repair::repair(&mut schema, draft);
+
     let mut registry = Registry::new().draft(draft);
     for (at, other) in resources(&schema, references, draft)?.1 {
         registry = registry.add(at.as_str(), other)?;
     }
+
     let registry = registry.prepare()?;
     let built = jsonschema::options()
         .with_draft(draft)
         .with_registry(&registry)
         .build(&schema);
+
     built.map_err(|error| match error.instance_path().to_string().as_str() {
         "" => SchemaError::Invalid(error.to_string()),
         at => SchemaError::Invalid(format!(
@@ -181,6 +188,7 @@ fn check(schema: &Value, draft: Draft) -> Result<(), SchemaError> {
             "this looks like Avro, not JSON Schema: set the schema type to AVRO (--type avro)";
         return Err(SchemaError::Invalid(cause.to_owned()));
     }
+
     let checked = match draft {
         Draft::Draft4 => jsonschema::draft4::meta::validate(schema),
         Draft::Draft6 => jsonschema::draft6::meta::validate(schema),
@@ -188,6 +196,7 @@ fn check(schema: &Value, draft: Draft) -> Result<(), SchemaError> {
         Draft::Draft202012 => jsonschema::draft202012::meta::validate(schema),
         _ => jsonschema::draft7::meta::validate(schema),
     };
+
     checked.map_err(|error| {
         let text = error.to_string();
         let shown: String = text.chars().take(ERROR_CHARACTERS_MAX).collect();

@@ -24,6 +24,7 @@ fn without_comments(text: &str) -> String {
             Some("/*") => rest[2..].find("*/").map(|end| end + 4),
             _ => None,
         };
+
         // Anything else is a string, or an error that the parser reports.
         let (token, after) = rest.split_at(comment_bytes.unwrap_or_else(|| string_bytes(rest)));
         match comment_bytes {
@@ -34,8 +35,10 @@ fn without_comments(text: &str) -> String {
             ),
             None => plain.push_str(token),
         }
+
         rest = after;
     }
+
     plain + rest
 }
 
@@ -67,6 +70,7 @@ pub(crate) fn compact(text: &str) -> String {
         }
         was_text || !one.is_ascii_whitespace()
     };
+
     without_comments(text).chars().filter(stays).collect()
 }
 
@@ -93,6 +97,7 @@ fn write(value: &Value, text: &mut String) {
             let mut members: Vec<_> = members.iter().collect();
             members.sort_unstable_by_key(|(name, _)| *name);
             text.push('{');
+
             for (nth, (name, member)) in members.into_iter().enumerate() {
                 if nth > 0 {
                     text.push(',');
@@ -101,6 +106,7 @@ fn write(value: &Value, text: &mut String) {
                 text.push(':');
                 write(member, text);
             }
+
             text.push('}');
         }
         Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => {

@@ -218,6 +218,7 @@ impl ParsedSchema {
                 } else {
                     "writer"
                 };
+
                 Ok(vec![Incompatibility {
                     code: "UNRESOLVED_SCHEMA",
                     path: "/".to_owned(),
@@ -230,6 +231,7 @@ impl ParsedSchema {
                     writer.language().name(),
                     self.language().name()
                 );
+
                 Ok(vec![Incompatibility {
                     code: "SCHEMA_TYPE_CHANGED",
                     path: "/".to_owned(),

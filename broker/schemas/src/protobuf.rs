@@ -81,6 +81,7 @@ pub(crate) fn parse(
             Err(error) => return Err(error),
         };
         let Description { encoded, printable } = Description::new(&source, &file)?;
+
         // The blank line distinguishes this text from one printed without custom options; see
         // `is_printed_without_options`.
         let printed = is_descriptor
@@ -88,6 +89,7 @@ pub(crate) fn parse(
         let normal_form =
             order::ordered(printed.as_deref().unwrap_or(without_byte_order_mark(text)));
         let graph = ProtobufGraph::new(&file);
+
         Ok(ParsedSchema::Protobuf(ProtobufSchema {
             normal_form,
             graph,

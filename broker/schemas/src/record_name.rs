@@ -60,6 +60,7 @@ mod tests {
             Some("Order")
         );
         assert_eq!(name(Language::Json, "{}", &[]), None);
+
         let file =
             r#"syntax = "proto3"; package p; message A {} message B { message C {} message D {} }"#;
         let message = |path: &[usize]| name(Language::Protobuf, file, path);

@@ -216,11 +216,13 @@ impl Drop for Admitted {
         } = &*self.admission;
         let now = clock.monotonic();
         let took = now.since(self.arrival.at);
+
         metrics.measure(
             &self.request,
             took,
             self.arrival.trace.as_ref().map(|trace| trace.answered(now)),
         );
+
         if let Some(gate) = gate {
             gate.measure(&self.request, took);
         }

@@ -88,6 +88,7 @@ pub async fn recorded<T>(
         request,
         changes: changes(),
     });
+
     let done = work.await;
     if let Some(mut under_way) = under_way
         && let Some(written) = under_way.write(outcome(&done))
@@ -96,6 +97,7 @@ pub async fn recorded<T>(
     {
         drop(tokio::time::timeout(AUDIT_WAIT, written).await);
     }
+
     done
 }
 
@@ -140,6 +142,7 @@ impl AuditLog {
         let [refusals, failures] = [REFUSALS_PER_CLIENT_MAX, FAILURES_PER_CLIENT_MAX]
             .map(|max| RefusalLimit::new(max).into());
         let queue = config.audits.then_some(queue);
+
         Arc::new(Self {
             queue,
             queued: Mutex::new(queued),
@@ -180,10 +183,12 @@ impl AuditLog {
         else {
             return;
         };
+
         let mut details = json!({ "left_out": left_out });
         if !why.is_empty() {
             details["why"] = format!("{why:.255}").into();
         }
+
         let event = self.event(
             request,
             AuditedChange {
@@ -193,6 +198,7 @@ impl AuditLog {
             },
             outcome,
         );
+
         let summary = match outcome {
             Outcome::WouldBeDenied => {
                 "a request was served, but would be denied with --acls enforce"
@@ -201,10 +207,12 @@ impl AuditLog {
             _ if action == "connect" => "a connection was refused",
             _ => "a request was refused",
         };
+
         let omitted = match left_out {
             0 => String::new(),
             count => format!(" (earlier events that were not logged: {count})"),
         };
+
         let why = if why.is_empty() && matches!(outcome, Outcome::WouldBeDenied) {
             Some(format!(
                 "{} is not authorized for `{action}` on {resource:.255}",
@@ -213,6 +221,7 @@ impl AuditLog {
         } else {
             (!why.is_empty()).then(|| format!("{why:.255}"))
         };
+
         // A failed login has no principal yet, so name the user that the client claimed to be.
         let user = resource
             .strip_prefix("user:")
@@ -237,6 +246,7 @@ impl AuditLog {
             what,
             self.clock.monotonic(),
         );
+
         if let (Some(left_out @ 1..), Some(details)) = (left_out, change.details.as_object_mut()) {
             details.insert("left_out".into(), left_out.into());
         }
@@ -277,6 +287,7 @@ impl AuditLog {
         if written.len() > AUDIT_DETAILS_BYTES_MAX {
             details = json!({ "truncated": written[..written.floor_char_boundary(AUDIT_DETAILS_BYTES_MAX)] });
         }
+
         let event = json!({
             "id": format!("{:032x}", rand::random::<u128>()),
             "time_ms": self.clock.now().wall.0,
@@ -291,6 +302,7 @@ impl AuditLog {
             "details": details,
             "outcome": outcome,
         });
+
         event.to_string()
     }
 
@@ -302,6 +314,7 @@ impl AuditLog {
         };
         let queue = self.queue.as_ref()?;
         let (sender, written) = oneshot::channel();
+
         if queue.capacity() <= places_kept
             || queue
                 .try_send(QueuedEvent {
@@ -312,6 +325,7 @@ impl AuditLog {
         {
             self.dropped.add(1);
         }
+
         Some(written)
     }
 }

@@ -56,6 +56,7 @@ impl AuditWriter {
         let mut queued = log.queued.lock().await;
         let mut events = Vec::new();
         self.view.current().await;
+
         while log.has_topic() && self.cluster.topic(AUDIT.name).is_none() {
             let is_possible = self.view.image().feature_level >= ACCESS_LEVEL;
             if !is_possible || self.cluster.create_internal_topic(&AUDIT).await.is_err() {
@@ -63,6 +64,7 @@ impl AuditWriter {
                 tokio::time::sleep(AUDIT_WAIT).await;
             }
         }
+
         log.set_stalled(false);
         while queued.recv_many(&mut events, AUDIT_BATCH_MAX).await > 0 {
             loop {
@@ -77,13 +79,16 @@ impl AuditWriter {
                         )
                         .expect("events are few and short");
                 }
+
                 let is_written = self.deliver_audit(batch.build()).await.is_some();
                 log.set_stalled(!is_written);
                 if is_written {
                     break;
                 }
+
                 tokio::time::sleep(AUDIT_WAIT / 5).await;
             }
+
             events.clear();
         }
     }
@@ -112,6 +117,7 @@ impl AuditWriter {
             at: self.clock.monotonic(),
             trace: None,
         };
+
         let append = Append {
             group,
             arrival,
@@ -121,6 +127,7 @@ impl AuditWriter {
             deadline,
             precondition: Precondition::None,
         };
+
         self.partitions
             .append(writable, append, ReplySink::One(sender))
             .await

@@ -80,6 +80,7 @@ impl BatchValidator {
         if is_compressed {
             budget.admit(bytes)?;
         }
+
         let rules = RecordRules::of(&topic.configs, self.clock.now().wall);
         // These futures are boxed to keep the future of the common case small.
         if rules.restrict() || (is_compressed && validates_compressed(&topic.configs)) {
@@ -88,6 +89,7 @@ impl BatchValidator {
                 .1
                 .map_err(BatchRefusal::Invalid)?;
         }
+
         for part in [RecordPart::Key, RecordPart::Value] {
             if let Some(strategy) = schema_validation(&topic.configs, part) {
                 Box::pin(self.check_schemas(topic, (part, strategy), bytes, budget)).await?;
@@ -128,6 +130,7 @@ impl RecordVisitor for RecordRules {
         if needs_keys && record.key.is_none() {
             return Err(RecordError::NoKey);
         }
+
         match timestamps {
             Some((first, last)) if !(first..=last).contains(&record.timestamp) => {
                 Err(RecordError::TimestampRefused {
@@ -174,6 +177,7 @@ mod tests {
             )
         };
         let configs = BTreeMap::from([bound("before"), bound("after")]);
+
         for codec in [Codec::None, Codec::Lz4] {
             let check = |times: &[i64]| {
                 let mut builder = Builder::new(codec);
@@ -182,8 +186,10 @@ mod tests {
                         .push(Timestamp(*time), None, Some(b"value"), &[])
                         .unwrap();
                 }
+
                 let batch = builder.build();
                 assert!(validate(&BTreeMap::new(), Timestamp(5000), &batch).is_ok());
+
                 match validate(&configs, Timestamp(5000), &batch) {
                     Err(BatchError::Record {
                         at,
@@ -192,6 +198,7 @@ mod tests {
                     taken => taken.map(|()| None).unwrap(),
                 }
             };
+
             assert_eq!(check(&[4000, 6000, 5000]), None, "{codec}");
             assert_eq!(check(&[5000, 3999, 5000]), Some((1, 3999)), "{codec}");
             assert_eq!(check(&[5000, 5000, 6001]), Some((2, 6001)), "{codec}");
@@ -214,6 +221,7 @@ mod tests {
             };
             let keyed = batch(&[Some(b"a"), Some(b"")]);
             let keyless = batch(&[Some(b"a"), None]);
+
             for policy in ["compact", "compact,delete"] {
                 assert!(validate(&configs(policy), NOW, &keyed).is_ok());
                 let refused = Err(BatchError::Record {
@@ -226,6 +234,7 @@ mod tests {
                     "{policy}, {codec}"
                 );
             }
+
             assert!(validate(&configs("delete"), NOW, &keyless).is_ok());
             assert!(validate(&BTreeMap::new(), NOW, &keyless).is_ok());
         }

@@ -121,6 +121,7 @@ impl Broker {
             options.gate,
             options.trace_every,
         ));
+
         let budgets = Arc::new(Budgets::default());
         let forwarder = Arc::new(Forwarder::new(&node));
         let cluster = Arc::new(Cluster::new(&node, &forwarder, options.new_topics));
@@ -129,6 +130,7 @@ impl Broker {
             Arc::clone(&node.view),
             node.clock,
         ));
+
         let partitions = Arc::new(Partitions::new(&node));
         let threads = Arc::new(MachineThreads::new(node.stop.clone()));
         let router = Arc::new(MachineRouter::new(&node, &forwarder));
@@ -137,6 +139,7 @@ impl Broker {
             options.groups,
             &threads,
         ));
+
         let tables = Arc::new(Tables::new(
             &node,
             options.tables,
@@ -144,6 +147,7 @@ impl Broker {
             &router,
             &cluster,
         ));
+
         let transactions = TransactionCoordinators::new(
             &node,
             options.transactions,
@@ -160,6 +164,7 @@ impl Broker {
             &partitions,
             group_router(),
         ));
+
         let replicas = Arc::new(ReplicaQueries::new(&node, &forwarder));
         let liveness = Arc::new(BrokerLiveness::new(&node, options.broker_session));
         let health = Arc::new(Health::new(
@@ -171,6 +176,7 @@ impl Broker {
             slots.clone(),
             stopping,
         ));
+
         let copy_checks = Arc::new(CopyChecks::new(&node, &forwarder));
         let recovery = Arc::new(RecoveryCheck::new(&node, &forwarder, &cluster, &replicas));
         let inspection = Inspection::new(
@@ -182,6 +188,7 @@ impl Broker {
             (&copy_checks, &recovery),
             &tables,
         );
+
         let sources = MetricSources {
             admission: Arc::clone(&admission),
             audit: Arc::clone(&audit),
@@ -197,6 +204,7 @@ impl Broker {
             tables: Arc::clone(&tables),
             transactions: Arc::clone(&transactions),
         };
+
         Self {
             audit_writer: Arc::new(AuditWriter::new(
                 &node,
@@ -250,6 +258,7 @@ impl Broker {
             Arc::clone(&self.view),
             Arc::clone(&self.forwarder),
         ));
+
         tasks.spawn(Arc::clone(&self.health).catch_up());
         tasks.spawn(Arc::clone(&self.copy_checks).run());
         let groups = Arc::clone(&self.groups);
@@ -257,6 +266,7 @@ impl Broker {
         tasks.spawn(Arc::clone(&self.inspection).record_history(groups, replicas));
         tasks.spawn(Arc::clone(&self.partitions).forget_deleted_traffic());
         tasks.spawn(partition_reports::deliver_all(Arc::clone(&self.cluster)));
+
         let node = self.identity.node();
         let view = Arc::clone(&self.view);
         let cluster = Arc::clone(&self.cluster);

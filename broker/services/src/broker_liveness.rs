@@ -86,6 +86,7 @@ impl BrokerLiveness {
         {
             return Arc::clone(outlook);
         }
+
         let outlook = Arc::new(self.take_snapshot(now));
         *last = Some((change, now, Arc::clone(&outlook)));
         outlook
@@ -103,12 +104,14 @@ impl BrokerLiveness {
                 view.silence(node, self.opened, now)
             }
         });
+
         let mut outlook = LivenessSnapshot {
             own,
             heard: view.alive(),
             gone: self.peers.stopped_peers(),
             fenced,
         };
+
         if !outlook.fenced.is_empty() {
             let partitions = image.topics.iter().flat_map(|topic| &topic.partitions);
             for partition in partitions {
@@ -117,6 +120,7 @@ impl BrokerLiveness {
                 }
             }
         }
+
         outlook
     }
 
@@ -129,6 +133,7 @@ impl BrokerLiveness {
             .view
             .leader_and_epoch(record.group)
             .map_or(Term(0), |(_, epoch)| epoch);
+
         if known < latest {
             Err(TermMismatch::Earlier)
         } else if known > latest {
@@ -189,6 +194,7 @@ impl BrokerLiveness {
         if rack.is_empty() {
             return from_leader;
         }
+
         let own = self.identity.node();
         let image = self.view.image();
         let leader = self
@@ -197,6 +203,7 @@ impl BrokerLiveness {
             .and_then(|known| known.leader);
         let mut near = self.snapshot().replicas(&self.view, record, leader).in_sync;
         near.retain(|node| image.rack(*node) == Some(rack) && !record.witnesses().contains(node));
+
         match near.first() {
             _ if near.contains(&own) => ReadRoute::Here(ServedBy::AnyReplica),
             Some(follower) if leader == Some(own) => ReadRoute::Follower(*follower),
@@ -313,6 +320,7 @@ mod tests {
             gone: nodes(&[6]),
             fenced: BTreeSet::new(),
         };
+
         let replicas: Vec<NodeId> = replicas.iter().copied().map(NodeId).collect();
         let at = Monotonic::ZERO + Duration::from_secs(seconds);
         let found = outlook.guess_unreachable_leader(&replicas, last.map(NodeId), at);

@@ -33,6 +33,7 @@ impl ClockTrust {
                 serde_json::json!({}),
             )
         };
+
         let trust = async {
             tracing::info!(
                 "an operator confirmed that this broker's wall clock is correct, so the clock is \

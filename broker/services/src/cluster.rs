@@ -146,11 +146,13 @@ impl Cluster {
             }
             _ => None,
         };
+
         let deadline = self.clock.no_later_than(deadline, limits::FORWARD_TIMEOUT);
         let decided = loop {
             let decided = self
                 .attempt(command.clone(), deadline.since(self.clock.monotonic()))
                 .await;
+
             // Retry only if the command was not executed, or changes nothing.
             let again = |refused: &Refused| match refused.reason {
                 Reason::NotLeader | Reason::Busy => true,
@@ -163,8 +165,10 @@ impl Cluster {
             {
                 break decided;
             }
+
             self.forwarder.wait_for_change().await;
         };
+
         if let (Ok(_), Some(command)) = (&decided, awaited) {
             self.wait_until(|| self.is_visible(&command)).await;
         }
@@ -180,10 +184,12 @@ impl Cluster {
         if matches!(command, ControllerCommand::RecoverMetadata { .. }) {
             return self.local_controller.execute(command).await;
         }
+
         let (node, leader) = match self.forwarder.leader(GroupId::COORDINATOR, at_most).await? {
             LeaderRoute::Here => return self.local_controller.execute(command).await,
             LeaderRoute::There(node, leader) => (node, leader),
         };
+
         match self
             .forwarder
             .unless_down(node, leader.send_command(command))
@@ -231,10 +237,12 @@ impl Cluster {
                     .filter(|node| !is_there(node))
                     .map(|node| vec![node])
                     .collect();
+
                 &coming
             }
             _ => return Ok(()),
         };
+
         let answers = |node: NodeId| {
             !image.brokers.contains_key(&node) || node == own || alive.contains(&node)
         };
@@ -262,6 +270,7 @@ impl Cluster {
         else {
             return Ok(None);
         };
+
         let reached = async {
             while self.view.image().applied < through && changes.changed().await.is_ok() {}
         };
@@ -277,12 +286,14 @@ impl Cluster {
         self.check_brokers_are_up(command)?;
         let mut alive = self.view.alive();
         alive.insert(self.identity.node());
+
         let partitions = self.new_topics.partitions;
         let replication = self.default_replication();
         let defaults = TopicDefaults {
             partitions,
             replication,
         };
+
         let conditions = self.view.conditions();
         let image = &self.view.image();
         let quorum = Quorum::default();
@@ -293,6 +304,7 @@ impl Cluster {
             defaults,
             quorum,
         };
+
         plan(situation, command).map(drop).map_err(Refused::from)
     }
 
@@ -309,9 +321,11 @@ impl Cluster {
                 .entry(SEGMENT_BYTES.to_owned())
                 .or_insert_with(|| bytes.to_string());
         }
+
         if !raftline_shard::controller::internal_topics::is_internal(&name) && !is_table(&configs) {
             configs = self.new_topics.configs.entries().chain(configs).collect();
         }
+
         ControllerCommand::CreateTopic {
             id: TopicId(rand::random()),
             name,
@@ -387,6 +401,7 @@ impl Cluster {
                 Err(refused) => return Err(TopicError::Refused(refused)),
             }
         }
+
         self.topic(name).ok_or(TopicError::MetadataStale)
     }
 
@@ -403,12 +418,14 @@ impl Cluster {
             topic.initial_configs(),
             Vec::new(),
         );
+
         // Not audited: the broker makes this change, even if a client's request triggered it.
         if let Err(refused) = self.execute_with_retries(creation, None).await {
             let is_final = matches!(
                 refused.reason,
                 Reason::LimitExceeded | Reason::InvalidRequest
             );
+
             if is_final
                 && self
                     .internal_topic_lines
@@ -428,11 +445,14 @@ impl Cluster {
                     "an internal topic was not created: the next request that needs it tries again"
                 );
             }
+
             if is_final {
                 return Err(refused);
             }
+
             self.wait_until(|| self.has_leaders(topic.name)).await;
         }
+
         Ok(())
     }
 
@@ -481,6 +501,7 @@ impl Cluster {
                 .iter()
                 .all(|partition| has_leader(partition.group))
         };
+
         self.topic(name).is_some_and(|topic| led(&topic))
     }
 
@@ -559,11 +580,13 @@ pub(crate) mod tests {
                     receiver.take(1, &mut submissions, &mut completions);
                     receiver.park(Duration::from_millis(50));
                 }
+
                 let Some(Event::ControllerCommand { request, .. }) =
                     submissions.pop().map(|submission| submission.event)
                 else {
                     panic!("the controller received an unexpected event")
                 };
+
                 let sink = here
                     .sinks()
                     .take(0, request)
@@ -571,10 +594,12 @@ pub(crate) mod tests {
                 sink.send(OutReply::Shard(Reply::Controller(answer)));
             }
         };
+
         std::thread::Builder::new()
             .name("test-coordinator".to_owned())
             .spawn(decide)
             .unwrap();
+
         let peers = BTreeMap::from([(NodeId(1), String::new()), (NodeId(2), peer)]);
         let node = testing::node(directory, shards, &peers);
         let role = if leader == NodeId(1) {
@@ -582,6 +607,7 @@ pub(crate) mod tests {
         } else {
             Role::Follower
         };
+
         node.view.set_leader(
             GroupId::COORDINATOR,
             GroupLeader {
@@ -590,6 +616,7 @@ pub(crate) mod tests {
                 role,
             },
         );
+
         Cluster::new(
             &node,
             &Arc::new(Forwarder::new(&node)),
@@ -653,6 +680,7 @@ pub(crate) mod tests {
             // Read the preface and first frames, then disconnect. The sender cannot know whether the command arrived.
             stream.read_exact(&mut [0; 64]).await.unwrap();
         });
+
         let refused = cluster.execute(change(), None).await.map(drop).unwrap_err();
         assert_eq!(refused.reason, Reason::OutcomeUnknown, "{refused:?}");
         heard.await.unwrap();

@@ -178,6 +178,7 @@ impl SlotPool {
             evicted: AtomicBool::new(false),
             permit: Mutex::new(Some(permit)),
         });
+
         let mut taken = self.taken.lock();
         if taken.len() == taken.capacity() {
             taken.retain(|holder| holder.strong_count() > 0);
@@ -198,6 +199,7 @@ impl SlotPool {
         if now.duration_since(*holder.last_active.lock()) < self.idle_min {
             return None;
         }
+
         holder.evicted.store(true, Ordering::Release);
         if let Some(waker) = holder.waker.lock().take() {
             waker.wake();
@@ -270,6 +272,7 @@ mod tests {
         let one = places.take().unwrap();
         let two = places.take().unwrap();
         one.mark_active();
+
         let three = places.take().unwrap();
         assert!(!is_evicted(&one) && is_evicted(&two) && !is_evicted(&three));
         drop(two);
@@ -278,6 +281,7 @@ mod tests {
             2,
             "the evicted connection's slot was already reused"
         );
+
         drop((one, three));
         assert_eq!(places.taken(), 0);
 

@@ -82,6 +82,7 @@ impl CopyChecks {
         } = check;
         let mut unverified = check.nodes.clone();
         let mut pause = PAUSE_MIN;
+
         while self.is_awaited(&check) {
             let permit = requests.acquire().await;
             for node in std::mem::take(&mut unverified) {
@@ -98,6 +99,7 @@ impl CopyChecks {
                     Ok(_) | Err(_) => unverified.push(node),
                 }
             }
+
             drop(permit);
             let is_down =
                 |node: &NodeId| *node != self.identity.node() && !self.view.is_alive(*node);
@@ -108,6 +110,7 @@ impl CopyChecks {
                     .submit_when_room(Event::CopiesVerified { group, assignment })
                     .await;
             }
+
             sleep(pause).await;
             pause = (pause * 2).min(PAUSE_MAX);
         }
@@ -124,10 +127,12 @@ impl CopyChecks {
         if node == self.identity.node() {
             return Ok(self.scrub_state(group, assignment).await);
         }
+
         let inquiry = Inquiry::Scrub {
             group: group.0,
             assignment,
         };
+
         self.forwarder
             .inquire(node, &inquiry)
             .await
@@ -142,12 +147,14 @@ impl CopyChecks {
             .topics
             .get(check.topic)
             .and_then(|topic| topic.partitions.get(check.index.0 as usize));
+
         // Another shard may act on new metadata a moment before the view has it.
         let is_current = |partition: &PartitionRecord| {
             let assignment = partition.changes.as_ref().map_or(0, |changes| changes.wish);
             assignment < check.assignment
                 || (assignment == check.assignment && partition.is_moving())
         };
+
         partition.is_some_and(is_current)
             && self
                 .view
@@ -165,6 +172,7 @@ impl CopyChecks {
         if self.view.failure(group).is_some() {
             return ScrubState::Failed;
         }
+
         let key = (group, assignment);
         let mut state = self
             .states
@@ -177,6 +185,7 @@ impl CopyChecks {
             state.wait_for(|state| *state != ScrubState::Running),
         )
         .await;
+
         finished.map_or(ScrubState::Running, |state| {
             state.map_or(ScrubState::Failed, |state| *state)
         })
@@ -199,8 +208,10 @@ impl CopyChecks {
                     "failed to verify the checksums of this broker's replica. The partition's reassignment \
                      waits until they are verified. If this repeats, check the disk"),
             }
+
             checks.states.lock().remove(&key);
         }));
+
         state
     }
 
@@ -211,6 +222,7 @@ impl CopyChecks {
         let open = move || {
             RealDisk::new(&directory).map(|disk| Scrub::of_group(disk, logs_dir(&directory), group))
         };
+
         let mut scrub = spawn_blocking(open).await??;
         loop {
             let (returned, step) = spawn_blocking(move || {
@@ -219,7 +231,9 @@ impl CopyChecks {
             })
             .await?;
             let step = step?;
+
             scrub = returned;
+
             // No segment has sequence 0, so the final query only checks that the log is open.
             let suspect = step.suspect.or(step.is_end.then_some(Suspect {
                 group,
@@ -231,6 +245,7 @@ impl CopyChecks {
             {
                 return Ok(false);
             }
+
             if step.is_end {
                 return Ok(true);
             }

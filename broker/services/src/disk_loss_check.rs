@@ -81,11 +81,14 @@ impl DiskLossCheck {
                 incarnation,
                 removal,
             })?;
+
             if self.clock.monotonic() >= until {
                 return Err(ControllerError::InvalidRemoval { node, why }.into());
             }
+
             self.forwarder.wait_for_change().await;
         }
+
         Ok(())
     }
 
@@ -98,6 +101,7 @@ impl DiskLossCheck {
             .brokers
             .get(&node)
             .filter(|broker| broker.incarnation == incarnation)?;
+
         let mut survey = Survey::default();
         let others = self
             .replicas
@@ -111,9 +115,11 @@ impl DiskLossCheck {
             .terms_here(Index::ZERO)
             .await
             .map(|told| (self.identity.node(), told));
+
         for (from, told) in others.chain(own) {
             survey.add(from, told);
         }
+
         why_irreplaceable(&image, node, |partition| {
             survey.is_led_without(partition.group, node)
         })

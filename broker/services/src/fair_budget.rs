@@ -48,6 +48,7 @@ impl FairBudget {
                 .ok(),
             None => None,
         };
+
         Reservation {
             _permits: [
                 own,
@@ -96,6 +97,7 @@ mod tests {
         };
         let first = reserve("a").await.unwrap();
         assert!(reserve("a").await.is_none(), "its share is used up");
+
         let _second = reserve("b").await.unwrap();
         assert!(reserve("c").await.is_none(), "the total is used up");
         drop(first);

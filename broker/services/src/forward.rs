@@ -64,6 +64,7 @@ impl Forwarder {
             }
         };
         let leader = tokio::time::timeout(at_most.min(limits::FORWARD_LEADER_WAIT), known).await;
+
         match leader.ok().flatten() {
             Some(leader) if leader == self.identity.node() => Ok(LeaderRoute::Here),
             Some(leader) => Ok(LeaderRoute::There(leader, self.connection(leader).await?)),
@@ -85,14 +86,17 @@ impl Forwarder {
                 .get(&node)
                 .map(|(address, _)| address.clone())
         });
+
         let Some(address) = address else {
             return Err(ControllerError::NotLeader { leader: Some(node) }.into());
         };
+
         if let Some((known, broker)) = self.connected.lock().get(&node)
             && *known == address
         {
             return Ok(broker.clone());
         }
+
         let connected = self.peers.connect(&address).await;
         let broker = connected.map_err(|_| Refused {
             reason: Reason::NotLeader,
@@ -125,6 +129,7 @@ impl Forwarder {
                 was_up |= is_up;
             }
         };
+
         tokio::select! {
             answer = call => Some(answer),
             () = down => None,
@@ -147,6 +152,7 @@ impl Forwarder {
             if !self.view.is_alive(node) {
                 return Err(down());
             }
+
             let other = self.connection(node).await.map_err(|_| {
                 format!(
                     "the connection to broker {node} failed. Check the network between the brokers"
@@ -159,6 +165,7 @@ impl Forwarder {
                 .ok_or_else(down)?
                 .map_err(|status| status.message().to_owned())
         };
+
         decoded(inquiry.timeout(), asked).await
     }
 

@@ -120,10 +120,12 @@ impl GroupCoordinators {
         let partitions = topic.iter().flat_map(|topic| &topic.partitions);
         let mut found = CoordinatedGroups::default();
         let mut refused = None;
+
         for (partition, number) in partitions.zip(0..) {
             if self.leader_of(partition) != Some(self.own) {
                 continue;
             }
+
             match self
                 .ask_one(
                     partition.group,
@@ -141,6 +143,7 @@ impl GroupCoordinators {
                 Err(error) => refused = Some(error),
             }
         }
+
         found
             .groups
             .sort_by(|left, right| left.group.cmp(&right.group));

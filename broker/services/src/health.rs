@@ -94,6 +94,7 @@ impl Health {
                 "the broker is stopping: other brokers are taking over the partitions that it leads".into(),
             );
         }
+
         let image = self.view.image();
         if image.cluster.is_none() {
             reasons.push("the cluster has not formed yet: start a majority of the brokers".into());
@@ -103,10 +104,12 @@ impl Health {
                     .into(),
             );
         }
+
         let leader = self
             .view
             .leader(GroupId::COORDINATOR)
             .and_then(|known| known.leader);
+
         if image.cluster.is_some()
             && !leader.is_some_and(|leader| self.liveness.snapshot().is_up(leader))
         {
@@ -114,6 +117,7 @@ impl Health {
                 "this broker has no contact with a controller: a majority of the brokers must be up".into(),
             );
         }
+
         match &*self.behind.lock() {
             None => reasons
                 .push("the broker has just started and has not checked its partitions yet".into()),
@@ -126,6 +130,7 @@ impl Health {
             }
             Some(_) => {}
         }
+
         reasons
     }
 
@@ -144,6 +149,7 @@ impl Health {
                 AUDIT.name
             ));
         }
+
         warnings.extend(self.view.alarms().repaired_tail.map(|group| {
             format!(
                 "this broker found a damaged log tail in its replica of {}, and copied the affected \
@@ -181,6 +187,7 @@ impl Health {
             if record.group != GroupId::COORDINATOR && self.view.in_sync(record.group).is_none() {
                 return unknown.push(name());
             }
+
             let leader = self
                 .view
                 .leader(record.group)
@@ -192,18 +199,21 @@ impl Health {
             let serves_on = |node: &NodeId| in_sync.contains(node) && can_vote(node);
             let needs_own =
                 |voters: Vec<NodeId>| voters.contains(&own) && !is_majority(&voters, serves_on);
+
             if !in_sync.iter().any(serves_on) {
                 last.push(name());
             } else if in_sync.contains(&own) && record.quorums().any(needs_own) {
                 majority.push(name());
             }
         };
+
         // The metadata names the intended voters, which can differ from the actual voters for a long time.
         let wanted = image.metadata_voters.as_ref().map(|now| now.voters.clone());
         let mut quorums = vec![wanted.unwrap_or_else(|| self.identity.members())];
         if let ReplicaReport::Open(replica) = coordinator {
             quorums.extend([replica.membership.voters, replica.voters_before]);
         }
+
         for replicas in quorums.into_iter().filter(|voters| !voters.is_empty()) {
             let record = PartitionRecord {
                 group: GroupId::COORDINATOR,
@@ -212,6 +222,7 @@ impl Health {
             };
             judge(&record, &|| "the metadata log".into());
         }
+
         for topic in image.topics.iter() {
             for (record, at) in topic.partitions.iter().zip(0..) {
                 if record.replicas.contains(&own) {
@@ -219,6 +230,7 @@ impl Health {
                 }
             }
         }
+
         last.dedup();
         majority.dedup();
         let reason = |partitions: &[String], why: &str, advice: &str| {
@@ -229,6 +241,7 @@ impl Health {
             "no other broker has an online, in-sync voting replica of these partitions",
             "Stopping this broker makes them unavailable",
         );
+
         let majority = reason(
             &majority,
             "without this broker there would be no majority of in-sync voting replicas for these partitions",
@@ -239,6 +252,7 @@ impl Health {
             "no leader has reported its in-sync replicas yet for these partitions",
             "Try again shortly, and run `raftline cluster health` if this persists",
         );
+
         last.into_iter().chain(majority).chain(unknown).collect()
     }
 
@@ -257,6 +271,7 @@ impl Health {
                 (status.code() == Code::Unimplemented).then_some((node, Votes::NeverLost))
             }
         });
+
         votes.collect()
     }
 
@@ -267,6 +282,7 @@ impl Health {
         let own = self.identity.node();
         let image = self.view.image();
         let mut behind = BTreeMap::new();
+
         for topic in image.topics.iter() {
             for (record, at) in topic.partitions.iter().zip(0..) {
                 if record.replicas.contains(&own) {
@@ -274,12 +290,14 @@ impl Health {
                 }
             }
         }
+
         let mut changes = self.view.changes();
         loop {
             changes.borrow_and_update();
             let mut left = BTreeMap::new();
             let mut names = BTreeMap::new();
             let image = self.view.image();
+
             for (group, (topic, at, name)) in behind {
                 // The topic may have been deleted, or the replica moved away.
                 let record = image
@@ -289,6 +307,7 @@ impl Health {
                 let Some(record) = record.filter(|record| record.replicas.contains(&own)) else {
                     continue;
                 };
+
                 match self.progress(record).await {
                     Progress::CaughtUp => continue,
                     Progress::Behind => drop(names.insert(group, name.clone())),
@@ -296,13 +315,17 @@ impl Health {
                 }
                 left.insert(group, (topic, at, name));
             }
+
             behind = left;
+
             // A leaderless partition can only get a leader after a change of the view.
             let waits_for_others = names.is_empty();
             *self.behind.lock() = Some(names);
+
             if behind.is_empty() || (waits_for_others && changes.changed().await.is_err()) {
                 return;
             }
+
             sleep(CHECK_INTERVAL).await;
         }
     }
@@ -316,6 +339,7 @@ impl Health {
         let ReplicaReport::Open(replica) = self.replicas.report(group).await else {
             return Progress::Behind;
         };
+
         let outlook = self.liveness.snapshot();
         let leader = self.view.leader(group).and_then(|known| known.leader);
         let is_open = |node: &NodeId| outlook.is_up(*node) && !self.view.is_closed_on(*node, group);

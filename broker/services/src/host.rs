@@ -90,6 +90,7 @@ fn read_stat(text: &str, ticks_per_second: u64, page_bytes: u64) -> ProcessUsage
             .and_then(|text| text.parse::<u64>().ok())
             .unwrap_or(0)
     };
+
     ProcessUsage {
         cpu_seconds: (field(14) + field(15)) as f64 / ticks_per_second.max(1) as f64,
         threads: field(20),
@@ -109,6 +110,7 @@ pub(crate) fn memory_limit() -> u64 {
     };
     let found = limit("/sys/fs/cgroup/memory.max")
         .or_else(|| limit("/sys/fs/cgroup/memory/memory.limit_in_bytes"));
+
     // cgroup v1 reports a huge number when there is no limit.
     found.filter(|bytes| *bytes < 1 << 60).unwrap_or(0)
 }

@@ -145,6 +145,7 @@ impl Inspection {
                 )
             });
         }
+
         while let Some(answer) = asked.join_next().await {
             answers.extend(answer);
         }
@@ -250,6 +251,7 @@ impl Inspection {
                 (None, _) => None,
             }
         });
+
         told.collect()
     }
 }

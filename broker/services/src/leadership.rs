@@ -68,6 +68,7 @@ impl LeaderTransfers {
                 json!({ "to": to.map(|node| node.0) }),
             )
         };
+
         audit::recorded(
             change,
             Box::pin(self.request_transfer(group, to)),
@@ -84,6 +85,7 @@ impl LeaderTransfers {
         if let Some(to) = to {
             self.check_replica(group, to)?;
         }
+
         let route = self
             .forwarder
             .leader(group, limits::FORWARD_LEADER_WAIT)
@@ -96,6 +98,7 @@ impl LeaderTransfers {
         if to == Some(leader) {
             return Err(TransferFailure::AlreadyLeader(leader));
         }
+
         let done = match route {
             LeaderRoute::Here => Some(self.transfer_local(group, to).await),
             LeaderRoute::There(node, other) => {
@@ -108,9 +111,11 @@ impl LeaderTransfers {
                 if answer.is_none() {
                     self.forwarder.forget(node);
                 }
+
                 answer
             }
         };
+
         match done {
             Some(TransferOutcome::Begun) => Ok(leader),
             Some(TransferOutcome::NoCandidate) => Err(TransferFailure::NoCandidate),
@@ -149,12 +154,14 @@ impl LeaderTransfers {
         {
             return Err(TransferFailure::NoReplica(partition.replicas.clone()));
         }
+
         if node == self.identity.node() {
             return self
                 .view
                 .failure(group)
                 .map_or(Ok(()), |why| Err(TransferFailure::Closed(Some(why))));
         }
+
         if self.view.is_closed_on(node, group) {
             Err(TransferFailure::Closed(None))
         } else {
@@ -168,6 +175,7 @@ impl LeaderTransfers {
         if leader != Some(self.identity.node()) {
             return TransferOutcome::NotLeader;
         }
+
         match self
             .shards
             .ask(|request| Event::Transfer {

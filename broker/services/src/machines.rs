@@ -151,6 +151,7 @@ where
                 None => topics.bound.remove(&id),
             };
         }
+
         topics.examined = image.topics.clone();
         let mut wanted = HashMap::new();
         for topic in topics.bound.values() {
@@ -164,9 +165,11 @@ where
                 }
             }
         }
+
         let mut running = self.running.write();
         running
             .retain(|group, machine| wanted.contains_key(group) && !machine.requests.is_closed());
+
         for (group, topic) in wanted {
             if !running.contains_key(&group) {
                 running.extend(
@@ -198,6 +201,7 @@ where
         );
         let status = Arc::clone(&driver.status);
         let task = self.threads.spawn(group, driver.run())?;
+
         Some(RunningMachine {
             topic: topic.name.clone(),
             requests,

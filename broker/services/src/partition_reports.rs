@@ -36,6 +36,7 @@ async fn deliver(cluster: Arc<Cluster>, report: ControllerCommand) {
              outdated. No action is needed"
         );
     }
+
     let (partition, change) = describe(&cluster, &report);
     loop {
         match cluster
@@ -85,6 +86,7 @@ fn describe(cluster: &Cluster, report: &ControllerCommand) -> (Option<String>, &
         }
         _ => return (None, "update a partition"),
     };
+
     (
         cluster
             .view

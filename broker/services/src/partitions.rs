@@ -228,12 +228,14 @@ impl Partitions {
             };
             Event::Produce { produce, payload }
         };
+
         let partition = self.traffic.received(
             (topic.0.id, group),
             info.record_count.into(),
             info.batch_bytes.into(),
             self.clock,
         );
+
         // Only the first batch of a request is traced.
         let trace = arrival
             .trace
@@ -371,6 +373,7 @@ impl Partitions {
                 query,
             })
             .await;
+
         replies
             .into_iter()
             .map(|reply| found_offset(reply.map_err(|Busy| FetchError::Busy)?))
@@ -436,6 +439,7 @@ impl Partitions {
             up_to,
             deadline,
         };
+
         let change = || {
             let partition = topic
                 .partitions
@@ -446,12 +450,14 @@ impl Partitions {
             } else {
                 None
             };
+
             changes::one(
                 "delete-records",
                 format!("topic:{}", topic.name),
                 json!({ "partition": partition, "below": below }),
             )
         };
+
         let outcome = |reply: &_| match reply {
             Ok(OutReply::Shard(Reply::RecordsDeleted(Ok(_)))) => Outcome::Done,
             Ok(OutReply::Shard(Reply::RecordsDeleted(Err(
@@ -459,6 +465,7 @@ impl Partitions {
             )))) => Outcome::Unknown,
             _ => Outcome::Failed,
         };
+
         Ok(
             match audit::recorded(change, self.shards.ask(event), outcome).await? {
                 OutReply::Shard(Reply::RecordsDeleted(deleted)) => deleted,
@@ -534,6 +541,7 @@ fn fetch_event(request: RequestId, fetch: Fetch) -> Event<Payload> {
         isolation,
         known_term,
     } = fetch;
+
     Event::Fetch(FetchRequest {
         request,
         group,

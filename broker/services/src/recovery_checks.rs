@@ -75,9 +75,11 @@ impl RecoveryCheck {
         else {
             return Ok(());
         };
+
         let Err(refused) = self.ask_controller(name, *index, *survivor).await else {
             return Ok(());
         };
+
         audit::recorded(
             || changes::of_command(command),
             async { Err(refused) },
@@ -97,6 +99,7 @@ impl RecoveryCheck {
             .confirmed_image(None)
             .await?
             .ok_or(ControllerError::Busy)?;
+
         let controller = self
             .view
             .leader(GroupId::COORDINATOR)
@@ -107,6 +110,7 @@ impl RecoveryCheck {
             partition: index.0,
             survivor: survivor.0,
         };
+
         let check_here = || Box::pin(self.objection_to_recovery(topic, index, survivor));
         let objection = if controller == self.identity.node() {
             tokio::time::timeout(inquiry.timeout(), check_here())
@@ -123,6 +127,7 @@ impl RecoveryCheck {
                 Err(_) => return Err(ControllerError::Busy.into()),
             }
         };
+
         objection.map_or(Ok(()), |why| {
             Err(ControllerError::InvalidRecovery { why }.into())
         })
@@ -142,6 +147,7 @@ impl RecoveryCheck {
             .partitions
             .get(index.0 as usize)?
             .clone();
+
         let mut copies = BTreeMap::new();
         for &node in record
             .replicas
@@ -155,6 +161,7 @@ impl RecoveryCheck {
                     .forwarder
                     .inquire(node, &Inquiry::Copy(record.group.0))
                     .await;
+
                 copies.insert(
                     node,
                     match answer {
@@ -166,6 +173,7 @@ impl RecoveryCheck {
                 );
             }
         }
+
         // A replica that an unfinished recovery has dropped may still win elections among its former peers.
         let is_recovering = record
             .recovery()
@@ -180,6 +188,7 @@ impl RecoveryCheck {
             ),
             None => better_copy(&copies, survivor)?,
         };
+
         Some(format!(
             "{topic}/{index} was not recovered, because {reason}"
         ))
@@ -192,6 +201,7 @@ impl RecoveryCheck {
                 leads: false,
             };
         }
+
         // Read this first: while its log is replayed, a replica describes only the part that was read.
         let is_open = self.view.leaderships().has_own(group);
         match self.replicas.report(group).await {
@@ -216,6 +226,7 @@ fn better_copy(copies: &BTreeMap<NodeId, CopyState>, survivor: NodeId) -> Option
         Some(CopyState::Unsupported) => return None,
         Some(CopyState::Unknown | CopyState::Unusable) | None => (0, 0),
     };
+
     copies.iter().find_map(|(node, copy)| match copy {
         CopyState::Readable { last, .. } => (*last > kept).then(|| {
             format!(

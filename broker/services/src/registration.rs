@@ -28,6 +28,7 @@ impl Addresses {
             kafka,
             rack,
         } = self.clone();
+
         BrokerRecord {
             node: identity.node(),
             incarnation: identity.incarnation(),
@@ -51,6 +52,7 @@ pub async fn register(cluster: &Cluster, addresses: &Addresses) -> String {
             }
             continue;
         }
+
         let record = addresses.record(&cluster.identity);
         match cluster
             .attempt(
@@ -72,6 +74,7 @@ pub async fn register(cluster: &Cluster, addresses: &Addresses) -> String {
             }
             Err(refused) => return refused.text,
         }
+
         // Wait for the commit to reach the image, or pause before retrying a rejection.
         drop(tokio::time::timeout(RETRY_WAIT, wait_until(cluster, addresses)).await);
     }

@@ -21,6 +21,7 @@ pub(crate) async fn follow_controller(view: Arc<NodeView>, forwarder: Arc<Forwar
                 return;
             }
         }
+
         if let Some((applied, parts)) = read(&forwarder).await {
             let known = view.image();
             match snapshots::restored(&known, &parts) {
@@ -35,6 +36,7 @@ pub(crate) async fn follow_controller(view: Arc<NodeView>, forwarder: Arc<Forwar
                 ),
             }
         }
+
         // Pause, because a peer may report newer metadata than the controller returned.
         tokio::time::sleep(limits::REMOTE_METADATA_PAUSE).await;
         view.until_behind(limits::REMOTE_METADATA_INTERVAL).await;
@@ -46,6 +48,7 @@ async fn read(forwarder: &Forwarder) -> Option<(Index, Vec<SnapshotPart>)> {
     let Ok(LeaderRoute::There(node, other)) = leader.await else {
         return None;
     };
+
     match forwarder.unless_down(node, other.read_metadata()).await {
         Some(Ok(told)) => Some(told),
         failed => {

@@ -107,6 +107,7 @@ impl ReplicaQueries {
                 reports.push((self.report_of(reply), size));
             }
         }
+
         reports
     }
 
@@ -154,9 +155,11 @@ impl ReplicaQueries {
             .flat_map(|topic| &topic.partitions)
             .filter(|partition| partition.replicas.contains(&own));
         let groups: Vec<GroupId> = here.map(|partition| partition.group).collect();
+
         let ReplicaReport::Open(metadata) = self.report(GroupId::COORDINATOR).await else {
             return None;
         };
+
         let mut told = ReplicaTerms::default();
         told.add(own, GroupId::COORDINATOR, &metadata);
         for (group, report) in groups.iter().zip(self.reports(&groups).await) {
@@ -164,6 +167,7 @@ impl ReplicaQueries {
                 told.add(own, *group, &found);
             }
         }
+
         Some(told)
     }
 
@@ -186,8 +190,10 @@ impl ReplicaQueries {
                         .await,
                 ))
             };
+
             asked.spawn(timeout(TERMS_WAIT, told));
         }
+
         asked
             .join_all()
             .await
@@ -220,6 +226,7 @@ impl ReplicaQueries {
             .into_iter()
             .collect();
         let mut elsewhere: BTreeMap<NodeId, Vec<GroupId>> = BTreeMap::new();
+
         for partition in partitions
             .into_iter()
             .filter(|partition| !ends.contains_key(partition))
@@ -229,6 +236,7 @@ impl ReplicaQueries {
                 elsewhere.entry(leader).or_default().push(partition);
             }
         }
+
         for (node, partitions) in elsewhere {
             let asked = async {
                 self.forwarder
@@ -239,10 +247,12 @@ impl ReplicaQueries {
                     .await
                     .ok()
             };
+
             if let Ok(Some(told)) = tokio::time::timeout(limits::ENDS_WAIT, asked).await {
                 ends.extend(told);
             }
         }
+
         ends
     }
 }
@@ -265,6 +275,7 @@ pub fn replicas(
         .iter()
         .partition(|node| leads(node) || is_open(node));
     offline.extend(record.awaited());
+
     // Until a leader has reported its in-sync replicas, every open replica counts as in sync.
     if let Some(caught_up) = view.in_sync(record.group) {
         in_sync.retain(|node| leads(node) || caught_up.contains(node));
@@ -287,6 +298,7 @@ mod tests {
             replicas: nodes(&[4, 1, 2, 3]),
             changes: None,
         };
+
         let alive = nodes(&[2, 3]).into_iter().collect();
         let known = |leader| {
             let ReplicaSets { in_sync, offline } =
@@ -298,6 +310,7 @@ mod tests {
             (nodes(&[1, 2, 3]), nodes(&[4])),
             "no leader has reported yet"
         );
+
         view.set_in_sync(group, Term(1), nodes(&[1, 2]));
         assert_eq!(known(Some(NodeId(1))), (nodes(&[1, 2]), nodes(&[4])));
         assert_eq!(
@@ -305,6 +318,7 @@ mod tests {
             (nodes(&[4, 1, 2]), nodes(&[])),
             "an unreachable leader is in sync"
         );
+
         view.set_peer_closed(NodeId(2), vec![group]);
         view.set_closed(group, "damaged".to_owned());
         assert_eq!(known(None), (nodes(&[]), nodes(&[4, 1, 2])));

@@ -115,15 +115,18 @@ impl SchemaRegistry {
             if image.feature_level >= SCHEMAS_LEVEL {
                 break;
             }
+
             // A broker that has just started may not know the feature level yet.
             if !self.view.may_lack_topics(self.cluster.identity.node()) {
                 return Ok(image);
             }
+
             let left = deadline.since(self.clock.monotonic());
             let news = tokio::time::timeout(left, changes.changed()).await;
             news.map_err(|_| stale_metadata())?
                 .map_err(|_| stale_metadata())?;
         }
+
         Ok(self
             .cluster
             .confirmed_image(Some(deadline))
@@ -152,6 +155,7 @@ impl SchemaRegistry {
         if let Some(found) = find(&self.view.image()) {
             return Ok(found);
         }
+
         find(&*self.current(deadline).await?).ok_or(SchemaRefusal::SchemaNotFound(None))
     }
 
@@ -166,6 +170,7 @@ impl SchemaRegistry {
         if format != Some("serialized") || schema.language != Language::Protobuf.name() {
             return Ok(schema.text.clone());
         }
+
         let image = self.view.image();
         let context = context.to_owned();
         let schema = Arc::clone(schema);
@@ -183,6 +188,7 @@ impl SchemaRegistry {
                 }
             }
         };
+
         self.run_blocking(describe).await?
     }
 
@@ -206,6 +212,7 @@ impl SchemaRegistry {
                 .chain([schema])
                 .flat_map(|it| it.references.clone())
                 .collect();
+
             let others = as_references(&others);
             let definition = match schema.language == Language::Protobuf.name() {
                 true => protobuf::outline(&protobuf::file(&schema.text, &others)?),
@@ -215,12 +222,14 @@ impl SchemaRegistry {
                     .chain([&*schema.text])
                     .collect(),
             };
+
             Ok((
                 serde_json::json!({ "language": schema.language, "definition": definition })
                     .to_string(),
                 used,
             ))
         };
+
         self.run_blocking(describe).await?
     }
 
@@ -250,6 +259,7 @@ impl SchemaRegistry {
                 )
                 .ok()
             };
+
             let mut found = numbers
                 .take_while(|_| !cancelled.is_cancelled())
                 .filter_map(version);
@@ -257,6 +267,7 @@ impl SchemaRegistry {
                 .find(|found| Details::of(&found.schema).has(&properties))
                 .ok_or(SchemaRefusal::SchemaNotFound(None))
         };
+
         self.run_blocking(search).await?
     }
 
@@ -272,6 +283,7 @@ impl SchemaRegistry {
             .iter()
             .map(|name| ((*name).to_owned(), subject_of(schemas, name)))
             .collect();
+
         self.cluster
             .execute(
                 ControllerCommand::ChangeSchemas {
@@ -291,6 +303,7 @@ impl SchemaRegistry {
     ) -> Result<T, SchemaRefusal> {
         let left = CancellationToken::new();
         let _waiting = left.clone().drop_guard();
+
         // The semaphore is never closed, so this cannot fail.
         let reader = Arc::clone(&self.readers).acquire_owned().await;
         let work = move || {
@@ -332,6 +345,7 @@ pub fn find(
         found.ok_or(SchemaRefusal::VersionNotFound(which))?;
     let schema = schemas.schema(context_of(subject), id).cloned();
     let schema = schema.ok_or(SchemaRefusal::SchemaNotFound(Some(id)))?;
+
     Ok(RegisteredSchema {
         subject: subject.to_owned(),
         version,
@@ -357,6 +371,7 @@ pub fn versions(
         .filter(|(_, version)| deleted.admits(version))
         .map(|(number, version)| (*number, *version))
         .collect();
+
     if found.is_empty() {
         Err(SchemaRefusal::SubjectNotFound(subject.to_owned()))
     } else {
@@ -372,15 +387,18 @@ fn referenced(
 ) -> Result<Vec<(String, Arc<Schema>)>, SchemaRefusal> {
     let mut found = Vec::new();
     let mut seen = HashSet::new();
+
     // A depth-first stack. The flag is true once the reference's own dependencies have been pushed.
     let mut waiting: Vec<(SchemaReference, bool)> = references
         .iter()
         .rev()
         .map(|one| (one.clone(), false))
         .collect();
+
     while let Some((reference, is_ready)) = waiting.pop() {
         let subject = qualified(context, &reference.subject);
         let version = WhichVersion::Number(reference.version);
+
         // A soft-deleted version can still be resolved.
         let schema = find(schemas, &subject, version, Deleted::Included).map_err(|_| {
             SchemaRefusal::InvalidSchema(format!(
@@ -389,12 +407,14 @@ fn referenced(
                 reference.version, reference.name
             ))
         })?;
+
         if is_ready {
             found.push((reference.name, schema.schema));
         } else if seen.insert(reference.name.clone()) {
             if seen.len() > raftline_schemas::limits::REFERENCES_MAX {
                 return Err(SchemaError::TooManyReferences { count: seen.len() }.into());
             }
+
             waiting.push((reference, true));
             waiting.extend(
                 schema
@@ -406,6 +426,7 @@ fn referenced(
             );
         }
     }
+
     Ok(found)
 }
 
@@ -451,6 +472,7 @@ mod tests {
         let answers = vec![Ok(ControllerReply::Through(Index(9)))];
         let cluster = Arc::new(cluster(directory.path(), NodeId(1), String::new(), answers));
         let view = Arc::clone(&cluster.view);
+
         let image = |applied| {
             let applied = Index(applied);
             let feature_level = SCHEMAS_LEVEL;
@@ -461,6 +483,7 @@ mod tests {
             })
         };
         view.set_image(image(8));
+
         let schemas = SchemaRegistry::new(cluster, Arc::clone(&view), Clock::start());
         let mut read = std::pin::pin!(schemas.current(None));
         assert!(
@@ -469,6 +492,7 @@ mod tests {
                 .is_err(),
             "the image is one entry behind"
         );
+
         view.set_image(image(9));
         assert_eq!(read.await.unwrap().applied, Index(9));
     }

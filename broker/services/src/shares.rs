@@ -87,6 +87,7 @@ impl ShareGroups {
             pace: RUNTIME,
             make: Box::new(|_, _| ShareCoordinator::default()),
         };
+
         Self {
             counts: Arc::default(),
             links: EngineHandles::of(node),
@@ -177,6 +178,7 @@ impl ShareGroups {
                 answer => Attempt::Decided(answer),
             }
         };
+
         self.router.deliver(deadline, attempt).await
     }
 
@@ -185,6 +187,7 @@ impl ShareGroups {
         if leader == self.links.own {
             return self.answer(target, call).await;
         }
+
         let encoded = (
             CallKind::Share,
             pb::Call { call: Some(call) }.encode_to_vec().into(),
@@ -251,6 +254,7 @@ impl ShareGroups {
                 format!("share groups are not available: {why}"),
             )
         };
+
         if self.state_topic().is_some() {
             return Ok(());
         } else if self.links.view.may_lack_topics(self.links.own) {
@@ -268,6 +272,7 @@ impl ShareGroups {
                 SHARES.name
             )));
         }
+
         let created = Box::pin(self.cluster.create_internal_topic(&SHARES)).await;
         created.map_err(|refused| Failure::new(Code::CoordinatorNotAvailable, refused.text))?;
         self.state_topic().map(drop).ok_or_else(unavailable)
@@ -287,6 +292,7 @@ impl ShareGroups {
                     .group,
             )
         };
+
         match topic.map(|topic| (group(&topic), topic)) {
             Some((Some(group), topic)) => Ok((topic, group)),
             _ if self.links.view.may_lack_topics(self.links.own) => Err(not_leader()),

@@ -86,6 +86,7 @@ impl Tables {
         ));
         let for_etcd = Arc::clone(&memory);
         let for_redis = Arc::clone(&memory);
+
         let etcd = replicas(
             (node, threads, router),
             |topic| TableKind::of(&topic.configs) == Some(TableKind::Etcd),
@@ -96,6 +97,7 @@ impl Tables {
                 )
             }),
         );
+
         let regions = replicas(
             (node, threads, router),
             |topic| TableKind::of(&topic.configs).is_some_and(TableKind::is_redis),
@@ -104,6 +106,7 @@ impl Tables {
         let cluster = Arc::clone(cluster);
         let stop = node.stop.clone();
         let (redis_steps, splits, creation) = Default::default();
+
         Self {
             options,
             memory,
@@ -153,9 +156,11 @@ impl Tables {
                 .no_later_than(deadline, TABLE_REQUEST_TIMEOUT),
         );
         let _alone = self.creation.lock().await;
+
         if self.cluster.topic(name).is_some() {
             return Ok(());
         }
+
         let command =
             self.cluster
                 .create_topic_command(name.to_owned(), (1, 0), kind.configs(), Vec::new());
@@ -166,6 +171,7 @@ impl Tables {
             }
             created => created.map(drop),
         };
+
         created.map_err(|refused: Refused| OpenError::Topic(TopicError::Refused(refused)))
     }
 
@@ -228,6 +234,7 @@ impl Tables {
                 usages.insert(name, usage);
             }
         }
+
         for (name, outcome) in self
             .regions
             .ask_all(redis::Operation::Usage(<_>::default()))
@@ -240,6 +247,7 @@ impl Tables {
                 usage.keys += region.keys;
             }
         }
+
         let mut usages: Vec<_> = usages.into_iter().collect();
         usages.sort_by_key(|(_, usage)| std::cmp::Reverse(usage.bytes));
         usages
@@ -266,6 +274,7 @@ impl Tables {
                 ));
             }
         }
+
         if is_nearly_full(
             self.memory.content_bytes(),
             self.memory.growth_limit_bytes(),
@@ -274,6 +283,7 @@ impl Tables {
                  Writes are rejected when that memory is full: delete keys, or raise --table-memory";
             warnings.insert(text.to_owned());
         }
+
         warnings
     }
 
@@ -303,6 +313,7 @@ fn replicas<M: TableMachine>(
         pace,
         make,
     };
+
     TableReplicas {
         machines: Arc::new(Machines::new(EngineHandles::of(node), kind, threads)),
         router: Arc::clone(router),

@@ -32,6 +32,7 @@ pub fn broker(data_dir: &Path) -> Arc<Broker> {
         trace_every: 0,
         settings: <_>::default(),
     };
+
     Arc::new(Broker::new(
         node(data_dir, Shards::new(vec![sender]), &BTreeMap::new()),
         options,

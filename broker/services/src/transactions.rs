@@ -100,6 +100,7 @@ impl TransactionCoordinators {
         let router = Arc::clone(router);
         let cluster = Arc::clone(cluster);
         let groups = Arc::clone(groups);
+
         Self {
             config,
             counts,
@@ -132,17 +133,20 @@ impl TransactionCoordinators {
         if let Some(partition) = self.partition_of(id) {
             return Ok(partition);
         }
+
         let view = &self.links.view;
         let image = self.links.view.image();
         if view.may_lack_topics(self.links.own) {
             return Err(not_yet());
         }
+
         if image.feature_level < TRANSACTIONS_LEVEL {
             let hint = upgrade_hint(TRANSACTIONS_LEVEL, image.feature_level);
             return Err(NoCoordinator::Unsupported(format!(
                 "transactions are not available yet: {hint}"
             )));
         }
+
         if image
             .topics
             .named(TRANSACTIONS.name)
@@ -154,6 +158,7 @@ impl TransactionCoordinators {
                 TRANSACTIONS.name
             )));
         }
+
         self.cluster
             .create_internal_topic(&TRANSACTIONS)
             .await
@@ -171,6 +176,7 @@ impl TransactionCoordinators {
             .ok_or(TransactionError::NotCoordinator)?
             .group;
         let deadline = self.links.clock.after(TRANSACTION_REQUEST_TIMEOUT);
+
         let mut spare = None;
         loop {
             let request = TransactionRequest::One {
@@ -185,6 +191,7 @@ impl TransactionCoordinators {
             if spare.is_some() || answer != Ok(TransactionResponse::NeedsProducerId) {
                 return answer;
             }
+
             let id = Box::pin(self.cluster.producer_id()).await;
             spare = Some(ProducerId(id.or(Err(TransactionError::Unavailable))?));
         }
@@ -270,6 +277,7 @@ impl TransactionCoordinators {
                 deadline.since(self.links.clock.monotonic()),
                 self.ask_leader(group, request),
             );
+
             match asking.await.unwrap_or(Err(TransactionError::Unavailable)) {
                 Err(error) if error.is_retriable() && error != TransactionError::Concurrent => {
                     Attempt::Elsewhere {
@@ -280,6 +288,7 @@ impl TransactionCoordinators {
                 answer => Attempt::Decided(answer),
             }
         };
+
         self.router.deliver(deadline, attempt).await
     }
 
@@ -288,10 +297,12 @@ impl TransactionCoordinators {
         if leader == self.links.own {
             return self.ask_here(group, request.clone()).await;
         }
+
         let encoded = (
             CallKind::Transaction,
             TransactionCall::Coordinator(request.clone()).encode(),
         );
+
         decode_answer(
             self.router
                 .forward(leader, group, encoded)

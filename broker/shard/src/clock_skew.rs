@@ -76,6 +76,7 @@ impl WallClock {
         if let Some(doubt) = &mut self.doubt {
             doubt.ahead = doubt.ahead.map(|ahead| ahead + moved);
         }
+
         let off = self.off(distance, now.monotonic);
         if off.saturating_abs() > bound {
             let ahead = self.doubt.map_or(Some(off), |doubt| doubt.ahead);
@@ -85,6 +86,7 @@ impl WallClock {
             });
             self.right = Some((distance, now.monotonic));
         }
+
         let is_off =
             |(lower, upper): (i64, i64)| lower.saturating_abs().max(upper.saturating_abs()) > bound;
         let of_trusted = median(peers.iter().filter(|told| !told.is_doubted));
@@ -94,7 +96,9 @@ impl WallClock {
                 ahead: None,
             });
         }
+
         let Some(doubt) = &mut self.doubt else { return };
+
         // Estimate the error from trusted peers only, and not from an even split. Estimates that brokers copied from
         // each other would drift a little with each exchange.
         if let Some((lower, upper)) = of_trusted
@@ -102,6 +106,7 @@ impl WallClock {
         {
             doubt.ahead = Some(lower.saturating_neg());
         }
+
         match median(peers.iter()) {
             Some(median) if is_off(median) => doubt.right_since = None,
             Some(_) => {
@@ -241,6 +246,7 @@ mod tests {
                 .doubted()
                 .is_some_and(|doubt| doubt.ahead.is_some_and(|ahead| ahead > 99_000))
         );
+
         // A clock that is corrected by 20 s each day stays trusted.
         let mut clock = WallClock::default();
         for minute in 0..300_000 {
@@ -256,6 +262,7 @@ mod tests {
     fn clocks_that_jump_together_do_not_confirm_each_other() {
         let mut clock = WallClock::default();
         assert!(!doubted(&mut clock, at(0, 0), &[0, 0]));
+
         let others = [-8 * DAY, -8 * DAY];
         for second in 1..1000 {
             assert!(doubted_by_doubted(&mut clock, at(second, 8 * DAY), &others));
@@ -266,6 +273,7 @@ mod tests {
                 })
             );
         }
+
         // All clocks are corrected, and are trusted again without an operator.
         assert!(doubted_by_doubted(&mut clock, at(1000, 0), &[5, -5]));
         assert!(!doubted_by_doubted(&mut clock, at(1060, 0), &[5, -5]));
@@ -274,15 +282,18 @@ mod tests {
         let mut clock = WallClock::default();
         assert!(!doubted(&mut clock, at(0, 0), &[0, 0]));
         assert!(doubted_by_doubted(&mut clock, at(1, 8 * DAY), &others));
+
         clock.trust(at(2, 8 * DAY));
         assert!(
             !doubted_by_doubted(&mut clock, at(3, 8 * DAY), &others),
             "distrusted peers cannot cause distrust"
         );
+
         let mut next = WallClock::default();
         next.doubt(ClockDoubt {
             ahead: Some(8 * DAY),
         });
+
         let one_trusted = [
             PeerTime {
                 ahead: 0,
@@ -293,6 +304,7 @@ mod tests {
                 is_doubted: true,
             },
         ];
+
         next.check(at(3, 8 * DAY), &one_trusted, &Timings::default());
         next.check(at(63, 8 * DAY), &one_trusted, &Timings::default());
         assert!(
@@ -367,6 +379,7 @@ mod tests {
         assert_eq!(off(&clock), Some(-DAY), "it has jumped again");
         assert!(doubted(&mut clock, at(3, -DAY), &[DAY + 70, DAY + 50]));
         assert_eq!(off(&clock), Some(-DAY - 50));
+
         let mut clock = WallClock::right(at(0, 0));
         clock.doubt(ClockDoubt { ahead: Some(DAY) });
         assert!(doubted(&mut clock, at(0, DAY), &[]));
@@ -399,9 +412,11 @@ mod tests {
             doubted(&mut clock, at(500, 0), &[0]),
             "corrected, but one peer cannot confirm that"
         );
+
         clock.trust(at(500, 0));
         assert!(!clock.is_doubted() && !doubted(&mut clock, at(501, 0), &[0]));
         assert!(doubted(&mut clock, at(502, 8 * DAY), &[-8 * DAY, -8 * DAY]));
+
         clock.trust(at(503, 8 * DAY));
         assert!(
             doubted(&mut clock, at(504, 8 * DAY), &[-8 * DAY, -8 * DAY]),
@@ -425,6 +440,7 @@ mod tests {
                 "two peers confirm the clock"
             );
         }
+
         let mut clock = WallClock::default();
         // Frequency adjustments affect both clocks, so they drift apart by less than this.
         for second in 0..1_000_000 {

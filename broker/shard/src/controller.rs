@@ -89,6 +89,7 @@ impl Controller {
                 });
             },
         );
+
         if matches!(entry.body, TailBody::Snapshot(_)) {
             self.trim_log(context);
         }
@@ -139,6 +140,7 @@ impl Controller {
         self.balance_due = None;
         self.balanced = Index::ZERO;
         self.refuse_from(Index::ZERO, &ControllerError::OutcomeUnknown, effects);
+
         for parked in self.unconfirmed.take_from(Index::ZERO) {
             effects.push(answer(
                 parked.request,

@@ -220,10 +220,12 @@ impl Group {
             partition.first().to_vec(),
             log_config,
         );
+
         let changes = partition.changes.as_deref();
         group.rejoin_term = changes
             .filter(|changes| changes.former.contains(&node))
             .map(|changes| changes.settled);
+
         // After an unsafe recovery, every new replica starts in the current recovery epoch.
         group.rejoin_term = group.rejoin_term.or(changes
             .map(|changes| changes.settled)
@@ -245,16 +247,19 @@ impl Group {
                 ..Membership::of_voters(partition.wanted().collect())
             })
             .map(Box::new);
+
         let wish = changes
             .filter(|_| partition.is_moving())
             .map(|changes| changes.wish);
         let is_news = (&self.wanted, self.pending_assignment) != (&wanted, wish);
+
         if is_news {
             self.wanted = wanted;
             self.pending_assignment = wish;
             self.reported = None;
             self.copy_check = PendingCopyCheck::of(partition);
         }
+
         is_news || is_another
     }
 
@@ -264,6 +269,7 @@ impl Group {
         let Stage::Opening(replayed) = &mut self.stage else {
             return false;
         };
+
         if replayed.last.is_none() {
             // The log may start at any index. The term before its first entry is known only once it is open.
             let index = entry.header.id.index.previous().unwrap_or_default();
@@ -273,12 +279,14 @@ impl Group {
                 offset: entry.header.base_offset,
             });
         }
+
         replayed.last = Some(entry.header.id);
         if let EntryBody::Membership(membership) = &entry.body {
             replayed
                 .memberships
                 .push((entry.header.id.index, membership.clone()));
         }
+
         true
     }
 
@@ -300,6 +308,7 @@ impl Group {
                  Restart the broker. If this repeats, report it with `raftline debug bundle`",
             ));
         }
+
         if replayed.last.is_none() {
             self.tail.begin(found.start);
         } else if (self.tail.start().previous.index, self.tail.start().offset)
@@ -310,6 +319,7 @@ impl Group {
                  entry). Restart the broker. If this repeats, report it with `raftline debug bundle`",
             ));
         }
+
         self.tail.trimmed(found.start);
         Ok(memberships)
     }
@@ -336,11 +346,13 @@ impl Group {
             memberships,
         };
         let raft = Raft::new(self.raft_config(turn.config), recovered, turn.now.monotonic);
+
         // Always report the opening, so that the broker's view lists the group even without a leader.
         let group = self.id;
         let term = raft.term();
         let role = raft.role();
         self.stage = Stage::Open(Box::new(raft));
+
         turn.effects.push(Effect::LeaderChanged {
             group,
             term,
@@ -365,6 +377,7 @@ impl Group {
         } else {
             FirstCampaign::AfterTimeout
         };
+
         Config {
             election_timeout_min: timings.election_min,
             election_timeout_max: timings.election_max,
@@ -391,6 +404,7 @@ impl Group {
             .copied()
             .filter(|node| !voters.contains(node))
             .collect();
+
         let wanted = Some(Box::new(Membership {
             voters,
             learners,
@@ -398,6 +412,7 @@ impl Group {
             ..Membership::default()
         }));
         let is_news = self.wanted != wanted;
+
         self.wanted = wanted;
         is_news
     }
@@ -489,6 +504,7 @@ impl Group {
             Stage::Opening(_) => (Term::ZERO, self.bootstrap()),
             Stage::Closed(_) => return,
         };
+
         self.refuse_reads(turn);
         let again = (turn.now.monotonic, turn.config.timings.election_min);
         self.stage = Stage::Closed(Box::new(Closed {
@@ -501,6 +517,7 @@ impl Group {
             led,
             again,
         }));
+
         self.announce_step_down(turn);
         let group = self.id;
         let role = Role::Follower;
@@ -510,6 +527,7 @@ impl Group {
             leader: None,
             role,
         });
+
         turn.effects.push(Effect::Closed {
             group,
             reason: reason.to_owned(),
@@ -545,14 +563,17 @@ impl Group {
         else {
             return;
         };
+
         let (at, wait) = *again;
         if turn.now.monotonic < at {
             return;
         }
+
         *again = (
             turn.now.monotonic + wait,
             (wait * 2).min(turn.config.timings.retention_interval),
         );
+
         for to in membership.all().filter(|node| *node != self.node) {
             let message = Message::SteppedDown { term: *term };
             turn.effects.push(Effect::Send {
@@ -635,6 +656,7 @@ impl Group {
             followers: Vec::new(),
             failure,
         };
+
         match &self.stage {
             Stage::Opening(_) => unopened(Term::ZERO, self.bootstrap(), None),
             Stage::Closed(closed) => unopened(

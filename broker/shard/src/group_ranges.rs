@@ -20,6 +20,7 @@ impl GroupRanges {
         if self.contains(group) || from == up_to {
             return;
         }
+
         if let Some((before, _)) = self
             .ranges
             .range(..from)
@@ -28,6 +29,7 @@ impl GroupRanges {
         {
             from = *before;
         }
+
         if let Some(after) = self.ranges.get(&up_to).copied() {
             self.ranges.remove_mut(&up_to);
             up_to = after;
@@ -77,11 +79,13 @@ mod tests {
     fn behaves_like_a_plain_set() {
         let mut ranges = GroupRanges::default();
         let mut twin: BTreeSet<u64> = BTreeSet::new();
+
         // Insert a permutation of 0..64, twice.
         for step in 0..128_u64 {
             let group = step * 37 % 64;
             ranges.insert(GroupId(group));
             twin.insert(group);
+
             for other in 0..70 {
                 assert_eq!(
                     ranges.contains(GroupId(other)),
@@ -90,6 +94,7 @@ mod tests {
                 );
             }
         }
+
         assert_eq!(ranges.range_count(), 1, "consecutive ids form one range");
     }
 

@@ -167,6 +167,7 @@ impl HeartbeatMonitor {
             slowness: 0,
             stopping: false,
         };
+
         pulse.add_peers(peers);
         pulse
     }
@@ -229,6 +230,7 @@ impl HeartbeatMonitor {
         let Some(peer) = self.peers.get_mut(&from) else {
             return;
         };
+
         let restarted = peer.boot.replace(boot).is_some_and(|known| known != boot);
         let changed = peer.condition != sign.condition;
         peer.condition = sign.condition;
@@ -237,7 +239,9 @@ impl HeartbeatMonitor {
             wall: sign.wall,
             ..now
         }));
+
         peer.sign = Some((sign.sent, now.monotonic));
+
         // Ignore an echo from the future: it answers a heartbeat of this broker's previous process.
         if let Some(echo) = sign
             .echo
@@ -246,12 +250,14 @@ impl HeartbeatMonitor {
             let took = now.monotonic.since(echo.sent + echo.held);
             beats.push(HeartbeatAction::RoundTrip { peer: from, took });
         }
+
         if changed {
             // Report the health first, so that a peer that comes up with a stuck shard is never up for that shard's
             // groups.
             let change = LivenessChange::Condition(peer.condition.clone());
             beats.push(HeartbeatAction::Notify { peer: from, change });
         }
+
         self.mark_heard(from, now.monotonic, restarted, beats);
     }
 
@@ -273,10 +279,12 @@ impl HeartbeatMonitor {
         let Some(peer) = self.peers.get_mut(&node) else {
             return;
         };
+
         if let Some(grace) = peer.grace.take() {
             self.graces.remove(&(grace, node));
         }
         peer.heard = Some(now);
+
         if !peer.update_liveness(node, beats) && peer.is_up && anew {
             beats.push(HeartbeatAction::Notify {
                 peer: node,
@@ -332,6 +340,7 @@ impl HeartbeatMonitor {
             recorded,
             ..
         } = vitals;
+
         let Now { monotonic, wall } = now;
         let late = monotonic.since(self.next_beat);
         if late >= self.timings.heartbeat_interval {
@@ -339,6 +348,7 @@ impl HeartbeatMonitor {
             self.discount_pause(late, monotonic);
             self.awake_since = monotonic;
         }
+
         while let Some((grace, node)) = self
             .graces
             .first()
@@ -352,9 +362,11 @@ impl HeartbeatMonitor {
                 peer.update_liveness(node, beats);
             }
         }
+
         if monotonic < self.next_beat {
             return;
         }
+
         // A broker without peers only checks its own clock and shards, so it can tick less often.
         let beats_apart = if self.peers.is_empty() {
             IDLE_INTERVALS
@@ -362,6 +374,7 @@ impl HeartbeatMonitor {
             1
         };
         self.next_beat = monotonic + self.timings.heartbeat_interval * beats_apart;
+
         for (node, peer) in &mut self.peers {
             if peer
                 .heard
@@ -374,6 +387,7 @@ impl HeartbeatMonitor {
                 peer.update_liveness(*node, beats);
             }
         }
+
         let distance = clock_skew::distance(now);
         let answering = self.peers.values().filter(|peer| peer.heard.is_some());
         let told = |peer: &Peer| {
@@ -384,6 +398,7 @@ impl HeartbeatMonitor {
             })
         };
         let told: Vec<PeerTime> = answering.filter_map(told).collect();
+
         self.wall.check(now, &told, &self.timings);
         let clock_off = self.wall.is_doubted();
         let stuck = self.stuck(monotonic, &vitals);
@@ -402,6 +417,7 @@ impl HeartbeatMonitor {
             replicas_max,
             feature_level_max,
         };
+
         if self.condition != condition {
             self.condition.clone_from(&condition);
             // Tell the local shards too: one whose disk hangs but whose thread runs can still resign its leaderships.
@@ -411,12 +427,14 @@ impl HeartbeatMonitor {
                 change,
             });
         }
+
         let ahead = self
             .wall
             .doubted()
             .and_then(|doubt| doubt.ahead)
             .unwrap_or(0);
         let wall = Timestamp(wall.get().saturating_sub(ahead));
+
         // Do not report a peer as unheard before listening for a full heartbeat timeout.
         let has_listened =
             monotonic.since(self.began.max(self.awake_since)) >= self.timings.heartbeat_timeout;
@@ -428,6 +446,7 @@ impl HeartbeatMonitor {
                 held: monotonic.since(came),
             };
             let echo = peer.sign.take().map(back);
+
             HeartbeatAction::Send {
                 to: *to,
                 sign: HeartbeatPayload {
@@ -457,6 +476,7 @@ impl HeartbeatMonitor {
             .chain(*probe)
             .min();
         let disk = asked.map(|asked| synced.map_or(asked, |synced| synced.max(asked)));
+
         self.waiting.resize(shards.len(), None);
         let mut stuck = Vec::new();
         for ((number, shard), waiting) in (0..).zip(*shards).zip(&mut self.waiting) {
@@ -467,12 +487,14 @@ impl HeartbeatMonitor {
                 .into_iter()
                 .flatten()
                 .min();
+
             if since
                 .is_some_and(|since| now.since(since.max(self.awake_since)) >= self.timings.stuck)
             {
                 stuck.push(number);
             }
         }
+
         stuck
     }
 
@@ -495,6 +517,7 @@ impl HeartbeatMonitor {
         for peer in self.peers.values_mut() {
             peer.heard = peer.heard.map(|heard| (heard + late).min(now));
         }
+
         let graces = core::mem::take(&mut self.graces);
         for (grace, node) in graces {
             let grace = grace + late;
@@ -519,6 +542,7 @@ impl Peer {
             };
             beats.push(HeartbeatAction::Notify { peer: node, change });
         }
+
         has_changed
     }
 }

@@ -94,6 +94,7 @@ impl Pacer {
             .tokens
             .saturating_add(in_time(now.since(self.filled)))
             .min(in_time(BURST).max(self.tokens));
+
         self.filled = now;
         self.was_refused = Some(self.was_refused == Some(true) || self.tokens <= 0);
         (self.tokens > 0).then_some(MESSAGE_BYTES_MAX)
@@ -117,9 +118,11 @@ impl Pacer {
         if now < self.window_began + WINDOW {
             return;
         }
+
         self.window_began = now;
         let latest = Latency::of(&mut self.latencies);
         self.latencies.clear();
+
         // Latency that stays high at the lowest rate is caused by the producers themselves.
         if let Some(latest) = latest.filter(|_| self.was_refused.is_none() || self.rate == RATE_MIN)
         {
@@ -178,6 +181,7 @@ mod tests {
                 sent += if ms >= 41_000 { bytes } else { 0 };
             }
         }
+
         sent >> 20
     }
 
@@ -190,6 +194,7 @@ mod tests {
                 "{rate} MiB/s where {spare} are spare"
             );
         }
+
         assert!(settles_at(|_| None) > 10_000, "nobody produces");
         assert!(
             settles_at(|rate| Some(if rate > 0 { 40 } else { 4 })) > 100,

@@ -138,10 +138,12 @@ impl Partition {
                         context.now().monotonic,
                     );
                 }
+
                 self.committed_bytes += u64::from(info.batch_bytes);
             }
             TailBody::Plain | TailBody::Metadata(_) | TailBody::Snapshot(_) => {}
         }
+
         if let Ok((status, tail, effects)) = context.read_access() {
             self.acknowledge(entry.id, &status, effects);
             self.acknowledge_deletions(entry.id, (tail.start_offset(), status.leader()), effects);
@@ -175,6 +177,7 @@ impl Partition {
             &DeleteError::LeadershipLost { leader },
             effects,
         );
+
         let why = FetchError::NotLeader { leader, term };
         self.refuse_fetches(&why, effects);
         self.refuse_queries(&why, effects);
@@ -207,6 +210,7 @@ impl Partition {
             },
             DiskSpace::Enough => ProduceError::Busy,
         };
+
         self.refuse_produces_from(lost, &why, context.effects());
         self.refuse_deletions_from(lost, &DeleteError::Busy, context.effects());
     }

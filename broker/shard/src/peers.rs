@@ -113,6 +113,7 @@ impl Peers {
                 self.conditions.insert(node, condition);
             }
         }
+
         if self.alive.contains(&node)
             && self.conditions.get(&node).is_none_or(Condition::is_healthy)
         {
@@ -136,6 +137,7 @@ mod tests {
             ..Now::default()
         };
         peers.note_clock(at(1_000_000));
+
         let is_right = |ms| peers.is_clock_trusted(NodeId(1), at(ms), &timings);
         assert_eq!(
             [939_999, 940_000, 1_060_000, 1_060_001].map(is_right),

@@ -88,6 +88,7 @@ impl Replica {
         {
             return;
         }
+
         let belongs = entries.iter().all(|entry| self.kind.accepts(&entry.body));
         let foreign = ShardAlarm::Unexpected(
             "another broker sent a log entry of a type that is not valid in this replica's log",
@@ -101,6 +102,7 @@ impl Replica {
             Context::new(&mut self.group, turn).alarm(alarm);
             return;
         }
+
         if self.group.message(from, message, &entries, turn) {
             let received = payload
                 .filter(|_| !entries.is_empty())
@@ -180,6 +182,7 @@ impl Replica {
         if let Some(partition) = self.kind.partition() {
             self.group.request_verification(partition, turn);
         }
+
         if let Some((voters, term, wish)) = self.group.pursue_membership(turn)
             && let Some((id, index)) = self.kind.partition()
         {
@@ -192,6 +195,7 @@ impl Replica {
             };
             turn.effects.push(Effect::Report(Box::new(report)));
         }
+
         self.group.confirm_reads(turn);
         self.group.flush(turn);
         self.pace(turn);
@@ -199,6 +203,7 @@ impl Replica {
         self.process_outputs(None, turn);
         self.group.answer_reads(turn);
         self.with_kind(turn, GroupKind::end_turn);
+
         if feature_level >= MOVES_LEVEL
             && let Some(wish) = self.group.take_corruption_report()
             && let Some((id, index)) = self.kind.partition()
@@ -210,6 +215,7 @@ impl Replica {
                 assignment_epoch: wish,
                 fate: ReplicaFate::Damaged,
             };
+
             turn.effects
                 .push(Effect::Report(Box::new(ControllerCommand::ReportReplica(
                     report,
@@ -223,9 +229,11 @@ impl Replica {
         let Some(status) = self.group.status().filter(|status| status.leads()) else {
             return;
         };
+
         if let Some(partition) = self.kind.partition_mut() {
             partition.update_pacer(turn.pacer, &status, turn.now.monotonic);
         }
+
         let mut outputs = core::mem::take(turn.outputs);
         let mut held = Vec::new();
         outputs.retain_mut(|output| {
@@ -240,11 +248,13 @@ impl Replica {
             else {
                 return true;
             };
+
             let granted = if from == up_to {
                 Some(0)
             } else {
                 self.grant(to, from, turn)
             };
+
             match granted {
                 Some(granted) => *bytes_max = granted.min(*bytes_max),
                 None => held.push(Replicated {
@@ -256,8 +266,10 @@ impl Replica {
                     outcome: ReplicateOutcome::Busy,
                 }),
             }
+
             granted.is_some()
         });
+
         *turn.outputs = outputs;
         for replicated in held {
             self.group.step(Input::Replicated(replicated), turn);
@@ -339,13 +351,16 @@ impl Replica {
             if !self.group.replaying(entry) {
                 return;
             }
+
             if entry.header.id.index <= commit_hint {
                 self.group.tail.skip_to(&entry.header);
             }
+
             if let Err(error) = self.group.tail.push(entry) {
                 self.fail(error.into(), turn);
                 return;
             }
+
             self.notify_appended();
             self.apply(commit_hint, turn);
         }
@@ -369,11 +384,13 @@ impl Replica {
                 return;
             }
         };
+
         // The hint may be beyond the end of a log that lost its tail. It is never below the applied index.
         let commit_hint = found.commit_hint.min(found.last.index);
         self.apply(commit_hint, turn);
         self.group.open(found, memberships, commit_hint, turn);
         self.with_kind(turn, GroupKind::opened);
+
         let own = self.group.node;
         let group = self.group.id;
         let peers = turn.peers;
@@ -435,6 +452,7 @@ impl Replica {
             if let Some(alarm) = self.group.take_failure() {
                 self.fail(alarm, turn);
             }
+
             let mut outputs = core::mem::take(turn.outputs);
             let mut is_elected = false;
             for output in outputs.drain(..) {
@@ -443,6 +461,7 @@ impl Replica {
                 }
                 is_elected |= self.carry_out(output, &mut received, turn);
             }
+
             // Put the buffer back, to reuse its capacity.
             core::mem::swap(&mut outputs, turn.outputs);
             turn.outputs.append(&mut outputs);
@@ -450,6 +469,7 @@ impl Replica {
             if is_elected {
                 self.kind.elected(&mut Context::new(&mut self.group, turn));
             }
+
             if turn.outputs.is_empty() && !self.group.has_unprocessed() {
                 return;
             }
@@ -491,6 +511,7 @@ impl Replica {
             }
             KindNotice::Failed(alarm) => self.fail(alarm, turn),
         }
+
         false
     }
 
@@ -578,6 +599,7 @@ mod tests {
             effects: &mut effects,
             pacer: &mut crate::pacer::Pacer::default(),
         };
+
         let log_config = LogConfig {
             segment_bytes: 4096,
             segment_ms: 1000,
@@ -588,6 +610,7 @@ mod tests {
         };
         replica.opened(OpenedGroup::default(), &mut turn);
         replica.step(Input::Tick, &mut turn);
+
         let hard_state = HardState {
             term: Term(1),
             voted_for: Some(NODE),
@@ -595,6 +618,7 @@ mod tests {
         };
         replica.step(Input::HardStateDurable { hard_state }, &mut turn);
         assert_eq!(replica.group.leading, Some(Term(1)));
+
         let start = LogStart {
             previous: EntryId::new(Term(1), Index(10)),
             offset: Offset::ZERO,
@@ -609,6 +633,7 @@ mod tests {
                 .any(|effect| matches!(effect, Effect::Append { .. })),
             "{effects:?}"
         );
+
         (replica, effects)
     }
 
@@ -623,6 +648,7 @@ mod tests {
             };
             Some(reply)
         };
+
         effects.iter().filter_map(reply).collect()
     }
 
@@ -643,6 +669,7 @@ mod tests {
                 producer: None,
                 role: BatchRole::Plain,
             };
+
             let deadline = Monotonic(1_000_000);
             let request = REQUEST;
             let group = GroupId(1);
@@ -656,6 +683,7 @@ mod tests {
                 deadline,
                 precondition: Precondition::None,
             };
+
             let settings = Settings::of(&BTreeMap::new());
             let partition = Partition::new(TopicId(1), PartitionIndex(0), settings);
             let (_, effects) = with_diverged_tail(
@@ -667,6 +695,7 @@ mod tests {
                     });
                 },
             );
+
             let refused = ProduceError::NotLeader {
                 leader: None,
                 term: Term(1),
@@ -688,6 +717,7 @@ mod tests {
                 controller.handle_command(REQUEST, &command, Monotonic(1_000_000), context);
             });
         });
+
         let refused = ControllerError::NotLeader { leader: None };
         assert_eq!(replies(&effects), [&Reply::Controller(Err(refused))]);
         assert_eq!(

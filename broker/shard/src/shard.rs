@@ -172,12 +172,14 @@ impl Shard {
             watch(self, &event);
             self.handle(now, event, effects);
         }
+
         if self
             .deadline()
             .is_some_and(|deadline| deadline <= now.monotonic)
         {
             self.handle(now, Event::Tick, effects);
         }
+
         self.end_turn(now, effects);
     }
 
@@ -190,16 +192,19 @@ impl Shard {
                 replica.end_turn(level, turn);
                 is_void = replica.group.is_of_old_epoch();
             });
+
             if is_void {
                 self.replace_with_empty(now, id, effects);
             }
             self.rearm(now, id);
             self.check_in_sync(now, id, effects);
             self.schedule_preferred_check(now, id);
+
             if id == GroupId::COORDINATOR {
                 self.publish_image(now, effects);
             }
         }
+
         self.end_drain(now, effects);
     }
 
@@ -253,6 +258,7 @@ impl Shard {
             let Some(replica) = self.groups.get_mut(&id) else {
                 continue;
             };
+
             replica.group.armed = None;
             match replica
                 .group
@@ -263,6 +269,7 @@ impl Shard {
                 None => drop(self.touch(now, id, effects, Replica::tick)),
             }
         }
+
         while let Some(id) = self.timers.pop_queued(now.monotonic, |id, since| {
             self.groups
                 .get(&id)
@@ -270,6 +277,7 @@ impl Shard {
         }) {
             self.touch(now, id, effects, Replica::tick);
         }
+
         if self.timers.are_commit_hints_due(now.monotonic) {
             self.note_commits(effects);
         }
@@ -279,6 +287,7 @@ impl Shard {
         if self.timers.pop_retention(now.monotonic) {
             self.retain(now, CleanupScope::Due, effects);
         }
+
         self.tick_shedding(now, effects);
         self.tick_preferred(now, effects);
         self.tick_drain(now, effects);
@@ -290,23 +299,28 @@ impl Shard {
         let Some(replica) = self.groups.get_mut(&id) else {
             return;
         };
+
         let deadline = replica.deadline();
         let Replica { group, kind } = &mut **replica;
+
         // A busy group's deadline moves with every entry. One early tick costs less than moving its timer each time.
         let is_early = group.is_commit_save_due
             && group
                 .armed
                 .zip(deadline)
                 .is_some_and(|(set, due)| set <= due);
+
         if group.armed != deadline && !is_early {
             self.timers.rearm(id, group.armed, deadline);
             group.armed = deadline;
         }
+
         if !group.is_commit_save_due && group.commit_hint() > group.saved_commit {
             group.is_commit_save_due = true;
             self.timers
                 .schedule_commit_hint(id, now.monotonic + self.config.timings.commit_hint_interval);
         }
+
         if let Some(due) = kind.cleanup_due(group) {
             let soonest = now.monotonic + self.config.timings.retention_interval;
             self.timers.schedule_retention(due.max(soonest));
@@ -328,6 +342,7 @@ impl Shard {
                 }
             }
         }
+
         let at_once = if look == CleanupScope::All {
             usize::MAX
         } else {
@@ -337,6 +352,7 @@ impl Shard {
         let rest = later
             .map(|later| self.retaining.split_off(&later))
             .unwrap_or_default();
+
         if !rest.is_empty() {
             self.timers
                 .schedule_retention(now.monotonic + RETENTION_PACE);
@@ -345,6 +361,7 @@ impl Shard {
             self.timers
                 .schedule_retention(now.monotonic + self.config.timings.retention_interval);
         }
+
         for id in core::mem::replace(&mut self.retaining, rest) {
             self.touch(now, id, effects, |replica, turn| {
                 replica.with_kind(turn, |kind, context| kind.check_cleanup(look, context));
@@ -360,10 +377,12 @@ impl Shard {
         if self.groups.get(&id).is_none_or(|replica| is_known(replica)) {
             return;
         }
+
         let mut again = false;
         self.visit(now, id, effects, |replica, turn| {
             again = replica.with_kind(turn, GroupKind::check_in_sync)
         });
+
         if again {
             self.timers
                 .schedule_in_sync_check(id, now.monotonic + IN_SYNC_CHECK_INTERVAL);
@@ -398,6 +417,7 @@ impl Shard {
                     .for_each(Partition::free_unused);
             }
         }
+
         self.note(ids, effects);
     }
 
@@ -440,6 +460,7 @@ impl Shard {
         let Some(replica) = self.groups.get_mut(&id) else {
             return false;
         };
+
         let mut turn = Turn {
             now,
             config: &self.config,
@@ -516,12 +537,14 @@ impl Shard {
             Some(group) => [group].into_iter().collect(),
             None => self.groups.keys().copied().collect(),
         };
+
         let mut begun = 0;
         for id in ids {
             self.touch(now, id, effects, |replica, turn| {
                 begun += usize::from(replica.hand_over(to, turn))
             });
         }
+
         effects.push(Effect::Reply {
             request,
             reply: Reply::Transferring(begun),

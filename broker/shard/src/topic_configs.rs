@@ -150,6 +150,7 @@ impl ConfigKey {
                 | ConfigKind::List => (text == value, why),
             },
         };
+
         if fits {
             Ok(())
         } else {
@@ -246,9 +247,11 @@ pub fn check_config_level(
         _ if of_schemas.iter().any(|key| key.name == name) => SCHEMAS_LEVEL,
         _ => 0,
     };
+
     if feature_level >= needed {
         return Ok(());
     }
+
     let why = upgrade_hint(needed, feature_level);
     Err(invalid(name, value, ConfigFault::Value(why)))
 }
@@ -281,6 +284,7 @@ pub fn check_config_combination(
         let value = configs.get(key.name).map_or("", String::as_str);
         Err(invalid(key.name, value, ConfigFault::Value(why)))
     };
+
     if let Some(wanted) = MIN_INSYNC_REPLICAS.integer(configs) {
         let durability = durability(configs);
         let awaited = replicas_awaited(durability, replicas);
@@ -297,9 +301,11 @@ pub fn check_config_combination(
                     durability_name(durability)
                 ),
             };
+
             return refuse(&MIN_INSYNC_REPLICAS, why);
         }
     }
+
     let lag = |key: &ConfigKey| key.integer(configs).unwrap_or_default();
     if lag(&MIN_COMPACTION_LAG_MS) > lag(&MAX_COMPACTION_LAG_MS) {
         return refuse(
@@ -307,6 +313,7 @@ pub fn check_config_combination(
             format!("it must not exceed {}", MAX_COMPACTION_LAG_MS.name),
         );
     }
+
     Ok(())
 }
 
@@ -471,6 +478,7 @@ pub fn schema_validation(
             CONFLUENT_VALUE_SUBJECT_NAME_STRATEGY,
         ),
     };
+
     let is_on = configs
         .get(validation.name)?
         .trim()
@@ -481,6 +489,7 @@ pub fn schema_validation(
         Some(name) if name == topic_record => SubjectNameStrategy::TopicRecord,
         Some(_) | None => SubjectNameStrategy::Topic,
     };
+
     is_on.then_some(strategy)
 }
 
@@ -495,6 +504,7 @@ pub fn valid_timestamp_range(
     if !is_set(&MESSAGE_TIMESTAMP_AFTER_MAX_MS) && !is_set(&MESSAGE_TIMESTAMP_BEFORE_MAX_MS) {
         return None;
     }
+
     let ms = |key: &ConfigKey| key.integer(configs).unwrap_or(i64::MAX);
     let before = ms(&MESSAGE_TIMESTAMP_BEFORE_MAX_MS);
     let after = ms(&MESSAGE_TIMESTAMP_AFTER_MAX_MS);
@@ -567,6 +577,7 @@ pub fn changed_list(
         }
         ListChange::Subtract => changed.retain(|word| !words.contains(word)),
     }
+
     (key.kind == ConfigKind::List).then(|| changed.join(","))
 }
 

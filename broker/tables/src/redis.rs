@@ -172,6 +172,7 @@ impl Region {
         else {
             return false;
         };
+
         outputs.push(Output::Append {
             records: leader.plan(changes),
         });
@@ -215,6 +216,7 @@ impl State for Region {
                 self.db.set_summary(summary);
             }
         }
+
         Ok(())
     }
 
@@ -283,11 +285,13 @@ impl Machine for Region {
         } else {
             self.answer(now, operation)
         };
+
         let proof = match self.append_changes(now, outputs) {
             true => Proof::OwnCommit,
             false if is_confirmed => Proof::Confirmed,
             false => Proof::Missing,
         };
+
         outputs.extend(self.db.notice.take().map(Output::Notice));
         match &mut self.leader {
             Some(leader) if answer.is_ok() => leader.respond(id, answer, proof, outputs),
@@ -350,6 +354,7 @@ impl Machine for Region {
         }
         self.routed = routed;
         self.quota_bytes = quota_bytes(configs);
+
         self.changes.track(
             map.split_of(self.partition)
                 .map(|split| split.slots.clone()),

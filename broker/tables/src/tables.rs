@@ -108,6 +108,7 @@ impl Table {
             quota_bytes,
             ..
         } = self;
+
         Some(Planner {
             now,
             store,
@@ -208,6 +209,7 @@ impl Machine for Table {
                 None => Self::not_leader_answer(),
             },
         };
+
         outputs.push(Output::Respond {
             request: id,
             answer,

@@ -48,10 +48,12 @@ impl Admin {
                 },
             )
         });
+
         let request = &api::SetUserRequest {
             name: user.to_owned(),
             credentials: credentials.collect(),
         };
+
         self.request(
             "set a password",
             Recipient::Controller,
@@ -70,6 +72,7 @@ impl Admin {
             name: user.to_owned(),
             ..Default::default()
         };
+
         self.request(
             "delete a user",
             Recipient::Controller,
@@ -95,6 +98,7 @@ impl Admin {
             .map(Acl::try_from)
             .collect::<Result<_, _>>()
             .map_err(too_new)?;
+
         Ok(AclListing {
             acls,
             enforced: reply.enforced,
@@ -148,6 +152,7 @@ impl Admin {
                 stub.test_acl(request.clone()).await
             })
             .await?;
+
         Ok(AclVerdict {
             allowed,
             reason,
@@ -171,6 +176,7 @@ impl Admin {
                 rate: quota.rate.map(QuotaRate::new).transpose()?,
             })
         };
+
         let reply = self
             .request(
                 "list quotas",
@@ -178,6 +184,7 @@ impl Admin {
                 |mut stub| async move { stub.list_quotas(api::ListQuotasRequest {}).await },
             )
             .await?;
+
         reply
             .quotas
             .iter()
@@ -199,6 +206,7 @@ impl Admin {
         let request = &api::AlterQuotasRequest {
             quotas: quotas.collect(),
         };
+
         self.request(
             "change quotas",
             Recipient::Controller,

@@ -44,6 +44,7 @@ impl Admin {
             topic,
             partition: *partition,
         };
+
         self.request_within(patience, &question, leader, |mut stub| async move {
             // An attempt that is cancelled stays undecided.
             attempts.lock().undecided += 1;
@@ -61,6 +62,7 @@ impl Admin {
                 }),
                 Err(status) => final_refusal(status).is_some() || failed_to_connect(status),
             };
+
             let mut attempts = attempts.lock();
             attempts.undecided -= usize::from(is_decided);
             attempts.next_offset = error.and_then(|error| error.next_offset);

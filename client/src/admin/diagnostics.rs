@@ -78,6 +78,7 @@ impl Admin {
             duration_ms: duration
                 .map(|duration| duration.as_millis().try_into().unwrap_or(u64::MAX)),
         };
+
         accepted_level(
             self.request_once(
                 node,
@@ -108,6 +109,7 @@ impl Admin {
             .map(|key| partition_of_key(key, partitions.try_into().unwrap_or(1)));
         let partition = record.partition.or(by_key).unwrap_or_default();
         let mut batch = OpenBatch::new(Compression::None);
+
         let too_large = || Refusal {
             code: ErrorCode::BatchTooLarge,
             message: if record.headers.len() > RECORD_HEADERS_MAX as usize {
@@ -123,9 +125,11 @@ impl Admin {
                 )
             },
         };
+
         batch
             .push(record, record.timestamp.unwrap_or_else(clock::wall))
             .ok_or_else(too_large)?;
+
         let request = &api::ProduceRequest {
             topic: topic.to_owned(),
             partition: partition.0,
@@ -133,6 +137,7 @@ impl Admin {
             durability: record.durability.unwrap_or_default().convert().into(),
             ..Default::default()
         };
+
         self.request(
             "trace a record",
             Recipient::Leader { topic, partition },

@@ -77,6 +77,7 @@ impl Admin {
                 },
             )
             .await?;
+
         Ok(reply.groups.convert())
     }
 
@@ -111,6 +112,7 @@ impl Admin {
             end: None,
             member_id: None,
         };
+
         for offset in self.committed_offsets(group, &[]).await? {
             let partition = TopicPartition::new(offset.topic, PartitionIndex(offset.partition));
             let found = partitions
@@ -119,6 +121,7 @@ impl Admin {
             found.committed = offset.offset.map(Offset);
             found.metadata = offset.metadata;
         }
+
         for member in &described.members {
             for partition in flatten_partitions(&member.assignment) {
                 let found = partitions
@@ -127,12 +130,14 @@ impl Admin {
                 found.member_id = Some(member.member_id.clone());
             }
         }
+
         for (partition, (start, end)) in self.ranges(partitions.keys().cloned()).await {
             if let Some(found) = partitions.get_mut(&partition) {
                 found.start = Some(start);
                 found.end = Some(end);
             }
         }
+
         Ok(GroupDescription {
             group: described.group.unwrap_or_default(),
             assignor: described.assignor,
@@ -153,6 +158,7 @@ impl Admin {
             if asked.len() >= OFFSET_LOOKUPS_MAX {
                 ranges.extend(asked.join_next().await.and_then(Result::ok).flatten());
             }
+
             let admin = self.clone();
             asked.spawn(async move {
                 let of = |at| {
@@ -167,6 +173,7 @@ impl Admin {
                 Some((partition, range))
             });
         }
+
         while let Some(answer) = asked.join_next().await {
             ranges.extend(answer.ok().flatten());
         }
@@ -201,6 +208,7 @@ impl Admin {
                 Recipient::AnyBroker,
                 |mut stub| async move { stub.hold_heartbeat(request.clone()).await },
             );
+
             match held.await {
                 Ok(reply) if reply.has_news => return,
                 Ok(_) => {}
@@ -259,6 +267,7 @@ pub(crate) fn by_topic<'a>(
             }),
         }
     }
+
     topics
 }
 

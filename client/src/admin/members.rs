@@ -82,6 +82,7 @@ impl Admin {
             async move { stub.move_partition(request).await }
         })
         .await?;
+
         Ok(())
     }
 
@@ -104,6 +105,7 @@ impl Admin {
             incarnation,
             accepts_loss,
         };
+
         let question = format!(
             "{} broker {node}",
             if is_lost { "replace" } else { "remove" }
@@ -113,6 +115,7 @@ impl Admin {
             async move { stub.remove_broker(request).await }
         })
         .await?;
+
         Ok(())
     }
 
@@ -158,6 +161,7 @@ impl Admin {
             node: node.0,
             cordoned,
         };
+
         self.request(
             "cordon or uncordon a broker",
             Recipient::Controller,
@@ -223,6 +227,7 @@ impl Admin {
             node: node.0,
             leader_priority,
         };
+
         self.request(
             "change a broker's leader priority",
             Recipient::Controller,

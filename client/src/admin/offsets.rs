@@ -39,6 +39,7 @@ impl Admin {
         let question = format!("get the committed offsets of group `{group}`");
         let mut offsets = Vec::new();
         let require_stable = self.isolation == Isolation::ReadCommitted;
+
         // An empty list requests all offsets at once.
         let parts = partitions.chunks(OFFSETS_PER_REQUEST).map(by_topic);
         let parts = if partitions.is_empty() {
@@ -46,6 +47,7 @@ impl Admin {
         } else {
             parts.collect()
         };
+
         for partitions in parts {
             let request = api::FetchOffsetsRequest {
                 group: group.to_owned(),
@@ -58,8 +60,10 @@ impl Admin {
                     async move { stub.fetch_offsets(request).await }
                 })
                 .await?;
+
             offsets.extend(reply.offsets.into_iter().map(Convert::convert));
         }
+
         Ok(offsets)
     }
 
@@ -100,6 +104,7 @@ impl Admin {
                 raft_group: raft_groups.get(partition).copied().unwrap_or_default(),
             })
             .collect();
+
         let mut failures = Vec::new();
         for offsets in offsets.chunks(OFFSETS_PER_REQUEST) {
             let request = api::CommitOffsetsRequest {
@@ -121,8 +126,10 @@ impl Admin {
                     .await?
                 }
             };
+
             failures.extend(reply.failures);
         }
+
         none_failed(failures)
     }
 
@@ -147,8 +154,10 @@ impl Admin {
                     async move { stub.delete_offsets(request).await }
                 })
                 .await?;
+
             none_failed(reply.failures)?;
         }
+
         Ok(())
     }
 
@@ -174,6 +183,7 @@ impl Admin {
         } else {
             partitions.to_vec()
         };
+
         let partitions: Vec<TopicPartition> = partitions
             .into_iter()
             .map(|partition| TopicPartition::new(topic, partition))
@@ -185,6 +195,7 @@ impl Admin {
                 self.list_offsets(&partitions, to).await?
             }
         };
+
         let resets = partitions.into_iter().zip(committed).zip(targets).map(
             |((partition, committed), to)| OffsetReset {
                 partition,
@@ -216,6 +227,7 @@ impl Admin {
                 .into());
             }
         }
+
         Ok(vec![asked; partitions.len()])
     }
 
@@ -245,6 +257,7 @@ impl Admin {
             if asked.len() >= OFFSET_LOOKUPS_MAX {
                 collect_offset(&mut asked, &mut offsets).await?;
             }
+
             let admin = self.clone();
             asked.spawn(async move {
                 Ok((
@@ -255,6 +268,7 @@ impl Admin {
                 ))
             });
         }
+
         while !asked.is_empty() {
             collect_offset(&mut asked, &mut offsets).await?;
         }

@@ -34,6 +34,7 @@ impl Admin {
             };
             asked.spawn(async move { cluster.fetch_from(&address, request).await });
         }
+
         let mut answers = vec![first];
         let gather = async {
             while !all_leaders_confirmed(&answers)
@@ -42,6 +43,7 @@ impl Admin {
                 answers.extend(answer.ok().and_then(Result::ok).map(Convert::convert));
             }
         };
+
         // Ignore the brokers that respond later.
         let _ = tokio::time::timeout(OVERVIEW_TIMEOUT, gather).await;
         Ok(merge_responses(answers))
@@ -71,6 +73,7 @@ fn merge_responses(answers: Vec<ClusterMetadata>) -> ClusterMetadata {
         .filter(|broker| broker.alive)
         .map(|broker| broker.node)
         .collect();
+
     let own_terms: BTreeMap<(u32, u64), u64> = answers
         .iter()
         .flat_map(|answer| {
@@ -86,12 +89,14 @@ fn merge_responses(answers: Vec<ClusterMetadata>) -> ClusterMetadata {
                 .map(move |told| ((node, told.group), told.term))
         })
         .collect();
+
     // Decides whether to trust a leader that another broker reported. A leader that responded without claiming the
     // partition is trusted only if the report has a later term. A leader that did not respond must be up.
     let leads = |leader: u32, told: &PartitionInfo| match own_terms.get(&(leader, told.group)) {
         Some(term) => *term < told.term,
         None => alive.contains(&leader),
     };
+
     for partition in base
         .topics
         .iter_mut()
@@ -105,6 +110,7 @@ fn merge_responses(answers: Vec<ClusterMetadata>) -> ClusterMetadata {
             partition.in_sync.clone_from(&best.info.in_sync);
         }
     }
+
     base
 }
 
@@ -137,6 +143,7 @@ fn best_reports(answers: &[ClusterMetadata]) -> BTreeMap<u64, BestReport<'_>> {
                 (told.term, by_leader, told.leader_node.is_some())
             };
             let known = best.get(&told.group);
+
             if known
                 .is_none_or(|known| weight(known.info, known.by_leader) < weight(told, by_leader))
             {
@@ -150,6 +157,7 @@ fn best_reports(answers: &[ClusterMetadata]) -> BTreeMap<u64, BestReport<'_>> {
             }
         }
     }
+
     best
 }
 
@@ -173,6 +181,7 @@ mod tests {
                 in_sync: vec![node],
                 ..PartitionInfo::default()
             });
+
         ClusterMetadata {
             answering_node: node,
             coordinator_node: coordinator,
@@ -212,17 +221,20 @@ mod tests {
             None,
             "it is down"
         );
+
         other.brokers = vec![BrokerInfo {
             node: 2,
             alive: true,
             ..BrokerInfo::default()
         }];
         assert_eq!(leaders(&merge_responses(vec![other.clone()]))[0].0, Some(2));
+
         let denied = response(2, Some(1), &[(7, 5, None)]);
         assert_eq!(
             leaders(&merge_responses(vec![other.clone(), denied]))[0].0,
             None
         );
+
         let before = response(2, Some(1), &[(7, 4, None)]);
         assert_eq!(leaders(&merge_responses(vec![other, before]))[0].0, Some(2));
     }

@@ -44,6 +44,7 @@ impl Admin {
                 async move { stub.register_schema(request).await }
             })
             .await?;
+
         Ok(reply.registered.unwrap_or_default().convert())
     }
 
@@ -71,6 +72,7 @@ impl Admin {
                 async move { stub.check_schema(request).await }
             })
             .await?;
+
         Ok(reply.misfits)
     }
 
@@ -111,6 +113,7 @@ impl Admin {
                 )
             }
         };
+
         let reply = self
             .request(&format!("get {shown}"), Recipient::AnyBroker, |mut stub| {
                 let request = request.clone();
@@ -139,6 +142,7 @@ impl Admin {
                 async move { stub.list_subjects(request).await }
             })
             .await?;
+
         Ok(reply.subjects.convert())
     }
 
@@ -168,6 +172,7 @@ impl Admin {
                 async move { stub.delete_schema(request).await }
             })
             .await?;
+
         Ok(reply.versions)
     }
 

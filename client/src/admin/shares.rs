@@ -26,6 +26,7 @@ impl Admin {
                 stub.list_share_groups(pb::ListShareGroupsRequest {}).await
             })
             .await?;
+
         Ok(reply
             .groups
             .into_iter()
@@ -79,6 +80,7 @@ impl Admin {
                     .map(|found| PartitionIndex(found.partition)),
             );
         }
+
         let partitions: Vec<_> = indexes
             .into_iter()
             .map(|index| TopicPartition::new(topic, index))
@@ -91,12 +93,14 @@ impl Admin {
             .into_iter()
             .map(|it| (it.partition, it.start_offset))
             .collect();
+
         let targets = match to {
             StartAt::Offset(offset) => self.check_offset_in_range(&partitions, offset).await?,
             StartAt::Start | StartAt::End | StartAt::Timestamp(_) => {
                 self.list_offsets(&partitions, to).await?
             }
         };
+
         let reset = |(partition, to)| OffsetReset {
             from: starts.get(&partition).copied(),
             partition,
@@ -124,6 +128,7 @@ impl Admin {
             group: group.to_owned(),
             offsets: offsets.collect(),
         };
+
         let question = format!("reset share group `{group}`");
         self.ask_queues(&question, |mut stub| async move {
             stub.reset_share_group(request.clone()).await
@@ -206,6 +211,7 @@ impl Admin {
             reset,
         };
         let question = format!("change the configs of group `{group}`");
+
         self.ask_queues(&question, |mut stub| async move {
             stub.alter_group_configs(request.clone()).await
         })

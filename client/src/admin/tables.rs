@@ -84,6 +84,7 @@ impl Admin {
         if let Some(bytes) = table.quota_bytes {
             topic = topic.config(QUOTA_CONFIG, bytes.to_string());
         }
+
         self.create_topic(&topic).await.map(drop)
     }
 

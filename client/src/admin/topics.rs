@@ -58,6 +58,7 @@ impl Admin {
             configs: topic.configs.clone(),
             assignment: Vec::new(),
         };
+
         let question = format!("create topic `{}`", topic.name);
         let reply = self
             .request(&question, Recipient::Controller, |mut stub| {
@@ -106,6 +107,7 @@ impl Admin {
             async move { stub.alter_topic(request).await }
         })
         .await?;
+
         Ok(())
     }
 
@@ -124,6 +126,7 @@ impl Admin {
             async move { stub.add_partitions(request).await }
         })
         .await?;
+
         Ok(())
     }
 
@@ -177,6 +180,7 @@ impl Admin {
             partition: partition.0,
             up_to: up_to.0,
         };
+
         self.request(
             &format!("delete records of {of}"),
             Recipient::Leader { topic, partition },

@@ -54,6 +54,7 @@ impl TransactionOwner {
                 })
             },
         );
+
         let message = "the broker's response has no valid producer id and epoch. Check that the client and \
             the brokers run compatible versions. If they do, please report this bug";
         owner.ok_or_else(|| {
@@ -95,6 +96,7 @@ impl Admin {
             states,
             producer_ids,
         };
+
         self.request(
             "list the transactions",
             Recipient::AnyBroker,
@@ -154,6 +156,7 @@ impl Admin {
             topic: topic.to_owned(),
             partition: partition.0,
         };
+
         self.request(
             &question,
             Recipient::Leader { topic, partition },
@@ -254,6 +257,7 @@ impl Admin {
         };
         let verb = if request.commit { "commit" } else { "abort" };
         let question = format!("{verb} the transaction of {:?}", owner.id.name);
+
         // The number of attempts that are not known to have been rejected.
         let unresolved = &AtomicUsize::new(0);
         let asking = self.request(
@@ -270,10 +274,12 @@ impl Admin {
                         .is_some_and(|it| it.code() != api::ErrorCode::TimedOut),
                     Err(status) => crate::connection::final_refusal(status).is_some(),
                 };
+
                 unresolved.fetch_sub(is_rejected.into(), Ordering::Relaxed);
                 answer
             },
         );
+
         let ended = asking
             .await
             .and_then(|reply| TransactionOwner::of(&owner.id, &reply));

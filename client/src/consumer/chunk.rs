@@ -22,6 +22,7 @@ pub(crate) fn open(bytes: &Bytes, next: Offset) -> Result<Vec<BatchView>, String
         if header.next_offset() <= expected {
             continue;
         }
+
         // Compaction can leave gaps between batches, but no offset may repeat.
         if header.base_offset < expected && !views.is_empty() {
             return Err(format!(
@@ -29,9 +30,11 @@ pub(crate) fn open(bytes: &Bytes, next: Offset) -> Result<Vec<BatchView>, String
                 header.base_offset
             ));
         }
+
         expected = header.next_offset();
         views.push(view);
     }
+
     Ok(views)
 }
 
@@ -51,10 +54,12 @@ pub(crate) fn records(
         if record.offset < next {
             continue;
         }
+
         let headers = record.headers.map(|header| Header {
             name: String::from_utf8_lossy(header.name).into_owned(),
             value: header.value.map(|value| view.share(value)),
         });
+
         records.push(ConsumedRecord {
             topic: topic.clone(),
             partition,
@@ -65,6 +70,7 @@ pub(crate) fn records(
             headers: headers.collect(),
         });
     }
+
     Ok(records)
 }
 
@@ -138,6 +144,7 @@ mod tests {
             ]
             .concat(),
         );
+
         assert_eq!(offsets(&bytes, 10).expect("readable"), [13, 20]);
         let end = open(&bytes.slice(..some.len()), Offset(14)).expect("readable");
         assert_eq!(

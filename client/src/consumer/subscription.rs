@@ -61,6 +61,7 @@ impl Subscription {
                 Ok((stub, _seat)) => self.read(stub, &mut backoff).await,
                 Err(end) => end,
             };
+
             match end {
                 StreamEnd::Moved => continue,
                 StreamEnd::Dropped => return,
@@ -79,6 +80,7 @@ impl Subscription {
                 }
                 StreamEnd::Pause(reason) => self.log_interruption(&reason),
             }
+
             tokio::time::sleep(backoff.next_delay()).await;
         }
     }
@@ -104,6 +106,7 @@ impl Subscription {
             view = refreshed
                 .map_err(|tried| StreamEnd::Pause(format!("no broker answered. Tried {tried}")))?;
         }
+
         match view.leader(&self.topic, self.partition.0) {
             Some((_, address)) => self
                 .cluster
@@ -118,6 +121,7 @@ impl Subscription {
                         refusal,
                     }));
                 }
+
                 let partition = view
                     .topics
                     .get(&*self.topic)
@@ -125,6 +129,7 @@ impl Subscription {
                 if partition.is_none_or(|count| count <= self.partition.0 as usize) {
                     return Err(self.handle_unknown_partition());
                 }
+
                 Err(StreamEnd::Refresh(NO_LEADER.into()))
             }
         }
@@ -140,6 +145,7 @@ impl Subscription {
                 "the partition was not found: it may be new, or deleted".into(),
             );
         }
+
         let topic = self.topic.to_string();
         StreamEnd::Failed(ConsumeError::UnknownPartition {
             topic,
@@ -154,6 +160,7 @@ impl Subscription {
         if self.next != StartAt::End {
             return Ok(());
         }
+
         let request = api::ListOffsetRequest {
             topic: self.topic.to_string(),
             partition: self.partition.0,
@@ -166,9 +173,11 @@ impl Subscription {
             .await
             .map_err(|status| self.handle_call_failure(&status))?;
         let reply = reply.into_inner();
+
         if let Some(error) = reply.error {
             return Err(self.handle_error(error));
         }
+
         self.next = StartAt::Offset(Offset(reply.offset));
         Ok(())
     }
@@ -195,6 +204,7 @@ impl Subscription {
         if let Err(end) = self.resolve_end_offset(&mut stub).await {
             return end;
         }
+
         let request = api::FetchRequest {
             topic: self.topic.to_string(),
             partition: self.partition.0,
@@ -205,10 +215,12 @@ impl Subscription {
             consistency: 0,
             isolation: self.config.isolation.convert().into(),
         };
+
         let mut replies = match stub.subscribe(request).await {
             Ok(response) => response.into_inner(),
             Err(status) => return self.handle_call_failure(&status),
         };
+
         loop {
             match replies.message().await {
                 Ok(Some(reply)) => {
@@ -235,12 +247,15 @@ impl Subscription {
                 partition: self.partition,
             }));
         }
+
         if let Some(error) = reply.error {
             return Err(self.handle_error(error));
         }
+
         self.raft_group = self
             .raft_group
             .or((reply.raft_group != 0).then_some(reply.raft_group));
+
         let next = match self.next {
             StartAt::Offset(next) => next,
             StartAt::Start | StartAt::End | StartAt::Timestamp(_) => Offset(reply.from_offset),
@@ -253,6 +268,7 @@ impl Subscription {
                 reason,
             })
         })?;
+
         let unpacked: usize = batches
             .iter()
             .map(raftline_proto::batch::BatchView::decompressed_bytes)
@@ -267,11 +283,13 @@ impl Subscription {
             .acquire_many_owned(permits)
             .await
             .map_err(|_| StreamEnd::Dropped)?;
+
         self.next = StartAt::Offset(
             batches
                 .last()
                 .map_or(next, |last| last.header().next_offset()),
         );
+
         let chunk = Chunk {
             topic: self.topic.clone(),
             partition: self.partition,
@@ -282,6 +300,7 @@ impl Subscription {
             batches: batches.into(),
             _permit: permit,
         };
+
         self.messages
             .send(Message::Chunk(chunk))
             .await
@@ -293,6 +312,7 @@ impl Subscription {
             self.cluster
                 .note_leader(&self.topic, self.partition.0, NodeId(leader));
         }
+
         let hint = error.leader_node;
         let range = error.start_offset.zip(error.high_watermark);
         let refusal = refusal(error);

@@ -69,6 +69,7 @@ impl ShareGroupDescription {
             client_host: member.client_host,
             topics: member.topics,
         });
+
         let partitions = reply
             .partitions
             .into_iter()
@@ -81,6 +82,7 @@ impl ShareGroupDescription {
                 pending_dead_letters: found.pending_dead_letters,
                 oldest_age: found.oldest_age_ms.map(Duration::from_millis),
             });
+
         Self {
             members: members.collect(),
             partitions: partitions.collect(),

@@ -159,6 +159,7 @@ impl Membership {
                 self.state,
                 MemberState::Joining | MemberState::Joined { .. }
             );
+
             tokio::select! {
                 command = self.commands.recv() => match command {
                     Some(MemberCommand::ReportOwned { round, partitions }) => {
@@ -197,6 +198,7 @@ impl Membership {
         let state = self.state;
         let group = self.group.clone();
         let member_id = self.member_id.clone();
+
         async move {
             let MemberState::Joined {
                 epoch: member_epoch,
@@ -204,6 +206,7 @@ impl Membership {
             else {
                 return std::future::pending().await;
             };
+
             tokio::time::sleep(HOLD_PAUSE).await;
             admin
                 .hold_heartbeat(&api::HoldHeartbeatRequest {
@@ -252,6 +255,7 @@ impl Membership {
                             .flat_map(|assigned| assigned.iter().cloned()),
                     );
                 }
+
                 let changed = self.owned != owned;
                 self.owned = owned;
                 changed
@@ -266,6 +270,7 @@ impl Membership {
             MemberState::Joining | MemberState::Lost { .. } | MemberState::Refused => JOIN_EPOCH,
         };
         let sent = clock::monotonic();
+
         match self
             .admin
             .heartbeat(self.heartbeat_timeout(), &self.request(epoch))
@@ -293,6 +298,7 @@ impl Membership {
                     "the group heartbeat failed. The consumer retries by itself, but loses its partitions \
                      if its session times out."
                 );
+
                 let silent = clock::monotonic().duration_since(self.last_heartbeat);
                 let over = self
                     .session_timeout
@@ -301,9 +307,11 @@ impl Membership {
                     // The session has expired, so the partitions are reassigned.
                     self.mark_lost();
                 }
+
                 // A rejection returns immediately and needs a delay. Other failures have already waited.
                 let is_refused = matches!(error, AdminError::Refused(_));
                 self.report_join_timeout(error);
+
                 if is_refused {
                     self.interval
                 } else {
@@ -331,15 +339,18 @@ impl Membership {
         else {
             return;
         };
+
         if self.state != MemberState::Joining {
             return;
         }
+
         let last_failure = match error {
             AdminError::TimedOut { last_failure, .. } => last_failure,
             other => other.to_string(),
         };
         self.joining_since = clock::monotonic();
         self.round += 1;
+
         self.updates.send_replace(MembershipUpdate::NotJoined {
             round: self.round,
             waited,
@@ -367,6 +378,7 @@ impl Membership {
         self.state = MemberState::Joined {
             epoch: reply.member_epoch,
         };
+
         let partitions: BTreeSet<TopicPartition> =
             flatten_partitions(&reply.assignment.clone().convert()).collect();
         if self.assigned.as_deref() != Some(&partitions) {
@@ -398,6 +410,7 @@ impl Membership {
                     "this consumer was removed from its group, usually after a session or rebalance \
                      timeout. It rejoins by itself when the application calls `next`."
                 );
+
                 self.mark_lost();
             }
             _ => {
@@ -428,12 +441,14 @@ impl Membership {
         let MemberState::Joined { epoch } = self.state else {
             return Err(not_a_member());
         };
+
         let Err(error) = self
             .try_commit(epoch, offsets, raft_groups, transaction)
             .await
         else {
             return Ok(());
         };
+
         match error.code() {
             Some(ErrorCode::StaleMemberEpoch) => {
                 // The response with the new epoch was lost. Another heartbeat returns it again.
@@ -443,6 +458,7 @@ impl Membership {
                         group: self.group.clone(),
                     });
                 };
+
                 Ok(self
                     .try_commit(epoch, offsets, raft_groups, transaction)
                     .await?)
@@ -491,6 +507,7 @@ impl Membership {
                 .admin
                 .heartbeat(LEAVE_TIMEOUT, &self.request(epoch))
                 .await;
+
             if let Err(error) = left {
                 tracing::debug!(
                     group = self.group,
@@ -529,6 +546,7 @@ mod tests {
         let (sender, told) = watch::channel(MembershipUpdate::Nothing);
         let (_, commands) = mpsc::channel(1);
         let config = GroupConsumerConfig::default();
+
         (
             Membership::new(
                 admin,
@@ -568,6 +586,7 @@ mod tests {
             !member.record_owned(1, partitions(&[0, 1])),
             "the owned set is unchanged"
         );
+
         assign(&mut member, 1, &[0, 1]);
         assert_eq!(member.round, 1, "an unchanged assignment starts no round");
 
@@ -585,6 +604,7 @@ mod tests {
         let (mut member, told) = member();
         assign(&mut member, 1, &[0]);
         member.record_owned(1, partitions(&[0]));
+
         let fenced = Refusal {
             code: ErrorCode::FencedMemberEpoch,
             message: "fenced".to_owned(),
@@ -604,12 +624,14 @@ mod tests {
             (member.state, member.request(JOIN_EPOCH).owned),
             (MemberState::Joining, vec![])
         );
+
         // After rejoining, an unchanged assignment is sent to the handle again.
         assign(&mut member, 3, &[0]);
         assert!(matches!(
             *told.borrow(),
             MembershipUpdate::Assigned { round: 3, .. }
         ));
+
         let full = Refusal {
             code: ErrorCode::LimitExceeded,
             message: "full".to_owned(),

@@ -36,6 +36,7 @@ impl PendingRebalance {
         let deadline = clock::monotonic() + patience;
         let mut hook = JoinSet::new();
         let positions = watch::Sender::default();
+
         if let Some(listener) = &config.on_rebalance {
             hook.spawn(listener.0(Rebalance {
                 kind,
@@ -44,6 +45,7 @@ impl PendingRebalance {
                 positions: positions.clone(),
             }));
         }
+
         Self {
             kind,
             partitions,
@@ -61,6 +63,7 @@ impl PendingRebalance {
                 acknowledger.all_acknowledged(partition).await;
             }
         };
+
         if timeout_at(self.deadline, done).await.is_err() {
             let late = if self.hook.is_empty() {
                 "record processing"
@@ -73,6 +76,7 @@ impl PendingRebalance {
                  delivered again. Finish sooner, or raise `revoke_timeout` (capped at half of \
                  `rebalance_timeout`)."
             );
+
             self.hook.abort_all();
         }
     }

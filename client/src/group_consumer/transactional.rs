@@ -33,11 +33,13 @@ impl GroupConsumer {
         if owned.is_empty() {
             return Ok(());
         }
+
         let found = self.admin.committed_offsets(&self.group, &owned).await;
         let found = found.map_err(|error| GroupConsumeError::Offsets {
             group: self.group.clone(),
             error,
         })?;
+
         for (partition, found) in owned.into_iter().zip(found) {
             let offset = found.offset.map_or(firsts[&partition], Offset);
             self.consumer.rewind(&partition, offset);

@@ -101,6 +101,7 @@ impl Backlog {
         } else {
             Duration::ZERO
         };
+
         load.queueing = (load.queueing * (RESPONSES_AVERAGED - 1) + queued) / RESPONSES_AVERAGED;
         load.answered_at = Some(now);
         Some(request)
@@ -164,12 +165,15 @@ mod tests {
                     },
                 )
             }
+
             backlog.wait(busy, now)
         };
+
         assert_eq!(send(&mut backlog, 0..128), Duration::ZERO);
         assert_eq!(send(&mut backlog, 128..228), Duration::from_millis(20));
         assert_eq!(send(&mut backlog, 228..9000), WAIT_MAX);
         assert_eq!(backlog.wait(other, now), Duration::ZERO);
+
         backlog.retain(|request| request.lane < 131);
         backlog.insert(
             9000,
@@ -180,9 +184,11 @@ mod tests {
                 sent_at: now,
             },
         );
+
         for lane in [3, 500] {
             backlog.remove_lane(lane);
         }
+
         assert_eq!(
             (
                 backlog.remove(7).map(|request| request.lane),
@@ -210,6 +216,7 @@ mod tests {
                         sent_at,
                     },
                 );
+
                 if let Some(earlier) = id.checked_sub(in_flight) {
                     backlog.answered(
                         earlier,
@@ -217,18 +224,22 @@ mod tests {
                     );
                 }
             }
+
             backlog
         };
+
         let now = sent_at + millis(90);
         assert_eq!(
             (run(100, 80).wait(node, now), run(20, 90).wait(node, now)),
             (Duration::ZERO, Duration::ZERO)
         );
+
         let mut busy = run(100, 90);
         assert!(
             (millis(19)..=millis(20)).contains(&busy.wait(node, now)),
             "{busy:?}"
         );
+
         busy.retain(|_| false);
         assert_eq!(busy.wait(node, now + RECHECK_INTERVAL), Duration::ZERO);
     }

@@ -26,6 +26,7 @@ impl ProducerIdentity {
         if let Some(error) = &reply.error {
             return Err(error.message.clone());
         }
+
         let epoch = u16::try_from(reply.producer_epoch).map_err(|_| {
             format!(
                 "the broker returned an invalid producer epoch ({}, above 65535). This is a bug in the \
@@ -33,6 +34,7 @@ impl ProducerIdentity {
                 reply.producer_epoch
             )
         })?;
+
         Ok(Self {
             id: ProducerId(reply.producer_id),
             epoch,
@@ -160,6 +162,7 @@ impl SealedBatch {
             epoch: identity.epoch,
             base_sequence,
         });
+
         if identity.is_transactional {
             builder.set_transactional();
         }
@@ -204,6 +207,7 @@ mod tests {
             let index = open.push(&record, Timestamp(1_000 + number)).expect("fits");
             assert_eq!(i64::from(index), number);
         }
+
         let mut sealed = open.close();
         let identity = |id| ProducerIdentity {
             id: ProducerId(id),
@@ -211,11 +215,14 @@ mod tests {
             is_transactional: false,
         };
         sealed.stamp(identity(1), 10);
+
         let first = BatchView::open(&sealed.bytes()).expect("valid");
         sealed.unstamp();
         sealed.stamp(identity(2), 0);
+
         let second = BatchView::open(&sealed.bytes()).expect("valid");
         assert_eq!(second.header().producer.expect("stamped").id, ProducerId(2));
+
         let records = |view: &BatchView| -> Vec<_> {
             let records = view.records().map(|record| record.expect("readable"));
             records

@@ -113,6 +113,7 @@ impl Producer {
             .batch_for(partition, records.into_iter().collect())
             .await?;
         let mut identity = shared.idle_identities.lock().remove(partition);
+
         if identity.is_none() && shared.config.idempotence == Idempotence::On {
             let granted = ProducerIdentity::of(&admin.init_producer().await?);
             let invalid = |reason| AppendError::InvalidBatch {
@@ -121,9 +122,11 @@ impl Producer {
             };
             identity = Some((granted.map_err(invalid)?, 0));
         }
+
         if let Some((identity, sequence)) = identity {
             batch.stamp(identity, sequence);
         }
+
         let produce = api::ProduceRequest {
             topic: partition.topic.to_string(),
             partition: partition.partition.0,
@@ -134,6 +137,7 @@ impl Producer {
             produce: Some(produce),
             expected_offset: expected.get(),
         };
+
         let attempts = Mutex::default();
         let answer = admin
             .produce_at(
@@ -143,6 +147,7 @@ impl Producer {
                 &attempts,
             )
             .await;
+
         let AppendAttempts {
             undecided,
             next_offset,
@@ -157,6 +162,7 @@ impl Producer {
                 .lock()
                 .extend(next.map(|next| (partition.clone(), next)));
         };
+
         match (answer, next_offset) {
             (Ok(reply), _) => {
                 keep_identity(batch.record_count());
@@ -202,15 +208,18 @@ impl Producer {
             partition: partition.clone(),
             reason,
         };
+
         if shared.closed.load(Ordering::Acquire) {
             return Err(SendError::Closed.into());
         } else if records.is_empty() {
             return Err(invalid("an append needs at least one record".into()));
         }
+
         let bytes_max = self.find_topic(&partition.topic).await?.message_bytes_max;
         let mut batch =
             OpenBatch::new(shared.config.compression).at_level(shared.config.compression_level);
         let now = clock::wall();
+
         for record in &records {
             if record.topic != partition.topic
                 || record.partition.is_some_and(|it| it != partition.partition)
@@ -219,6 +228,7 @@ impl Producer {
                     "one of the records is addressed to a different topic or partition".into(),
                 ));
             }
+
             let record_bytes = check_size(record, bytes_max)?;
             if !batch.fits(record_bytes, bytes_max)
                 || batch
@@ -231,6 +241,7 @@ impl Producer {
                 )));
             }
         }
+
         Ok(batch.close())
     }
 }

@@ -190,6 +190,7 @@ impl Lane {
         {
             return false;
         }
+
         let window_open = if self.recovering {
             under_way == 0
         } else {
@@ -204,18 +205,21 @@ impl Lane {
         if !self.may_send(now) {
             return None;
         }
+
         self.recovering = false;
         self.resume_at = None;
         let batch = self
             .unsettled
             .iter_mut()
             .find(|batch| batch.state == SendState::Waiting)?;
+
         if let Some(identity) = self.identity.filter(|_| !batch.sealed.is_stamped()) {
             batch.sealed.stamp(identity, self.next_sequence);
             self.next_sequence = sequence_after(self.next_sequence, batch.sealed.record_count());
         }
         batch.state = SendState::InFlight { stream, since: now };
         batch.settler.note_sent();
+
         Some(Outgoing {
             number: batch.number,
             bytes: batch.sealed.bytes(),
@@ -244,12 +248,14 @@ impl Lane {
         else {
             return RetryAction::Continue;
         };
+
         self.unsettled[position].last_failure = refusal.to_string();
         self.recovering = true;
         let is_transactional = self.unsettled[position]
             .sealed
             .identity()
             .is_some_and(|it| it.is_transactional);
+
         match refusal.code {
             ErrorCode::NotLeader
             | ErrorCode::NotCoordinator
@@ -297,8 +303,10 @@ impl Lane {
                     continue;
                 }
             }
+
             position += 1;
         }
+
         advice
     }
 
@@ -330,10 +338,12 @@ impl Lane {
             } else {
                 Outcome::Unknown
             };
+
             let last_failure = match batch.state {
                 SendState::Waiting => batch.last_failure.clone(),
                 SendState::InFlight { .. } => "the broker did not answer".into(),
             };
+
             self.give_up(position, |config| DeliveryError::TimedOut {
                 topic: config.topic.to_string(),
                 partition: config.partition,

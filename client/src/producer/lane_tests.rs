@@ -30,6 +30,7 @@ impl Fixture {
             idempotent,
             delivery_timeout: Duration::from_secs(10),
         };
+
         Self {
             lane: Lane::new(config),
             now: clock::monotonic(),
@@ -71,6 +72,7 @@ impl Fixture {
                 is_transactional: false,
             });
         }
+
         let mut sent = Vec::new();
         while let Some(outgoing) = self.lane.send_next(STREAM, self.now) {
             let view = BatchView::open(&outgoing.bytes).expect("valid");
@@ -82,11 +84,13 @@ impl Fixture {
                 .value
                 .expect("a letter");
             let letter = String::from_utf8_lossy(letter).into_owned();
+
             sent.push(match view.header().producer {
                 Some(producer) => format!("{letter}{}.{}", producer.id, producer.base_sequence),
                 None => letter,
             });
         }
+
         sent.join(" ")
     }
 
@@ -143,6 +147,7 @@ fn error_waits_for_all_responses_then_resends_in_order() {
     bench.accept("bcde");
     assert_eq!(bench.send_all(), "b1.1 c1.2 d1.3 e1.4");
     assert_eq!(bench.refuse(2, ErrorCode::Busy), RetryAction::Pause);
+
     bench.acknowledge(1);
     assert_eq!(bench.send_all(), "", "d and e are still in flight");
     assert_eq!(
@@ -186,6 +191,7 @@ fn nothing_is_sent_during_a_backoff() {
         bench.lane.wake_at(),
         Some(bench.now + Duration::from_millis(100))
     );
+
     bench.now += Duration::from_millis(100);
     assert_eq!(bench.send_all(), "b1.1");
 }
@@ -213,12 +219,14 @@ fn permanent_failure_restamps_later_batches() {
     let mut bench = Fixture::established();
     bench.accept("bcd");
     assert_eq!(bench.send_all(), "b1.1 c1.2 d1.3");
+
     bench.refuse(1, ErrorCode::BatchTooLarge);
     assert_eq!(
         bench.send_all(),
         "",
         "c and d are still in flight under the old producer id"
     );
+
     bench.refuse(2, ErrorCode::OutOfOrderSequence);
     bench.refuse(3, ErrorCode::OutOfOrderSequence);
     assert_eq!(
@@ -226,6 +234,7 @@ fn permanent_failure_restamps_later_batches() {
         "c2.0",
         "under a new producer id, and alone until acknowledged"
     );
+
     bench.acknowledge(2);
     assert_eq!(bench.send_all(), "d2.1");
     bench.acknowledge(3);
@@ -244,6 +253,7 @@ fn possibly_stored_batch_is_never_restamped() {
         "c1.2",
         "its first attempt may have been stored"
     );
+
     bench.accept("d");
     bench.refuse(2, ErrorCode::OutOfOrderSequence);
     assert_eq!(bench.outcomes(), "+??.");
@@ -263,9 +273,11 @@ fn timeout_reports_whether_the_batch_may_be_stored() {
     bench.accept("c");
     bench.lane.expire(bench.now + Duration::from_secs(4));
     assert_eq!(bench.outcomes(), "+..");
+
     bench.now += Duration::from_secs(5);
     bench.lane.expire(bench.now);
     assert_eq!(bench.outcomes(), "+?.", "b was in flight");
+
     bench.lane.pause_until(bench.now + Duration::from_secs(60));
     bench.lane.expire(bench.now + Duration::from_secs(5));
     assert_eq!(bench.outcomes(), "+?!", "c was never sent");

@@ -24,6 +24,7 @@ pub(super) async fn fetch_producer_id(
                     .connections
                     .stub(Purpose::Requests, &address)
                     .map_err(|error| error.to_string())?;
+
                 // A frozen broker must not block the next round, in which the others may succeed.
                 tokio::select! {
                     answer = stub.init_producer(api::InitProducerRequest::default()) => match answer {
@@ -37,11 +38,13 @@ pub(super) async fn fetch_producer_id(
                 }
             }
         });
+
         if let Ok((answer, _)) = identity.await {
             // The sender task may have ended already.
             let _ = answers.send(answer);
             return;
         }
+
         tokio::time::sleep(backoff.next_delay()).await;
     }
 }

@@ -91,11 +91,13 @@ impl Queue {
             open.durability == terms.durability
                 && open.batch.fits(terms.record_bytes, terms.batch_bytes)
         };
+
         let mut index = None;
         if let Some(open) = state.open.as_mut().filter(|open| fits(open)) {
             // This fails only if the timestamps are too far apart for one batch.
             index = open.batch.push(record, terms.timestamp);
         }
+
         let index = index.unwrap_or_else(|| {
             let full = state.open.take();
             state.closed.extend(full);
@@ -111,6 +113,7 @@ impl Queue {
                 interceptors: terms.config.interceptors.clone(),
             };
             let settler = Settler::new(self.partition, terms.budget.clone()).observed_by(observers);
+
             state.open = Some(QueuedBatch {
                 batch,
                 settler,
@@ -119,6 +122,7 @@ impl Queue {
             });
             index
         });
+
         let open = state.open.as_mut().expect("opened above if there was none");
         let ticket = open.settler.ticket(index, terms.charged_bytes);
         let wake = if std::mem::replace(&mut state.noticed, true) {
@@ -144,6 +148,7 @@ impl Queue {
         {
             taken.extend(state.open.take());
         }
+
         let left = state.open.as_ref().map(|open| open.since);
         state.noticed = left.is_some();
         (taken, left)

@@ -139,6 +139,7 @@ impl Sender {
         if self.shared.config.idempotence == Idempotence::On {
             self.ask_identity();
         }
+
         while !(self.closing && self.idle()) {
             let timer = self.timers.first().map(|(at, _)| *at);
             tokio::select! {
@@ -153,6 +154,7 @@ impl Sender {
                 () = sleep_until(timer) => self.fire_timers(),
                 _ = view_age.tick() => self.refresh(),
             }
+
             self.advance_dirty();
         }
     }
@@ -209,6 +211,7 @@ impl Sender {
                 idempotent: self.shared.config.idempotence == Idempotence::On,
                 delivery_timeout: self.shared.config.delivery_timeout,
             };
+
             self.lanes.push(LaneEntry {
                 lane: Lane::new(config),
                 queue: queue.clone(),
@@ -249,6 +252,7 @@ impl Sender {
         else {
             return;
         };
+
         self.stalls.answered(node, now);
         self.mark(index);
         let entry = &mut self.lanes[index];
@@ -260,6 +264,7 @@ impl Sender {
                 entry.backoff.reset();
                 entry.stale_view = None;
                 entry.queue.note_usable(true);
+
                 entry.lane.acknowledged(
                     number,
                     BatchDelivery {
@@ -293,6 +298,7 @@ impl Sender {
                                 .into(),
                     },
                 );
+
                 self.apply_retry(index, advice);
             }
         }
@@ -308,6 +314,7 @@ impl Sender {
                 entry.queue.note_usable(false);
             }
         }
+
         entry
             .lane
             .pause_until(clock::monotonic() + entry.backoff.next_delay());
@@ -320,10 +327,12 @@ impl Sender {
         if self.streams.get(&node).is_none_or(|stream| stream.id != id) {
             return;
         }
+
         let was_up = self.streams.remove(&node).is_some_and(|stream| stream.up);
         tracing::debug!(%node, reason, was_up, "produce stream ended");
         let reason = format!("broker {node}: {reason}");
         let view = self.cluster.view();
+
         for index in 0..self.lanes.len() {
             let entry = &mut self.lanes[index];
             let mut advice = entry.lane.stream_lost(id, &reason);
@@ -331,15 +340,18 @@ impl Sender {
             let routed_there = view
                 .leader(&queue.topic, queue.partition.0)
                 .is_some_and(|(leader, _)| leader == node);
+
             if routed_there && !entry.lane.is_empty() {
                 entry.lane.note_failure(&reason);
                 advice = RetryAction::Refresh;
             }
             self.apply_retry(index, advice);
+
             if advice != RetryAction::Continue {
                 self.mark(index);
             }
         }
+
         let lanes = &self.lanes;
         self.in_flight
             .retain(|request| request.node != node && lanes[request.lane].lane.stream().is_some());
@@ -361,6 +373,7 @@ impl Sender {
                 }
             }
         }
+
         self.adopt_queues();
         self.mark_waiting();
     }
@@ -417,11 +430,13 @@ impl Sender {
         {
             lane.restart_timeouts(*at);
         }
+
         lane.expire(now);
         self.check_stall(index, now);
         if self.lanes[index].lane.wants_identity() {
             self.give_identity(index);
         }
+
         while self.lanes[index].lane.may_send(now) {
             let Some(node) = self.route(index) else { break };
             let id = self.streams[&node].id;
@@ -430,6 +445,7 @@ impl Sender {
             };
             self.send(index, node, outgoing, now);
         }
+
         if self.lanes[index].stall_check_at.is_none() {
             // Schedule a check now. If the new request or connection gets no response, nothing else wakes this lane.
             self.check_stall(index, now);
@@ -447,6 +463,7 @@ impl Sender {
             let age = now.saturating_duration_since(since);
             linger.is_some_and(|linger| age >= linger) || age >= config.delivery_timeout
         });
+
         for gathered in taken {
             let deadline = gathered.since + config.delivery_timeout;
             entry.lane.accept(
@@ -456,6 +473,7 @@ impl Sender {
                 deadline,
             );
         }
+
         if entry.lane.is_empty() {
             entry.queue.note_usable(true);
         }
@@ -473,6 +491,7 @@ impl Sender {
         } else {
             lane.is_empty()
         };
+
         has_room.then(|| {
             config
                 .linger
@@ -510,6 +529,7 @@ impl Sender {
                 .find(|(_, stream)| stream.id == id)
                 .map(|(node, _)| *node);
         }
+
         let view = self.cluster.view();
         let stale = entry
             .stale_view
@@ -527,9 +547,11 @@ impl Sender {
                 entry.lane.note_failure(NO_LEADER);
                 return None;
             }
+
             self.refresh();
             return None;
         };
+
         match self.streams.get(&node) {
             Some(stream) => stream.up.then_some(node),
             None => {
@@ -552,6 +574,7 @@ impl Sender {
                 requests,
             },
         );
+
         match self.cluster.connections.stub(Purpose::Requests, address) {
             Ok(stub) => {
                 tokio::spawn(stream::run(stub, node, id, receiver, self.answers.clone()));
@@ -571,6 +594,7 @@ impl Sender {
         self.lanes[index].sent_to = Some(node);
         let queue = &self.lanes[index].queue;
         self.next_id += 1;
+
         let correlation_id = self.next_id;
         self.in_flight.insert(
             correlation_id,
@@ -581,6 +605,7 @@ impl Sender {
                 sent_at,
             },
         );
+
         let timeout = time_left(outgoing.deadline).unwrap_or(Duration::from_millis(1));
         let request = api::ProduceRequest {
             correlation_id,
@@ -593,6 +618,7 @@ impl Sender {
                 .clamp(1, BROKER_TIMEOUT_MS_MAX),
             transactional_id: self.shared.transactional_id.clone().unwrap_or_default(),
         };
+
         // If the stream has just ended, its `StreamDown` event will trigger the retry.
         let _ = self.streams[&node].requests.send(request);
     }
@@ -611,9 +637,11 @@ impl Sender {
             .into_iter()
             .flatten()
             .min();
+
         if at == entry.timer {
             return;
         }
+
         if let Some(old) = entry.timer {
             self.timers.remove(&(old, index));
         }
@@ -625,6 +653,7 @@ impl Sender {
         if std::mem::replace(&mut self.refreshing, true) {
             return;
         }
+
         let cluster = self.cluster.clone();
         let answers = self.answers.clone();
         let missing = self.shared.config.missing_topic;

@@ -129,6 +129,7 @@ impl Settler {
             partition,
             state: Mutex::new(TicketState::Pending(Vec::new())),
         };
+
         Self {
             settlement: Arc::new(settlement),
             budget,
@@ -191,11 +192,13 @@ impl Settler {
                 );
             }
         }
+
         self.settled = true;
         let before = std::mem::replace(
             &mut *self.settlement.state.lock(),
             TicketState::Settled(result),
         );
+
         self.budget.add_permits(self.charged_bytes);
         let TicketState::Pending(wakers) = before else {
             unreachable!("a batch is settled once: settle takes self")
@@ -225,12 +228,14 @@ mod tests {
         let first = settler.ticket(0, 10);
         let second = settler.ticket(1, 20);
         assert!(first.outcome_now().is_none());
+
         let delivery = BatchDelivery {
             base_offset: Offset(100),
             term: Term(2),
             durable_on: Arc::from([NodeId(1)]),
             duplicate: false,
         };
+
         let waiting = tokio::spawn(second);
         tokio::task::yield_now().await;
         settler.settle(Ok(delivery));

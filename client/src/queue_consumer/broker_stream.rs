@@ -46,6 +46,7 @@ pub(super) async fn run(
         if stream.fetches > 1 {
             backoff.reset();
         }
+
         let cause = ended
             .as_ref()
             .err()
@@ -54,20 +55,24 @@ pub(super) async fn run(
         if partitions.has_changed().is_err() {
             return failure.map_or(Ok(()), Err);
         }
+
         tracing::debug!(
             address,
             cause,
             "a queue consumer lost a broker connection; it reconnects by itself"
         );
+
         if let Some(refusal) = ended.err().as_ref().and_then(final_refusal) {
             shared.report(QueueError::Refused {
                 group: shared.group.clone(),
                 refusal,
             });
         }
+
         shared.leaders_changed.notify_one();
         sleep(backoff.next_delay()).await;
     }
+
     Ok(())
 }
 
@@ -124,6 +129,7 @@ impl<'a> BrokerStream<'a> {
         let reserved = cluster.connections.reserve_queue_stream(address);
         let (session, _slot) = reserved.map_err(|error| Status::unavailable(error.to_string()))?;
         self.send(Request::Group(self.shared.group.clone()));
+
         let mut stub = queue_stub(session);
         let opening = stub.consume_queue(UnboundedReceiverStream::new(requests));
         let mut replies = tokio::select! {
@@ -133,6 +139,7 @@ impl<'a> BrokerStream<'a> {
             () = async { while partitions.changed().await.is_ok() {} } => return Ok(()),
         };
         self.serve(&mut replies, partitions).await?;
+
         // Closing this side releases the remaining records. The broker ends the stream once it has done so.
         self.requests = mpsc::unbounded_channel().0;
         replies.message().await.map(drop)
@@ -149,6 +156,7 @@ impl<'a> BrokerStream<'a> {
                 self.queued.push(command);
             }
             self.acknowledge();
+
             if !self.is_closing {
                 self.fetch(&partitions.borrow());
             } else if self.fetching.is_none()
@@ -157,6 +165,7 @@ impl<'a> BrokerStream<'a> {
             {
                 return Ok(());
             }
+
             let stale_at = self.stale_at();
             tokio::select! {
                 biased;
@@ -196,10 +205,12 @@ impl<'a> BrokerStream<'a> {
         if self.fetching.is_some() || free == 0 || partitions.is_empty() {
             return;
         }
+
         let inbox = self.shared.inbox.lock();
         if !inbox.is_wanted || (free < self.held.len() && !inbox.deliveries.is_empty()) {
             return;
         }
+
         drop(inbox);
         self.send(Request::Fetch(pb::Fetch {
             partitions: partitions.keys().map(encode).collect(),
@@ -217,11 +228,13 @@ impl<'a> BrokerStream<'a> {
             clock::monotonic(),
             Duration::from_millis(fetched.lock_duration_ms.into()),
         );
+
         for mut result in fetched.partitions {
             let named = decode(result.partition.take());
             let Some((partition, topic)) = asked.get_key_value(&named) else {
                 continue;
             };
+
             if let Some(refusal) = result.error.take().map(refusal) {
                 if matches!(
                     refusal.code,
@@ -234,8 +247,10 @@ impl<'a> BrokerStream<'a> {
                 } else {
                     self.on_leader_lost(partition);
                 }
+
                 continue;
             }
+
             let (mut records, corruption) =
                 decode_records(&result, topic, PartitionIndex(partition.1));
             let mut missing = None;
@@ -246,6 +261,7 @@ impl<'a> BrokerStream<'a> {
                         offset,
                         fetch: self.fetches,
                     };
+
                     self.held.insert((partition.clone(), offset), self.fetches);
                     if let Some(record) = records.remove(&offset) {
                         let record = (record, range.delivery_count);
@@ -263,12 +279,14 @@ impl<'a> BrokerStream<'a> {
                     }
                 }
             }
+
             if let Some(offset) = missing {
                 let reason = corruption.unwrap_or_else(|| {
                     "the broker assigned the record to this consumer, but did not send its contents".into()
                 });
                 let topic = topic.to_string();
                 let partition = PartitionIndex(partition.1);
+
                 self.shared.report(QueueError::Corrupt {
                     topic,
                     partition,
@@ -277,6 +295,7 @@ impl<'a> BrokerStream<'a> {
                 });
             }
         }
+
         self.deliver(deliveries);
     }
 
@@ -284,6 +303,7 @@ impl<'a> BrokerStream<'a> {
         if self.is_closing || deliveries.is_empty() {
             return deliveries.into_iter().for_each(QueueDelivery::give_back);
         }
+
         let mut inbox = self.shared.inbox.lock();
         let latest = clock::wall().0 + QUEUE_EARLY_MARGIN_MS;
         if !inbox.has_warned_of_due_time
@@ -299,6 +319,7 @@ impl<'a> BrokerStream<'a> {
                  raftline.due.header={DUE_HEADER}`."
             );
         }
+
         inbox.deliveries.extend(deliveries);
         inbox.wake();
     }
@@ -313,6 +334,7 @@ impl<'a> BrokerStream<'a> {
                 .split_off(self.queued.len().min(ACKNOWLEDGED_OFFSETS_MAX));
             let mut runs = BTreeMap::<_, Vec<u64>>::new();
             let mut sent = Vec::new();
+
             for command in std::mem::replace(&mut self.queued, rest) {
                 let key = (command.lock.partition.clone(), command.lock.offset);
                 if self.held.get(&key) != Some(&command.lock.fetch) {
@@ -320,16 +342,19 @@ impl<'a> BrokerStream<'a> {
                     self.confirm(command, Err(AcknowledgeError::LockLost { reason }));
                     continue;
                 }
+
                 let is_final = command.kind != AcknowledgementType::Renew;
                 if is_final {
                     self.held.remove(&key);
                 }
+
                 // Renewals sort first, because another command for the same record may follow.
                 runs.entry((is_final, key.0, command.kind, command.delay))
                     .or_default()
                     .push(key.1);
                 sent.push(command);
             }
+
             let acknowledgements =
                 runs.into_iter()
                     .map(
@@ -346,6 +371,7 @@ impl<'a> BrokerStream<'a> {
                             }),
                         },
                     );
+
             self.acknowledgements += 1;
             let correlation_id = self.acknowledgements;
             let acknowledgements = acknowledgements.collect();
@@ -368,6 +394,7 @@ impl<'a> BrokerStream<'a> {
             ) {
                 self.on_leader_lost(&partition);
             }
+
             let error = AcknowledgeError::of(refusal);
             errors.extend(
                 failure
@@ -376,6 +403,7 @@ impl<'a> BrokerStream<'a> {
                     .map(|offset| ((partition.clone(), offset), error.clone())),
             );
         }
+
         for command in self
             .unconfirmed
             .remove(&acknowledged.correlation_id)
@@ -403,6 +431,7 @@ impl<'a> BrokerStream<'a> {
             let reason = format!("no answer arrived: {cause}");
             self.confirm(command, Err(AcknowledgeError::OutcomeUnknown { reason }));
         }
+
         while let Some(command) = self
             .queued
             .pop()
@@ -410,6 +439,7 @@ impl<'a> BrokerStream<'a> {
         {
             self.confirm(command, Err(AcknowledgeError::lock_lost(STREAM_ENDED)));
         }
+
         self.failure
     }
 
@@ -456,6 +486,7 @@ fn decode_records(
     let last = Offset(fetched.locked.last().map_or(0, |range| range.last_offset));
     let mut records = HashMap::new();
     let mut corruption = None;
+
     for batch in &fetched.batches {
         let view = BatchView::open(batch).map_err(|error| format!("{error:#}"));
         match view.and_then(|view| chunk::records(&view, first, topic, partition)) {
@@ -470,6 +501,7 @@ fn decode_records(
             Err(reason) => corruption = corruption.or(Some(reason)),
         }
     }
+
     (records, corruption)
 }
 

@@ -43,6 +43,7 @@ impl ShareMember {
             member_epoch: JOIN,
             topics,
         };
+
         let assignment = watch::Sender::default();
         let mut membership = Self {
             shared,
@@ -65,6 +66,7 @@ impl ShareMember {
             () = self.stay() => {}
             () = streams.follow_leaders(&shared, assignment) => {}
         }
+
         let result = timeout(shared.cluster.config.request_timeout, streams.close()).await;
         self.heartbeat.member_epoch = LEAVE;
         if let Err(error) = self
@@ -74,6 +76,7 @@ impl ShareMember {
         {
             tracing::debug!(%error, "failed to leave the share group; this member stays listed until its session times out");
         }
+
         result.unwrap_or_else(|_| Err(AcknowledgeError::stopped()))
     }
 
@@ -111,6 +114,7 @@ impl ShareMember {
             .await?;
         self.heartbeat.member_epoch = reply.member_epoch;
         self.interval = Duration::from_millis(reply.heartbeat_interval_ms.into());
+
         if let Some(assignment) = reply
             .assignment
             .filter(|new| new.topics != *self.assignment.borrow())
@@ -120,6 +124,7 @@ impl ShareMember {
             }
             self.assignment.send_replace(assignment.topics);
         }
+
         Ok(())
     }
 }
@@ -140,6 +145,7 @@ impl Streams {
                 .await;
             let view = refreshed.unwrap_or_else(|_| cluster.view());
             let is_complete = self.route(shared, &view, &assignment.borrow_and_update());
+
             sleep(backoff.next_delay()).await;
             if is_complete {
                 tokio::select! {
@@ -167,6 +173,7 @@ impl Streams {
                 .topics
                 .get(&topic.name)
                 .is_some_and(|known| known.id == topic.id);
+
             for index in 0..topic.partitions {
                 match view.leader(&name, index).filter(|_| is_known) {
                     Some((_, address)) => {
@@ -178,12 +185,14 @@ impl Streams {
                 }
             }
         }
+
         for (address, partitions) in &self.partitions {
             let now = led.remove(address.as_str()).unwrap_or_default();
             if now != *partitions.borrow() {
                 partitions.send_replace(now);
             }
         }
+
         for (address, partitions) in led {
             let (sender, receiver) = watch::channel(partitions);
             self.partitions.insert(address.to_owned(), sender);
@@ -193,6 +202,7 @@ impl Streams {
                 receiver,
             ));
         }
+
         is_complete
     }
 

@@ -29,6 +29,7 @@ impl Sequence {
             if let Some(id) = self.reserved.as_mut().and_then(Iterator::next) {
                 return Ok(id);
             }
+
             let size = i64::from(self.block_size);
             let last = self.table.increment(&self.key, size).await?;
             if last < size {
@@ -38,6 +39,7 @@ impl Sequence {
                      or set this one to the highest id in use",
                 ));
             }
+
             self.reserved = Some((last - size + 1).unsigned_abs()..=last.unsigned_abs());
         }
     }
@@ -55,6 +57,7 @@ impl Table {
         let action = "increment a counter";
         let waited = self.cluster.config.request_timeout;
         let deadline = clock::monotonic() + waited;
+
         let mut backoff = Backoff::new(&self.cluster.config);
         loop {
             let (number, revision, lease) = match self.get(key).await? {
@@ -69,6 +72,7 @@ impl Table {
                 }
                 None => (0, Revision(0), None),
             };
+
             let overflow = || self.invalid_counter(key, "the sum does not fit in a 64-bit integer");
             let sum = number.checked_add(delta).ok_or_else(overflow)?;
             let put = match lease {
@@ -85,6 +89,7 @@ impl Table {
             {
                 return Ok(sum);
             }
+
             let Some(left) = time_left(deadline) else {
                 let last_failure = super::error::CONTENDED.to_owned();
                 return Err(TableError::TimedOut {

@@ -94,6 +94,7 @@ impl Leadership {
             .table
             .execute("proclaim a new value", Resend::IfNotExecuted, txn)
             .await?;
+
         if outcome.succeeded {
             Ok(())
         } else {
@@ -174,6 +175,7 @@ impl LeaderWatch {
                     }
                 },
             };
+
             if !self.has_reported || leader != self.leader {
                 self.has_reported = true;
                 self.leader = leader.clone();

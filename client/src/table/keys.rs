@@ -127,6 +127,7 @@ impl KeyRange {
                 range_end: Bytes::from_static(&[1]),
             };
         }
+
         Self {
             range_end: Bytes::copy_from_slice(up_to.as_ref()),
             ..Self::starting_at(from)

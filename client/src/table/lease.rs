@@ -38,6 +38,7 @@ impl Table {
             ttl: signed(seconds),
             id: 0,
         };
+
         let call = |session, request| async move {
             let sent = clock::monotonic();
             Ok(LeaseClient::new(session)
@@ -45,6 +46,7 @@ impl Table {
                 .await?
                 .map(|reply| (sent, reply)))
         };
+
         let mut grants = 0;
         loop {
             // A lease that is granted but never used expires by itself, so a second grant does no harm.
@@ -53,7 +55,9 @@ impl Table {
                 .await?;
             let id = LeaseId(reply.id);
             let ttl = Duration::from_secs(unsigned(reply.ttl));
+
             grants += 1;
+
             // A grant that waited for an election would count as lost almost at once.
             if clock::monotonic() < sent + ttl / 2 || grants == LEASE_GRANTS_MAX {
                 let expiry = Expiry(watch::Sender::new(Some(sent + ttl)));
@@ -85,6 +89,7 @@ impl Table {
                 tracing::debug!(table = self.name(), lease = %id, %error, "cannot renew a lease");
             }
         }
+
         expiry.end();
         let call =
             |session, request| async move { LeaseClient::new(session).lease_revoke(request).await };
@@ -123,8 +128,10 @@ impl Table {
                     "the broker closed the stream without confirming the lease renewal",
                 )
             })?;
+
             Ok(Response::new((sent, reply.ttl)))
         };
+
         let interval = ttl / 3;
         let message = LeaseKeepAliveRequest { id: id.0 };
         let waited = interval.min(LEASE_RENEWAL_TIMEOUT_MAX);

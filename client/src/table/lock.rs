@@ -69,6 +69,7 @@ impl Table {
         if contender.predecessor().await?.is_none() {
             return Ok(Some(contender));
         }
+
         let turn = tokio::select! {
             biased;
             () = give_up => None,
@@ -108,6 +109,7 @@ impl Table {
             .when(Compare::absent(&key))
             .then(Operation::put_with_lease(&key, value, lease.id()))
             .otherwise(Operation::get(KeyRange::key(&key)));
+
         // A second attempt finds the key that the first one wrote.
         let outcome = match self.execute(action, Resend::Always, txn).await {
             Err(TableError::LeaseEnded { table }) => {
@@ -122,10 +124,12 @@ impl Table {
         let token = outcome
             .into_entry()
             .map_or(written, |entry| entry.create_revision);
+
         tokio::spawn(
             self.clone()
                 .end_lease_on_delete(key.clone(), token, lease.expiry.clone()),
         );
+
         Ok(Lock {
             table: self.clone(),
             name: name.to_owned(),
@@ -160,6 +164,7 @@ impl Table {
                     Err(error) => return Err(error),
                 }
             }
+
             let check = Txn::new().when(Compare::create_revision(key, Relation::Equal, created));
             match self.commit(check).await {
                 Ok(outcome) if outcome.succeeded => seen = outcome.revision,
@@ -228,6 +233,7 @@ impl Lock {
             }
             Ok(())
         });
+
         tokio::select! {
             biased;
             () = self.lost() => Err(self.lost_error()),
@@ -252,9 +258,11 @@ impl Lock {
                 txn,
             )
             .await?;
+
         if !outcome.succeeded || self.lease.is_lost() {
             return Err(self.lost_error());
         }
+
         let seen = outcome.revision;
         Ok(outcome.into_entry().map(|entry| (entry, seen)))
     }

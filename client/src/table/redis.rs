@@ -103,11 +103,13 @@ impl RedisTable {
             .collect::<Vec<_>>()
             .concat()
             .into();
+
         let call = |session, request| async move { stub(session).execute_commands(request).await };
         let reply = self
             .0
             .request(action, resend, ExecuteRequest { commands }, call)
             .await?;
+
         decode_replies(&reply.replies)
             .filter(|replies| replies.len() == count)
             .ok_or_else(|| {
@@ -135,6 +137,7 @@ impl RedisTable {
                 call,
             )
             .await?;
+
         Ok(RedisTableStatus {
             is_sharded: reply.is_sharded,
             regions: reply.regions.into_iter().map(region).collect(),

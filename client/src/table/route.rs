@@ -60,6 +60,7 @@ impl Route {
                 .iter()
                 .any(|broker| !broker.alive && broker.grpc_address == *address)
         };
+
         let mut failures = self.failures.lock();
         failures.retain(|_, failed| now < *failed + TABLE_FAILURE_MEMORY);
         let listed = metadata
@@ -76,6 +77,7 @@ impl Route {
         } else {
             TABLE_FALLBACK_CACHE_TIME
         };
+
         *self.chosen.lock() = Some((address.clone(), now + valid));
         address
     }
@@ -95,6 +97,7 @@ impl Table {
         if let Some(address) = self.route.cached() {
             return address;
         }
+
         let fetched = Box::pin(self.cluster.fetch_metadata(vec![self.name.to_string()]));
         let metadata = tokio::time::timeout(SILENCE_MAX, fetched)
             .await
@@ -117,6 +120,7 @@ mod tests {
             alive: node != 1,
             ..api::BrokerInfo::default()
         };
+
         let partitions = vec![api::PartitionInfo {
             leader_node: Some(3),
             ..api::PartitionInfo::default()
@@ -129,6 +133,7 @@ mod tests {
             }],
             ..api::MetadataReply::default()
         };
+
         let route = Route::default();
         assert_eq!(route.choose(&metadata, vec!["b:1".into()]), "b:3");
         route.note_failure("b:3");

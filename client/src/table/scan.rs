@@ -68,6 +68,7 @@ impl Table {
             keys_only: options.keys_only,
             ..range.into_read()
         };
+
         let mut scan = Scan {
             table: self.clone(),
             request,
@@ -141,26 +142,31 @@ impl Scan {
                 result => break result?,
             }
         };
+
         if self.request.revision == 0 {
             self.revision = Revision::of(reply.header.as_ref());
             self.request.revision = self.revision.to_wire();
         }
         self.page = reply.kvs.into_iter().map(KeyValue::from_wire).collect();
+
         let Some(last) = self.page.back().filter(|_| reply.more) else {
             self.remaining = 0;
             return Ok(());
         };
+
         if self.request.sort_order() == SortOrder::Descend {
             self.request.range_end = last.key.clone();
         } else {
             self.request.key = [&last.key[..], &[0]].concat().into();
         }
+
         let keys = self.page.len() as u64;
         let bytes: u64 = self
             .page
             .iter()
             .map(|entry| (entry.key.len() + entry.value.len()) as u64)
             .sum();
+
         self.remaining = self.remaining.saturating_sub(keys);
         self.page_keys = (SCAN_PAGE_BYTES * keys / bytes.max(1)).clamp(1, SCAN_PAGE_KEYS_MAX);
         Ok(())

@@ -92,6 +92,7 @@ impl Table {
                 },
                 Err(error) => CallFailure::NotExecuted(error.to_string()),
             };
+
             let (cause, may_resend) = match failure {
                 CallFailure::Final(error) => return Err(error),
                 CallFailure::NotExecuted(cause) => (cause, true),
@@ -100,6 +101,7 @@ impl Table {
             tracing::debug!(table = &*self.name, address, cause, "failed to {action}");
             self.route.note_failure(&address);
             last_failure = format!("{address}: {cause}");
+
             if !may_resend {
                 return Err(TableError::OutcomeUnknown {
                     table: self.name.to_string(),
@@ -107,6 +109,7 @@ impl Table {
                     last_failure,
                 });
             }
+
             let next_attempt = clock::monotonic() + backoff.next_delay();
             // A write that the deadline cuts off has an unknown outcome, whereas so far it has certainly failed.
             if resend == Resend::IfNotExecuted
@@ -114,8 +117,10 @@ impl Table {
             {
                 break;
             }
+
             tokio::time::sleep_until(deadline.min(next_attempt)).await;
         }
+
         Err(TableError::TimedOut {
             table: self.name.to_string(),
             action,
@@ -165,6 +170,7 @@ pub(super) fn classify(table: &str, status: &Status) -> CallFailure {
         || describe_status(status),
         |detail| String::from_utf8_lossy(&detail).into(),
     );
+
     let mut causes = std::iter::successors(status.source(), |&error| error.source());
     if causes.any(<dyn Error>::is::<tonic::ConnectError>) {
         return CallFailure::NotExecuted(reason);
@@ -173,6 +179,7 @@ pub(super) fn classify(table: &str, status: &Status) -> CallFailure {
         // The connection failed, and tonic has made up the code.
         return CallFailure::MaybeExecuted(reason);
     }
+
     let table = table.to_owned();
     CallFailure::Final(match status.message() {
         "etcdserver: no leader"
@@ -203,6 +210,7 @@ pub(super) fn classify(table: &str, status: &Status) -> CallFailure {
                 | Code::Unimplemented => ErrorCode::InvalidRequest,
                 _ => return CallFailure::MaybeExecuted(reason),
             };
+
             TableError::Refused {
                 table,
                 refusal: Refusal {
@@ -233,6 +241,7 @@ mod tests {
                 "{status:?}"
             );
         }
+
         let broken = Status::from_error(Box::new(std::io::Error::from(
             std::io::ErrorKind::ConnectionReset,
         )));
@@ -255,9 +264,11 @@ mod tests {
             ERROR_DETAIL_HEADER,
             MetadataValue::from_bytes(b"the key is empty"),
         );
+
         let CallFailure::Final(error) = classify("t", &status) else {
             panic!("an invalid request is final")
         };
+
         assert_eq!(
             error.to_string(),
             "table `t` rejected the request: the key is empty"

@@ -151,6 +151,7 @@ impl Compare {
             Relation::Less => CompareResult::Less,
             Relation::Greater => CompareResult::Greater,
         };
+
         Self(wire::Compare {
             result: result.into(),
             target: target.into(),
@@ -252,6 +253,7 @@ impl TxnOutcome {
                     OperationResult::Nested(Self::from_wire(nested, revision))
                 }
             });
+
         Self {
             succeeded: reply.succeeded,
             revision,
@@ -314,6 +316,7 @@ impl Table {
             .when(condition)
             .then(Operation::put(key, value))
             .otherwise(Operation::get(KeyRange::key(key)));
+
         let outcome = self
             .execute("compare and swap a key", Resend::IfNotExecuted, txn)
             .await?;

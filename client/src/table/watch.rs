@@ -88,6 +88,7 @@ impl Table {
             ready: VecDeque::new(),
             call: None,
         };
+
         let events = stream::unfold(cursor, |mut cursor| async {
             Some((cursor.next_event().await, cursor))
         });
@@ -166,6 +167,7 @@ impl WatchCursor {
             if let Some(event) = self.ready.pop_front() {
                 return Ok(event);
             }
+
             let call = self.call.take();
             let address = match &call {
                 Some(call) => call.address.clone(),
@@ -175,6 +177,7 @@ impl WatchCursor {
                 Some(call) => self.receive(call).await,
                 None => self.open(&address).await,
             };
+
             match result {
                 Ok(call) => self.call = Some(call),
                 Err(CallFailure::Final(error)) => return Err(error),
@@ -202,15 +205,18 @@ impl WatchCursor {
             fragment: true,
             ..WatchCreateRequest::default()
         };
+
         let message = WatchRequest {
             request_union: Some(RequestUnion::CreateRequest(create)),
         };
         let (mut request, requests) =
             open_stream(self.table.addressed(message).map_err(CallFailure::Final)?);
+
         // A broker that is cut off from the leader then ends the call, instead of staying silent.
         request
             .metadata_mut()
             .insert("hasleader", MetadataValue::from_static("true"));
+
         let reserved = self.table.cluster.connections.reserve_stream(address);
         let (session, slot) =
             reserved.map_err(|error| CallFailure::NotExecuted(error.to_string()))?;
@@ -220,6 +226,7 @@ impl WatchCursor {
             .watch(request)
             .await
             .map_err(|status| classify(self.table.name(), &status))?;
+
         let address = address.to_owned();
         let responses = responses.into_inner();
         Ok(WatchCall {
@@ -247,10 +254,12 @@ impl WatchCursor {
                 Err(status) => return Err(classify(self.table.name(), &status)),
             };
             events.extend(response.events.drain(..).filter_map(WatchEvent::from_wire));
+
             if !response.fragment {
                 break response;
             }
         };
+
         if last.canceled {
             let table = self.table.name.to_string();
             return Err(match u64::try_from(last.compact_revision) {
@@ -268,7 +277,9 @@ impl WatchCursor {
                 }
             });
         }
+
         call.is_created = true;
+
         // Only a progress report's header says how far this watch has come. Other headers may be ahead of the events.
         let progress = (!last.created).then(|| Revision::of(last.header.as_ref()));
         if let Some(through) = events.last().map(WatchEvent::revision).or(progress) {

@@ -93,19 +93,23 @@ impl Pipeline {
             consumer,
             uncommitted,
         } = self;
+
         // This ends the previous transaction, so that the committed offsets show its outcome.
         let transaction = producer.begin().await?;
         consumer.rewind(uncommitted).await?;
         uncommitted.clear();
+
         let Some(first) = consumer.next_within(wait).await? else {
             return Ok(None);
         };
+
         let records = consumer.batch_from(first, records_max);
         for record in &records {
             uncommitted
                 .entry(record.topic_partition())
                 .or_insert(record.offset);
         }
+
         Ok(Some(PipelineBatch {
             records,
             transaction,
@@ -152,6 +156,7 @@ impl PipelineBatch<'_> {
             .iter()
             .map(|it| (it.topic_partition(), it.offset.next()))
             .collect();
+
         for (of, next) in &mut offsets {
             // The consumer's position is also past the markers that follow the last record.
             *next = self
@@ -159,11 +164,13 @@ impl PipelineBatch<'_> {
                 .position(&of.topic, of.partition)
                 .unwrap_or(*next);
         }
+
         // The transaction remembers a failure, and its commit reports it.
         let _ = self
             .transaction
             .send_member_offsets(self.consumer, &offsets)
             .await;
+
         self.transaction.commit().await?;
         self.uncommitted.clear();
         Ok(())

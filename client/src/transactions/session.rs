@@ -77,10 +77,12 @@ impl ProducerSession {
             .init_transactions(&id, None)
             .await
             .map_err(TransactionError::Request)?;
+
         let config = config
             .producer
             .idempotence(Idempotence::On)
             .interceptor(failure.clone());
+
         Ok(Self {
             admin,
             request_timeout: client.cluster.config.request_timeout,
@@ -135,6 +137,7 @@ impl ProducerSession {
             offsets,
             &unchecked,
         );
+
         self.add_offsets(offsets, async { Ok(commit.await?) }).await
     }
 
@@ -154,11 +157,13 @@ impl ProducerSession {
         if *self.unfinished_commits.get_mut() > 0 {
             self.failure.note(AbortCause::Cancelled);
         }
+
         if self.failure.get().is_none()
             && let Err(error) = self.producer.flush().await
         {
             self.failure.note(AbortCause::Delivery(error));
         }
+
         if let Some(cause) = self.failure.get() {
             let aborted = self.abort().await;
             return Err(self.not_committed(cause, aborted));
@@ -166,6 +171,7 @@ impl ProducerSession {
         if !self.is_open() {
             return Ok(());
         }
+
         self.producer.end_transaction().await;
         let failure = match self
             .admin
@@ -187,6 +193,7 @@ impl ProducerSession {
             }
             false => TransactionError::Aborted(cause),
         };
+
         // An attempt without an answer may have committed before another producer took over. Only a successful
         // resumption proves that the coordinator aborted the transaction.
         let is_unknown = failure.may_be_done && !matches!(error, TransactionError::TimedOut { .. });
@@ -202,6 +209,7 @@ impl ProducerSession {
         if !self.is_open() {
             return Ok(());
         }
+
         self.producer.end_transaction().await;
         match self
             .admin

@@ -31,6 +31,7 @@ async fn conflict_reports_the_actual_offset_and_keeps_the_producer_id() {
         append(&producer, 0, &["a", "b"]).await.unwrap().offset,
         Offset(0)
     );
+
     let ids = mock.shared.state.lock().producers;
     mock.lead(0, 2);
     for wrong in [1, 3] {
@@ -47,6 +48,7 @@ async fn conflict_reports_the_actual_offset_and_keeps_the_producer_id() {
         );
         assert_eq!(error.outcome(), Outcome::NotStored);
     }
+
     assert_eq!(
         append(&producer, 2, &["c"]).await.unwrap().offset,
         Offset(2)
@@ -73,6 +75,7 @@ async fn retry_recognises_its_own_earlier_attempt() {
             "{fault:?}"
         );
     }
+
     assert_eq!(mock.batch_count(0), 3);
 }
 
@@ -83,6 +86,7 @@ async fn conflict_after_an_unanswered_attempt_is_an_unknown_outcome() {
         .client()
         .await
         .producer(ProducerConfig::default().idempotence(Idempotence::Off));
+
     mock.inject([Fault::BreakAfter]);
     let error = append(&producer, 0, &["v"]).await.unwrap_err();
     assert!(
@@ -124,6 +128,7 @@ async fn rejected_attempts_store_nothing() {
         append(&producer, 0, &[]).await,
         Err(AppendError::InvalidBatch { .. })
     ));
+
     let partition = TopicPartition::new("t", PartitionIndex(0));
     let large = || Record::to("t").value(vec![0; 600_000]);
     for records in [
@@ -137,6 +142,7 @@ async fn rejected_attempts_store_nothing() {
             .unwrap_err();
         assert!(matches!(error, AppendError::InvalidBatch { .. }), "{error}");
     }
+
     mock.lead(0, 0);
     let error = append(&producer, 0, &["v"]).await.unwrap_err();
     assert!(!error.to_string().contains("may or may not"), "{error}");
@@ -148,6 +154,7 @@ async fn older_broker_is_named_as_the_cause() {
     let mock = Mock::start(1, 1).await;
     let client = mock.client().await;
     mock.shared.state.lock().lacks_conditional_appends = true;
+
     let error = append(&client.producer(ProducerConfig::default()), 0, &["v"])
         .await
         .unwrap_err();
@@ -155,6 +162,7 @@ async fn older_broker_is_named_as_the_cause() {
         error.outcome() == Outcome::NotStored && error.to_string().contains("Upgrade the broker"),
         "{error}"
     );
+
     // The mock has no service for queues either.
     let error = client
         .queue_consumer("g", ["t"], <_>::default())

@@ -30,6 +30,7 @@ async fn fill(client: &Client, values: std::ops::Range<usize>) {
             producer.flush().await.expect("stored");
         }
     }
+
     producer.close().await.expect("stored");
 }
 
@@ -76,6 +77,7 @@ async fn leader_changes_neither_lose_nor_repeat_records() {
     let (mock, client) = filled(3).await;
     let mut consumer = client.consumer(ConsumerConfig::default().prefetch_bytes(300));
     assert_eq!(consumer.assign_topic("t", StartAt::Start).await, Ok(1));
+
     check_next(&mut consumer, 0..25).await;
     mock.lead(0, 2);
     fill(&client, 100..150).await;
@@ -91,6 +93,7 @@ async fn out_of_range_offset_fails_or_resets_as_configured() {
     let (mock, client) = filled(1).await;
     let mut consumer = client.consumer(ConsumerConfig::default());
     consumer.assign("t", ZERO, StartAt::Offset(Offset(101)));
+
     let error = consumer.next().await.expect_err("past the end");
     assert!(
         matches!(
@@ -103,6 +106,7 @@ async fn out_of_range_offset_fails_or_resets_as_configured() {
         ),
         "{error}"
     );
+
     let config = ConsumerConfig::default().out_of_range(OutOfRange::Start);
     let mut consumer = client.consumer(config);
     consumer.assign("t", ZERO, StartAt::Offset(Offset(1000)));
@@ -121,6 +125,7 @@ async fn corrupt_batch_returns_an_error_and_no_records() {
         damaged[last] ^= 1;
         *batch = damaged.into();
     }
+
     let mut consumer = client.consumer(ConsumerConfig::default());
     consumer.assign("t", ZERO, StartAt::Offset(Offset(35)));
     let error = consumer.next().await.expect_err("damaged");
@@ -138,6 +143,7 @@ async fn unknown_partition_returns_an_error() {
             .await
             .is_err()
     );
+
     consumer.assign("t", PartitionIndex(7), StartAt::Start);
     let error = consumer.next().await.expect_err("no such partition");
     assert!(
@@ -158,9 +164,11 @@ async fn admin_requests_reach_the_controller_or_leader() {
     let admin = client.admin();
     let topic = NewTopic::new("new").partitions(4);
     assert_eq!(admin.create_topic(&topic).await, Ok(4));
+
     let error = admin.create_topic(&topic).await.expect_err("there already");
     assert_eq!(error.code(), Some(ErrorCode::TopicExists));
     assert_eq!(admin.offset("t", ZERO, StartAt::End).await, Ok(Offset(100)));
+
     let error = admin
         .offset("t", PartitionIndex(9), StartAt::End)
         .await
@@ -170,6 +178,7 @@ async fn admin_requests_reach_the_controller_or_leader() {
         Some(ErrorCode::UnknownTopicOrPartition),
         "{error}"
     );
+
     let error = admin
         .delete_topic("new")
         .await
@@ -185,6 +194,7 @@ async fn connect_error_names_the_brokers_tried() {
         .await
         .expect("a free port");
     let address = listener.local_addr().expect("bound").to_string();
+
     drop(listener);
     let error = Client::connect([address.clone()], config.clone())
         .await
@@ -202,10 +212,12 @@ async fn connect_error_names_the_brokers_tried() {
 #[tokio::test]
 async fn unauthorized_member_keeps_the_heartbeat_interval() {
     const INTERVAL: Duration = Duration::from_millis(50);
+
     let mock = Mock::start(1, 1).await;
     let client = mock.client().await;
     let config = GroupConsumerConfig::default().heartbeat_interval_max(INTERVAL);
     let _member = client.group_consumer("g", ["t"], config);
+
     let heard = async {
         loop {
             let changed = mock.shared.changed.notified();
@@ -216,6 +228,7 @@ async fn unauthorized_member_keeps_the_heartbeat_interval() {
             changed.await;
         }
     };
+
     let heartbeats = tokio::time::timeout(Duration::from_secs(30), heard)
         .await
         .expect("heartbeats continue");

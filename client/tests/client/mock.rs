@@ -50,6 +50,7 @@ impl Mock {
             release: Notify::new(),
             heartbeats: Mutex::default(),
         });
+
         let mut addresses = Vec::new();
         let mut stops = Vec::new();
         for node in 1..=nodes {
@@ -59,6 +60,7 @@ impl Mock {
             let address = listener.local_addr().expect("bound").to_string();
             shared.state.lock().brokers.insert(node, address.clone());
             addresses.push(address);
+
             let (stop, stopped) = oneshot::channel::<()>();
             stops.push(Some(stop));
             let service = BrokerServer::new(service::Node {
@@ -67,6 +69,7 @@ impl Mock {
             })
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(MESSAGE_BYTES_MAX);
+
             tokio::spawn(async move {
                 let serving = tonic::transport::Server::builder()
                     .add_service(service)
@@ -78,6 +81,7 @@ impl Mock {
                 }
             });
         }
+
         Self {
             shared,
             addresses,

@@ -48,6 +48,7 @@ async fn requests_bypass_a_frozen_broker() {
     let mock = Mock::start(2, 1).await;
     let client = mock.client().await;
     mock.pause(2);
+
     let all = async {
         for value in 0..TIMES {
             let admin = client.admin();
@@ -84,20 +85,24 @@ async fn clients_switch_from_a_frozen_leader_to_the_new_one() {
             .partition(PartitionIndex(0))
             .value(value.to_string())
     };
+
     producer
         .send(record(0))
         .await
         .expect("taken")
         .await
         .expect("stored");
+
     let mut consumer = client.consumer(raftline_client::ConsumerConfig::default());
     consumer.assign("t", PartitionIndex(0), raftline_client::StartAt::Start);
     consumer.next().await.expect("readable");
     mock.pause(1);
+
     // Send one record on the existing stream, and one from a producer that has no stream yet.
     let under_way = producer.send(record(1)).await.expect("taken");
     let late = tokio::spawn(async move { send(&client, 2).await });
     mock.lead(0, 2);
+
     let all = async {
         under_way.await.expect("stored");
         late.await.expect("joined");
@@ -108,6 +113,7 @@ async fn clients_switch_from_a_frozen_leader_to_the_new_one() {
     tokio::time::timeout(SOON, all)
         .await
         .expect("the new leader is found");
+
     let mut values = mock.values(0);
     values.sort();
     assert_eq!(values, ["0", "1", "2"], "each once");
@@ -122,18 +128,21 @@ async fn only_a_timed_out_write_says_that_it_may_have_taken_effect() {
         .await
         .expect("the mock answers")
         .admin();
+
     mock.pause(1);
     let read = admin
         .committed_offsets("g", &[])
         .await
         .expect_err("nobody answers")
         .to_string();
+
     let topic = NewTopic::new("u");
     let change = admin
         .create_topic(&topic)
         .await
         .expect_err("nobody answers")
         .to_string();
+
     let speaks = |said: &str| said.contains("may or may not have taken effect");
     assert!(!speaks(&read) && speaks(&change), "{read}; {change}");
 }

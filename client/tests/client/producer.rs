@@ -152,10 +152,12 @@ async fn permanently_rejected_batch_does_not_fail_later_batches() {
         .expect("one")
         .await
         .expect("stored");
+
     mock.inject([Fault::Refuse(api::ErrorCode::BatchTooLarge)]);
     let tickets = send(&producer, 1..200).await;
     let mut refused = Vec::new();
     let mut stored = vec!["0".to_owned()];
+
     for (ticket, value) in tickets.into_iter().zip(1..) {
         match ticket.await {
             Ok(_) => stored.push(value.to_string()),
@@ -168,6 +170,7 @@ async fn permanently_rejected_batch_does_not_fail_later_batches() {
             }
         }
     }
+
     assert!(!refused.is_empty() && refused.len() < 199);
     assert_eq!(
         mock.values(0),
@@ -182,10 +185,12 @@ async fn send_waits_at_the_in_flight_limit() {
     let config = ProducerConfig::default().in_flight_bytes(1000);
     let producer = mock.client().await.producer(config);
     mock.inject([Fault::Hold]);
+
     let big = || record(0).value(vec![0; 800]);
     let first = producer.send(big()).await.expect("taken");
     let second = producer.send(big());
     tokio::pin!(second);
+
     tokio::select! {
         biased;
         _ = &mut second => panic!("the second does not fit before the first is settled"),
@@ -209,6 +214,7 @@ async fn close_flushes_lingering_records() {
     let producer = mock.client().await.producer(config);
     let tickets = send(&producer, 0..10).await;
     assert!(tickets.iter().all(|ticket| ticket.outcome_now().is_none()));
+
     let clone = producer.clone();
     producer.close().await.expect("all stored");
     assert_eq!(
@@ -216,6 +222,7 @@ async fn close_flushes_lingering_records() {
         1,
         "the lingering records share a batch"
     );
+
     check_all_stored_once(&mock, tickets).await;
     assert_eq!(
         clone.send(record(0)).await.expect_err("closed"),
@@ -238,6 +245,7 @@ async fn delivery_timeout_reports_whether_the_record_may_be_stored() {
     let config = small().delivery_timeout(Duration::from_millis(300));
     let producer = mock.client().await.producer(config);
     mock.inject([Fault::Silent]);
+
     let unknown = producer
         .send(record(0))
         .await
@@ -245,6 +253,7 @@ async fn delivery_timeout_reports_whether_the_record_may_be_stored() {
         .await
         .expect_err("no answer");
     assert_eq!(unknown.outcome(), Outcome::Unknown);
+
     mock.lead(0, 0);
     let not_sent = producer
         .send(record(1))
@@ -253,6 +262,7 @@ async fn delivery_timeout_reports_whether_the_record_may_be_stored() {
         .await
         .expect_err("no leader");
     assert_eq!(not_sent.outcome(), Outcome::NotStored, "{not_sent}");
+
     mock.lead(0, 1);
     producer
         .send(record(2))
@@ -270,6 +280,7 @@ async fn without_idempotence_an_unknown_outcome_is_final() {
         .client()
         .await
         .producer(small().idempotence(Idempotence::Off));
+
     mock.inject([Fault::BreakAfter]);
     let error = producer
         .send(record(0))
@@ -281,6 +292,7 @@ async fn without_idempotence_an_unknown_outcome_is_final() {
         matches!(error, DeliveryError::OutcomeUnknown { .. }),
         "{error}"
     );
+
     mock.inject([Fault::Refuse(api::ErrorCode::Busy)]);
     producer
         .send(record(1))
@@ -305,6 +317,7 @@ async fn send_rejects_unknown_targets_and_oversized_records() {
             topic: "nowhere".into()
         }
     );
+
     let error = producer
         .send(record(0).partition(PartitionIndex(2)))
         .await
@@ -313,6 +326,7 @@ async fn send_rejects_unknown_targets_and_oversized_records() {
         matches!(error, SendError::NoSuchPartition { partitions: 2, .. }),
         "{error}"
     );
+
     let error = producer
         .send(record(0).value(vec![0; 2 << 20]))
         .await
@@ -345,12 +359,14 @@ async fn keyless_records_rotate_and_keyed_records_share_a_partition() {
                 .expect("taken"),
         );
     }
+
     producer.flush().await.expect("stored");
     let counts: Vec<usize> = (0..3)
         .map(|partition| mock.values(partition).len())
         .collect();
     assert_eq!(counts.iter().sum::<usize>(), 12);
     assert!(counts.iter().all(|count| *count >= 3), "{counts:?}");
+
     let mut partitions = std::collections::BTreeSet::new();
     for _ in 0..5 {
         let ticket = producer
@@ -359,6 +375,7 @@ async fn keyless_records_rotate_and_keyed_records_share_a_partition() {
             .expect("taken");
         partitions.insert(ticket.await.expect("stored").partition);
     }
+
     assert_eq!(
         Vec::from_iter(partitions),
         [raftline_client::partition_of_key(b"abc", 3)]

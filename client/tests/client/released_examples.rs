@@ -47,6 +47,7 @@ fn configs_allow_struct_update_syntax() {
         linger: second,
         ..Default::default()
     };
+
     let consumer = ConsumerConfig {
         unknown_timeout: second,
         ..Default::default()

@@ -27,6 +27,7 @@ async fn suspended_metadata_refresh_does_not_block_the_next() {
     let known = mock.shared.state.lock().brokers[&1].clone();
     let admin = client.admin();
     mock.shared.state.lock().brokers.insert(2, known);
+
     // Only a refresh finds the new broker.
     for result in both_results(|| admin.node_status(NodeId(2))).await {
         assert!(

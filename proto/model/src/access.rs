@@ -180,6 +180,7 @@ impl QuotaEntity {
                 }
                 _ => return Err("a quota's entity type must be user, client-id or ip"),
             };
+
             if part
                 .replace(name.map_or(EntityName::Default, EntityName::Named))
                 .is_some()
@@ -187,6 +188,7 @@ impl QuotaEntity {
                 return Err("a quota names the same entity type (user, client-id or ip) twice");
             }
         }
+
         Ok(entity)
     }
 }

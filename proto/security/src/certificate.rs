@@ -31,6 +31,7 @@ impl Holder {
             .ok()?
             .into_iter()
             .flat_map(|(_, names)| names.0);
+
         let mut uris = Vec::new();
         let mut dns_names = Vec::new();
         for name in alternatives {
@@ -40,6 +41,7 @@ impl Holder {
                 _ => {}
             }
         }
+
         let not_after = Timestamp(
             fields
                 .validity()
@@ -49,6 +51,7 @@ impl Holder {
                 .try_into()
                 .ok()?,
         );
+
         Some(Self {
             subject: distinguished_name(fields.subject())?,
             not_after,
@@ -90,6 +93,7 @@ fn distinguished_name(name: &Name) -> Option<String> {
                 .join("+"),
         );
     }
+
     parts.reverse();
     Some(parts.join(","))
 }
@@ -104,6 +108,7 @@ fn attribute(attribute: &AttributeTypeAndValue) -> Option<String> {
     if let Some((keyword, text)) = keyword.zip(text(attribute)) {
         return Some(format!("{keyword}={}", escape(&text)));
     }
+
     let digits: String = attribute
         .value
         .to_der()
@@ -140,6 +145,7 @@ fn text(attribute: &AttributeTypeAndValue) -> Option<String> {
 /// an unescaped `=`, the value in `OU=CN=admin` would look like a common name.
 fn escape(text: &str) -> String {
     const PADDING: [char; 2] = [' ', '\r'];
+
     let inner =
         text.len() - text.trim_start_matches(PADDING).len()..text.trim_end_matches(PADDING).len();
     let mut escaped = String::new();
@@ -153,6 +159,7 @@ fn escape(text: &str) -> String {
             _ => escaped.push(character),
         }
     }
+
     escaped
 }
 
@@ -191,10 +198,12 @@ mod tests {
         ] {
             params.distinguished_name.push(kind, value);
         }
+
         params.subject_alt_names = uris
             .iter()
             .map(|uri| SanType::URI((*uri).try_into().unwrap()))
             .collect();
+
         Holder::of(
             params
                 .self_signed(&KeyPair::generate().unwrap())

@@ -40,6 +40,7 @@ impl Authority {
         template.not_before = now - Duration::from_hours(1);
         template.not_after = now + Duration::from_hours(24 * u64::from(days));
         template.use_authority_key_identifier_extension = true;
+
         let mut own = template.clone();
         // Use a random name, because a trust store cannot distinguish two CAs with the same name.
         own.distinguished_name.push(
@@ -49,12 +50,14 @@ impl Authority {
                 u32::from_le_bytes(random_bytes())
             ),
         );
+
         own.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         own.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         let path = directory.join("ca.pem");
         let issuer = KeyPair::generate().and_then(|key| CertifiedIssuer::self_signed(own, key));
         let issuer = issuer.map_err(|error| FileError::new(&path, error))?;
         write(&path, &issuer.pem(), 0o644)?;
+
         Ok(Self {
             directory: directory.to_owned(),
             issuer,
@@ -101,11 +104,13 @@ impl Authority {
         params
             .extended_key_usages
             .push(ExtendedKeyUsagePurpose::ClientAuth);
+
         let path = self.directory.join(format!("{name}.pem"));
         let key = KeyPair::generate().map_err(|error| FileError::new(&path, error))?;
         let certificate = params
             .signed_by(&key, &self.issuer)
             .map_err(|error| FileError::new(&path, error))?;
+
         write(&path.with_extension("key"), &key.serialize_pem(), 0o600)?;
         write(&path, &certificate.pem(), 0o644)
     }
@@ -117,6 +122,7 @@ fn write(path: &Path, text: &str, mode: u32) -> Result<(), FileError> {
         .create_new(true)
         .mode(mode)
         .open(path);
+
     file.and_then(|mut file| file.write_all(text.as_bytes()))
         .map_err(|error| match error.kind() {
             std::io::ErrorKind::AlreadyExists => FileError::new(

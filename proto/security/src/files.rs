@@ -55,6 +55,7 @@ pub fn expand_home(path: &str, home: Option<&Path>) -> Result<PathBuf, &'static 
     if !path.starts_with(['~', '$']) || Path::new(path).exists() {
         return Ok(path.into());
     }
+
     match (
         Path::new(path).strip_prefix("~"),
         home.filter(|home| home.is_absolute()),
@@ -103,6 +104,7 @@ pub fn read_key_pair(certificate: &Path, key: &Path) -> Result<CertifiedKey, Fil
         .ok_or_else(|| {
             FileError::new(key, "expected a private key in PEM, without a passphrase")
         })?;
+
     let unusable = |error| {
         let cause = match error {
             rustls::Error::InconsistentKeys(rustls::InconsistentKeys::KeyMismatch) => {
@@ -110,6 +112,7 @@ pub fn read_key_pair(certificate: &Path, key: &Path) -> Result<CertifiedKey, Fil
             }
             other => other.to_string(),
         };
+
         FileError::new(
             key,
             format!(
@@ -118,10 +121,12 @@ pub fn read_key_pair(certificate: &Path, key: &Path) -> Result<CertifiedKey, Fil
             ),
         )
     };
+
     let provider = crate::tls::provider();
     let Some(public) = version_1_public_key(&chain[0]) else {
         return CertifiedKey::from_der(chain, private, &provider).map_err(unusable);
     };
+
     // rustls cannot parse a version 1 certificate, but it can send one, and Kafka's clients accept it.
     let private = provider
         .key_provider
@@ -130,12 +135,14 @@ pub fn read_key_pair(certificate: &Path, key: &Path) -> Result<CertifiedKey, Fil
     if private.public_key().is_some_and(|own| *own != *public) {
         return Err(unusable(rustls::InconsistentKeys::KeyMismatch.into()));
     }
+
     Ok(CertifiedKey::new(chain, private))
 }
 
 /// Returns the sections of one type. A section may be indented, or start on the line where the previous one ends, as after `cat`.
 fn pem_sections<T: PemObject>(path: &Path, bytes: &[u8]) -> Result<Vec<T>, FileError> {
     const BEGIN: &str = "-----BEGIN ";
+
     let text = match text::decode(bytes) {
         Ok(text) => text,
         // Comments between the sections may be in any encoding.
@@ -147,6 +154,7 @@ fn pem_sections<T: PemObject>(path: &Path, bytes: &[u8]) -> Result<Vec<T>, FileE
                       `openssl pkey -inform der` or `openssl pkcs12 -nodes`";
         return Err(FileError::new(path, reason));
     }
+
     let starts: Vec<usize> = text.match_indices(BEGIN).map(|(start, _)| start).collect();
     let mut found = Vec::new();
     for (&start, &end) in starts
@@ -155,14 +163,17 @@ fn pem_sections<T: PemObject>(path: &Path, bytes: &[u8]) -> Result<Vec<T>, FileE
     {
         let line_start = text[..start].rfind('\n').map_or(0, |newline| newline + 1);
         let before = text[line_start..start].trim_matches([' ', '\t', '\u{feff}']);
+
         // A marker after other text, such as `#`, is commented out or quoted.
         if !before.is_empty() && !before.starts_with("-----END ") {
             continue;
         }
+
         let lines: Vec<&str> = text[start..end]
             .lines()
             .map(|line| line.trim_matches([' ', '\t', '\r', '\u{feff}']))
             .collect();
+
         match T::from_pem_slice(lines.join("\n").as_bytes()) {
             Ok(section) => found.push(section),
             Err(pem::Error::NoItemsFound) => {}
@@ -177,6 +188,7 @@ fn pem_sections<T: PemObject>(path: &Path, bytes: &[u8]) -> Result<Vec<T>, FileE
                     }
                     _ => "is not valid base64",
                 };
+
                 let line = text::line_at(text.as_bytes(), start);
                 return Err(FileError::new(
                     path,
@@ -185,6 +197,7 @@ fn pem_sections<T: PemObject>(path: &Path, bytes: &[u8]) -> Result<Vec<T>, FileE
             }
         }
     }
+
     Ok(found)
 }
 
@@ -193,6 +206,7 @@ fn read_private(path: &Path) -> Result<Vec<u8>, FileError> {
     let found = file
         .metadata()
         .map_err(|error| FileError::new(path, error))?;
+
     // Root may share a key with a service through a group, as Kubernetes and Debian's ssl-cert do.
     let is_lent = found.uid() == 0 && !rustix::process::geteuid().is_root();
     let forbidden = if is_lent { 0o026 } else { 0o066 };
@@ -210,6 +224,7 @@ fn read_private(path: &Path) -> Result<Vec<u8>, FileError> {
             return Err(FileError::new(path, reason));
         }
     }
+
     read_opened(path, &file)
 }
 
@@ -234,6 +249,7 @@ fn open(path: &Path) -> Result<File, FileError> {
 
 fn read_opened(path: &Path, file: &File) -> Result<Vec<u8>, FileError> {
     const BYTES_MAX: u64 = 4 << 20;
+
     let mut bytes = Vec::new();
     let size = file
         .take(BYTES_MAX + 1)
@@ -245,6 +261,7 @@ fn read_opened(path: &Path, file: &File) -> Result<Vec<u8>, FileError> {
             "the file is larger than 4 MiB: is it the right file?",
         ));
     }
+
     Ok(bytes)
 }
 
@@ -258,6 +275,7 @@ mod tests {
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(&file, " pencil \r\n").unwrap();
         assert_eq!(read_secret(file.path()).unwrap().expose(), " pencil ");
+
         for mode in [0o604, 0o640, 0o620] {
             std::fs::set_permissions(&file, PermissionsExt::from_mode(mode)).unwrap();
             assert!(
@@ -279,6 +297,7 @@ mod tests {
             std::fs::write(path(file), "secret").unwrap();
             std::fs::set_permissions(path(file), PermissionsExt::from_mode(0o644)).unwrap();
         }
+
         std::os::unix::fs::symlink("..2026_01_01", path("..data")).unwrap();
         std::os::unix::fs::symlink("..data/key", path("key")).unwrap();
         assert!(is_in_kubernetes_volume(&path("key")) && !is_in_kubernetes_volume(&path("plain")));

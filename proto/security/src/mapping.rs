@@ -43,6 +43,7 @@ impl PrincipalRules {
             let Rule::Replace(rule) = rule else {
                 return Some(subject.to_owned()).filter(|user| !user.is_empty());
             };
+
             // At the backtracking limit, a later rule must not decide instead.
             if rule.whole.is_match(subject).ok()? {
                 let user = (rule.case)(&rule.replace_all(subject)?);
@@ -55,6 +56,7 @@ impl PrincipalRules {
                     .filter(|user| !user.is_empty() && (is_fixed || !crate::is_reserved(user)));
             }
         }
+
         None
     }
 }
@@ -79,12 +81,14 @@ impl Replacement {
                     }
                 }
             }
+
             copied = found.end;
             position = found.end;
             if found.is_empty() {
                 position += subject[position..].chars().next().map_or(1, char::len_utf8);
             }
         }
+
         Some(user + &subject[copied..])
     }
 }
@@ -105,9 +109,11 @@ impl FromStr for PrincipalRules {
                     rules,
                 });
             }
+
             let (rule, after) = rule(rest)?;
             rules.push(rule);
             rest = after.trim_start();
+
             if !rest.is_empty() && !rest.starts_with(',') {
                 return Err(GRAMMAR.to_owned());
             }
@@ -128,6 +134,7 @@ fn rule(text: &str) -> Result<(Rule, &str), String> {
     if let Some(rest) = text.strip_prefix("DEFAULT") {
         return Ok((Rule::Default, rest));
     }
+
     let (pattern, rest) = text
         .strip_prefix("RULE:")
         .and_then(up_to_slash)
@@ -138,6 +145,7 @@ fn rule(text: &str) -> Result<(Rule, &str), String> {
         Some(("U", rest)) => (str::to_uppercase, rest),
         _ => (str::to_owned, rest),
     };
+
     let invalid =
         |error: String| format!("a supported Java regular expression, not `{pattern}`: {error}");
     let compile = |translated: &str| {
@@ -146,10 +154,12 @@ fn rule(text: &str) -> Result<(Rule, &str), String> {
             .build();
         built.map_err(|error| invalid(error.to_string()))
     };
+
     let translated = java_regex::translate(pattern).map_err(invalid)?;
     let pattern = compile(&translated)?;
     let whole = compile(&format!(r"\A(?:{translated})\z"))?;
     let template = template(replacement, &pattern)?;
+
     Ok((
         Rule::Replace(Box::new(Replacement {
             whole,
@@ -182,6 +192,7 @@ fn template(replacement: &str, pattern: &Regex) -> Result<Vec<TemplatePart>, Str
              or ${{name}} for a group, and \\$ for a dollar sign"
         )
     };
+
     let mut parts = Vec::new();
     let mut characters = replacement.chars().peekable();
     while let Some(character) = characters.next() {
@@ -204,6 +215,7 @@ fn template(replacement: &str, pattern: &Regex) -> Result<Vec<TemplatePart>, Str
                     group = Some(longer);
                     characters.next();
                 }
+
                 // Kafka keeps a number that is too high as text, provided that the pattern has groups.
                 let is_text = pattern.captures_len() > 1
                     && characters.peek().is_some_and(char::is_ascii_digit);
@@ -215,6 +227,7 @@ fn template(replacement: &str, pattern: &Regex) -> Result<Vec<TemplatePart>, Str
             _ => TemplatePart::Literal(character),
         });
     }
+
     Ok(parts)
 }
 
@@ -247,6 +260,7 @@ mod tests {
                 "{subject}"
             );
         }
+
         assert_eq!(
             format!("{rules},DEFAULT")
                 .parse::<PrincipalRules>()
@@ -255,6 +269,7 @@ mod tests {
                 .unwrap(),
             "O=Y"
         );
+
         for wrong in [
             "",
             "default",
@@ -283,6 +298,7 @@ mod tests {
                 "{rules}: {:?}",
                 parsed.err()
             );
+
             for (subject, expected) in subjects.iter().zip(expected.unwrap_or_default()) {
                 let expected = expected.filter(|user| !user.is_empty());
                 assert_eq!(

@@ -62,11 +62,13 @@ impl Resolver {
         if let Ok(literal) = address.parse() {
             return Ok(vec![literal]);
         }
+
         let (host, port) = address
             .rsplit_once(':')
             .and_then(|(host, port)| Some((host.trim_matches(['[', ']']), port.parse().ok()?)))
             .ok_or_else(|| io::Error::new(io::ErrorKind::InvalidInput, "expected HOST:PORT"))?;
         let found = self.resolve_host(&host.to_ascii_lowercase()).await;
+
         let mut found =
             found.map_err(|why| io::Error::other(format!("cannot resolve {host}: {why}")))?;
         for address in found.iter_mut() {
@@ -86,6 +88,7 @@ impl Resolver {
                 pending,
             )
         };
+
         let outcome = async {
             let mut pending = pending?;
             let outcome = pending
@@ -98,9 +101,11 @@ impl Resolver {
         let Some(last) = last else {
             return outcome.await;
         };
+
         if is_slow {
             return Ok(last);
         }
+
         let Ok(outcome) = tokio::time::timeout(REFRESH_WAIT, outcome).await else {
             if let Some(host) = self.hosts().get_mut(name) {
                 host.is_slow = host.pending.is_some();
@@ -119,14 +124,17 @@ impl Resolver {
         if let Some(pending) = hosts.get(name).and_then(|host| host.pending.clone()) {
             return Ok(pending);
         }
+
         if hosts.values().filter(|host| host.pending.is_some()).count() >= LOOK_UPS_MAX {
             return Err(format!(
                 "the DNS server has left {LOOK_UPS_MAX} other look-ups unanswered, so this one was not started"
             ));
         }
+
         if hosts.len() >= HOSTS_MAX && !hosts.contains_key(name) {
             hosts.retain(|_, host| host.pending.is_some());
         }
+
         let (sender, receiver) = watch::channel(None);
         let resolver = self.clone();
         let owned = name.to_owned();
@@ -151,12 +159,14 @@ impl Resolver {
                     .replace("failed to lookup address information: ", "")
             }),
         };
+
         if let Some(host) = self.hosts().get_mut(name) {
             *host = Host {
                 last: outcome.clone().ok().or(host.last.take()),
                 ..Host::default()
             };
         }
+
         outcome
     }
 
@@ -197,6 +207,7 @@ mod tests {
                 .recv()
                 .unwrap_or_else(|_| Err(io::Error::other("the test has ended")))
         });
+
         (resolver, questions, answers)
     }
 
@@ -218,6 +229,7 @@ mod tests {
             .enable_all()
             .max_blocking_threads(1)
             .build();
+
         runtime.unwrap().block_on(async {
             let (resolver, questions, answers) = scripted();
             for port in 1..50 {
@@ -228,6 +240,7 @@ mod tests {
                         .is_err()
                 );
             }
+
             assert_eq!(tokio::task::spawn_blocking(|| 7).await.unwrap(), 7);
             assert_eq!(
                 resolver.resolve("fast:80").await.unwrap(),
@@ -238,6 +251,7 @@ mod tests {
             answers.send(Ok(at("127.0.0.2:0"))).unwrap();
             settle(&resolver, "broker-2").await;
             assert_eq!(questions.try_iter().collect::<Vec<_>>(), ["broker-2"]);
+
             // Every caller had given up, but the late answer still counts.
             assert_eq!(
                 resolver.resolve("broker-2:9").await.unwrap(),
@@ -270,6 +284,7 @@ mod tests {
             at("127.0.0.2:1"),
             "the look-up hangs"
         );
+
         let immediate = timeout(Duration::ZERO, resolver.resolve("b:1")).await;
         assert_eq!(
             immediate.unwrap().unwrap(),
@@ -295,6 +310,7 @@ mod tests {
                 .is_err()
             );
         }
+
         assert!(
             resolver
                 .resolve("another:1")

@@ -122,6 +122,7 @@ impl Evidence {
                 .split('\x01')
                 .find_map(|pair| pair.strip_prefix("auth="))
         });
+
         match auth.map(|auth| Self::of_header(auth.as_bytes())) {
             Some(Ok(Self::Token { token, .. })) => Ok(Self::Token { token, user }),
             _ => Err(SaslError::Malformed("auth=Bearer and a token")),
@@ -135,6 +136,7 @@ impl Evidence {
     pub fn of_header(value: &[u8]) -> Result<Self, SaslError> {
         const MALFORMED: SaslError =
             SaslError::Malformed("Basic and USER:PASSWORD in base64, or Bearer and a token");
+
         let (scheme, rest) = text(value)?.split_once(' ').ok_or(MALFORMED)?;
         match scheme.to_ascii_lowercase().as_str() {
             "bearer" => Ok(Self::Token {
@@ -163,13 +165,16 @@ pub(crate) fn text(message: &[u8]) -> Result<&str, SaslError> {
 /// support channel binding.
 pub(crate) fn gs2_header(message: &str) -> Result<(Option<String>, &str), SaslError> {
     const MALFORMED: SaslError = SaslError::Malformed("a GS2 header such as `n,,`");
+
     if message.starts_with("p=") {
         return Err(SaslError::ChannelBinding);
     }
+
     let rest = message
         .strip_prefix("n,")
         .or_else(|| message.strip_prefix("y,"))
         .ok_or(MALFORMED)?;
+
     match rest.split_once(',').ok_or(MALFORMED)? {
         ("", rest) => Ok((None, rest)),
         (named, rest) => Ok((
@@ -210,6 +215,7 @@ mod tests {
             Evidence::of_plain(b"root\0a\0b"),
             Err(SaslError::OtherIdentity)
         );
+
         let token = Evidence::of_oauth_bearer(b"n,a=x=2Cy,\x01k=v\x01auth=Bearer t\x01\x01");
         assert_eq!(
             token,
@@ -218,6 +224,7 @@ mod tests {
                 user: Some("x,y".into())
             })
         );
+
         for message in [
             &b""[..],
             b"\0a\0",

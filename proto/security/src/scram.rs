@@ -31,6 +31,7 @@ pub fn salted_password(
         password.expose().as_bytes(),
         &mut salted,
     );
+
     salted
 }
 
@@ -96,16 +97,19 @@ impl ScramServer {
         let (other, bare) = gs2_header(message)?;
         let [user, client_nonce] =
             attributes(bare, ["n=", "r="]).ok_or(SaslError::Malformed("n=USER,r=NONCE"))?;
+
         if bare
             .split(',')
             .any(|extension| extension == "tokenauth=true")
         {
             return Err(SaslError::DelegationToken);
         }
+
         let user = unescape(user)?;
         if other.is_some_and(|other| other != user) {
             return Err(SaslError::OtherIdentity);
         }
+
         let credential = find(&user);
         let nonce = format!("{client_nonce}{own_nonce}");
         let challenge = format!(
@@ -113,6 +117,7 @@ impl ScramServer {
             STANDARD.encode(&credential.salt),
             credential.iterations
         );
+
         let binding = STANDARD.encode(&message[..message.len() - bare.len()]);
         let client_nonce = client_nonce.to_owned();
         let transcript = format!("{bare},{challenge}");
@@ -143,6 +148,7 @@ impl ScramServer {
     pub fn finish(&self, message: &[u8]) -> Result<String, SaslError> {
         const MALFORMED: SaslError =
             SaslError::Malformed("the second step of the SCRAM login that the client began");
+
         let Self {
             mechanism,
             credential,
@@ -150,6 +156,7 @@ impl ScramServer {
         } = self;
         let (signed, proof) = text(message)?.rsplit_once(",p=").ok_or(MALFORMED)?;
         let [binding, nonce] = attributes(signed, ["c=", "r="]).ok_or(MALFORMED)?;
+
         // librdkafka before 2.6.1 prepends its own nonce a second time.
         let is_fresh =
             nonce == self.nonce || nonce.strip_prefix(&self.client_nonce) == Some(&self.nonce);
@@ -157,6 +164,7 @@ impl ScramServer {
         if binding != self.binding || !is_fresh || proof.len() != mechanism.key_bytes() {
             return Err(MALFORMED);
         }
+
         let transcript = format!("{},{signed}", self.transcript);
         let client_key = xor(
             &proof,
@@ -168,6 +176,7 @@ impl ScramServer {
         {
             return Err(SaslError::WrongPassword);
         }
+
         Ok(server_proof(*mechanism, credential, &transcript))
     }
 }
@@ -206,6 +215,7 @@ impl ScramClient {
         password: &Secret,
     ) -> Result<(String, Secret), SaslError> {
         const MALFORMED: SaslError = SaslError::InvalidChallenge;
+
         let mechanism = self.mechanism;
         let challenge = text(challenge).or(Err(MALFORMED))?;
         let [nonce, salt, iterations] =
@@ -215,6 +225,7 @@ impl ScramClient {
         if !nonce.starts_with(&self.nonce) || !SCRAM_ITERATIONS.contains(&iterations) {
             return Err(MALFORMED);
         }
+
         let salted = salted_password(mechanism, password, &salt, iterations);
         let credential = credential(mechanism, &salted, &salt, iterations);
         let signed = format!("c=biws,r={nonce}");
@@ -223,6 +234,7 @@ impl ScramClient {
             &sign(mechanism, &salted, CLIENT_KEY),
             &sign(mechanism, &credential.stored_key, &transcript),
         );
+
         Ok((
             format!("{signed},p={}", STANDARD.encode(proof)),
             Secret::new(server_proof(mechanism, &credential, &transcript)),
@@ -327,6 +339,7 @@ mod tests {
         let begin = || ScramServer::begin(Sha256, first.as_bytes(), &nonce(), pencil).unwrap();
         let (server, challenge) = begin();
         assert_eq!(server.claim().0, "a,=b");
+
         let prove =
             |challenge: &str, password| client.prove(challenge.as_bytes(), &Secret::new(password));
         assert_eq!(

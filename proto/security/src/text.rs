@@ -34,6 +34,7 @@ impl WideEncoding {
                     .chunks(2)
                     .all(|unit| is_ascii_text(unit[low]) && unit[1 - low] == 0)
         };
+
         match start {
             [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..] => Some(Self::Utf32),
             [0xff, 0xfe, ..] => Some(Self::Utf16Le),
@@ -75,6 +76,7 @@ pub fn decode(bytes: &[u8]) -> Result<String, TextError> {
             .to_owned(),
     };
     let text = text.trim_start_matches('\u{feff}');
+
     Ok(if text.contains('\n') {
         text.to_owned()
     } else {
@@ -96,6 +98,7 @@ pub fn describe_json_error(text: &str, error: &serde_json::Error) -> String {
     if !error.to_string().starts_with("trailing comma") {
         return format!("invalid JSON: {error}{}", pasted_character_hint(text));
     }
+
     let line_start: usize = text
         .split_inclusive('\n')
         .take(error.line().saturating_sub(1))
@@ -103,6 +106,7 @@ pub fn describe_json_error(text: &str, error: &serde_json::Error) -> String {
         .sum();
     let before = &text.as_bytes()[..text.len().min(line_start + error.column())];
     let comma = before.iter().rposition(|byte| *byte == b',').unwrap_or(0);
+
     format!(
         "invalid JSON: trailing comma at line {}",
         line_at(before, comma)
@@ -120,12 +124,14 @@ pub fn pasted_character_hint(text: &str) -> String {
             '“' | '”' | '„' | '‘' | '’' => "a typographic quote",
             _ => return None,
         };
+
         let line = line_at(text.as_bytes(), position);
         Some(format!(
             "\nline {line} contains {what} (U+{:04X}), which may be the cause",
             u32::from(character)
         ))
     });
+
     hint.unwrap_or_default()
 }
 

@@ -63,6 +63,7 @@ pub fn client_config(
     let Some((certificate, key)) = own else {
         return Ok(builder.with_no_client_auth());
     };
+
     Ok(
         builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(files::read_key_pair(
             certificate,

@@ -106,6 +106,7 @@ impl KeySet {
     ) -> Result<(String, Duration), TokenError> {
         let claims = self.claims(token, rules)?;
         check_audience(&claims, rules)?;
+
         // Converts a time claim, which may be fractional, to seconds from now.
         let from_now = |claim: &Value| Some(claim.as_f64()? - now.0 as f64 / 1000.0);
         let skew = rules.clock_skew.as_secs_f64();
@@ -113,12 +114,14 @@ impl KeySet {
         if left <= 0.0 {
             return Err(TokenError::Expired);
         }
+
         if claims
             .get("nbf")
             .is_some_and(|claim| from_now(claim).is_none_or(|wait| wait > skew))
         {
             return Err(TokenError::NotYet);
         }
+
         let is_name = |user: &&str| {
             (1..=TEXT_BYTES_MAX).contains(&user.len()) && !user.contains(char::is_control)
         };
@@ -129,6 +132,7 @@ impl KeySet {
         if crate::is_reserved(user) {
             return Err(TokenError::ReservedUser);
         }
+
         Ok((
             user.to_owned(),
             Duration::from_secs_f64(left.min(LIFETIME_SECONDS_MAX)),
@@ -149,6 +153,7 @@ impl KeySet {
         if header.crit.is_some() {
             return Err(TokenError::Malformed);
         }
+
         let fits = |key: &&PublishedKey| {
             (header.kid.is_none() || key.id == header.kid)
                 && key.algorithm.is_none_or(|only| only == header.alg)
@@ -157,8 +162,10 @@ impl KeySet {
         let mut validation = Validation::new(header.alg);
         validation.set_required_spec_claims(&["iss"]);
         validation.set_issuer(&[&rules.issuer]);
+
         // `check_audience` does this, because the claim may have another name.
         validation.validate_aud = false;
+
         // `verify` checks the expiry against the caller's clock instead.
         validation.validate_exp = false;
         let mut refusal = TokenError::UnknownKey;
@@ -173,6 +180,7 @@ impl KeySet {
                 Err(_) => return Err(TokenError::Malformed),
             };
         }
+
         Err(refusal)
     }
 }
@@ -181,6 +189,7 @@ fn check_audience(claims: &Value, rules: &TokenRules) -> Result<(), TokenError> 
     if rules.audiences == ["*"] {
         return Ok(());
     }
+
     let named = match &claims[&rules.audience_claim] {
         Value::Null => return Err(TokenError::NoAudience),
         Value::Array(several) => several.as_slice(),
@@ -192,6 +201,7 @@ fn check_audience(claims: &Value, rules: &TokenRules) -> Result<(), TokenError> 
             .iter()
             .any(|audience| named == audience.as_str())
     };
+
     named
         .iter()
         .any(is_expected)
@@ -208,6 +218,7 @@ impl PublishedKey {
         {
             key = DecodingKey::from_rsa_raw_components(n, e);
         }
+
         let algorithm = jwk["alg"].as_str().map(str::parse).transpose().ok()?;
         let signs = key.family() != AlgorithmFamily::Hmac
             && jwk.get("use").is_none_or(|purpose| purpose == "sig");
@@ -247,6 +258,7 @@ mod tests {
             clock_skew: Duration::from_secs(30),
             user_claim: "sub".into(),
         };
+
         KeySet::parse(issuer.jwks().as_bytes()).unwrap().verify(
             &Secret::new(token),
             &rules,
@@ -301,8 +313,10 @@ mod tests {
             verify(&issuer, &TokenIssuer::new("l").sign(&claims)),
             Err(TokenError::UnknownKey)
         );
+
         let token = issuer.sign(&claims);
         let body = token.split('.').nth(1).unwrap();
+
         // The headers are {"alg":"none"} and {"alg":"HS256"}.
         assert_eq!(
             verify(&issuer, &format!("eyJhbGciOiJub25lIn0.{body}.")),

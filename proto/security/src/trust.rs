@@ -57,6 +57,7 @@ impl TrustStore {
                 roots.add(certificate.clone()).map_err(malformed)?;
             }
         }
+
         Ok(Self {
             pinned,
             subjects: all.subjects(),
@@ -95,12 +96,14 @@ impl TrustStore {
         if let Some(pinned) = self.find_pinned(certificate) {
             return verify_pinned(&pinned, ID_KP_SERVER_AUTH, now);
         }
+
         if is_version_1(certificate) {
             return Err(explained(format!(
                 "the server's certificate is X.509 version 1, which cannot be verified. Add that \
                  certificate itself to the trust file, or {REISSUE_SERVER}"
             )));
         }
+
         reject_ca(certificate, "server")?;
         verify_server_cert_signed_by_trust_anchor(
             &certificate.try_into()?,
@@ -146,6 +149,7 @@ impl ServerCertVerifier for TrustStore {
                 Ok(None)
             )
         });
+
         match without_names {
             None => verify_server_name(&certificate.try_into()?, name)?,
             // Java and OpenSSL fall back to the common name. That is safe for a pinned certificate, which no name constraint binds.
@@ -159,6 +163,7 @@ impl ServerCertVerifier for TrustStore {
                 )));
             }
         }
+
         Ok(ServerCertVerified::assertion())
     }
 
@@ -174,12 +179,14 @@ impl ServerCertVerifier for TrustStore {
         else {
             return crypto::verify_tls12_signature(message, certificate, signed, &self.algorithms);
         };
+
         // rustls has no function for a bare public key in TLS 1.2, where a scheme may stand for several key types.
         let key = pinned.tbs_certificate().subject_public_key_info();
         let key_type = key
             .algorithm
             .to_der()
             .map_err(|_| CertificateError::BadEncoding)?;
+
         let of_scheme = self
             .algorithms
             .mapping
@@ -198,6 +205,7 @@ impl ServerCertVerifier for TrustStore {
                         )
                         .is_ok()
             });
+
         is_valid
             .then(HandshakeSignatureValid::assertion)
             .ok_or(CertificateError::BadSignature.into())
@@ -265,6 +273,7 @@ impl ClientCertVerifier for ClientVerifier {
         if is_version_1(certificate) {
             return Err(explained(VERSION_1_CLIENT.to_owned()));
         }
+
         reject_ca(certificate, "client")?;
         self.chains
             .as_ref()
@@ -319,6 +328,7 @@ fn verify_pinned(
     let usage = fields
         .get_extension::<ExtendedKeyUsage>()
         .map_err(|_| CertificateError::BadEncoding)?;
+
     if now.as_secs() < fields.validity().not_before.to_unix_duration().as_secs() {
         Err(CertificateError::NotValidYet.into())
     } else if now.as_secs() > fields.validity().not_after.to_unix_duration().as_secs() {

@@ -32,6 +32,7 @@ impl Identity {
             .push(DnType::CommonName, "localhost");
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         change(&mut params);
+
         let key = KeyPair::generate().unwrap();
         let certificate = match issuer {
             Some(issuer) => {
@@ -39,6 +40,7 @@ impl Identity {
             }
             None => params.self_signed(&key),
         };
+
         Self {
             der: certificate.unwrap().der().to_vec(),
             params,
@@ -59,6 +61,7 @@ impl Identity {
             .to_der()
             .unwrap();
         let signature = issuer.unwrap_or(&identity).key.sign(&fields).unwrap();
+
         parts[0] = Any::from_der(&fields).unwrap();
         parts[2] = Any::encode_from(&BitString::from_bytes(&signature).unwrap()).unwrap();
         identity.der = parts.to_der().unwrap();
@@ -111,15 +114,18 @@ async fn handshakes(host: &str, client: End<'_>, server: End<'_>) -> [String; 2]
                     .into_client_verifier(ClientAuth::Required),
             )
             .with_cert_resolver(Arc::new(SingleCertAndKey::from(server.0.clone())));
+
         let mut config =
             tls::client_config(Some(client.1.certificate_file().path()), None).unwrap();
         config.client_auth_cert_resolver = Arc::new(SingleCertAndKey::from(client.0.clone()));
+
         let (near, far) = tokio::io::duplex(1 << 16);
         let address = format!("{host}:1");
         let (client, server) = tokio::join!(
             tls::handshake(near, &address, config.into()),
             TlsAcceptor::from(Arc::new(server)).accept(far)
         );
+
         outcome.extend(
             client
                 .err()
@@ -128,6 +134,7 @@ async fn handshakes(host: &str, client: End<'_>, server: End<'_>) -> [String; 2]
                 .map(|error| format!("{error}\n")),
         );
     }
+
     outcomes
 }
 
@@ -166,6 +173,7 @@ async fn a_certificate_in_the_trust_file_is_accepted() {
         let without_its_key = CertifiedKey::new(key.cert.clone(), ca.load().key);
         check(&without_its_key, &identity, "BadSignature").await;
     }
+
     check(&Identity::leaf(Some(&ca)).load(), &ca, "").await;
 }
 
@@ -175,16 +183,19 @@ async fn a_certificate_in_the_trust_file_is_still_checked_for_validity_and_purpo
         params.not_after = rcgen::date_time_ymd(2001, 1, 1)
     });
     check(&expired.load(), &expired, "Expired").await;
+
     let early = Identity::new(None, |params| {
         params.not_before = rcgen::date_time_ymd(4000, 1, 1)
     });
     check(&early.load(), &early, "NotValidYet").await;
+
     let for_code = Identity::new(None, |params| {
         params
             .extended_key_usages
             .push(ExtendedKeyUsagePurpose::CodeSigning)
     });
     check(&for_code.load(), &for_code, "InvalidPurpose").await;
+
     let no_ca = Identity::leaf(None);
     check(
         &Identity::leaf(Some(&no_ca)).load(),
@@ -205,6 +216,7 @@ async fn a_rejected_certificate_is_explained() {
         "openssl x509 -req -in",
     )
     .await;
+
     check(
         &Identity::new(None, |_| {}).load(),
         &ca,

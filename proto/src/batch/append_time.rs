@@ -18,6 +18,7 @@ pub fn append_time_stamped(batch: Bytes, at: Timestamp) -> Bytes {
         batch.len() >= HEADER_BYTES,
         "a validated batch has a header"
     );
+
     let mut batch = batch
         .try_into_mut()
         .unwrap_or_else(|shared| BytesMut::from(&shared[..]));
@@ -28,6 +29,7 @@ pub fn append_time_stamped(batch: Bytes, at: Timestamp) -> Bytes {
     let attributes = attributes.with_log_append_time().get();
     batch[ATTRIBUTES_AT..ATTRIBUTES_AT + 2].copy_from_slice(&attributes.to_be_bytes());
     batch[MAX_TIMESTAMP_AT..MAX_TIMESTAMP_AT + 8].copy_from_slice(&at.0.to_be_bytes());
+
     let crc = crc32c::crc32c(&batch[CRC_FROM..]);
     batch[CRC_AT..CRC_FROM].copy_from_slice(&crc.to_be_bytes());
     batch.freeze()

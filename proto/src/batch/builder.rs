@@ -77,6 +77,7 @@ impl Builder {
                 found: offset_delta + 1,
             });
         }
+
         let base_timestamp = if at == 0 {
             timestamp
         } else {
@@ -86,10 +87,12 @@ impl Builder {
         let timestamp_delta = timestamp.0.checked_sub(base_timestamp.0);
         let timestamp_delta =
             timestamp_delta.ok_or_else(|| refuse(super::RecordError::Timestamp))?;
+
         if headers.len() > RECORD_HEADERS_MAX as usize {
             let found = i32::try_from(headers.len()).unwrap_or(i32::MAX);
             return Err(refuse(super::RecordError::HeaderCount { found }));
         }
+
         let body_bytes = body_bytes(timestamp_delta, offset_delta, key, value, headers);
         let total = self
             .writer
@@ -102,6 +105,7 @@ impl Builder {
                 max: BATCH_BYTES_MAX,
             });
         }
+
         self.write(
             body_bytes,
             timestamp_delta,
@@ -115,6 +119,7 @@ impl Builder {
             total,
             "a record must have the size that was computed for it"
         );
+
         self.record_count += 1;
         self.max_timestamp = if at == 0 {
             timestamp
@@ -172,6 +177,7 @@ impl Builder {
                 codec = Codec::None;
             }
         }
+
         let mut header = BatchHeader {
             base_offset: Offset::ZERO,
             batch_bytes: u32::try_from(batch.len()).expect("pushing keeps to the bound"),
@@ -184,6 +190,7 @@ impl Builder {
             max_timestamp: self.max_timestamp,
             producer: self.producer,
         };
+
         batch[..HEADER_BYTES].copy_from_slice(&header.encode());
         header.crc = crc32c::crc32c(&batch[CRC_FROM..]);
         batch[..HEADER_BYTES].copy_from_slice(&header.encode());
@@ -201,6 +208,7 @@ impl Builder {
     ) {
         let writer = &mut self.writer;
         put_size(writer, body_bytes);
+
         // The record's attributes, of which Kafka defines none.
         writer.u8(0);
         writer.varlong(timestamp_delta);
@@ -208,6 +216,7 @@ impl Builder {
         put_optional(writer, key);
         put_optional(writer, value);
         put_size(writer, headers.len());
+
         for header in headers {
             put_optional(writer, Some(header.name));
             put_optional(writer, header.value);
@@ -230,6 +239,7 @@ fn body_bytes(
             sum.saturating_add(optional_bytes(Some(header.name)))
                 .saturating_add(optional_bytes(header.value))
         });
+
     fixed
         .saturating_add(optional_bytes(key))
         .saturating_add(optional_bytes(value))

@@ -44,6 +44,7 @@ pub fn rewritten(
     let mut max_timestamp: Option<Timestamp> = None;
     let mut records = view.records();
     let mut from = 0;
+
     while let Some(record) = records.next() {
         let record = record?;
         let up_to = unpacked.len() - records.remaining();
@@ -54,18 +55,21 @@ pub fn rewritten(
         }
         from = up_to;
     }
+
     let Some(max_timestamp) = max_timestamp else {
         return Ok(Left::Nothing);
     };
     if record_count == header.record_count {
         return Ok(Left::Everything);
     }
+
     let codec = header.attributes.codec()?;
     if codec != Codec::None {
         let packed = compression::compress(codec, &kept[HEADER_BYTES..]);
         kept.truncate(HEADER_BYTES);
         kept.extend_from_slice(&packed);
     }
+
     match u32::try_from(kept.len()) {
         Ok(batch_bytes) if batch_bytes <= BATCH_BYTES_MAX => {
             let header = BatchHeader {
@@ -92,6 +96,7 @@ pub fn emptied(header: &BatchHeader) -> Bytes {
     } else {
         header.base_timestamp
     };
+
     let batch_bytes = u32::try_from(HEADER_BYTES).expect("a header is small");
     let header = BatchHeader {
         batch_bytes,

@@ -62,6 +62,7 @@ pub(super) fn decompress(
             read_capped(codec, decoder, packed, bytes_max)?
         }
     };
+
     if unpacked.len() > bytes_max {
         Err(too_large(codec, bytes_max))
     } else {
@@ -77,12 +78,14 @@ fn read_capped(
 ) -> Result<Vec<u8>, BatchError> {
     let guess = packed.len().saturating_mul(RATIO_GUESS).min(bytes_max);
     let mut unpacked = Vec::with_capacity(guess);
+
     // Read one byte beyond the limit, to distinguish output that is too large from output that just fits.
     let cap = (bytes_max as u64).saturating_add(1);
     decoder
         .take(cap)
         .read_to_end(&mut unpacked)
         .map_err(|_| BatchError::Unpack { codec })?;
+
     if unpacked.len() > bytes_max {
         Err(too_large(codec, bytes_max))
     } else {
@@ -119,12 +122,14 @@ fn compress_snappy(records: &[u8]) -> std::io::Result<Vec<u8>> {
     packed.extend_from_slice(&XERIAL_MAGIC);
     packed.extend_from_slice(&XERIAL_VERSION.to_be_bytes());
     packed.extend_from_slice(&XERIAL_VERSION.to_be_bytes());
+
     for block in records.chunks(XERIAL_BLOCK_BYTES) {
         let block = snap::raw::Encoder::new().compress_vec(block)?;
         let size = u32::try_from(block.len()).expect("a block is small");
         packed.extend_from_slice(&size.to_be_bytes());
         packed.extend_from_slice(&block);
     }
+
     Ok(packed)
 }
 
@@ -136,10 +141,12 @@ fn decompress_snappy(packed: &[u8], bytes_max: usize) -> Result<Vec<u8>, BatchEr
         decompress_snappy_block(packed, bytes_max, &mut unpacked)?;
         return Ok(unpacked);
     };
+
     let malformed = |_| BatchError::Unpack {
         codec: Codec::Snappy,
     };
     let mut reader = Reader::new(framed);
+
     // Skip the version and the oldest compatible version. Only version 1 of the framing exists.
     reader.array::<8>().map_err(malformed)?;
     while !reader.is_empty() {
@@ -147,6 +154,7 @@ fn decompress_snappy(packed: &[u8], bytes_max: usize) -> Result<Vec<u8>, BatchEr
         let block = reader.bytes(size as usize).map_err(malformed)?;
         decompress_snappy_block(block, bytes_max, &mut unpacked)?;
     }
+
     Ok(unpacked)
 }
 
@@ -160,14 +168,17 @@ fn decompress_snappy_block(
         codec: Codec::Snappy,
     };
     let size = snap::raw::decompress_len(block).map_err(|_| malformed)?;
+
     // Trust the block's declared size only if its bytes could expand that far.
     if size > block.len().saturating_mul(SNAPPY_EXPANSION_MAX) {
         return Err(malformed);
     }
+
     let from = unpacked.len();
     let up_to = from.checked_add(size).filter(|up_to| *up_to <= bytes_max);
     let up_to = up_to.ok_or_else(|| too_large(Codec::Snappy, bytes_max))?;
     unpacked.resize(up_to, 0);
+
     let written = snap::raw::Decoder::new()
         .decompress(block, &mut unpacked[from..])
         .map_err(|_| malformed)?;
@@ -232,6 +243,7 @@ mod tests {
         for (codec, start) in starts {
             assert!(compress(codec, &text(100)).starts_with(start), "{codec}");
         }
+
         // Xerial: the magic, version 1, compatible version 1, and then the size and one block of 4 literal bytes.
         let xerial = b"\x82SNAPPY\0\0\0\0\x01\0\0\0\x01\0\0\0\x06\x04\x0cabcd";
         assert_eq!(compress(Codec::Snappy, b"abcd"), xerial);

@@ -181,6 +181,7 @@ impl fmt::Display for BatchError {
         } else {
             ENCODER_ADVICE
         };
+
         match self {
             Self::Truncated { needed, available } => {
                 write!(

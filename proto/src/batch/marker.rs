@@ -53,11 +53,13 @@ pub fn decode(header: &BatchHeader, batch: &[u8]) -> Result<Marker, BatchError> 
     } else {
         Outcome::Abort
     };
+
     let coordinator_epoch = u32::from_be_bytes([bytes[12], bytes[13], bytes[14], bytes[15]]);
     let producer = header
         .producer
         .filter(|_| bytes == record(outcome, coordinator_epoch));
     let serial = Serial(producer.ok_or(BatchError::Marker)?.base_sequence);
+
     Ok(Marker {
         outcome,
         serial,
@@ -74,6 +76,7 @@ pub fn build(
     timestamp: crate::time::Timestamp,
 ) -> (bytes::Bytes, crate::entry::BatchInfo) {
     use crate::entry::{BatchInfo, ProducerBatch};
+
     let header = BatchHeader {
         base_offset: crate::ids::Offset::ZERO,
         batch_bytes: u32::try_from(MARKER_BYTES).expect("a marker is small"),
@@ -90,12 +93,14 @@ pub fn build(
             base_sequence: marker.serial.0,
         }),
     };
+
     let batch = [
         &[0; HEADER_BYTES][..],
         &record(marker.outcome, marker.coordinator_epoch),
     ]
     .concat();
     let role = crate::transactions::BatchRole::Marker(marker);
+
     (
         super::compact::with_checksum(header, batch),
         BatchInfo {

@@ -99,8 +99,10 @@ impl<'a> Records<'a> {
         let size = read_size(&mut self.reader)?.ok_or(RecordError::Length { found: -1 })?;
         let mut reader = Reader::new(self.reader.bytes(size)?);
         reader.u8()?;
+
         let timestamp_delta = reader.varlong()?;
         let offset_delta = reader.varint()?;
+
         // Each later record needs its own offset, so only one delta is valid in a batch that was not compacted.
         let after = self.header.record_count - self.at;
         let delta = u32::try_from(offset_delta)
@@ -111,6 +113,7 @@ impl<'a> Records<'a> {
             .ok_or(RecordError::OffsetDelta {
                 found: offset_delta,
             })?;
+
         let key = read_optional(&mut reader)?;
         let value = read_optional(&mut reader)?;
         let headers = read_headers(&mut reader)?;
@@ -119,12 +122,14 @@ impl<'a> Records<'a> {
                 bytes: reader.remaining() as u64,
             });
         }
+
         let timestamp = if self.header.attributes.is_log_append_time() {
             self.header.max_timestamp
         } else {
             let timestamp = self.header.base_timestamp.0.checked_add(timestamp_delta);
             Timestamp(timestamp.ok_or(RecordError::Timestamp)?)
         };
+
         self.next_delta = delta + 1;
         Ok(Record {
             offset: self.header.base_offset + u64::from(delta),
@@ -193,6 +198,7 @@ impl<'a> Iterator for Records<'a> {
             let bytes = self.reader.remaining() as u64;
             return (bytes > 0).then(|| Err(self.fail(RecordError::AfterLast { bytes })));
         }
+
         match self.read() {
             Ok(record) => {
                 self.at += 1;
@@ -236,6 +242,7 @@ fn read_headers<'a>(reader: &mut Reader<'a>) -> Result<Headers<'a>, RecordError>
     for _ in 0..left {
         read_header(reader)?;
     }
+
     let read = bytes.len() - reader.remaining();
     Ok(Headers {
         left,

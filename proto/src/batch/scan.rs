@@ -50,6 +50,7 @@ impl Scanner<'_> {
         let Some(mut decoder) = Decoder::new(codec, body)? else {
             return self.visit_rest(Records::new(&header, body));
         };
+
         // The decompressed bytes from the start of the next record on.
         let mut window = Vec::new();
         let mut position = Position::default();
@@ -62,6 +63,7 @@ impl Scanner<'_> {
             let consumed = window.len() - records.remaining();
             window.drain(..consumed);
         }
+
         self.visit_rest(Records::resume(&header, position, &window))
     }
 
@@ -78,6 +80,7 @@ impl Scanner<'_> {
         };
         let before = window.len();
         let appended = decoder.append(window, self.bytes_max - self.decompressed_bytes);
+
         self.decompressed_bytes += window.len() - before;
         match appended {
             Err(BatchError::UnpackedTooLarge { .. }) => Err(too_large),

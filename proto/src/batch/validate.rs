@@ -21,10 +21,12 @@ pub fn validate(bytes: &[u8]) -> Result<BatchInfo, BatchError> {
             found: header.base_offset.0.cast_signed(),
         });
     }
+
     let signed = |count| i32::try_from(count).expect("counts are bounded");
     if header.record_count == 0 {
         return Err(BatchError::RecordCount { found: 0 });
     }
+
     // Offsets must be consecutive (ARCHITECTURE.md). A batch with gaps would create offsets that no record ever had.
     // Only compaction may leave gaps.
     if header.record_count != header.offset_count {
@@ -35,6 +37,7 @@ pub fn validate(bytes: &[u8]) -> Result<BatchInfo, BatchError> {
             last_offset_delta,
         });
     }
+
     let attributes = header.attributes;
     if attributes.is_control() {
         return Err(BatchError::Control);
@@ -42,11 +45,13 @@ pub fn validate(bytes: &[u8]) -> Result<BatchInfo, BatchError> {
     if attributes.is_transactional() && header.producer.is_none() {
         return Err(BatchError::Transactional);
     }
+
     if attributes.get() & !CLIENT_ATTRIBUTES != 0 {
         return Err(BatchError::Attributes {
             found: attributes.get(),
         });
     }
+
     if attributes.codec()? == Codec::None {
         for record in Records::new(&header, &bytes[HEADER_BYTES..]) {
             record?;
@@ -66,18 +71,21 @@ pub fn check_crc(bytes: &[u8]) -> Result<BatchHeader, BatchError> {
             max: BATCH_BYTES_MAX,
         });
     }
+
     let header = BatchHeader::decode(bytes)?;
     let available = bytes.len() as u64;
     let needed = u64::from(header.batch_bytes);
     if needed > available {
         return Err(BatchError::Truncated { needed, available });
     }
+
     if needed < available {
         return Err(BatchError::Trailing {
             batch_bytes: header.batch_bytes,
             available,
         });
     }
+
     let computed = crc32c::crc32c(&bytes[CRC_FROM..]);
     if header.crc != computed {
         return Err(BatchError::Crc {
@@ -85,5 +93,6 @@ pub fn check_crc(bytes: &[u8]) -> Result<BatchHeader, BatchError> {
             computed,
         });
     }
+
     Ok(header)
 }

@@ -29,6 +29,7 @@ impl BatchView {
             _ if header.record_count == 0 && packed.is_empty() => packed,
             codec => compression::decompress(codec, &packed, BATCH_DECOMPRESSED_BYTES_MAX)?.into(),
         };
+
         Ok(Self {
             header,
             decompressed: unpacked,

@@ -74,12 +74,14 @@ impl Gap {
             self.next_offset(),
             "the entry's offset must follow the gap"
         );
+
         let Some(offsets) = self.offsets.checked_add(entry.record_count) else {
             return false;
         };
         if entry.id.term != self.first.term {
             return false;
         }
+
         let full = self.runs.len() == RUNS_MAX;
         match self.runs.last_mut() {
             Some(last) if last.offsets == entry.record_count && last.entries < ENTRIES_MAX => {
@@ -91,6 +93,7 @@ impl Gap {
                 offsets: entry.record_count,
             }),
         }
+
         self.offsets = offsets;
         true
     }
@@ -129,6 +132,7 @@ impl Gap {
                 writer.varint(bounded(run.offsets));
             }
         }
+
         let payload = writer.into_bytes();
         let header = EntryHeader {
             payload_bytes: u32::try_from(payload.len())
@@ -152,10 +156,12 @@ impl Gap {
         if payload.is_empty() {
             return Ok(Self::of(header));
         }
+
         let runs = decode_runs(header, payload).map_err(|reason| EntryError::Payload {
             kind: EntryKind::Gap,
             reason,
         })?;
+
         Ok(Self {
             group: header.group,
             first: header.id,
@@ -198,11 +204,13 @@ fn decode_runs(header: &EntryHeader, payload: &[u8]) -> Result<Vec<Run>, Payload
     let mut runs = Vec::new();
     let mut entries = 0_u64;
     let mut offsets = 0_u64;
+
     while !reader.is_empty() {
         let run = Run {
             entries: bound("entries in one range", reader.varint()?, ENTRIES_MAX)?,
             offsets: bound("records in one entry", reader.varint()?, BATCH_RECORDS_MAX)?,
         };
+
         if runs.len() == RUNS_MAX {
             return Err(PayloadError::Limit {
                 what: "ranges",
@@ -210,10 +218,12 @@ fn decode_runs(header: &EntryHeader, payload: &[u8]) -> Result<Vec<Run>, Payload
                 max: RUNS_MAX as u64,
             });
         }
+
         entries += u64::from(run.entries);
         offsets = offsets.saturating_add(u64::from(run.entries) * u64::from(run.offsets));
         runs.push(run);
     }
+
     let fits = entries > 0 && header.id.index.checked_add(entries).is_some();
     let expected = u64::from(header.record_count);
     if fits && offsets == expected {
@@ -281,9 +291,11 @@ mod tests {
             entries.push(dropped(5 + nth as u64, offset, count));
             offset += u64::from(count);
         }
+
         for some in 1..=entries.len() {
             let mut gap = Gap::of(&entries[0]);
             assert!(entries[1..some].iter().all(|entry| gap.try_extend(entry)));
+
             let (header, bytes) = gap.frame();
             assert_eq!(EntryHeader::verify(&bytes), Ok(header));
             assert_eq!(
@@ -291,8 +303,10 @@ mod tests {
                 (entries[0].id, gap.next_offset())
             );
             assert_eq!(header.payload_bytes == 0, some == 1);
+
             let back = Gap::decode(&header, &bytes[super::super::HEADER_BYTES..]).unwrap();
             assert_eq!(back, gap);
+
             for from in 0..=some {
                 let read: Vec<_> = back.entries(Index(5 + from as u64)).collect();
                 assert_eq!(
@@ -312,6 +326,7 @@ mod tests {
             ..dropped(2, 1, 1)
         };
         assert!(!gap.try_extend(&other));
+
         let mut index = 2;
         let mut offset = 1;
         let mut push = |gap: &mut Gap, count| {
@@ -322,16 +337,19 @@ mod tests {
             }
             took
         };
+
         for nth in 1..RUNS_MAX {
             assert!(push(&mut gap, 1 + u32::try_from(nth % 2).unwrap()));
         }
         assert!(!push(&mut gap, 1));
         assert!(push(&mut gap, 2), "the last run can still be extended");
+
         let (header, bytes) = gap.frame();
         assert_eq!(
             Gap::decode(&header, &bytes[super::super::HEADER_BYTES..]),
             Ok(gap)
         );
+
         let mut wide = Gap::of(&dropped(1, 0, BATCH_RECORDS_MAX));
         let took = (1..5000).take_while(|nth| {
             let base = nth * u64::from(BATCH_RECORDS_MAX);
@@ -346,6 +364,7 @@ mod tests {
             kind: EntryKind::Gap,
             ..dropped(1, 0, record_count)
         };
+
         let runs = |pairs: &[(i32, i32)]| {
             let mut writer = Writer::new();
             for (entries, offsets) in pairs {
@@ -354,6 +373,7 @@ mod tests {
             }
             writer.into_bytes()
         };
+
         let refused =
             |record_count, payload: &[u8]| match Gap::decode(&header(record_count), payload) {
                 Err(EntryError::Payload {
@@ -392,6 +412,7 @@ mod tests {
             refused(2000, &runs(&[(1, 1); RUNS_MAX + 1])),
             PayloadError::Limit { .. }
         ));
+
         let far = EntryHeader {
             id: EntryId::new(Term(1), Index(u64::MAX)),
             ..header(1)

@@ -66,6 +66,7 @@ impl EntryInfo {
                 EntryBody::Snapshot(SnapshotPart::decode(payload).map_err(malformed)?)
             }
         };
+
         Ok(Self { header, body })
     }
 }
@@ -88,6 +89,7 @@ fn decode_batch(header: &EntryHeader, payload: &[u8]) -> Result<BatchInfo, Entry
         ("base offset", header.base_offset.0, batch.base_offset.0),
         ("term", header.id.term.0, term),
     ];
+
     for (what, header_value, batch_value) in pairs {
         if header_value != batch_value {
             return Err(EntryError::Stamp {
@@ -98,6 +100,7 @@ fn decode_batch(header: &EntryHeader, payload: &[u8]) -> Result<BatchInfo, Entry
             });
         }
     }
+
     let mut info = batch.info();
     if batch.attributes.is_control() {
         info.role = BatchRole::Marker(marker::decode(&batch, payload).map_err(EntryError::Batch)?);
@@ -189,10 +192,12 @@ pub fn decode_run(bytes: &Bytes) -> Result<Vec<EntryInfo>, EntryError> {
                 available: rest.len() as u64,
             });
         };
+
         EntryHeader::verify(entry)?;
         entries.push(EntryInfo::decode(header, &entry[HEADER_BYTES..])?);
         rest = after;
     }
+
     Ok(entries)
 }
 
@@ -205,6 +210,7 @@ pub fn starts_with_intact_entry(bytes: &[u8]) -> bool {
     if bytes.len() < HEADER_BYTES {
         return false;
     }
+
     // The checksum and the size keep their positions in all future versions (storage/FORMAT.md).
     let entry_bytes = HEADER_BYTES as u64 + u64::from(u32_at(36));
     let entry = usize::try_from(entry_bytes)

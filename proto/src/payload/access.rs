@@ -48,10 +48,12 @@ pub(super) fn put_access(writer: &mut Writer, record: &AccessRecord) -> Result<(
                     }
                 }
             }
+
             writer.u8(kind.code().cast_unsigned());
             writer.u64(rate.map_or(0, |rate| rate.get().to_bits()));
         }
     }
+
     Ok(())
 }
 
@@ -114,6 +116,7 @@ fn put_credential(
     if *iterations == 0 || [stored_key.len(), server_key.len()] != [mechanism.key_bytes(); 2] {
         return Err(NO_CREDENTIAL);
     }
+
     writer.u32(*iterations);
     writer.u8(u8::try_from(salt.len()).or(Err(NO_CREDENTIAL))?);
     for bytes in [salt, stored_key, server_key] {
@@ -130,6 +133,7 @@ fn get_credential(
     if iterations == 0 {
         return Ok(None);
     }
+
     let salt_bytes = reader.u8()?.into();
     Ok(Some(ScramCredential {
         iterations,

@@ -17,6 +17,7 @@ pub(super) fn put_partitions(
         limits::PARTITIONS_MAX as usize,
     )?;
     put_count(writer, partitions.len());
+
     for partition in partitions {
         at_most("replicas", partition.replicas.len(), limits::REPLICAS_MAX)?;
         if partition.changes.is_some() {
@@ -27,6 +28,7 @@ pub(super) fn put_partitions(
         writer.u64(partition.group.0);
         put_nodes(writer, &partition.replicas);
     }
+
     Ok(())
 }
 
@@ -88,6 +90,7 @@ pub(super) fn put_placed(
     writer.u64(partition.group.0);
     writer.u64(changes.settled.0);
     writer.u64(changes.wish);
+
     let ReplicaChanges {
         first,
         before,
@@ -98,6 +101,7 @@ pub(super) fn put_placed(
         recovery,
         ..
     } = changes;
+
     for nodes in [
         &partition.replicas,
         first,
@@ -113,11 +117,13 @@ pub(super) fn put_placed(
             writer.u32(node.0);
         }
     }
+
     if is_extended(partition) {
         at_most("witnesses", changes.witnesses.len(), limits::VOTERS_MAX)?;
         put_nodes(writer, &changes.witnesses);
         writer.u32(recovery.map_or(0, |recovery| recovery.epoch));
     }
+
     if let Some(UnsafeRecovery { term, survivor, .. }) = recovery {
         writer.u64(term.0);
         put_nodes(writer, survivor.as_slice());
@@ -153,6 +159,7 @@ pub(super) fn get_placed(reader: &mut Reader<'_>) -> Result<PartitionRecord, Pay
         witnesses: Vec::new(),
     };
     let changes = Some(changes.into());
+
     Ok(PartitionRecord {
         group,
         replicas,
@@ -170,6 +177,7 @@ pub(super) fn get_extended(reader: &mut Reader<'_>) -> Result<PartitionRecord, P
     let changes = partition.changes.get_or_insert_default();
     changes.witnesses = get_nodes(reader)?;
     at_most("witnesses", changes.witnesses.len(), limits::VOTERS_MAX)?;
+
     let is_sorted = changes.witnesses.is_sorted_by(|left, right| left < right);
     if let epoch @ 1.. = reader.u32()? {
         let term = Term(reader.u64()?);
@@ -181,6 +189,7 @@ pub(super) fn get_extended(reader: &mut Reader<'_>) -> Result<PartitionRecord, P
             survivor: survivor.first().copied(),
         });
     }
+
     if is_sorted && is_extended(&partition) {
         Ok(partition)
     } else {

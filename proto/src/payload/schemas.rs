@@ -24,12 +24,14 @@ pub(super) fn put_schema(writer: &mut Writer, schema: &Schema) -> Result<(), Pay
         &schema.details,
         SCHEMA_DETAILS_BYTES_MAX,
     )?;
+
     at_most(
         "references of a schema",
         schema.references.len(),
         SCHEMA_REFERENCES_MAX,
     )?;
     put_count(writer, schema.references.len());
+
     for reference in &schema.references {
         put_text(writer, "name of a schema", &reference.name, TEXT_BYTES_MAX)?;
         put_text(writer, "subject name", &reference.subject, TEXT_BYTES_MAX)?;
@@ -47,6 +49,7 @@ pub(super) fn get_schema(reader: &mut Reader<'_>) -> Result<Schema, PayloadError
         "text of the schema's metadata and rules",
         SCHEMA_DETAILS_BYTES_MAX,
     )?;
+
     let count = reader.count(SCHEMA_REFERENCES_MAX, REFERENCE_BYTES_MIN)?;
     let mut references = Vec::with_capacity(count);
     for _ in 0..count {
@@ -56,6 +59,7 @@ pub(super) fn get_schema(reader: &mut Reader<'_>) -> Result<Schema, PayloadError
             version: reader.u32()?,
         });
     }
+
     Ok(Schema {
         language,
         text,

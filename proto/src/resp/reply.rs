@@ -203,6 +203,7 @@ fn decode(input: &mut &[u8], depth_left: u8) -> Option<RedisReply> {
         .ok()
         .flatten()
         .map(|(number, _)| number);
+
     *input = &all[line.len()..];
     Some(match (line[0], number) {
         (b'+', _) => RedisReply::Status(text()?),

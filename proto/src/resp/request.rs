@@ -53,22 +53,27 @@ impl CommandScanner {
             Some(b'*') => {}
             Some(_) => return self.scan_inline(input),
         }
+
         if self.position == 0 {
             let Some((count, bytes)) = header(input, ProtocolError::ArrayLength)? else {
                 return Ok(None);
             };
+
             let Ok(count @ 1..) = usize::try_from(count) else {
                 return Ok(Some(CommandFrame {
                     bytes,
                     converted: Some(encode_command::<&[u8]>(&[])),
                 }));
             };
+
             if count > COMMAND_BYTES_MAX / b"$0\r\n\r\n".len() {
                 return Err(ProtocolError::ArrayLength);
             }
+
             self.position = bytes;
             self.arguments_left = count;
         }
+
         while self.arguments_left > 0 {
             let Some((_, bytes)) =
                 string(&input[self.position..], COMMAND_BYTES_MAX - self.position)?
@@ -78,6 +83,7 @@ impl CommandScanner {
             self.position += bytes;
             self.arguments_left -= 1;
         }
+
         Ok(Some(CommandFrame {
             bytes: core::mem::take(&mut self.position),
             converted: None,
@@ -94,6 +100,7 @@ impl CommandScanner {
                 Ok(None)
             };
         };
+
         let end = core::mem::take(&mut self.position) + end;
         let words = words(&input[..end]).ok_or(ProtocolError::UnbalancedQuotes)?;
         Ok(Some(CommandFrame {
@@ -110,12 +117,14 @@ pub fn split_command<'a>(input: &'a [u8], arguments: &mut Vec<&'a [u8]>) -> Opti
     let (count, bytes) = header(input, ProtocolError::ArrayLength)
         .ok()?
         .filter(|_| input[0] == b'*')?;
+
     let mut rest = &input[bytes..];
     for _ in 0..count {
         let (argument, bytes) = string(rest, usize::MAX).ok()??;
         arguments.push(argument);
         rest = &rest[bytes..];
     }
+
     Some(rest)
 }
 
@@ -129,6 +138,7 @@ pub fn encode_command<A: AsRef<[u8]>>(arguments: &[A]) -> Vec<u8> {
             + 8,
     );
     put_header(&mut encoded, b'*', signed(arguments.len()));
+
     for argument in arguments.iter() {
         put_bulk(&mut encoded, argument.as_ref());
     }
@@ -141,6 +151,7 @@ pub(super) fn header(
     invalid: ProtocolError,
 ) -> Result<Option<(i64, usize)>, ProtocolError> {
     const LINE_BYTES_MAX: usize = "*-9223372036854775808\r\n".len();
+
     let Some(end) = input
         .iter()
         .take(LINE_BYTES_MAX)
@@ -152,6 +163,7 @@ pub(super) fn header(
             Err(invalid)
         };
     };
+
     let number = input
         .get(1..end)
         .and_then(|line| parse_integer(line.strip_suffix(b"\r")?));
@@ -169,6 +181,7 @@ pub(super) fn string(
     let Some((length, start)) = header(input, ProtocolError::StringLength)? else {
         return Ok(None);
     };
+
     let end = usize::try_from(length)
         .ok()
         .and_then(|length| length.checked_add(start + 2));
@@ -178,6 +191,7 @@ pub(super) fn string(
     let Some(line) = input.get(start..end) else {
         return Ok(None);
     };
+
     Ok(Some((
         line.strip_suffix(b"\r\n")
             .ok_or(ProtocolError::MissingLineEnd)?,
@@ -193,6 +207,7 @@ fn words(mut line: &[u8]) -> Option<Vec<Vec<u8>>> {
         if line.is_empty() {
             return Some(words);
         }
+
         let end = line
             .iter()
             .position(|byte| byte.is_ascii_whitespace() || b"\"'".contains(byte));
@@ -202,6 +217,7 @@ fn words(mut line: &[u8]) -> Option<Vec<Vec<u8>>> {
             [quote @ (b'"' | b'\''), rest @ ..] => quoted(rest, *quote, &mut word)?,
             _ => rest,
         };
+
         words.push(word);
     }
 }
@@ -231,6 +247,7 @@ fn quoted<'a>(mut text: &'a [u8], quote: u8, word: &mut Vec<u8>) -> Option<&'a [
             (_, [first, rest @ ..]) => (*first, rest),
             (_, []) => return None,
         };
+
         word.push(byte);
         text = rest;
     }

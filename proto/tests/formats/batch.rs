@@ -102,6 +102,7 @@ fn a_reference_batch_is_parsed_and_rebuilt_identically() {
         producer: Some(producer),
         role: BatchRole::Plain,
     };
+
     assert_eq!(batch::validate(&bytes), Ok(expected));
     assert_eq!(
         (
@@ -146,6 +147,7 @@ fn a_reference_batch_is_parsed_and_rebuilt_identically() {
             &header,
         )
         .unwrap();
+
     builder
         .push(Timestamp(1_700_000_000_005), None, Some(b""), &[])
         .unwrap();
@@ -159,6 +161,7 @@ fn stamping_keeps_the_checksum_and_copies_only_the_stamp() {
     let [stamp, rest] = batch::stamped(&bytes, Offset(1 << 40), Term(9));
     assert_eq!(stamp.len(), STAMP_BYTES);
     assert_eq!(rest.as_ptr(), bytes[STAMP_BYTES..].as_ptr());
+
     let stored: Bytes = [stamp, rest].concat().into();
     let header = batch::check_crc(&stored).unwrap();
     assert_eq!(
@@ -166,6 +169,7 @@ fn stamping_keeps_the_checksum_and_copies_only_the_stamp() {
         (Offset(1 << 40), 9)
     );
     assert_eq!(header.next_offset(), Offset((1 << 40) + 2));
+
     let view = BatchView::open(&stored).unwrap();
     let offsets: Vec<_> = view
         .records()
@@ -180,6 +184,7 @@ fn log_append_time_applies_to_every_record() {
     let by_hand = by_hand();
     let stamped = batch::append_time_stamped(by_hand.clone(), at);
     assert_ne!(stamped, by_hand, "shared bytes must not be modified");
+
     let mut expected = by_hand.to_vec();
     expected[22] |= 8;
     expected[35..43].copy_from_slice(&at.get().to_be_bytes());
@@ -188,6 +193,7 @@ fn log_append_time_applies_to_every_record() {
         seal(expected),
         "a bit, a time and a checksum: nothing else changes"
     );
+
     for codec in CODECS {
         let mut builder = Builder::new(codec);
         let values = [b'a', b'b', b'c'].map(|byte| vec![byte; 200]);
@@ -196,6 +202,7 @@ fn log_append_time_applies_to_every_record() {
                 .push(Timestamp(time), Some(b"k"), Some(value), &[])
                 .unwrap();
         }
+
         let batch = builder.build();
         let before = BatchHeader::decode(&batch).unwrap();
         let stamped = batch::append_time_stamped(batch, at);
@@ -210,11 +217,13 @@ fn log_append_time_applies_to_every_record() {
                 ..before.info()
             }
         );
+
         let records = view.records().map(Result::unwrap);
         let read: Vec<_> = records
             .map(|record| (record.timestamp, record.value.unwrap().to_vec()))
             .collect();
         assert_eq!(read, values.map(|value| (at, value)), "{}", codec.name());
+
         // The leader's stamp still works afterwards.
         let stored: Bytes = batch::stamped(&stamped, Offset(7), Term(2)).concat().into();
         assert_eq!(batch::check_crc(&stored).unwrap().max_timestamp, at);
@@ -245,6 +254,7 @@ fn a_batch_stamped_for_another_entry_is_rejected() {
         EntryInfo::decode(entry.header, &stored)
     };
     assert_eq!(refused(40, 9), Ok(entry.clone()));
+
     let stamp = |what, header, batch| {
         Err(EntryError::Stamp {
             id,
@@ -255,6 +265,7 @@ fn a_batch_stamped_for_another_entry_is_rejected() {
     };
     assert_eq!(refused(41, 9), stamp("base offset", 40, 41));
     assert_eq!(refused(40, 8), stamp("term", 9, 8));
+
     let stored = batch::stamped(&bytes, Offset(40), Term(9)).concat();
     let other = EntryHeader {
         payload_bytes: 99,
@@ -264,6 +275,7 @@ fn a_batch_stamped_for_another_entry_is_rejected() {
         EntryInfo::decode(other, &stored),
         stamp("payload size", 99, stored.len() as u64)
     );
+
     let other = EntryHeader {
         record_count: 3,
         ..entry.header
@@ -272,6 +284,7 @@ fn a_batch_stamped_for_another_entry_is_rejected() {
         EntryInfo::decode(other, &stored),
         stamp("record count", 3, 2)
     );
+
     // An unstamped batch is not a valid payload.
     assert!(EntryInfo::decode(entry.header, &bytes).is_err());
 }
@@ -297,6 +310,7 @@ fn each_invalid_header_field_has_its_own_error() {
             available: whole - 1
         }
     );
+
     let longer = [bytes.clone(), Bytes::from_static(&[0])].concat();
     assert_eq!(
         refused(longer.into()),
@@ -335,6 +349,7 @@ fn each_invalid_header_field_has_its_own_error() {
     );
     assert_eq!(refused(altered(21, &[0, 0x20])), BatchError::Control);
     assert_eq!(refused(altered(21, &[0, 0x30])), BatchError::Control);
+
     // A transactional batch needs a producer id.
     let mut anonymous = altered(43, &(-1_i64).to_be_bytes()).to_vec();
     anonymous[22] = 0x10;
@@ -362,11 +377,13 @@ fn each_invalid_header_field_has_its_own_error() {
         refused(altered(57, &(-5_i32).to_be_bytes())),
         BatchError::RecordCount { found: -5 }
     );
+
     let too_many = i32::try_from(BATCH_RECORDS_MAX).unwrap() + 1;
     assert_eq!(
         refused(altered(57, &too_many.to_be_bytes())),
         BatchError::RecordCount { found: too_many }
     );
+
     let incoherent = |id, epoch, base_sequence| BatchError::Producer {
         id,
         epoch,
@@ -384,6 +401,7 @@ fn each_invalid_header_field_has_its_own_error() {
         refused(altered(53, &(-1_i32).to_be_bytes())),
         incoherent(4097, 3, -1)
     );
+
     // Without a producer id, the other two fields are ignored.
     assert_eq!(
         batch::validate(&altered(43, &(-1_i64).to_be_bytes()))
@@ -411,6 +429,7 @@ fn malformed_records_are_rejected_with_their_index() {
         BatchError::Record { at, reason } => (at, reason),
         other => panic!("not about a record: {other:?}"),
     };
+
     // The batch has fewer, and then more, records than its header declares.
     let fewer = altered(57, &[0, 0, 0, 3]);
     let fewer = {
@@ -419,6 +438,7 @@ fn malformed_records_are_rejected_with_their_index() {
         seal(bytes)
     };
     assert!(matches!(reason_at(fewer), (2, RecordError::Malformed(_))));
+
     let more = {
         let mut bytes = by_hand().to_vec();
         bytes[23..27].copy_from_slice(&0_i32.to_be_bytes());
@@ -426,6 +446,7 @@ fn malformed_records_are_rejected_with_their_index() {
         seal(bytes)
     };
     assert_eq!(reason_at(more), (1, RecordError::AfterLast { bytes: 7 }));
+
     // A record's size is one too small, one too large, or negative; a key has 2 GiB.
     assert!(matches!(
         reason_at(altered(first, &[13 * 2])),
@@ -447,6 +468,7 @@ fn malformed_records_are_rejected_with_their_index() {
         reason_at(altered(first + 4, &[0xfe, 0xff, 0xff, 0xff, 0x0f])),
         (0, RecordError::Malformed(_))
     ));
+
     // The offset delta is not the record's position.
     assert_eq!(
         reason_at(altered(second + 3, &[4])),
@@ -456,6 +478,7 @@ fn malformed_records_are_rejected_with_their_index() {
         reason_at(altered(second + 3, &[0])),
         (1, RecordError::OffsetDelta { found: 0 })
     );
+
     // A negative header count, and a header without a name.
     assert_eq!(
         reason_at(altered(second + 6, &[1])),
@@ -465,24 +488,29 @@ fn malformed_records_are_rejected_with_their_index() {
         reason_at(altered(first + 11, &[1])),
         (0, RecordError::Length { found: -1 })
     );
+
     // More headers than the limit, all of them present, with an empty name and a null value.
     let crowded = {
         let count = RECORD_HEADERS_MAX + 1;
         let mut body = vec![0, 0, 0, 1, 1, 0x82, 0x40];
         body.extend([0, 1].repeat(count as usize));
+
         let mut record = Writer::new();
         record.varint(i32::try_from(body.len()).unwrap());
         record.bytes(&body);
+
         let mut bytes = one(Codec::None, b"")[..HEADER_BYTES].to_vec();
         bytes.extend(record.into_bytes());
         let length = i32::try_from(bytes.len() - 12).unwrap();
         bytes[8..12].copy_from_slice(&length.to_be_bytes());
         seal(bytes)
     };
+
     assert_eq!(
         reason_at(crowded),
         (0, RecordError::HeaderCount { found: 4097 })
     );
+
     // A timestamp delta that overflows 64 bits.
     assert_eq!(
         reason_at(altered(27, &i64::MAX.to_be_bytes())),
@@ -496,13 +524,16 @@ fn compressed_records_are_checked_when_they_are_read() {
     for codec in &CODECS[1..] {
         let good = one(*codec, &value);
         assert_eq!(BatchView::open(&good).unwrap().records().count(), 1);
+
         // Garbage with a valid checksum passes `validate`, which does not decompress, but fails in a reader.
         let mut bytes = good[..HEADER_BYTES].to_vec();
         bytes.extend_from_slice(&[0xee; 40]);
+
         let length = i32::try_from(bytes.len() - 12).unwrap();
         bytes[8..12].copy_from_slice(&length.to_be_bytes());
         let garbage = seal(bytes);
         assert!(batch::validate(&garbage).is_ok());
+
         let error = BatchView::open(&garbage).err();
         let too_large = matches!(error, Some(BatchError::UnpackedTooLarge { .. }));
         assert!(
@@ -524,6 +555,7 @@ fn a_rejected_record_leaves_the_builder_unchanged() {
     builder
         .push(Timestamp(1), None, Some(b"small"), &[])
         .unwrap();
+
     let before = builder.batch_bytes();
     let large = vec![0; BATCH_BYTES_MAX as usize];
     assert!(matches!(
@@ -533,6 +565,7 @@ fn a_rejected_record_leaves_the_builder_unchanged() {
             ..
         })
     ));
+
     let headers = vec![
         Header {
             name: b"n",
@@ -588,6 +621,7 @@ fn headers_keep_their_order_and_duplicates() {
     let batch = build(Codec::None, None, &[record]);
     let view = BatchView::open(&batch).unwrap();
     let read = view.records().next().unwrap().unwrap();
+
     assert_eq!((read.key, read.value), (Some(&b""[..]), None));
     let headers: Vec<_> = read
         .headers
@@ -615,7 +649,9 @@ fn consecutive_batches_are_split() {
         rest = rest.slice(batch.len()..);
         found.push(batch);
     }
+
     assert_eq!(found, [first.clone(), second]);
+
     // An incomplete batch is an error, not the end of the input.
     let cut = first.slice(..first.len() - 1);
     assert!(matches!(

@@ -115,6 +115,7 @@ pub fn build(
     if let Some(producer) = producer {
         builder.set_producer(producer);
     }
+
     for record in records {
         let headers: Vec<Header<'_>> = record
             .headers
@@ -124,6 +125,7 @@ pub fn build(
                 value: value.as_deref(),
             })
             .collect();
+
         builder
             .push(
                 Timestamp(record.timestamp),
@@ -133,6 +135,7 @@ pub fn build(
             )
             .unwrap();
     }
+
     builder.build()
 }
 
@@ -150,6 +153,7 @@ pub fn membership() -> impl Strategy<Value = Membership> {
         outgoing,
         0..3_u64,
     );
+
     parts.prop_map(|(voters, learners, outgoing, wish)| Membership {
         wish,
         learners: learners
@@ -251,6 +255,7 @@ fn placed() -> impl Strategy<Value = PartitionRecord> {
         nodes(),
         nodes(),
     );
+
     (any::<(u64, u64)>(), lists).prop_map(|((group, settled), lists)| {
         let (replicas, first, before, leaving, lost, returning, former) = lists;
         let settled = Term(settled);
@@ -266,6 +271,7 @@ fn placed() -> impl Strategy<Value = PartitionRecord> {
             recovery: None,
             witnesses: Vec::new(),
         };
+
         PartitionRecord {
             group: GroupId(group),
             replicas,
@@ -384,6 +390,7 @@ pub fn metadata() -> impl Strategy<Value = Vec<MetadataRecord>> {
         }),
         schema_record(),
     ];
+
     vec(record, 0..6)
 }
 
@@ -396,6 +403,7 @@ fn schema_record() -> impl Strategy<Value = MetadataRecord> {
                 version,
             }
         });
+
     let schema = (
         "[A-Z]{0,8}",
         "\\PC{0,300}",
@@ -410,6 +418,7 @@ fn schema_record() -> impl Strategy<Value = MetadataRecord> {
             details,
             digest,
         });
+
     let subject = || "[a-z:.]{0,12}";
     prop_oneof![
         (subject(), any::<u32>(), schema).prop_map(|(context, id, schema)| {
@@ -452,6 +461,7 @@ pub fn snapshot_part() -> impl Strategy<Value = SnapshotPart> {
 
 fn access_record() -> impl Strategy<Value = AccessRecord> {
     use proptest::{option, sample::select};
+
     let acl = || {
         (
             [2..4, 3..5, 2..13, 2..4],
@@ -463,6 +473,7 @@ fn access_record() -> impl Strategy<Value = AccessRecord> {
                 Acl::from_parts(codes, [&name, &principal, host]).expect("valid")
             })
     };
+
     let credential = (
         ".{0,9}",
         select(ScramMechanism::ALL),
@@ -476,12 +487,14 @@ fn access_record() -> impl Strategy<Value = AccessRecord> {
                 stored_key,
                 server_key,
             });
+
             AccessRecord::Credential {
                 user: user.into(),
                 mechanism,
                 credential,
             }
         });
+
     let quota = (
         select(&QuotaEntity::TYPES[..2]),
         option::of(".{0,9}"),
@@ -496,6 +509,7 @@ fn access_record() -> impl Strategy<Value = AccessRecord> {
                 rate: QuotaRate::new(rate).ok(),
             }
         });
+
     prop_oneof![
         acl().prop_map(AccessRecord::AclCreated),
         acl().prop_map(AccessRecord::AclDeleted),

@@ -36,11 +36,13 @@ fn stored(codec: Codec) -> Bytes {
         epoch: 2,
         base_sequence: 77,
     });
+
     for at in 0..RECORDS {
         let key = format!("key {at}");
         let value = format!("value {at} of some length so that packing is worth its while");
         let key = (at % 7 != 0).then_some(key.as_bytes());
         let value = (at % 4 != 0).then_some(value.as_bytes());
+
         builder
             .push(
                 time(at),
@@ -53,6 +55,7 @@ fn stored(codec: Codec) -> Bytes {
             )
             .unwrap();
     }
+
     let parts = batch::stamped(&builder.build(), Offset(BASE), Term(6));
     [&parts[0][..], &parts[1][..]].concat().into()
 }
@@ -91,12 +94,14 @@ fn remaining_records_are_unchanged() {
                 new.records().map(Result::unwrap).collect::<Vec<_>>(),
                 expected
             );
+
             let header = *new.header();
             assert_eq!(header.record_count as usize, expected.len());
             assert_eq!(
                 Some(header.max_timestamp),
                 expected.iter().map(|record| record.timestamp).max()
             );
+
             let same = BatchHeader {
                 batch_bytes: header.batch_bytes,
                 crc: header.crc,
@@ -110,6 +115,7 @@ fn remaining_records_are_unchanged() {
                 (Offset(BASE + RECORDS), Ok(codec))
             );
         }
+
         assert_eq!(left(&batch, |_| true), Left::Everything);
         assert_eq!(left(&batch, |_| false), Left::Nothing);
     }
@@ -123,9 +129,11 @@ fn removing_records_in_two_steps_gives_the_same_bytes() {
             at % 3 == 0
         }));
         assert_eq!(twice, some(left(&batch, |at| at % 6 == 0)));
+
         let half = some(left(&batch, |at| at % 2 == 1));
         let headers = [&batch, &half].map(|batch| BatchHeader::decode(batch).unwrap());
         assert_eq!(emptied(&headers[0]), emptied(&headers[1]));
+
         let empty = emptied(&headers[0]);
         assert_eq!(emptied(&BatchHeader::decode(&empty).unwrap()), empty);
     }
@@ -138,9 +146,11 @@ fn an_emptied_batch_keeps_its_offsets_and_producer() {
         let before = BatchHeader::decode(&batch).unwrap();
         let empty = emptied(&before);
         assert_eq!(empty.len(), HEADER_BYTES);
+
         let view = BatchView::open(&empty).unwrap();
         assert_eq!((view.records().count(), view.header().record_count), (0, 0));
         assert_eq!(view.header().attributes.codec(), Ok(Codec::None));
+
         let taken = |header: &BatchHeader| {
             (
                 header.base_offset,
@@ -167,6 +177,7 @@ fn log_append_time_is_preserved() {
         view.records().next().unwrap().unwrap().timestamp,
         Timestamp(123_456)
     );
+
     let empty = BatchHeader::decode(&emptied(view.header())).unwrap();
     assert!(empty.attributes.is_log_append_time());
     assert_eq!(empty.max_timestamp, Timestamp(123_456));
@@ -179,6 +190,7 @@ fn a_compacted_batch_is_a_valid_entry_but_is_rejected_from_a_client() {
     let id = EntryId::new(Term(6), Index(50));
     let whole = BatchHeader::decode(&batch).unwrap();
     let header = EntryInfo::new(group, id, Offset(BASE), EntryBody::Data(whole.info())).header;
+
     for after in [some(left(&batch, |at| at == 7)), emptied(&whole)] {
         let header = raftline_proto::entry::EntryHeader {
             payload_bytes: u32::try_from(after.len()).unwrap(),
@@ -186,6 +198,7 @@ fn a_compacted_batch_is_a_valid_entry_but_is_rejected_from_a_client() {
         };
         let info = EntryInfo::decode(header, &after).unwrap();
         assert_eq!(u64::from(info.header.record_count), RECORDS);
+
         let parts = batch::stamped(&after, Offset::ZERO, Term(0));
         let sent = [&parts[0][..], &parts[1][..]].concat();
         let refused = batch::validate(&sent).unwrap_err();

@@ -55,8 +55,10 @@ fn overflowing_varints_are_rejected() {
             available: 2
         })
     );
+
     // Redundant digits are accepted, as in Kafka.
     assert_eq!(varint(&[0x82, 0x00]), Ok(1));
+
     let varlong = |last: &[u8]| Reader::new(&[&[0xff; 9], last].concat()).varlong();
     assert_eq!(varlong(&[0x01]), Ok(i64::MIN));
     assert_eq!(varlong(&[0x03]), Err(CursorError::Varint));
@@ -70,6 +72,7 @@ fn payloads_match_the_layout() {
         bytes,
         [1, 0, 3, 1, 0, 0, 0, 2, 0, 0, 0, 4, 3, 2, 1, 1, 9, 0, 0, 0]
     );
+
     let records = [
         MetadataRecord::TopicCreated {
             id: TopicId(3),
@@ -85,6 +88,7 @@ fn payloads_match_the_layout() {
             next: ProducerId(8),
         },
     ];
+
     let by_hand: [&[u8]; 13] = [
         &[1, 0],       // version
         &[2, 0, 0, 0], // records
@@ -100,6 +104,7 @@ fn payloads_match_the_layout() {
         &[7], // producer ids
         &[8, 0, 0, 0, 0, 0, 0, 0],
     ];
+
     assert_eq!(
         payload::encode_metadata(&records).unwrap(),
         by_hand.concat()
@@ -124,6 +129,7 @@ fn a_reassigned_partition_matches_the_layout() {
         recovery: None,
         witnesses: Vec::new(),
     };
+
     let partition = PartitionRecord {
         group: GroupId(6),
         replicas: vec![NodeId(2), NodeId(1)],
@@ -134,6 +140,7 @@ fn a_reassigned_partition_matches_the_layout() {
         index: PartitionIndex(4),
         partition: partition.clone(),
     };
+
     let by_hand: [&[u8]; 14] = [
         &[1, 0],       // version
         &[1, 0, 0, 0], // records
@@ -150,6 +157,7 @@ fn a_reassigned_partition_matches_the_layout() {
         &[2, 0, 0, 0, 7, 0, 0, 0, 2, 0, 0, 0],
         &[0, 0, 0, 0],
     ];
+
     assert_eq!(
         payload::encode_metadata(std::slice::from_ref(&placed)).unwrap(),
         by_hand.concat()
@@ -158,6 +166,7 @@ fn a_reassigned_partition_matches_the_layout() {
         payload::decode_metadata(&by_hand.concat()).unwrap(),
         [placed]
     );
+
     let as_new = MetadataRecord::PartitionsAdded {
         id: TopicId(3),
         partitions: vec![partition],
@@ -192,6 +201,7 @@ fn an_unordered_or_oversized_membership_cannot_be_encoded() {
             what: "the broker ids"
         }
     );
+
     let ten: Vec<u32> = (1..=10).collect();
     assert_eq!(
         refused(&ten, &[]),
@@ -201,6 +211,7 @@ fn an_unordered_or_oversized_membership_cannot_be_encoded() {
             max: 9
         }
     );
+
     let learners: Vec<u32> = (20..270).collect();
     assert_eq!(
         refused(&[1], &learners),
@@ -219,6 +230,7 @@ fn a_joint_membership_encodes_both_voter_sets() {
         ..membership(&[1, 2], &[3])
     };
     let bytes = payload::encode_membership(&joint).unwrap();
+
     let by_hand: [&[u8]; 5] = [
         &[2, 0],
         &[2, 1, 0, 0, 0, 2, 0, 0, 0],
@@ -275,6 +287,7 @@ fn commands_match_the_layout() {
         tombstones_before: Offset(3),
         start_offset: Offset(4),
     };
+
     let by_hand: [&[u8]; 6] = [
         &[1, 0],
         &[1],
@@ -284,6 +297,7 @@ fn commands_match_the_layout() {
         &[4, 0, 0, 0, 0, 0, 0, 0],
     ];
     assert_eq!(compact.encode(), by_hand.concat());
+
     let trim = |reason| Command::TrimTo {
         offset: Offset(5),
         reason,
@@ -300,8 +314,10 @@ fn commands_match_the_layout() {
         trim(TrimReason::Size).encode(),
         [1, 0, 4, 5, 0, 0, 0, 0, 0, 0, 0, 2]
     );
+
     let unknown = Command::decode(&[1, 0, 4, 5, 0, 0, 0, 0, 0, 0, 0, 3]);
     assert_eq!(unknown, Err(PayloadError::TrimReason { found: 3 }));
+
     let batch = RememberedBatch {
         entry: EntryId::new(Term(2), Index(3)),
         base_offset: Offset(4),
@@ -315,6 +331,7 @@ fn commands_match_the_layout() {
         batches: vec![batch],
         transaction: None,
     };
+
     let producers = Command::Producers {
         producers: [known.clone()].into(),
     };
@@ -329,6 +346,7 @@ fn commands_match_the_layout() {
         &[5, 0, 0, 0],
         &[6, 0, 0, 0],
     ];
+
     assert_eq!(producers.encode(), by_hand.concat());
     let stands_before = |command: &Command, next_offset| {
         Command::stands_before_records(
@@ -338,6 +356,7 @@ fn commands_match_the_layout() {
     };
     assert!(stands_before(&producers, 0) && stands_before(&producers, 5));
     assert!(!stands_before(&compact, 9) && !Command::stands_before_records(&[], Offset(0)));
+
     let trims = [TrimReason::Asked, TrimReason::Age, TrimReason::Size].map(trim);
     for trim in &trims {
         assert!(
@@ -345,6 +364,7 @@ fn commands_match_the_layout() {
             "only a trim of all records needs a new segment"
         );
     }
+
     for command in [compact, producers].into_iter().chain(trims) {
         assert_eq!(Command::decode(&command.encode()), Ok(command.clone()));
         let encoded = command.encode();
@@ -354,14 +374,17 @@ fn commands_match_the_layout() {
                 Err(PayloadError::Malformed(_))
             ));
         }
+
         let longer = [&encoded[..], &[0]].concat();
         let trailing = PayloadError::Malformed(CursorError::Trailing { bytes: 1 });
         assert_eq!(Command::decode(&longer), Err(trailing));
     }
+
     assert_eq!(
         Command::decode(&[2, 0, 2, 5, 0, 0, 0, 0, 0, 0, 0]),
         Err(PayloadError::Version { found: 2 })
     );
+
     let unknown = Command::decode(&[1, 0, 7]).unwrap_err();
     assert_eq!(unknown.to_string(), "a command has the unknown type 7");
 }
@@ -375,12 +398,14 @@ fn producer_state_must_be_ordered_and_within_limits() {
         base_sequence: 0,
         last_sequence: 0,
     };
+
     let producer = |id, batches: Vec<RememberedBatch>| ProducerState {
         id: ProducerId(id),
         epoch: 0,
         batches,
         transaction: None,
     };
+
     let decoded = |producers: Vec<ProducerState>| {
         Command::decode(
             &Command::Producers {
@@ -389,6 +414,7 @@ fn producer_state_must_be_ordered_and_within_limits() {
             .encode(),
         )
     };
+
     let full: Vec<ProducerState> = (0..limits::PRODUCERS_MAX as u64)
         .map(|id| producer(id, (1..=5).map(batch).collect()))
         .collect();
@@ -397,11 +423,13 @@ fn producer_state_must_be_ordered_and_within_limits() {
     };
     assert_eq!(decoded(full), Ok(command.clone()));
     assert!(command.encode().len() < limits::ENTRY_PAYLOAD_BYTES_MAX as usize);
+
     let order = |what| Err(PayloadError::Order { what });
     for ids in [[2, 1], [1, 1]] {
         let twisted = ids.map(|id| producer(id, vec![batch(1)])).to_vec();
         assert_eq!(decoded(twisted), order("producers"));
     }
+
     for indexes in [[2, 1], [1, 1]] {
         let twisted = indexes.map(batch).to_vec();
         assert_eq!(
@@ -409,6 +437,7 @@ fn producer_state_must_be_ordered_and_within_limits() {
             order("batches of a producer")
         );
     }
+
     assert!(
         matches!(
             decoded(vec![producer(1, vec![])]),
@@ -416,6 +445,7 @@ fn producer_state_must_be_ordered_and_within_limits() {
         ),
         "too short"
     );
+
     let two = vec![
         producer(1, vec![]),
         producer(2, (1..=5).map(batch).collect()),
@@ -426,6 +456,7 @@ fn producer_state_must_be_ordered_and_within_limits() {
             producer: ProducerId(1)
         })
     );
+
     let absurd = RememberedBatch {
         last_sequence: 1 << 31,
         ..batch(1)
@@ -436,6 +467,7 @@ fn producer_state_must_be_ordered_and_within_limits() {
         max: (1 << 31) - 1,
     };
     assert_eq!(decoded(vec![producer(1, vec![absurd])]), Err(limit));
+
     // Four billion producers; the maximum count with no bytes behind it; six batches.
     for absurd in [&[1, 0, 3, 255, 255, 255, 255][..], &[1, 0, 3, 0, 8, 0, 0]] {
         assert!(matches!(
@@ -443,11 +475,13 @@ fn producer_state_must_be_ordered_and_within_limits() {
             Err(PayloadError::Malformed(_))
         ));
     }
+
     let mut six = Command::Producers {
         producers: [producer(1, vec![batch(1)])].into(),
     }
     .encode();
     six[17] = 6;
+
     let limit = PayloadError::Limit {
         what: "batches of a producer",
         found: 6,
@@ -460,6 +494,7 @@ fn producer_state_must_be_ordered_and_within_limits() {
 fn huge_counts_are_rejected_before_allocating() {
     let refused = |bytes: &[u8]| payload::decode_metadata(bytes).unwrap_err();
     let malformed = PayloadError::Malformed;
+
     // Four billion records; the maximum count with no bytes behind it.
     assert_eq!(
         refused(&[1, 0, 0xff, 0xff, 0xff, 0xff]),
@@ -468,6 +503,7 @@ fn huge_counts_are_rejected_before_allocating() {
             max: limits::METADATA_RECORDS_MAX as u64
         })
     );
+
     let count = u32::try_from(limits::METADATA_RECORDS_MAX)
         .unwrap()
         .to_le_bytes();
@@ -478,6 +514,7 @@ fn huge_counts_are_rejected_before_allocating() {
             available: 0
         })
     );
+
     // The same for partitions, configs and texts.
     let record = |tag: u8, rest: &[u8]| [&[1, 0, 1, 0, 0, 0, tag], &[0; 16][..], rest].concat();
     assert_eq!(
@@ -522,6 +559,7 @@ fn malformed_metadata_is_rejected() {
         refused(&[1, 0, 1, 0, 0, 0, 99, 0, 0, 0, 0, 0, 0, 0, 0]),
         PayloadError::Tag { found: 99 }
     );
+
     let configs = |names: &[u8]| {
         let entries: Vec<u8> = names.iter().flat_map(|name| [1, 0, *name, 0, 0]).collect();
         [
@@ -560,6 +598,7 @@ fn metadata_over_its_limits_cannot_be_encoded() {
             partitions,
         }]
     };
+
     let refused = |records: &[MetadataRecord]| payload::encode_metadata(records).unwrap_err();
     assert_eq!(
         refused(&added(vec![partition; 10_001])),
@@ -569,6 +608,7 @@ fn metadata_over_its_limits_cannot_be_encoded() {
             max: 10_000
         }
     );
+
     let replicas = vec![NodeId(1); 251];
     assert_eq!(
         refused(&added(vec![PartitionRecord {
@@ -582,6 +622,7 @@ fn metadata_over_its_limits_cannot_be_encoded() {
             max: 250
         }
     );
+
     let name = "n".repeat(250);
     let topic = MetadataRecord::TopicCreated {
         id: TopicId(1),
@@ -597,6 +638,7 @@ fn metadata_over_its_limits_cannot_be_encoded() {
             max: 249
         }
     );
+
     let whole = added(vec![
         PartitionRecord {
             group: GroupId(1),
@@ -643,6 +685,7 @@ fn each_invalid_entry_header_field_has_its_own_error() {
             found: EntryId::new(Term(0), Index(4))
         }
     );
+
     let late = EntryId::new(Term(limits::TERM_MAX + 1), Index(4));
     assert_eq!(
         altered(8, &late.term.0.to_le_bytes()),
@@ -672,6 +715,7 @@ fn each_invalid_entry_header_field_has_its_own_error() {
         altered(36, &[0xff; 4]),
         EntryError::PayloadTooLarge { found: u32::MAX }
     );
+
     let mut data = noop(3, 4);
     data[7] = 2;
     let kind = EntryKind::Data;
@@ -686,9 +730,11 @@ fn a_run_with_an_invalid_entry_is_rejected_as_a_whole() {
     let good = [noop(1, 1), noop(1, 2)].concat();
     assert_eq!(entry::decode_run(&good.clone().into()).unwrap().len(), 2);
     assert_eq!(entry::decode_run(&Bytes::new()), Ok(Vec::new()));
+
     let mut zeros = good.clone();
     zeros.extend([0; 48]);
     assert_eq!(entry::decode_run(&zeros.into()), Err(EntryError::Empty));
+
     let mut cut = good;
     cut.truncate(60);
     assert_eq!(
@@ -710,6 +756,7 @@ fn a_payload_that_does_not_match_its_header_is_rejected() {
         record_count,
         payload_bytes: u32::try_from(payload.len()).unwrap(),
     };
+
     let refused = |header: EntryHeader, payload: &[u8]| {
         let run = [&header.encode(&[payload])[..], payload].concat();
         entry::decode_run(&run.into()).unwrap_err()
@@ -720,6 +767,7 @@ fn a_payload_that_does_not_match_its_header_is_rejected() {
         refused(header(kind, 0, b"hi"), b"hi"),
         EntryError::Payload { kind, reason }
     );
+
     let kind = EntryKind::Membership;
     let reason = PayloadError::Version { found: 0x6968 };
     assert_eq!(

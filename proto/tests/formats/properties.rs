@@ -33,12 +33,14 @@ fn entry_header_naive(header: &EntryHeader) -> Vec<u8> {
         EntryKind::Gap => 6,
         EntryKind::Snapshot => 7,
     });
+
     for field in [header.id.term.0, header.id.index.0, header.base_offset.0] {
         bytes.extend((0..8).map(|byte| u8::try_from(field >> (8 * byte) & 0xff).unwrap()));
     }
     for field in [header.record_count, header.payload_bytes] {
         bytes.extend((0..4).map(|byte| u8::try_from(field >> (8 * byte) & 0xff).unwrap()));
     }
+
     bytes.extend((0..8).map(|byte| u8::try_from(header.group.0 >> (8 * byte) & 0xff).unwrap()));
     bytes
 }
@@ -68,6 +70,7 @@ fn encoded_entry() -> impl Strategy<Value = (EntryInfo, Vec<u8>)> {
         (0..=BATCH_RECORDS_MAX)
             .prop_map(|offsets| Some((EntryBody::Gap { offsets }, Bytes::new()))),
     ];
+
     (any::<u64>(), id(), 0..1_u64 << 60, body).prop_map(|(group, id, base_offset, body)| {
         let (body, batch) = body.unwrap_or((EntryBody::NoOp, Bytes::new()));
         let entry = EntryInfo::new(GroupId(group), id, Offset(base_offset), body);
@@ -285,12 +288,14 @@ fn exercise(bytes: &[u8]) {
         let records = batch::Records::new(&header, &bytes[HEADER_BYTES..]);
         assert!(records.count() <= header.record_count as usize + 1);
     }
+
     if let Ok(view) = BatchView::open(&shared) {
         let _ = view
             .records()
             .filter_map(Result::ok)
             .map(|record| record.headers.count())
             .sum::<usize>();
+
         if let Ok(Left::Some(batch)) = rewritten(&view, |record| record.offset.0 % 2 == 0) {
             let left = BatchView::open(&batch).unwrap();
             assert!(left.records().all(|record| record.is_ok()));
@@ -298,6 +303,7 @@ fn exercise(bytes: &[u8]) {
         }
         assert!(BatchView::open(&emptied(view.header())).is_ok());
     }
+
     if let Ok(header) = EntryHeader::decode(bytes)
         && header.kind == EntryKind::Gap
         && let Ok(gap) = Gap::decode(&header, &bytes[entry::HEADER_BYTES..])
@@ -308,18 +314,21 @@ fn exercise(bytes: &[u8]) {
         );
         assert!(gap.up_to() > header.id.index);
     }
+
     if let Ok(membership) = payload::decode_membership(bytes) {
         assert_eq!(
             payload::encode_membership(&membership).as_deref(),
             Ok(bytes)
         );
     }
+
     if let Ok(records) = payload::decode_metadata(bytes) {
         assert_eq!(payload::encode_metadata(&records).as_deref(), Ok(bytes));
     }
     if let Ok(command) = Command::decode(bytes) {
         assert_eq!(command.encode(), bytes);
     }
+
     if let Ok(part) = SnapshotPart::decode(bytes) {
         assert_eq!(part.encode().as_deref(), Ok(bytes));
         assert_eq!(

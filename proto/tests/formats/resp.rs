@@ -14,6 +14,7 @@ fn parse(input: &[u8], step: usize) -> (Vec<Command>, Option<ProtocolError>) {
     let mut commands = Vec::new();
     let mut start = 0;
     let mut end = 0;
+
     loop {
         match scanner.scan(&input[start..end]) {
             Err(error) => return (commands, Some(error)),

@@ -87,6 +87,7 @@ fn a_body_that_is_not_in_the_named_codec_is_rejected() {
                 Err(BatchError::Unpack { codec })
             );
         }
+
         assert!(
             value_sizes(&with_body(&good, codec, b"")).is_err(),
             "{codec}"
@@ -107,6 +108,7 @@ fn the_record_count_must_match_the_header() {
                 reason: RecordError::AfterLast { .. }
             })
         ));
+
         let missing = value_sizes(&with_body(&three, codec, &one[HEADER_BYTES..]));
         assert!(matches!(
             missing,
@@ -132,6 +134,7 @@ fn decompression_stops_at_the_limit() {
             },
             "{codec}"
         );
+
         for bytes_max in [0, 1000, size - 1] {
             let scanned = scan(bytes_max);
             assert_eq!(
@@ -193,6 +196,7 @@ fn lz4_frames_are_accepted_with_every_option_that_kafka_supports() {
             );
         }
     }
+
     let incompressible = build(Codec::None, &[3]);
     let stored = lz4(FrameInfo::new(), &incompressible[HEADER_BYTES..]);
     assert_eq!(
@@ -211,12 +215,14 @@ fn lz4_frames_that_kafka_clients_cannot_read_are_rejected() {
         value_sizes(&with_body(&plain, Codec::Lz4, &linked)),
         rejected
     );
+
     let checked = lz4(
         FrameInfo::new()
             .block_checksums(true)
             .content_checksum(true),
         records,
     );
+
     for at in 0..checked.len() {
         let mut corrupt = checked.clone();
         corrupt[at] ^= 1;
@@ -238,6 +244,7 @@ fn snappy_is_accepted_without_framing_but_not_with_version_zero() {
         value_sizes(&with_body(&plain, Codec::Snappy, &raw)),
         Ok(vec![5000])
     );
+
     let mut framed = build(Codec::Snappy, &[5000])[HEADER_BYTES..].to_vec();
     framed[11] = 0;
     let rejected = Err(BatchError::Unpack {

@@ -78,6 +78,7 @@ impl Catalog {
                 steps,
             })
         });
+
         Arc::clone(state)
     }
 
@@ -101,6 +102,7 @@ impl Catalog {
         for earlier in &before.steps {
             node.take(*earlier, scenario, &self.wires);
         }
+
         let loses = step == Step::Crash && has_unsynced(&node.replica.disk);
         if let Err(panic) =
             catch_unwind(AssertUnwindSafe(|| node.take(step, scenario, &self.wires)))
@@ -110,6 +112,7 @@ impl Catalog {
                 .map(String::as_str)
                 .or(panic.downcast_ref().copied());
             let failure = Some(text.unwrap_or("a panic without a message").into());
+
             return Transition {
                 after: Arc::clone(before),
                 sent: Network::default(),
@@ -117,12 +120,14 @@ impl Catalog {
                 failure,
             };
         }
+
         let after = self.state(&node, [&before.steps[..], &[step]].concat());
         let mut situations = if loses {
             Situation::LossInCrash.bit()
         } else {
             0
         };
+
         let mut failure = None;
         for output in &node.done.outputs {
             situations |= situations_of(output, &after);
@@ -130,10 +135,12 @@ impl Catalog {
                 failure = Some(format!("{alarm:?}").into());
             }
         }
+
         let mut sent = Network::default();
         for wire in node.done.wires {
             sent.insert(self.number(wire));
         }
+
         Transition {
             after,
             sent,
@@ -172,6 +179,7 @@ fn situations_of(output: &Output, after: &NodeState) -> u8 {
                 Some(membership) if !membership.learners.is_empty() => Situation::Settled.bit(),
                 _ => 0,
             };
+
             Situation::Commit.bit() | change
         }
         _ => 0,

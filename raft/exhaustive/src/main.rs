@@ -34,10 +34,12 @@ fn main() -> ExitCode {
         eprintln!("expected [NAME [DEPTH]], found {arguments:?}; the names are: {names}");
         return ExitCode::from(2);
     };
+
     // Print only the first panic: an engine assertion may fail on thousands of paths before the search stops.
     let print = std::panic::take_hook();
     let once = Once::new();
     std::panic::set_hook(Box::new(move |panic| once.call_once(|| print(panic))));
+
     if scenarios.into_iter().all(passes) {
         ExitCode::SUCCESS
     } else {
@@ -61,6 +63,7 @@ fn choose(arguments: &[String]) -> Option<Vec<Scenario>> {
 fn passes(scenario: Scenario) -> bool {
     #[allow(clippy::disallowed_methods, reason = "the time is only printed")]
     let began = Instant::now();
+
     // With one thread the search is strictly breadth-first, so it first sees each state at its smallest depth. With
     // more threads it could first see a state at the depth bound and never explore its successors.
     let builder = Search::new(scenario).checker().threads(1);
@@ -70,6 +73,7 @@ fn passes(scenario: Scenario) -> bool {
         .join();
     let search = checker.model();
     let message_count = search.catalog().wires.len();
+
     println!(
         "{}: depth {}, {} states ({} without their networks, {} of single replicas), {} messages, {:.1} s",
         scenario.name,
@@ -80,6 +84,7 @@ fn passes(scenario: Scenario) -> bool {
         message_count,
         began.elapsed().as_secs_f64()
     );
+
     let mut discoveries = checker.discoveries();
     let mut reached_all = true;
     for property in search.properties() {
@@ -97,5 +102,6 @@ fn passes(scenario: Scenario) -> bool {
             (_, None) => {}
         }
     }
+
     reached_all
 }

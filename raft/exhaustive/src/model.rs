@@ -100,6 +100,7 @@ impl Search {
         {
             return None;
         }
+
         let mut next = group.clone();
         next.nodes[place(id)] = Arc::clone(&transition.after);
         next.network.add(&transition.sent);
@@ -156,6 +157,7 @@ impl Model for Search {
             depth: 0,
             situations: 0,
         };
+
         // Situations caused by the script do not count as reached.
         let mut group = Group {
             situations: 0,
@@ -185,6 +187,7 @@ impl Model for Search {
             .without(&self.catalog().addressed_to[place(id)]);
         self.add_answers(&mut next, answered);
         next.depth += 1;
+
         match step {
             Step::Crash => next.budget.crashes -= 1,
             Step::Propose(_) => next.budget.proposals -= 1,
@@ -194,6 +197,7 @@ impl Model for Search {
             Step::Timeout | Step::Receive(_) | Step::SuspectLeader | Step::Sync(_) | Step::Save => {
             }
         }
+
         Some(next)
     }
 
@@ -205,6 +209,7 @@ impl Model for Search {
         group.without_network().hash(&mut hasher);
         let mut networks = self.networks.lock().expect("no holder panics");
         let known = networks.entry(hasher.finish()).or_default();
+
         // At the depth bound the network is irrelevant: no step follows, and no property reads it.
         let is_last = group.depth == self.scenario.depth;
         if known
@@ -214,6 +219,7 @@ impl Model for Search {
         {
             return false;
         }
+
         known.retain(|network| !group.network.includes(network));
         known.reserve_exact(1);
         known.push(group.network);
@@ -239,6 +245,7 @@ impl Model for Search {
                 search.verdict(group, |group| group.failure.is_none())
             }),
         ];
+
         properties.extend(self.scenario.reaches.iter().copied().map(reached));
         properties
     }
@@ -256,10 +263,12 @@ fn own_steps(node: &NodeState, budget: Budget) -> impl Iterator<Item = Step> {
         (leads && budget.proposals > 0).then_some(Step::Propose(budget.proposals)),
         (leads && budget.changes > 0).then_some(Step::ChangeVoters),
     ];
+
     let indexes = node.log.entries.iter().map(|stored| stored.entry.id.index);
     let trims = indexes
         .take_while(move |index| budget.trims > 0 && *index <= node.commit)
         .map(Step::Trim);
+
     single
         .into_iter()
         .flatten()
@@ -269,6 +278,7 @@ fn own_steps(node: &NodeState, budget: Budget) -> impl Iterator<Item = Step> {
 
 fn reached(situation: Situation) -> Property<Search> {
     use Situation::{Commit, Joint, LossInCrash, NextLeader, Reset, Settled, Truncation};
+
     let sometimes = Property::<Search>::sometimes;
     match situation {
         NextLeader => sometimes("a leader in a later term", |_, group| {

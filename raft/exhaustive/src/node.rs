@@ -51,10 +51,12 @@ impl Node {
     pub fn new(id: NodeId, scenario: &Scenario) -> Self {
         let mut config = Config::new(id, Membership::of_voters(NODES.to_vec()), 0);
         config.pre_vote = scenario.pre_vote;
+
         // A range with a single value removes randomness. The search chooses whose timer fires.
         config.election_timeout_max = config.election_timeout_min + Duration::from_micros(1);
         let mut replica = Replica::new(config, Disk::default(), Monotonic::ZERO);
         replica.batch_max = scenario.batch_max;
+
         let mut node = Self {
             replica,
             now: Monotonic::ZERO,
@@ -105,6 +107,7 @@ impl Node {
             }
             Step::Trim(through) => self.handle(&Event::Trim(through)),
         }
+
         while scenario.disks == Disks::Instant && has_unsynced(&self.replica.disk) {
             self.handle(&Event::Saved);
             self.handle(&Event::Synced(usize::MAX));
@@ -135,6 +138,7 @@ impl Node {
                 _ => part.hash(&mut hasher),
             }
         }
+
         hasher.finish()
     }
 

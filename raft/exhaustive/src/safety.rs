@@ -46,6 +46,7 @@ impl History {
                 .leaders
                 .insert(place, (node.term, node.id));
         }
+
         for (place, index) in (1..=node.commit.get()).map(Index).enumerate() {
             match (history.committed.get(place), node.log.get(index)) {
                 (Some(known), _) if known.term <= node.term => {}
@@ -115,6 +116,7 @@ pub fn state_machine_safety(group: &Group) -> bool {
             .map(|committed| &committed.stored);
         entries.filter(move |stored| stored.entry.id.index <= last)
     };
+
     group.nodes.iter().all(|node| {
         let start = node.log.start.previous.index;
         let membership = through(start)

@@ -22,6 +22,7 @@ pub fn play(search: &Search, group: Group) -> Group {
         group,
         delivered: Vec::new(),
     };
+
     for line in search.scenario.script {
         match *line {
             Line::Take(id, step) => player.take(id, step),
@@ -29,6 +30,7 @@ pub fn play(search: &Search, group: Group) -> Group {
             Line::Converse(ids) => player.converse(ids),
         }
     }
+
     player.group
 }
 

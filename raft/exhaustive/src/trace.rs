@@ -24,18 +24,21 @@ fn print_group(title: &str, group: &Group) {
     for node in &group.nodes {
         println!("      node {}: {}", node.id, node_text(node));
     }
+
     let leaders = group
         .history
         .leaders
         .iter()
         .map(|(term, id)| format!("node {id} in term {term}"));
     println!("      leaders so far: {}", list(leaders));
+
     let committed = group
         .history
         .committed
         .iter()
         .map(|committed| entry_text(&committed.stored));
     println!("      committed so far: {}", list(committed));
+
     if let Some(failure) = &group.failure {
         println!("      failure: {failure}");
     }
@@ -65,6 +68,7 @@ fn node_text(node: &NodeState) -> String {
     let start = log.start.previous;
     let entries = list(log.entries.iter().map(entry_text));
     let unsynced = node.unsynced_count + node.unsaved_count;
+
     format!(
         "{role:?} in term {term}, commit {commit}, {unsynced} unsynced, log after {start}: {entries}"
     )

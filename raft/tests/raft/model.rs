@@ -45,6 +45,7 @@ impl Drop for SeedReporter {
 fn run(seed: u64, faults: Faults, verbose: bool) -> crate::support::checker::Marks {
     let announce = SeedReporter(seed);
     let mut world = World::new(seed, faults, verbose);
+
     // At a faster pace, less virtual time yields as many events.
     let scale = |us: u64| if world.pace() == 1 { us } else { us / 3 };
     let faulty_us = scale(FAULTY_US);

@@ -47,6 +47,7 @@ fn play(script: &str) -> String {
             played.push('\n');
         }
     }
+
     played
 }
 
@@ -60,6 +61,7 @@ fn difference(expected: &str, found: &str) -> String {
         .take_while(|(expected, found)| expected == found)
         .count();
     let context = expected[same.saturating_sub(4)..same].join("\n");
+
     let show = |lines: &[&str]| {
         lines
             .iter()
@@ -69,6 +71,7 @@ fn difference(expected: &str, found: &str) -> String {
             .collect::<Vec<_>>()
             .join("\n")
     };
+
     format!(
         "line {}:\n{context}\n--- expected\n{}\n--- found\n{}\n",
         same + 1,
@@ -83,6 +86,7 @@ fn every_script_produces_its_expected_output() {
     let mut failures = Vec::new();
     let scripts = scripts();
     assert!(scripts.len() > 20, "the scripts are missing");
+
     for path in scripts {
         let name = path.file_name().unwrap().to_string_lossy().into_owned();
         eprintln!("{name}");
@@ -91,12 +95,14 @@ fn every_script_produces_its_expected_output() {
         if found == expected {
             continue;
         }
+
         if rewrite {
             fs::write(&path, found).unwrap();
         } else {
             failures.push(format!("{name}, {}", difference(&expected, &found)));
         }
     }
+
     assert!(
         failures.is_empty(),
         "REWRITE=1 accepts what is found.\n\n{}",
@@ -122,6 +128,7 @@ fn every_script_is_safe_and_recovers_under_every_disk_fault() {
             }
             stage
         };
+
         for at in 1..=commands.len() {
             for (node, leads) in played(at).running() {
                 for fault in DiskFault::ALL {
@@ -141,11 +148,13 @@ fn every_script_is_safe_and_recovers_under_every_disk_fault() {
                         "{}: {fault:?} on node {node} after command {at}",
                         path.display()
                     );
+
                     *runs.entry((fault, leads)).or_insert(0) += 1;
                 }
             }
         }
     }
+
     println!("runs by fault, and whether it struck a leader: {runs:?}");
     assert!(runs.len() == 2 * DiskFault::ALL.len() && runs.values().all(|count| *count > 500));
 }

@@ -56,10 +56,12 @@ impl<D: Disk> CompactedFile<D> {
             clean_through: clean.0,
             tombstones_before: clean.1,
         };
+
         let header = SegmentHeader {
             compacted: Some(range),
             ..first.header
         };
+
         Ok(Self {
             file,
             path,
@@ -167,6 +169,7 @@ impl<D: Disk> CompactedFile<D> {
         self.buffer.extend_from_slice(more);
         self.dirty
             .note(&self.header, header.id.index, self.bytes(), time_max);
+
         if self.buffer.len() >= BUFFER_BYTES {
             self.write()
         } else {
@@ -209,6 +212,7 @@ impl<D: Disk> CompactedFile<D> {
             is_snapshot: false,
             has_footer: false,
         };
+
         Ok((
             OutputSegment {
                 segment,
@@ -222,6 +226,7 @@ impl<D: Disk> CompactedFile<D> {
         self.write_gap()?;
         self.write()?;
         self.range.end = self.buffer_at;
+
         let header = SegmentHeader {
             compacted: Some(self.range),
             ..self.header
@@ -231,6 +236,7 @@ impl<D: Disk> CompactedFile<D> {
             .as_deref()
             .map(encode_membership)
             .unwrap_or_default();
+
         self.file.write_at(
             &[IoSlice::new(&header.encode()), IoSlice::new(&membership)],
             0,

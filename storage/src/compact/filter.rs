@@ -58,6 +58,7 @@ impl Filter<'_> {
         if frame.header.id.index > self.rule.through {
             return EntryAction::Keep;
         }
+
         match frame.header.kind {
             // Raft needs the membership entries in the log.
             EntryKind::Membership | EntryKind::Metadata | EntryKind::Snapshot => EntryAction::Keep,
@@ -80,20 +81,24 @@ impl Filter<'_> {
                 };
             }
         };
+
         let Ok(header) = BatchHeader::decode(frame.payload()) else {
             return EntryAction::Keep;
         };
+
         if header.attributes.is_control() {
             has_old_markers
                 .set(has_old_markers.get() || header.base_offset < self.rule.tombstones_before);
             return EntryAction::Keep;
         }
+
         if self.survey.aborted.of(&header).is_some() {
             return self.without_records(frame, &header);
         }
         let Batch::Readable(view) = open_batch(frame.payload()) else {
             return EntryAction::Keep;
         };
+
         match rewritten(&view, |record| self.keeps(keys, record)) {
             Ok(Left::Everything) | Err(_) => EntryAction::Keep,
             Ok(Left::Some(batch)) => EntryAction::Rewrite(batch),

@@ -60,12 +60,14 @@ impl<D: Disk> SegmentInstall<D> {
             let file = file.clone();
             move |source| InstallError::SyncFailed { file, source }
         };
+
         if let Some(header) = &self.header {
             self.file
                 .write_at(&[IoSlice::new(&header.encode())], 0)
                 .map_err(failed)?;
             self.file.sync_data().map_err(not_synced(&self.path))?;
         }
+
         let _held = disk.hold_dir(dir).map_err(failed)?;
         disk.rename(&self.path, &self.name).map_err(failed)?;
         self.files.forget(&self.path);
@@ -96,6 +98,7 @@ impl<D: Disk> Log<D> {
                     let start = self.segments[nth].header.start;
                     let restart = header.start != start;
                     header.start = start;
+
                     let header = restart.then_some(*header);
                     let file = self
                         .files
@@ -105,12 +108,14 @@ impl<D: Disk> Log<D> {
                             file: path.clone(),
                             source,
                         })?;
+
                     self.files
                         .pin(made.segment.header.sequence)
                         .map_err(|source| InstallError::Io {
                             file: name.clone(),
                             source,
                         })?;
+
                     return Ok(Some(SegmentInstall {
                         files: Arc::clone(&done.files),
                         made,
@@ -122,6 +127,7 @@ impl<D: Disk> Log<D> {
                 }
             }
         }
+
         Ok(None)
     }
 
@@ -158,20 +164,24 @@ impl<D: Disk> Log<D> {
             }
             return Ok(());
         };
+
         // The last replaced segment may have been truncated meanwhile, after the compaction point.
         let up_to = self.segments[nth + made.replaced.len() - 1].up_to;
         crate::recover::truncate(&mut made.segment, &*file, up_to)
             .map_err(|source| InstallError::Io { file: name, source })?;
+
         let others = made.replaced.iter().map(|replaced| replaced.sequence);
         let gone: Vec<u64> = others.filter(|sequence| *sequence != kept).collect();
         self.segments
             .splice(nth..nth + made.replaced.len(), [made.segment]);
+
         for sequence in gone {
             // A file that cannot be removed now is ignored anyway. Retry after the next fsync.
             if self.files.remove(sequence).is_err() {
                 self.durability.dead.push((sequence, Position::ZERO));
             }
         }
+
         Ok(())
     }
 
@@ -201,8 +211,10 @@ impl<D: Disk> Log<D> {
             let trimmed = made.segment.up_to <= self.start.0.index.next();
             return if trimmed { Fit::Trimmed } else { Fit::No };
         };
+
         let count = made.replaced.len();
         let now = self.segments[nth..].iter().take(count).map(Replaced::of);
+
         // A pending trim has marked a segment on disk as the log's start. Only an output with the same start may
         // replace it.
         let begins_within = self.pending_start.as_ref().is_some_and(|beginning| {
@@ -215,6 +227,7 @@ impl<D: Disk> Log<D> {
         if begins_within {
             return Fit::No;
         }
+
         // Another segment must follow, because a compacted segment is never appended to.
         if now.eq(made.replaced.iter().copied()) && nth + count < self.segments.len() {
             Fit::Here { nth }

@@ -40,6 +40,7 @@ impl<D: Disk> Compaction<D> {
             aborted,
             cancelled,
         } = self;
+
         let reading = InputReader {
             disk: &files.disk,
             cancelled: &cancelled,
@@ -51,6 +52,7 @@ impl<D: Disk> Compaction<D> {
                 target,
                 rule: &rule,
             };
+
             Pass {
                 reading: &reading,
                 files: &files,
@@ -62,6 +64,7 @@ impl<D: Disk> Compaction<D> {
             }
             .run(pieces)
         };
+
         let mut round = 0;
         let mut share = Some(0);
         let has_old_markers = Cell::new(false);
@@ -71,12 +74,14 @@ impl<D: Disk> Compaction<D> {
             pieces = run_pass(round, Target::Records(&keys, &has_old_markers), pieces)?;
             round += 1;
         }
+
         if has_old_markers.get() {
             let obsolete = survey.obsolete_markers(&reading, &pieces, &rule)?;
             if !obsolete.is_empty() {
                 pieces = run_pass(round, Target::Markers(&obsolete), pieces)?;
             }
         }
+
         let pieces = pieces
             .into_iter()
             .filter_map(InputSegment::into_output)
@@ -108,12 +113,14 @@ impl<D: Disk> InputReader<'_, D> {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Err(piece.changed()),
             file => file.map_err(failed)?,
         };
+
         let header = piece.header;
         let mut reader = Reader::new(&*file, piece.end);
         let head = reader
             .bytes(0, header.entries_at())
             .map_err(failed)?
             .unwrap_or(&[]);
+
         match SegmentHeader::decode(head) {
             Ok(found)
                 if (SegmentHeader {
@@ -123,23 +130,28 @@ impl<D: Disk> InputReader<'_, D> {
             Ok(_) => return Err(piece.changed()),
             Err(error) => return Err(piece.corrupt(0, error.into())),
         }
+
         let mut expected = ExpectedEntry::after(header.group, header.previous, header.base_offset);
         let mut at = header.entries_at();
         while at < piece.end {
             if self.cancelled.load(Ordering::Relaxed) {
                 return Err(CompactionError::Cancelled);
             }
+
             let frame = next_entry(&mut reader, at, &expected).map_err(failed)?;
             let frame = frame.map_err(|reason| piece.corrupt(at, reason))?;
             if visit(&frame)?.is_break() {
                 return Ok(());
             }
+
             expected.advance(&frame);
             at += frame.header.entry_bytes();
         }
+
         if expected.index == piece.up_to && expected.offset == piece.next_offset {
             return Ok(());
         }
+
         Err(piece.corrupt(
             at,
             Damage::Index {
@@ -185,12 +197,14 @@ impl<D: Disk> Pass<'_, D> {
                         .map_err(io_error)?
                 }
             };
+
             self.rewrite(&piece, &mut under_way)?;
             if piece.made.is_some() {
                 self.files.remove(&piece.file);
             }
             output = Some(under_way);
         }
+
         if let Some(last) = output {
             done.push(finished(last)?);
         }
@@ -215,10 +229,12 @@ impl<D: Disk> Pass<'_, D> {
         if piece.holds(self.rule.through) && piece.made.is_none() {
             return Ok(false);
         }
+
         let is_small = piece.end <= self.options.segment_bytes / 2;
         if is_small && next.is_some_and(|next| self.can_merge(piece.end, piece.time_first, next)) {
             return Ok(false);
         }
+
         let mut stays = true;
         let mut before: Option<Gap> = None;
         self.reading.for_each_frame(piece, |frame| {
@@ -236,12 +252,14 @@ impl<D: Disk> Pass<'_, D> {
                 }
                 (EntryAction::Remove | EntryAction::Rewrite(_), _) => stays = false,
             }
+
             Ok(if stays {
                 ControlFlow::Continue(())
             } else {
                 ControlFlow::Break(())
             })
         })?;
+
         Ok(stays)
     }
 
@@ -253,6 +271,7 @@ impl<D: Disk> Pass<'_, D> {
         if piece.holds(self.rule.through) {
             output.set_clean(self.rule.through, self.rule.tombstones_before);
         }
+
         self.reading.for_each_frame(piece, |frame| {
             let written = match self.filter.classify(frame) {
                 EntryAction::Keep => output.keep(frame),
@@ -262,6 +281,7 @@ impl<D: Disk> Pass<'_, D> {
             written.map_err(|error| io_error((output.path().to_path_buf(), error)))?;
             Ok(ControlFlow::Continue(()))
         })?;
+
         output.end_input(piece);
         Ok(())
     }

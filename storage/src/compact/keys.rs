@@ -85,6 +85,7 @@ impl KeyTable {
         if !self.covers(hash) {
             return;
         }
+
         let at = self.find(hash);
         if self.slots[at].offset.is_none() {
             if (self.used + 1) * 4 > self.slots.len() * 3 {
@@ -93,6 +94,7 @@ impl KeyTable {
             }
             self.used += 1;
         }
+
         self.slots[at] = KeySlot {
             hash,
             offset: Some(offset),
@@ -154,11 +156,13 @@ mod tests {
         let mut found = BTreeMap::new();
         let mut rounds = 0;
         let mut share = Some(0);
+
         while let Some(first) = share {
             let mut keys = KeyTable::from(first, bytes_max);
             for (key, offset) in records {
                 keys.note(hashes.of(&key.to_le_bytes()), *offset);
             }
+
             for (key, _) in records {
                 let hash = hashes.of(&key.to_le_bytes());
                 if keys.covers(hash) {
@@ -170,11 +174,13 @@ mod tests {
                     );
                 }
             }
+
             let bytes = (keys.slots.len() * size_of::<KeySlot>()) as u64;
             assert!(2 * bytes <= bytes_max.max(2 * (SLOTS_MIN * size_of::<KeySlot>()) as u64));
             rounds += 1;
             share = keys.next_share();
         }
+
         (found, rounds)
     }
 
@@ -184,6 +190,7 @@ mod tests {
             .map(|at| (at * at % 1777, Offset(3 * at + at % 2)))
             .collect();
         let expected: BTreeMap<u64, Offset> = records.iter().copied().collect();
+
         for (bytes_max, at_least) in [(u64::MAX, 1), (100_000, 2), (10_000, 9), (0, 100)] {
             let (found, rounds) = all_shares(&records, bytes_max);
             assert_eq!(found, expected);

@@ -39,6 +39,7 @@ impl Survey {
             last_batch: None,
             aborted,
         };
+
         for piece in pieces.iter().rev() {
             reading.for_each_frame(piece, |frame| {
                 let header = &frame.header;
@@ -47,10 +48,12 @@ impl Survey {
                 }
                 Ok(ControlFlow::Continue(()))
             })?;
+
             if survey.last_batch.is_some() {
                 break;
             }
         }
+
         Ok(survey)
     }
 
@@ -82,9 +85,11 @@ impl Survey {
                         keys.note(*hash, *offset);
                     }
                 }
+
                 Ok(ControlFlow::Continue(()))
             })?;
         }
+
         Ok(keys)
     }
     /// Returns the indexes of the markers that may be removed: those below the rule's `tombstones_before` whose
@@ -118,9 +123,11 @@ impl Survey {
                         obsolete.push(index);
                     }
                 }
+
                 Ok(ControlFlow::Continue(()))
             })?;
         }
+
         Ok(obsolete)
     }
 
@@ -133,6 +140,7 @@ impl Survey {
         if view.header().attributes.is_control() || self.aborted.of(view.header()).is_some() {
             return;
         }
+
         for record in view.records() {
             let Ok(record) = record else {
                 return into.clear();

@@ -28,6 +28,7 @@ impl Appends {
             base_position,
             ..
         } = *header;
+
         Self {
             group,
             sequence,

@@ -69,6 +69,7 @@ impl<D: Disk> JournalWrite<D> {
         for redo in self.records.iter() {
             redo.encode(self.lap.lap, self.at, &mut bytes);
         }
+
         match self
             .file
             .write_at(&[IoSlice::new(&bytes)], self.lap.records_at() + self.at)
@@ -93,6 +94,7 @@ impl<D: Disk> JournalWrite<D> {
             .iter()
             .zip(&self.segments)
             .filter(|(redo, _)| is_due(redo));
+
         for (_, UnsyncedFile { file, tail }) in due.take(WRITE_BEHIND_FILES_MAX) {
             // After a failure, the checkpoint writes the tail again and reports the error.
             if tail.as_ref().is_none_or(|tail| tail.write().is_ok()) {
@@ -172,6 +174,7 @@ fn sync_segments<D: Disk>(
     };
     let mut shares = segments.chunks(segments.len().div_ceil(threads).max(FILES_PER_THREAD_MIN));
     let own = shares.next().unwrap_or_default();
+
     thread::scope(|scope| {
         let start = |share| {
             let work = move || sync_files(disk, share, &[]);
@@ -181,6 +184,7 @@ fn sync_segments<D: Disk>(
                 .map_err(|_| work)
         };
         let others: Vec<_> = shares.map(start).collect();
+
         others
             .into_iter()
             .fold(sync_files(disk, own, &[]), |result, other| {
@@ -221,23 +225,29 @@ fn create_journal<D: Disk>(
     {
         return refused();
     }
+
     let (Ok(_held), Ok(file)) = (disk.hold_dir(dir), disk.create(&aside)) else {
         return refused();
     };
+
     for at in (0..len).step_by(FILL_BYTES) {
         if file.allocate(at, len.min(at + FILL_BYTES as u64)).is_err() {
             return refused();
         }
         file.sync_data()?;
     }
+
     if headers.iter().any(|header| header.write(&*file).is_err()) {
         return refused();
     }
+
     file.sync_data()?;
     if disk.rename(&aside, &path(dir)).is_err() {
         return refused();
     }
+
     disk.sync_dir(dir)?;
+
     // Reopen the file so that errors show its final name.
     Ok(JobOutcome::Created(
         disk.open(&path(dir)).unwrap_or(file),

@@ -83,6 +83,7 @@ impl LapHeader {
         bytes[16..24].copy_from_slice(&self.lap.to_le_bytes());
         bytes[24..32].copy_from_slice(&self.bytes.to_le_bytes());
         bytes[32..40].copy_from_slice(&self.owner.0.to_le_bytes());
+
         let crc = crc32(&bytes[4..]);
         bytes[..4].copy_from_slice(&crc.to_le_bytes());
         file.write_at(
@@ -100,6 +101,7 @@ impl LapHeader {
         if !is_read || u32_at(&bytes, 4) != MAGIC || u32_at(&bytes, 0) != crc32(&bytes[4..]) {
             return Ok(None);
         }
+
         let version = u16::from_le_bytes([bytes[8], bytes[9]]);
         if version != VERSION {
             let text = format!(
@@ -108,6 +110,7 @@ impl LapHeader {
             );
             return Err(io::Error::new(io::ErrorKind::Unsupported, text));
         }
+
         let header = Self {
             half,
             lap: u64_at(&bytes, 16),
@@ -187,6 +190,7 @@ impl Appends {
                 .unwrap_or(u32::MAX)
                 .to_le_bytes(),
         );
+
         for field in [
             lap,
             synced,
@@ -197,9 +201,11 @@ impl Appends {
         ] {
             into.extend_from_slice(&field.to_le_bytes());
         }
+
         for part in self.parts() {
             into.extend_from_slice(part);
         }
+
         let crc = crc32(&into[start + 4..]);
         into[start..start + 4].copy_from_slice(&crc.to_le_bytes());
         into.resize(into.len().next_multiple_of(ALIGN), 0);
@@ -233,16 +239,19 @@ impl JournalContent {
             let Some(header) = LapHeader::read(file, half)? else {
                 continue;
             };
+
             if owner.is_some_and(|owner| owner != header.owner) {
                 let text = "this write-ahead journal belongs to another data directory. Replace it with \
                     this broker's original journal, or delete it if the original is lost. Replicas that \
                     then lack entries are repaired from other brokers";
                 return Err(io::Error::new(io::ErrorKind::InvalidData, text));
             }
+
             if content.read_lap(file, header)? && header.file_bytes() == len {
                 sound.push(header);
             }
         }
+
         Ok(Self {
             headers: sound.try_into().ok(),
             ..content
@@ -260,10 +269,12 @@ impl JournalContent {
             start: 0,
             is_readable: true,
         };
+
         let mut at = 0;
         let mut sound_end = 0;
         let mut first_gap = None;
         let mut is_whole = true;
+
         while at < sound_end + GAP_BYTES_MAX
             && let Some(head) = half.bytes(at, RECORD_HEAD_BYTES as u64)?
         {
@@ -274,6 +285,7 @@ impl JournalContent {
             } else {
                 None
             };
+
             if let Some((redo, synced)) = record {
                 self.is_torn |= first_gap.is_some();
                 is_whole &= first_gap.is_none_or(|gap| gap >= synced);
@@ -286,6 +298,7 @@ impl JournalContent {
                 at = half.candidate_after(at);
             }
         }
+
         Ok(is_whole && half.is_readable)
     }
 }
@@ -326,6 +339,7 @@ impl<F: DiskFile> HalfReader<'_, F> {
                 place(up_to.next_multiple_of(READ_BYTES).min(self.header.bytes) - self.start),
                 0,
             );
+
             let new = &mut self.bytes[place(read - self.start)..];
             let from = self.header.records_at() + read;
             if none_if_lost(self.file.read_at(new, from))?.is_none() {
@@ -335,6 +349,7 @@ impl<F: DiskFile> HalfReader<'_, F> {
                 }
             }
         }
+
         Ok(self
             .bytes
             .get(place(at - self.start)..place(up_to - self.start)))
@@ -352,25 +367,30 @@ pub(super) fn records_belong_to<F: DiskFile>(
     if !records().all(|redo| redo.belongs_to(&header)) {
         return Ok(false);
     }
+
     let len = file.len()?;
     let mut first_change = None::<u64>;
     for redo in records().filter(|redo| redo.at < len) {
         let mut there =
             vec![0; usize::try_from(redo.end().min(len) - redo.at).map_err(io::Error::other)?];
         none_if_lost(file.read_at(&mut there, redo.at))?;
+
         // Zeros are not a conflict: a write that never reached the disk leaves them.
         let change = there
             .iter()
             .zip(&redo.bytes)
             .position(|(there, byte)| *there != 0 && there != byte);
+
         first_change = first_change
             .into_iter()
             .chain(change.map(|nth| redo.at + nth as u64))
             .min();
     }
+
     let Some(at) = first_change else {
         return Ok(true);
     };
+
     let sound = none_if_lost(scan_entries(
         &mut Reader::new(file, len),
         header,
@@ -398,6 +418,7 @@ type FoundSegment<D> = (std::sync::Arc<<D as Disk>::File>, Option<SegmentHeader>
 /// detected when the affected log is opened, because that log ends before its recorded fsynced position.
 pub(super) fn none_if_lost<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     use io::ErrorKind::{IsADirectory, NotADirectory, NotFound, UnexpectedEof};
+
     match result {
         Err(error) if is_bad_sector(&error) => Ok(None),
         Err(error)

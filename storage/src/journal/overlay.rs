@@ -40,20 +40,24 @@ impl<D: Disk> Overlay<D> {
             let Some(file) = none_if_lost(disk.open(&path))? else {
                 continue;
             };
+
             let JournalContent {
                 headers, records, ..
             } = JournalContent::read(&*file, owner).map_err(|error| {
                 io::Error::new(error.kind(), format!("{name}/journal: {error}"))
             })?;
             damaged.extend(headers.is_none().then_some(path));
+
             for redo in records {
                 by_file.entry(redo.path(data_dir)).or_default().push(redo);
             }
         }
+
         let sorted = |(path, mut records): (PathBuf, Vec<Redo>)| {
             records.sort_by_key(|redo| redo.at);
             (path, records.into())
         };
+
         Ok(Self {
             disk,
             records: Arc::new(by_file.into_iter().map(sorted).collect()),
@@ -108,6 +112,7 @@ impl<D: Disk> Disk for Overlay<D> {
                 records: Arc::clone(records),
             }));
         }
+
         Ok(Arc::new(OverlayFile {
             file: self.disk.open(path)?,
             records: Arc::default(),
@@ -155,12 +160,14 @@ impl<F: DiskFile> DiskFile for OverlayFile<F> {
         if self.records.is_empty() || up_to > self.len()? {
             return self.file.read_at(into, at);
         }
+
         let count = |bytes: u64| usize::try_from(bytes).unwrap_or(usize::MAX);
         let (there, beyond) = into.split_at_mut(count(self.file.len()?.clamp(at, up_to) - at));
         if !there.is_empty() {
             self.file.read_at(there, at)?;
         }
         beyond.fill(0);
+
         let first = self.records.partition_point(|redo| redo.end() <= at);
         for redo in self.records[first..]
             .iter()
@@ -171,6 +178,7 @@ impl<F: DiskFile> DiskFile for OverlayFile<F> {
             into[count(from - at)..count(end - at)]
                 .copy_from_slice(&redo.bytes[count(from - redo.at)..count(end - redo.at)]);
         }
+
         Ok(())
     }
 

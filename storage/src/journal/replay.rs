@@ -106,6 +106,7 @@ fn write_journal_back<D: Disk>(
         }
         file => file?,
     };
+
     let JournalContent {
         headers,
         records,
@@ -117,12 +118,14 @@ fn write_journal_back<D: Disk>(
         .into_iter()
         .filter(|group| disk.list(&log_dir(data_dir, *group)).is_err())
         .collect();
+
     let was_damaged = headers.is_none();
     let is_torn = is_torn || is_marked;
     if was_damaged {
         // After a process crash, the page cache still holds the data of the lost records.
         sync_logs(disk, data_dir)?;
     }
+
     Ok((
         Replayed {
             records: records.len(),
@@ -145,9 +148,11 @@ pub(super) fn replay_and_renew<D: Disk>(
         // If the marker survives or reappears, it only makes one more startup cautious.
         drop(disk.remove(&dir.join(TORN)));
     }
+
     let Some((file, headers)) = found else {
         return Ok((replayed, None));
     };
+
     let renewed = if let Some(headers) = headers {
         let headers = headers.map(LapHeader::renewed);
         headers.iter().try_for_each(|header| header.write(&*file))?;
@@ -157,6 +162,7 @@ pub(super) fn replay_and_renew<D: Disk>(
         disk.remove(&path(dir))?;
         None
     };
+
     // The process that created the file may have died before it fsynced the directory.
     disk.sync_dir(dir)?;
     Ok((replayed, renewed))
@@ -173,11 +179,13 @@ pub fn write_back<D: Disk>(disk: &D, data_dir: &Path, records: &[Redo]) -> io::R
     for redo in records {
         by_file.entry(redo.path(data_dir)).or_default().push(redo);
     }
+
     let files: Vec<(PathBuf, Vec<&Redo>)> = by_file.into_iter().collect();
     let mut shares = files.chunks(files.len().div_ceil(THREADS_MAX).max(FILES_PER_THREAD_MIN));
     let Some(own) = shares.next() else {
         return Ok(true);
     };
+
     // Use threads because each file blocks on a read and an fsync, and concurrent fsyncs share the disk's flushes.
     let are_taken = thread::scope(|scope| {
         let begin = |share| {
@@ -186,6 +194,7 @@ pub fn write_back<D: Disk>(disk: &D, data_dir: &Path, records: &[Redo]) -> io::R
                 .spawn_scoped(scope, move || write_files(disk, share))
         };
         let others = shares.map(begin).collect::<io::Result<Vec<_>>>()?;
+
         others
             .into_iter()
             .try_fold(write_files(disk, own)?, |are_taken, other| {
@@ -194,6 +203,7 @@ pub fn write_back<D: Disk>(disk: &D, data_dir: &Path, records: &[Redo]) -> io::R
                 )
             })
     })?;
+
     disk.sync_filesystem().transpose()?;
     Ok(are_taken)
 }
@@ -206,6 +216,7 @@ fn write_files<D: Disk>(disk: &D, files: &[(PathBuf, Vec<&Redo>)]) -> io::Result
         let Some((file, header)) = open_segment(disk, path)? else {
             continue;
         };
+
         if let Some(header) = header
             && records_belong_to(records, &*file, header)?
         {
@@ -219,10 +230,12 @@ fn write_files<D: Disk>(disk: &D, files: &[(PathBuf, Vec<&Redo>)]) -> io::Result
                 .into_iter()
                 .try_for_each(|dir| disk.sync_dir(dir))?;
         }
+
         if !disk.can_sync_filesystem() {
             file.sync_data()?;
         }
     }
+
     Ok(are_taken)
 }
 
@@ -255,6 +268,7 @@ pub fn sync_logs(disk: &impl Disk, data_dir: &Path) -> io::Result<()> {
                 .filter_map(|name| disk.open(&dir.join(name)).ok())
                 .try_for_each(|file| file.sync_data())?;
         }
+
         Ok(())
     })
 }

@@ -17,10 +17,12 @@ pub(crate) fn chain(scans: &[Scan]) -> Vec<usize> {
     let mut replaced_through = 0;
     for (nth, scan) in scans.iter().enumerate() {
         let Ok(scanned) = &scan.state else { continue };
+
         // The process stopped before it removed the files that a compacted segment replaces.
         if scan.sequence <= replaced_through {
             continue;
         }
+
         let keep = match scanned.header.start {
             SegmentStart::Begins => Some(0),
             SegmentStart::Continues => joins(scans, &live, scanned),
@@ -31,6 +33,7 @@ pub(crate) fn chain(scans: &[Scan]) -> Vec<usize> {
             replaced_through = scanned.header.last_sequence();
         }
     }
+
     live
 }
 
@@ -48,9 +51,11 @@ fn joins(scans: &[Scan], live: &[usize], next: &Scanned) -> Option<usize> {
         if before.header.previous.index > previous.index {
             continue;
         }
+
         if before.header.previous.index == previous.index {
             return (before.header.previous == previous).then_some(keep - 1);
         }
+
         let term = before
             .terms
             .iter()
@@ -59,6 +64,7 @@ fn joins(scans: &[Scan], live: &[usize], next: &Scanned) -> Option<usize> {
             .term;
         return (term == previous.term && previous.index < before.up_to).then_some(keep);
     }
+
     None
 }
 
@@ -77,6 +83,7 @@ pub(super) fn check_floor(
         floor,
         reason,
     };
+
     for nth in live {
         let Ok(Scanned {
             header,
@@ -89,6 +96,7 @@ pub(super) fn check_floor(
         else {
             continue;
         };
+
         // A compacted segment was fsynced before its rename and replaced durable entries. Any missing part was
         // therefore acknowledged, whatever the floor.
         if let Some(range) = header.compacted
@@ -99,6 +107,7 @@ pub(super) fn check_floor(
             } else {
                 *stop
             };
+
             return Err(corrupt(
                 file_of(&scans[*nth]),
                 *end,
@@ -107,6 +116,7 @@ pub(super) fn check_floor(
             ));
         }
     }
+
     let last_live = live
         .last()
         .and_then(|nth| scans[*nth].state.as_ref().ok().map(|state| (*nth, state)));
@@ -114,11 +124,13 @@ pub(super) fn check_floor(
     if end >= floor {
         return Ok(());
     }
+
     if let Some((nth, last)) = last_live
         && last.stop != Damage::Entry(EntryError::Empty)
     {
         return Err(corrupt(file_of(&scans[nth]), last.end, end, last.stop));
     }
+
     if let Some(scan) = scans
         .get(last_live.map_or(0, |(nth, _)| nth + 1))
         .filter(|scan| !scan.is_blank)
@@ -131,6 +143,7 @@ pub(super) fn check_floor(
         };
         return Err(corrupt(file_of(scan), 0, end, reason));
     }
+
     match last_live {
         Some((nth, last)) => Err(corrupt(
             file_of(&scans[nth]),

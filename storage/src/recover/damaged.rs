@@ -46,6 +46,7 @@ pub(crate) fn find_damaged<D: Disk>(
     let behind = live.last().map_or(0, |last| last + 1);
     for (nth, scan) in scans.iter().enumerate().skip(behind) {
         let Ok(scanned) = &scan.state else { continue };
+
         let is_committed = scanned.up_to <= committed.next();
         let stands =
             scanned.is_whole_snapshot && is_followed_whole(&scans[nth + 1..], scanned.up_to);
@@ -54,10 +55,12 @@ pub(crate) fn find_damaged<D: Disk>(
                 snapshot: scanned.header,
             }));
         }
+
         if let Some(damaged) = snapshot_before(&scans, &live, nth, scanned) {
             return Ok(Some(damaged));
         }
     }
+
     Ok(None)
 }
 
@@ -89,14 +92,17 @@ fn snapshot_before(
         .0
         .checked_sub(next.snapshot_before.into())
         .map(Index)?;
+
     if next.snapshot_before == 0 {
         return None;
     }
+
     // The valid beginning of the snapshot may be the last live segment.
     let (at, before) = live.iter().rev().take(2).find_map(|at| {
         let before = scans[*at].state.as_ref().ok()?;
         (before.up_to == first && before.header.base_index() < first).then_some((*at, before))
     })?;
+
     // Exactly one sequence must be missing. Otherwise another lost segment might have truncated the log's end.
     let sequence = next
         .sequence
@@ -108,6 +114,7 @@ fn snapshot_before(
         .find_map(|scan| scan.state.as_ref().ok());
     let is_damaged =
         own.is_none_or(|own| own.header.previous == previous && own.up_to < next.base_index());
+
     (is_damaged && previous.term <= next.previous.term).then_some(RedundantDamage::Snapshot {
         sequence,
         previous,

@@ -116,12 +116,14 @@ pub(crate) fn scan_all<D: Disk>(
             });
         }
     };
+
     let mut scans = Vec::new();
     for name in names {
         if let Some(sequence) = sequence_of(&name) {
             scans.push(scan_file(disk, &dir.join(name), sequence, group, footers)?);
         }
     }
+
     if let Some((_, before)) = scans.split_last_mut() {
         for scan in before.iter_mut() {
             scan.is_blank = false;
@@ -168,6 +170,7 @@ fn scan_file<D: Disk>(
             });
         }
     };
+
     if header.group != group {
         return Err(OpenError::WrongGroup {
             file: path.to_path_buf(),
@@ -175,11 +178,13 @@ fn scan_file<D: Disk>(
             found: header.group,
         });
     }
+
     if header.sequence != sequence {
         let error = HeaderError::Sequence {
             expected: sequence,
             found: header.sequence,
         };
+
         return Ok(Scan {
             sequence,
             len,
@@ -187,6 +192,7 @@ fn scan_file<D: Disk>(
             state: Err(error.into()),
         });
     }
+
     if let Some((footer_at, told)) = footer::read(&*file, len, header).map_err(failed)? {
         if header.position(told.end) < footers.below && footers.except != Some(sequence) {
             return Ok(Scan {
@@ -200,13 +206,16 @@ fn scan_file<D: Disk>(
                 }),
             });
         }
+
         reader.len = footer_at;
     }
+
     let mut scanned = scan_entries(&mut reader, header, membership, |_| {}).map_err(failed)?;
     scanned.has_footer = reader.len < len;
     if let Damage::NewerEntry { found } = scanned.stop {
         return Err(newer(path, "entry", found.into(), entry::VERSION.into()));
     }
+
     Ok(Scan {
         sequence,
         len,
@@ -233,11 +242,13 @@ pub(crate) fn scan_entries<F: DiskFile>(
                 let time_max = batch_time_max(header.kind, [frame.payload(), &[]]);
                 scanned.index.note(&header, scanned.end, time_max);
                 scanned.is_snapshot = header.kind == EntryKind::Snapshot;
+
                 if scanned.is_snapshot {
                     let head = SnapshotPart::head(frame.payload());
                     begins |= matches!(head, Some((0, _)));
                     scanned.is_whole_snapshot = begins && matches!(head, Some((_, true)));
                 }
+
                 if scanned
                     .terms
                     .last()
@@ -245,6 +256,7 @@ pub(crate) fn scan_entries<F: DiskFile>(
                 {
                     scanned.terms.push(header.id);
                 }
+
                 if header.kind == EntryKind::Membership {
                     scanned
                         .memberships
@@ -277,6 +289,7 @@ fn tail_used<F: DiskFile>(reader: &mut Reader<'_, F>, from: u64) -> io::Result<u
         let Some(bytes) = reader.bytes(at, step)? else {
             break;
         };
+
         // A fold without early exit vectorises, and usually all bytes are zero.
         let is_used = bytes.iter().fold(0, |all, byte| all | byte) != 0;
         if is_used && let Some(last) = bytes.iter().rposition(|byte| *byte != 0) {
@@ -284,6 +297,7 @@ fn tail_used<F: DiskFile>(reader: &mut Reader<'_, F>, from: u64) -> io::Result<u
         }
         at += step;
     }
+
     Ok(used)
 }
 
@@ -331,6 +345,7 @@ pub(crate) fn next_entry<'r, F: DiskFile>(
             needed: entry::HEADER_BYTES as u64,
             available,
         };
+
         return Ok(Err(if available == 0 {
             EntryError::Empty
         } else {
@@ -338,6 +353,7 @@ pub(crate) fn next_entry<'r, F: DiskFile>(
         }
         .into()));
     };
+
     let bytes_needed = match EntryHeader::decode(head) {
         Ok(header) => header.entry_bytes(),
         // Trust a newer version only if the checksum matches; otherwise the version byte is corrupt. Later versions
@@ -355,6 +371,7 @@ pub(crate) fn next_entry<'r, F: DiskFile>(
         }
         Err(error) => return Ok(Err(error.into())),
     };
+
     let Some(bytes) = reader.bytes(at, bytes_needed)? else {
         return Ok(Err(EntryError::Truncated {
             needed: bytes_needed,
@@ -362,6 +379,7 @@ pub(crate) fn next_entry<'r, F: DiskFile>(
         }
         .into()));
     };
+
     Ok(EntryHeader::verify(bytes)
         .map_err(Damage::from)
         .and_then(|header| {
@@ -397,24 +415,28 @@ impl ExpectedEntry {
                 found: header.group,
             });
         }
+
         if header.id.index != self.index {
             return Err(Damage::Index {
                 expected: self.index,
                 found: header.id.index,
             });
         }
+
         if header.base_offset != self.offset {
             return Err(Damage::Offset {
                 expected: self.offset,
                 found: header.base_offset,
             });
         }
+
         if header.id.term < self.previous.term {
             return Err(Damage::Term {
                 previous: self.previous.term,
                 found: header.id.term,
             });
         }
+
         Ok(())
     }
 
@@ -437,9 +459,11 @@ pub(crate) fn truncate<F: DiskFile>(
         segment.base_index() <= from && from <= segment.up_to,
         "entry {from} is not in this segment"
     );
+
     if from == segment.up_to {
         return Ok(());
     }
+
     let mut index = segment.index.clone();
     let point = index.truncate(from);
     let mut at = point.map_or(segment.header.entries_at(), |point| point.at);
@@ -449,6 +473,7 @@ pub(crate) fn truncate<F: DiskFile>(
     let previous = EntryId::new(segment.header.previous.term, Index(next_index.0 - 1));
     let mut expected = ExpectedEntry::after(segment.header.group, previous, next_offset);
     let damaged = |damage| io::Error::new(io::ErrorKind::InvalidData, damage);
+
     while expected.index < from {
         let frame = next_entry(&mut reader, at, &expected)?.map_err(damaged)?;
         index.note(
@@ -459,12 +484,14 @@ pub(crate) fn truncate<F: DiskFile>(
         at += frame.header.entry_bytes();
         expected.advance(&frame);
     }
+
     if expected.index != from {
         return Err(io::Error::other(Damage::Index {
             expected: from,
             found: expected.index,
         }));
     }
+
     segment.dirty.time = segment.dirty.time.filter(|(index, _)| *index < from);
     segment.index = index;
     segment.up_to = from;
@@ -499,6 +526,7 @@ impl<'a, F: DiskFile> Reader<'a, F> {
         if at.checked_add(count).is_none_or(|up_to| up_to > self.len) {
             return Ok(None);
         }
+
         let buffered =
             at >= self.buffer_at && at + count <= self.buffer_at + self.buffer.len() as u64;
         if !buffered {
@@ -508,6 +536,7 @@ impl<'a, F: DiskFile> Reader<'a, F> {
             self.buffer_at = at;
             self.file.read_at(&mut self.buffer, at)?;
         }
+
         let start = usize::try_from(at - self.buffer_at).map_err(io::Error::other)?;
         let count = usize::try_from(count).map_err(io::Error::other)?;
         Ok(Some(&self.buffer[start..start + count]))

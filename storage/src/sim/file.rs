@@ -69,6 +69,7 @@ impl FileBytes {
         if from >= up_to {
             return;
         }
+
         for sector in from / SECTOR_BYTES..up_to.div_ceil(SECTOR_BYTES) {
             match self.unsynced.get_mut(&sector) {
                 None => drop(self.unsynced.insert(sector, Vec::new())),
@@ -101,6 +102,7 @@ impl FileBytes {
             .get_mut(range)
             .ok_or(io::ErrorKind::UnexpectedEof)?
             .copy_from_slice(bytes);
+
         // The durable content may be shorter than the live content.
         let durable = Arc::make_mut(&mut self.durable);
         let from = index(at).min(durable.len());
@@ -136,6 +138,7 @@ impl FileBytes {
                 return false;
             }
         }
+
         true
     }
 
@@ -153,15 +156,18 @@ impl FileBytes {
         if self.unsynced.is_empty() && self.live.len() == self.durable.len() {
             return self.durable_only();
         }
+
         let keep_in_eighths = match rng.below(4) {
             0 => 0,
             1 => 8,
             _ => 1 + rng.below(7),
         };
+
         let mut content = self.durable.to_vec();
         if rng.below(8) < keep_in_eighths {
             content.resize(self.live.len().max(content.len()), 0);
         }
+
         for (sector, versions) in &self.unsynced {
             if rng.below(8) >= keep_in_eighths {
                 continue;
@@ -173,6 +179,7 @@ impl FileBytes {
                 .unwrap_or_else(|| sector_of(&self.live, *sector));
             put_sector(&mut content, *sector, &survivor);
         }
+
         let content = Arc::new(content);
         Self {
             live: Arc::clone(&content),

@@ -25,6 +25,7 @@ fn unsynced_sectors_survive_in_any_combination() {
     let disk = disk();
     let file = durable_file(&disk, "a", &[b'0'; 2048]);
     file.write_at(&[IoSlice::new(&[b'1'; 2048])], 0).unwrap();
+
     let mut outcomes = std::collections::BTreeSet::new();
     for seed in 0..2000 {
         let found = disk.crash(seed).read(&path("a")).unwrap();
@@ -36,9 +37,11 @@ fn unsynced_sectors_survive_in_any_combination() {
         }
         outcomes.insert(found.iter().step_by(512).copied().collect::<Vec<u8>>());
     }
+
     assert_eq!(outcomes.len(), 16, "all subsets of four sectors");
     assert_eq!(disk.durable().read(&path("a")).unwrap(), [b'0'; 2048]);
     assert_eq!(disk.kill().read(&path("a")).unwrap(), [b'1'; 2048]);
+
     file.sync_data().unwrap();
     for seed in 0..50 {
         assert_eq!(disk.crash(seed).read(&path("a")).unwrap(), [b'1'; 2048]);
@@ -61,12 +64,14 @@ fn file_size_and_content_survive_independently() {
     let disk = disk();
     let file = durable_file(&disk, "a", b"four");
     file.write_at(&[IoSlice::new(&[1; 1020])], 4).unwrap();
+
     let mut outcomes = std::collections::BTreeSet::new();
     for seed in 0..500 {
         let found = disk.crash(seed).read(&path("a")).unwrap();
         assert!(found.starts_with(b"four"));
         outcomes.insert((found.len(), found.get(4).copied(), found.get(600).copied()));
     }
+
     assert!(outcomes.contains(&(4, None, None)));
     assert!(
         outcomes.contains(&(1024, Some(0), Some(0)))
@@ -83,14 +88,17 @@ fn names_survive_randomly_until_the_directory_is_synced() {
     let disk = disk();
     durable_file(&disk, "old", b"1");
     disk.remove(&path("old")).unwrap();
+
     let new = disk.create(&path("new")).unwrap();
     new.write_at(&[IoSlice::new(b"2")], 0).unwrap();
     new.sync_data().unwrap();
+
     let outcomes: std::collections::BTreeSet<Vec<String>> = (0..100)
         .map(|seed| disk.crash(seed).list(Path::new("/data")).unwrap())
         .collect();
     assert_eq!(outcomes.len(), 4);
     assert_eq!(disk.durable().list(Path::new("/data")).unwrap(), ["old"]);
+
     disk.sync_dir(Path::new("/data")).unwrap();
     assert_eq!(disk.crash(1).list(Path::new("/data")).unwrap(), ["new"]);
 }
@@ -103,6 +111,7 @@ fn rename_is_atomic_across_a_crash() {
     aside.write_at(&[IoSlice::new(b"new")], 0).unwrap();
     aside.sync_data().unwrap();
     disk.rename(&path("aside"), &path("state")).unwrap();
+
     let mut outcomes = std::collections::BTreeSet::new();
     for seed in 0..100 {
         outcomes.insert(disk.crash(seed).read(&path("state")).unwrap());
@@ -122,6 +131,7 @@ fn directory_contents_are_durable_only_with_the_directorys_name() {
         disk.durable().list(&path("groups")).is_err(),
         "the name in /data was not synced"
     );
+
     disk.sync_dir(Path::new("/data")).unwrap();
     assert_eq!(disk.durable().list(&path("groups/7")).unwrap(), ["a"]);
     disk.remove_dir_all(&path("groups/7")).unwrap();
@@ -141,11 +151,13 @@ fn failed_sync_discards_dirty_data_and_poisons_the_handle() {
     disk.fail_next_sync();
     assert!(file.sync_data().is_err());
     assert!(file.sync_data().is_err());
+
     // Another handle sees a clean file, and its sync "succeeds".
     let other = disk.open(&path("a")).unwrap();
     other.sync_data().unwrap();
     assert_eq!(disk.read(&path("a")).unwrap(), [1; 512]);
     assert_eq!(disk.crash(1).read(&path("a")).unwrap(), [0; 512]);
+
     other.write_at(&[IoSlice::new(&[1; 512])], 0).unwrap();
     other.sync_data().unwrap();
     assert_eq!(disk.crash(1).read(&path("a")).unwrap(), [1; 512]);
@@ -168,9 +180,11 @@ fn full_disk_rejects_growth_until_a_file_is_removed() {
             .kind(),
         io::ErrorKind::StorageFull
     );
+
     file.write_at(&[IoSlice::new(&[1; 900])], 0).unwrap();
     assert_eq!((disk.used_bytes(), file.len().unwrap()), (900, 900));
     assert_eq!(disk.crash(3).shared.lock().capacity, Some(1000));
+
     disk.remove(&path("a")).unwrap();
     assert_eq!(disk.used_bytes(), 0);
 }
@@ -203,6 +217,7 @@ fn same_seed_gives_the_same_crash() {
         file.write_at(&[IoSlice::new(&[byte; 2000])], u64::from(byte) * 200)
             .unwrap();
     }
+
     for seed in 0..20 {
         assert_eq!(
             disk.crash(seed).read(&path("a")).unwrap(),
@@ -217,6 +232,7 @@ fn descriptor_limit_blocks_opens_but_not_existing_handles() {
     let file = durable_file(&disk, "a", b"a");
     let held = disk.hold_dir(Path::new("/data")).unwrap();
     assert_eq!(disk.descriptors(), 2);
+
     disk.set_descriptors_max(Some(2));
     for refused in [
         disk.open(&path("a")).map(drop),
@@ -225,6 +241,7 @@ fn descriptor_limit_blocks_opens_but_not_existing_handles() {
     ] {
         assert!(crate::is_out_of_descriptors(&refused.unwrap_err()));
     }
+
     file.sync_data().unwrap();
     disk.sync_dir(Path::new("/data")).unwrap();
     drop(held);

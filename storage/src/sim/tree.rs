@@ -201,8 +201,10 @@ impl Tree {
                 }
                 Node::Dir(dir) => Node::Dir(Arc::new(Mutex::new(dir.lock().rebuilt(survival)))),
             };
+
             live.insert(name.clone(), node);
         }
+
         Self {
             durable: live.clone(),
             live,
@@ -221,6 +223,7 @@ impl Tree {
             let Some(decider) = live.or(durable) else {
                 continue;
             };
+
             let same = live.map(Node::id) == durable.map(Node::id);
             let outcome = if same || *happened.entry(decider.id()).or_insert_with(|| rng.coin()) {
                 live
@@ -231,6 +234,7 @@ impl Tree {
                 survivors.insert(name.clone(), node.clone());
             }
         }
+
         survivors
     }
 
@@ -275,6 +279,7 @@ fn names(path: &Path) -> io::Result<Vec<&str>> {
             }
         }
     }
+
     Ok(names)
 }
 

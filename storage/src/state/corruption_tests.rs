@@ -11,6 +11,7 @@ fn flipped_bit_in_the_last_synced_record_is_corruption_after_a_power_cut() {
         state.set_hard_state(GroupId(7), vote(term, 1));
         assert!(flush(&mut state, LazyWrites::Hold));
     }
+
     let file = dir().join("state");
     let bytes = disk.read(&file).unwrap();
     let open_with_flipped = |bit: usize| {
@@ -19,6 +20,7 @@ fn flipped_bit_in_the_last_synced_record_is_corruption_after_a_power_cut() {
             .unwrap();
         StateFile::open(disk, &dir(), SHARD)
     };
+
     for bit in 3 * 512..4 * 512 {
         let error = open_with_flipped(bit).err();
         assert!(
@@ -26,6 +28,7 @@ fn flipped_bit_in_the_last_synced_record_is_corruption_after_a_power_cut() {
             "bit {bit}: {error:?}"
         );
     }
+
     // The next slot was never written.
     for bit in 4 * 512..5 * 512 {
         assert_eq!(
@@ -47,8 +50,10 @@ fn the_floors_file_reuses_the_slots_of_removed_groups() {
             state.remove(GroupId(group.0 - 2), Index(group.0));
         }
     }
+
     state.write_floors().unwrap();
     assert_eq!(disk.read(&dir().join("floors")).unwrap().len(), 4 * 32);
+
     let expected = [199, 200].map(|group| (GroupId(group), Position(group)));
     assert_eq!(StateFile::floors(&disk, &dir()), expected.into());
 }

@@ -52,6 +52,7 @@ pub(super) fn inspect<D: Disk>(disk: &D, dir: &Path) -> io::Result<FloorsFile> {
     };
     let bytes = file.read(0, file.len()?.min(SLOT_BYTES as u64))?;
     let (slots, _) = bytes.as_chunks::<SLOT_BYTES>();
+
     Ok(match slots.first().and_then(FloorSlot::decode) {
         Some(FloorSlot::StateSynced(_, birth)) if birth == 0 || birth == file.birth()? => {
             FloorsFile::Own
@@ -116,6 +117,7 @@ pub(super) fn read<D: Disk>(disk: &D, dir: &Path) -> io::Result<FloorsRead> {
     };
     let bytes = file.read(0, file.len()?)?;
     let (slots, _) = bytes.as_chunks::<SLOT_BYTES>();
+
     for slot in slots.iter().filter_map(FloorSlot::decode) {
         match slot {
             FloorSlot::StateSynced(synced, _) => found.state_synced = Some(synced),
@@ -125,6 +127,7 @@ pub(super) fn read<D: Disk>(disk: &D, dir: &Path) -> io::Result<FloorsRead> {
             }
         }
     }
+
     Ok(found)
 }
 
@@ -150,9 +153,11 @@ impl<D: Disk> Floors<D> {
             is_outdated: false,
             stale,
         };
+
         for (group, floor) in floors {
             begun.note(group, floor);
         }
+
         begun.file = match begun.rewrite(journal) {
             Ok(file) => Some(file),
             // Fall back to the state file's floors. Keep the old file, because the next startup would report it as
@@ -174,6 +179,7 @@ impl<D: Disk> Floors<D> {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
             Ok(()) | Err(_) => {}
         }
+
         let file = self.disk.create(&aside)?;
         let birth = file.birth()?;
         let first = FloorSlot::StateSynced(journal, birth);
@@ -184,6 +190,7 @@ impl<D: Disk> Floors<D> {
             ],
             0,
         )?;
+
         file.sync_data()?;
         self.disk.rename(&aside, &path(&self.dir))?;
         self.disk.sync_dir(&self.dir)?;
@@ -257,10 +264,12 @@ impl<D: Disk> Floors<D> {
             }
             self.is_outdated = false;
         }
+
         self.note_state_synced(journal);
         let Some(file) = &self.file else {
             return Ok(());
         };
+
         let mut changed = self.changed.iter().copied().peekable();
         while let Some(first) = changed.next() {
             let mut last = first;
@@ -272,6 +281,7 @@ impl<D: Disk> Floors<D> {
                 (first * SLOT_BYTES) as u64,
             )?;
         }
+
         self.changed.clear();
         Ok(())
     }
@@ -290,12 +300,14 @@ impl FloorSlot {
             }
             Self::Floor(group, floor) => (KIND_FLOOR, group.0, floor.0, 0),
         };
+
         let mut slot = [0; SLOT_BYTES];
         slot[4..6].copy_from_slice(&MAGIC.to_le_bytes());
         slot[6] = kind;
         slot[8..16].copy_from_slice(&first.to_le_bytes());
         slot[16..24].copy_from_slice(&second.to_le_bytes());
         slot[24..32].copy_from_slice(&third.to_le_bytes());
+
         let crc = crc32(&slot[4..]);
         slot[..4].copy_from_slice(&crc.to_le_bytes());
         slot
@@ -306,6 +318,7 @@ impl FloorSlot {
         if magic != MAGIC || u32_at(slot, 0) != crc32(&slot[4..]) {
             return None;
         }
+
         let first = u64_at(slot, 8);
         let second = u64_at(slot, 16);
         match slot[6] {

@@ -141,10 +141,12 @@ impl Header {
                 found: u32_at(slot, 4),
             });
         }
+
         let version = u16::from_le_bytes([slot[8], slot[9]]);
         if version != VERSION {
             return Err(SlotError::Version { found: version });
         }
+
         Ok(Self {
             shard: u32_at(slot, 12),
             first: u64_at(slot, 16),
@@ -162,6 +164,7 @@ impl SlotRecord {
         slot[8..16].copy_from_slice(&self.sequence.to_le_bytes());
         slot[16..24].copy_from_slice(&self.synced_through.to_le_bytes());
         slot[60..64].copy_from_slice(&self.generation.to_le_bytes());
+
         match self.body {
             StateChange::State(group, state) => {
                 slot[6] = KIND_STATE;
@@ -184,6 +187,7 @@ impl SlotRecord {
                 slot[40..48].copy_from_slice(&through.0.to_le_bytes());
             }
         }
+
         seal(slot)
     }
 
@@ -199,6 +203,7 @@ impl SlotRecord {
                 found: magic.into(),
             });
         }
+
         let sequence = u64_at(slot, 8);
         if sequence != expected {
             return Err(SlotError::Sequence {
@@ -206,6 +211,7 @@ impl SlotRecord {
                 found: sequence,
             });
         }
+
         let found = u32_at(slot, 60);
         if found != generation {
             return Err(SlotError::Generation {
@@ -213,6 +219,7 @@ impl SlotRecord {
                 found,
             });
         }
+
         let group = GroupId(u64_at(slot, 24));
         let voted_for = (slot[7] & 1 == 1).then_some(NodeId(u32_at(slot, 56)));
         let body = match slot[6] {
@@ -233,6 +240,7 @@ impl SlotRecord {
             KIND_DELETIONS_THROUGH => StateChange::DeletionsThrough(Index(u64_at(slot, 40))),
             found => return Err(SlotError::Kind { found }),
         };
+
         Ok(Self {
             generation,
             sequence,
@@ -294,6 +302,7 @@ mod tests {
             commit_hint: Index(70),
             floor: Position(4096),
         };
+
         let unvoted = GroupState {
             hard_state: HardState {
                 voted_for: None,
@@ -301,6 +310,7 @@ mod tests {
             },
             ..state
         };
+
         let joining = GroupState {
             hard_state: HardState {
                 joining: true,
@@ -316,6 +326,7 @@ mod tests {
             StateChange::Mark,
             StateChange::DeletionsThrough(Index(12)),
         ];
+
         for body in bodies {
             let record = SlotRecord {
                 generation: 3,
@@ -339,6 +350,7 @@ mod tests {
                 })
             );
         }
+
         let header = Header {
             shard: 3,
             first: 100,
@@ -357,6 +369,7 @@ mod tests {
             synced_through: 0,
             body: StateChange::Removed(GroupId(1)),
         };
+
         for bit in 0..SLOT_BYTES * 8 {
             let mut slot = record.encode();
             slot[bit / 8] ^= 1 << (bit % 8);

@@ -56,6 +56,7 @@ impl<D: Disk> Rewrite<D> {
             }
             (Err(Failure::Refused(error) | Failure::SyncFailed(error)), _) => return Err(error),
         };
+
         // The job runs only once, so the outcome is not set yet.
         drop(self.outcome.set(outcome));
         Ok(())
@@ -65,6 +66,7 @@ impl<D: Disk> Rewrite<D> {
         let _held = self.disk.hold_dir(&self.dir)?;
         let aside = self.dir.join("state.new");
         self.remove(&aside)?;
+
         let new = self.write(&aside).and_then(|new| {
             self.disk.rename(&aside, &path(&self.dir))?;
             Ok(new)
@@ -73,6 +75,7 @@ impl<D: Disk> Rewrite<D> {
             // The temporary file may hold the last free space. If the removal fails, the next rewrite repeats it.
             drop(self.remove(&aside));
         }
+
         let new = new?;
         self.disk.sync_dir(&self.dir).map_err(Failure::SyncFailed)?;
         Ok(new)
@@ -93,6 +96,7 @@ impl<D: Disk> Rewrite<D> {
             &[IoSlice::new(&self.header.encode()), IoSlice::new(&slots)],
             0,
         )?;
+
         file.sync_data().map_err(Failure::SyncFailed)?;
         Ok(Outcome::New { file, allocated })
     }

@@ -135,6 +135,7 @@ impl<D: Disk> SlotFile<D> {
                 "internal error: the file is not open. Please report it with `raftline debug bundle`",
             ));
         };
+
         let at = self.slots * SLOT_BYTES as u64;
         // A failed write may have left complete records with valid sequences. Pad with marks to overwrite them all, or
         // a crash could restore an older vote after a newer one.
@@ -142,6 +143,7 @@ impl<D: Disk> SlotFile<D> {
         let reach =
             usize::try_from(self.dirty_slots.saturating_sub(self.slots)).unwrap_or(usize::MAX);
         bodies.resize(bodies.len().max(reach), StateChange::Mark);
+
         let slots = encode(
             &bodies,
             self.generation,
@@ -149,11 +151,13 @@ impl<D: Disk> SlotFile<D> {
             self.synced_through,
         );
         let needed = at + slots.len() as u64;
+
         if needed > self.allocated {
             let up_to = whole_pages(needed.max(self.allocated + STEP_BYTES));
             file.allocate(self.allocated, up_to)?;
             self.allocated = up_to;
         }
+
         let slots_then = self.slots + bodies.len() as u64;
         self.dirty_slots = slots_then;
         file.write_at(&[IoSlice::new(&slots)], at)?;
@@ -184,6 +188,7 @@ impl<D: Disk> SlotFile<D> {
             old: self.file.clone(),
             outcome: OnceLock::new(),
         });
+
         self.rewrite = Some(Arc::clone(&rewrite));
         rewrite
     }
@@ -262,6 +267,7 @@ pub(super) fn read<D: Disk>(disk: &D, dir: &Path, shard: u32) -> Result<Content,
         file: file.clone(),
         source,
     })?;
+
     let bytes = match read_all(disk, &file) {
         Ok(bytes) => bytes,
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
@@ -295,6 +301,7 @@ pub(super) fn read<D: Disk>(disk: &D, dir: &Path, shard: u32) -> Result<Content,
             });
         }
     };
+
     if header.shard != shard {
         return Err(StateError::WrongShard {
             file,
@@ -302,11 +309,13 @@ pub(super) fn read<D: Disk>(disk: &D, dir: &Path, shard: u32) -> Result<Content,
             found: header.shard,
         });
     }
+
     let bytes = bytes.len() as u64;
     // The file grows by whole pages, so any other length means that it was shortened.
     if bytes != whole_pages(bytes) {
         return Err(StateError::Shortened { file, bytes });
     }
+
     let left = found
         .state_synced
         .filter(|(generation, _)| *generation == header.generation);
@@ -325,12 +334,14 @@ pub(super) fn read<D: Disk>(disk: &D, dir: &Path, shard: u32) -> Result<Content,
             reason,
         }
     })?;
+
     let stale = found
         .floors
         .keys()
         .copied()
         .filter(|group| removed.contains(group))
         .collect();
+
     for (group, floor) in found
         .floors
         .into_iter()
@@ -339,6 +350,7 @@ pub(super) fn read<D: Disk>(disk: &D, dir: &Path, shard: u32) -> Result<Content,
         let state = groups.entry(group).or_default();
         state.floor = state.floor.max(floor);
     }
+
     // The header's count already covers the records that the file was rewritten with.
     let appended = (header.first + recovery.records).saturating_sub(header.synced_through + 1);
     let recorded = header.recorded + appended;
@@ -375,6 +387,7 @@ fn read_records(
         deletions_through: mut followed,
         mut recovery,
     } = Records::default();
+
     let mut first_bad = None;
     // Most of the file is trailing zeros, which are equivalent to its end.
     let unused = slots
@@ -383,6 +396,7 @@ fn read_records(
         .count()
         * 64;
     let slots = &slots[..slots.len() - unused];
+
     for (slot, bytes) in (0..).zip(slots) {
         let generation = record::low_half(header.generation);
         let sequence = header.first + slot;
@@ -393,6 +407,7 @@ fn read_records(
                     recovery.records_cut += 1;
                     continue;
                 }
+
                 recovery.records += 1;
                 match record.body {
                     StateChange::State(group, state) => {
@@ -421,10 +436,12 @@ fn read_records(
             }
         }
     }
+
     let (slot, reason) = first_bad.unwrap_or((slots.len() as u64, SlotError::Empty));
     if header.first + slot <= vouched_through {
         return Err((slot, reason));
     }
+
     Ok(Records {
         groups,
         removed,

@@ -45,10 +45,12 @@ fn an_election_storm_costs_one_sync() {
     let disk = disk();
     let mut state = open(&disk);
     assert!(state.recovery().created);
+
     let before = disk.counters();
     for group in 0..1000 {
         state.set_hard_state(GroupId(group), vote(5, 2));
     }
+
     let ticket = state.begin_sync(LazyWrites::Hold).unwrap().unwrap();
     assert_eq!(ticket.hard_states().len(), 1000);
     assert_eq!(
@@ -57,6 +59,7 @@ fn an_election_storm_costs_one_sync() {
             .len(),
         0
     );
+
     ticket.run().unwrap();
     state.done(ticket);
     let after = disk.counters();
@@ -67,8 +70,10 @@ fn an_election_storm_costs_one_sync() {
         ),
         (1, 1)
     );
+
     let kept = StateFile::inspect(&disk.durable(), &dir(), SHARD).unwrap();
     assert!(kept.len() == 1000 && kept.values().all(|kept| kept.hard_state == vote(5, 2)));
+
     let state = open(&disk.durable());
     assert_eq!(state.get(GroupId(999)).hard_state, vote(5, 2));
     assert!(!state.recovery().created);
@@ -82,8 +87,10 @@ fn hints_and_floors_are_written_with_a_hard_state_or_a_flush() {
     state.note_floor(GroupId(1), Position(500));
     state.note_floor(GroupId(2), Position(700));
     assert!(!flush(&mut state, LazyWrites::Hold));
+
     state.set_hard_state(GroupId(1), vote(1, 1));
     assert!(flush(&mut state, LazyWrites::Hold));
+
     let kept = open(&disk.durable());
     assert_eq!(
         kept.get(GroupId(1)),
@@ -96,6 +103,7 @@ fn hints_and_floors_are_written_with_a_hard_state_or_a_flush() {
     assert_eq!(kept.get(GroupId(2)), GroupState::default());
     assert!(flush(&mut state, LazyWrites::Flush));
     assert_eq!(open(&disk.durable()).get(GroupId(2)).floor, Position(700));
+
     // Floors and hints never decrease.
     state.note_floor(GroupId(2), Position(600));
     state.note_commit(GroupId(1), Index(9));
@@ -110,12 +118,14 @@ fn floors_in_adjacent_and_distant_slots_are_all_written() {
     for group in 1..=400 {
         state.note_floor(GroupId(group), Position(1));
     }
+
     flush(&mut state, LazyWrites::Flush);
     state.write_floors().unwrap();
     for group in raised.iter() {
         state.note_floor(GroupId(*group), Position(2));
     }
     state.write_floors().unwrap();
+
     let next = open(&disk);
     assert!(
         (1..=400)
@@ -132,14 +142,18 @@ fn idle_shard_stops_writing() {
         !flush(&mut state, LazyWrites::Flush),
         "a new file needs nothing"
     );
+
     state.set_hard_state(GroupId(1), vote(1, 1));
     assert!(flush(&mut state, LazyWrites::Hold));
+
     // One more record marks the vote as fsynced, and then writes stop.
     assert!(flush(&mut state, LazyWrites::Flush));
     assert!(!flush(&mut state, LazyWrites::Flush) && !state.is_due(LazyWrites::Flush));
+
     // A floor written after the vote's fsync serves as that mark too.
     state.set_hard_state(GroupId(1), vote(2, 1));
     assert!(flush(&mut state, LazyWrites::Hold));
+
     state.note_floor(GroupId(1), Position(5));
     assert!(flush(&mut state, LazyWrites::Flush));
     assert!(!flush(&mut state, LazyWrites::Flush));
@@ -153,7 +167,9 @@ fn corruption_of_a_synced_record_is_rejected_with_its_location() {
         state.set_hard_state(GroupId(7), vote(term, 1));
         assert!(flush(&mut state, LazyWrites::Hold));
     }
+
     assert!(flush(&mut state, LazyWrites::Flush));
+
     // Slot 0 is the header, slots 1 to 5 are the votes, and slot 6 marks the last vote as fsynced.
     for slot in 0..6 {
         for damage in [&[0xff; 8][..], &[0; 64]] {
@@ -164,12 +180,14 @@ fn corruption_of_a_synced_record_is_rejected_with_its_location() {
                 damage,
             )
             .unwrap();
+
             let Err(error) = StateFile::open(disk.clone(), &dir(), SHARD) else {
                 panic!("slot {slot} was opened")
             };
             let StateError::Damaged { file, at, .. } = &error else {
                 panic!("{error}")
             };
+
             assert_eq!((file, *at), (&dir().join("state"), slot * 64));
             assert!(
                 error.to_string().contains("stores the broker's votes"),
@@ -177,9 +195,11 @@ fn corruption_of_a_synced_record_is_rejected_with_its_location() {
             );
         }
     }
+
     // The mark itself was never acted on.
     disk.damage(&dir().join("state"), 6 * 64, &[0xff; 64])
         .unwrap();
+
     let state = open(&disk);
     assert_eq!(
         (
@@ -198,18 +218,21 @@ fn torn_tail_is_truncated() {
         let mut rng = Rng::new(seed);
         state.set_hard_state(GroupId(1), vote(1, 1));
         assert!(flush(&mut state, LazyWrites::Hold));
+
         let durable = groups(&state);
         // These records are not fsynced, so each may or may not survive.
         for term in 2..2 + rng.below(20) {
             state.set_hard_state(GroupId(rng.below(9)), vote(term, 2));
             drop(state.begin_sync(LazyWrites::Hold).unwrap());
         }
+
         let disk = disk.crash(seed);
         let found = open(&disk);
         assert!(
             found.get(GroupId(1)).hard_state.term >= durable[0].1.hard_state.term,
             "seed {seed}"
         );
+
         // The recovered state is durable and survives another crash.
         let again = open(&disk.crash(seed));
         assert_eq!(groups(&again), groups(&found), "seed {seed}");
@@ -230,6 +253,7 @@ fn random_life(seed: u64) {
     let mut disk = disk();
     let mut state = open(&disk);
     let mut confirmed: BTreeMap<GroupId, GroupState> = BTreeMap::new();
+
     for _ in 0..400 {
         let group = GroupId(rng.below(6));
         let term = state.get(group).hard_state.term;
@@ -248,6 +272,7 @@ fn random_life(seed: u64) {
                 } else {
                     LazyWrites::Hold
                 };
+
                 if flush(&mut state, lazy) {
                     for (group, now) in state.groups() {
                         let kept = confirmed.entry(group).or_default();
@@ -277,12 +302,14 @@ fn random_life(seed: u64) {
                             .map(|ticket| ticket.run()),
                     );
                 }
+
                 disk = if fate == 39 {
                     disk.crash(seed)
                 } else {
                     disk.kill()
                 };
                 state = open(&disk);
+
                 for (group, now) in &now {
                     let found = state.get(*group);
                     let before = confirmed.get(group).copied().unwrap_or_default();
@@ -294,6 +321,7 @@ fn random_life(seed: u64) {
                     assert!((before.floor..=now.floor).contains(&found.floor));
                     assert!((before.commit_hint..=now.commit_hint).contains(&found.commit_hint));
                 }
+
                 // All state that a restart finds is durable.
                 confirmed = state.groups().collect();
                 assert_eq!(
@@ -315,6 +343,7 @@ fn file_is_rewritten_when_most_records_are_obsolete() {
         assert!(flush(&mut state, LazyWrites::Hold));
         largest = largest.max(disk.read(&dir().join("state")).unwrap().len());
     }
+
     assert!(largest <= 160 << 10, "{largest} bytes for three groups");
     assert_eq!(disk.list(&dir()).unwrap(), ["floors", "state"]);
     assert_eq!(groups(&open(&disk.durable())), groups(&state));
@@ -326,6 +355,7 @@ fn writing_votes_never_fsyncs_on_the_calling_thread() {
     let mut state = open(&disk);
     let mut written_anew = 0;
     let mut term = 0;
+
     while written_anew < 3 {
         term += 1;
         state.set_hard_state(GroupId(term % 3), vote(term, 1));
@@ -334,12 +364,14 @@ fn writing_votes_never_fsyncs_on_the_calling_thread() {
             .begin_sync(LazyWrites::Hold)
             .unwrap()
             .expect("a vote is due");
+
         let after = disk.counters();
         assert_eq!(
             (after.file_syncs, after.dir_syncs),
             (before.file_syncs, before.dir_syncs)
         );
         assert_eq!(disk.list(&dir()).unwrap(), ["floors", "state"]);
+
         if matches!(ticket.work, StateWork::Rewrite(_)) {
             written_anew += 1;
             state.set_hard_state(GroupId(0), vote(term + 1, 2));
@@ -347,18 +379,21 @@ fn writing_votes_never_fsyncs_on_the_calling_thread() {
                 state.begin_sync(LazyWrites::Hold).unwrap().is_none(),
                 "a write to the old file would be lost"
             );
+
             ticket.run().unwrap();
             assert_eq!(
                 open(&disk.durable()).get(GroupId(term % 3)).hard_state,
                 vote(term, 1)
             );
             assert!(state.done(ticket).is_some(), "the old file is to be closed");
+
             term += 1;
             assert!(flush(&mut state, LazyWrites::Hold), "the vote that waited");
         } else {
             ticket.run().unwrap();
             assert!(state.done(ticket).is_none());
         }
+
         let group = GroupId(term % 3);
         assert_eq!(
             open(&disk.durable()).get(group).hard_state,
@@ -374,18 +409,22 @@ fn a_removed_group_is_forgotten() {
     state.set_hard_state(GroupId(1), vote(1, 1));
     state.note_floor(GroupId(2), Position(5));
     assert!(flush(&mut state, LazyWrites::Flush));
+
     state.remove(GroupId(1), Index(7));
     state.remove(GroupId(9), Index(6));
     assert!(flush(&mut state, LazyWrites::Hold));
+
     let disk = disk.durable();
     let mut next = open(&disk);
     assert_eq!(
         (groups(&next).len(), next.deletions_through()),
         (1, Index(7))
     );
+
     // A known removal is not written again. Removing an unknown group still records the metadata index.
     next.remove(GroupId(1), Index(7));
     assert!(!next.is_due(LazyWrites::Hold));
+
     next.remove(GroupId(5), Index(8));
     assert!(flush(&mut next, LazyWrites::Hold));
     assert_eq!(open(&disk.durable()).deletions_through(), Index(8));
@@ -401,16 +440,19 @@ fn recreated_group_does_not_inherit_the_old_floor() {
         state.set_hard_state(GroupId(1), vote(1, 1));
         state.note_floor(GroupId(1), Position(500));
         assert!(flush(&mut state, LazyWrites::Flush));
+
         // Reopening makes the known floors durable in the floors file.
         let mut state = open(&disk);
         state.remove(GroupId(1), Index(7));
         assert!(flush(&mut state, LazyWrites::Hold));
+
         if is_told {
             state.prepare_recreate(Index(8));
         }
         state.write_floors().unwrap();
         state.set_hard_state(GroupId(1), vote(2, 1));
         assert!(flush(&mut state, LazyWrites::Hold));
+
         let floor = open(&disk.durable()).get(GroupId(1)).floor;
         assert_eq!(floor == Position::ZERO, is_told, "{floor:?}");
     }
@@ -422,21 +464,25 @@ fn old_floor_is_erased_even_if_no_file_can_be_created() {
         |disk| disk.set_descriptors_max(Some(0)),
         |disk| disk.set_capacity(Some(disk.used_bytes())),
     ];
+
     for shortage in shortages {
         let disk = disk();
         let group = GroupId(1);
         let mut state = open(&disk);
         state.note_floor(group, Position(500));
         flush(&mut state, LazyWrites::Flush);
+
         let mut state = open(&disk);
         state.remove(group, Index(7));
         flush(&mut state, LazyWrites::Hold);
         shortage(&disk);
         state.prepare_recreate(Index(8));
+
         // The broker continues whatever the result.
         drop(state.write_floors());
         state.set_hard_state(group, vote(2, 1));
         flush(&mut state, LazyWrites::Hold);
+
         let after = disk.durable();
         after.set_capacity(None);
         assert_eq!(
@@ -452,6 +498,7 @@ fn full_disk_keeps_all_records_pending() {
     let disk = disk();
     let mut state = open(&disk);
     disk.set_capacity(Some(disk.used_bytes()));
+
     let mut term = 0;
     let error = loop {
         term += 1;
@@ -463,6 +510,7 @@ fn full_disk_keeps_all_records_pending() {
     };
     assert_eq!(error.kind(), io::ErrorKind::StorageFull);
     assert!(term > 500, "space for votes is preallocated");
+
     disk.set_capacity(None);
     assert!(flush(&mut state, LazyWrites::Hold));
     assert_eq!(
@@ -485,11 +533,13 @@ fn files_of_another_shard_or_a_newer_version_are_rejected() {
         }
     ));
     assert!(error.to_string().contains("mixed up"));
+
     let mut header = disk.read(&dir().join("state")).unwrap()[..64].to_vec();
     header[8] = 2;
     let crc = crc32fast::hash(&header[4..]);
     header[..4].copy_from_slice(&crc.to_le_bytes());
     disk.damage(&dir().join("state"), 0, &header).unwrap();
+
     let error = StateFile::open(disk, &dir(), SHARD).err().unwrap();
     assert!(matches!(
         error,
@@ -526,12 +576,15 @@ fn leftovers_of_a_failed_write_never_override_a_later_vote() {
     let second = GroupId(2);
     state.note_commit(first, Index(7));
     state.set_hard_state(second, vote(5, 2));
+
     // The write fails before its last byte, which is zero, so both records are complete. The second holds term 5.
     disk.fail_next_write(2 * 64 - 1);
     assert!(state.begin_sync(LazyWrites::Flush).is_err());
+
     // The retry holds one record, with a newer vote.
     state.set_hard_state(second, vote(6, 3));
     assert!(flush(&mut state, LazyWrites::Hold));
+
     let kept = StateFile::inspect(&disk.durable(), &dir(), SHARD).unwrap();
     assert_eq!(kept[&second].hard_state, vote(6, 3));
 }
@@ -560,12 +613,14 @@ fn loss_of_the_last_records_is_detected_without_a_mark() {
             &[0; 20 * 64][..usize::try_from(21 - at).unwrap() * 64],
         )
         .unwrap();
+
         let error = StateFile::open(disk.clone(), &dir(), SHARD).err();
         assert!(
             matches!(&error, Some(StateError::Damaged { at: found, .. }) if *found == at * 64),
             "{error:?}"
         );
     }
+
     for used in [1, 2, 3] {
         let disk = disk.kill();
         assert!(
@@ -577,11 +632,13 @@ fn loss_of_the_last_records_is_detected_without_a_mark() {
             )
             .unwrap()
         );
+
         let error = StateFile::open(disk, &dir(), SHARD)
             .err()
             .expect("votes are gone");
         assert!(matches!(error, StateError::Shortened { .. }), "{error}");
     }
+
     assert_eq!(open(&disk.kill()).get(GroupId(7)).hard_state, vote(20, 1));
 }
 
@@ -592,10 +649,13 @@ fn record_from_an_older_generation_is_rejected() {
     let mut state = open(&disk);
     state.set_hard_state(GroupId(7), vote(6, 2));
     assert!(flush(&mut state, LazyWrites::Hold));
+
     state.write_floors().unwrap();
+
     // Simulate a lost write of the last vote, with the sector still holding record 2 of the previous file.
     disk.damage(&dir().join("state"), 128, &old[128..192])
         .unwrap();
+
     let error = StateFile::open(disk.kill(), &dir(), SHARD)
         .err()
         .expect("a vote is gone");
@@ -620,6 +680,7 @@ fn latest_floors_survive_a_kill_and_are_never_too_high_after_a_power_cut() {
         state.set_hard_state(GroupId(group), vote(1, 1));
     }
     assert!(flush(&mut state, LazyWrites::Hold));
+
     for round in 1..20 {
         for group in 0..50 {
             state.note_floor(GroupId(group), Position(round * 1000 + group));
@@ -627,10 +688,12 @@ fn latest_floors_survive_a_kill_and_are_never_too_high_after_a_power_cut() {
         state.remove(GroupId(round), Index::ZERO);
         state.write_floors().unwrap();
     }
+
     let next = open(&disk.kill());
     for group in 20..50 {
         assert_eq!(next.get(GroupId(group)).floor, Position(19_000 + group));
     }
+
     for seed in 0..50 {
         let next = open(&disk.crash(seed));
         for (group, state) in groups(&next) {
@@ -649,6 +712,7 @@ fn record_count_never_decreases_and_restarts_do_not_raise_it() {
         let mut disk = disk();
         let mut told = 0;
         let mut term = 0;
+
         for _ in 0..12 {
             let mut state = open(&disk);
             assert!(
@@ -656,6 +720,7 @@ fn record_count_never_decreases_and_restarts_do_not_raise_it() {
                 "seed {seed}: {} after {told}",
                 state.recorded()
             );
+
             for _ in 0..rng.below(2500) {
                 term += 1;
                 state.set_hard_state(GroupId(rng.below(9)), vote(term, 1));
@@ -665,10 +730,12 @@ fn record_count_never_decreases_and_restarts_do_not_raise_it() {
                     .unwrap()
                     .expect("a vote is due");
                 assert_eq!(state.recorded(), before, "only what is synced counts");
+
                 ticket.run().unwrap();
                 state.done(ticket);
                 assert!(state.recorded() > before);
             }
+
             told = state.recorded();
             drop(state.begin_sync(LazyWrites::Flush).unwrap());
             disk = if rng.coin() {
@@ -677,6 +744,7 @@ fn record_count_never_decreases_and_restarts_do_not_raise_it() {
                 disk.kill()
             };
         }
+
         // An old copy of a directory must not catch up through repeated restarts.
         let found = open(&disk).recorded();
         for _ in 0..20 {
@@ -694,10 +762,12 @@ fn power_cut_does_not_restore_the_floor_of_a_removed_group() {
     let mut state = open(&disk);
     state.note_floor(gone, Position(1562));
     flush(&mut state, LazyWrites::Flush);
+
     // Opening the state file fsyncs the floors.
     let disk = disk.kill();
     let mut state = open(&disk).rewritten_from(4);
     state.remove(gone, Index(24));
+
     for term in 1..40 {
         state.set_hard_state(other, vote(term, 1));
         flush(&mut state, LazyWrites::Hold);

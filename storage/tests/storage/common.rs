@@ -151,6 +151,7 @@ impl Writer {
                 .push(Timestamp(*time), None, Some(value.as_bytes()), &[])
                 .unwrap();
         }
+
         let parts = stamped(&builder.build(), self.offset, Term(term));
         let payload = Bytes::from([&parts[0][..], &parts[1][..]].concat());
         self.push(
@@ -190,6 +191,7 @@ impl Writer {
             record_count,
             payload_bytes: u32::try_from(payload.len()).unwrap(),
         };
+
         let first = if kind == EntryKind::Data {
             payload.len() / 2
         } else {

@@ -42,23 +42,28 @@ fn one_log(seed: u64) {
     let (disk, mut log) = fresh(segment_bytes);
     let mut raw = Raw::new();
     let mut rule_now = NONE;
+
     for _ in 0..rng.random_range(1..5) {
         let count = rng.random_range(1..60);
         raw.grow(&mut rng, count);
         raw.append_to(&mut log, &mut rng);
         sync(&mut log);
+
         let wanted = rule(&raw, &mut rng, &rule_now);
         let concerned = (wanted.through, wanted.tombstones_before)
             > (rule_now.through, rule_now.tombstones_before)
             && wanted.through > Index::ZERO;
         compact(&mut log, wanted);
+
         if concerned {
             rule_now = wanted;
         }
+
         assert!(
             log.compaction(rule_now).unwrap().is_none(),
             "there is nothing left to do"
         );
+
         let expected = raw.compacted(&rule_now);
         check(&log, &raw, &expected, &rule_now, &mut rng);
         for disk in [disk.durable(), disk.kill(), disk.crash(seed)] {
@@ -70,6 +75,7 @@ fn one_log(seed: u64) {
             let again = open(&disk, segment_bytes, floor).unwrap();
             check(&again, &raw, &expected, &rule_now, &mut rng);
             assert_eq!(again.compaction_extent(), log.compaction_extent());
+
             let inspected = Log::inspect(
                 disk.clone(),
                 &crate::common::dir(),
@@ -79,6 +85,7 @@ fn one_log(seed: u64) {
             .unwrap();
             assert_eq!(seen(&inspected), expected);
         }
+
         if rng.random() {
             log = open(&disk, segment_bytes, log.durable_position()).unwrap();
         }
@@ -97,21 +104,26 @@ fn check(
         (log.last().index, log.next_offset()),
         (raw.last(), raw.offset_after(raw.last()))
     );
+
     for (header, _) in &raw.entries {
         assert!(log.holds(header.id));
     }
+
     let index = Index(rng.random_range(1..raw.last().0 + 1));
     check_entries(log, expected, index, rng.random_range(1..3000));
     let from = Offset(rng.random_range(0..log.next_offset().0 + 1));
     check_batches(log, expected, from, rng.random_range(1..3000));
     check_times(log, expected, rng);
+
     let facts = log.compaction_extent();
     assert_eq!(
         (facts.clean_through, facts.tombstones_before),
         (rule.through, rule.tombstones_before)
     );
+
     let headers = log.segment_count() as u64 * 64;
     assert!(facts.clean_bytes + facts.dirty_bytes <= log.bytes() - headers);
+
     let above = raw
         .entries
         .iter()
@@ -123,6 +135,7 @@ fn check(
             .map(|(header, _)| header.entry_bytes())
             .sum::<u64>()
     );
+
     let batches = above.filter(|(header, _)| header.kind == EntryKind::Data);
     let first = batches
         .map(|(_, batch)| Timestamp(i64::from_be_bytes(batch[35..43].try_into().unwrap())))
@@ -141,6 +154,7 @@ fn check_entries(log: &Log<SimDisk>, expected: &[Seen], from: Index, bytes_max: 
             .unwrap();
         let bytes = Bytes::from(read.parts.concat());
         assert_eq!(bytes.len() as u64, read.bytes);
+
         let mut rest = bytes.clone();
         let mut count = 0;
         while !rest.is_empty() {
@@ -150,10 +164,12 @@ fn check_entries(log: &Log<SimDisk>, expected: &[Seen], from: Index, bytes_max: 
             found.push(see(&header, &entry.slice(48..)));
             count += 1;
         }
+
         assert!(count == 1 || read.bytes <= bytes_max);
         assert_eq!(read.up_to, from + count);
         from = read.up_to;
     }
+
     assert_eq!(found, expected[first..]);
 }
 
@@ -165,6 +181,7 @@ fn check_batches(log: &Log<SimDisk>, expected: &[Seen], from: Offset, bytes_max:
     };
     let expected: Vec<&Seen> = expected.iter().filter(is_read).collect();
     assert_eq!(found.len(), expected.len());
+
     for (batch, entry) in found.iter().zip(expected) {
         let header = EntryHeader {
             group: crate::common::GROUP,
@@ -188,6 +205,7 @@ fn check_times(log: &Log<SimDisk>, expected: &[Seen], rng: &mut crate::common::R
             .iter()
             .filter(|entry| entry.kind == EntryKind::Data)
     };
+
     // All unreadable batches have timestamp 3.
     let records = || {
         batches().flat_map(|entry| match &entry.records {
@@ -198,6 +216,7 @@ fn check_times(log: &Log<SimDisk>, expected: &[Seen], rng: &mut crate::common::R
             None => vec![(entry.base_offset, Timestamp(3))],
         })
     };
+
     let time = Timestamp(rng.random_range(4..10_500));
     let found = log.offset_at(time, log.next_offset()).unwrap();
     assert_eq!(
@@ -205,9 +224,11 @@ fn check_times(log: &Log<SimDisk>, expected: &[Seen], rng: &mut crate::common::R
         records().find(|(_, found)| *found >= time),
         "time {time:?}"
     );
+
     let newest = records().map(|(_, time)| time).max();
     let first = records().find(|(_, time)| Some(*time) == newest);
     assert_eq!(log.newest(log.next_offset()).unwrap(), first);
+
     // Repeat the checks from a later start offset. These searches consider only readable records.
     let from = Offset(rng.random_range(0..log.next_offset().0 + 1));
     let left: Vec<(Offset, Timestamp)> = records()
@@ -219,6 +240,7 @@ fn check_times(log: &Log<SimDisk>, expected: &[Seen], rng: &mut crate::common::R
         left.iter().copied().find(|(_, found)| *found >= time),
         "time {time:?} from {from}"
     );
+
     if newest > Some(Timestamp(3)) && !left.is_empty() {
         let newest = left.iter().map(|(_, time)| *time).max();
         let found = log.newest_from(from, log.next_offset()).unwrap();
@@ -237,10 +259,12 @@ fn result_is_independent_of_earlier_compactions_and_memory_limits() {
         let mut raw = Raw::new();
         let count = rng.random_range(20..150);
         raw.grow(&mut rng, count);
+
         let mut rules = vec![NONE];
         for _ in 0..3 {
             rules.push(rule(&raw, &mut rng, rules.last().unwrap()));
         }
+
         let last = rules[3];
         let mut outcomes: Vec<Vec<(EntryHeader, Bytes)>> = Vec::new();
         for stops in [&rules[1..], &rules[2..], &rules[3..]] {
@@ -248,6 +272,7 @@ fn result_is_independent_of_earlier_compactions_and_memory_limits() {
                 let (_, mut log) = fresh(rng.random_range(300..30_000));
                 raw.append_to(&mut log, &mut rng);
                 sync(&mut log);
+
                 for stop in stops {
                     let rule = CompactionRule {
                         memory_bytes_max,
@@ -257,9 +282,11 @@ fn result_is_independent_of_earlier_compactions_and_memory_limits() {
                         log.install_all(job.run().unwrap()).unwrap();
                     }
                 }
+
                 outcomes.push(log.replay(Index::ZERO).map(Result::unwrap).collect());
             }
         }
+
         for outcome in &outcomes {
             // Compare bytes, although only equal records are guaranteed.
             assert!(outcome == &outcomes[0], "seed {seed}, {last:?}");
@@ -272,20 +299,24 @@ fn follower_can_resume_from_the_middle_of_a_gap() {
     let mut rng = random(1);
     let mut raw = Raw::new();
     raw.grow(&mut rng, 150);
+
     let (_, mut leader) = fresh(4000);
     raw.append_to(&mut leader, &mut rng);
     sync(&mut leader);
+
     let rule = CompactionRule {
         through: Index(120),
         tombstones_before: Offset::ZERO,
         memory_bytes_max: 1 << 20,
     };
     compact(&mut leader, rule);
+
     for held in 0..150 {
         let (_, mut follower) = fresh(3000);
         let mut some = raw.clone();
         some.entries.truncate(held);
         some.append_to(&mut follower, &mut rng);
+
         while follower.last() != leader.last() {
             let from = follower.last().index.next();
             let read = leader
@@ -294,6 +325,7 @@ fn follower_can_resume_from_the_middle_of_a_gap() {
             let bytes = Bytes::from(read.parts.concat());
             let mut headers = Vec::new();
             let mut rest = bytes.clone();
+
             while !rest.is_empty() {
                 let header = EntryHeader::decode(&rest).unwrap();
                 if header.kind == EntryKind::Gap {
@@ -303,9 +335,11 @@ fn follower_can_resume_from_the_middle_of_a_gap() {
                 rest = rest.split_off(usize::try_from(header.entry_bytes()).unwrap());
                 headers.push(header);
             }
+
             follower.append_encoded(&headers, bytes);
             follower.write().unwrap();
         }
+
         sync(&mut follower);
         compact(&mut follower, rule);
         assert!(seen(&follower) == seen(&leader), "{held} entries held");
@@ -317,6 +351,7 @@ fn compaction_requires_durable_entries_and_no_other_job() {
     let mut rng = random(2);
     let mut raw = Raw::new();
     raw.grow(&mut rng, 50);
+
     let (disk, mut log) = fresh(2000);
     raw.append_to(&mut log, &mut rng);
     let rule = CompactionRule {
@@ -331,8 +366,10 @@ fn compaction_requires_durable_entries_and_no_other_job() {
             ..
         })
     ));
+
     sync(&mut log);
     assert!(log.compaction(NONE).unwrap().is_none());
+
     let beyond = CompactionRule {
         through: Index(51),
         ..NONE
@@ -341,19 +378,23 @@ fn compaction_requires_durable_entries_and_no_other_job() {
         log.compaction(beyond).map(drop),
         Err(CompactionError::NotDurable { .. })
     ));
+
     let job = log.compaction(rule).unwrap().unwrap();
     assert!(matches!(
         log.compaction(rule).map(drop),
         Err(CompactionError::Running)
     ));
+
     let done = job.run().unwrap();
     assert!(matches!(
         log.compaction(rule).map(drop),
         Err(CompactionError::Running)
     ));
     assert!(leftovers(&disk) > 0);
+
     drop(done);
     assert_eq!(leftovers(&disk), 0, "dropping the result removes its files");
+
     let job = log.compaction(rule).unwrap().unwrap();
     job.canceller()
         .store(true, std::sync::atomic::Ordering::Relaxed);
@@ -362,6 +403,7 @@ fn compaction_requires_durable_entries_and_no_other_job() {
         Err(CompactionError::Cancelled)
     ));
     assert_eq!((leftovers(&disk), seen(&log)), (0, raw.seen()));
+
     compact(&mut log, rule);
     assert_eq!(seen(&log), raw.compacted(&rule));
 }
@@ -380,9 +422,11 @@ fn corruption_is_reported_and_no_output_is_installed() {
     let mut rng = random(3);
     let mut raw = Raw::new();
     raw.grow(&mut rng, 60);
+
     let (disk, mut log) = fresh(2000);
     raw.append_to(&mut log, &mut rng);
     sync(&mut log);
+
     let rule = CompactionRule {
         through: Index(50),
         ..NONE
@@ -391,14 +435,17 @@ fn corruption_is_reported_and_no_output_is_installed() {
     let file = segment_files(&disk)[1].clone();
     let was = disk.read(&file).unwrap()[200];
     disk.damage(&file, 200, &[was ^ 1]).unwrap();
+
     match job.run().map(drop) {
         Err(CompactionError::Corrupt { file: found, .. }) => assert_eq!(found, file),
         other => panic!("{other:?}"),
     }
     disk.damage(&file, 200, &[was]).unwrap();
     assert_eq!(leftovers(&disk), 0);
+
     compact(&mut log, rule);
     assert_eq!(seen(&log), raw.compacted(&rule));
+
     // Corruption in a compacted segment is an error whatever the floor, because all of it was durable.
     let file = segment_files(&disk)[0].clone();
     let bytes = disk.read(&file).unwrap();
@@ -417,8 +464,10 @@ fn corruption_is_reported_and_no_output_is_installed() {
                 .contains("in data that was already fsynced"),
             "{error}"
         );
+
         disk.damage(&file, at, &[byte]).unwrap();
     }
+
     assert_eq!(
         seen(&open(&disk, 2000, Position::ZERO).unwrap()),
         raw.compacted(&rule)
@@ -430,10 +479,12 @@ fn compaction_makes_a_log_smaller_and_merges_segments() {
     let mut rng = random(4);
     let mut raw = Raw::new();
     raw.grow(&mut rng, 1500);
+
     // Use segments that are large compared with their membership blocks.
     let (disk, mut log) = fresh(16_000);
     raw.append_to(&mut log, &mut rng);
     sync(&mut log);
+
     let bytes = log.bytes();
     let segments = log.segment_count();
     for _ in 0..3 {
@@ -444,6 +495,7 @@ fn compaction_makes_a_log_smaller_and_merges_segments() {
         };
         compact(&mut log, rule);
     }
+
     assert!(log.bytes() < bytes / 10, "{} of {bytes}", log.bytes());
     assert!(
         log.segment_count() < segments / 5,
@@ -451,6 +503,7 @@ fn compaction_makes_a_log_smaller_and_merges_segments() {
         log.segment_count()
     );
     assert_eq!(segment_files(&disk).len(), log.segment_count());
+
     let facts = log.compaction_extent();
     assert_eq!((facts.dirty_bytes, facts.dirty_since), (0, None));
 }
@@ -468,27 +521,32 @@ fn a_log_on_the_real_disk_is_compacted_and_reopened() {
         Position::ZERO,
     )
     .unwrap();
+
     let mut rng = random(5);
     let mut raw = Raw::new();
     raw.grow(&mut rng, 400);
     raw.append_to(&mut log, &mut rng);
     sync(&mut log);
+
     // Slices that were handed out must not change.
     let before = log
         .read_batches(Offset(0), log.next_offset(), u64::MAX)
         .unwrap()
         .batches;
     let copies: Vec<Vec<u8>> = before.iter().map(|batch| batch.to_vec()).collect();
+
     let mut rule = CompactionRule {
         through: Index(200),
         ..NONE
     };
+
     for through in [200, 390] {
         rule = CompactionRule {
             through: Index(through),
             tombstones_before: Offset(through),
             ..rule
         };
+
         let job = log.compaction(rule).unwrap().unwrap();
         let done = std::thread::Builder::new()
             .name("compaction".into())
@@ -498,15 +556,18 @@ fn a_log_on_the_real_disk_is_compacted_and_reopened() {
         assert_eq!(seen(&log), raw.compacted(&rule));
         assert_eq!(log.last(), raw.entries.last().unwrap().0.id);
     }
+
     assert!(
         before
             .iter()
             .zip(&copies)
             .all(|(batch, copy)| batch == copy)
     );
+
     raw.grow(&mut rng, 20);
     raw.append_to(&mut log, &mut rng);
     sync(&mut log);
+
     let floor = log.durable_position();
     drop(log);
     let log = Log::open(real, &dir, crate::common::GROUP, options(8000), floor).unwrap();
@@ -518,14 +579,17 @@ fn a_full_disk_leaves_the_log_as_it_was() {
     let mut rng = random(6);
     let mut raw = Raw::new();
     raw.grow(&mut rng, 100);
+
     let disk = disk();
     let mut log = open(&disk, 3000, Position::ZERO).unwrap();
     raw.append_to(&mut log, &mut rng);
     sync(&mut log);
+
     let rule = CompactionRule {
         through: Index(90),
         ..NONE
     };
+
     for room in [0, 100, 1000] {
         let job = log.compaction(rule).unwrap().unwrap();
         disk.set_capacity(Some(disk.used_bytes() + room));
@@ -536,6 +600,7 @@ fn a_full_disk_leaves_the_log_as_it_was() {
         disk.set_capacity(None);
         assert_eq!((seen(&log), leftovers(&disk)), (raw.seen(), 0));
     }
+
     compact(&mut log, rule);
     assert_eq!(seen(&log), raw.compacted(&rule));
 }
@@ -545,6 +610,7 @@ fn trimming_a_compacted_log_removes_whole_segments() {
     let mut rng = random(8);
     let mut raw = Raw::new();
     raw.grow(&mut rng, 100);
+
     let (disk, mut log) = fresh(2000);
     raw.append_to(&mut log, &mut rng);
     sync(&mut log);
@@ -556,6 +622,7 @@ fn trimming_a_compacted_log_removes_whole_segments() {
         },
     );
     assert!(!log.trim(Offset(0), Index(101)).unwrap());
+
     let before = seen(&log);
     for below in [30, 100, 250, 100_000] {
         let below = Offset(below);
@@ -567,6 +634,7 @@ fn trimming_a_compacted_log_removes_whole_segments() {
         let again = open(&disk.durable(), 2000, log.durable_position()).unwrap();
         assert_eq!((again.start(), seen(&again)), (log.start(), seen(&log)));
     }
+
     assert!(log.start().1 > Offset(200), "some records were trimmed");
 }
 
@@ -576,16 +644,19 @@ fn replaced_files_are_handed_to_the_caller_to_close() {
     let mut rng = random(7);
     let mut raw = Raw::new();
     raw.grow(&mut rng, 400);
+
     let (disk, mut log) = fresh(2000);
     raw.append_to(&mut log, &mut rng);
     sync(&mut log);
     log.remove_later();
+
     let rule = CompactionRule {
         through: raw.last(),
         ..NONE
     };
     let mut done = log.compaction(rule).unwrap().unwrap().run().unwrap();
     let mut placed = 0;
+
     while let Some(placement) = log.next_install(&mut done).unwrap() {
         let result = placement.run();
         log.finish_install(placement, result).unwrap();
@@ -596,6 +667,7 @@ fn replaced_files_are_handed_to_the_caller_to_close() {
         assert_eq!(disk.descriptors(), open - 1, "it was the last one");
         placed += 1;
     }
+
     assert!(placed > 0);
     assert!(log.take_unlinked().is_empty());
 }
@@ -607,18 +679,22 @@ fn log_stays_usable_while_a_compacted_segment_is_installed() {
         let mut rng = random(seed);
         let mut raw = Raw::new();
         raw.grow(&mut rng, 120);
+
         let (disk, mut log) = fresh(rng.random_range(400..4000));
         raw.append_to(&mut log, &mut rng);
         sync(&mut log);
+
         let rule = CompactionRule {
             through: Index(100),
             ..NONE
         };
+
         let mut done = log.compaction(rule).unwrap().unwrap().run().unwrap();
         while let Some(placement) = log.next_install(&mut done).unwrap() {
             let before = seen(&log);
             // Close the cached files, so that the log has to rely on the pinned one.
             log.close_idle();
+
             let named = rng.random_bool(0.5);
             let what = rng.random_range(0..8);
             if named {
@@ -629,6 +705,7 @@ fn log_stays_usable_while_a_compacted_segment_is_installed() {
                 !log.trim(Offset(u64::MAX), Index(100)).unwrap(),
                 "no trim during an install"
             );
+
             match what {
                 0 => {
                     log.reset(log.last(), log.next_offset(), None).unwrap();
@@ -653,6 +730,7 @@ fn log_stays_usable_while_a_compacted_segment_is_installed() {
                 }
                 _ => {}
             }
+
             let result = if named { Ok(()) } else { placement.run() };
             log.finish_install(placement, result).unwrap();
             if what == 0 {
@@ -661,6 +739,7 @@ fn log_stays_usable_while_a_compacted_segment_is_installed() {
                     log.next_install(&mut done).unwrap().is_none(),
                     "seed {seed}: nothing fits a new log"
                 );
+
                 log.reset(log.last(), log.next_offset(), None).unwrap();
                 sync(&mut log);
                 assert_eq!(
@@ -668,14 +747,17 @@ fn log_stays_usable_while_a_compacted_segment_is_installed() {
                     log.segment_count(),
                     "seed {seed}: a file too many"
                 );
+
                 break;
             }
         }
+
         if !seen(&log).is_empty() {
             assert!(seen(&log) == raw.compacted(&rule), "seed {seed}");
         }
         drop(done);
         assert_eq!(leftovers(&disk), 0);
+
         let again = open(&disk.durable(), 2000, log.durable_position()).unwrap();
         assert_eq!(again.start(), log.start());
     }
@@ -689,6 +771,7 @@ fn segment_truncated_during_its_installation_is_kept() {
         let mut rng = random(from);
         let mut raw = Raw::new();
         raw.grow(&mut rng, 120);
+
         let [(disk, mut log), (_, mut twin)] = [fresh(1 << 20), fresh(1 << 20)];
         let [mut done, of_twin] = [&mut log, &mut twin].map(|log| {
             raw.append_to(log, &mut rng);
@@ -702,19 +785,23 @@ fn segment_truncated_during_its_installation_is_kept() {
             .run()
             .unwrap()
         });
+
         twin.install_all(of_twin).unwrap();
         twin.truncate(Index(from)).unwrap();
         let placement = log.next_install(&mut done).unwrap().unwrap();
         log.truncate(Index(from)).unwrap();
+
         let result = placement.run();
         log.finish_install(placement, result).unwrap();
         sync(&mut log);
+
         // Regression test for simulator seed 1010883: a footer that covered less than the header looked like
         // corruption.
         while let Some(job) = log.footer_wanted(log.last().index, 0) {
             job.run().unwrap();
         }
         open(&disk, 1 << 20, log.durable_position()).unwrap();
+
         let again = open(&disk.durable(), 1 << 20, log.durable_position()).unwrap();
         assert!(
             seen(&log) == seen(&twin) && seen(&again) == seen(&twin),

@@ -35,6 +35,7 @@ fn last_values(entries: &[Seen]) -> BTreeMap<&[u8], Option<&Record>> {
             values.insert(&key[..], record.value.is_some().then_some(record));
         }
     }
+
     values
 }
 
@@ -59,6 +60,7 @@ fn power_cut_at_any_point_preserves_each_keys_last_value() {
             }
         }
     }
+
     assert!(cuts > 100, "{cuts} points");
 }
 
@@ -80,15 +82,18 @@ fn cut(seed: u64, operations: u64) -> Cut {
         Position::ZERO,
     )
     .unwrap();
+
     let mut raw = Raw::new();
     raw.grow(&mut rng, 40);
     raw.append_to(&mut log, &mut rng);
     sync(&mut log);
+
     let first = rule(&raw, &mut rng, &NONE);
     compact(&mut log, first);
     raw.grow(&mut rng, 40);
     raw.append_to(&mut log, &mut rng);
     sync(&mut log);
+
     // Seed 0 needs several passes.
     let memory_bytes_max = if seed == 0 { 600 } else { 1 << 20 };
     let second = CompactionRule {
@@ -96,15 +101,18 @@ fn cut(seed: u64, operations: u64) -> Cut {
         tombstones_before: Offset(200),
         memory_bytes_max,
     };
+
     let before = seen(&log);
     let after = raw.compacted(&second);
     assert!(second.through > first.through || second.tombstones_before > first.tombstones_before);
+
     let mut floor = log.durable_position();
     power.cut_after(operations);
     let done = log
         .compaction(second)
         .ok()
         .and_then(|job| job.unwrap().run().ok());
+
     // Meanwhile, the segment that the compaction opened becomes durable.
     if let Some(ticket) = log.begin_sync()
         && ticket.run().is_ok()
@@ -112,6 +120,7 @@ fn cut(seed: u64, operations: u64) -> Cut {
         log.durable_through(ticket.through());
         floor = log.durable_position();
     }
+
     let adopted = done.map(|done| log.install_all(done));
     let killed = power.disk.kill();
     let outcome = if power.left() > 0 {
@@ -119,10 +128,12 @@ fn cut(seed: u64, operations: u64) -> Cut {
     } else {
         Cut::InTime
     };
+
     if let Cut::TooLate = outcome {
         assert!(adopted.is_some_and(|adopted| adopted.is_ok()));
     }
     drop(log);
+
     for (nth, disk) in [
         power.disk.kill(),
         power.disk.durable(),
@@ -135,6 +146,7 @@ fn cut(seed: u64, operations: u64) -> Cut {
         let floor = if nth % 2 == 0 { floor } else { Position::ZERO };
         let log = open(&disk, segment_bytes, floor).unwrap();
         found(&log, &before, &after);
+
         // Cut the power again right after recovery, before any other fsync.
         let disk = disk.crash(seed ^ 7);
         let mut log = open(&disk, segment_bytes, floor).unwrap();
@@ -143,14 +155,17 @@ fn cut(seed: u64, operations: u64) -> Cut {
             (leftovers(&disk), segment_files(&disk).len()),
             (0, log.segment_count())
         );
+
         compact(&mut log, second);
         assert_eq!(seen(&log), after, "the next compaction completes the work");
         raw.append_to(&mut log, &mut rng);
         assert_eq!(log.last().index, raw.last());
     }
+
     // The power also fails during the next startup.
     let restarted = PowerDisk::new(killed);
     restarted.cut_after(rng.random_range(0..6));
+
     let _ = Log::open(
         restarted.clone(),
         &dir(),
@@ -158,6 +173,7 @@ fn cut(seed: u64, operations: u64) -> Cut {
         options(segment_bytes),
         floor,
     );
+
     found(
         &open(
             &restarted.disk.crash(seed ^ operations),
@@ -168,6 +184,7 @@ fn cut(seed: u64, operations: u64) -> Cut {
         &before,
         &after,
     );
+
     outcome
 }
 
@@ -180,11 +197,13 @@ fn startup_makes_renames_durable_before_removing_replaced_segments() {
     raw.grow(&mut rng, 60);
     raw.append_to(&mut log, &mut rng);
     sync(&mut log);
+
     let rule = CompactionRule {
         through: raw.last(),
         tombstones_before: Offset(50),
         memory_bytes_max: 0,
     };
+
     // Merge all segments into one.
     log.configure(options(1 << 20));
     let done = log.compaction(rule).unwrap().unwrap().run().unwrap();
@@ -194,6 +213,7 @@ fn startup_makes_renames_durable_before_removing_replaced_segments() {
         matches!(log.install_all(done), Err(InstallError::SyncFailed { .. })),
         "the rename succeeds but is not durable"
     );
+
     let floor = log.durable_position();
     for operations in 0..12 {
         for seed in 0..12 {
@@ -217,20 +237,24 @@ fn sequences_of_replaced_segments_are_never_reused() {
     raw.grow(&mut rng, 60);
     raw.append_to(&mut log, &mut rng);
     sync(&mut log);
+
     let rule = CompactionRule {
         through: raw.last(),
         tombstones_before: Offset(1000),
         memory_bytes_max: 0,
     };
+
     // With a larger size limit, all sealed segments are merged.
     log.configure(options(1 << 20));
     compact(&mut log, rule);
     assert_eq!(log.segment_count(), 2);
+
     let floor = log.durable_position();
     // The new active segment was never fsynced, so after a restart the compacted segment is the last one.
     let disk = disk.durable();
     drop(open(&disk, 1000, floor).unwrap());
     assert_eq!(segment_files(&disk).len(), 1);
+
     // The compacted segment is below the size limit, but must never be appended to.
     let mut log = open(&disk, 1 << 20, floor).unwrap();
     raw.grow(&mut rng, 5);
@@ -259,17 +283,21 @@ fn failed_rename_or_sync_leaves_a_valid_partly_compacted_log() {
     raw.grow(&mut rng, 80);
     raw.append_to(&mut log, &mut rng);
     sync(&mut log);
+
     let rule = CompactionRule {
         through: Index(70),
         ..NONE
     };
     let done = log.compaction(rule).unwrap().unwrap().run().unwrap();
+
     power.cut_after(2);
+
     // The first rename and its fsync succeed, and the second rename fails.
     assert!(matches!(
         log.install_all(done),
         Err(InstallError::Io { .. })
     ));
+
     power.cut_after(u64::MAX);
     assert_eq!(log.last().index, raw.last());
     assert!(is_between(&seen(&log), &raw.seen(), &raw.compacted(&rule)));
@@ -278,6 +306,7 @@ fn failed_rename_or_sync_leaves_a_valid_partly_compacted_log() {
         Index::ZERO,
         "the compaction is incomplete"
     );
+
     let done = log.compaction(rule).unwrap().unwrap().run().unwrap();
     power.cut_after(1);
     assert!(matches!(
@@ -294,6 +323,7 @@ fn prepared(seed: u64) -> (SimDisk, Log<SimDisk>, Raw, CompactionRule) {
     raw.grow(&mut rng, 120);
     raw.append_to(&mut log, &mut rng);
     sync(&mut log);
+
     (
         disk,
         log,
@@ -311,12 +341,14 @@ fn log_trimmed_during_compaction_installs_the_outputs_that_still_fit() {
     for seed in 0..40 {
         let mut rng = random(seed);
         let (disk, mut log, raw, rule) = prepared(seed);
+
         // Compact once first, so that the trim can fall within an output of the next job.
         let earlier = CompactionRule {
             through: Index(rng.random_range(1..70)),
             ..NONE
         };
         compact(&mut log, earlier);
+
         let before = seen(&log);
         let after = raw.compacted(&rule);
         let job = log.compaction(rule).unwrap().unwrap();
@@ -325,9 +357,11 @@ fn log_trimmed_during_compaction_installs_the_outputs_that_still_fit() {
         let trim = |log: &mut Log<SimDisk>| {
             retain(log, None, Some(bytes_max), Index(121));
         };
+
         if trims_early {
             trim(&mut log);
         }
+
         match job.run() {
             Ok(done) => {
                 trim(&mut log);
@@ -337,17 +371,21 @@ fn log_trimmed_during_compaction_installs_the_outputs_that_still_fit() {
             }
             Err(error) => assert!(trims_early, "{error}"),
         }
+
         let start = usize::try_from(log.start().0.index.0).unwrap();
         assert!(
             is_between(&seen(&log), &before[start..], &after[start..]),
             "seed {seed}"
         );
         assert_eq!(leftovers(&disk), 0);
+
         let again = open(&disk.crash(seed), 1500, log.durable_position()).unwrap();
         assert_eq!((again.start(), seen(&again)), (log.start(), seen(&log)));
+
         if log.start().0.index < rule.through {
             compact(&mut log, rule);
         }
+
         let batches = |entries: &[Seen]| {
             entries
                 .iter()
@@ -365,12 +403,14 @@ fn compaction_does_not_restore_truncated_entries() {
         let (disk, mut log, mut raw, rule) = prepared(seed);
         let job = log.compaction(rule).unwrap().unwrap();
         let done = job.run().unwrap();
+
         // Some truncations fall in the segment that holds the compaction point, and others after it.
         let from = Index(rng.random_range(81..110));
         let under_way = rng.random();
         if under_way {
             log.truncate(from).unwrap();
         }
+
         let facts = log.install_all(done).unwrap();
         assert!(under_way || facts.clean_through == rule.through);
         log.truncate(from).unwrap();
@@ -379,17 +419,21 @@ fn compaction_does_not_restore_truncated_entries() {
             (log.last().index.next(), log.next_offset()),
             (from, raw.offset_after(raw.last()))
         );
+
         raw.grow(&mut rng, 30);
         raw.append_to(&mut log, &mut rng);
         assert_eq!(seen(&log)[80..], raw.seen()[80..]);
+
         sync(&mut log);
         let again = open(&disk.crash(seed), 1500, log.durable_position()).unwrap();
         assert_eq!(
             (seen(&again), again.compaction_extent()),
             (seen(&log), log.compaction_extent())
         );
+
         compact(&mut log, rule);
         assert_eq!(seen(&log), raw.compacted(&rule));
+
         let next = CompactionRule {
             through: raw.last(),
             ..rule
@@ -409,12 +453,14 @@ fn reset_log_installs_no_output_of_an_earlier_compaction() {
         None,
     )
     .unwrap();
+
     let facts = log.install_all(done).unwrap();
     assert_eq!(
         (facts.clean_through, facts.clean_bytes, facts.dirty_bytes),
         (Index::ZERO, 0, 0)
     );
     assert_eq!((seen(&log), leftovers(&disk)), (Vec::new(), 0));
+
     let compacting = log.compaction(rule).unwrap();
     assert!(compacting.is_none(), "all of that is gone");
 }

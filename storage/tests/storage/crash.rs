@@ -65,6 +65,7 @@ impl World {
             start_membership: None,
             entries: Vec::new(),
         }];
+
         Self {
             rng,
             disk,
@@ -113,9 +114,11 @@ impl World {
                 _ => writer.data(&mut self.log, self.term, bytes),
             });
         }
+
         if self.rng.random_range(0..15) == 0 && !self.full {
             self.disk.fail_next_write(self.rng.random_range(0..3000));
         }
+
         match self.log.write() {
             Ok(()) => {
                 self.states.append(&mut self.refused);
@@ -130,6 +133,7 @@ impl World {
                 self.states.push(state);
             }
         }
+
         assert_eq!(
             self.log.last().index,
             self.now()
@@ -145,9 +149,11 @@ impl World {
         if state.entries.is_empty() {
             return;
         }
+
         let from = state.start.index + 1 + self.rng.random_range(0..state.entries.len() as u64);
         // Compacted entries are committed, so they are never truncated.
         let from = from.max(self.log.compaction_extent().clean_through.next());
+
         // The same holds for the first entry of a trimmed log.
         let from = if state.start.index == Index::ZERO {
             from
@@ -157,6 +163,7 @@ impl World {
         if from > self.log.last().index {
             return;
         }
+
         self.log.truncate(from).unwrap();
         state.entries.retain(|(header, _)| header.id.index < from);
         self.states.push(state);
@@ -170,6 +177,7 @@ impl World {
             self.free_disk();
             while self.log.create_pending_segment().is_err() {}
         }
+
         let last = sync(&mut self.log);
         let state = self.now();
         assert_eq!(
@@ -179,6 +187,7 @@ impl World {
                 .last()
                 .map_or(state.start, |(header, _)| header.id)
         );
+
         self.kept_up_to = last.index.next();
         self.states = vec![state];
         if self.rng.random() {
@@ -210,6 +219,7 @@ impl World {
         let Some(first_left) = self.log.first_retained(outlived.below, up_to) else {
             return;
         };
+
         assert!(self.log.trim(outlived.below, up_to).unwrap());
         let mut state = self.now();
         state.start = state
@@ -219,6 +229,7 @@ impl World {
             .unwrap()
             .0
             .id;
+
         let gone = state
             .entries
             .iter()
@@ -227,6 +238,7 @@ impl World {
         state
             .entries
             .retain(|(header, _)| header.id.index > state.start.index);
+
         match self.rng.random_range(0..3) {
             // Leave the trim unsynced, so that a crash or further operations may come first.
             0 => self.states.push(state),
@@ -247,26 +259,32 @@ impl World {
         if state.entries.is_empty() {
             return;
         }
+
         let through = state.start.index + 1 + self.rng.random_range(0..state.entries.len() as u64);
         let rule = CompactionRule {
             through,
             tombstones_before: Offset(0),
             memory_bytes_max: 0,
         };
+
         // Only one job can exist at a time, and an earlier one may have been leaked.
         let Ok(Some(job)) = self.log.compaction(rule) else {
             return;
         };
+
         if self.rng.random() {
             self.append();
         }
+
         let Ok(done) = job.run() else { return };
+
         match self.rng.random_range(0..6) {
             0 => return,
             // Leave the job's files behind, as a killed process would.
             1 => std::mem::forget(done),
             _ => drop(self.log.install_all(done).unwrap()),
         }
+
         let now: Vec<Entry> = contents(&self.log);
         assert_eq!(now, self.now().entries);
     }
@@ -282,6 +300,7 @@ impl World {
             .rng
             .random::<bool>()
             .then(|| format!("the voters at {previous}").into());
+
         self.log
             .reset(previous, self.log.next_offset() + 10, membership.clone())
             .unwrap();
@@ -290,6 +309,7 @@ impl World {
             start_membership: membership,
             entries: Vec::new(),
         });
+
         self.kept_up_to = Index::ZERO;
         self.term += 1;
     }
@@ -310,12 +330,14 @@ impl World {
             2 => self.disk.durable(),
             _ => self.disk.crash(seed),
         };
+
         // Sometimes cut the power again right after recovery.
         if self.rng.random() {
             let log = self.reopen();
             self.found(&log);
             self.disk = self.disk.crash(seed ^ 1);
         }
+
         self.log = self.reopen();
         let state = self.found(&self.log);
         self.kept_up_to = state
@@ -324,6 +346,7 @@ impl World {
             .map_or(state.start, |(header, _)| header.id)
             .index
             .next();
+
         self.states = vec![state];
         self.refused.clear();
         self.term += 1;
@@ -353,21 +376,25 @@ impl World {
                 let trimmed = before.filter(|(header, _)| header.id.index <= state.start.index);
                 let whole = trimmed.chain(&state.entries);
                 let whole = whole.filter(|(header, _)| header.id.index > found.start.index);
+
                 whole
                     .cloned()
                     .collect::<Vec<_>>()
                     .starts_with(&found.entries)
             });
+
         assert!(
             possible,
             "found {}\nof {:#?}",
             summary(&found),
             self.states.iter().map(summary).collect::<Vec<_>>()
         );
+
         let kept = self.states[0]
             .entries
             .iter()
             .filter(|(header, _)| header.id.index < self.kept_up_to);
+
         for (header, payload) in kept.filter(|(header, _)| header.id.index > found.start.index) {
             let there = found
                 .entries
@@ -380,6 +407,7 @@ impl World {
                 header.id
             );
         }
+
         found
     }
 }

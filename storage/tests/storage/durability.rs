@@ -31,6 +31,7 @@ fn late_completion_does_not_cover_replacement_entries() {
         id(1, 5),
         "the truncation itself is not durable yet"
     );
+
     let ticket = log.begin_sync().unwrap();
     assert!(ticket.through() > late.through());
     ticket.run().unwrap();
@@ -51,6 +52,7 @@ fn late_completion_after_a_reset_covers_nothing() {
         "the new start itself is not durable yet"
     );
     assert_eq!(after_power_cut(&disk, Position::ZERO).last(), id(1, 5));
+
     let ticket = log.begin_sync().unwrap();
     ticket.run().unwrap();
     assert_eq!(log.durable_through(ticket.through()), id(3, 100));
@@ -58,6 +60,7 @@ fn late_completion_after_a_reset_covers_nothing() {
         after_power_cut(&disk, log.durable_position()).last(),
         id(3, 100)
     );
+
     fill(&mut log, 3, 5, 100);
     assert_eq!(sync(&mut log), id(3, 105));
 }
@@ -81,12 +84,14 @@ fn next_ticket_covers_a_dropped_one() {
     drop(log.begin_sync());
     log.truncate(Index(5)).unwrap();
     fill(&mut log, 2, 5, 100);
+
     let ticket = log.begin_sync().unwrap();
     assert_eq!(
         ticket.files().len(),
         2,
         "the first segment was never synced"
     );
+
     ticket.run().unwrap();
     assert_eq!(log.durable_through(ticket.through()), id(2, 9));
     assert!(after_power_cut(&disk, log.durable_position()).holds(id(2, 9)));
@@ -98,6 +103,7 @@ fn several_tickets_may_be_in_flight() {
     fill(&mut log, 1, 5, 100);
     let first = log.begin_sync().unwrap();
     fill(&mut log, 1, 5, 100);
+
     let second = log.begin_sync().unwrap();
     fill(&mut log, 1, 5, 100);
     for ticket in [&first, &second] {
@@ -127,12 +133,15 @@ fn directories_are_synced_only_when_names_change() {
             Path::new("/data")
         ]
     );
+
     ticket.run().unwrap();
     log.durable_through(ticket.through());
     fill(&mut log, 1, 1, 100);
     assert!(log.begin_sync().unwrap().dirs().is_empty());
+
     fill(&mut log, 1, 40, 100);
     assert_eq!(log.segment_count(), 2);
+
     let ticket = log.begin_sync().unwrap();
     assert_eq!(
         (ticket.files().len(), ticket.dirs()),
@@ -159,6 +168,7 @@ fn trim_takes_effect_once_durable_and_keeps_uncommitted_entries() {
     let (disk, mut log) = fresh(1000);
     let entries = fill(&mut log, 1, 60, 100);
     sync(&mut log);
+
     let early = log.begin_sync();
     assert!(early.is_none());
     assert_eq!(
@@ -170,6 +180,7 @@ fn trim_takes_effect_once_durable_and_keeps_uncommitted_entries() {
         (log.start().0, contents(&log), log.take_trim_report()),
         (id(0, 0), entries.clone(), None)
     );
+
     // Until the fsync, a power cut may undo the trim, but never partly.
     for seed in 0..50 {
         let again = open(&disk.crash(seed), 1000, log.durable_position()).unwrap();
@@ -177,11 +188,14 @@ fn trim_takes_effect_once_durable_and_keeps_uncommitted_entries() {
         assert!(first == 0 || first == 12, "seed {seed}: {first}");
         assert_eq!(contents(&again), entries[first..], "seed {seed}");
     }
+
     let files = segment_files(&disk).len();
     let before = log.start();
     sync(&mut log);
+
     let start = log.start();
     assert_eq!(start.0, id(1, 12));
+
     let let_go = log.take_trim_report().unwrap();
     assert_eq!(
         (let_go.before, let_go.start, log.take_trim_report()),
@@ -191,6 +205,7 @@ fn trim_takes_effect_once_durable_and_keeps_uncommitted_entries() {
     assert_eq!(contents(&log), entries[12..]);
     assert_eq!(log.term_starts(), [id(1, 13)]);
     assert!(log.holds(start.0) && !log.holds(id(1, 11)));
+
     for seed in 0..50 {
         let again = open(&disk.crash(seed), 1000, log.durable_position()).unwrap();
         assert_eq!(
@@ -199,6 +214,7 @@ fn trim_takes_effect_once_durable_and_keeps_uncommitted_entries() {
             "seed {seed}"
         );
     }
+
     retain(&mut log, None, Some(0), Index(61)).unwrap();
     assert_eq!(log.segment_count(), 1, "the last segment stays");
     assert!(!log.trim(log.next_offset(), Index(61)).unwrap());
@@ -211,16 +227,19 @@ fn ticket_issued_before_a_trim_does_not_complete_it() {
     let early = log.begin_sync().unwrap();
     early.run().unwrap();
     assert!(log.trim(log.next_offset(), Index(15)).unwrap());
+
     log.durable_through(early.through());
     assert_eq!(
         log.start().0,
         id(0, 0),
         "the header was written after that sync"
     );
+
     // Nor does a ticket that never ran.
     drop(log.begin_sync().unwrap());
     let late = log.begin_sync().unwrap();
     assert_eq!(late.files().len(), 1, "the file of the new first segment");
+
     late.run().unwrap();
     log.durable_through(late.through());
     assert_eq!(
@@ -241,6 +260,7 @@ fn reset_overrides_a_pending_trim() {
         (log.start(), log.take_trim_report()),
         ((id(3, 100), Offset(500)), None)
     );
+
     let again = open(&disk.durable(), 1000, log.durable_position()).unwrap();
     assert_eq!(again.start(), (id(3, 100), Offset(500)));
 }
@@ -248,14 +268,17 @@ fn reset_overrides_a_pending_trim() {
 #[test]
 fn retention_by_time_and_size() {
     use crate::common::time_of;
+
     let (_, mut log) = fresh(1000);
     fill(&mut log, 1, 60, 100);
     sync(&mut log);
+
     // The newest record of the third segment is just old enough.
     let limit = Timestamp(time_of(18) + 1);
     let start = retain(&mut log, Some(limit), None, Index(61)).unwrap();
     assert_eq!(start.0, id(1, 18));
     assert_eq!(retain(&mut log, Some(limit), None, Index(61)), None);
+
     let half = log.bytes() / 2;
     retain(&mut log, None, Some(half), Index(61)).unwrap();
     assert!(log.bytes() >= half && log.bytes() < half + 1000);
@@ -272,6 +295,7 @@ fn records_trimmed_for_size_are_not_reported_as_too_old() {
     }
     log.write().unwrap();
     assert_eq!(log.segment_count(), 4);
+
     let older_than = Some(Timestamp(100));
     let half = Some(log.bytes() / 2);
     let up_to = Index(5);
@@ -289,12 +313,14 @@ fn records_trimmed_for_size_are_not_reported_as_too_old() {
         log.expired_prefix(older_than, half, up_to),
         by(2, TrimReason::Size)
     );
+
     let quarter = Some(log.bytes() / 4);
     assert_eq!(
         log.expired_prefix(older_than, quarter, up_to),
         by(3, TrimReason::Size),
         "the third is too old, too"
     );
+
     log.trim(Offset(2), up_to).unwrap();
     sync(&mut log);
     assert_eq!(
@@ -311,12 +337,14 @@ fn segment_without_records_does_not_block_retention() {
     let mut writer = Writer::of(&log);
     writer.no_op(&mut log, 1);
     log.write().unwrap();
+
     let first_bytes = log.bytes();
     for time in [10, 900] {
         writer.batch(&mut log, 1, Codec::None, &[time]);
     }
     log.write().unwrap();
     assert_eq!(log.segment_count(), 3);
+
     let older_than = Some(Timestamp(100));
     let all_but_one = Some(log.bytes() - first_bytes);
     let old = Some(ExpiredPrefix {
@@ -338,6 +366,7 @@ fn segment_is_sealed_when_it_exceeds_segment_ms() {
         segment_bytes: 1 << 20,
         segment_ms: hour,
     };
+
     // Neither a decreasing timestamp nor exactly one hour seals a segment. Entries without a timestamp are ignored.
     let times = [
         0,
@@ -352,12 +381,14 @@ fn segment_is_sealed_when_it_exceeds_segment_ms() {
         9 * hour,
         i64::MAX,
     ];
+
     let sealed_before = [3, 7, 9, 10];
     for staged in 1..=times.len() {
         let (disk, mut log) = fresh(1 << 20);
         log.configure(options);
         let mut writer = Writer::of(&log);
         let mut entries = vec![writer.no_op(&mut log, 1)];
+
         // Write the entries one by one, or many per call as a lagging follower does.
         for group in times.chunks(staged) {
             for time in group {
@@ -365,15 +396,19 @@ fn segment_is_sealed_when_it_exceeds_segment_ms() {
             }
             log.write().unwrap();
         }
+
         assert_eq!(
             log.segment_count(),
             1 + sealed_before.len(),
             "{staged} at once"
         );
+
         sync(&mut log);
+
         // The timestamps are in the log, so a restart behaves the same.
         log = Log::open(disk.clone(), &dir(), GROUP, options, log.durable_position()).unwrap();
         assert_eq!(log.segment_count(), 1 + sealed_before.len());
+
         let last = u64::try_from(times.len()).unwrap() + 1;
         let (start, _) =
             retain(&mut log, Some(Timestamp(2 * hour)), None, Index(last + 1)).unwrap();
@@ -389,10 +424,12 @@ fn truncation_resets_the_segments_first_timestamp() {
         segment_bytes: 1 << 20,
         segment_ms: 10,
     });
+
     let mut writer = Writer::of(&log);
     writer.no_op(&mut log, 1);
     writer.batch(&mut log, 1, Codec::None, &[100]);
     log.write().unwrap();
+
     // The truncation opens a segment that has no first timestamp yet.
     log.truncate(Index(2)).unwrap();
     let segments = log.segment_count();
@@ -401,6 +438,7 @@ fn truncation_resets_the_segments_first_timestamp() {
         writer.batch(&mut log, 2, Codec::None, &[time]);
         log.write().unwrap();
     }
+
     assert_eq!(
         log.segment_count(),
         segments + 1,
@@ -411,9 +449,11 @@ fn truncation_resets_the_segments_first_timestamp() {
 #[test]
 fn retention_empties_an_idle_log() {
     use crate::common::time_of;
+
     let (disk, mut log) = fresh(1 << 20);
     fill(&mut log, 1, 20, 100);
     sync(&mut log);
+
     let later = Timestamp(time_of(20) + 1000);
     assert_eq!(
         log.expired_prefix(Some(later), None, Index(20)),
@@ -430,6 +470,7 @@ fn retention_empties_an_idle_log() {
         None,
         "the last one goes by age alone"
     );
+
     let end = (id(1, 20), log.next_offset());
     let outlived = log.expired_prefix(Some(later), None, Index(21));
     assert_eq!(
@@ -443,11 +484,13 @@ fn retention_empties_an_idle_log() {
         !log.trim(end.1, Index(21)).unwrap(),
         "nothing takes its place yet"
     );
+
     // The `TrimTo` command starts a new segment, which allows the old one to be removed.
     let command = Writer::of(&log).trim_all(&mut log, 1);
     log.write().unwrap();
     assert_eq!(log.segment_count(), 2);
     assert!(log.trim(end.1, Index(21)).unwrap());
+
     sync(&mut log);
     assert_eq!(
         (log.start(), log.last(), segment_files(&disk).len()),
@@ -458,10 +501,12 @@ fn retention_empties_an_idle_log() {
         None,
         "no record is left"
     );
+
     for seed in 0..20 {
         let again = open(&disk.crash(seed), 1 << 20, log.durable_position()).unwrap();
         assert_eq!((again.start(), again.last()), (end, id(1, 21)));
     }
+
     let entries = [vec![command], fill(&mut log, 2, 3, 100)].concat();
     sync(&mut log);
     assert_eq!(
@@ -478,6 +523,7 @@ fn producer_snapshot_precedes_all_records_of_its_segment() {
         writer.snapshot(&mut log, 1);
         writer.no_op(&mut log, 1);
     }
+
     log.write().unwrap();
     assert_eq!(log.segment_count(), 1, "there is no record that could go");
     writer.data(&mut log, 1, 100);
@@ -486,9 +532,11 @@ fn producer_snapshot_precedes_all_records_of_its_segment() {
     writer.no_op(&mut log, 1);
     log.write().unwrap();
     assert_eq!(log.segment_count(), 2, "in one write");
+
     writer.snapshot(&mut log, 1);
     log.write().unwrap();
     assert_eq!(log.segment_count(), 3, "in another");
+
     // Entries received from a leader are stored the same way.
     let (_, mut copy) = fresh(1 << 20);
     let entries = contents(&log);
@@ -508,9 +556,11 @@ fn segment_kept_for_a_snapshot_is_trimmed_after_the_next_snapshot() {
     for _ in 0..10 {
         writer.data(&mut log, 1, 100);
     }
+
     log.write().unwrap();
     sync(&mut log);
     let all = log.next_offset();
+
     // The snapshot is entry 1, and its segment is the last.
     assert_eq!(log.first_retained(all, Index(12)), None);
     writer.snapshot(&mut log, 1);
@@ -528,8 +578,10 @@ fn segment_kept_for_a_snapshot_is_trimmed_after_the_next_snapshot() {
         "kept for the first snapshot"
     );
     assert!(log.trim(all, Index(12)).unwrap());
+
     sync(&mut log);
     assert_eq!(log.start(), (id(1, 11), all));
+
     // A log with a snapshot and no records has nothing to trim. Neither do segments without records.
     assert_eq!(log.first_retained(all, Index(14)), None);
     log.truncate(Index(13)).unwrap();
@@ -556,10 +608,12 @@ fn one_round_syncs_many_logs_and_each_directory_once() {
             .unwrap()
         })
         .collect();
+
     let mut state = StateFile::open(disk.clone(), Path::new("/data/shard-0"), 0).unwrap();
     for parts in [1, 4, 100] {
         let mut round = SyncSet::new(disk.clone());
         assert!(round.is_empty());
+
         let mut tickets = Vec::new();
         for log in &mut logs {
             let header = raftline_proto::entry::EntryHeader {
@@ -573,31 +627,39 @@ fn one_round_syncs_many_logs_and_each_directory_once() {
                 record_count: 0,
                 payload_bytes: 0,
             };
+
             log.append(header, Default::default());
             log.write().unwrap();
             let ticket = log.begin_sync().unwrap();
             round.add(&ticket);
             tickets.push(ticket);
         }
+
         state.note_commit(GROUP, Index(parts as u64));
         let ticket = state.begin_sync(LazyWrites::Flush).unwrap().unwrap();
         round.add_state(&ticket);
+
         let before = disk.counters();
         let count = round.len();
         let split = round.split(parts);
         assert_eq!(split.len(), parts.min(count));
+
         for part in split.iter() {
             part.run().unwrap();
         }
         state.done(ticket);
+
         let after = disk.counters();
         assert_eq!(after.file_syncs - before.file_syncs, 21);
+
         // The first round fsyncs the 20 log directories and their two shared parents.
         let dirs = if parts == 1 { 22 } else { 0 };
         assert_eq!(after.dir_syncs - before.dir_syncs, dirs);
+
         for (log, ticket) in logs.iter_mut().zip(&tickets) {
             assert_eq!(log.durable_through(ticket.through()), log.last());
         }
     }
+
     assert!(SyncSet::new(disk).split(4).is_empty());
 }

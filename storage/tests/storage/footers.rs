@@ -21,11 +21,13 @@ fn log_with_footers() -> (SimDisk, Log<SimDisk>) {
         log.footer_wanted(log.last().index, 0).is_none(),
         "nothing is durable"
     );
+
     sync(&mut log);
     assert!(
         log.footer_wanted(Index(5), 0).is_none(),
         "no segment is committed"
     );
+
     while let Some(job) = log.footer_wanted(log.last().index, 0) {
         job.run().unwrap();
     }
@@ -40,6 +42,7 @@ fn answers(log: &Log<SimDisk>) -> impl PartialEq + std::fmt::Debug + use<> {
     let by_offset: Vec<_> = (0..end.0)
         .map(|from| log.read_batches(Offset(from), end, 1).unwrap().batches)
         .collect();
+
     (
         contents(log),
         log.term_starts(),
@@ -57,10 +60,12 @@ fn footers_give_the_same_log_as_a_scan() {
     let mut again = open(&disk.kill(), 40_000, floor).unwrap();
     assert_eq!(answers(&again), before);
     assert!(again.footer_wanted(again.last().index, 0).is_none());
+
     let mut outlined = Vec::new();
     while let Some(outline) = again.take_summary(Index(outlined.last().unwrap_or(&0) + 1)) {
         outlined.extend(outline.iter().map(|(header, _)| header.id.index.0));
     }
+
     assert_eq!(
         outlined,
         [1, 42, 43, 59, 60, 70, 102, 103, 142],
@@ -94,6 +99,7 @@ fn torn_or_corrupt_footer_is_ignored() {
             let at = random(seed).random_range(bytes.len() / 4096 * 4096..bytes.len());
             disk.damage(file, at as u64, &[!bytes[at]]).unwrap();
         }
+
         let disk = if seed % 2 == 0 {
             disk.kill()
         } else {
@@ -113,6 +119,7 @@ fn files_with_footers(seed: u64, keeps_drafts: bool) -> Vec<Vec<u8>> {
     let mut random = random(seed);
     let mut term = 1;
     let producers = if seed.is_multiple_of(3) { 5000 } else { 40 };
+
     for _ in 0..2500 {
         let mut writer = Writer::of(&log);
         match random.random_range(0..1000) {
@@ -126,8 +133,10 @@ fn files_with_footers(seed: u64, keeps_drafts: bool) -> Vec<Vec<u8>> {
             14..100 => drop(writer.data(&mut log, term, 200)),
             _ => drop(writer.batch_of(&mut log, term, random.random_range(0..producers))),
         }
+
         log.write().unwrap();
     }
+
     sync(&mut log);
     if !keeps_drafts {
         log.close_idle();
@@ -135,6 +144,7 @@ fn files_with_footers(seed: u64, keeps_drafts: bool) -> Vec<Vec<u8>> {
     while let Some(job) = log.footer_wanted(log.last().index, 0) {
         job.run().unwrap();
     }
+
     segment_files(&disk)
         .iter()
         .map(|file| disk.read(file).unwrap())
@@ -157,6 +167,7 @@ fn only_the_beginning_of_a_segment_is_read_for_its_footer() {
         let (disk, mut log) = fresh(40_000);
         fill(&mut log, 1, 50, 900);
         sync(&mut log);
+
         let file = &segment_files(&disk)[0];
         disk.damage(file, damaged_at, b"rot").unwrap();
         log.footer_wanted(log.last().index, 0)

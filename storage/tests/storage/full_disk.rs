@@ -12,10 +12,12 @@ fn full_disk_rejects_the_write_and_leaves_the_log_intact() {
     let mut entries = fill(&mut log, 1, 100, 100);
     sync(&mut log);
     disk.set_capacity(Some(disk.used_bytes()));
+
     let mut writer = Writer::of(&log);
     for _ in 0..100 {
         writer.data(&mut log, 1, 100);
     }
+
     let error = log.write().unwrap_err();
     assert_eq!(
         (error.last, error.source.kind()),
@@ -61,11 +63,13 @@ fn full_disk_leaves_no_partly_created_segment() {
     let entries = fill(&mut log, 1, 50, 100);
     sync(&mut log);
     assert_eq!(segment_files(&disk).len(), 1);
+
     disk.set_capacity(Some(disk.used_bytes() + 1000));
     let mut writer = Writer::of(&log);
     for _ in 0..20 {
         writer.data(&mut log, 1, 100);
     }
+
     // The first part still fits the old segment, and is kept.
     let error = log.write().unwrap_err();
     assert!(error.last > id(1, 50) && error.last < id(1, 70));
@@ -88,6 +92,7 @@ fn truncation_needs_no_disk_space() {
     let (disk, mut log) = fresh(8192);
     let entries = fill(&mut log, 1, 120, 100);
     sync(&mut log);
+
     let late = fill(&mut log, 1, 1, 100);
     let under_way = log.begin_sync().unwrap();
     disk.set_capacity(Some(disk.used_bytes()));
@@ -98,14 +103,17 @@ fn truncation_needs_no_disk_space() {
         (log.last(), log.durable(), contents(&log)),
         (id(1, 29), id(1, 29), entries[..29].to_vec())
     );
+
     // An fsync that started earlier confirms none of the truncated entries.
     under_way.run().unwrap();
     assert_eq!(log.durable_through(under_way.through()), id(1, 29));
+
     // Until the segment exists, the log accepts no entry, and a restart undoes the truncation.
     let mut writer = Writer::of(&log);
     writer.data(&mut log, 2, 100);
     assert_eq!(log.write().unwrap_err().last, id(1, 29));
     assert!(log.create_pending_segment().is_err());
+
     let again = open(&disk.kill(), 8192, log.durable_position()).unwrap();
     assert_eq!(contents(&again), [&entries[..], &late].concat());
 
@@ -113,6 +121,7 @@ fn truncation_needs_no_disk_space() {
     let mut kept = entries[..29].to_vec();
     kept.extend(fill(&mut log, 2, 5, 100));
     assert!(!log.has_pending_segment());
+
     sync(&mut log);
     assert_eq!(
         contents(&open(&disk.durable(), 8192, log.durable_position()).unwrap()),
@@ -145,12 +154,14 @@ fn reset_needs_no_disk_space_but_is_not_durable_without_it() {
         ),
         (id(0, 0), 0, true)
     );
+
     let again = open(&disk.kill(), 8192, log.durable_position()).unwrap();
     assert_eq!(contents(&again), entries);
 
     disk.set_capacity(None);
     log.create_pending_segment().unwrap();
     assert_eq!(sync(&mut log), id(2, 500));
+
     let more = fill(&mut log, 2, 5, 100);
     sync(&mut log);
     let again = open(&disk.durable(), 8192, log.durable_position()).unwrap();
@@ -172,6 +183,7 @@ fn truncating_all_entries_on_a_full_disk_keeps_the_log_start() {
         (log.last(), log.next_offset(), contents(&log).len()),
         (id(0, 0), Offset(0), 0)
     );
+
     disk.set_capacity(None);
     let entries = fill(&mut log, 2, 5, 100);
     sync(&mut log);
@@ -188,16 +200,20 @@ fn partial_write_is_void_after_the_next_write() {
     let mut entries = fill(&mut log, 1, 5, 100);
     sync(&mut log);
     disk.fail_next_write(2 * 148 + 50);
+
     let mut writer = Writer::of(&log);
     for _ in 0..4 {
         writer.data(&mut log, 1, 100);
     }
     assert_eq!(log.write().unwrap_err().last, id(1, 5));
+
     // Another leader's entry of the same size replaces the first. The leftover second entry must not follow it.
     entries.extend(fill(&mut log, 2, 1, 100));
     assert_eq!(log.segment_count(), 2);
+
     sync(&mut log);
     assert_eq!(contents(&log), entries);
+
     for floor in [log.durable_position(), raftline_proto::ids::Position::ZERO] {
         assert_eq!(
             contents(&open(&disk.kill(), 1 << 20, floor).unwrap()),
@@ -211,16 +227,20 @@ fn failed_preallocation_on_a_full_disk_is_harmless() {
     let (disk, mut log) = fresh(1 << 20);
     fill(&mut log, 1, 100, 100);
     disk.set_capacity(Some(disk.used_bytes() + 100));
+
     let allocation = log.allocation_wanted().unwrap();
     assert!(log.allocation_wanted().is_none(), "one at a time");
+
     let result = allocation.run();
     assert_eq!(result.as_ref().unwrap_err().kind(), ErrorKind::StorageFull);
     log.allocated(allocation, result);
     fill(&mut log, 1, 1, 100);
     disk.set_capacity(None);
+
     let allocation = log.allocation_wanted().unwrap();
     let result = allocation.run();
     assert!(result.is_ok());
+
     let used = disk.used_bytes();
     log.allocated(allocation, result);
     fill(&mut log, 1, 80, 100);
@@ -240,11 +260,13 @@ fn next_file_is_preallocated_before_a_time_based_roll() {
         log.allocation_wanted().is_none(),
         "a log that may never need another file has one"
     );
+
     let record = |log: &mut Log<SimDisk>, time| {
         Writer::of(log).batch(log, 1, Codec::None, &[time]);
         log.write().unwrap();
     };
     record(&mut log, 0);
+
     for time in 1..5 {
         let allocation = log.allocation_wanted().expect("time may seal the segment");
         let result = allocation.run();
@@ -253,6 +275,7 @@ fn next_file_is_preallocated_before_a_time_based_roll() {
         record(&mut log, time);
         assert_eq!(disk.files(), files, "the write created no file");
     }
+
     assert_eq!(log.segment_count(), 5);
 }
 
@@ -262,11 +285,13 @@ fn next_file_is_preallocated_before_retention_seals_a_segment() {
     let (disk, mut log) = fresh(1 << 20);
     Writer::of(&log).batch(&mut log, 1, Codec::None, &[7]);
     log.write().unwrap();
+
     let allocation = log
         .allocation_wanted()
         .expect("its record will be too old one day");
     let result = allocation.run();
     log.allocated(allocation, result);
+
     let files = disk.files();
     Writer::of(&log).trim_all(&mut log, 1);
     log.write().unwrap();
@@ -286,11 +311,13 @@ fn preallocated_file_is_discarded_if_a_later_segment_exists() {
     disk.set_capacity(Some(disk.used_bytes()));
     log.reset(id(3, 600), Offset(1000), None).unwrap();
     assert!(log.has_pending_segment());
+
     log.allocated(allocation, result);
     disk.set_capacity(None);
     let entries = fill(&mut log, 3, 5, 100);
     let ticket = log.begin_sync().unwrap();
     ticket.run().unwrap();
+
     // The replaced files have not been removed yet.
     let again = open(&disk.durable(), 8192, log.durable_position()).unwrap();
     assert_eq!(
@@ -304,11 +331,13 @@ fn late_filler_does_not_overwrite_entries() {
     let (disk, mut log) = fresh(1 << 20);
     let mut entries = fill(&mut log, 1, 100, 100);
     let allocation = log.allocation_wanted().unwrap();
+
     // The writes overtake the allocation.
     entries.extend(fill(&mut log, 1, 300, 100));
     let result = allocation.run();
     log.allocated(allocation, result);
     assert_eq!(contents(&log), entries);
+
     sync(&mut log);
     assert_eq!(
         contents(&open(&disk.durable(), 1 << 20, log.durable_position()).unwrap()),
@@ -321,23 +350,30 @@ fn restored_segment_with_a_failed_header_write_truncates_nothing() {
     let (disk, mut log) = fresh(1000);
     let mut entries = fill(&mut log, 1, 5, 100);
     sync(&mut log);
+
     // A large entry needs a new segment, whose header is written although the write fails. A small entry would still
     // fit in the previous segment.
     disk.fail_next_write(64);
+
     let mut writer = Writer::of(&log);
     writer.data(&mut log, 1, 700);
     assert_eq!(log.write().unwrap_err().last, id(1, 5));
+
     let failed = segment_files(&disk).len();
     entries.extend(fill(&mut log, 1, 1, 10));
     assert_eq!((failed, log.segment_count()), (1, 2));
+
     sync(&mut log);
+
     // Recreate the failed segment's header, as a power cut might.
     let mut header = disk.read(&segment_files(&disk)[1]).unwrap()[..64].to_vec();
     header[24] -= 1;
+
     let position = u64::from_le_bytes(header[56..64].try_into().unwrap()) - 64;
     header[56..64].copy_from_slice(&position.to_le_bytes());
     let crc = crc32fast::hash(&header[4..]);
     header[..4].copy_from_slice(&crc.to_le_bytes());
+
     let file = disk
         .create(&dir().join("0000000000000002.segment"))
         .unwrap();

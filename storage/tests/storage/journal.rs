@@ -21,6 +21,7 @@ fn a_round_of_many_logs_is_one_write_and_one_sync() {
     rig.append_to_all(100);
     let before = rig.disk.counters();
     assert_eq!(rig.sync(), LOGS);
+
     let after = rig.disk.counters();
     assert_eq!(
         (
@@ -29,11 +30,13 @@ fn a_round_of_many_logs_is_one_write_and_one_sync() {
         ),
         (1, 1)
     );
+
     let cut = rig.disk.durable();
     assert!(
         Log::inspect(cut.clone(), &dir(0), GroupId(0), rig.floors[0]).is_err(),
         "its segment lacks it"
     );
+
     rig.restart(cut);
 }
 
@@ -42,6 +45,7 @@ fn small_journaled_log_preallocates_little_disk_space() {
     let mut rig = Rig::new(SEGMENT_BYTES);
     rig.append_to_all(100);
     assert_eq!(rig.sync(), LOGS);
+
     let before = rig.disk.used_bytes();
     for log in &mut rig.logs {
         let allocation = log
@@ -51,6 +55,7 @@ fn small_journaled_log_preallocates_little_disk_space() {
         log.allocated(allocation, result);
         assert!(log.allocation_wanted().is_none());
     }
+
     assert_eq!(rig.disk.used_bytes() - before, LOGS as u64 * (16 << 10));
 }
 
@@ -60,6 +65,7 @@ fn logs_that_overflow_the_journal_do_not_zero_fill() {
     let mut grown_without_it = 0;
     for _ in 0..40 {
         rig.append_to_all(1000);
+
         // No checkpoint runs, so both laps soon fill up.
         let journaled = rig.sync();
         for log in &mut rig.logs {
@@ -72,6 +78,7 @@ fn logs_that_overflow_the_journal_do_not_zero_fill() {
             log.allocated(allocation, result);
         }
     }
+
     assert!(grown_without_it > 0);
 }
 
@@ -87,9 +94,11 @@ fn replay_of_hundreds_of_logs_survives_the_next_power_cut() {
         },
         SEGMENT_BYTES,
     );
+
     rig.work().unwrap();
     rig.append_to_all(100);
     assert_eq!(rig.sync(), count);
+
     let cut = rig.disk.durable();
     assert_eq!(replay(&cut, data(), shard(), OWNER).unwrap().records, count);
     rig.restart(cut.durable());
@@ -100,12 +109,14 @@ fn single_logs_large_appends_and_new_files_bypass_the_journal() {
     let mut rig = Rig::new(SEGMENT_BYTES);
     rig.append(0, 1, 100);
     assert_eq!(rig.sync(), 0, "alone");
+
     rig.append_to_all(100);
     rig.append(0, 1, 200 << 10);
     rig.append(0, 1, 100);
     rig.logs[1].truncate(Index(2)).unwrap();
     rig.append(1, 2, 100);
     assert_eq!(rig.sync(), 2);
+
     rig.append(0, 1, 100);
     assert_eq!(rig.sync(), 1, "alone, while a lap is open");
     rig.restart(rig.disk.durable());
@@ -131,9 +142,11 @@ fn lap_ends_by_age_size_or_file_count_and_releases_its_files() {
         (rig.disk.descriptors(), rig.journal.deadline()),
         (1 + LOGS, Some(rig.now + LIMITS.age))
     );
+
     rig.now = rig.now + LIMITS.age;
     rig.work().unwrap();
     assert_eq!((rig.disk.descriptors(), rig.journal.deadline()), (1, None));
+
     let round = |rig: &mut Rig| {
         rig.append_to_all(1500);
         rig.sync()
@@ -143,9 +156,11 @@ fn lap_ends_by_age_size_or_file_count_and_releases_its_files() {
         [LOGS, LOGS, 0],
         "both halves wait for their checkpoints"
     );
+
     rig.work().unwrap();
     rig.journal.limits.files = 3;
     assert_eq!(round(&mut rig), 3);
+
     rig.restart(rig.disk.durable());
 }
 
@@ -159,6 +174,7 @@ fn records_of_an_old_lap_are_never_replayed() {
             rig.sync();
         }
     }
+
     // The old lap's records start exactly where the new lap's end.
     assert_eq!(
         replay(&rig.disk.durable(), data(), shard(), OWNER)
@@ -166,6 +182,7 @@ fn records_of_an_old_lap_are_never_replayed() {
             .records,
         LOGS
     );
+
     let again = rig.restart(rig.disk.durable());
     assert_eq!(
         replay(&again.disk.durable(), data(), shard(), OWNER)
@@ -183,10 +200,12 @@ fn a_group_is_released_only_by_the_checkpoint_of_its_records() {
     rig.sync();
     assert!(rig.journal.release(GroupId(2)) && rig.journal.next_job().is_none());
     assert!(!rig.journal.release(GroupId(1)));
+
     let job = rig.journal.next_job().unwrap();
     assert!(!rig.journal.release(GroupId(1)));
     rig.journal.done(rig.now, job.run()).unwrap();
     assert!(rig.journal.release(GroupId(1)));
+
     let (replayed, damaged) = rig.damaged(&rig.disk.durable());
     assert_eq!((replayed.records, damaged), (0, vec![]));
 }
@@ -214,6 +233,7 @@ fn corrupt_record_below_the_floor_affects_only_its_own_log() {
             (vec![nth % LOGS], nth < LOGS),
             "byte {at}"
         );
+
         let is_in_last_lap_number = nth == 2 * LOGS - 1 && (8..16).contains(&(at % record));
         assert_eq!(replayed.is_torn, !is_in_last_lap_number, "byte {at}");
     }
@@ -242,8 +262,10 @@ fn corrupt_journal_loses_nothing_that_is_in_the_page_cache() {
                 .damaged(),
             [file()]
         );
+
         let (replayed, damaged) = rig.damaged(&killed);
         assert_eq!((replayed.was_damaged, damaged), (true, vec![]), "byte {at}");
+
         let mut next = rig.restart(killed);
         for journaled in [0, LOGS] {
             next.append_to_all(10);
@@ -288,6 +310,7 @@ fn the_journal_of_another_directory_is_refused() {
         "{error}"
     );
     assert!(Overlay::of(cut.clone(), data(), Some(other)).is_err());
+
     rig.restart(cut);
 }
 
@@ -299,6 +322,7 @@ fn old_journal_changes_no_valid_entry_and_the_current_one_repairs_corrupt_ones()
     for log in 0..LOGS {
         assert!(rig.append(log, 2, 50));
     }
+
     rig.sync();
     let garbled = rig.disk.durable();
     garbled
@@ -306,9 +330,11 @@ fn old_journal_changes_no_valid_entry_and_the_current_one_repairs_corrupt_ones()
         .unwrap();
     rig.restart(garbled);
     rig.checkpoint();
+
     let cut = rig.disk.durable();
     cut.damage(&file(), 0, &old.disk.read(&file()).unwrap())
         .unwrap();
+
     let seen = Log::inspect(
         Overlay::of(cut.kill(), data(), None).unwrap(),
         &dir(0),
@@ -332,6 +358,7 @@ fn remaining_records_of_a_shortened_journal_are_replayed() {
         .unwrap()
             && 2 * LOGS as u64 * record < 4096
     );
+
     let (replayed, damaged) = rig.damaged(&cut);
     assert_eq!((replayed.was_damaged, damaged), (true, vec![]));
 }
@@ -341,6 +368,7 @@ fn the_journal_of_a_newer_version_is_refused_and_kept() {
     let (rig, _) = two_rounds();
     let mut header = rig.disk.read(&file()).unwrap()[..64].to_vec();
     header[8] = 2;
+
     let crc = crc32fast::hash(&header[4..]);
     header[..4].copy_from_slice(&crc.to_le_bytes());
     rig.disk
@@ -348,6 +376,7 @@ fn the_journal_of_a_newer_version_is_refused_and_kept() {
         .unwrap()
         .write_at(&[IoSlice::new(&header)], 0)
         .unwrap();
+
     let before = rig.disk.read(&file()).unwrap();
     let error = replay(&rig.disk, data(), shard(), OWNER).unwrap_err();
     assert!(
@@ -367,6 +396,7 @@ fn logs_stay_durable_when_journal_writes_fail() {
         rig.disk.list(shard()).unwrap().is_empty(),
         "no journal on a nearly full disk"
     );
+
     rig.disk.set_capacity(None);
     rig.now = rig.now + LIMITS.age;
     for journaled in [0, LOGS] {
@@ -374,6 +404,7 @@ fn logs_stay_durable_when_journal_writes_fail() {
         rig.append_to_all(10);
         assert_eq!(rig.sync(), journaled);
     }
+
     rig.append_to_all(10);
     rig.disk.fail_next_write(70);
     rig.sync();
@@ -384,9 +415,11 @@ fn logs_stay_durable_when_journal_writes_fail() {
         !rig.damaged(&rig.disk.durable()).0.was_damaged,
         "nothing is written behind the hole"
     );
+
     rig.disk.fail_next_write(0);
     rig.checkpoint();
     assert!(!rig.journal.release(GroupId(0)), "its header is as it was");
+
     rig.now = rig.journal.deadline().unwrap();
     rig.work().unwrap();
     assert!(rig.journal.release(GroupId(0)));
@@ -411,10 +444,12 @@ fn live(rig: &mut Rig, rng: &mut Random, term: &mut u64) -> io::Result<usize> {
             }
             _ => {}
         }
+
         job = job.or_else(|| rig.journal.next_job());
         for _ in 0..rng.random_range(0..8) {
             _ = rig.append(rng.random_range(0..LOGS), *term, rng.random_range(1..900))
         }
+
         let round = rig.begin_round();
         rig.append(rng.random_range(0..LOGS), *term, 30);
         if let Some(job) = job.take_if(|_| rng.random()) {
@@ -422,6 +457,7 @@ fn live(rig: &mut Rig, rng: &mut Random, term: &mut u64) -> io::Result<usize> {
         }
         journaled += rig.end_round(round)?;
     }
+
     Ok(journaled)
 }
 
@@ -450,9 +486,11 @@ fn crashes_lose_no_durable_entry_and_the_overlay_matches_replay() {
             limits,
             [3000, 20_000, SEGMENT_BYTES][rng.random_range(0..3)],
         );
+
         let mut term = 1;
         rig.work().unwrap();
         rig.tails = (seed % 2 == 1).then(|| tails::limits(1000 << rng.random_range(0..8), 300));
+
         for _ in 0..5 {
             journaled += live(&mut rig, &mut rng, &mut term).unwrap_or(0);
             let mut disk = end(&rig.disk, &mut rng);
@@ -462,9 +500,11 @@ fn crashes_lose_no_durable_entry_and_the_overlay_matches_replay() {
                 drop(replay(&disk, data(), shard(), OWNER));
                 disk = end(&disk, &mut rng);
             }
+
             let overlay = Overlay::of(disk.kill(), data(), Some(OWNER)).unwrap();
             assert!(overlay.damaged().is_empty());
             rig = rig.restart(disk);
+
             for (log, found) in rig.durable.iter().enumerate() {
                 let seen = Log::inspect(
                     overlay.clone(),
@@ -476,5 +516,6 @@ fn crashes_lose_no_durable_entry_and_the_overlay_matches_replay() {
             }
         }
     }
+
     assert!(journaled > 20_000, "{journaled}");
 }

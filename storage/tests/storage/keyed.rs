@@ -87,6 +87,7 @@ impl Raw {
         ];
         let mut builder = Builder::new(codecs[rng.random_range(0..codecs.len())]);
         let count = rng.random_range(1..8);
+
         for _ in 0..count {
             let key = match rng.random_range(0..60) {
                 0 => None,
@@ -94,6 +95,7 @@ impl Raw {
                 2 => Some(Vec::new()),
                 _ => Some(format!("key {}", rng.random_range(0..30)).into_bytes()),
             };
+
             let value = (rng.random_range(0..4) > 0)
                 .then(|| vec![b'v'; rng.random_range(0..60)])
                 .map(|value| [&value[..], &self.entries.len().to_le_bytes()].concat());
@@ -102,6 +104,7 @@ impl Raw {
                 .push(time, key.as_deref(), value.as_deref(), &[])
                 .unwrap();
         }
+
         if rng.random_range(0..3) > 0 {
             let id = rng.random_range(0..5);
             let sequence = self.sequences.entry(id).or_default();
@@ -112,6 +115,7 @@ impl Raw {
             });
             *sequence += count;
         }
+
         self.push_stamped(&builder.build(), count);
     }
 
@@ -123,6 +127,7 @@ impl Raw {
                 .push(Timestamp(3), Some(key), Some(b"value"), &[])
                 .unwrap();
         }
+
         let mut batch = builder.build().to_vec();
         if at_all {
             // Corrupt the second record's offset delta. Both record sizes are one-byte varints.
@@ -131,6 +136,7 @@ impl Raw {
         } else {
             batch[22] = Codec::Gzip as u8;
         }
+
         // Stamping recomputes the checksum.
         self.push_stamped(&append_time_stamped(batch.into(), Timestamp(3)), 2);
     }
@@ -197,6 +203,7 @@ impl Raw {
         let below = || raw.iter().filter(|entry| entry.id.index <= rule.through);
         let mut last_of_key: BTreeMap<&[u8], Offset> = BTreeMap::new();
         let mut last_batch = None;
+
         for entry in below() {
             for record in entry.records.iter().flatten() {
                 if let Some(key) = &record.key {
@@ -207,6 +214,7 @@ impl Raw {
                 last_batch = Some(entry.id.index);
             }
         }
+
         let stays = |record: &&Record| {
             let Some(key) = &record.key else { return true };
             let is_old_tombstone = record.value.is_none() && record.offset < rule.tombstones_before;
@@ -232,6 +240,7 @@ impl Raw {
                     | EntryKind::Snapshot,
                 ) => false,
             };
+
             if gone {
                 entry = Seen {
                     kind: EntryKind::Gap,
@@ -241,8 +250,10 @@ impl Raw {
                     ..entry
                 };
             }
+
             entry
         };
+
         raw.iter().map(judged).collect()
     }
 }
@@ -255,6 +266,7 @@ pub fn see(header: &EntryHeader, payload: &Bytes) -> Seen {
     let producer = BatchHeader::decode(payload)
         .ok()
         .and_then(|batch| batch.producer);
+
     Seen {
         id: header.id,
         kind: header.kind,
@@ -300,6 +312,7 @@ pub fn batches_from<D: Disk>(log: &Log<D>, from: Offset, bytes_max: u64) -> Vec<
         let Some(last) = read.last() else {
             return batches;
         };
+
         assert!(last.len() >= HEADER_BYTES);
         from = BatchHeader::decode(last).unwrap().next_offset();
         batches.extend(read);

@@ -87,6 +87,7 @@ fn round(seed: u64) {
         term: 1,
         to_begin_with: Index::ZERO,
     };
+
     // The allocation that is notionally running on another thread.
     let mut making = None;
     for _ in 0..STEPS {
@@ -128,6 +129,7 @@ fn round(seed: u64) {
                 };
             }
         }
+
         model.note_start(&log);
         check(&mut rng, &log, &model);
     }
@@ -145,6 +147,7 @@ fn append(rng: &mut Random, log: &mut Log<SimDisk>, model: &mut Model) {
         };
         model.entries.push(entry);
     }
+
     log.write().unwrap();
 }
 
@@ -167,6 +170,7 @@ fn retain(rng: &mut Random, log: &mut Log<SimDisk>, model: &mut Model) {
     let Some(outlived) = log.expired_prefix(None, Some(bytes_max), up_to) else {
         return;
     };
+
     let stays = |header: &EntryHeader| header.base_offset >= outlived.below;
     let left_bytes: u64 = model
         .entries
@@ -178,11 +182,13 @@ fn retain(rng: &mut Random, log: &mut Log<SimDisk>, model: &mut Model) {
         left_bytes + log.segment_count() as u64 * HEAD_BYTES_MAX >= bytes_max,
         "retention removes too much"
     );
+
     let first_left = log.first_retained(outlived.below, up_to);
     assert!(
         first_left.is_none_or(|first| first <= up_to),
         "an entry at or above {up_to} would be trimmed"
     );
+
     if log.trim(outlived.below, up_to).unwrap() {
         assert_eq!(log.start(), before, "not before it is durable");
         // A new trim starts only if no earlier one is pending.
@@ -190,6 +196,7 @@ fn retain(rng: &mut Random, log: &mut Log<SimDisk>, model: &mut Model) {
             model.to_begin_with = first_left.unwrap();
         }
     }
+
     if rng.random() {
         sync(log);
     }
@@ -207,12 +214,15 @@ fn compact(rng: &mut Random, log: &mut Log<SimDisk>, model: &mut Model) {
     let Some(job) = log.compaction(rule).unwrap() else {
         return;
     };
+
     let done = job.run().unwrap();
     if rng.random() {
         append(rng, log, model);
     }
+
     let facts = log.install_all(done).unwrap();
     assert_eq!(facts.clean_through, through);
+
     for entry in model
         .entries
         .iter_mut()
@@ -238,6 +248,7 @@ fn reset(rng: &mut Random, log: &mut Log<SimDisk>, model: &mut Model) {
         .random::<bool>()
         .then(|| format!("the voters at {previous}").into());
     log.reset(previous, offset, membership.clone()).unwrap();
+
     *model = Model {
         start: (previous, offset),
         start_membership: membership,
@@ -253,6 +264,7 @@ fn check(rng: &mut Random, log: &Log<SimDisk>, model: &Model) {
     assert_eq!(log.last(), model.last());
     assert_eq!(log.next_offset(), model.next_offset());
     assert_eq!(log.term_starts(), model.term_starts());
+
     if rng.random_range(0..4) == 0 {
         assert_eq!(contents(log), model.entries);
     }
@@ -269,6 +281,7 @@ fn check_entries(rng: &mut Random, log: &Log<SimDisk>, model: &Model) {
     let read = log.read_entries(from, up_to, bytes_max).unwrap();
     let mut expected = Vec::new();
     let mut next = from;
+
     for (header, payload) in model
         .entries
         .iter()
@@ -283,8 +296,10 @@ fn check_entries(rng: &mut Random, log: &Log<SimDisk>, model: &Model) {
         expected.extend_from_slice(payload);
         next = header.id.index.next();
     }
+
     assert_eq!(read.parts.concat(), expected);
     assert_eq!((read.up_to, read.bytes), (next, expected.len() as u64));
+
     if let Some((header, _)) = model
         .entries
         .iter()
@@ -304,18 +319,22 @@ fn check_batches(rng: &mut Random, log: &Log<SimDisk>, model: &Model) {
         .unwrap();
     let mut expected = Vec::new();
     let mut bytes = 0;
+
     for (header, payload) in &model.entries {
         if header.kind != EntryKind::Data || header.next_offset() <= Offset(from) {
             continue;
         }
+
         if header.next_offset() > Offset(up_to)
             || (bytes > 0 && bytes + payload.len() as u64 > bytes_max)
         {
             break;
         }
+
         bytes += payload.len() as u64;
         expected.push(payload.clone());
     }
+
     assert_eq!(read.batches, expected, "from {from} up to {up_to}");
 }
 
@@ -324,6 +343,7 @@ fn check_time(rng: &mut Random, log: &Log<SimDisk>, model: &Model) {
     let time = i64::try_from(time).unwrap();
     let up_to = rng.random_range(model.start.1.0..model.next_offset().0 + 1);
     let found = log.offset_at(Timestamp(time), Offset(up_to)).unwrap();
+
     // These payloads cannot be decoded into records, so the answer is the batch's base offset.
     let expected = model.entries.iter().find(|(header, payload)| {
         let is_batch = header.kind == EntryKind::Data && payload.len() >= HEADER_BYTES + 13;
@@ -336,6 +356,7 @@ fn check_time(rng: &mut Random, log: &Log<SimDisk>, model: &Model) {
         expected.map(|(header, _)| header.base_offset),
         "time {time} up to {up_to}"
     );
+
     check_newest(log, model, up_to);
 }
 
@@ -344,6 +365,7 @@ fn check_newest(log: &Log<SimDisk>, model: &Model, up_to: u64) {
         .entries
         .iter()
         .filter(|(header, _)| header.next_offset() <= Offset(up_to));
+
     let time = |(header, payload): &(EntryHeader, Bytes)| {
         let is_batch = header.kind == EntryKind::Data && payload.len() >= HEADER_BYTES + 13;
         is_batch.then(|| {
@@ -359,6 +381,7 @@ fn check_newest(log: &Log<SimDisk>, model: &Model, up_to: u64) {
         .iter()
         .find(|(time, _)| Some(*time) == newest)
         .map(|(_, offset)| *offset);
+
     let found = log.newest(Offset(up_to)).unwrap().map(|(offset, _)| offset);
     assert_eq!(found, first, "newest up to {up_to}");
 }

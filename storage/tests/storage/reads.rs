@@ -22,10 +22,12 @@ fn offsets_by_time_are_exact_to_the_record() {
         writer.batch(&mut log, 1, codec, &[100, 110, 105]);
         writer.batch(&mut log, 1, codec, &[90, 95]);
         writer.no_op(&mut log, 2);
+
         for nth in 0..30 {
             writer.batch(&mut log, 2, codec, &[200 + nth * 10, 205 + nth * 10]);
         }
         log.write().unwrap();
+
         let end = log.next_offset();
         let found = |time| log.offset_at(Timestamp(time), end).unwrap();
         let at = |time| found(time).map(|(offset, _)| offset);
@@ -83,6 +85,7 @@ fn a_fetch_begins_with_the_batch_that_holds_the_offset() {
     let batches: Vec<_> = (0..100)
         .map(|nth| writer.batch(&mut log, 1, Codec::None, &[nth, nth, nth]).1)
         .collect();
+
     log.write().unwrap();
     let size = batches[0].len() as u64;
     let read = log.read_batches(Offset(4), Offset(300), 3 * size).unwrap();
@@ -90,12 +93,14 @@ fn a_fetch_begins_with_the_batch_that_holds_the_offset() {
         (read.batches.as_slice(), read.bytes),
         (&batches[1..4], 3 * size)
     );
+
     let read = log.read_batches(Offset(4), Offset(8), u64::MAX).unwrap();
     assert_eq!(
         read.batches,
         batches[1..2],
         "a batch that ends above the watermark is not served"
     );
+
     let read = log.read_batches(Offset(299), Offset(300), 0).unwrap();
     assert_eq!(read.batches, batches[99..]);
     assert!(
@@ -131,6 +136,7 @@ fn read_of_trimmed_data_reports_the_log_start() {
     let (_, mut log) = fresh(1000);
     fill(&mut log, 1, 60, 100);
     sync(&mut log);
+
     let (previous, offset) = retain(&mut log, None, Some(0), Index(30)).unwrap();
     let Err(ReadError::Trimmed {
         previous: told,
@@ -139,6 +145,7 @@ fn read_of_trimmed_data_reports_the_log_start() {
     else {
         panic!("read")
     };
+
     assert_eq!((told, told_offset), (previous, offset));
     assert!(matches!(
         log.read_batches(Offset(0), Offset(9), 1),
@@ -167,11 +174,13 @@ fn reads_in_large_segments_use_the_sparse_index() {
             read.parts[0],
             [&header.encode(&[payload])[..], payload].concat()
         );
+
         let read = log
             .read_batches(header.base_offset, header.next_offset(), 1)
             .unwrap();
         assert_eq!(read.batches, [payload]);
     }
+
     // The index skips corruption that lies far before the target.
     disk.damage(&segment_files(&disk)[0], 100_000, &[0xff; 3000])
         .unwrap();
@@ -183,15 +192,18 @@ fn a_misdirected_block_is_never_served() {
     let (disk, mut log) = fresh(1 << 20);
     fill(&mut log, 1, 20, 100);
     sync(&mut log);
+
     let file = segment_files(&disk).remove(0);
     let bytes = disk.read(&file).unwrap();
     let third = &bytes[64 + 2 * 148..64 + 3 * 148];
     disk.damage(&file, 64 + 9 * 148, third).unwrap();
+
     let Err(ReadError::Corrupt { at, reason, .. }) =
         log.read_entries(Index(10), Index(11), u64::MAX)
     else {
         panic!("served")
     };
+
     assert_eq!(
         (at, reason),
         (
@@ -202,6 +214,7 @@ fn a_misdirected_block_is_never_served() {
             }
         )
     );
+
     let offset = log.next_offset();
     let read = log.read_batches(Offset(0), offset, u64::MAX).unwrap();
     assert_eq!(
@@ -210,6 +223,7 @@ fn a_misdirected_block_is_never_served() {
         "the valid batches before the corruption"
     );
     assert!(read.failed.is_some_and(|error| error.is_damage()));
+
     let replayed: Vec<_> = log.replay(Index(1)).collect();
     assert_eq!(replayed.len(), 10);
     assert!(replayed[9].is_err() && replayed[..9].iter().all(Result::is_ok));
@@ -221,17 +235,20 @@ fn newly_written_entries_are_read_without_opening_a_file() {
     fill(&mut log, 1, 3, 100);
     sync(&mut log);
     fill(&mut log, 1, 3, 100);
+
     let read = |log: &Log<SimDisk>, from| {
         log.read_entries(Index(from), Index(7), u64::MAX)
             .unwrap()
             .parts
             .concat()
     };
+
     log.close_idle();
     let opens = disk.counters().opens;
     let copied = [4, 5, 6].map(|from| read(&log, from));
     assert_eq!(disk.counters().opens, opens);
     assert_eq!(read(&log, 3).len(), 4 * 148);
+
     sync(&mut log);
     assert_eq!([4, 5, 6].map(|from| read(&log, from)), copied);
 }
@@ -248,6 +265,7 @@ fn encoded_entries_are_kept_byte_for_byte() {
         .collect();
     follower.append_encoded(&headers, read.parts.concat().into());
     follower.write().unwrap();
+
     let copy = follower
         .read_entries(Index(1), Index(31), u64::MAX)
         .unwrap();
@@ -262,8 +280,10 @@ fn no_kind_of_read_returns_a_flipped_bit() {
         let (disk, mut log) = fresh(1 << 20);
         let entries = fill(&mut log, 1, 20, 100);
         sync(&mut log);
+
         // An earlier successful read must not let later reads skip verification.
         assert_eq!(contents(&log), entries);
+
         let file = segment_files(&disk).remove(0);
         let at = 64 + 9 * 148 + bit / 8;
         let byte = disk.read(&file).unwrap()[usize::try_from(at).unwrap()];
@@ -275,6 +295,7 @@ fn no_kind_of_read_returns_a_flipped_bit() {
             read.failed.is_some_and(|error| error.is_damage()),
             "bit {bit}"
         );
+
         let read = log
             .read_batches(Offset(0), log.next_offset(), u64::MAX)
             .unwrap();
@@ -287,11 +308,13 @@ fn no_kind_of_read_returns_a_flipped_bit() {
             read.failed.is_some_and(|error| error.is_damage()),
             "bit {bit}"
         );
+
         let error = log.read_entries(Index(10), Index(21), 1).unwrap_err();
         assert!(
             error.is_damage() && error.to_string().contains("damaged at byte 1396"),
             "bit {bit}: {error}"
         );
+
         let from = entries[9].0.base_offset;
         assert!(
             log.read_batches(from, log.next_offset(), 1)
@@ -311,6 +334,7 @@ fn peer_reads_skip_verification_only_before_the_first_sync() {
     let (disk, mut log) = fresh(1 << 20);
     // Write more than reads serve from the journal's in-memory copy.
     fill(&mut log, 1, 1000, 100);
+
     let file = segment_files(&disk).remove(0);
     disk.damage(&file, 64 + 9 * 148 + 100, b"rot").unwrap();
     let up_to = |read: Result<raftline_storage::EntriesRead, _>| read.map(|read| read.up_to).ok();
@@ -322,6 +346,7 @@ fn peer_reads_skip_verification_only_before_the_first_sync() {
         up_to(log.read_entries(Index(1), Index(201), u64::MAX)),
         Some(Index(10))
     );
+
     sync(&mut log);
     assert_eq!(
         up_to(log.read_for_peer(Index(1), Index(201), u64::MAX)),
@@ -335,6 +360,7 @@ fn inline_and_deferred_reads_return_the_same_batches() {
     fill(&mut log, 1, 3000, 100);
     let mut here = 0;
     let mut elsewhere = 0;
+
     for from in (0..log.next_offset().0).step_by(97).map(Offset) {
         for bytes_max in [1, 5000, 200_000, u64::MAX] {
             let read = match log.begin_read(from, log.next_offset(), bytes_max).unwrap() {
@@ -352,6 +378,7 @@ fn inline_and_deferred_reads_return_the_same_batches() {
                     excerpt.read().unwrap()
                 }
             };
+
             let expected = log
                 .read_batches(from, log.next_offset(), bytes_max)
                 .unwrap();
@@ -361,6 +388,7 @@ fn inline_and_deferred_reads_return_the_same_batches() {
             );
         }
     }
+
     assert!(
         here > 0 && elsewhere > 0,
         "small reads go by what is in memory: {here}, {elsewhere}"
@@ -376,6 +404,7 @@ fn no_flipped_bit_changes_an_answer() {
     for nth in 0..4 {
         writer.batch(&mut log, 1, Codec::None, &[100 + nth * 10, 105 + nth * 10]);
     }
+
     writer.no_op(&mut log, 2);
     writer.snapshot(&mut log, 2);
     for nth in 0..5 {
@@ -384,6 +413,7 @@ fn no_flipped_bit_changes_an_answer() {
     writer.no_op(&mut log, 3);
     log.write().unwrap();
     sync(&mut log);
+
     let truth = Answers::of(&log);
     assert!(
         truth
@@ -393,6 +423,7 @@ fn no_flipped_bit_changes_an_answer() {
             .all(|read| read.1),
         "nothing is wrong yet"
     );
+
     let mut found = 0;
     for file in segment_files(&disk) {
         let bytes = disk.read(&file).unwrap();
@@ -406,6 +437,7 @@ fn no_flipped_bit_changes_an_answer() {
             disk.damage(&file, at, &[*byte]).unwrap();
         }
     }
+
     assert!(found > 5_000, "{found} flips were noticed");
 }
 
@@ -431,6 +463,7 @@ impl Answers {
             );
             failed.is_none()
         };
+
         let middle = Offset(6);
         let batches = (0..end.0).flat_map(|from| [(Offset(from), end), (Offset(from), middle)]);
         let batches = batches.map(
@@ -439,10 +472,12 @@ impl Answers {
                 Err(error) => (Vec::new(), is_whole(Some(error))),
             },
         );
+
         let entries = (1..last.0).map(|from| match log.read_entries(Index(from), last, u64::MAX) {
             Ok(read) => (vec![read.parts.concat().into()], is_whole(read.failed)),
             Err(error) => (Vec::new(), is_whole(Some(error))),
         });
+
         let found = |found: Result<String, ReadError>| {
             assert!(
                 found.as_ref().err().is_none_or(ReadError::is_damage),
@@ -456,6 +491,7 @@ impl Answers {
             .chain([end, middle].map(|up_to| log.newest(up_to)))
             .map(|answer| found(answer.map(|answer| format!("{answer:?}"))))
             .collect();
+
         let terms = (0..4).map(|term| log.end_of_term(Term(term), end));
         offsets.extend(terms.map(|answer| found(answer.map(|answer| format!("{answer:?}")))));
         Self {
@@ -477,6 +513,7 @@ impl Answers {
                 "{what}: batches are missing without an error"
             );
         }
+
         for (given, truth) in self.entries.iter().zip(&truth.entries) {
             let given_bytes = given.0.concat();
             let truth = truth.0.concat();
@@ -489,12 +526,14 @@ impl Answers {
                 "{what}: entries are missing without an error"
             );
         }
+
         for (given, truth) in self.offsets.iter().zip(&truth.offsets) {
             assert!(
                 given.is_none() || given == truth,
                 "{what}: {given:?} instead of {truth:?}"
             );
         }
+
         self != truth
     }
 }
@@ -506,6 +545,7 @@ fn timestamp_search_reports_corruption() {
     let end = log.next_offset();
     let time = Timestamp(crate::common::time_of(12));
     assert!(log.offset_at(time, end).unwrap().is_some());
+
     // Set bit 56 in the maximum timestamp of entry 12.
     disk.damage(&segment_files(&disk)[0], 64 + 11 * 148 + 48 + 35, &[0x01])
         .unwrap();

@@ -44,14 +44,17 @@ fn an_idle_partition_is_small_and_holds_nothing_open() {
     let root = tempfile::tempdir().unwrap();
     let mut log = open(root.path(), 64 << 20);
     assert_eq!(held(root.path()), 0);
+
     let entries = fill(&mut log, 1, 3, 100);
     sync(&mut log);
     assert_eq!(contents(&log), entries);
     assert_eq!(segment_sizes(root.path()), [16 << 10]);
     assert_ne!(held(root.path()), 0);
+
     log.close_idle();
     assert_eq!(held(root.path()), 0);
     assert_eq!(contents(&log), entries);
+
     drop(log);
     let log = open(root.path(), 64 << 20);
     assert_eq!(held(root.path()), 0, "nothing stays open after a start");
@@ -70,6 +73,7 @@ fn only_followers_evict_the_page_cache_and_keep_the_tail() {
         log.durable_through(ticket.through());
         ticket.evictable_bytes().map(|bytes| bytes >> 20)
     };
+
     for expected in [None, None, None, None, None, Some(1), None, Some(2), None] {
         let (header, _) = fill(&mut leader, 1, 1, 512 << 10).remove(0);
         let read = leader
@@ -82,6 +86,7 @@ fn only_followers_evict_the_page_cache_and_keep_the_tail() {
             (None, expected)
         );
     }
+
     assert_eq!(contents(&follower), contents(&leader));
     fill(&mut follower, 2, 4, 512 << 10);
     assert_eq!(unread_mib(&mut follower), None, "it leads now");
@@ -99,6 +104,7 @@ fn segments_grow_in_doubling_steps() {
             sizes.push(size);
         }
     }
+
     assert_eq!(sizes, [16, 32, 64, 128, 256, 512, 1024]);
 }
 
@@ -116,6 +122,7 @@ fn slices_stay_valid_after_truncation_and_closing_the_log() {
         1,
         "the old segment is gone"
     );
+
     log.close_idle();
     drop(log);
     assert_eq!(slices, entries);
@@ -127,9 +134,11 @@ fn reading_a_shortened_file_is_an_error() {
     let root = tempfile::tempdir().unwrap();
     let mut log = open(root.path(), 1 << 20);
     let entries = fill(&mut log, 1, 100, 1000);
+
     // Until the fsync, reads use the copy that the log keeps for the journal.
     sync(&mut log);
     assert_eq!(contents(&log), entries);
+
     let file = root.path().join("groups/7/0000000000000001.segment");
     std::fs::OpenOptions::new()
         .write(true)
@@ -137,6 +146,7 @@ fn reading_a_shortened_file_is_an_error() {
         .unwrap()
         .set_len(4096)
         .unwrap();
+
     let error = log.read_entries(Index(50), Index(60), 1).unwrap_err();
     assert!(matches!(error, ReadError::Unreadable { .. }), "{error}");
     assert!(
@@ -144,6 +154,7 @@ fn reading_a_shortened_file_is_an_error() {
         "{error}"
     );
     assert!(log.replay(Index(1)).any(|next| next.is_err()));
+
     std::fs::remove_file(&file).unwrap();
     log.close_idle();
     let error = log.read_entries(Index(1), Index(2), 1).unwrap_err();
@@ -161,6 +172,7 @@ fn cached_reads_are_not_copied_and_copies_are_counted_until_dropped() {
     let mut log = Log::open(disk.clone(), &dir, GROUP, options(1 << 20), Position::ZERO).unwrap();
     fill(&mut log, 1, 100, 1000);
     sync(&mut log);
+
     let read = log.read_entries(Index(1), Index(101), u64::MAX).unwrap();
     assert!(read.bytes > 100_000);
     assert_eq!(
@@ -168,12 +180,15 @@ fn cached_reads_are_not_copied_and_copies_are_counted_until_dropped() {
         0,
         "it has just been written: it is in the page cache"
     );
+
     // Reserved space that was never touched is not in the page cache.
     let file = disk.create(&root.path().join("cold")).unwrap();
     file.reserve(0, 1 << 20).unwrap();
+
     let zeros = file.read(1000, 101_000).unwrap();
     assert_eq!(zeros, vec![0; 100_000]);
     assert_eq!(disk.bytes_held(), 100_000);
+
     drop(zeros);
     assert_eq!(disk.bytes_held(), 0);
 }
@@ -185,6 +200,7 @@ fn preallocation_runs_concurrently_with_writes() {
     let mut entries = Vec::new();
     let mut writer = Writer::of(&log);
     let mut fillers = Vec::new();
+
     for _ in 0..200 {
         entries.push(writer.data(&mut log, 1, 30_000));
         log.write().unwrap();
@@ -195,6 +211,7 @@ fn preallocation_runs_concurrently_with_writes() {
             };
             fillers.push(std::thread::Builder::new().spawn(run).unwrap());
         }
+
         if fillers
             .last()
             .is_some_and(std::thread::JoinHandle::is_finished)
@@ -203,12 +220,14 @@ fn preallocation_runs_concurrently_with_writes() {
             log.allocated(allocation, result);
         }
     }
+
     for filler in fillers {
         let (allocation, result) = filler.join().unwrap();
         log.allocated(allocation, result);
     }
     sync(&mut log);
     assert_eq!(contents(&log), entries);
+
     drop(log);
     assert_eq!(contents(&open(root.path(), 8 << 20)), entries);
 }
@@ -231,6 +250,7 @@ fn errors_name_the_file() {
         );
         assert_eq!(error.kind(), std::io::ErrorKind::NotFound);
     }
+
     let file = disk.create(&path).unwrap();
     file.write_at(&[IoSlice::new(b"four")], 0).unwrap();
     assert!(
@@ -256,6 +276,7 @@ fn vectored_write_of_many_parts_is_complete() {
         .collect();
     let slices: Vec<IoSlice<'_>> = parts.iter().map(|part| IoSlice::new(part)).collect();
     file.write_at(&slices, 3).unwrap();
+
     let expected = parts.concat();
     assert_eq!(file.len().unwrap(), 3 + expected.len() as u64);
     assert_eq!(file.read(3, file.len().unwrap()).unwrap(), expected);

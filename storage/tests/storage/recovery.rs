@@ -70,6 +70,7 @@ fn invalid_entry_above_the_floor_is_truncated_for_good() {
     let torn = [0; 60];
     let garbage = [0xa5; 60];
     let length = u32::MAX.to_le_bytes();
+
     // Corrupt entry 13's header, payload, magic and size in turn. The last case zeroes it and all later entries.
     for (at, bytes) in [
         (0, &torn[..]),
@@ -81,16 +82,20 @@ fn invalid_entry_above_the_floor_is_truncated_for_good() {
         let (disk, mut entries, floor) = half_durable();
         disk.damage(&segment_files(&disk)[0], at_of(13) + at, bytes)
             .unwrap();
+
         let mut log = open(&disk, 1 << 20, floor).unwrap();
         entries.truncate(12);
         assert_eq!(contents(&log), entries);
         assert_eq!(log.durable(), id(1, 12));
+
         let zeros_only = bytes.len() > 1000;
         assert_eq!(log.recovery().bytes_cut > 0, !zeros_only);
+
         // Another leader rewrites entry 13 with the same size. The old entries after it are at the right offsets, but
         // must not follow it.
         entries.extend(fill(&mut log, 2, 1, 100));
         sync(&mut log);
+
         for floor in [log.durable_position(), Position::ZERO] {
             assert_eq!(
                 contents(&open(&disk.kill(), 1 << 20, floor).unwrap()),
@@ -109,9 +114,11 @@ fn garbage_after_the_last_entry_is_truncated() {
         b"left over from something else",
     )
     .unwrap();
+
     let mut log = open(&disk, 1 << 20, floor).unwrap();
     assert_eq!(contents(&log), entries);
     assert_eq!(log.recovery().bytes_cut, 29);
+
     entries.extend(fill(&mut log, 1, 1, 10));
     assert_eq!(log.segment_count(), 2);
     assert_eq!(contents(&open(&disk, 1 << 20, floor).unwrap()), entries);
@@ -179,10 +186,12 @@ fn a_missing_segment_is_reported() {
         let (disk, _, floor) = all_durable();
         let file = segment_files(&disk).remove(missing);
         disk.remove(&file).unwrap();
+
         let error = open_error(&disk, floor);
         let OpenError::Corrupt { reason, .. } = &error else {
             panic!("{error}")
         };
+
         if missing == 3 {
             assert_eq!(*reason, Damage::Missing);
         } else {
@@ -190,6 +199,7 @@ fn a_missing_segment_is_reported() {
             assert_eq!(*reason, Damage::Detached { previous }, "{error}");
         }
     }
+
     let (disk, _, floor) = all_durable();
     disk.remove_dir_all(&dir()).unwrap();
     assert!(matches!(
@@ -224,12 +234,14 @@ fn unsynced_segment_may_be_lost_entirely() {
     let (disk, mut log) = fresh(SEGMENT_HEADER + 5 * ENTRY);
     let entries = fill(&mut log, 1, 5, 100);
     sync(&mut log);
+
     let floor = log.durable_position();
     fill(&mut log, 1, 10, 100);
     for nth in [1, 2] {
         let disk = disk.kill();
         disk.damage(&segment_files(&disk)[nth], 0, &[0; 64])
             .unwrap();
+
         let log = open(&disk, 1 << 20, floor).unwrap();
         assert_eq!(contents(&log)[..5], entries);
         assert_eq!(log.last(), id(1, 5 * nth as u64));
@@ -249,11 +261,13 @@ fn misplaced_entries_are_detected() {
     let range = |index: u64| {
         usize::try_from(at_of(index)).unwrap()..usize::try_from(at_of(index + 1)).unwrap()
     };
+
     // A valid entry is written over a different one.
     disk.damage(&file, at_of(5), &bytes[range(3)]).unwrap();
     let OpenError::Corrupt { at, reason, .. } = open_error(&disk, floor) else {
         panic!("opened")
     };
+
     assert_eq!(
         (at, reason),
         (
@@ -275,9 +289,11 @@ fn misplaced_entries_are_detected() {
         &[&header.encode(&[&payload])[..], &payload].concat(),
     )
     .unwrap();
+
     let OpenError::Corrupt { reason, .. } = open_error(&disk, floor) else {
         panic!("opened")
     };
+
     assert_eq!(
         reason,
         Damage::Group {
@@ -293,6 +309,7 @@ fn another_groups_directory_is_refused() {
     let Err(error) = Log::open(disk, &dir(), GroupId(8), options(1 << 20), floor) else {
         panic!("opened")
     };
+
     assert!(
         matches!(
             error,
@@ -317,6 +334,7 @@ fn segment_with_another_segments_file_name_is_refused() {
     let files = segment_files(&disk);
     disk.remove(&files[1]).unwrap();
     disk.rename(&files[2], &files[1]).unwrap();
+
     let error = open_error(&disk, floor);
     assert!(
         error
@@ -333,9 +351,11 @@ fn newer_segment_and_entry_versions_are_refused() {
     let file = segment_files(&disk).remove(0);
     let mut head = disk.read(&file).unwrap()[..64].to_vec();
     head[8] = 5;
+
     let crc = crc32fast::hash(&head[4..]);
     head[..4].copy_from_slice(&crc.to_le_bytes());
     disk.damage(&file, 0, &head).unwrap();
+
     for floor in [Position::ZERO, floor] {
         let error = open_error(&disk, floor);
         assert!(
@@ -354,17 +374,20 @@ fn newer_segment_and_entry_versions_are_refused() {
             "{error}"
         );
     }
+
     // An entry of a newer version above the floor is not a torn tail, unless its checksum is wrong.
     for good in [true, false] {
         let (disk, entries, floor) = half_durable();
         let at = usize::try_from(at_of(15)).unwrap();
         let mut entry = disk.read(&file).unwrap()[at..at + 148].to_vec();
         entry[6] = 2;
+
         if good {
             let crc = crc32fast::hash(&entry[4..]);
             entry[..4].copy_from_slice(&crc.to_le_bytes());
         }
         disk.damage(&file, at_of(15), &entry).unwrap();
+
         if good {
             let error = open_error(&disk, floor);
             assert!(
@@ -397,6 +420,7 @@ fn reset_starts_the_log_at_any_index_and_offset() {
         (log.start(), log.last(), log.durable()),
         ((id(7, 1000), Offset(5000)), id(7, 1000), id(0, 0))
     );
+
     let entries = fill(&mut log, 8, 3, 100);
     assert_eq!(sync(&mut log), id(8, 1003));
     assert_eq!(
@@ -404,6 +428,7 @@ fn reset_starts_the_log_at_any_index_and_offset() {
         1,
         "the old segment goes once the new one is durable"
     );
+
     let log = open(&disk.durable(), 1 << 20, log.durable_position()).unwrap();
     assert_eq!(
         (log.start(), contents(&log)),
@@ -420,6 +445,7 @@ fn truncation_across_segments_leaves_one_log() {
         log.truncate(Index(from)).unwrap();
         entries.truncate(usize::try_from(from).unwrap() - 1);
         assert_eq!(contents(&log), entries);
+
         entries.extend(fill(&mut log, 2, 7, 100));
         let before_sync = open(&disk.durable(), 1 << 20, floor).unwrap();
         assert_eq!(
@@ -427,6 +453,7 @@ fn truncation_across_segments_leaves_one_log() {
             id(1, 20),
             "without a sync the old log stands"
         );
+
         sync(&mut log);
         let log = open(&disk.durable(), 1 << 20, log.durable_position()).unwrap();
         assert_eq!(contents(&log), entries, "from {from}");
@@ -446,6 +473,7 @@ fn inspect_changes_nothing_on_disk() {
     let (disk, entries, floor) = half_durable();
     disk.damage(&segment_files(&disk)[0], at_of(13), &[0; 60])
         .unwrap();
+
     let before = everything(&disk);
     let counters = disk.counters();
     let log = Log::inspect(disk.clone(), &dir(), GROUP, floor).unwrap();
@@ -480,6 +508,7 @@ fn open_rewrites_entries_lost_by_a_failed_sync() {
     let entries = fill(&mut log, 1, 10, 100);
     disk.fail_next_sync();
     assert!(log.begin_sync().unwrap().run().is_err());
+
     // The process stops. The page cache still has the bytes, marked as clean.
     let disk = disk.kill();
     let log = open(&disk, 1 << 20, Position::ZERO).unwrap();
@@ -495,11 +524,13 @@ fn open_rewrites_a_lost_start_flag_before_removing_earlier_segments() {
     let (disk, mut log) = fresh(1000);
     let entries = fill(&mut log, 1, 30, 100);
     sync(&mut log);
+
     let floor = log.durable_position();
     assert!(log.trim(log.next_offset(), log.last().index).unwrap());
     disk.fail_next_sync();
     assert!(log.begin_sync().unwrap().run().is_err());
     assert_eq!(contents(&log), entries, "nothing goes");
+
     // The process stops. The page cache still marks a later segment as the log's start.
     let disk = disk.kill();
     let left = contents(&open(&disk, 1000, floor).unwrap());
@@ -516,11 +547,13 @@ fn opening_an_idle_log_costs_little() {
         (0, 0),
         "a log without entries costs nothing"
     );
+
     fill(&mut log, 1, 3, 100);
     sync(&mut log);
     let before = disk.counters();
     let floor = log.durable_position();
     open(&disk, 1 << 20, floor).unwrap();
+
     let after = disk.counters();
     assert_eq!(
         (after.file_syncs, after.dir_syncs, after.writes),
@@ -545,11 +578,13 @@ fn entry_that_extends_past_the_end_of_the_file_is_discarded() {
     let first = writer.data(&mut log, 1, 100);
     log.write().unwrap();
     sync(&mut log);
+
     let floor = log.durable_position();
     let mut header = first.0;
     header.id = id(1, 2);
     header.base_offset = log.next_offset();
     header.payload_bytes = 5000;
+
     let payload = Bytes::from(vec![1; 5000]);
     let head = header.encode(&[&payload]);
     let file = segment_files(&disk).remove(0);

@@ -45,6 +45,7 @@ fn any_corruption_in_the_middle_of_a_log_is_repaired_durably() {
         let (disk, log) = replica(1, 100);
         let disk = disk.kill();
         let floor = log.durable_position();
+
         for _ in 0..rng.random_range(1..=3) {
             let files = segment_files(&disk);
             let file = &files[rng.random_range(1..files.len() - 1)];
@@ -56,6 +57,7 @@ fn any_corruption_in_the_middle_of_a_log_is_repaired_durably() {
                 _ => drop(disk.corrupt_live(file, LiveCorruption::Flip { at, bit: 3 })),
             }
         }
+
         while let Some(mut repair) =
             Repair::locate(disk.clone(), &dir(), GROUP, floor, None).unwrap()
         {
@@ -64,6 +66,7 @@ fn any_corruption_in_the_middle_of_a_log_is_repaired_durably() {
                 assert_ne!(std::mem::replace(&mut lacks, less), less, "seed {seed}");
             }
         }
+
         for disk in [disk.durable(), disk] {
             assert!(
                 open(&disk, 3000, floor).is_ok_and(|log| contents(&log) == contents(&peer)),
@@ -82,12 +85,14 @@ fn only_the_original_entries_fill_a_hole() {
         2,
         "the damaged one, and the next"
     );
+
     let [mut garbled, other_term, shorter] = [(1, 100), (2, 100), (1, 68)]
         .map(|(term, bytes)| fetch(&replica(term, bytes).1, lacks, 9999));
     garbled[70] ^= 1;
     for wrong in [garbled, other_term, shorter] {
         assert_eq!(repair.patch(&wrong).unwrap(), Patched::Missing(lacks));
     }
+
     assert!(open(&disk, 3000, floor).is_err());
 }
 
@@ -99,6 +104,7 @@ fn replica_that_is_corrupt_elsewhere_can_supply_the_entries() {
         salvage(&disk, &dir(), repair.missing(), 9999).unwrap(),
         None
     );
+
     let entries = salvage(&other, &dir(), repair.missing(), 9999)
         .unwrap()
         .unwrap();

@@ -20,10 +20,12 @@ fn pass(disk: &SimDisk, log: &Log<SimDisk>, bytes_max: u64) -> (u64, bool) {
                 .examine(suspect.sequence, suspect.at)
                 .is_err_and(|error| error.is_damage());
         }
+
         if seen.is_end {
             return (read, found);
         }
     }
+
     panic!("a pass does not end");
 }
 
@@ -35,6 +37,7 @@ fn intact_log_passes_after_truncation_and_trimming() {
     fill(&mut log, 2, 30, 900);
     sync(&mut log);
     retain(&mut log, None, Some(0), Index(20)).unwrap();
+
     for bytes_max in [1, 700, 1 << 20] {
         let (read, found) = pass(&disk, &log, bytes_max);
         assert!(
@@ -54,6 +57,7 @@ fn any_kind_of_corruption_is_found_at_any_location() {
         log.truncate(Index(60)).unwrap();
         fill(&mut log, 2, 30, 200);
         sync(&mut log);
+
         let files = segment_files(&disk);
         let file = &files[rng.random_range(0..files.len())];
         let used = disk
@@ -71,14 +75,17 @@ fn any_kind_of_corruption_is_found_at_any_location() {
             1 => LiveCorruption::Lost { at },
             _ => LiveCorruption::Shortened { len: at },
         };
+
         let before = log.replay(Index(0)).collect::<Result<Vec<_>, _>>().unwrap();
         assert!(disk.corrupt_live(file, rot).unwrap());
+
         let again = log.replay(Index(0)).collect::<Result<Vec<_>, _>>();
         let is_hurt = again.is_err() || at < 64;
         assert!(
             is_hurt || again.is_ok_and(|again| again == before),
             "seed {seed}"
         );
+
         let (_, found) = pass(&disk, &log, 600);
         assert_eq!(found, is_hurt, "seed {seed}: {rot:?} of {}", file.display());
     }

@@ -19,6 +19,7 @@ fn source() -> (Log<SimDisk>, EntryRange, Vec<SealedSegment>) {
         None,
         "no segment is committed"
     );
+
     let (range, segments) = log.sealed_segments(Index(40)).unwrap();
     assert_eq!((range.last.index, segments.len()), (Index(35), 4));
     (log, range, segments)
@@ -48,6 +49,7 @@ fn ship(log: &Log<SimDisk>, segment: SealedSegment, disk: &SimDisk) -> usize {
             .unwrap();
         chunks += 1;
     }
+
     chunks
 }
 
@@ -63,6 +65,7 @@ fn installed_segments_survive_a_power_cut() {
         );
         ship(&log, *segment, &disk);
     }
+
     for wrong in [&segments[1..], &segments[..3], &[segments[0], segments[3]]] {
         assert!(
             staging(&disk)
@@ -70,8 +73,10 @@ fn installed_segments_survive_a_power_cut() {
                 .is_err()
         );
     }
+
     let before = open(&disk, SEGMENT_BYTES, Position::ZERO).unwrap();
     assert!(before.recovery().has_staged && contents(&before).is_empty());
+
     let floor = staging(&disk)
         .install(range, &manifest(&segments), Position::ZERO)
         .unwrap();
@@ -83,6 +88,7 @@ fn installed_segments_survive_a_power_cut() {
         "it is opened by its footers"
     );
     assert!(!copy.recovery().torn && !copy.recovery().has_staged);
+
     fill(&mut copy, 3, 1, 900);
     assert_eq!(sync(&mut copy).index, Index(36));
 }
@@ -92,6 +98,7 @@ fn shipment_resumes_after_a_kill() {
     let (log, _, segments) = source();
     let disk = empty();
     assert_eq!(ship(&log, segments[0], &disk), 10);
+
     staging(&disk)
         .store(
             segments[2],
@@ -102,19 +109,23 @@ fn shipment_resumes_after_a_kill() {
                 .unwrap(),
         )
         .unwrap();
+
     let disk = disk.kill();
     assert_eq!(
         [segments[0], segments[2]].map(|segment| ship(&log, segment, &disk)),
         [1, 3]
     );
+
     staging(&disk).discard(Index(1));
     assert_eq!(
         [segments[0], segments[2]].map(|segment| ship(&log, segment, &disk)),
         [10, 1]
     );
+
     for name in raftline_storage::Disk::list(&disk, &dir()).unwrap() {
         disk.damage(&dir().join(name), 500, b"rot").unwrap();
     }
+
     assert_eq!(
         ship(&log, segments[0], &disk),
         10,
@@ -131,6 +142,7 @@ fn a_segment_with_any_byte_changed_is_not_kept() {
         .unwrap()
         .run()
         .unwrap();
+
     for at in 0..sound.len() {
         let mut bytes = sound.to_vec();
         bytes[at] ^= 4;

@@ -12,6 +12,7 @@ fn write_read_reopen<D: Disk>(disk: D, dir: &Path) {
         (log.last(), log.next_offset(), log.begin_sync().is_none()),
         (id(0, 0), Offset(0), true)
     );
+
     let mut writer = Writer::of(&log);
     let mut expected = vec![writer.no_op(&mut log, 1)];
     for _ in 0..50 {
@@ -27,8 +28,10 @@ fn write_read_reopen<D: Disk>(disk: D, dir: &Path) {
     let read = log.read_entries(Index(3), Index(50), u64::MAX).unwrap();
     assert_eq!(read.up_to, Index(50));
     assert_eq!(read.bytes, 47 * 248);
+
     let read = log.read_batches(Offset(10), log.next_offset(), 1).unwrap();
     assert_eq!(read.batches.len(), 1);
+
     let read = log
         .read_batches(Offset(0), log.next_offset(), u64::MAX)
         .unwrap();
@@ -75,11 +78,13 @@ fn truncated_entries_are_replaced() {
     log.truncate(Index(11)).unwrap();
     expected.truncate(10);
     assert_eq!(contents(&log), expected);
+
     let mut writer = Writer::of(&log);
     expected.extend((0..5).map(|_| writer.data(&mut log, 2, 100)));
     log.write().unwrap();
     assert_eq!(contents(&log), expected);
     assert_eq!(log.term_starts(), [id(1, 1), id(2, 11)]);
+
     sync(&mut log);
     let log = open(&disk.crash(1), 4096, log.durable_position()).unwrap();
     assert_eq!(contents(&log), expected);

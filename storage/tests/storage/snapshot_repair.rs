@@ -16,10 +16,12 @@ fn with_two_snapshots() -> (SimDisk, Vec<Entry>, Position) {
         entries.extend((0..3).map(|_| writer.data(&mut log, term, 40)));
         entries.extend((0..3).map(|part| writer.part(&mut log, term, part, part == 2)));
     }
+
     entries.extend((0..3).map(|_| writer.data(&mut log, 2, 40)));
     log.write().unwrap();
     sync(&mut log);
     assert_eq!(log.segment_count(), 5);
+
     (disk.kill(), entries, log.durable_position())
 }
 
@@ -53,6 +55,7 @@ fn left(entries: &[Entry], from: usize, gone: std::ops::Range<usize>) -> Vec<Ent
         } else {
             (header.kind, header.payload_bytes)
         };
+
         (
             header,
             if is_gone {
@@ -62,6 +65,7 @@ fn left(entries: &[Entry], from: usize, gone: std::ops::Range<usize>) -> Vec<Ent
             },
         )
     };
+
     (0..)
         .zip(entries)
         .skip(from)
@@ -77,11 +81,13 @@ fn any_corrupt_byte_in_or_before_a_snapshot_is_repaired() {
     let without = |nth: usize| vec![SnapshotRepair::Snapshot(files[nth].clone())];
     let mut opened = [0; 5];
     let mut refused = 0;
+
     for (nth, file) in files.iter().enumerate() {
         for at in 0..disk.read(file).unwrap().len().min(700) {
             let disk = disk.kill();
             let byte = disk.read(file).unwrap()[at];
             disk.damage(file, at as u64, &[byte ^ 0x10]).unwrap();
+
             let (told, mut log) = match mended(&disk, floor, 15) {
                 Ok((told, _)) if told.is_empty() => continue,
                 Ok(mended) => mended,
@@ -91,6 +97,7 @@ fn any_corrupt_byte_in_or_before_a_snapshot_is_repaired() {
                     continue;
                 }
             };
+
             opened[nth] += 1;
             let (expected, is_left) = match nth {
                 0 => (before(1), left(&entries, 3, 0..0)),
@@ -105,14 +112,17 @@ fn any_corrupt_byte_in_or_before_a_snapshot_is_repaired() {
                 file.display()
             );
             assert_eq!(log.last(), id(2, 15));
+
             // The repaired log accepts appends and is unchanged after a restart.
             Writer::of(&log).no_op(&mut log, 3);
             log.write().unwrap();
             sync(&mut log);
+
             let again = open(&disk.durable(), 1 << 20, log.durable_position()).unwrap();
             assert_eq!(contents(&again), contents(&log));
         }
     }
+
     assert!(
         opened[..4].iter().all(|count| *count > 180) && opened[4] == 0 && refused > 180,
         "{opened:?} {refused}"
@@ -123,14 +133,17 @@ fn any_corrupt_byte_in_or_before_a_snapshot_is_repaired() {
 fn repair_needs_an_intact_committed_snapshot() {
     let (disk, entries, floor) = with_two_snapshots();
     let files = segment_files(&disk);
+
     // Trim the log to the first snapshot.
     let mut log = open(&disk, 1 << 20, floor).unwrap();
     log.trim(log.next_offset(), Index(4)).unwrap();
     sync(&mut log);
     assert_eq!(log.start().0, id(1, 3));
+
     let disk = disk.kill();
     let damage = |disk: &SimDisk, nth: usize| disk.damage(&files[nth], 130, &[0xee; 9]).unwrap();
     damage(&disk, 1);
+
     let (told, log) = mended(&disk.kill(), floor, 15).unwrap();
     assert_eq!(
         (told, contents(&log)),
@@ -139,6 +152,7 @@ fn repair_needs_an_intact_committed_snapshot() {
             left(&entries, 9, 0..0)
         )
     );
+
     // A snapshot that is not known to be committed may have been replaced.
     assert!(mended(&disk.kill(), floor, 11).is_err());
     damage(&disk, 3);
@@ -150,6 +164,7 @@ fn snapshot_with_a_missing_file_is_replaced_by_gaps() {
     let (disk, entries, floor) = with_two_snapshots();
     let file = segment_files(&disk).remove(3);
     disk.remove(&file).unwrap();
+
     let (told, log) = mended(&disk, floor, 15).unwrap();
     assert_eq!(
         (told, contents(&log)),
@@ -167,14 +182,17 @@ fn repair_does_not_restore_truncated_entries() {
     fill(&mut log, 1, 5, 40);
     log.truncate(Index(4)).unwrap();
     fill(&mut log, 2, 2, 40);
+
     let mut writer = Writer::of(&log);
     writer.part(&mut log, 2, 0, true);
     writer.data(&mut log, 2, 40);
     log.write().unwrap();
     sync(&mut log);
+
     let floor = log.durable_position();
     let files = segment_files(&disk);
     assert_eq!((files.len(), log.last()), (4, id(2, 7)));
+
     for damaged in [false, true] {
         let disk = disk.kill();
         match damaged {
@@ -197,10 +215,12 @@ fn truncated_snapshot_cannot_start_the_log() {
     for part in 0..3 {
         drop(writer.part(&mut log, 1, part, part == 2));
     }
+
     log.write().unwrap();
     log.truncate(Index(4)).unwrap();
     fill(&mut log, 2, 3, 40);
     sync(&mut log);
+
     let disk = disk.kill();
     disk.damage(&segment_files(&disk)[0], 70, &[0xee; 9])
         .unwrap();

@@ -49,6 +49,7 @@ fn shrink(view: &BatchView) {
         .records()
         .filter(|record| record.as_ref().is_ok_and(keep))
         .count();
+
     match rewritten(view, keep).expect("read before") {
         Left::Everything => {}
         Left::Nothing => assert_eq!(kept, 0),
@@ -64,6 +65,7 @@ fn shrink(view: &BatchView) {
             );
         }
     }
+
     let empty = BatchView::open(&emptied(view.header())).expect("a batch without records is valid");
     assert_eq!(empty.header().next_offset(), view.header().next_offset());
 }
@@ -75,6 +77,7 @@ fn rebuild(header: &BatchHeader, view: &BatchView) {
         let record = record.expect("read before");
         let headers: Vec<Header<'_>> = record.headers.collect();
         assert_eq!(headers.len(), record.headers.len());
+
         if builder
             .push(record.timestamp, record.key, record.value, &headers)
             .is_err()
@@ -83,6 +86,7 @@ fn rebuild(header: &BatchHeader, view: &BatchView) {
             return;
         }
     }
+
     let rebuilt = builder.build();
     assert_eq!(
         batch::validate(&rebuilt)
@@ -90,6 +94,7 @@ fn rebuild(header: &BatchHeader, view: &BatchView) {
             .record_count,
         header.record_count
     );
+
     let again = BatchView::open(&rebuilt).expect("a built batch is valid");
     for (one, other) in view.records().zip(again.records()) {
         let one = one.expect("read before");

@@ -30,6 +30,7 @@ impl Gate for Watchful {
             &*request.principal == ANONYMOUS && public.contains(&request.api),
             "{request:?}"
         );
+
         Ok(())
     }
 }
@@ -73,6 +74,7 @@ fn call(method: &[u8], [timeout, authorization, message]: [&[u8]; 3]) -> Vec<u8>
         ]
         .concat()
     };
+
     let mut headers = vec![0x83, 0x86];
     for (name, value) in [
         (":path", method),
@@ -91,6 +93,7 @@ fn call(method: &[u8], [timeout, authorization, message]: [&[u8]; 3]) -> Vec<u8>
             );
         }
     }
+
     let body = [vec![0], sized(u32::to_be_bytes, message)].concat();
     [
         b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec(),

@@ -31,11 +31,13 @@ fn produce(version: i16, body: &Bytes) {
     let Ok(request) = ProduceRequest::decode(version, body) else {
         return;
     };
+
     // Our decoder has validated the counts, so the crate's decoder cannot over-allocate.
     let theirs = theirs::ProduceRequest::decode(&mut body.clone(), version)
         .expect("our decoder is at least as strict");
     assert_eq!(request.timeout_ms, theirs.timeout_ms);
     assert_eq!(request.topics.len(), theirs.topic_data.len());
+
     for (topic, theirs) in request.topics.iter().zip(&theirs.topic_data) {
         assert_eq!((&topic.name, topic.id), (&theirs.name.0, theirs.topic_id));
         let ours = topic
@@ -49,6 +51,7 @@ fn produce(version: i16, body: &Bytes) {
                 .map(|partition| (partition.index, &partition.records)))
         );
     }
+
     let topics = request
         .topics
         .into_iter()
@@ -63,6 +66,7 @@ fn produce(version: i16, body: &Bytes) {
                 })
                 .collect(),
         });
+
     let answer = ProduceResponse {
         topics: topics.collect(),
         ..ProduceResponse::default()
@@ -74,6 +78,7 @@ fn fetch(version: i16, body: Bytes) {
     let Ok(request) = FetchRequest::decode(version, &body) else {
         return;
     };
+
     let topics = request.topics.into_iter().map(|topic| FetchTopicResponse {
         name: topic.name,
         id: topic.id,
@@ -86,6 +91,7 @@ fn fetch(version: i16, body: Bytes) {
             })
             .collect(),
     });
+
     let answer = FetchResponse {
         throttle_ms: 0,
         error: ErrorCode::None,

@@ -59,6 +59,7 @@ fn decode(api: Api, version: i16, body: Bytes) {
         !matches!(decoded, Err(DecodeError::Refused { .. })),
         "{decoded:?}"
     );
+
     if messages::shape(api).is_some() {
         assert_eq!(cost.is_ok(), decoded.is_ok());
     }

@@ -18,11 +18,13 @@ pub fn compare(language: Language, text: &str) {
         .zip(others)
         .map(|(name, text)| Reference { name, text })
         .collect();
+
     let mut parsed = Vec::new();
     for version in versions {
         let Ok(schema) = parse(language, version, &others) else {
             continue;
         };
+
         // The comparison may fail with `TooComplex`, which is not a bug.
         if let Ok(incompatibilities) = schema.incompatibilities(&schema) {
             assert!(
@@ -30,6 +32,7 @@ pub fn compare(language: Language, text: &str) {
                 "the schema is incompatible with itself: {incompatibilities:?}"
             );
         }
+
         let kept = stored_text(language, version);
         let again = parse(language, &kept, &others).expect("the stored text is a valid schema");
         assert_eq!(
@@ -37,11 +40,14 @@ pub fn compare(language: Language, text: &str) {
             schema.normal_form(),
             "the stored text has a different meaning: {kept}"
         );
+
         let _ = record_name(language, version, &others, &[0]);
         parsed.push(schema);
     }
+
     if let [old, new] = parsed.as_slice() {
         let _ = (new.incompatibilities(old), old.incompatibilities(new));
     }
+
     let _ = framing::split(text.as_bytes()).and_then(|(_, rest)| framing::message(rest));
 }

@@ -53,6 +53,7 @@ impl Summary {
             Verdict::Bad(violation) => self.bad.push((outcome.seed, violation.to_string())),
         }
         self.marks.add(&outcome.marks);
+
         for (mark, _) in outcome.marks.counts().filter(|(_, count)| *count > 0) {
             let first = self.first_seeds.entry(mark).or_insert(outcome.seed);
             *first = outcome.seed.min(*first);
@@ -60,14 +61,17 @@ impl Summary {
         self.events += outcome.events;
         self.facts += outcome.facts;
         self.elapsed += outcome.elapsed;
+
         let plan = Plan::draw(outcome.seed);
         if plan.has(Fault::Rot) && (plan.upkeep.moving.is_some() || plan.founders < plan.nodes) {
             self.elapsed_moving_corrupt += outcome.elapsed;
         }
+
         if outcome.recovery > self.recovery_max {
             self.recovery_max = outcome.recovery;
             self.slowest = outcome.seed;
         }
+
         let mine = &mut self.counts;
         let theirs = &outcome.counts;
         mine.acks += theirs.acks;
@@ -77,6 +81,7 @@ impl Summary {
         mine.served += theirs.served;
         mine.messages += theirs.messages;
         mine.closed_by_disk += theirs.closed_by_disk;
+
         // The result must not depend on the order in which seeds finish.
         self.hash = self
             .hash
@@ -105,6 +110,7 @@ impl Summary {
                 replay_command(*seed)
             ));
         }
+
         if self.void.len() as u64 * 4 > self.seeds() {
             return Some(format!(
                 "{} of {} seeds are void: too little happened",
@@ -112,6 +118,7 @@ impl Summary {
                 self.seeds()
             ));
         }
+
         let missed = self.missed();
         (!missed.is_empty()).then(|| format!("never reached: {missed:?}"))
     }
@@ -137,6 +144,7 @@ impl fmt::Display for Summary {
             self.events,
             self.facts
         )?;
+
         writeln!(
             formatter,
             "{} acks, {} records served, {} elections, {} faults, {} starts, {} messages, {} logs closed by a bad disk",
@@ -148,6 +156,7 @@ impl fmt::Display for Summary {
             counts.messages,
             counts.closed_by_disk
         )?;
+
         writeln!(
             formatter,
             "slowest recovery after the last fault: {:.2} s (seed {})",
@@ -159,6 +168,7 @@ impl fmt::Display for Summary {
             "with changes of membership and rot together: {} virtual seconds",
             self.elapsed_moving_corrupt.as_secs()
         )?;
+
         writeln!(formatter, "trace hash of all: {:016x}", self.hash)?;
         writeln!(formatter, "marks:")?;
         self.marks.counts().try_for_each(|(mark, count)| {
@@ -206,6 +216,7 @@ pub fn campaign(
             });
         }
     });
+
     summary.into_inner().expect("no holder of this lock panics")
 }
 
@@ -222,6 +233,7 @@ pub fn run_catching_panics(plan: Plan) -> Outcome {
                 .or_else(|| panic.downcast_ref::<&str>().map(|text| (*text).to_owned()))
                 .unwrap_or_else(|| "a panic without words".to_owned());
             let check = "no panic";
+
             Outcome {
                 seed,
                 verdict: Verdict::Bad(super::check::Violation { check, text }),

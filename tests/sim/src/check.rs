@@ -132,6 +132,7 @@ impl Checks {
                 });
             }
         }
+
         self.ledger.observe(fact);
         Ok(())
     }

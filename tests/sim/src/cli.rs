@@ -75,6 +75,7 @@ fn shrunk_plan(seed: u64) -> Plan {
     let Some(property) = broken(&plan) else {
         return plan;
     };
+
     let least = shrink(plan, |plan| broken(plan) == Some(property));
     println!("{least:#?}");
     least
@@ -88,6 +89,7 @@ fn print_trace(plan: Plan, lines: usize) -> ExitCode {
     for line in &outcome.lines {
         println!("{line}");
     }
+
     println!(
         "seed {seed}: {} events, trace hash {:016x}, {:.1} virtual seconds, {:?}",
         outcome.events,
@@ -95,6 +97,7 @@ fn print_trace(plan: Plan, lines: usize) -> ExitCode {
         outcome.elapsed.as_secs_f64(),
         outcome.counts
     );
+
     match &outcome.verdict {
         Verdict::Good => println!(
             "good: every property held; whole again after {:?}",
@@ -103,6 +106,7 @@ fn print_trace(plan: Plan, lines: usize) -> ExitCode {
         Verdict::Void => println!("void: every property held, but too little happened"),
         Verdict::Bad(violation) => println!("BAD: {violation}"),
     }
+
     match outcome.verdict {
         Verdict::Bad(_) => ExitCode::FAILURE,
         Verdict::Good | Verdict::Void => ExitCode::SUCCESS,
@@ -118,6 +122,7 @@ fn run_campaign(sim: &SimArgs) -> ExitCode {
     } else {
         OnBad::Stop
     };
+
     let begun = wall_clock();
     let shown = std::sync::Mutex::new(begun);
     let seeds = sim.seeds;
@@ -132,12 +137,14 @@ fn run_campaign(sim: &SimArgs) -> ExitCode {
     let summary = campaign::campaign(chosen, threads, on_bad, |outcome, summary| {
         progress(outcome, summary, seeds, begun, &shown);
     });
+
     print!("{summary}");
     let spent = begun.elapsed().as_secs_f64();
     println!(
         "took {spent:.1} s, {:.1} seeds per second",
         f64_of(summary.seeds()) / spent
     );
+
     // A filtered set of seeds need not reach every mark.
     let is_filtered =
         sim.with.is_some() || sim.moving || sim.transactions || sim.redis || sim.shares;
@@ -166,6 +173,7 @@ fn progress(
     if let Verdict::Bad(violation) = &outcome.verdict {
         eprintln!("seed {} is BAD: {violation}", outcome.seed);
     }
+
     let mut shown = shown.lock().expect("no holder of this lock panics");
     if shown.elapsed() >= Duration::from_secs(5) {
         *shown = wall_clock();

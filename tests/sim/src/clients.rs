@@ -237,6 +237,7 @@ impl Client {
         if let Self::ShareConsumer(consumer) = self {
             return consumer.on_response(tag, response, around, wishes);
         }
+
         let (reply, answer, of_table) = match response {
             Some(Response::Shard(reply)) => (Some(reply), None, None),
             Some(Response::Group(answer)) => (None, Some(answer), None),
@@ -245,6 +246,7 @@ impl Client {
                 (None, None, None)
             }
         };
+
         match self {
             Self::TransactionalApp(_) | Self::RedisUser(_) | Self::ShareConsumer(_) => {}
             Self::TableUser(user) => user.on_response(tag, of_table, around, wishes),

@@ -116,6 +116,7 @@ impl Ledger {
         if let Fact::Batch { content, records } = fact {
             self.batches.insert(*content, records.to_vec());
         }
+
         if let Fact::FirstCommitted {
             group,
             term,
@@ -128,10 +129,12 @@ impl Ledger {
                 rule.through = rule.through.max(agreed.through);
                 rule.tombstones_before = rule.tombstones_before.max(agreed.tombstones_before);
             }
+
             let transactions = self.transactions.entry(*group).or_default();
             for entry in entries.iter() {
                 transactions.add(entry);
             }
+
             let known = self.groups.entry(*group).or_default();
             known.extend(entries.iter().map(|digest| LedgerEntry {
                 digest: *digest,

@@ -160,6 +160,7 @@ impl Network {
         else {
             return Delivery::Busy;
         };
+
         let lane = class as usize;
         if link.in_flight[lane] > 0 && link.in_flight[lane] + bytes > rules.stream_bytes_max {
             return Delivery::Busy;
@@ -167,6 +168,7 @@ impl Network {
         if link.cuts > 0 || self.rng.hit(rules.loss) {
             return Delivery::Lost;
         }
+
         let spike = self.rng.hit(rules.spike);
         let longest = if spike {
             rules.spike_max
@@ -175,15 +177,18 @@ impl Network {
         };
         let mut arrival = now + self.rng.span(rules.delay_min, longest);
         let overtakes = self.rng.hit(rules.reorder);
+
         if !overtakes {
             arrival = arrival.max(Monotonic(link.last_arrival[lane].0 + 1));
             link.last_arrival[lane] = arrival;
         }
+
         let mut at = vec![arrival];
         if self.rng.hit(rules.duplicate) {
             at.push(arrival + self.rng.span(Duration::ZERO, rules.delay_max * 20));
         }
         link.in_flight[lane] += bytes * at.len() as u64;
+
         Delivery::Arrives {
             at,
             flight: Transit {
@@ -203,16 +208,19 @@ impl Network {
         let Some(link) = self.links.get_mut(&(flight.from, flight.to)) else {
             return Arrival::Dropped;
         };
+
         if link.generation == flight.generation {
             let under_way = &mut link.in_flight[flight.class as usize];
             *under_way = under_way.saturating_sub(flight.bytes);
         }
+
         if link.cuts > 0 {
             return Arrival::Dropped;
         }
         if link.connected && link.generation == flight.generation {
             return Arrival::Good;
         }
+
         if self.rng.hit(self.rules.stale) {
             Arrival::Stale
         } else {
@@ -235,6 +243,7 @@ impl Network {
         if cut((from, to)) || cut((to, from)) {
             return false;
         }
+
         match self.links.get_mut(&(from, to)) {
             Some(link) if !link.connected => {
                 *link = Link {
@@ -354,6 +363,7 @@ mod tests {
             assert!(at[0] > last);
             last = at[0];
         }
+
         assert_eq!(
             network.send(Monotonic::ZERO, A, B, StreamClass::Bulk, 100),
             Delivery::Busy
@@ -376,6 +386,7 @@ mod tests {
         );
         assert!(network.dial(A, B));
         assert_eq!(network.arrive(flight), Arrival::Dropped);
+
         network.set_rules(Rules {
             stale: Odds::percent(100),
             ..rules()
@@ -407,6 +418,7 @@ mod tests {
             lossy.send(Monotonic::ZERO, A, B, StreamClass::Control, 1),
             Delivery::Lost
         );
+
         let mut twice = network(Rules {
             duplicate: Odds::percent(100),
             ..rules()

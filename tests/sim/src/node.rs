@@ -251,6 +251,7 @@ impl Node {
             node: self.id,
             start: self.starts,
         };
+
         self.starts += 1;
         self.clock_rate = 100 + seed % 2 * u64::from(plan.timings.clock_drift_percent.unwrap_or(0));
         self.identity.starts += 1;
@@ -261,12 +262,14 @@ impl Node {
             CopyPolicy::Refused,
         )
         .map_err(|error| error.to_string())?;
+
         shard_dirs::check(&self.disk, &dir, plan.shards as usize)
             .map_err(|error| error.to_string())?;
         let mut promised = Vec::new();
         let mut pulse = None;
         let mut shards = Vec::new();
         let mut effects = Vec::new();
+
         // The smallest budgets and tails overflow, and the largest never do. Zero disables lazy writes.
         let tails = TailLimits {
             budget: TailBudget::new(
@@ -275,6 +278,7 @@ impl Node {
             log_bytes_max: 512 << (plan.seed % 7),
             direct_bytes_min: 64 << (plan.seed % 4),
         };
+
         for number in 0..plan.shards {
             let executor = Executor::new(self.disk.clone(), &dir, number, self.incarnation)
                 .map_err(|error| error.to_string())?;
@@ -292,6 +296,7 @@ impl Node {
                 } else {
                     1
                 });
+
             promised.push(executor.state_generation());
             let config = ShardConfig {
                 shard: number,
@@ -309,6 +314,7 @@ impl Node {
                 snapshot_after: plan.snapshot_after,
                 defaults: TopicDefaults::default(),
             };
+
             pulse.get_or_insert_with(|| new_monitor(&config, self.clocks_since(now, now)));
             let found = executor
                 .groups_found()
@@ -316,11 +322,13 @@ impl Node {
             let mut shard = Shard::new(config);
             let is_own = |group: &GroupId| group.0 % u64::from(plan.shards) == u64::from(number);
             shard.found(found.into_iter().filter(is_own), executor.followed());
+
             let mut started = Vec::new();
             shard.start(&mut started);
             effects.push(started);
             shards.push(ShardRunner::new(shard, executor));
         }
+
         let pulse = pulse.expect("at least one shard");
         let heard = BTreeMap::new();
         let synced = None;
@@ -340,6 +348,7 @@ impl Node {
             synced,
             machines,
         };
+
         self.identity.promised = promised;
         self.identity
             .recorded_at_start

@@ -223,6 +223,7 @@ impl Upkeep {
                 .map(|(_, value)| value)
         };
         let bytes = value("retention.bytes").map(|bytes| bytes.parse().expect("a number of bytes"));
+
         (
             bytes,
             value("retention.ms").map(|ms| ms.parse().expect("a number of milliseconds")),
@@ -252,6 +253,7 @@ impl Plan {
         } else {
             Family::Plain
         };
+
         let nodes = *rng
             .pick(&[3, 3, 3, 3, 3, 3, 3, 5, 5, 1])
             .expect("not empty");
@@ -259,6 +261,7 @@ impl Plan {
             Family::Plain => Self::plain(seed, nodes),
             Family::Adversarial => Self::adversarial(seed, nodes),
         };
+
         plan.shards = if rng.hit(Odds::percent(25)) {
             u32::try_from(rng.between(2, 4)).expect("few")
         } else {
@@ -276,6 +279,7 @@ impl Plan {
         plan.draw_network(&mut rng);
         plan.draw_faults(&mut rng);
         plan.draw_corruption(&mut Random::from_seed(seed ^ 0x6017));
+
         if plan.family == Family::Adversarial && nodes > 1 && rng.hit(Odds::percent(25)) {
             plan.shorten_terms(&mut rng);
         }
@@ -429,8 +433,10 @@ impl Plan {
                 self.timings.retention_interval =
                     rng.span(Duration::from_millis(100), Duration::from_millis(500));
             }
+
             self.upkeep.configs.push(configs);
         }
+
         if rng.hit(Odds::percent(30)) {
             self.upkeep.erasures =
                 Some(rng.span(Duration::from_millis(200), Duration::from_millis(1500)));
@@ -472,6 +478,7 @@ impl Plan {
                 configs.push(("retention.ms", rng.between(1000, 3000).to_string()));
             }
         }
+
         if self.upkeep.retention_ms_max().is_some() {
             self.timings.clock_off_max = Duration::from_millis(300);
             // A node without peers checks its clock only every ten heartbeat intervals.
@@ -489,11 +496,13 @@ impl Plan {
         if !rng.hit(Odds::percent(25)) {
             return;
         }
+
         let (least, most) = match self.family {
             Family::Plain => (100, 800),
             Family::Adversarial => (20, 200),
         };
         let pause = rng.span(Duration::from_millis(least), Duration::from_millis(most));
+
         self.upkeep.meddling = Some(Meddling {
             pause,
             deletes: rng.coin(),
@@ -521,10 +530,12 @@ impl Plan {
                 *odds = Odds::per_mille(u32::try_from(rng.between(1, most)).expect("small"));
             }
         }
+
         if rng.coin() {
             self.load.straggler =
                 Odds::per_mille(u32::try_from(rng.between(1, 40)).expect("small"));
         }
+
         if rng.hit(Odds::percent(15)) {
             network.stream_bytes_max = 2 << 10;
         }
@@ -543,11 +554,13 @@ impl Plan {
         if !rng.hit(Odds::percent(3)) {
             return;
         }
+
         self.nodes = *rng.pick(&[5, 7]).expect("not empty");
         self.shards = u32::try_from(rng.between(2, 4)).expect("few");
         self.topics = (0..2)
             .map(|_| u32::try_from(rng.between(4, 12)).expect("few partitions"))
             .collect();
+
         self.load = Load {
             idempotent: 1,
             plain: 0,
@@ -561,6 +574,7 @@ impl Plan {
         if !rng.hit(Odds::percent(2)) {
             return;
         }
+
         let mut plan = Self::plain(self.seed, 3);
         plan.is_watched = true;
         plan.safety = rng.span(Duration::from_secs(150), Duration::from_secs(300));
@@ -568,12 +582,14 @@ impl Plan {
         plan.timings.retention_interval = Duration::from_millis(500);
         plan.topics = vec![1; rng.index_through(1) + 1];
         plan.load.window = rng.between(1, 5);
+
         for _ in &plan.topics {
             let bytes = plan.segment_bytes * rng.between(1, 4);
             plan.upkeep
                 .configs
                 .push(vec![("retention.bytes", bytes.to_string())]);
         }
+
         let mut kinds = [
             Fault::Kill,
             Fault::Partition,
@@ -587,6 +603,7 @@ impl Plan {
             .take(2)
             .map(|kind| (kind, Duration::from_secs(25)))
             .collect();
+
         *self = plan;
     }
 
@@ -606,6 +623,7 @@ impl Plan {
             Family::Plain => (Duration::from_millis(2500), Odds::percent(35)),
             Family::Adversarial => (Duration::from_millis(700), Odds::percent(50)),
         };
+
         let mut kinds: Vec<Fault> = FAULTS.into_iter().filter(|_| rng.hit(odds)).collect();
         for needed in [Fault::Kill, Fault::Partition] {
             // A run needs at least two kinds of faults to be useful.
@@ -613,6 +631,7 @@ impl Plan {
                 kinds.push(needed);
             }
         }
+
         // With more kinds, each is rarer, since a cluster that is always down acknowledges nothing.
         let crowd = u32::try_from(kinds.len()).expect("few kinds").max(3) / 3;
         for fault in kinds {
@@ -661,6 +680,7 @@ mod tests {
                 "{fault:?}"
             );
         }
+
         for family in [Family::Plain, Family::Adversarial] {
             assert!(
                 plans.iter().filter(|plan| plan.family == family).count() > 40,

@@ -71,16 +71,19 @@ pub fn run_plan(plan: Plan, story: TraceDetail) -> Outcome {
     };
     let mut world = World::new(plan, trace);
     world.run(safety);
+
     let mut recovery = Duration::ZERO;
     if world.judge.violation.is_none() {
         world.stop_faults();
         recovery = world.await_recovery(limit);
     }
+
     let verdict = match world.judge.violation.take() {
         Some(violation) => Verdict::Bad(violation),
         None if is_void(&world.counts) => Verdict::Void,
         None => Verdict::Good,
     };
+
     Outcome {
         seed,
         verdict,

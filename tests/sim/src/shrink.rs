@@ -24,6 +24,7 @@ fn smaller(plan: &Plan) -> impl Iterator<Item = Plan> + use<> {
             plans.push(less);
         }
     };
+
     for nth in 0..plan.faults.len() {
         without(&|plan| _ = plan.faults.remove(nth));
     }

@@ -101,6 +101,7 @@ impl Trace {
         for part in [at.0, node, group, name, digest] {
             self.hash = mix(self.hash ^ part);
         }
+
         if let Lines::Last { lines, bound } = &mut self.lines {
             if lines.len() >= (*bound).max(1) {
                 lines.pop_front();
@@ -150,6 +151,7 @@ fn line(at: Monotonic, place: Place, what: &str, detail: &str) -> String {
         .map_or_else(|| "-".to_owned(), |group| format!("g{group}"));
     let seconds = at.0 / 1_000_000;
     let micros = at.0 % 1_000_000;
+
     write!(
         line,
         "{seconds:>4}.{micros:06} {node:<4} {group:<4} {what:<14} {detail}"
@@ -173,6 +175,7 @@ mod tests {
                 || format!("digest {digest}"),
             );
         }
+
         trace
     }
 

@@ -299,6 +299,7 @@ impl World {
             .iter()
             .map(|id| (*id, disks::new_node(*id, &mut rng)))
             .collect();
+
         let users = ClientPool::new(&plan, rng.fork());
         let mut world = Self {
             heap,
@@ -333,10 +334,12 @@ impl World {
             lost_founder: None,
             awaiting_terms: None,
         };
+
         for id in ids {
             let at = Monotonic::ZERO + world.rng.span(Duration::ZERO, Duration::from_millis(50));
             world.heap.push(at, Step::Start(id));
         }
+
         if world
             .plan
             .faults
@@ -348,6 +351,7 @@ impl World {
                 world.heap.push(at, Step::Scrub(id));
             }
         }
+
         for fault in 0..world.plan.faults.len() {
             let at =
                 Monotonic::ZERO + world.plan.grace + world.rng.around(world.plan.faults[fault].1);
@@ -495,10 +499,12 @@ impl World {
         if !self.readmit(id) {
             return;
         }
+
         self.swap_disk(id);
         let now = self.heap.now();
         let boot = BootId(self.rng.any());
         let seed = self.rng.any();
+
         let Some(node) = self
             .nodes
             .get_mut(&id)
@@ -506,6 +512,7 @@ impl World {
         else {
             return;
         };
+
         let started = node.start(now, boot, &self.plan, seed);
         let start = node.starts;
         self.counts.starts += 1;
@@ -513,6 +520,7 @@ impl World {
             format!("start {start}, boot {boot}")
         });
         self.durable.forget(id);
+
         match started {
             Ok(effects) => {
                 let life = Life {
@@ -552,6 +560,7 @@ impl World {
                 });
             }
         }
+
         self.connect_after_start(id);
     }
 

@@ -49,6 +49,7 @@ impl HostileTarget {
         let tls = security.needs_tls().then(|| {
             raftline_security::tls::client_config(Some(&authority), Some((&certificate, &key)))
         });
+
         Ok(Self {
             folder: folder.to_owned(),
             address,
@@ -75,6 +76,7 @@ impl HostileTarget {
         } else {
             self.dial(rng.bytes::<1>()[0] | 0xf0)?
         };
+
         if !logs_in && rng.one_in(2) {
             let (mechanism, messages) = LOGINS[rng.below(LOGINS.len())];
             connection.round_trip(&handshake(mechanism))?;
@@ -87,6 +89,7 @@ impl HostileTarget {
                 connection.stream.write_all(&authenticate(&message))?;
             }
         }
+
         if rng.one_in(32) {
             connection.stream = Box::new(connection.socket.try_clone()?);
         }
@@ -100,17 +103,21 @@ impl HostileTarget {
             socket.bind(&SocketAddr::from(([127, 0, 0, host], 0)).into())?;
         }
         socket.connect(&self.address.into())?;
+
         let mut socket = TcpStream::from(socket);
         socket.set_nodelay(true)?;
+
         // Time out if the broker is waiting for the rest of a frame.
         socket.set_write_timeout(Some(Duration::from_secs(5)))?;
         socket.set_read_timeout(Some(Duration::from_secs(10)))?;
+
         let Some(config) = self.tls.clone() else {
             return Ok(TargetConnection {
                 stream: Box::new(socket.try_clone()?),
                 socket,
             });
         };
+
         let mut tls =
             ClientConnection::new(config, self.address.ip().into()).map_err(io::Error::other)?;
         tls.complete_io(&mut socket)?;

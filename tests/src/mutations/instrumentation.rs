@@ -28,6 +28,7 @@ pub fn instrument(root: &Path, faults: &[Mutant]) -> Result<BTreeMap<PathBuf, St
             });
         }
     }
+
     let mut planted = BTreeMap::new();
     for (file, mut places) in files {
         let text =
@@ -36,23 +37,27 @@ pub fn instrument(root: &Path, faults: &[Mutant]) -> Result<BTreeMap<PathBuf, St
             place.range = find(&text, place.edit)
                 .with_context(|| format!("mutant {}: in {}", place.fault.name, file.display()))?;
         }
+
         places.sort_by_key(|place| (place.range.start, Reverse(place.range.end)));
         planted.insert(
             file.to_path_buf(),
             with_choices(&text, 0..text.len(), &places)?,
         );
+
         let manifest = file
             .ancestors()
             .map(|folder| folder.join("Cargo.toml"))
             .find(|path| root.join(path).exists());
         let manifest =
             manifest.with_context(|| format!("{} belongs to no crate", file.display()))?;
+
         if let Entry::Vacant(place) = planted.entry(manifest) {
             let text = std::fs::read_to_string(root.join(place.key()))?;
             let ours = format!("[dependencies]\n{CRATE}.workspace = true\n");
             place.insert(text.replacen("[dependencies]\n", &ours, 1));
         }
     }
+
     let workspace = std::fs::read_to_string(root.join("Cargo.toml"))?;
     let dependencies = "[workspace.dependencies]\n";
     let known = format!("{dependencies}{CRATE} = {{ path = \"planted\" }}\n");
@@ -60,14 +65,17 @@ pub fn instrument(root: &Path, faults: &[Mutant]) -> Result<BTreeMap<PathBuf, St
     let lints = "[workspace.lints.rust]\n";
     let untidy = ["unused_braces", "unused_parens", "unused_variables"]
         .map(|lint| format!("{lint} = \"allow\"\n"));
+
     planted.insert(
         "Cargo.toml".into(),
         workspace.replacen(lints, &format!("{lints}{}", untidy.concat()), 1),
     );
+
     let manifest = format!(
         "[package]\nname = \"{CRATE}\"\nversion = \"0.0.0\"\nedition = \"2024\"\npublish = false\n"
     );
     planted.insert("planted/Cargo.toml".into(), manifest);
+
     let switch = format!(
         "//! Which of the planted faults is switched on.\n\
          use std::sync::LazyLock;\n\n\
@@ -102,6 +110,7 @@ fn find(text: &str, edit: &Edit) -> Result<Range<usize>> {
                 .with_context(|| format!("{:?} was not found after {after:?}", edit.old))?
         }
     };
+
     Ok(start..start + edit.old.len())
 }
 
@@ -122,6 +131,7 @@ fn with_choices(text: &str, range: Range<usize>, mut places: &[EditPlace<'_>]) -
             .iter()
             .take_while(|place| place.range.start < here.end)
             .count();
+
         let (alternatives, rest) = places.split_at(same);
         let (inside, rest) = rest.split_at(inside);
         for place in inside {
@@ -132,12 +142,14 @@ fn with_choices(text: &str, range: Range<usize>, mut places: &[EditPlace<'_>]) -
                 place.fault.name
             );
         }
+
         let old = with_choices(text, here.clone(), inside)?;
         planted.push_str(&text[at..here.start]);
         planted.push_str(&choice(alternatives, &old));
         at = here.end;
         places = rest;
     }
+
     planted.push_str(&text[at..range.end]);
     Ok(planted)
 }
@@ -151,7 +163,9 @@ fn choice(alternatives: &[EditPlace<'_>], old: &str) -> String {
             fault.name, edit.new
         ));
     }
+
     choice.push_str(&format!("{{ {old} }}"));
+
     // Statements stay statements. An expression needs parentheses, since it may be an operand.
     if old.ends_with([';', '}']) {
         choice
@@ -171,6 +185,7 @@ mod tests {
             old: (*old).into(),
             new: (*new).into(),
         };
+
         Mutant {
             name: name.into(),
             what: String::new(),

@@ -34,6 +34,7 @@ pub fn run(root: &Path, choice: Selection<'_>) -> Result<()> {
     let chosen = choose(&faults, choice)?;
     let copy = MutatedTree::new(root, &faults)?;
     copy.build(&chosen)?;
+
     let next = AtomicUsize::new(0);
     let unnoticed = AtomicUsize::new(0);
     let judge = || -> Result<()> {
@@ -43,14 +44,17 @@ pub fn run(root: &Path, choice: Selection<'_>) -> Result<()> {
                 None => copy.simulate(fault)?,
             };
             unnoticed.fetch_add(usize::from(found.is_none()), Ordering::Relaxed);
+
             println!(
                 "| {} | {} |",
                 fault.name,
                 found.as_deref().unwrap_or("SURVIVED")
             );
         }
+
         Ok(())
     };
+
     std::thread::scope(|scope| {
         let judges =
             (0..PARALLEL_MUTANTS).map(|_| std::thread::Builder::new().spawn_scoped(scope, judge));
@@ -61,12 +65,14 @@ pub fn run(root: &Path, choice: Selection<'_>) -> Result<()> {
                 .unwrap_or_else(|_| bail!("a worker thread panicked"))
         })
     })?;
+
     let unnoticed = unnoticed.into_inner();
     ensure!(
         unnoticed == 0,
         "{unnoticed} of {} mutants survived",
         chosen.len()
     );
+
     println!("all {} mutants were caught", chosen.len());
     Ok(())
 }
@@ -101,6 +107,7 @@ impl MutatedTree {
             target: home.join("target"),
         };
         let mut planted = instrumentation::instrument(root, faults)?;
+
         let files = stdout_of(Command::new("git").arg("-C").arg(root).args([
             "ls-files",
             "-z",
@@ -111,6 +118,7 @@ impl MutatedTree {
         let files = files
             .split('\0')
             .filter(|file| !file.is_empty() && root.join(file).is_file());
+
         let mut kept = HashSet::new();
         for file in files.map(PathBuf::from) {
             let bytes = match planted.remove(&file) {
@@ -120,16 +128,19 @@ impl MutatedTree {
             copy.write(&file, &bytes)?;
             kept.insert(copy.tree.join(file));
         }
+
         for (file, text) in planted {
             copy.write(&file, text.as_bytes())?;
             kept.insert(copy.tree.join(file));
         }
         kept.insert(copy.tree.join("Cargo.lock"));
         remove_others(&copy.tree, &kept)?;
+
         if !copy.target.exists() && root.join("target/debug").exists() {
             // Reuse the built dependencies, but not the workspace's crates, which cargo would mistake for mutated
             // builds.
             fs::create_dir_all(&copy.target)?;
+
             let debug = copy.target.join("debug");
             stdout_of(
                 Command::new("cp")
@@ -138,12 +149,14 @@ impl MutatedTree {
                     .arg(&debug),
             )?;
             stdout_of(Command::new("rm").arg("-rf").arg(debug.join("incremental")))?;
+
             // Do not share cargo's locks either: a test that waits for another build would look like a hang.
             for name in ["*raftline*", ".cargo*lock"] {
                 let remove = ["-depth", "-name", name, "-exec", "rm", "-rf", "{}", "+"];
                 stdout_of(Command::new("find").arg(&debug).args(remove))?;
             }
         }
+
         Ok(copy)
     }
 
@@ -172,10 +185,12 @@ impl MutatedTree {
         if chosen.iter().any(|fault| fault.test.is_none()) {
             stdout_of(self.cargo("build").args(["-q", "--bin", "raftline-sim"]))?;
         }
+
         let mut targets: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
         for (target, names) in chosen.iter().filter_map(|fault| fault.target()) {
             targets.entry(target).or_default().insert(names);
         }
+
         for (target, names) in targets {
             let names = names.into_iter().take_while(|name| !name.is_empty());
             stdout_of(
@@ -185,6 +200,7 @@ impl MutatedTree {
                     .args(names),
             )?;
         }
+
         Ok(())
     }
 
@@ -201,6 +217,7 @@ impl MutatedTree {
             ensure!(ran, "{}: no test is named `{test}`", fault.name);
             return Ok(None);
         }
+
         let failed = text
             .lines()
             .find_map(|line| line.strip_prefix("test ")?.strip_suffix(" ... FAILED"));
@@ -222,6 +239,7 @@ impl MutatedTree {
         sim.args(["--seeds", &fault.seeds.to_string()])
             .env(SWITCH, &fault.name)
             .env("RUST_BACKTRACE", "0");
+
         let done = with_timeout(CAMPAIGN_SECONDS, &sim).output()?;
         let text = text(&done);
         let verdict = text.lines().find_map(|line| line.strip_prefix("RED: "));
@@ -263,9 +281,11 @@ fn with_timeout(seconds: u32, command: &Command) -> Command {
         .arg(seconds.to_string())
         .arg(command.get_program())
         .args(command.get_args());
+
     if let Some(folder) = command.get_current_dir() {
         limited.current_dir(folder);
     }
+
     limited.envs(
         command
             .get_envs()
@@ -296,5 +316,6 @@ fn stdout_of(command: &mut Command) -> Result<String> {
             text(&output)
         );
     }
+
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }

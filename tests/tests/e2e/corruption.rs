@@ -30,6 +30,7 @@ impl Fixture {
         let cluster = Cluster::start(PROGRAM, name, 3);
         let client = cluster.client().await;
         cluster.wait_until_ready(&client, &[]).await;
+
         for topic in [TOPIC, "bystander"] {
             let topic = NewTopic::new(topic).partitions(1).replication(3);
             client
@@ -38,6 +39,7 @@ impl Fixture {
                 .await
                 .expect("a topic is created");
         }
+
         let metadata = cluster
             .wait_until_ready(&client, &[TOPIC, "bystander"])
             .await;
@@ -54,6 +56,7 @@ impl Fixture {
             group,
             leader,
         };
+
         story.produce(TOPIC, RECORDS).await;
         story
     }
@@ -63,6 +66,7 @@ impl Fixture {
             .client
             .producer(ProducerConfig::default().batch_bytes(4096));
         let mut tickets = Vec::new();
+
         for number in 0..count {
             let value = format!("{number} {}", "-".repeat(100));
             tickets.push(
@@ -72,6 +76,7 @@ impl Fixture {
                     .expect("the record is taken"),
             );
         }
+
         for ticket in tickets {
             ticket.await.expect("acknowledged");
         }
@@ -85,6 +90,7 @@ impl Fixture {
             .assign_topic(TOPIC, StartAt::Start)
             .await
             .expect("the topic is there");
+
         for number in 0..RECORDS {
             let record = match tokio::time::timeout(TEST_TIMEOUT, consumer.next()).await {
                 Ok(record) => record.expect("a record"),
@@ -120,6 +126,7 @@ impl Fixture {
             heals(self.cluster.log(damaged)).then_some(())
         })
         .await;
+
         wait_for("the new copy to vote", async || {
             let status = self.client.admin().node_status(damaged).await.ok()?;
             let replica = status
@@ -134,10 +141,12 @@ impl Fixture {
                 .ok()?;
             let partition = told.topics.first()?.partitions.first()?;
             let is_whole = partition.in_sync.len() == 3 && partition.adding.is_empty();
+
             (is_whole && replica.failure.is_empty() && replica.end_offset == RECORDS as u64)
                 .then_some(())
         })
         .await;
+
         let other = self
             .cluster
             .nodes()
@@ -148,6 +157,7 @@ impl Fixture {
         self.produce("bystander", 50).await;
         self.produce(TOPIC, 50).await;
         self.read_back().await;
+
         let log = self.cluster.log(damaged);
         assert!(
             log.contains("replica closed") && log.contains(&format!("groups/{}", self.group)),
@@ -200,6 +210,7 @@ async fn a_flipped_bit_on_a_running_leader_is_never_served() {
         .write(true)
         .open(story.segment())
         .expect("it is there");
+
     let mut byte = [0];
     file.read_exact_at(&mut byte, 100_000)
         .expect("it is as long");
@@ -217,6 +228,7 @@ async fn a_truncated_segment_does_not_crash_a_running_leader() {
         .open(story.segment())
         .expect("it is there");
     file.set_len(4096).expect("it can be shortened");
+
     // The two intact replicas can still answer this lookup.
     let first = StartAt::Timestamp(Timestamp(1));
     let found = story
@@ -225,6 +237,7 @@ async fn a_truncated_segment_does_not_crash_a_running_leader() {
         .offset(TOPIC, PartitionIndex(0), first)
         .await;
     assert_eq!(found, Ok(Offset(0)), "{}", story.cluster.log(story.leader));
+
     story.read_back().await;
     story.assert_recovers().await;
 }
@@ -247,11 +260,13 @@ async fn a_corrupt_last_entry_is_resent_after_a_power_cut() {
             .map(|shard| data_dir.join(format!("shard-{shard}")))
             .take_while(|dir| dir.exists())
     };
+
     let read = |name: &str| -> Vec<Vec<u8>> {
         shards()
             .map(|dir| std::fs::read(dir.join(name)).expect("it is there"))
             .collect()
     };
+
     // The state file is flushed about once a second. Retry until no flush falls between the record and the kill.
     let (floors, segment) = loop {
         let before = read("state");
@@ -260,6 +275,7 @@ async fn a_corrupt_last_entry_is_resent_after_a_power_cut() {
             (read("state") != before).then_some(())
         })
         .await;
+
         let state = read("state");
         let floors = read("floors");
         story.produce(TOPIC, 1).await;
@@ -267,6 +283,7 @@ async fn a_corrupt_last_entry_is_resent_after_a_power_cut() {
             (read("floors") != floors).then_some(())
         })
         .await;
+
         // Otherwise the acknowledgement could be lost with the follower, and no acknowledged entry would be missing.
         wait_for("the leader to have heard so", async || {
             let status = story.client.admin().node_status(leader).await.ok()?;
@@ -281,13 +298,16 @@ async fn a_corrupt_last_entry_is_resent_after_a_power_cut() {
             (told.matched_index == replica.last_index).then_some(())
         })
         .await;
+
         story.cluster.kill(follower);
         let dir = data_dir.join("groups").join(story.group.to_string());
         if read("state") == state {
             break (floors, dir.join("0000000000000001.segment"));
         }
+
         story.cluster.start_broker(follower);
     };
+
     for (dir, bytes) in shards().zip(&floors) {
         let file = std::fs::OpenOptions::new()
             .write(true)
@@ -295,6 +315,7 @@ async fn a_corrupt_last_entry_is_resent_after_a_power_cut() {
             .expect("it is there");
         file.write_all_at(bytes, 0).expect("it can be written");
     }
+
     let bytes = std::fs::read(&segment).expect("it is there");
     let last = bytes
         .windows(9)
@@ -317,12 +338,14 @@ async fn a_corrupt_last_entry_is_resent_after_a_power_cut() {
         assert_eq!(replica.failure, "", "{}", story.cluster.log(node));
         Some((replica.durable_index, replica.end_offset))
     };
+
     wait_for("the follower to have it again", async || {
         let held = end(follower).await?;
         let wanted = end(leader).await?;
         (held == wanted).then_some(())
     })
     .await;
+
     let log = story.cluster.log(follower);
     assert!(log.contains("is being sent again"), "{log}");
 }
@@ -346,6 +369,7 @@ async fn a_broker_with_a_corrupt_metadata_replica_reports_new_topics() {
         .create_topic(&topic("while-it-was-away"))
         .await
         .expect("two are a majority");
+
     let segment = cluster
         .data_dir(coordinator)
         .join("groups/0/0000000000000001.segment");
@@ -354,6 +378,7 @@ async fn a_broker_with_a_corrupt_metadata_replica_reports_new_topics() {
         .windows(17)
         .rposition(|window| window == b"while-it-was-away")
         .expect("it is in the log");
+
     let file = std::fs::OpenOptions::new()
         .write(true)
         .open(&segment)
@@ -378,6 +403,7 @@ async fn a_broker_whose_metadata_replica_stays_closed_reports_new_topics() {
     let mut cluster = Cluster::start(PROGRAM, "closed", 3);
     let client = cluster.client().await;
     cluster.wait_until_ready(&client, &[]).await;
+
     let closed = NodeId(3);
     wait_for("a copy to lose", async || {
         cluster
@@ -386,6 +412,7 @@ async fn a_broker_whose_metadata_replica_stays_closed_reports_new_topics() {
             .then_some(())
     })
     .await;
+
     cluster.stop(closed);
     std::fs::remove_dir_all(cluster.data_dir(closed).join("groups/0")).expect("it is there");
     cluster.start_with(closed, &["--election-timeout-max-ms=120000"]);
@@ -416,6 +443,7 @@ async fn assert_reports_new_topics(cluster: &Cluster, client: &Client, closed: N
             .await
             .ok()?;
         made += 1;
+
         let told = client.admin().cluster(vec![name.clone()]).await.ok()?;
         let partitions = &told.topics.first()?.partitions;
         let is_elsewhere = partitions
@@ -425,6 +453,7 @@ async fn assert_reports_new_topics(cluster: &Cluster, client: &Client, closed: N
         (partitions.len() == 6 && (is_elsewhere || is_repaired)).then_some(name)
     })
     .await;
+
     let address = format!("http://{}", cluster.address(closed));
     let there = async |name: &str| {
         let channel = Endpoint::from_shared(address.clone())
@@ -438,12 +467,15 @@ async fn assert_reports_new_topics(cluster: &Cluster, client: &Client, closed: N
             ..MetadataRequest::default()
         };
         let told = broker.metadata(request).await.ok()?.into_inner();
+
         Some(told.topics[0].partitions.len())
     };
+
     wait_for("the topic at the broker without a copy", async || {
         (there(&later).await? == 6).then_some(())
     })
     .await;
+
     // Every acknowledged change must be visible on that broker immediately.
     for round in 0..5 {
         client
@@ -452,6 +484,7 @@ async fn assert_reports_new_topics(cluster: &Cluster, client: &Client, closed: N
             .await
             .expect("a majority agrees");
         assert_eq!(there("now").await, Some(2), "round {round}");
+
         client
             .admin()
             .delete_topic("now")
@@ -459,6 +492,7 @@ async fn assert_reports_new_topics(cluster: &Cluster, client: &Client, closed: N
             .expect("it is there");
         assert_eq!(there("now").await, Some(0), "round {round}");
     }
+
     assert!(
         cluster.process_id(closed).is_some(),
         "the broker keeps running"

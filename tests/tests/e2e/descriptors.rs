@@ -22,6 +22,7 @@ async fn a_topic_over_the_descriptor_limit_is_rejected_and_smaller_ones_work() {
     .expect("a script");
     std::fs::set_permissions(&program, std::fs::Permissions::from_mode(0o755))
         .expect("it may be run");
+
     let program = program.to_str().expect("a plain path");
     let mut cluster = Cluster::prepare(
         program,
@@ -31,6 +32,7 @@ async fn a_topic_over_the_descriptor_limit_is_rejected_and_smaller_ones_work() {
         &["--kafka", "127.0.0.1:0"],
     );
     cluster.start_all();
+
     let client = cluster.client().await;
     cluster.wait_until_ready(&client, &[]).await;
 
@@ -52,6 +54,7 @@ async fn a_topic_over_the_descriptor_limit_is_rejected_and_smaller_ones_work() {
         .await
         .expect("that fits");
     cluster.wait_until_ready(&client, &["some"]).await;
+
     let more = client
         .admin()
         .create_topic(&topic("more", 13))
@@ -62,11 +65,13 @@ async fn a_topic_over_the_descriptor_limit_is_rejected_and_smaller_ones_work() {
         more.contains("needs 13 replicas") && more.contains("has room for only 12 more"),
         "{more}"
     );
+
     client
         .admin()
         .create_topic(&topic("rest", 12))
         .await
         .expect("that fits");
+
     let producer = client.producer(ProducerConfig::default().delivery_timeout(TEST_TIMEOUT));
     let mut idle = Vec::new();
     for round in 0..4 {
@@ -77,15 +82,18 @@ async fn a_topic_over_the_descriptor_limit_is_rejected_and_smaller_ones_work() {
             idle.extend((0..400).filter_map(|_| TcpStream::connect(address.trim()).ok()));
             assert!(idle.len() > 300, "{}", idle.len());
         }
+
         let mut tickets = Vec::new();
         for partition in (0..100).map(PartitionIndex) {
             let record = Record::to("some").partition(partition).value("x");
             tickets.push(producer.send(record).await.expect("it is taken"));
         }
+
         for ticket in tickets {
             ticket.await.expect("it is on a majority's disks");
         }
     }
+
     // A consumer group can start even though the brokers are at their replica limit.
     let mut member = client.group_consumer("late", ["some"], GroupConsumerConfig::default());
     let first = tokio::time::timeout(TEST_TIMEOUT, member.next())
@@ -93,6 +101,7 @@ async fn a_topic_over_the_descriptor_limit_is_rejected_and_smaller_ones_work() {
         .expect("it is let in")
         .expect("a record");
     assert_eq!(first.value.as_deref(), Some(&b"x"[..]));
+
     member.close().await.expect("its offsets are committed");
     for node in cluster.nodes() {
         assert_eq!(cluster.exit_status(node), None, "broker {node} goes on");
@@ -101,6 +110,7 @@ async fn a_topic_over_the_descriptor_limit_is_rejected_and_smaller_ones_work() {
             "{}",
             cluster.log(node)
         );
+
         let status = client
             .admin()
             .node_status(node)
@@ -112,10 +122,12 @@ async fn a_topic_over_the_descriptor_limit_is_rejected_and_smaller_ones_work() {
         );
         assert_eq!(status.connections_refused, node == NodeId(1), "{status:?}");
     }
+
     assert!(
         cluster.log(NodeId(1)).contains("too many connections"),
         "{}",
         cluster.log(NodeId(1))
     );
+
     drop(idle);
 }

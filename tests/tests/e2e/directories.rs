@@ -16,6 +16,7 @@ async fn begin(name: &str) -> (Cluster, Client) {
     let cluster = Cluster::start(PROGRAM, name, 3);
     let client = cluster.client().await;
     cluster.wait_until_ready(&client, &[]).await;
+
     let topic = NewTopic::new(TOPIC).partitions(1).replication(3);
     client
         .admin()
@@ -99,15 +100,18 @@ async fn a_partly_restored_directory_is_rejected() {
             PathBuf::from(format!("{}.{part}", dir.display())),
         )
     });
+
     for (part, backup) in &parts {
         copy(part, backup);
     }
     produce(&client, 100).await;
     cluster.kill(node);
+
     for (part, backup) in &parts {
         std::fs::remove_dir_all(part).expect("it is there");
         copy(backup, part);
     }
+
     assert_start_fails(
         &mut cluster,
         node,
@@ -125,6 +129,7 @@ async fn an_old_backup_copied_over_the_directory_is_rejected() {
     let dir = cluster.data_dir(node).to_path_buf();
     let backup = PathBuf::from(format!("{}.backup", dir.display()));
     copy(&dir, &backup);
+
     let recorded = || std::fs::read(dir.join("recorded")).ok();
     // Wait for two updates of `recorded`, since the first may describe state that the backup already has.
     for _ in 0..2 {
@@ -135,6 +140,7 @@ async fn an_old_backup_copied_over_the_directory_is_rejected() {
         })
         .await;
     }
+
     cluster.kill(node);
     let note = dir.join("recorded");
     let right_note = dir.join("right-note");
@@ -146,6 +152,7 @@ async fn an_old_backup_copied_over_the_directory_is_rejected() {
         &["was overwritten by a copy", "`recorded` is a copy"],
     )
     .await;
+
     std::fs::remove_file(&note).expect("it is there");
     assert_start_fails(
         &mut cluster,
@@ -153,7 +160,9 @@ async fn an_old_backup_copied_over_the_directory_is_rejected() {
         &["is incomplete", "`recorded` is missing"],
     )
     .await;
+
     std::fs::rename(&right_note, &note).expect("it is there");
+
     // A rejected start must not change anything that would let the next one succeed.
     for _ in 0..2 {
         let words = [
@@ -170,6 +179,7 @@ async fn an_old_copy_of_a_directory_is_rejected() {
     let (mut cluster, client) = begin("old-copy").await;
     let node = NodeId(3);
     cluster.kill(node);
+
     let dir = cluster.data_dir(node).to_path_buf();
     let backup = PathBuf::from(format!("{}.backup", dir.display()));
     copy(&dir, &backup);
@@ -177,10 +187,12 @@ async fn an_old_copy_of_a_directory_is_rejected() {
     cluster.wait_until_ready(&client, &[TOPIC]).await;
     produce(&client, 100).await;
     cluster.kill(node);
+
     // Replace the directory with the backup.
     std::fs::remove_dir_all(&dir).expect("it is there");
     copy(&backup, &dir);
     assert_start_fails(&mut cluster, node, &["is a copy", "--adopt-copy"]).await;
+
     // With `--adopt-copy` the broker starts, but peers that have seen its later state reject it.
     cluster.start_with(node, &["--adopt-copy"]);
     let status = wait_for("the broker's end", async || cluster.exit_status(node)).await;
@@ -192,6 +204,7 @@ async fn an_old_copy_of_a_directory_is_rejected() {
         &["was rejected by the cluster earlier, so no broker may start on it"],
     )
     .await;
+
     produce(&client, 50).await;
 }
 
@@ -214,11 +227,13 @@ impl Snapshot {
         std::fs::create_dir(&whole).expect("a new folder");
         cluster.pause(node);
         copy(cluster.data_dir(node), &files);
+
         for file in SELF_IDENTIFYING_FILES {
             std::fs::hard_link(cluster.data_dir(node).join(file), whole.join(file))
                 .expect("one file system");
         }
         cluster.resume(node);
+
         Self {
             files,
             links: whole,
@@ -239,6 +254,7 @@ impl Snapshot {
             std::fs::read(self.files.join(floors)).expect("it is there"),
         )
         .expect("it is written");
+
         std::fs::remove_dir_all(dir).expect("it is there");
         copy(&self.files, dir);
         std::fs::rename(kept, dir.join(floors)).expect("one file system");
@@ -257,12 +273,14 @@ async fn a_disk_rolled_back_to_a_snapshot_is_rejected_and_no_record_is_lost() {
     let (mut cluster, client) = begin("set-back").await;
     let absent = NodeId(2);
     let node = NodeId(3);
+
     // Only node 1 will observe the state after the snapshot.
     cluster.kill(absent);
     let snapshot = Snapshot::take(&cluster, node);
     let dir = cluster.data_dir(node).to_path_buf();
     let mut before = snapshot.state();
     let mut acknowledged = 100;
+
     // By the second flush of the state file, heartbeats have reported the first.
     for _ in 0..2 {
         produce(&client, 100).await;
@@ -272,6 +290,7 @@ async fn a_disk_rolled_back_to_a_snapshot_is_rejected_and_no_record_is_lost() {
         })
         .await;
     }
+
     cluster.kill(node);
     snapshot.restore(&dir);
     cluster.start_broker(absent);
@@ -291,11 +310,13 @@ async fn a_disk_rolled_back_to_a_snapshot_is_rejected_and_no_record_is_lost() {
         &["was rejected by the cluster earlier, so no broker may start on it"],
     )
     .await;
+
     let mut consumer = client.consumer(ConsumerConfig::default());
     consumer
         .assign_topic(TOPIC, StartAt::Start)
         .await
         .expect("the topic is there");
+
     for number in 0..acknowledged {
         let record = tokio::time::timeout(TEST_TIMEOUT, consumer.next()).await;
         let record = record.unwrap_or_else(|_| panic!("no record {number} of {acknowledged}"));

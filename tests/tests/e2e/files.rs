@@ -38,6 +38,7 @@ async fn round_trip(name: &str, inputs: Vec<Input>) {
     let mut cluster = Cluster::start(PROGRAM, name, 3);
     let client = cluster.client().await;
     cluster.wait_until_ready(&client, &[]).await;
+
     let topics: Vec<&str> = inputs.iter().map(|input| input.name.as_str()).collect();
     for topic in &topics {
         let topic = NewTopic::new(*topic).partitions(PARTITIONS).replication(3);
@@ -47,12 +48,14 @@ async fn round_trip(name: &str, inputs: Vec<Input>) {
             .await
             .expect("a topic is created");
     }
+
     cluster.wait_until_ready(&client, &topics).await;
 
     // Wait for some acknowledgements before the crash, since only those records are guaranteed to survive it.
     let producer = client.producer(ProducerConfig::default());
     let mut tickets = send(&producer, &inputs, Half::First).await;
     let settled = tickets.len() / 2;
+
     for ticket in tickets.drain(..settled) {
         let delivery = ticket.await.expect("acknowledged before the crash");
         assert!(
@@ -60,12 +63,14 @@ async fn round_trip(name: &str, inputs: Vec<Input>) {
             "a majority has it: {delivery:?}"
         );
     }
+
     cluster.kill_all();
     cluster.start_all();
     tickets.extend(send(&producer, &inputs, Half::Second).await);
     for ticket in tickets {
         ticket.await.expect("acknowledged in the end");
     }
+
     producer.close().await.expect("nothing is left");
 
     for input in &inputs {
@@ -95,6 +100,7 @@ async fn send(producer: &Producer, inputs: &[Input], half: Half) -> Vec<Ticket> 
         .iter()
         .map(|input| Arc::from(input.name.as_str()))
         .collect();
+
     let mut tickets = Vec::new();
     for number in 0..longest {
         for (input, topic) in inputs.iter().zip(&topics) {
@@ -106,6 +112,7 @@ async fn send(producer: &Producer, inputs: &[Input], half: Half) -> Vec<Ticket> 
             else {
                 continue;
             };
+
             let record = Record::to(topic.clone())
                 .key(number.to_string())
                 .value(line.clone());
@@ -113,6 +120,7 @@ async fn send(producer: &Producer, inputs: &[Input], half: Half) -> Vec<Ticket> 
             tickets.push(producer.send(record).await.expect("the record is taken"));
         }
     }
+
     tickets
 }
 
@@ -124,6 +132,7 @@ async fn read_back(client: &Client, input: &Input) -> Vec<u8> {
         .await
         .expect("the topic is there");
     assert_eq!(partitions, PARTITIONS);
+
     let mut next = BTreeMap::new();
     let mut last_line: BTreeMap<_, usize> = BTreeMap::new();
     let mut lines: BTreeMap<usize, Vec<u8>> = BTreeMap::new();
@@ -137,6 +146,7 @@ async fn read_back(client: &Client, input: &Input) -> Vec<u8> {
                 input.lines.len()
             ),
         };
+
         let expected = next
             .insert(record.partition, record.offset.next())
             .unwrap_or_default();
@@ -145,6 +155,7 @@ async fn read_back(client: &Client, input: &Input) -> Vec<u8> {
             "{}: offsets are dense from 0",
             input.name
         );
+
         let key = record.key.expect("every line has its number");
         let number: usize = std::str::from_utf8(&key)
             .expect("digits")
@@ -156,6 +167,7 @@ async fn read_back(client: &Client, input: &Input) -> Vec<u8> {
             "{}: line {number} after {before:?}",
             input.name
         );
+
         let value = record.value.expect("every line has a value, be it empty");
         assert!(
             lines.insert(number, value.to_vec()).is_none(),
@@ -163,6 +175,7 @@ async fn read_back(client: &Client, input: &Input) -> Vec<u8> {
             input.name
         );
     }
+
     for partition in 0..PARTITIONS {
         let partition = raftline_proto::ids::PartitionIndex(partition);
         let end = client
@@ -177,5 +190,6 @@ async fn read_back(client: &Client, input: &Input) -> Vec<u8> {
             input.name
         );
     }
+
     lines.into_values().collect::<Vec<_>>().join(&b'\n')
 }

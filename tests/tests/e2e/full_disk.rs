@@ -26,6 +26,7 @@ async fn a_full_disk_rejects_writes_but_serves_reads() {
         skipped("this user may not mount a tmpfs; the simulator fills its disks in any case");
         return;
     };
+
     let (_cluster, client) = cluster_on(&disk, "full-disk", "16MiB").await;
     write(&client, "before", TEST_TIMEOUT)
         .await
@@ -47,6 +48,7 @@ async fn a_full_disk_rejects_writes_but_serves_reads() {
     write(&client, "after", TEST_TIMEOUT)
         .await
         .expect("there is room again");
+
     let found = read(&client).await;
     assert_eq!(found.last().map(String::as_str), Some("after"));
     assert_eq!(found.iter().filter(|value| *value == "before").count(), 1);
@@ -91,11 +93,13 @@ async fn restart_on_full_disk(disk: &SmallDisk, name: &str, starts: Starts) {
     let filler = disk.path().join("filler");
     for _ in 0..3 {
         fill_completely(&filler);
+
         // Brokers may free some space in the meantime.
         while disk.free_bytes() > 0 {
             fill_completely(&filler);
         }
         cluster.kill_all();
+
         for node in cluster.nodes() {
             let started = |cluster: &Cluster| cluster.log(node).matches("broker started").count();
             let before = started(&cluster);
@@ -107,10 +111,12 @@ async fn restart_on_full_disk(disk: &SmallDisk, name: &str, starts: Starts) {
                 .await;
             }
         }
+
         let client = cluster.client().await;
         cluster.wait_until_ready(&client, &[TOPIC]).await;
         assert_eq!(read(&client).await, ["before"]);
     }
+
     std::fs::remove_file(&filler).expect("the filler goes");
     write(&client, "after", TEST_TIMEOUT)
         .await
@@ -131,6 +137,7 @@ async fn brokers_keep_running_when_their_log_file_cannot_be_written() {
         cluster.log_to(node, Path::new("/dev/full"));
     }
     cluster.start_all();
+
     let client = cluster.client().await;
     let topic = NewTopic::new(TOPIC).partitions(1).replication(3);
     client
@@ -142,6 +149,7 @@ async fn brokers_keep_running_when_their_log_file_cannot_be_written() {
         .await
         .expect("it is taken");
     assert_eq!(read(&client).await, ["unheard"]);
+
     for node in cluster.nodes() {
         assert!(cluster.stop(node).success(), "a clean stop of node {node}");
     }
@@ -162,14 +170,17 @@ async fn a_broker_with_a_full_disk_accepts_a_restarted_peer() {
     let [first, second, third] = cluster.nodes()[..] else {
         panic!("three brokers")
     };
+
     std::fs::create_dir_all(cluster.data_dir(third)).expect("made");
     let Some(disk) = SmallDisk::mount(cluster.data_dir(third), 64) else {
         skipped("this user may not mount a tmpfs");
         return;
     };
+
     cluster.start_all();
     let client = cluster.client().await;
     cluster.wait_until_ready(&client, &[]).await;
+
     let topic = NewTopic::new(TOPIC).partitions(1).replication(3);
     client
         .admin()
@@ -179,6 +190,7 @@ async fn a_broker_with_a_full_disk_accepts_a_restarted_peer() {
     write(&client, "before", TEST_TIMEOUT)
         .await
         .expect("there is room");
+
     while disk.free_bytes() > 0 {
         fill_completely(&disk.path().join("filler"));
     }
@@ -192,6 +204,7 @@ async fn a_broker_with_a_full_disk_accepts_a_restarted_peer() {
             .map(drop)
     })
     .await;
+
     cluster.kill(first);
     assert_eq!(read(&client).await, ["before"]);
     cluster.kill_all();
@@ -205,14 +218,17 @@ async fn topics_can_be_altered_and_deleted_on_a_completely_full_disk() {
         skipped("this user may not mount a tmpfs");
         return;
     };
+
     let (mut cluster, client) = cluster_on(&disk, "last-byte", "8MiB").await;
     write(&client, "before", TEST_TIMEOUT)
         .await
         .expect("there is room");
+
     let filler = disk.path().join("filler");
     while disk.free_bytes() > 0 {
         fill_completely(&filler);
     }
+
     // Make more changes than fit into the metadata log's preallocated space.
     for change in 0..400 {
         let set = BTreeMap::from([(
@@ -222,12 +238,14 @@ async fn topics_can_be_altered_and_deleted_on_a_completely_full_disk() {
         let altered = client.admin().alter_topic(TOPIC, set, Vec::new()).await;
         altered.unwrap_or_else(|error| panic!("change {change}: {error}"));
     }
+
     for node in cluster.nodes() {
         cluster.kill(node);
         cluster.start_broker(node);
         cluster.wait_until_ready(&client, &[TOPIC]).await;
         assert_eq!(read(&client).await, ["before"]);
     }
+
     client
         .admin()
         .delete_topic(TOPIC)
@@ -240,6 +258,7 @@ async fn cluster_on(disk: &SmallDisk, name: &str, reserve: &str) -> (Cluster, Cl
     let extra = ["--disk-reserve", reserve, "--default-segment-bytes", "1MiB"];
     let mut cluster = Cluster::prepare(PROGRAM, name, 3, disk.path(), &extra);
     cluster.start_all();
+
     let client = cluster.client().await;
     cluster.wait_until_ready(&client, &[]).await;
     let topic = NewTopic::new(TOPIC).partitions(1).replication(3);
@@ -248,6 +267,7 @@ async fn cluster_on(disk: &SmallDisk, name: &str, reserve: &str) -> (Cluster, Cl
         .create_topic(&topic)
         .await
         .expect("a topic is created");
+
     cluster.wait_until_ready(&client, &[TOPIC]).await;
     (cluster, client)
 }
@@ -273,23 +293,27 @@ async fn a_group_keeps_consuming_on_a_full_disk() {
         skipped("this user may not mount a tmpfs; the simulator fills its disks in any case");
         return;
     };
+
     let (cluster, client) = cluster_on(&disk, "full-disk-group", "16MiB").await;
     for number in 0..RECORDS {
         write(&client, &number.to_string(), TEST_TIMEOUT)
             .await
             .expect("there is room");
     }
+
     let config = GroupConsumerConfig::default()
         .auto_commit(AutoCommit::Every(Duration::from_millis(500)))
         .heartbeat_interval_max(Duration::from_millis(500));
     let mut consumer = client.group_consumer("readers", [TOPIC], config);
     let first = RECORDS / 4;
     assert_reads(&mut consumer, 0..first).await;
+
     consumer.commit().await.expect("there is room");
     let before = members_now(&client).await;
 
     let filler = disk.fill();
     write_until_rejected(&client).await;
+
     // Each broker checks its free space once a second, and the coordinator's broker may be the last to notice.
     for node in cluster.nodes() {
         wait_for("the broker to see that its disk is full", async || {
@@ -298,6 +322,7 @@ async fn a_group_keeps_consuming_on_a_full_disk() {
         })
         .await;
     }
+
     assert_reads(&mut consumer, first..2 * first).await;
     consumer
         .commit()
@@ -314,6 +339,7 @@ async fn a_group_keeps_consuming_on_a_full_disk() {
         before,
         "the members and assignments are unchanged"
     );
+
     for node in cluster.nodes() {
         assert!(
             !cluster
@@ -326,6 +352,7 @@ async fn a_group_keeps_consuming_on_a_full_disk() {
 
     std::fs::remove_file(&filler).expect("the filler goes");
     assert_reads(&mut consumer, 3 * first..RECORDS).await;
+
     let committing = async { while consumer.commit().await.is_err() {} };
     tokio::time::timeout(TEST_TIMEOUT, committing)
         .await
@@ -402,6 +429,7 @@ async fn write(client: &Client, value: &str, patience: Duration) -> Result<(), S
         .await
         .map_err(|error| error.to_string())?;
     let settled = ticket.await.map(drop).map_err(|error| error.to_string());
+
     // The ticket has already reported any failure.
     let _ = producer.close().await;
     settled
@@ -416,6 +444,7 @@ async fn read(client: &Client) -> Vec<String> {
         .expect("reads go on");
     let mut consumer = client.consumer(ConsumerConfig::default());
     consumer.assign(TOPIC, PartitionIndex(0), StartAt::Start);
+
     let mut values = Vec::new();
     while (values.len() as u64) < end.0 {
         let record = tokio::time::timeout(TEST_TIMEOUT, consumer.next())
@@ -424,6 +453,7 @@ async fn read(client: &Client) -> Vec<String> {
             .expect("a record");
         values.push(String::from_utf8(record.value.expect("a value").to_vec()).expect("text"));
     }
+
     values
 }
 
@@ -451,6 +481,7 @@ impl SmallDisk {
         let image = root.join("image");
         let path = root.join("disk");
         std::fs::create_dir(&path).expect("a mount point");
+
         let file = std::fs::File::create(&image).expect("an image");
         file.set_len(mebibytes << 20).expect("a sparse file");
         let run = |program: &str, options: &[&str], paths: &[&Path]| {

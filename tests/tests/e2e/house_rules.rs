@@ -166,6 +166,7 @@ fn sources() -> Vec<PathBuf> {
         .map(|(folder, _)| root().join(folder))
         .collect();
     let mut files = Vec::new();
+
     while let Some(folder) = folders.pop() {
         for entry in fs::read_dir(&folder).expect("a folder of the workspace") {
             let path = entry.expect("a readable folder").path();
@@ -173,6 +174,7 @@ fn sources() -> Vec<PathBuf> {
                 .file_name()
                 .map(|name| name.to_string_lossy().into_owned())
                 .unwrap_or_default();
+
             if path.is_dir() && name != "target" && name != "generated" && !name.starts_with('.') {
                 folders.push(path);
             } else if name.ends_with(".rs") && !files.contains(&path) {
@@ -180,6 +182,7 @@ fn sources() -> Vec<PathBuf> {
             }
         }
     }
+
     files.sort();
     files
 }
@@ -197,6 +200,7 @@ fn lines_where(files: &[PathBuf], matches: impl Fn(&str) -> bool) -> Vec<String>
         let hits = text.lines().enumerate().filter(|(_, line)| matches(line));
         found.extend(hits.map(|(number, line)| format!("{shown}:{}: {}", number + 1, line.trim())));
     }
+
     found
 }
 
@@ -220,23 +224,27 @@ fn crates_depend_only_on_lower_layers() {
             .to_owned()
     };
     let layers: BTreeMap<String, u8> = LAYERS.map(|(folder, layer)| (name(folder), layer)).into();
+
     for (folder, layer) in LAYERS {
         let only = RESTRICTED
             .iter()
             .find(|(restricted, _)| *restricted == folder)
             .map(|(_, only)| *only);
+
         for dependency in workspace_dependencies(folder) {
             let is_listed = only.is_none_or(|only| only.contains(&dependency.as_str()));
             assert!(
                 layers[&dependency] < layer && is_listed,
                 "{folder} must not depend on {dependency}"
             );
+
             let is_api = folder.starts_with("broker/api-") || folder == "broker/listener";
             let is_engine = ["raftline-engine", "raftline-executor"].contains(&dependency.as_str());
             assert!(
                 !(is_api && is_engine),
                 "{folder} must reach {dependency} through the services"
             );
+
             let is_client = dependency == "raftline-client";
             assert!(
                 !(folder.starts_with("broker/") && is_client),
@@ -259,6 +267,7 @@ fn the_simulator_does_not_depend_on_tokio() {
         "{}",
         String::from_utf8_lossy(&tree.stderr)
     );
+
     let tree = String::from_utf8_lossy(&tree.stdout);
     assert!(
         tree.contains("raftline-executor ") && !tree.contains("tokio "),
@@ -273,12 +282,14 @@ fn modules_named<'a>(line: &'a str, module: &[&'a str]) -> Vec<&'a str> {
         path.split(|next: char| next != '_' && !next.is_alphanumeric())
             .next()
     };
+
     let mut named: Vec<&str> = code.split("crate::").skip(1).filter_map(first).collect();
     for (at, _) in code.match_indices("super::") {
         let before = &code[..at];
         if before.ends_with("super::") {
             continue;
         }
+
         let after = code[at..].trim_start_matches("super::");
         let ups = (code.len() - at - after.len()) / "super::".len();
         named.extend(match module.len().checked_sub(ups) {
@@ -287,6 +298,7 @@ fn modules_named<'a>(line: &'a str, module: &[&'a str]) -> Vec<&'a str> {
             None => None,
         });
     }
+
     named
 }
 
@@ -326,6 +338,7 @@ fn modules_use_only_lower_layers() {
             if own == "lib" {
                 continue;
             }
+
             let below = layers
                 .iter()
                 .find(|(layer, _)| *layer == own)
@@ -333,10 +346,12 @@ fn modules_use_only_lower_layers() {
             if below.is_none() && !shared.contains(&own) {
                 unknown.push(path.clone());
             }
+
             let forbidden = |named: &str| {
                 let is_layer = layers.iter().any(|(layer, _)| *layer == named);
                 is_layer && named != own && !below.is_some_and(|below| below.contains(&named))
             };
+
             // A grouped import would hide its modules from this test.
             wrong.extend(lines_where(std::slice::from_ref(&path), |line| {
                 line.contains("use crate::{")
@@ -344,6 +359,7 @@ fn modules_use_only_lower_layers() {
             }));
         }
     }
+
     assert!(
         wrong.is_empty(),
         "a module uses a higher layer, or groups its `crate::` imports: {wrong:#?}"
@@ -388,6 +404,7 @@ fn mutants_apply_to_the_source_and_name_existing_tests() {
     let faults = mutations::read(&root()).expect("tests/mutations can be read");
     mutations::instrumentation::instrument(&root(), &faults)
         .expect("what each fault replaces is there, once");
+
     let sources = sources();
     let is_there = |name: &str| {
         let is_file = sources
@@ -400,6 +417,7 @@ fn mutants_apply_to_the_source_and_name_existing_tests() {
             })
             .is_empty()
     };
+
     let tests = faults.iter().filter_map(|fault| fault.tests());
     let gone: Vec<&str> = tests
         .filter(|tests| !tests.split("::").all(is_there))
@@ -420,6 +438,7 @@ fn every_member_of_the_workspace_is_in_the_table() {
         .iter()
         .filter_map(|member| member.as_str())
         .collect();
+
     let mut known: Vec<&str> = LAYERS.iter().map(|(folder, _)| *folder).collect();
     members.sort_unstable();
     known.sort_unstable();
@@ -455,6 +474,7 @@ fn pure_crates_are_pure() {
                 "{folder}/src/lib.rs lacks {attribute}"
             );
         }
+
         for dependency in
             dependencies(&manifest(folder), &["dependencies", "build-dependencies"]).keys()
         {
@@ -463,6 +483,7 @@ fn pure_crates_are_pure() {
                 is_ours || allowed.contains(&dependency.as_str()),
                 "{folder} is pure and depends on {dependency}"
             );
+
             if !is_ours {
                 let declared = &workspace["workspace"]["dependencies"][dependency];
                 let with_std = declared
@@ -473,6 +494,7 @@ fn pure_crates_are_pure() {
                     Some(false),
                     "{dependency} must come without its default features"
                 );
+
                 let features = declared
                     .get("features")
                     .and_then(|features| features.as_array());
@@ -485,6 +507,7 @@ fn pure_crates_are_pure() {
             }
         }
     }
+
     let pure = |path: &PathBuf| {
         PURE.iter()
             .any(|(folder, _)| path.starts_with(root().join(folder).join("src")))
@@ -503,6 +526,7 @@ fn pure_crates_are_pure() {
         .iter()
         .any(|word| code.contains(word))
     });
+
     assert!(impure.is_empty(), "impure: {impure:#?}");
 }
 
@@ -551,8 +575,10 @@ fn public_types_and_functions_are_documented() {
         "pub fn ",
         "pub async fn ",
     ];
+
     // Their names are those of Kafka's APIs, messages and errors.
     const NAMED_BY_KAFKA: [&str; 2] = ["broker/kafka/src/error.rs", "broker/kafka/src/messages.rs"];
+
     let is_library = |path: &&PathBuf| {
         let name = path
             .strip_prefix(root())
@@ -563,6 +589,7 @@ fn public_types_and_functions_are_documented() {
             && !name.contains("/tests")
             && !NAMED_BY_KAFKA.contains(&name.as_str())
     };
+
     let mut silent = Vec::new();
     for path in sources().iter().filter(is_library) {
         let text = fs::read_to_string(path).expect("readable");
@@ -580,5 +607,6 @@ fn public_types_and_functions_are_documented() {
             above = if is_attribute { above } else { line };
         }
     }
+
     assert!(silent.is_empty(), "a comment is missing: {silent:#?}");
 }

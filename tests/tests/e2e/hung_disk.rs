@@ -20,28 +20,33 @@ async fn all_partitions_stay_writable_while_one_disk_hangs() {
         skipped("this user may not mount a file system; the simulator hangs its disks in any case");
         return;
     };
+
     let mut cluster = Cluster::prepare(PROGRAM, "hung-disk", 3, root.path(), &["--shards", "4"]);
     cluster.start_all();
     let client = cluster.client().await;
     cluster.wait_until_ready(&client, &[]).await;
+
     let topic = NewTopic::new(TOPIC).partitions(PARTITIONS).replication(3);
     client
         .admin()
         .create_topic(&topic)
         .await
         .expect("a topic is created");
+
     let metadata = cluster.wait_until_ready(&client, &[TOPIC]).await;
     let partitions = metadata.topics.iter().flat_map(|topic| &topic.partitions);
     let led = partitions
         .filter(|partition| partition.leader_node == Some(VICTIM.0))
         .count();
     assert!(led >= 2, "the victim leads {led} partitions");
+
     write_everywhere(&client).await;
 
     // The test itself must not access the frozen file system.
     let frozen = disk.freeze();
     let began = wall_clock();
     write_everywhere(&client).await;
+
     let took = began.elapsed();
     println!(
         "all {PARTITIONS} partitions acknowledged {took:?} after the disk of the leader of {led} hung"
@@ -56,14 +61,17 @@ async fn all_partitions_stay_writable_while_one_disk_hangs() {
     cluster.request_stop(VICTIM);
     write_everywhere(&client).await;
     assert_eq!(cluster.exit_status(VICTIM), None);
+
     drop(frozen);
     assert!(
         wait_for("its end", async || cluster.exit_status(VICTIM))
             .await
             .success()
     );
+
     cluster.start_broker(VICTIM);
     cluster.wait_until_ready(&client, &[TOPIC]).await;
+
     // Kill the brokers before the disk is unmounted.
     drop(cluster);
 }
@@ -78,6 +86,7 @@ async fn write_everywhere(client: &Client) {
             .value("x");
         tickets.push(producer.send(record).await.expect("the record is taken"));
     }
+
     for ticket in tickets {
         ticket.await.expect("acknowledged although one disk hangs");
     }

@@ -18,10 +18,12 @@ async fn leaders(cluster: &Cluster, asked: NodeId) -> Option<Vec<u32>> {
     if metadata.answering_node != asked.0 {
         return None;
     }
+
     let topic = metadata
         .topics
         .into_iter()
         .find(|topic| topic.name == TOPIC)?;
+
     topic
         .partitions
         .into_iter()
@@ -34,6 +36,7 @@ async fn every_broker_knows_every_leader() {
     let mut cluster = Cluster::start(PROGRAM, "elsewhere", 4);
     let client = cluster.client().await;
     cluster.wait_until_ready(&client, &[]).await;
+
     let topic = NewTopic::new(TOPIC).partitions(4).replication(3);
     client
         .admin()
@@ -41,15 +44,18 @@ async fn every_broker_knows_every_leader() {
         .await
         .expect("a topic is created");
     cluster.wait_until_ready(&client, &[TOPIC]).await;
+
     for node in cluster.nodes() {
         wait_for("all leaders", async || leaders(&cluster, node).await).await;
     }
+
     // New leaders must become known too, even to a broker that was down during the election.
     let away = NodeId(4);
     let victim = NodeId(1);
     cluster.kill(away);
     cluster.kill(victim);
     cluster.start_broker(away);
+
     for node in [NodeId(2), NodeId(3), away] {
         wait_for("leaders that live", async || {
             let leaders = leaders(&cluster, node).await?;

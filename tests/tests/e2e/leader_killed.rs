@@ -21,6 +21,7 @@ async fn no_acknowledged_record_is_lost_or_duplicated_when_leaders_die() {
     let mut cluster = Cluster::start(PROGRAM, "leader-killed", 3);
     let client = cluster.client().await;
     cluster.wait_until_ready(&client, &[]).await;
+
     let topic = NewTopic::new(TOPIC).partitions(PARTITIONS).replication(3);
     client
         .admin()
@@ -41,11 +42,13 @@ async fn no_acknowledged_record_is_lost_or_duplicated_when_leaders_die() {
         cluster
             .wait_for_leader(&client, TOPIC, partition, |leader| leader != victim)
             .await;
+
         let after = end(&client, partition).await;
         wait_until_past(&client, partition, after).await;
         cluster.start_broker(victim);
         cluster.wait_until_ready(&client, &[TOPIC]).await;
     }
+
     stop.store(true, Ordering::Relaxed);
     let acknowledged = load.await.expect("the load ends by itself");
     assert!(
@@ -63,11 +66,13 @@ async fn no_acknowledged_record_is_lost_or_duplicated_when_leaders_die() {
             "acknowledged record {number}: {delivery:?}"
         );
     }
+
     let mut numbers: Vec<u64> = found.values().copied().collect();
     numbers.sort_unstable();
     let records = numbers.len();
     numbers.dedup();
     assert_eq!(numbers.len(), records, "a record is there twice");
+
     for partition in 0..PARTITIONS {
         let in_order: Vec<u64> = found
             .iter()
@@ -79,6 +84,7 @@ async fn no_acknowledged_record_is_lost_or_duplicated_when_leaders_die() {
             "partition {partition} is out of order"
         );
     }
+
     println!(
         "{} records acknowledged over {PARTITIONS} killed leaders",
         acknowledged.len()
@@ -100,10 +106,13 @@ async fn produce(client: Client, stop: Arc<AtomicBool>) -> Vec<(u64, Delivery)> 
             number,
             producer.send(record).await.expect("the record is taken"),
         ));
+
         number += 1;
+
         // Limit the rate, because three brokers share this machine.
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
+
     let mut acknowledged = Vec::new();
     for (number, ticket) in tickets {
         let delivery = ticket
@@ -111,6 +120,7 @@ async fn produce(client: Client, stop: Arc<AtomicBool>) -> Vec<(u64, Delivery)> 
             .unwrap_or_else(|error| panic!("record {number}: {error}"));
         acknowledged.push((number, delivery));
     }
+
     producer.close().await.expect("nothing is left");
     acknowledged
 }
@@ -137,10 +147,12 @@ async fn read_all(client: &Client) -> BTreeMap<(PartitionIndex, Offset), u64> {
         .assign_topic(TOPIC, StartAt::Start)
         .await
         .expect("the topic is there");
+
     let mut left = 0;
     for partition in 0..PARTITIONS {
         left += end(client, partition).await.0;
     }
+
     let mut found = BTreeMap::new();
     while left > 0 {
         let next = tokio::time::timeout(TEST_TIMEOUT, consumer.next()).await;
@@ -155,5 +167,6 @@ async fn read_all(client: &Client) -> BTreeMap<(PartitionIndex, Offset), u64> {
         found.insert((record.partition, record.offset), number);
         left -= 1;
     }
+
     found
 }

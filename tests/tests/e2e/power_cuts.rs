@@ -46,6 +46,7 @@ async fn survive(mut cluster: Cluster, durability: Durability, after_kill: impl 
     cluster.start_all();
     let client = cluster.client().await;
     cluster.wait_until_ready(&client, &[]).await;
+
     let topic = NewTopic::new(TOPIC).partitions(PARTITIONS).replication(3);
     client
         .admin()
@@ -73,17 +74,20 @@ async fn survive(mut cluster: Cluster, durability: Durability, after_kill: impl 
                 let record = Record::to(TOPIC)
                     .partition(PartitionIndex(partition))
                     .value(value.clone());
+
                 tickets.push((
                     value,
                     producer.send(record).await.expect("the record is taken"),
                 ));
             }
+
             // The other half of the last wave is still in flight when the brokers die.
             tickets.truncate(if wave == waves {
                 tickets.len() / 2
             } else {
                 tickets.len()
             });
+
             for (value, ticket) in tickets {
                 let delivery = ticket.await.expect("acknowledged");
                 assert!(
@@ -94,6 +98,7 @@ async fn survive(mut cluster: Cluster, durability: Durability, after_kill: impl 
                 );
             }
         }
+
         cluster.kill_all();
         after_kill();
         cluster.start_all();
@@ -102,6 +107,7 @@ async fn survive(mut cluster: Cluster, durability: Durability, after_kill: impl 
             .close()
             .await
             .expect("the records in flight are retried");
+
         read_back(&client, acknowledged.clone()).await;
         for node in cluster.nodes() {
             assert!(
@@ -119,11 +125,13 @@ async fn read_back(client: &Client, mut missing: Acknowledged) {
         .assign_topic(TOPIC, StartAt::Start)
         .await
         .expect("the topic is there");
+
     while !missing.is_empty() {
         let next = tokio::time::timeout(TEST_TIMEOUT, consumer.next()).await;
         let record = next
             .unwrap_or_else(|_| panic!("lost: {:?}", missing.keys()))
             .expect("a record");
+
         if let Some(value) = missing.remove(&(record.partition, record.offset)) {
             assert!(
                 record.value.as_deref() == Some(&value),

@@ -47,6 +47,7 @@ async fn write(client: Client, stop: Arc<AtomicBool>) -> u64 {
             ticket.await.expect("acknowledged");
         }
     }
+
     producer.close().await.expect("nothing is left");
     number
 }
@@ -56,6 +57,7 @@ async fn a_partition_is_reassigned_under_load_without_losing_records() {
     let mut cluster = Cluster::start(PROGRAM, "moving", 4);
     let client = cluster.client().await;
     cluster.wait_until_ready(&client, &[]).await;
+
     let topic = NewTopic::new(TOPIC).partitions(1).replication(3);
     client
         .admin()
@@ -63,6 +65,7 @@ async fn a_partition_is_reassigned_under_load_without_losing_records() {
         .await
         .expect("a topic is created");
     cluster.wait_until_ready(&client, &[TOPIC]).await;
+
     let stop = Arc::new(AtomicBool::new(false));
     let writing = tokio::spawn(write(client.clone(), Arc::clone(&stop)));
     let go = async |replicas: &[u32]| {
@@ -73,11 +76,13 @@ async fn a_partition_is_reassigned_under_load_without_losing_records() {
             .await
             .expect("it is taken");
     };
+
     // Visit all brokers, including ones that held the partition before.
     for replicas in [[4, 1, 2], [2, 3, 4], [1, 2, 3]] {
         go(&replicas).await;
         wait_for_replicas(&client, &replicas).await;
     }
+
     // Kill the leader while its replica is being removed.
     let leader = partition(&client)
         .await
@@ -90,6 +95,7 @@ async fn a_partition_is_reassigned_under_load_without_losing_records() {
     wait_for_replicas(&client, &others).await;
     cluster.start_broker(NodeId(leader));
     stop.store(true, Ordering::Relaxed);
+
     let count = writing.await.expect("it went on");
     assert!(count > 0);
 
@@ -98,6 +104,7 @@ async fn a_partition_is_reassigned_under_load_without_losing_records() {
         .assign_topic(TOPIC, StartAt::Start)
         .await
         .expect("the topic is there");
+
     for number in 0..count {
         let record = consumer.next().await.expect("it is there");
         assert_eq!(
@@ -106,12 +113,14 @@ async fn a_partition_is_reassigned_under_load_without_losing_records() {
             "in order, once"
         );
     }
+
     // The broker that was down during its removal must delete its files after restarting.
     let group = partition(&client).await.group;
     let dir = cluster
         .data_dir(NodeId(leader))
         .join("groups")
         .join(group.to_string());
+
     wait_for("the old replica's end", async || {
         (!dir.exists()).then_some(())
     })

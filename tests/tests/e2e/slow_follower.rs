@@ -16,12 +16,14 @@ async fn a_paused_follower_catches_up_to_an_identical_log() {
     let mut cluster = Cluster::start(PROGRAM, "slow-follower", 3);
     let client = cluster.client().await;
     cluster.wait_until_ready(&client, &[]).await;
+
     let topic = NewTopic::new(TOPIC).partitions(1).replication(3);
     client
         .admin()
         .create_topic(&topic)
         .await
         .expect("a topic is created");
+
     let metadata = cluster.wait_until_ready(&client, &[TOPIC]).await;
     let group = GroupId(metadata.topics[0].partitions[0].group);
 
@@ -44,6 +46,7 @@ async fn a_paused_follower_catches_up_to_an_identical_log() {
         .await
         .expect("a leader");
     assert_eq!(end.0, 2400);
+
     let last = wait_for("three equal replicas", async || {
         let mut seen = Vec::new();
         for node in cluster.nodes() {
@@ -52,6 +55,7 @@ async fn a_paused_follower_catches_up_to_an_identical_log() {
                 .replicas
                 .into_iter()
                 .find(|replica| replica.group == group.0)?;
+
             seen.push((
                 replica.last_index,
                 replica.commit_index,
@@ -59,6 +63,7 @@ async fn a_paused_follower_catches_up_to_an_identical_log() {
                 replica.high_watermark,
             ));
         }
+
         let (last, commit, durable, high_watermark) = seen[0];
         let settled = commit == last && durable == last && high_watermark == end.0;
         (settled && seen.iter().all(|other| *other == seen[0])).then_some(Index(last))
@@ -72,6 +77,7 @@ async fn a_paused_follower_catches_up_to_an_identical_log() {
             cluster.log(node)
         );
     }
+
     // Compare only through `last`: a stopping leader transfers leadership, and stopped nodes miss its successor's
     // entry.
     let logs: Vec<Vec<u8>> = cluster
@@ -102,6 +108,7 @@ async fn produce(client: &Client, count: usize) {
                 .expect("the record is taken"),
         );
     }
+
     for ticket in tickets {
         ticket
             .await
@@ -124,6 +131,7 @@ fn log_bytes(cluster: &Cluster, node: NodeId, group: GroupId, last: Index) -> Ve
         up_to <= log.last().index.next(),
         "node {node} lost entries that it had synced"
     );
+
     while next < up_to {
         let read = log
             .read_entries(next, up_to, u64::MAX)
@@ -133,6 +141,7 @@ fn log_bytes(cluster: &Cluster, node: NodeId, group: GroupId, last: Index) -> Ve
         }
         next = read.up_to;
     }
+
     bytes
 }
 

@@ -82,6 +82,7 @@ impl ReadTotals {
         let before = group
             .records
             .fetch_add(u64::from(is_new), Ordering::Relaxed);
+
         if is_new && before < self.wanted {
             let bytes: usize = record
                 .key
@@ -92,6 +93,7 @@ impl ReadTotals {
             self.records.fetch_add(1, Ordering::Relaxed);
             self.bytes.fetch_add(bytes as u64, Ordering::Relaxed);
         }
+
         before + u64::from(is_new) < self.wanted
     }
 }
@@ -106,12 +108,14 @@ pub async fn run(common: &GlobalOptions, args: &ConsumeBenchArgs) -> anyhow::Res
     let partitions = partitions_of(&client, &args.topic).await?;
     let mut there = 0;
     let mut ranges = Vec::new();
+
     for partition in (0..partitions).map(PartitionIndex) {
         let start = admin.offset(&args.topic, partition, StartAt::Start).await?;
         let end = admin.offset(&args.topic, partition, StartAt::End).await?;
         there += end.since(start);
         ranges.push((partition, start, end));
     }
+
     let wanted = args.number.unwrap_or(there).min(there);
     if wanted == 0 {
         bail!(
@@ -120,6 +124,7 @@ pub async fn run(common: &GlobalOptions, args: &ConsumeBenchArgs) -> anyhow::Res
             args.topic
         );
     }
+
     let ends = ranges.iter().map(|(.., end)| *end).collect();
     let reading = Arc::new(ReadTotals {
         ends,
@@ -127,6 +132,7 @@ pub async fn run(common: &GlobalOptions, args: &ConsumeBenchArgs) -> anyhow::Res
         records: Arc::default(),
         bytes: AtomicU64::new(0),
     });
+
     let config = ConsumerConfig::default().prefetch_bytes(args.prefetch_bytes);
     let time = Duration::from_secs_f64(args.duration);
     let bar = tokio::spawn(show_progress(time, Arc::clone(&reading.records)));
@@ -143,6 +149,7 @@ pub async fn run(common: &GlobalOptions, args: &ConsumeBenchArgs) -> anyhow::Res
         for (partition, start, _) in ranges.iter().filter(|(_, start, end)| start < end) {
             consumer.assign(args.topic.as_str(), *partition, StartAt::Offset(*start));
         }
+
         let read = async {
             while reading.count(&progress, &consumer.next().await?) {}
             anyhow::Ok(())
@@ -150,6 +157,7 @@ pub async fn run(common: &GlobalOptions, args: &ConsumeBenchArgs) -> anyhow::Res
         tokio::time::timeout(time, read).await.unwrap_or(Ok(()))?;
         began.elapsed()
     };
+
     bar.abort();
     let settings = json!({
         "topic": args.topic,
@@ -158,6 +166,7 @@ pub async fn run(common: &GlobalOptions, args: &ConsumeBenchArgs) -> anyhow::Res
         "groups": args.groups,
         "members": args.groups.map(|_| args.members),
     });
+
     let records = reading.records.load(Ordering::Relaxed);
     let bytes = reading.bytes.load(Ordering::Relaxed);
     print_result(
@@ -188,6 +197,7 @@ async fn read_in_groups(
     let mut members = JoinSet::new();
     let began = clock::monotonic();
     let time = Duration::from_secs_f64(args.duration);
+
     for name in &names {
         let progress = reading.progress();
         for _ in 0..args.members {
@@ -200,10 +210,12 @@ async fn read_in_groups(
             ));
         }
     }
+
     let mut done = Vec::new();
     while let Some(member) = members.join_next().await {
         done.push(member??);
     }
+
     let took = began.elapsed();
     for member in done {
         member.close().await?;
@@ -211,6 +223,7 @@ async fn read_in_groups(
     for name in &names {
         client.admin().delete_group(name).await?;
     }
+
     Ok(took)
 }
 
@@ -226,6 +239,7 @@ async fn read_as_member(
         progress.is_done.send_replace(true);
         anyhow::Ok(())
     };
+
     tokio::select! {
         read = tokio::time::timeout(time, read) => read.unwrap_or(Ok(()))?,
         _ = is_done.wait_for(|is_done| *is_done) => {}

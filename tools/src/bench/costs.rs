@@ -51,6 +51,7 @@ pub async fn measure(client: Client, schedule: Schedule) -> Costs {
     let after = sample(schedule.end).await;
     let brokers =
         between(before.1.into_values().zip(after.1.into_values())).filter(|_| !nodes.is_empty());
+
     Costs {
         load_cpu_seconds: after.0.saturating_sub(before.0).as_secs_f64(),
         brokers,
@@ -82,6 +83,7 @@ impl Costs {
                 "CPU cores used by this load generator: {load:.2}; not all brokers reported their CPU usage\n"
             );
         };
+
         format!(
             "CPU cores used: brokers {:.2}, load generator {load:.2}; {:.0} records per CPU second (brokers \
              plus load generator)\nall brokers, per second: {:.0} fsync batches, {:.0} files fsynced, {:.1} \
@@ -111,6 +113,7 @@ mod tests {
                     .appended_bytes(3 * count),
             )
         };
+
         let sum = BrokerCosts {
             cpu_seconds: 5.0,
             sync_rounds: 5,

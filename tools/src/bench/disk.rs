@@ -38,12 +38,14 @@ pub fn measure(folder: &Path) -> anyhow::Result<DiskRate> {
             folder.display()
         )
     })?;
+
     times.sort_unstable();
     let total: Duration = times.iter().sum();
     let at = |per_cent: usize| {
         let place = (times.len() * per_cent / 100).min(times.len() - 1);
         u64::try_from(times[place].as_micros()).unwrap_or(u64::MAX)
     };
+
     Ok(DiskRate {
         syncs_per_second: times.len() as f64 / total.as_secs_f64(),
         sync_us_p50: at(50),
@@ -58,6 +60,7 @@ fn time_syncs(file: &File) -> std::io::Result<Vec<Duration>> {
     let start = clock::monotonic();
     let mut times = Vec::new();
     let mut at = 0;
+
     while times.is_empty() || start.elapsed() < MEASURED {
         let begun = clock::monotonic();
         file.write_all_at(&block, at)?;
@@ -65,6 +68,7 @@ fn time_syncs(file: &File) -> std::io::Result<Vec<Duration>> {
         times.push(begun.elapsed());
         at = (at + BLOCK_BYTES as u64) % FILE_BYTES as u64;
     }
+
     Ok(times)
 }
 

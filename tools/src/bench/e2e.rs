@@ -34,12 +34,14 @@ pub async fn run(common: &GlobalOptions, args: LoadArgs) -> anyhow::Result<()> {
              for a run id and the send time"
         );
     }
+
     let rate = Some(args.rate.unwrap_or(RATE_DEFAULT));
     let values = args.values(MARK_BYTES)?;
     let disk = args.measure_disk()?;
     let log = LatencyLog::create(args.latency_log.as_deref())?;
     let client = common.client().await?;
     let partitions = ensure_topics(&client, &args).await?;
+
     let mut consumer = client.consumer(ConsumerConfig::default());
     for (topic, count) in args.targets().topics.iter().zip(&partitions) {
         for partition in (0..*count).map(PartitionIndex) {
@@ -51,6 +53,7 @@ pub async fn run(common: &GlobalOptions, args: LoadArgs) -> anyhow::Result<()> {
             consumer.assign(&**topic, partition, StartAt::Offset(end));
         }
     }
+
     let run: u64 = rand::random();
     let (schedule, time) = schedule(&args, rate);
     let arrived = Arc::new(AtomicU64::new(0));
@@ -64,6 +67,7 @@ pub async fn run(common: &GlobalOptions, args: LoadArgs) -> anyhow::Result<()> {
         expected,
         log.clone(),
     ));
+
     let costs = tokio::spawn(costs::measure(client.clone(), schedule));
     let mut tasks = Vec::new();
     for _ in 0..args.producers {
@@ -82,11 +86,13 @@ pub async fn run(common: &GlobalOptions, args: LoadArgs) -> anyhow::Result<()> {
             acknowledged.clone(),
             log.clone(),
         );
+
         tasks.push(tokio::spawn(async move {
             load.await
                 .map(|settled| (settled, acknowledged.load(Ordering::Relaxed)))
         }));
     }
+
     let mut settled = LoadResult::default();
     let mut acknowledged = 0;
     for task in tasks {
@@ -94,6 +100,7 @@ pub async fn run(common: &GlobalOptions, args: LoadArgs) -> anyhow::Result<()> {
         settled.add(of_one);
         acknowledged += acknowledged_one;
     }
+
     // The reader stops once this many records have arrived.
     let _ = total.send(Some(acknowledged));
     let read = tokio::time::timeout(common.timeout(), reader).await;
@@ -105,6 +112,7 @@ pub async fn run(common: &GlobalOptions, args: LoadArgs) -> anyhow::Result<()> {
             common.timeout
         )
     })???;
+
     bar.abort();
     let records = latencies.count();
     let measured = BenchResult {
@@ -120,6 +128,7 @@ pub async fn run(common: &GlobalOptions, args: LoadArgs) -> anyhow::Result<()> {
         latencies: Some(latencies),
         disk,
     };
+
     print_result(
         common,
         "e2e",
@@ -163,6 +172,7 @@ async fn read(
         if all.is_some_and(|all| arrived.load(Ordering::Relaxed) >= all) {
             return Ok((latencies, bytes));
         }
+
         let record = tokio::select! {
             record = consumer.next() => record?,
             changed = expected.changed(), if all.is_none() => {
@@ -173,9 +183,11 @@ async fn read(
                 continue;
             }
         };
+
         let Some(due) = record.value.as_deref().and_then(|value| due(run, value)) else {
             continue;
         };
+
         let due = schedule.start + due;
         arrived.fetch_add(1, Ordering::Relaxed);
         if due >= schedule.measure_from {

@@ -14,6 +14,7 @@ pub fn render(bench: &str, settings: &Value, figures: &str, measured: &BenchResu
             .map(|span| (format!("{:.1} s", span.from_second), figure(span)))
             .collect()
     };
+
     let percentiles = measured
         .latencies
         .iter()
@@ -34,6 +35,7 @@ pub fn render(bench: &str, settings: &Value, figures: &str, measured: &BenchResu
             &over_time(&|span| ms(span.p99_us)),
         ),
     ];
+
     let settings = serde_json::to_string_pretty(settings).unwrap_or_default();
     format!(
         "<!doctype html>\n<html lang=\"en\"><meta charset=\"utf-8\"><title>raftline bench {bench}</title>\n<style>{STYLE}</style>\n\
@@ -64,6 +66,7 @@ fn curve(title: &str, points: &[(String, f64)]) -> String {
     let mut marks = String::new();
     let mut line = String::new();
     let digits = if most < 100.0 { 2 } else { 0 };
+
     for value in [0.0, most / 2.0, most] {
         let y = y(value);
         let right = LEFT + WIDTH;
@@ -71,11 +74,13 @@ fn curve(title: &str, points: &[(String, f64)]) -> String {
             marks,
             r#"<line x1="{LEFT}" x2="{right}" y1="{y:.1}" y2="{y:.1}"/>"#
         );
+
         let _ = write!(
             marks,
             r#"<text x="{LEFT}" dx="-8" y="{y:.1}" dy="4" text-anchor="end">{value:.digits$}</text>"#
         );
     }
+
     for (nth, (name, value)) in points.iter().enumerate() {
         let x = LEFT + WIDTH * nth as f64 / points.len().saturating_sub(1).max(1) as f64;
         let y = y(*value);
@@ -84,6 +89,7 @@ fn curve(title: &str, points: &[(String, f64)]) -> String {
             marks,
             r#"<circle cx="{x:.1}" cy="{y:.1}" r="3"><title>{name}: {value:.digits$}</title></circle>"#
         );
+
         if nth % points.len().div_ceil(LABELS_MAX) == 0 {
             let _ = write!(
                 marks,
@@ -91,6 +97,7 @@ fn curve(title: &str, points: &[(String, f64)]) -> String {
             );
         }
     }
+
     format!(
         "<h2>{title}</h2>\n<svg viewBox=\"0 0 800 240\" role=\"img\" aria-label=\"{title}\"><polyline points=\"{line}\"/>{marks}</svg>\n"
     )

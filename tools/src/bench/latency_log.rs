@@ -54,6 +54,7 @@ impl LatencyLog {
     pub fn flush(&self) -> anyhow::Result<()> {
         self.write(BufWriter::flush);
         let Some(file) = &self.0 else { return Ok(()) };
+
         let lines = file.lines.lock().unwrap_or_else(PoisonError::into_inner);
         lines
             .as_ref()

@@ -115,10 +115,12 @@ impl LoadResult {
     /// `now`, behind schedule, after sending `sent` records.
     fn count_unsent(&mut self, schedule: &Schedule, sent: u64, now: Instant) {
         let Some(rate) = schedule.rate else { return };
+
         let due_before = |at: Instant| rounded(((at - schedule.start).as_secs_f64() * rate).ceil());
         let mut next = sent.max(due_before(schedule.measure_from));
         let all = due_before(schedule.end);
         self.unsent = all.saturating_sub(next);
+
         // Record them in groups, since an unreachable rate can leave billions.
         while next < all {
             let count = self.unsent.div_ceil(10_000).min(all - next);
@@ -136,6 +138,7 @@ impl LoadResult {
             self.bytes += bytes as u64;
             self.span(nth).0 += 1;
         }
+
         // Attribute latency by scheduled time, so that a record counts no matter how late it is acknowledged.
         if let Some(nth) = schedule.span_of(due) {
             self.latencies.note(now.duration_since(due));
@@ -157,6 +160,7 @@ impl Values {
     /// Creates a generator of values whose sizes in bytes are uniformly distributed over `sizes`.
     pub fn new(sizes: RangeInclusive<usize>, filling: ValueContent) -> Self {
         const POOL: usize = 4 << 20;
+
         let mut bytes = Vec::new();
         let mut rng = rand::rng();
         match filling {
@@ -174,6 +178,7 @@ impl Values {
                 }
             }
         }
+
         Self {
             bytes: bytes.into(),
             sizes,
@@ -211,6 +216,7 @@ pub async fn run(
     }));
     let mut sent = 0_u64;
     let mut timer = Timer::new()?;
+
     for (nth, topic) in targets.topics.iter().enumerate().cycle() {
         let now = clock::monotonic();
         let due = match schedule.rate {
@@ -226,18 +232,21 @@ pub async fn run(
             }
             break;
         }
+
         if let Some(early) = due
             .checked_duration_since(now)
             .filter(|early| !early.is_zero())
         {
             timer.sleep(early).await?;
         }
+
         let value = value(due);
         let bytes = value.len();
         let mut record = Record::to(Arc::clone(topic)).value(value);
         if let Some(keys) = targets.keys {
             record = record.key(format!("key-{}", sent / targets.topics.len() as u64 % keys));
         }
+
         let ticket = producer.send(record).await?;
         // Use one task per partition, so that a slow partition does not delay the others' acknowledgement times.
         let settler = settlers
@@ -253,14 +262,17 @@ pub async fn run(
                 ));
                 TicketCollector { tickets, task }
             });
+
         // Cannot fail: the task receives until this sender is dropped.
         let _ = settler.tickets.send((due, bytes, ticket));
         sent += 1;
     }
+
     for TicketCollector { tickets, task } in settlers.into_values() {
         drop(tickets);
         task.await?;
     }
+
     Ok(std::mem::take(
         &mut settled.lock().unwrap_or_else(PoisonError::into_inner),
     ))

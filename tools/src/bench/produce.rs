@@ -23,6 +23,7 @@ pub async fn run(common: &GlobalOptions, args: &LoadArgs) -> anyhow::Result<()> 
     let log = LatencyLog::create(args.latency_log.as_deref())?;
     let client = common.client().await?;
     let partitions = ensure_topics(&client, args).await?[0];
+
     let mut producers = Vec::new();
     for _ in 0..args.producers {
         producers.push(
@@ -32,10 +33,12 @@ pub async fn run(common: &GlobalOptions, args: &LoadArgs) -> anyhow::Result<()> 
                 .producer(args.producer_config(common)),
         );
     }
+
     let (schedule, time) = schedule(args, args.rate);
     let costs = tokio::spawn(costs::measure(client, schedule));
     let acknowledged = Arc::new(AtomicU64::new(0));
     let bar = tokio::spawn(show_progress(time, acknowledged.clone()));
+
     let mut tasks = Vec::new();
     for producer in producers {
         let mut values = values.clone();
@@ -49,11 +52,13 @@ pub async fn run(common: &GlobalOptions, args: &LoadArgs) -> anyhow::Result<()> 
             log.clone(),
         )));
     }
+
     let mut settled = LoadResult::default();
     for task in tasks {
         settled.add(task.await??);
     }
     bar.abort();
+
     if settled.records == 0 {
         match settled.failure {
             Some(failure) => {
@@ -65,6 +70,7 @@ pub async fn run(common: &GlobalOptions, args: &LoadArgs) -> anyhow::Result<()> 
             ),
         }
     }
+
     let measured = BenchResult {
         records: settled.records,
         bytes: settled.bytes,
@@ -78,6 +84,7 @@ pub async fn run(common: &GlobalOptions, args: &LoadArgs) -> anyhow::Result<()> 
         latencies: Some(settled.latencies),
         disk,
     };
+
     print_result(
         common,
         "produce",
@@ -93,6 +100,7 @@ pub fn schedule(args: &LoadArgs, rate: Option<f64>) -> (Schedule, Duration) {
     let warmup = Duration::from_secs_f64(args.warmup);
     let time = warmup + Duration::from_secs_f64(args.duration);
     let rate = rate.map(|rate| rate / f64::from(args.producers));
+
     (
         Schedule {
             start,
@@ -130,9 +138,11 @@ pub fn settings(args: &LoadArgs, partitions: u32, rate: Option<f64>) -> Value {
 /// Updates a progress bar every second with the last second's rate.
 pub async fn show_progress(time: Duration, counted: Arc<AtomicU64>) {
     let Some(bar) = progress(time) else { return };
+
     let mut before = 0;
     let mut second = tokio::time::interval(Duration::from_secs(1));
     second.tick().await;
+
     loop {
         second.tick().await;
         let now = counted.load(Ordering::Relaxed);

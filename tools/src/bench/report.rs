@@ -140,10 +140,12 @@ pub fn print_result(
         OutputFormat::Json => print_json(&to_json(bench, &settings, measured))?,
         OutputFormat::Text => print(&figures)?,
     }
+
     if let Some(file) = &measured.html {
         std::fs::write(file, html::render(bench, &settings, &figures, measured))
             .with_context(|| format!("cannot write {} (the --html file)", file.display()))?;
     }
+
     match &measured.failure {
         Some(failure) => bail!(
             "{} records failed, so the benchmark result is not valid.\nFirst error: {failure}",
@@ -193,6 +195,7 @@ fn to_text(measured: &BenchResult) -> String {
         count(measured.records),
         count(rounded(records_per_second)),
     );
+
     if let Some(latency) = latency {
         let ms = |us: u64| format!("{:.2}", us as f64 / 1000.0);
         text += &format!(
@@ -206,6 +209,7 @@ fn to_text(measured: &BenchResult) -> String {
             ms(latency.max),
         );
     }
+
     if measured.unsent > 0 {
         let unsent = count(measured.unsent);
         text += &format!(
@@ -213,12 +217,14 @@ fn to_text(measured: &BenchResult) -> String {
              The waiting time of these records is not fully counted, so the true latencies are higher\n"
         );
     }
+
     if let Some(costs) = &measured.costs {
         text += &costs.lines(measured.records, seconds);
     }
     if let Some(disk) = &measured.disk {
         text += &disk.line();
     }
+
     text
 }
 
@@ -258,6 +264,7 @@ mod tests {
             ..BenchResult::default()
         };
         assert!(print_result(&common, "produce", json!({}), &measured).is_ok());
+
         measured.failed = 1;
         measured.failure = Some("no answer".into());
         let error = print_result(&common, "produce", json!({}), &measured).expect_err("one failed");
@@ -273,10 +280,12 @@ mod tests {
         for ms in 1..=1000 {
             latencies.note(Duration::from_millis(ms));
         }
+
         let mut all = Latencies::default();
         all.add(&latencies);
         let summary = all.summary();
         assert_eq!(all.count(), 1000);
+
         let near = |found: u64, expected: u64| found.abs_diff(expected) <= expected / 500;
         assert!(
             near(summary.p50, 500_000)

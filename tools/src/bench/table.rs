@@ -60,6 +60,7 @@ pub(super) async fn run(common: &GlobalOptions, args: TableBenchArgs) -> anyhow:
     let table = open(&client, &args).await?;
     let value = Bytes::from(vec![b'v'; args.size]);
     let at_once = (FILL_BYTES / args.size).clamp(1, 500);
+
     for first in (0..args.keys).step_by(at_once) {
         let writes: Vec<_> = (first..args.keys)
             .take(at_once)
@@ -70,6 +71,7 @@ pub(super) async fn run(common: &GlobalOptions, args: TableBenchArgs) -> anyhow:
             .await
             .context("cannot write the benchmark's initial keys")?;
     }
+
     let start = clock::monotonic();
     let schedule = Schedule {
         start,
@@ -78,6 +80,7 @@ pub(super) async fn run(common: &GlobalOptions, args: TableBenchArgs) -> anyhow:
         rate: None,
     };
     let costs = tokio::spawn(costs::measure(client, schedule));
+
     let mut clients = JoinSet::new();
     for _ in 0..args.clients {
         let table = table.clone();
@@ -97,18 +100,22 @@ pub(super) async fn run(common: &GlobalOptions, args: TableBenchArgs) -> anyhow:
                     .await?;
                 latencies.note_many(clock::monotonic() - sent, args.pipeline.into());
             }
+
             anyhow::Ok(latencies)
         });
     }
+
     let mut latencies = Latencies::default();
     while let Some(done) = clients.join_next().await {
         latencies.add(&done??);
     }
+
     let records = latencies.count();
     let time = clock::monotonic() - start;
     let bytes = records * args.size as u64;
     let latencies = Some(latencies);
     let costs = Some(costs.await?);
+
     let TableBenchArgs {
         table,
         keys,
@@ -119,6 +126,7 @@ pub(super) async fn run(common: &GlobalOptions, args: TableBenchArgs) -> anyhow:
         ..
     } = args;
     let settings = json!({ "table": table, "keys": keys, "size": size, "reads": reads, "clients": clients, "pipeline": pipeline });
+
     print_result(
         common,
         "table",
@@ -140,6 +148,7 @@ async fn open(client: &Client, args: &TableBenchArgs) -> anyhow::Result<AnyTable
     } else {
         TableKind::Etcd
     };
+
     match client
         .admin()
         .create_table(&NewTable::new(&args.table).kind(kind))
@@ -155,6 +164,7 @@ async fn open(client: &Client, args: &TableBenchArgs) -> anyhow::Result<AnyTable
         }
         _ => {}
     }
+
     let etcd = client.table(&args.table);
     let redis = client.redis_table(&args.table);
     match etcd.status().await {
@@ -182,6 +192,7 @@ impl AnyTable {
                     Some(value) => vec![b"SET", key.as_bytes(), value],
                     None => vec![b"GET", key.as_bytes()],
                 });
+
                 for reply in table
                     .execute(&commands.collect::<Vec<Vec<&[u8]>>>())
                     .await?
@@ -198,6 +209,7 @@ impl AnyTable {
                 }
             }
         }
+
         Ok(())
     }
 }

@@ -37,6 +37,7 @@ impl Backlogs {
                 .iter()
                 .any(|node| !partition.in_sync.contains(node) && is_up(node))
         };
+
         if !metadata
             .topics
             .iter()
@@ -45,6 +46,7 @@ impl Backlogs {
         {
             return Self::default();
         }
+
         super::query_nodes(admin, metadata.clone(), Instant::now() + WAIT)
             .await
             .map(|sight| Self::of(&sight))
@@ -62,6 +64,7 @@ impl Backlogs {
         let in_sync: BTreeMap<u64, &[u32]> = partitions
             .map(|partition| (partition.group, &partition.in_sync[..]))
             .collect();
+
         let mut backlogs = BTreeMap::new();
         for leader in sight
             .nodes
@@ -86,6 +89,7 @@ impl Backlogs {
                 }
             }
         }
+
         Self(backlogs)
     }
 

@@ -18,6 +18,7 @@ pub(super) async fn health(common: &GlobalOptions, node: NodeId) -> anyhow::Resu
             Err(error) if is_access_error(&error) => return Err(error),
             Err(error) => return Ok(Err(format!("{error:#}"))),
         };
+
         match client.admin().node_health(node).await {
             Err(AdminError::NodeSilent { reason, .. }) => Ok(Err(reason)),
             answer => anyhow::Ok(Ok(answer?)),
@@ -36,6 +37,7 @@ pub(super) async fn health(common: &GlobalOptions, node: NodeId) -> anyhow::Resu
         "not_safe_to_stop": judged.not_safe_to_stop,
         "problems": judged.problems,
     });
+
     Ok(HealthReport {
         is_healthy: judged.is_healthy(),
         text: judged.text(node),
@@ -63,6 +65,7 @@ impl BrokerChecks {
                      health`".into()];
                 let not_live = silent.clone();
                 let not_ready = silent;
+
                 return Self {
                     not_live,
                     not_ready,
@@ -72,6 +75,7 @@ impl BrokerChecks {
             }
         };
         let problems = Health::of_broker(&status);
+
         match status.health {
             Some(told) => Self {
                 not_live: told.not_live,
@@ -86,6 +90,7 @@ impl BrokerChecks {
                      cluster health` without --broker prints `healthy`",
                     status.version
                 );
+
                 Self {
                     not_safe_to_stop: vec![older],
                     problems,
@@ -108,23 +113,27 @@ impl BrokerChecks {
                 "not healthy"
             }
         );
+
         // The reasons for not being live are also reasons for not being ready. Print them only once.
         let mut not_ready = self.not_ready.clone();
         not_ready.retain(|reason| !self.not_live.contains(reason));
         if not_ready.len() < self.not_ready.len() {
             not_ready.insert(0, "the broker is not live".to_owned());
         }
+
         let judgements = [
             ("live", &self.not_live),
             ("ready", &not_ready),
             ("safe to stop", &self.not_safe_to_stop),
         ];
+
         for (what, against) in judgements {
             match against.as_slice() {
                 [] => text.push_str(&format!("  {what}\n")),
                 against => text.push_str(&format!("  not {what}: {}\n", against.join("; "))),
             }
         }
+
         text.extend(self.problems.iter().map(|problem| format!("  {problem}\n")));
         text.extend(
             self.warnings
@@ -150,6 +159,7 @@ mod tests {
             judged.text(NodeId(3)),
             "broker 3 is healthy\n  live\n  ready\n  not safe to stop: t/0\n"
         );
+
         let late = NodeHealth::default().not_ready(vec!["behind".into()]);
         assert!(!BrokerChecks::of(Ok(status(Some(late)))).is_healthy());
         assert!(
@@ -158,6 +168,7 @@ mod tests {
                 .is_empty(),
             "an older version does not know"
         );
+
         let silent = BrokerChecks::of(Err("refused".into()));
         assert!(!silent.is_healthy() && !silent.not_safe_to_stop.is_empty());
     }

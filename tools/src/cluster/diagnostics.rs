@@ -49,6 +49,7 @@ pub(super) async fn clients(common: &GlobalOptions, args: ClientsArgs) -> anyhow
         admin.node_clients(node).await
     })
     .await?;
+
     let is_wanted = |client: &ClientConnection| {
         let is_user =
             |user: &String| client.principal == *user || client.principal == format!("User:{user}");
@@ -58,6 +59,7 @@ pub(super) async fn clients(common: &GlobalOptions, args: ClientsArgs) -> anyhow
                 .as_ref()
                 .is_none_or(|text| client.client_id.contains(text))
     };
+
     let mut clients = Vec::new();
     for (node, reply) in replies.answers {
         let listed = reply.connections.len();
@@ -67,6 +69,7 @@ pub(super) async fn clients(common: &GlobalOptions, args: ClientsArgs) -> anyhow
                 reply.total
             ));
         }
+
         clients.extend(
             reply
                 .connections
@@ -75,9 +78,11 @@ pub(super) async fn clients(common: &GlobalOptions, args: ClientsArgs) -> anyhow
                 .map(|client| (node, client)),
         );
     }
+
     clients.sort_by_key(|(_, client)| {
         Reverse(client.received_bytes.saturating_add(client.sent_bytes))
     });
+
     let row = |(node, client): &(u32, ClientConnection)| {
         vec![
             node.to_string(),
@@ -98,6 +103,7 @@ pub(super) async fn clients(common: &GlobalOptions, args: ClientsArgs) -> anyhow
             client.client_id.clone(),
         ]
     };
+
     let document = |(node, client): &(u32, ClientConnection)| {
         json!({
             "node": node,
@@ -112,6 +118,7 @@ pub(super) async fn clients(common: &GlobalOptions, args: ClientsArgs) -> anyhow
             "sent_bytes": client.sent_bytes,
         })
     };
+
     let headings = [
         ">BROKER",
         "ADDRESS",
@@ -122,6 +129,7 @@ pub(super) async fn clients(common: &GlobalOptions, args: ClientsArgs) -> anyhow
         ">OUT",
         "CLIENT ID",
     ];
+
     common.print(
         &table(&headings, &clients.iter().map(row).collect::<Vec<_>>()),
         &clients.iter().map(document).collect(),
@@ -144,6 +152,7 @@ pub(super) async fn log_level(common: &GlobalOptions, args: LogLevelArgs) -> any
         false => admin.log_level(node).await,
     };
     let BrokerReplies { answers, failed } = ask_brokers(common, &args.broker, ask).await?;
+
     let row = |(node, it): &(u32, LogLevel)| {
         vec![
             node.to_string(),
@@ -151,6 +160,7 @@ pub(super) async fn log_level(common: &GlobalOptions, args: LogLevelArgs) -> any
             it.configured_level.clone(),
         ]
     };
+
     let document = |(node, it): &(u32, LogLevel)| json!({ "node": node, "level": it.level, "configured_level": it.configured_level });
     common.print(
         &table(
@@ -165,6 +175,7 @@ pub(super) async fn log_level(common: &GlobalOptions, args: LogLevelArgs) -> any
         output::brokers(&failed),
         output::nodes(&failed)
     );
+
     Ok(())
 }
 
@@ -194,6 +205,7 @@ async fn ask_brokers<T>(
             output::nodes(&nodes)
         );
     }
+
     nodes.retain(|node| selected.is_empty() || selected.contains(node));
     let ask_in_time = async |node: u32| {
         let reply = timeouts::within(common, ask(&admin, NodeId(node))).await;
@@ -204,6 +216,7 @@ async fn ask_brokers<T>(
             })
         })
     };
+
     let mut answers = Vec::new();
     let mut failures = Vec::new();
     for (node, reply) in nodes
@@ -215,14 +228,17 @@ async fn ask_brokers<T>(
             Err(error) => failures.push((*node, error)),
         }
     }
+
     if answers.is_empty() && !failures.is_empty() {
         return Err(failures.remove(0).1.into());
     }
+
     for (node, error) in &failures {
         note(&format!(
             "warning: broker {node} is missing from the output.\nCause: {error}"
         ));
     }
+
     Ok(BrokerReplies {
         answers,
         failed: failures.into_iter().map(|(node, _)| node).collect(),

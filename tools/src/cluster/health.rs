@@ -50,6 +50,7 @@ impl Health {
         if sight.metadata.cluster_id.is_empty() {
             problems.push(NOT_FORMED.into());
         }
+
         if sight.metadata.coordinator_node.is_none() {
             problems.push(
                 "the metadata group has no leader (controller), so topics and settings cannot be changed. \
@@ -58,6 +59,7 @@ impl Health {
                     .into(),
             );
         }
+
         for (node, status) in &sight.nodes {
             match status {
                 Err(error @ AdminError::NodeSilent { .. }) => problems.push(error.to_string()),
@@ -76,21 +78,25 @@ impl Health {
                 }
             }
         }
+
         problems.extend(pending_voters(sight));
         problems.extend(leaderless(sight));
         problems.extend(out_of_sync(sight));
         problems.extend(behind(sight));
+
         if problems.len() > PROBLEMS_LISTED {
             let more = problems.len() - PROBLEMS_LISTED;
             problems.truncate(PROBLEMS_LISTED);
             problems.push(format!("and {more} more"));
         }
+
         let warnings = [
             few_voters(sight),
             uneven_leaders(sight),
             unfinalized_upgrade(sight),
             missing_kafka_listeners(sight),
         ];
+
         let told = sight.nodes.iter().flat_map(|(node, status)| {
             let own = status
                 .iter()
@@ -104,6 +110,7 @@ impl Health {
                 .chain(slow)
                 .map(move |warning| format!("broker {node}: {warning}"))
         });
+
         Self {
             problems,
             warnings: warnings.into_iter().flatten().chain(told).collect(),
@@ -125,6 +132,7 @@ impl Health {
                 .iter()
                 .map(|warning| format!("warning: {warning}\n")),
         );
+
         let document = serde_json::json!({ "healthy": is_healthy, "problems": problems, "warnings": warnings });
         HealthReport {
             is_healthy,
@@ -173,6 +181,7 @@ fn few_voters(sight: &ClusterSnapshot) -> Option<String> {
         } else {
             "To have three voters, run `raftline cluster voters 3`".to_owned()
         };
+
         format!(
             "the cluster has {brokers} brokers, but only {} can vote on metadata changes. If one voter \
              goes down, topics and settings cannot be changed. {remedy}",
@@ -203,6 +212,7 @@ fn of_node(status: &NodeStatus) -> Vec<String> {
     let free = status.disk_free_bytes;
     let reserve = status.disk_reserve_bytes;
     let left = || format!("broker {node} has {} of disk left", output::bytes(free));
+
     if free < reserve {
         let reserve = output::bytes(reserve);
         problems.push(format!(
@@ -217,6 +227,7 @@ fn of_node(status: &NodeStatus) -> Vec<String> {
             left()
         ));
     }
+
     let files_free = status.files_free;
     let files_max = status.files_max;
     if files_free < FREE_INODES_MIN && files_free * 10 < files_max {
@@ -225,6 +236,7 @@ fn of_node(status: &NodeStatus) -> Vec<String> {
              files on that disk"
         ));
     }
+
     let condition = status.condition.clone().unwrap_or_default();
     if !condition.stuck_shards.is_empty() {
         let what = match condition.stuck_shards.as_slice() {
@@ -240,6 +252,7 @@ fn of_node(status: &NodeStatus) -> Vec<String> {
             "broker {node}: {what} make no progress on this broker. {STALL_ADVICE}"
         ));
     }
+
     if condition.clock_off {
         problems.push(format!(
             "broker {node}: its wall clock jumped or differs from the other brokers', so time-based \
@@ -247,11 +260,13 @@ fn of_node(status: &NodeStatus) -> Vec<String> {
              `raftline cluster trust-clock {node}`"
         ));
     }
+
     problems.extend(
         slow_sync(status)
             .filter(|_| condition.disk_slow)
             .map(|text| format!("broker {node}: {text}")),
     );
+
     let open = status.descriptors_open;
     let max = status.descriptors_max;
     if status.descriptors_short {
@@ -264,12 +279,14 @@ fn of_node(status: &NodeStatus) -> Vec<String> {
             "broker {node} has {open} of {max} file descriptors open: raise its limit (ulimit -n) and restart it"
         ));
     }
+
     if status.connections_refused {
         problems.push(format!(
             "broker {node} rejected connections in the last minute because it reached its connection limit. \
              Close idle clients, or raise the broker option --max-connections. If the broker's `ulimit -n` is below 16384, raise that too"
         ));
     }
+
     if status.alarm_count > 0 {
         let last = status.alarms.last().map_or(String::new(), |alarm| {
             let place = match (alarm.group, alarm.topic.as_str()) {
@@ -279,10 +296,12 @@ fn of_node(status: &NodeStatus) -> Vec<String> {
             };
             format!(". The latest alarm, in {place}, says: {}", alarm.text)
         });
+
         let raised = match status.alarm_count {
             1 => "an alarm (a failed internal consistency check)".to_owned(),
             count => format!("{count} alarms (failed internal consistency checks)"),
         };
+
         // Some alarms give this advice themselves.
         let advice = if last.contains("debug bundle") {
             ""
@@ -293,6 +312,7 @@ fn of_node(status: &NodeStatus) -> Vec<String> {
             "broker {node} has raised {raised} since it started{advice}{last}"
         ));
     }
+
     problems
 }
 
@@ -315,6 +335,7 @@ fn of_peers(sight: &ClusterSnapshot, status: &NodeStatus) -> Vec<String> {
         .peers
         .iter()
         .filter(|peer| !peer.alive && peer.node != node && answers(peer.node));
+
     unheard
         .map(|peer| {
             let why = if peer.last_error.is_empty() {
@@ -349,12 +370,14 @@ fn closed(status: &NodeStatus) -> Vec<String> {
             } else {
                 ""
             };
+
             Some(format!(
                 "broker {node} took its replica of {} offline: {failure}{next}",
                 group_name(replica)
             ))
         }
     };
+
     status.replicas.iter().filter_map(told).collect()
 }
 
@@ -367,6 +390,7 @@ fn joining(status: &NodeStatus) -> Option<String> {
         .filter(|it| it.role == "joining")
         .map(group_name)
         .collect();
+
     (!places.is_empty()).then(|| {
         format!(
             "broker {} cannot vote in leader elections for {} until it has caught up with a leader, because \
@@ -400,6 +424,7 @@ fn leaderless(sight: &ClusterSnapshot) -> Vec<String> {
             .or_default()
             .push(place);
     }
+
     let line = |((replicas, witnesses), places): ((Vec<u32>, Vec<u32>), Vec<String>)| {
         let witness = if witnesses.is_empty() {
             String::new()
@@ -409,6 +434,7 @@ fn leaderless(sight: &ClusterSnapshot) -> Vec<String> {
                 output::brokers(&witnesses)
             )
         };
+
         let is_down = |node: &u32| matches!(sight.nodes.get(node), Some(Err(_)));
         let down: Vec<u32> = replicas.iter().copied().filter(is_down).collect();
         let start = match down.len() {
@@ -416,6 +442,7 @@ fn leaderless(sight: &ClusterSnapshot) -> Vec<String> {
             1 => format!(". Start {}, which is down", output::brokers(&down)),
             _ => format!(". Start {}, which are down", output::brokers(&down)),
         };
+
         let has = if places.len() == 1 { "has" } else { "have" };
         let places = abbreviate(&places);
         let replicas = output::nodes(&replicas);
@@ -425,6 +452,7 @@ fn leaderless(sight: &ClusterSnapshot) -> Vec<String> {
              recover`"
         )
     };
+
     among.into_iter().map(line).collect()
 }
 
@@ -439,6 +467,7 @@ fn out_of_sync(sight: &ClusterSnapshot) -> Vec<String> {
             lacking.entry(*node).or_default().push(place.clone());
         }
     }
+
     let backlogs = Backlogs::of(sight);
     let is_there = |node: u32| sight.nodes.contains_key(&node);
     let line = |(node, places): (u32, Vec<String>)| match (is_there(node), abbreviate(&places)) {
@@ -454,6 +483,7 @@ fn out_of_sync(sight: &ClusterSnapshot) -> Vec<String> {
              return, move its replicas to a spare broker (raftline cluster drain {node})"
         ),
     };
+
     lacking
         .into_iter()
         .map(line)
@@ -471,10 +501,12 @@ fn last_copies(sight: &ClusterSnapshot) -> Option<String> {
             .count();
         witnesses > 0 && partition.in_sync.len() == witnesses + 1
     };
+
     let places: Vec<String> = partitions(sight)
         .filter(|(_, it)| is_at_risk(it))
         .map(|(place, _)| place)
         .collect();
+
     (!places.is_empty()).then(|| {
         format!(
             "only one broker stores the new records of {}, so one more failure loses data. The other in-sync \
@@ -517,6 +549,7 @@ fn behind(sight: &ClusterSnapshot) -> Vec<String> {
             .iter()
             .filter_map(|(node, status)| Some((*node, status.as_ref().ok()?)))
     };
+
     let mut committed: BTreeMap<u64, u64> = BTreeMap::new();
     for (_, status) in all() {
         for leader in status
@@ -528,6 +561,7 @@ fn behind(sight: &ClusterSnapshot) -> Vec<String> {
             *known = leader.commit_index.max(*known);
         }
     }
+
     let mut problems = Vec::new();
     // Replicas in these roles report no log indexes.
     let is_open = |replica: &&ReplicaStatus| {
@@ -535,6 +569,7 @@ fn behind(sight: &ClusterSnapshot) -> Vec<String> {
         // A replica in term 0 has only just started.
         replica.failure.is_empty() && is_told && replica.term > 0
     };
+
     for (node, status) in all() {
         for replica in status.replicas.iter().filter(is_open) {
             let committed = committed.get(&replica.group).copied().unwrap_or(0);
@@ -547,6 +582,7 @@ fn behind(sight: &ClusterSnapshot) -> Vec<String> {
             }
         }
     }
+
     problems
 }
 
@@ -571,6 +607,7 @@ fn missing_kafka_listeners(sight: &ClusterSnapshot) -> Option<String> {
     let without: Vec<String> = without
         .map(|broker| format!("broker {}", broker.node))
         .collect();
+
     (!without.is_empty() && without.len() < brokers.len()).then(|| {
         format!(
             "there is no Kafka listener on {}, so Kafka clients cannot use the partitions whose leader is there. \
@@ -591,6 +628,7 @@ fn uneven_leaders(sight: &ClusterSnapshot) -> Option<String> {
         // Different priorities mean that the imbalance is intended.
         return None;
     }
+
     // Ignore brokers that are unfit to lead.
     let is_fit = |status: &&NodeStatus| {
         let condition = status.condition.clone().unwrap_or_default();
@@ -598,6 +636,7 @@ fn uneven_leaders(sight: &ClusterSnapshot) -> Option<String> {
     };
     let mut led: BTreeMap<u32, usize> = BTreeMap::new();
     let mut places = BTreeSet::new();
+
     for (node, status) in sight
         .nodes
         .iter()
@@ -611,6 +650,7 @@ fn uneven_leaders(sight: &ClusterSnapshot) -> Option<String> {
         *led.entry(node).or_default() +=
             movable.map(|replica| places.insert(replica.group)).count();
     }
+
     let total: usize = led.values().sum();
     let most = led.values().max()?;
     let least = led.values().min()?;
@@ -624,6 +664,7 @@ fn uneven_leaders(sight: &ClusterSnapshot) -> Option<String> {
              --replicas NODE,...`. List its current brokers, so that no data moves"
         ),
     };
+
     if led.len() > 1 && total >= led.len() && *most == total {
         let node = led
             .iter()
@@ -633,6 +674,7 @@ fn uneven_leaders(sight: &ClusterSnapshot) -> Option<String> {
             "broker {node} leads all {total} replicated partitions, and the other brokers lead none. {hint}"
         ));
     }
+
     let fair = total / led.len();
     if most - least > (fair / 2).max(2) {
         let counts: Vec<String> = led
@@ -644,6 +686,7 @@ fn uneven_leaders(sight: &ClusterSnapshot) -> Option<String> {
             counts.join(", ")
         ));
     }
+
     None
 }
 

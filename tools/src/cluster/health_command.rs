@@ -35,6 +35,7 @@ pub(super) async fn run(common: &GlobalOptions, args: &HealthArgs) -> anyhow::Re
         _ => check(common, args).await?,
     };
     common.print(&report.text, &report.document)?;
+
     Ok(if report.is_healthy {
         ExitCode::SUCCESS
     } else {
@@ -56,6 +57,7 @@ async fn wait(common: &GlobalOptions, args: &HealthArgs) -> anyhow::Result<Healt
         };
         last = answer;
     }
+
     last
 }
 
@@ -68,12 +70,14 @@ async fn watch(common: &GlobalOptions, args: &HealthArgs) -> anyhow::Result<Exit
             Err(error) if told.is_some() && !is_access_error(&error) => unreached(error).report(),
             answer => answer?,
         };
+
         if told.as_ref() != Some(&text) {
             let now = clock::wall_ms();
             document["time_ms"] = json!(now);
             common.print(&format!("{} {text}", time::format_time(now)), &document)?;
             told = Some(text);
         }
+
         sleep(PAUSE).await;
     }
 }
@@ -112,6 +116,7 @@ async fn of_cluster(common: &GlobalOptions) -> anyhow::Result<Health> {
             common.brokers.join(", ")
         ))
     });
+
     match looked {
         Err(error) if is_access_error(&error) => Err(error),
         looked => Ok(looked.map_or_else(unreached, |sight| Health::of(&sight))),

@@ -25,11 +25,13 @@ pub async fn set_cordoned(common: &GlobalOptions, node: u32, cordoned: bool) -> 
         .admin()
         .set_cordoned(NodeId(node), cordoned)
         .await?;
+
     let state = if cordoned {
         "cordoned: no new replicas will be placed on it"
     } else {
         "uncordoned: new replicas can be placed on it"
     };
+
     print_outcome(
         common,
         &json!({ "node": node, "cordoned": cordoned }),
@@ -48,11 +50,13 @@ pub async fn set_priority(common: &GlobalOptions, node: u32, priority: u32) -> a
         .admin()
         .set_leader_priority(NodeId(node), priority)
         .await?;
+
     let follows = if priority == 0 {
         "it gives up the leadership of every partition that has another available replica"
     } else {
         "brokers with a higher priority are preferred as partition leaders, and the default priority is 100"
     };
+
     print_outcome(
         common,
         &json!({ "node": node, "priority": priority }),
@@ -68,13 +72,16 @@ pub async fn remove(common: &GlobalOptions, node: u32) -> anyhow::Result<()> {
     let admin = common.client().await?.admin();
     let metadata = admin.overview(Vec::new()).await?;
     ensure_formed(&metadata)?;
+
     let broker = find_broker(&metadata, node)?;
     let moved = drain(&admin, &metadata, node).await?;
     admin.remove_broker(broker, Removal::Drained).await?;
+
     let said = format!(
         "Removed broker {node} from the cluster (partitions moved: {moved}). Its process exits by itself. You can \
          then delete its data directory"
     );
+
     print_outcome(
         common,
         &json!({ "node": node, "removed": true, "moved": moved }),
@@ -96,6 +103,7 @@ pub async fn replace(
     let admin = common.client().await?.admin();
     let metadata = admin.overview(Vec::new()).await?;
     ensure_formed(&metadata)?;
+
     let alone = only_copies(&metadata, node);
     match find_broker(&metadata, node) {
         // The directory was abandoned earlier and the broker is back, so only the wait remains.
@@ -120,6 +128,7 @@ pub async fn replace(
         Err(_) if partitions(&metadata).any(|found| found.replicas.contains(&node)) => {}
         Err(unknown) => return Err(unknown),
     }
+
     let rest = match alone.len() {
         0 => String::new(),
         count => format!(
@@ -134,6 +143,7 @@ pub async fn replace(
         );
         return print_outcome(common, &json!({ "node": node, "done": false }), &said);
     }
+
     let mut said = Instant::now();
     let mut asked = false;
     loop {
@@ -148,6 +158,7 @@ pub async fn replace(
         if is_up && left == 0 {
             break;
         }
+
         if !is_up && !asked {
             asked = true;
             let _ = writeln!(
@@ -166,8 +177,10 @@ pub async fn replace(
                 held - left
             );
         }
+
         tokio::time::sleep(POLL).await;
     }
+
     print_outcome(
         common,
         &json!({ "node": node, "done": true }),
@@ -211,6 +224,7 @@ fn only_copies(metadata: &ClusterMetadata, node: u32) -> Vec<String> {
             .filter(|on| !found.awaited.contains(on))
             .eq([&node])
     };
+
     let mut names = Vec::new();
     for topic in &metadata.topics {
         let alone = topic.partitions.iter().filter(is_alone);

@@ -37,10 +37,12 @@ impl Assignment {
                 && found.awaited.is_empty()
                 && found.removing.iter().all(|node| !target.contains(node))
         };
+
         let topics = metadata
             .topics
             .iter()
             .filter(move |topic| topic.name == name);
+
         topics.flat_map(move |topic| {
             topic
                 .partitions
@@ -85,6 +87,7 @@ impl Layout {
                 .iter()
                 .map(|found| Assignment::of(topic, found))
         });
+
         let takers = metadata
             .brokers
             .iter()
@@ -94,6 +97,7 @@ impl Layout {
             .brokers
             .iter()
             .filter_map(|broker| Some((broker.node, broker.rack.clone()?)));
+
         Self {
             racks: racks.collect(),
             ..Self::new(partitions.collect(), takers.collect())
@@ -166,6 +170,7 @@ impl Layout {
             let Some(at) = placed.replicas.iter().position(|replica| *replica == node) else {
                 continue;
             };
+
             match self.pick_broker(&placed, Some(node)) {
                 Some(taker) => {
                     self.count(Some(node), Some(taker));
@@ -175,6 +180,7 @@ impl Layout {
                 None => stuck.push(format!("{}/{}", placed.topic, placed.partition)),
             }
         }
+
         if stuck.is_empty() {
             Ok(moves)
         } else {
@@ -193,6 +199,7 @@ impl Layout {
             .saturating_sub(self.partitions.iter().filter(|p| leads(p)).count());
         let mut left = self.partitions.clone();
         let mut moves = Vec::new();
+
         while self.held.get(&node).is_none_or(|held| *held < share) {
             // Take from the most loaded broker that has a partition which this broker lacks.
             let mut donors: Vec<(usize, u32)> = self
@@ -202,6 +209,7 @@ impl Layout {
                 .map(|(other, held)| (*held, *other))
                 .collect();
             donors.sort_unstable_by(|one, other| other.cmp(one));
+
             let found = donors
                 .into_iter()
                 .filter(|(held, _)| *held > share)
@@ -218,6 +226,7 @@ impl Layout {
                             && replicas.contains(&donor)
                             && beside(node) <= beside(donor)
                     };
+
                     let is_led = |placed: &Assignment| placed.replicas.first() == Some(&donor);
                     let wanted = left
                         .iter()
@@ -226,7 +235,9 @@ impl Layout {
                         .or_else(|| left.iter().position(gives))
                         .map(|at| (at, donor))
                 });
+
             let Some((at, donor)) = found else { break };
+
             let mut placed = left.swap_remove(at);
             for replica in placed
                 .replicas
@@ -235,10 +246,12 @@ impl Layout {
             {
                 *replica = node;
             }
+
             lacks = lacks.saturating_sub(usize::from(leads(&placed)));
             self.count(Some(donor), Some(node));
             moves.push(placed);
         }
+
         moves
     }
 
@@ -258,9 +271,11 @@ impl Layout {
             placed
                 .replicas
                 .retain(|node| !placed.witnesses.contains(node));
+
             if placed.replicas.len() == count {
                 continue;
             }
+
             while placed.replicas.len() < count {
                 let taker = self
                     .pick_broker(&placed, None)
@@ -268,6 +283,7 @@ impl Layout {
                 self.count(None, Some(taker));
                 placed.replicas.push(taker);
             }
+
             while placed.replicas.len() > count.max(1) {
                 let others = placed.replicas.iter().enumerate().skip(1);
                 let crowding = |node: u32| {
@@ -279,11 +295,14 @@ impl Layout {
                 let Some((at, gone)) = others.max_by_key(|(_, node)| crowding(**node)) else {
                     break;
                 };
+
                 self.count(Some(*gone), None);
                 placed.replicas.remove(at);
             }
+
             moves.push(placed);
         }
+
         Ok(moves)
     }
 }
@@ -323,6 +342,7 @@ mod tests {
                 .removing(vec![2])
                 .destination(destination),
         ];
+
         let broker = |node| {
             raftline_client::descriptions::BrokerInfo::default()
                 .node(node)
@@ -343,10 +363,12 @@ mod tests {
             replicas(layout.plan_drain(3).unwrap()),
             [(1, vec![2, 4]), (2, vec![4, 1])]
         );
+
         let stuck = self::layout(&[&[1, 2, 3], &[1, 2]], &[1, 2, 3])
             .plan_drain(3)
             .unwrap_err();
         assert_eq!(stuck, ["t/0"]);
+
         let down = self::layout(&[&[1, 3]], &[1, 3]).plan_drain(3);
         assert_eq!(
             down.unwrap_err(),
@@ -381,6 +403,7 @@ mod tests {
         ];
         let all: Vec<&[u32]> = all.iter().map(|replicas| &replicas[..]).collect();
         let moves = layout(&all, &[1, 2, 3, 4]).plan_add(4);
+
         assert_eq!(moves.len(), 6, "of 24 replicas: {moves:?}");
         assert!(moves.iter().all(|placed| placed.replicas.contains(&4)));
         assert_eq!(
@@ -431,6 +454,7 @@ mod tests {
         let two: &[&[u32]] = &[&[1, 2], &[2, 3]];
         let three = replicas(layout(two, &[1, 2, 3, 4]).plan_replication("t", 3).unwrap());
         assert_eq!(three, [(0, vec![1, 2, 4]), (1, vec![2, 3, 1])]);
+
         let one = replicas(layout(two, &[1, 2, 3]).plan_replication("t", 1).unwrap());
         assert_eq!(one, [(0, vec![1]), (1, vec![2])]);
         assert_eq!(

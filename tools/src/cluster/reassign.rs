@@ -42,11 +42,13 @@ pub async fn run(
     let admin = common.client().await?.admin();
     let metadata = admin.overview(Vec::new()).await?;
     ensure_formed(&metadata)?;
+
     // A broker whose disk was abandoned is no longer registered, but partitions may still list it.
     let mut partitions = metadata.topics.iter().flat_map(|topic| &topic.partitions);
     if !partitions.any(|found| found.replicas.contains(&node)) {
         find_broker(&metadata, node)?;
     }
+
     let (moves, said) = match shift {
         Reassignment::Add if !find_broker(&metadata, node)?.alive => {
             bail!("broker {node} does not answer: start it first, with --join if it is new")
@@ -61,6 +63,7 @@ pub async fn run(
         ),
         Reassignment::Cancel => return cancel(common, &admin, &metadata, node).await,
     };
+
     let mut moved = perform_moves(&admin, moves, no_wait).await?;
     if matches!(shift, Reassignment::Drain) {
         moved.extend(Assignment::leaving(&metadata, node));
@@ -68,6 +71,7 @@ pub async fn run(
             until_empty(&admin, node).await?;
         }
     }
+
     print_moves(common, json!({ "node": node }), &moved, no_wait, &said)
 }
 
@@ -134,6 +138,7 @@ async fn until_empty(admin: &Admin, node: u32) -> anyhow::Result<()> {
             );
             return Ok(());
         };
+
         if said.elapsed() >= PROGRESS_INTERVAL {
             said = Instant::now();
             let left = 1 + leaving.count();
@@ -143,6 +148,7 @@ async fn until_empty(admin: &Admin, node: u32) -> anyhow::Result<()> {
                 "{left} replica(s) left on broker {node}; waiting for {topic}/{partition} to be copied to brokers {to}"
             );
         }
+
         tokio::time::sleep(POLL).await;
     }
 }
@@ -156,6 +162,7 @@ fn checked_drain_plan(metadata: &ClusterMetadata, node: u32) -> anyhow::Result<V
          then `raftline cluster replace {node}`",
         abbreviate(&stuck)
     );
+
     Layout::of(metadata).plan_drain(node).map_err(|stuck| {
         anyhow::anyhow!(
             "broker {node} cannot be drained, because no other reachable, uncordoned broker can take its \
@@ -185,9 +192,11 @@ fn without_majority(metadata: &ClusterMetadata, node: u32) -> Vec<String> {
             .in_sync
             .iter()
             .all(|node| found.witnesses.contains(node));
+
         let are_too_few = voters.clone().filter(|node| answers(node)).count() * 2 <= voters.count();
         found.replicas.contains(&node) && !is_led && (are_too_few || has_no_copy)
     };
+
     let of_topic = |topic: &TopicInfo| {
         let stuck = topic.partitions.iter().filter(is_stuck);
         stuck
@@ -220,17 +229,20 @@ pub async fn replicate(
     if metadata.topics.iter().all(|known| known.name != topic) {
         bail!("topic `{topic}` does not exist: see `raftline topic list`");
     }
+
     let mut moves = Layout::of(&metadata).plan_replication(topic, count as usize).map_err(|most| {
         anyhow::anyhow!(
             "a replication factor of {count} needs {count} reachable brokers, but there are only {most}"
         )
     })?;
+
     // The layout counts an unfinished move as done. A repeated command has to wait for it.
     let planned: BTreeSet<u32> = moves.iter().map(|placed| placed.partition).collect();
     moves.extend(
         Assignment::unfinished(&metadata, topic)
             .filter(|placed| !planned.contains(&placed.partition)),
     );
+
     let moved = perform_moves(admin, moves, no_wait).await?;
     let said = format!("each partition of {topic} has {count} replicas");
     print_moves(
@@ -256,6 +268,7 @@ async fn cancel(
                 .iter()
                 .any(|nodes| nodes.contains(&node))
         };
+
         for found in topic.partitions.iter().filter(of_node) {
             match admin
                 .move_partition(&topic.name, PartitionIndex(found.partition), &[])
@@ -269,6 +282,7 @@ async fn cancel(
             }
         }
     }
+
     match common.output {
         OutputFormat::Json => print_json(&json!({ "node": node, "taken_back": taken_back }))?,
         OutputFormat::Text if taken_back.is_empty() && !refused.is_empty() => {}
@@ -279,6 +293,7 @@ async fn cancel(
         }
         OutputFormat::Text => print(&format!("Cancelled moves: {}\n", taken_back.join(", ")))?,
     }
+
     ensure!(refused.is_empty(), "{}", refused.join("\n"));
     Ok(())
 }
@@ -295,9 +310,11 @@ async fn perform_moves(
     let mut done: usize = 0;
     let mut said = Instant::now();
     let mut stalled = StalledMoves::default();
+
     loop {
         while no_wait || under_way.len() < CONCURRENT_MOVES_MAX {
             let Some(next) = waiting.next() else { break };
+
             let Assignment {
                 topic,
                 partition,
@@ -308,6 +325,7 @@ async fn perform_moves(
             let options = MoveOptions::default()
                 .witness(None)
                 .pinning(Pinning::Unchanged);
+
             let asked = admin
                 .move_with(topic, PartitionIndex(*partition), &replicas, options)
                 .await;
@@ -319,17 +337,21 @@ async fn perform_moves(
                     under_way.len()
                 )
             })?;
+
             under_way.push(next);
         }
+
         if no_wait || under_way.is_empty() {
             return Ok(moves);
         }
+
         tokio::time::sleep(POLL).await;
         let mut topics: Vec<String> = under_way
             .iter()
             .map(|placed| placed.topic.clone())
             .collect();
         topics.dedup();
+
         let metadata = admin.overview(topics).await?;
         let find = |placed: &Assignment| {
             let topic = metadata
@@ -341,15 +363,18 @@ async fn perform_moves(
                 .iter()
                 .find(|found| found.partition == placed.partition)
         };
+
         for placed in &under_way {
             find(placed).map_or(Ok(()), |found| {
                 check_destination(&placed.topic, found, &placed.replicas)
             })?;
         }
+
         let before = under_way.len();
         // A partition that was deleted meanwhile counts as done.
         under_way.retain(|placed| find(placed).is_some_and(|found| !has_arrived(found)));
         done += before - under_way.len();
+
         if said.elapsed() >= PROGRESS_INTERVAL && !under_way.is_empty() {
             for (placed, found) in under_way
                 .iter()
@@ -357,11 +382,13 @@ async fn perform_moves(
             {
                 stalled.check(admin, &placed.topic, found).await?;
             }
+
             let backlog = backlog_suffix(
                 Backlogs::fetch(admin, &metadata)
                     .await
                     .of_partitions(metadata.topics.iter().flat_map(|topic| &topic.partitions)),
             );
+
             said = Instant::now();
             let _ = writeln!(
                 io::stderr(),
@@ -396,6 +423,7 @@ fn print_moves(
         ))?,
         OutputFormat::Text => print(&format!("{said} now; partitions moved: {}\n", moved.len()))?,
     }
+
     Ok(())
 }
 

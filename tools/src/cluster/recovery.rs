@@ -42,6 +42,7 @@ impl<'s> Survivors<'s> {
             .filter_map(of_node)
             .filter(is_open)
             .collect();
+
         open.sort_by_key(|(_, replica)| (replica.last_term, replica.last_index));
         Self(open)
     }
@@ -67,10 +68,12 @@ impl<'s> Survivors<'s> {
         let is_as_good = |replica: &ReplicaStatus| {
             (replica.last_term, replica.last_index) == (best.last_term, best.last_index)
         };
+
         let chosen = self
             .0
             .iter()
             .find(|(on, replica)| *on == node && is_as_good(replica));
+
         chosen.copied().with_context(|| {
             format!(
                 "--to {node} is not allowed, because broker {most} has the most complete copy of {what}. Use \
@@ -141,6 +144,7 @@ impl<'s> Loss<'s> {
                 survivors
                     .0
                     .retain(|(node, _)| !partition.witnesses.contains(node));
+
                 if !survivors.has_leader() {
                     let is_closed = |node: &u32| {
                         let replica = super::health::replica(sight, *node, partition.group);
@@ -154,6 +158,7 @@ impl<'s> Loss<'s> {
                         .copied()
                         .filter(is_closed)
                         .collect();
+
                     let has_copy = !survivors.0.is_empty();
                     losses.push(Self {
                         recreate_on: pick_empty_broker(sight, partition, to)
@@ -168,6 +173,7 @@ impl<'s> Loss<'s> {
                 }
             }
         }
+
         losses
     }
 
@@ -181,6 +187,7 @@ impl<'s> Loss<'s> {
                 output::brokers(nodes).to_uppercase()
             ),
         };
+
         match &self.survivor {
             Ok((
                 node,
@@ -252,6 +259,7 @@ impl<'s> Loss<'s> {
             .node(node)
             .term(term)
             .change(change);
+
         Some(PlannedRecovery {
             request,
             line: self.line(),
@@ -280,6 +288,7 @@ fn pick_empty_broker(
         .filter(|node| to.is_none_or(|to| to == *node))
         .collect();
     let awaited = free.iter().find(|node| partition.awaited.contains(node));
+
     awaited
         .or(free.get(
             usize::try_from(partition.group)
@@ -306,6 +315,7 @@ pub async fn partitions(
         "partitions cannot be recovered while the metadata group has no leader (controller). Start the \
          brokers that are down. If they are permanently lost, run `raftline cluster recover` first"
     );
+
     let scope = Scope {
         only,
         to: args.to,
@@ -317,6 +327,7 @@ pub async fn partitions(
         "nothing to recover: every selected partition has a leader. For a lost broker, run `raftline cluster \
          replace NODE`"
     );
+
     let orders: Vec<PlannedRecovery> = losses.iter().filter_map(Loss::plan).collect();
     let plan: String = losses.iter().map(Loss::line).collect();
     let lacks_a_copy = losses
@@ -335,17 +346,20 @@ pub async fn partitions(
              partition yet. Add a broker first"
         }
     };
+
     ensure!(
         !orders.is_empty(),
         "{}",
         format!("{plan}{without_copy}").trim_end()
     );
+
     let plan = plan
         + "All other replicas of a recovered partition will be discarded, and later rebuilt from the recovered one.\n";
     let document = json!({ "partitions": losses.iter().map(Loss::json).collect::<Vec<_>>(), "done": !args.dry_run });
     if args.dry_run {
         return print_outcome(common, &document, &plan);
     }
+
     confirm(&plan).await?;
     submit_recoveries(common, &orders, scope).await?;
     let until = Instant::now() + LEADERS_WAIT;
@@ -357,6 +371,7 @@ pub async fn partitions(
         );
         tokio::time::sleep(POLL).await;
     }
+
     let done = format!(
         "partitions recovered: {} of {}. Each has only one replica until the other brokers are back. To bring them \
          back, see \"Recovering from a lost majority\" in docs/recovery.md\n",
@@ -364,6 +379,7 @@ pub async fn partitions(
         losses.len()
     );
     print_outcome(common, &document, &done)?;
+
     let left = losses.iter().filter(|loss| loss.plan().is_none());
     let left: Vec<String> = left
         .map(|loss| format!("{}/{}", loss.topic, loss.partition.partition))
@@ -374,6 +390,7 @@ pub async fn partitions(
          of them. {without_copy}",
         left.join(", ")
     );
+
     Ok(())
 }
 
@@ -400,6 +417,7 @@ async fn submit_recoveries(
             {
                 break &same.request;
             }
+
             // Look several times: a replica abandoned by an unfinished recovery leads briefly after each election.
             ensure!(
                 looks < RECHECKS_MAX,
@@ -407,6 +425,7 @@ async fn submit_recoveries(
                  of date: for example, a broker has returned or a leader was elected. So far, {so_far}. \
                  Run the command again for a new plan"
             );
+
             tokio::time::sleep(POLL * looks).await;
             current = Loss::all(&fresh_snapshot(common).await?, scope)
                 .iter()
@@ -415,6 +434,7 @@ async fn submit_recoveries(
             looked = Instant::now();
             looks = looks + 1;
         };
+
         match admin.recover_partition(request).await {
             Err(refusal) if refusal.code() == Some(ErrorCode::InvalidRequest) => {
                 bail!("{refusal} ({so_far})")
@@ -427,6 +447,7 @@ async fn submit_recoveries(
             })?,
         }
     }
+
     Ok(())
 }
 
@@ -444,6 +465,7 @@ pub async fn metadata(common: &GlobalOptions, args: RecoverArgs) -> anyhow::Resu
         .filter(is_silent)
         .cloned()
         .collect();
+
     let survivors = Survivors::of(&sight, 0);
     let (node, replica) =
         survivors.choose(args.to.filter(|_| !survivors.has_leader()), "the metadata")?;
@@ -453,6 +475,7 @@ pub async fn metadata(common: &GlobalOptions, args: RecoverArgs) -> anyhow::Resu
              broker, run `raftline cluster replace NODE`"
         );
     }
+
     let nodes: Vec<u32> = lost.iter().map(|broker| broker.node).collect();
     let losses = Loss::all(&sight, Scope::default());
     let unsure = match replica.last_index.saturating_sub(replica.commit_index) {
@@ -463,6 +486,7 @@ pub async fn metadata(common: &GlobalOptions, args: RecoverArgs) -> anyhow::Resu
              incomplete.\n"
         ),
     };
+
     let plan = format!(
         "The metadata will be recovered from broker {node}. Changes to topics, configs and schemas that \
          broker {node} has not received will be lost.\nUser and ACL changes may be lost too: a revoked \
@@ -472,12 +496,14 @@ pub async fn metadata(common: &GlobalOptions, args: RecoverArgs) -> anyhow::Resu
         losses.len(),
         losses.iter().map(Loss::line).collect::<String>()
     );
+
     let partitions: Vec<Value> = losses.iter().map(Loss::json).collect();
     let document =
         json!({ "to": node, "given_up": nodes, "partitions": partitions, "done": !args.dry_run });
     if args.dry_run {
         return print_outcome(common, &document, &plan);
     }
+
     confirm(&plan).await?;
     common
         .client()
@@ -485,6 +511,7 @@ pub async fn metadata(common: &GlobalOptions, args: RecoverArgs) -> anyhow::Resu
         .admin()
         .recover_metadata(NodeId(node), &lost)
         .await?;
+
     let next = "Recovered the metadata. Next, run `raftline partition recover --all`. Then start each lost \
         broker with an \
      empty data directory, with --join and without --peer\n";
@@ -510,6 +537,7 @@ pub(super) async fn confirm(plan: &str) -> anyhow::Result<()> {
          then be lost. Keep that data until every partition has a leader again.\nThis cannot be \
          undone. To continue, type `{CONFIRMATION}`:"
     )?;
+
     let typed = tokio::task::spawn_blocking(|| io::stdin().lines().next())
         .await?
         .transpose()?;
@@ -518,6 +546,7 @@ pub(super) async fn confirm(plan: &str) -> anyhow::Result<()> {
         "nothing was recovered, because the answer was not `{CONFIRMATION}`. To recover, run the command \
          again and type those words"
     );
+
     Ok(())
 }
 

@@ -33,12 +33,14 @@ pub(super) fn run(common: &GlobalOptions, args: &RestoreArgs) -> anyhow::Result<
                 .to_owned(),
         );
     }
+
     if !restore.corrupt_metadata_copies.is_empty() {
         lines.push(format!(
             "Restored the metadata{}",
             damaged(&restore.corrupt_metadata_copies)
         ));
     }
+
     if restore.nodes.len() < 3 {
         lines.push(
             "The restored cluster has fewer than three brokers, so partitions have fewer than three replicas. \
@@ -47,6 +49,7 @@ pub(super) fn run(common: &GlobalOptions, args: &RestoreArgs) -> anyhow::Result<
                 .to_owned(),
         );
     }
+
     match args
         .to
         .as_ref()
@@ -62,6 +65,7 @@ pub(super) fn run(common: &GlobalOptions, args: &RestoreArgs) -> anyhow::Result<
                  by that broker's gRPC address:"
                     .to_owned(),
             );
+
             let peers: Vec<String> = restore
                 .nodes
                 .keys()
@@ -69,6 +73,7 @@ pub(super) fn run(common: &GlobalOptions, args: &RestoreArgs) -> anyhow::Result<
                 .collect();
             let name = &restore.cluster_name;
             let peers = peers.join(" ");
+
             lines.extend(restore.nodes.iter().map(|(node, shards)| {
                 let directory = Restore::data_dir(&to, *node);
                 format!(
@@ -81,6 +86,7 @@ pub(super) fn run(common: &GlobalOptions, args: &RestoreArgs) -> anyhow::Result<
                  copy, and prints a token. Confirm the move with --adopt-copy-token TOKEN"
                     .to_owned(),
             );
+
             if restore.has_access_records() {
                 lines.push(
                     "Add the old cluster's TLS, authentication and ACL flags to the `raftlined` commands \
@@ -91,6 +97,7 @@ pub(super) fn run(common: &GlobalOptions, args: &RestoreArgs) -> anyhow::Result<
             }
         }
     }
+
     let partitions: Vec<Value> = restore.partitions.iter().map(document).collect();
     print_outcome(
         common,
@@ -119,6 +126,7 @@ fn line(
             "{name}: EMPTY, because none of the given directories has a readable log for this partition"
         );
     };
+
     let cut = if *is_cut {
         format!(
             ". TRUNCATED: the backup is unreadable from offset {} on, so any later records are missing",
@@ -127,6 +135,7 @@ fn line(
     } else {
         String::new()
     };
+
     format!(
         "{name}: offsets {} up to {} from broker {node}'s backup, replication factor {}{cut}{}",
         offsets.start,

@@ -30,6 +30,7 @@ pub(super) async fn run(common: &GlobalOptions, args: &ScaleArgs) -> anyhow::Res
     let admin = wait_for_brokers(common, awaited).await?;
     let removed = remove_above(&admin, args.count).await?;
     let mut filled = Vec::new();
+
     for node in 1..=awaited {
         let metadata = admin.overview(Vec::new()).await?;
         if needs_replicas(&metadata, node) {
@@ -52,6 +53,7 @@ pub(super) async fn run(common: &GlobalOptions, args: &ScaleArgs) -> anyhow::Res
             )
         }
     };
+
     print_outcome(
         common,
         &json!({ "removed": removed, "filled": filled }),
@@ -78,6 +80,7 @@ async fn wait_for_brokers(common: &GlobalOptions, count: u32) -> anyhow::Result<
             }
             Err(error) => format!("waiting: {error:#}"),
         };
+
         if error != reported {
             note(&error);
             reported = error;
@@ -90,6 +93,7 @@ async fn connect_if_up(common: &GlobalOptions, count: u32) -> anyhow::Result<Adm
     let admin = common.client().await?.admin();
     let metadata = admin.overview(Vec::new()).await?;
     ensure_formed(&metadata)?;
+
     let is_up = |node: &u32| {
         metadata
             .brokers
@@ -97,6 +101,7 @@ async fn connect_if_up(common: &GlobalOptions, count: u32) -> anyhow::Result<Adm
             .any(|broker| broker.node == *node && broker.alive)
     };
     let missing: Vec<u32> = (1..=count).filter(|node| !is_up(node)).collect();
+
     anyhow::ensure!(
         missing.is_empty(),
         "these brokers are not up: {}. Start them, or check their logs",
@@ -119,6 +124,7 @@ async fn remove_above(admin: &Admin, count: u32) -> anyhow::Result<Vec<u32>> {
         "nothing was removed: `cluster scale {count}` removes the brokers with an id above {count}, and that \
          would be every broker. Use `raftline cluster remove NODE` instead"
     );
+
     let drained = async {
         // Cordon all first, so that no replica moves to a broker that is about to leave.
         for broker in &leaving {
@@ -130,6 +136,7 @@ async fn remove_above(admin: &Admin, count: u32) -> anyhow::Result<Vec<u32>> {
         }
         anyhow::Ok(())
     };
+
     if let Err(error) = drained.await {
         for broker in leaving.iter().filter(|broker| !broker.cordoned) {
             if admin
@@ -144,8 +151,10 @@ async fn remove_above(admin: &Admin, count: u32) -> anyhow::Result<Vec<u32>> {
                 ));
             }
         }
+
         return Err(error.context("no broker was removed"));
     }
+
     for broker in leaving.iter().rev() {
         admin.remove_broker(broker, Removal::Drained).await?;
     }

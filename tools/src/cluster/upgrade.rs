@@ -47,6 +47,7 @@ impl Levels {
         let now = told.map(|status| status.feature_level.max(1)).max()?;
         let known = |status: &Result<NodeStatus, _>| status.as_ref().ok().map(max_level);
         let known: Option<Vec<u32>> = sight.nodes.values().map(known).collect();
+
         Some(Self {
             now,
             known_by_all: known.and_then(|known| known.into_iter().min()),
@@ -82,6 +83,7 @@ pub(super) async fn finalize(common: &GlobalOptions, to: Option<u32>) -> anyhow:
             ))?;
         }
     }
+
     Ok(ExitCode::SUCCESS)
 }
 
@@ -97,6 +99,7 @@ pub(super) fn show(sight: &ClusterSnapshot, output: OutputFormat) -> anyhow::Res
             })
         });
         let brokers: Vec<_> = brokers.collect();
+
         print_json(&json!({
             "feature_level": levels.map(|levels| levels.now),
             "known_by_all": levels.and_then(|levels| levels.known_by_all),
@@ -104,12 +107,14 @@ pub(super) fn show(sight: &ClusterSnapshot, output: OutputFormat) -> anyhow::Res
         }))?;
         return Ok(());
     }
+
     let Some(levels) = levels else {
         anyhow::bail!(
             "the feature level is unknown, because no broker answered the status request. Run `raftline \
              cluster health` to see why"
         )
     };
+
     let hint = match (levels.next(), levels.known_by_all) {
         (Some(next), _) => format!(
             "all brokers support level {next}: run `raftline cluster upgrade finalize` once you no longer need to \
@@ -118,6 +123,7 @@ pub(super) fn show(sight: &ClusterSnapshot, output: OutputFormat) -> anyhow::Res
         (None, None) => "the level cannot be raised, because not all brokers answer".to_owned(),
         (None, Some(_)) => "this is the highest level that all brokers support".to_owned(),
     };
+
     let rows = sight.nodes.iter().map(|(node, status)| match status {
         Ok(status) => vec![
             node.to_string(),
@@ -128,6 +134,7 @@ pub(super) fn show(sight: &ClusterSnapshot, output: OutputFormat) -> anyhow::Res
     });
     let rows: Vec<Vec<String>> = rows.collect();
     let brokers = table(&[">NODE", "VERSION", ">MAX LEVEL"], &rows);
+
     Ok(print(&format!(
         "the cluster is at feature level {}; {hint}\n\n{brokers}",
         levels.now

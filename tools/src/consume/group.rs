@@ -45,9 +45,11 @@ pub(super) async fn run(
     let (mut matched, all, end) = timeouts::bounded(common, places).await?;
     let mut until = end.map(|end| GroupEnd::new(common, admin.clone(), group, end));
     let topics: BTreeSet<&str> = all.iter().map(|partition| &*partition.topic).collect();
+
     if args.number == Some(0) {
         return Ok(());
     }
+
     if let StartAt::Offset(_) = args.from
         && admin
             .committed_offsets(group, &[])
@@ -58,6 +60,7 @@ pub(super) async fn run(
         // Called only for its warnings and its out-of-range error.
         starts(&admin, &all, &args).await?;
     }
+
     let reading = ConsumerConfig::default().isolation(args.isolation());
     let config = GroupConsumerConfig::default()
         .consumer(reading)
@@ -73,6 +76,7 @@ pub(super) async fn run(
     let source = || Source::Group(group.to_owned(), own.partitions.borrow().clone());
     let mut printed = 0;
     let mut since = common.began;
+
     // A pattern that the coordinator matches could not exclude internal topics, so the names are looked up here.
     let mut changes =
         (args.topics.regex && until.is_none()).then(|| args.topics.watch(&admin, matched.clone()));
@@ -90,6 +94,7 @@ pub(super) async fn run(
             // The cluster is unreachable, so a final commit would fail too.
             error = timeouts::wait_until_unreachable(common, &admin, since, source) => return Err(error),
         };
+
         since = tokio::time::Instant::now();
         let record = match next {
             Ok(Some(record)) => record,
@@ -109,17 +114,20 @@ pub(super) async fn run(
             },
             None => record,
         };
+
         // Flush every record. If the process were killed, a buffered record could be committed but never printed.
         if let Err(error) = printer.print(record).and_then(|()| Ok(printer.flush()?)) {
             // Do not commit the unprinted record. The print error takes precedence over a commit error.
             let _ = consumer.close_without_last().await;
             return Err(error);
         }
+
         printed += 1;
         if args.number == Some(printed) {
             break Ok(());
         }
     };
+
     let closed = tokio::time::timeout(common.timeout(), consumer.close()).await;
     ended.map_err(|error| with_hint(error, group))?;
     Ok(closed.map_err(|_| {
@@ -143,6 +151,7 @@ async fn next(
         {
             return Ok(None);
         }
+
         let record = consumer.next_within(END_CHECK_INTERVAL).await?;
         own.note(consumer.assignment());
         match (record, &mut until) {
@@ -238,6 +247,7 @@ impl GroupEnd {
              of group `{group}` to finish and commit theirs"
         );
         let others_are_late = Notice::new(common, text);
+
         Self {
             admin,
             group: group.to_owned(),
@@ -268,6 +278,7 @@ impl GroupEnd {
         let Some(own) = consumer.assignment() else {
             return false;
         };
+
         let position = |of: &TopicPartition| consumer.position(&of.topic, of.partition);
         let (own, others): (Vec<_>, Vec<_>) =
             self.missing.iter().partition(|(of, _)| own.contains(*of));
@@ -277,25 +288,30 @@ impl GroupEnd {
         {
             return false;
         }
+
         if others.is_empty() {
             return true;
         }
+
         if self
             .asked
             .is_some_and(|asked| asked.elapsed() < END_CHECK_INTERVAL)
         {
             return false;
         }
+
         self.asked = Some(clock::monotonic());
         let others: Vec<(TopicPartition, Offset)> = others
             .into_iter()
             .map(|(of, end)| (of.clone(), *end))
             .collect();
         let partitions: Vec<TopicPartition> = others.iter().map(|(of, _)| of.clone()).collect();
+
         // A failed request is retried at the next check.
         let Ok(found) = self.admin.committed_offsets(&self.group, &partitions).await else {
             return false;
         };
+
         let read = |(found, (_, end)): (&CommittedOffset, (TopicPartition, Offset))| {
             found.offset.is_some_and(|offset| offset >= end.get())
         };

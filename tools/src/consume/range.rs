@@ -30,6 +30,7 @@ pub(super) async fn starts(
                 .zip(offset_ranges(admin, partitions).await?),
         )
     };
+
     if let Some(count) = args.last {
         let start = |first: Offset, end: Offset| {
             StartAt::Offset(first.max(Offset(end.get().saturating_sub(count))))
@@ -39,12 +40,14 @@ pub(super) async fn starts(
             .map(|(partition, (first, end))| (partition, start(first, end)))
             .collect());
     }
+
     let StartAt::Offset(asked) = args.from else {
         return Ok(partitions
             .iter()
             .map(|partition| (partition.clone(), args.from))
             .collect());
     };
+
     let (inside, outside): (Vec<_>, Vec<_>) = ranges
         .await?
         .partition(|(_, (first, end))| (*first..=*end).contains(&asked));
@@ -56,6 +59,7 @@ pub(super) async fn starts(
         let partition = partition.partition;
         let start = *start;
         let high_watermark = *high_watermark;
+
         return Err(ConsumeError::OffsetOutOfRange {
             topic,
             partition,
@@ -65,12 +69,14 @@ pub(super) async fn starts(
         }
         .into());
     }
+
     for (partition, (first, end)) in &outside {
         let (how, start) = if asked > *end {
             ("ends before", "end")
         } else {
             ("begins after", "beginning")
         };
+
         // Print the records even if stderr is closed.
         let _ = writeln!(
             io::stderr(),
@@ -78,6 +84,7 @@ pub(super) async fn starts(
              starts at its {start}"
         );
     }
+
     let nearest = |(partition, (first, end))| (partition, StartAt::Offset(asked.clamp(first, end)));
     Ok(inside.into_iter().chain(outside).map(nearest).collect())
 }
@@ -99,6 +106,7 @@ impl EndOffsets {
         if !args.until_end && args.until.is_none() {
             return Ok(None);
         }
+
         let admin = admin.clone().with_isolation(args.isolation());
         let partitions: Vec<TopicPartition> = starts.keys().cloned().collect();
         let mut ends = admin.list_offsets(&partitions, StartAt::End).await?;
@@ -109,6 +117,7 @@ impl EndOffsets {
                 .map(|(end, until)| end.min(until))
                 .collect();
         }
+
         let mut missing = BTreeMap::new();
         for ((partition, from), end) in starts.iter().zip(ends) {
             if admin
@@ -119,6 +128,7 @@ impl EndOffsets {
                 missing.insert(partition.clone(), end);
             }
         }
+
         if missing.is_empty() && matches!(args.from, StartAt::Timestamp(_)) && args.until.is_none()
         {
             // A closed stderr does not change the result.
@@ -128,6 +138,7 @@ impl EndOffsets {
                 args.topics
             );
         }
+
         Ok(Some(Self { missing }))
     }
 

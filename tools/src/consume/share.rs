@@ -54,6 +54,7 @@ pub(super) async fn run(
         let mut config = QueueConsumerConfig::default();
         let number = args.number.and_then(|number| usize::try_from(number).ok());
         config.in_flight_max = config.in_flight_max.min(number.unwrap_or(usize::MAX));
+
         let starts_at_end = starts_at_end(&admin, group).await;
         let consumer = client.queue_consumer(group, topics, config).await?;
         if starts_at_end {
@@ -62,6 +63,7 @@ pub(super) async fn run(
                  the group's consumers and run `raftline share reset`"
             ));
         }
+
         Ok((partitions, consumer))
     };
     let (partitions, mut consumer) = timeouts::bounded(common, joining).await?;
@@ -74,10 +76,12 @@ pub(super) async fn run(
         stops,
     )
     .await;
+
     let closed = timeout(common.timeout(), consumer.close()).await;
     printed?;
     let unconfirmed = "the last records were printed, but may be delivered again, because the broker did \
         not confirm this consumer's acknowledgements";
+
     closed
         .ok()
         .with_context(|| {
@@ -112,6 +116,7 @@ async fn print_all(
     let mut since = common.began;
     let mut unconfirmed = FuturesUnordered::new();
     let source = || Source::Partitions(partitions.to_vec());
+
     let mut has_warned = false;
     while args.number != Some(printed) {
         let delivery = tokio::select! {
@@ -135,6 +140,7 @@ async fn print_all(
             () = wait_until_drained(admin, group, partitions), if args.until_end => break,
             error = timeouts::wait_until_unreachable(common, admin, since, source) => return Err(error),
         };
+
         since = Instant::now();
         let record = match &mut schemas {
             Some(schemas) => schemas.read(delivery.record().clone()).await?,
@@ -144,12 +150,14 @@ async fn print_all(
             unconfirmed.push(delivery.reject());
             continue;
         };
+
         // Flush every record. If the process were killed, a buffered record could be accepted but never printed.
         printer.print(record)?;
         printer.flush()?;
         unconfirmed.push(args.share.acknowledge(delivery));
         printed += 1;
     }
+
     Ok(())
 }
 
@@ -180,10 +188,12 @@ async fn starts_at_end(admin: &Admin, group: &str) -> bool {
 async fn wait_until_drained(admin: &Admin, group: &str, partitions: &[TopicPartition]) {
     loop {
         sleep(END_CHECK_INTERVAL).await;
+
         // A failed request is retried at the next check.
         let Ok(described) = admin.describe_share_group(group).await else {
             continue;
         };
+
         let drained = described
             .partitions
             .iter()

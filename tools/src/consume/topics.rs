@@ -53,15 +53,18 @@ impl TopicsArgs {
             topics, applied, ..
         } = self.metadata(admin).await?;
         let mut topic_ids = BTreeMap::new();
+
         for topic in topics {
             if let Some(error) = topic.error {
                 bail!("{}", error.message);
             }
+
             let name = Arc::<str>::from(topic.name);
             let count = u32::try_from(topic.partitions.len())?;
             if let Some(absent) = self.partition.iter().find(|partition| **partition >= count) {
                 bail!("topic `{name}` has no partition {absent}: it has {count}, numbered from 0");
             }
+
             let wanted = (0..count)
                 .filter(|index| self.partition.is_empty() || self.partition.contains(index));
             topic_ids.extend(wanted.map(|index| {
@@ -71,6 +74,7 @@ impl TopicsArgs {
                 )
             }));
         }
+
         Ok(Matched { topic_ids, applied })
     }
 
@@ -94,6 +98,7 @@ impl TopicsArgs {
                 }
             }
         });
+
         changes
     }
 
@@ -137,6 +142,7 @@ impl Matched {
         if now.applied < self.applied {
             return gone;
         }
+
         for TopicPartition { topic, partition } in self.without(&now) {
             consumer.unassign(topic, *partition);
             if gone.insert(topic.clone()) {
@@ -146,6 +152,7 @@ impl Matched {
                 );
             }
         }
+
         for new in now.without(self) {
             consumer.assign(new.topic.clone(), new.partition, StartAt::Start);
         }

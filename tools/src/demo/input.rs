@@ -51,6 +51,7 @@ fn line(rng: &mut Random, seconds: u64) -> String {
         "static/img/",
         "api/v1/orders/",
     ]);
+
     let page = rng.below(20_000);
     let status = rng.pick(&[200, 200, 200, 200, 200, 301, 304, 404, 500]);
     let size = rng.below(60_000);
@@ -59,6 +60,7 @@ fn line(rng: &mut Random, seconds: u64) -> String {
         "Mozilla/5.0 (Windows NT 10.0; Win64; x64) AppleWebKit/537.36 (KHTML, like Gecko) Chrome/126.0 Safari/537.36",
         "curl/8.5.0",
     ]);
+
     let hours = seconds / 3600 % 24;
     let minutes = seconds / 60 % 60;
     let seconds = seconds % 60;
@@ -71,6 +73,7 @@ fn line(rng: &mut Random, seconds: u64) -> String {
         client & 255
     )
     .expect("writing to a string cannot fail");
+
     line
 }
 
@@ -109,6 +112,7 @@ mod tests {
                 .iter()
                 .all(|line| line.len() > 60 && !line.contains(&b'\n'))
         );
+
         let text = String::from_utf8(lines[0].to_vec()).expect("text");
         assert!(
             text.starts_with("10.") && text.contains("HTTP/1.1"),

@@ -93,6 +93,7 @@ impl Load {
             spread,
             counts.clone(),
         ));
+
         Self { counts, task }
     }
 
@@ -134,6 +135,7 @@ async fn write(
         collectors.push(sender);
         tasks.push(tokio::spawn(collect(receiver, counts.clone(), partition)));
     }
+
     let began = clock::monotonic();
     for (number, line) in lines.iter().enumerate() {
         // Wait when ahead of schedule, and send immediately when behind.
@@ -142,22 +144,27 @@ async fn write(
         if early >= PACE_STEP {
             tokio::time::sleep(early).await;
         }
+
         let key = number.to_string();
         let partition = partition_of_key(key.as_bytes(), partitions);
         let ticket = producer
             .send(Record::to(topic.clone()).key(key).value(line.clone()))
             .await?;
+
         // Cannot fail: the collector receives until this sender is dropped.
         let _ = collectors[partition.get() as usize].send((number, ticket));
         counts.sent.store(number as u64 + 1, Ordering::Relaxed);
     }
+
     drop(collectors);
+
     // The tickets report any failures.
     let _ = producer.close().await;
     let mut histories = Vec::new();
     for task in tasks {
         histories.push(task.await?);
     }
+
     Ok(histories)
 }
 
@@ -194,7 +201,9 @@ async fn collect(
             }
             Err(error) => LineResult::NotStored(error.to_string()),
         };
+
         history.sent.push((number, fate));
     }
+
     history
 }

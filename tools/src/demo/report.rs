@@ -58,6 +58,7 @@ impl Progress {
                 Ok(style) => bar.with_style(style),
                 Err(_) => bar,
             });
+
         Self {
             bar,
             total,
@@ -73,10 +74,13 @@ impl Progress {
             bar.set_message(text);
             return;
         }
+
         const EVERY: Duration = Duration::from_secs(1);
+
         let Ok(mut last) = self.last.lock() else {
             return;
         };
+
         if last.elapsed() >= EVERY {
             *last = clock::monotonic();
             let _ = writeln!(io::stderr(), "          {text} of {}", count(self.total));
@@ -159,6 +163,7 @@ impl Report {
                 format!(", {} unexpected", findings.unexpected)
             },
         );
+
         text += &format!(
             "  the longest pause between acknowledgements: {:.0} ms on partitions that the killed broker led, \
              {:.0} ms elsewhere\n",
@@ -172,20 +177,24 @@ impl Report {
         } else {
             "  FAILED: the replicas DO NOT hold the same bytes\n".to_owned()
         };
+
         if self.failed > 0 {
             text += &format!(
                 "  FAILED: the producer got an error instead of an acknowledgement for {} line(s)\n",
                 count(self.failed)
             );
         }
+
         for example in &findings.examples {
             text += &format!("  FAILED: {example}\n");
         }
+
         text += if self.verdict == "held" {
             "\nVerdict: everything that was acknowledged is there, once, in order, byte for byte.\n"
         } else {
             "\nVerdict: BROKEN. Please report the lines marked FAILED as a bug, with the brokers' logs.\n"
         };
+
         if let Some(folder) = &self.folder {
             text += &format!("The data and logs of all brokers are kept in {folder}\n");
         }

@@ -93,6 +93,7 @@ pub async fn read_back(
         .await?;
     let mut consumer = client.consumer(ConsumerConfig::default());
     consumer.assign(topic, partition, StartAt::Start);
+
     let mut found = Vec::new();
     while found
         .last()
@@ -101,6 +102,7 @@ pub async fn read_back(
     {
         found.push(ReadBack::from(consumer.next().await?));
     }
+
     Ok(found)
 }
 
@@ -117,9 +119,11 @@ pub fn compare(
         .enumerate()
         .map(|(place, (line, _))| (*line, place))
         .collect();
+
     let mut seen = HashSet::new();
     let mut furthest = None;
     findings.read += found.len() as u64;
+
     for (position, record) in found.iter().enumerate() {
         let offset = record.offset;
         if offset.get() != position as u64 {
@@ -131,6 +135,7 @@ pub fn compare(
                 )
             });
         }
+
         let Some((line, place)) = record
             .line
             .and_then(|line| Some((line, *places.get(&line)?)))
@@ -141,6 +146,7 @@ pub fn compare(
             });
             continue;
         };
+
         if !seen.insert(line) {
             findings.duplicated += 1;
             findings.example(|| {
@@ -148,6 +154,7 @@ pub fn compare(
             });
             continue;
         }
+
         if furthest.is_some_and(|furthest| place < furthest) {
             findings.reordered += 1;
             findings.example(|| {
@@ -156,6 +163,7 @@ pub fn compare(
                 )
             });
         }
+
         furthest = furthest.max(Some(place));
         match &history.sent[place].1 {
             LineResult::Stored(acknowledged) if *acknowledged != offset => {
@@ -180,6 +188,7 @@ pub fn compare(
                 });
             }
         }
+
         if record.value.as_ref() != Some(&lines[line]) {
             findings.altered += 1;
             findings.example(|| {
@@ -189,6 +198,7 @@ pub fn compare(
             });
         }
     }
+
     for (line, fate) in &history.sent {
         if let LineResult::Stored(offset) = fate
             && !seen.contains(line)
@@ -241,6 +251,7 @@ mod tests {
             &[found(0, 0), found(1, 4)],
         );
         assert!(findings.good(), "{findings:?}");
+
         let findings = check(
             vec![(0, stored(0)), (2, unknown()), (4, stored(2))],
             &[found(0, 0), found(1, 2), found(2, 4)],
@@ -261,6 +272,7 @@ mod tests {
         );
         assert_eq!(check(both(), &[found(0, 1), found(1, 0)]).reordered, 1);
         assert_eq!(check(both(), &[found(0, 0), found(5, 1)]).altered, 2);
+
         let mut altered = found(1, 1);
         altered.value = Some(Bytes::from_static(b"line X"));
         assert_eq!(check(both(), &[found(0, 0), altered]).altered, 1);
@@ -268,6 +280,7 @@ mod tests {
             check(both(), &[found(0, 0), found(1, 1), found(2, 3)]).unexpected,
             1
         );
+
         let refused = vec![(0, LineResult::NotStored("too large".into()))];
         assert_eq!(check(refused, &[found(0, 0)]).unexpected, 1);
     }

@@ -21,6 +21,7 @@ impl Origin {
                 .try_into()
                 .ok()?,
         );
+
         Some(Self {
             partition: TopicPartition::new(header(letter, "topic")?, index),
             offset,

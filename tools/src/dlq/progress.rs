@@ -31,9 +31,11 @@ impl RedriveProgress {
         let topic = NewTopic::new(TOPIC)
             .partitions(1)
             .config("cleanup.policy", "compact");
+
         if admin.describe_topic(TOPIC).await.is_ok() {
             return Ok(());
         }
+
         match admin.create_topic(&topic).await {
             Err(error) if error.code() != Some(ErrorCode::TopicExists) => Err(anyhow::anyhow!(
                 "no records were redriven, because the setup of topic {TOPIC} failed. That topic stores the \
@@ -70,6 +72,7 @@ impl RedriveProgress {
             start..end,
             Isolation::ReadCommitted,
         );
+
         let mut progress = Self::default();
         while let Some(record) = reader.next().await.with_context(unreadable)? {
             let key = String::from_utf8_lossy(&record.key.unwrap_or_default()).into_owned();
@@ -77,6 +80,7 @@ impl RedriveProgress {
                 progress.0.remove(&key);
                 continue;
             };
+
             let next = std::str::from_utf8(&value)
                 .ok()
                 .and_then(|text| text.parse().ok());
@@ -88,10 +92,12 @@ impl RedriveProgress {
                     record.offset
                 )
             };
+
             progress
                 .0
                 .insert(key, Offset(next.with_context(malformed)?));
         }
+
         Ok(progress)
     }
 
@@ -121,6 +127,7 @@ impl RedriveProgress {
                     .0
                     .get(&key)
                     .map_or(start, |next| *next.max(&start).min(&end));
+
                 LetterPartition {
                     partition,
                     start,
@@ -129,6 +136,7 @@ impl RedriveProgress {
                     key,
                 }
             });
+
         Ok(partitions.collect())
     }
 }

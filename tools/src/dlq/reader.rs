@@ -31,6 +31,7 @@ impl RangeReader {
                 .out_of_range(OutOfRange::Fail)
                 .isolation(isolation),
         );
+
         if !offsets.is_empty() {
             consumer.assign(
                 partition.topic.clone(),
@@ -38,6 +39,7 @@ impl RangeReader {
                 StartAt::Offset(offsets.start),
             );
         }
+
         Self {
             consumer,
             partition: partition.clone(),
@@ -56,6 +58,7 @@ impl RangeReader {
                 self.unread.start = record.offset.next();
                 return Ok(Some(record).filter(|record| record.offset < self.unread.end));
             }
+
             // The last offsets may hold transaction markers, or compacted or aborted records.
             self.unread.start = self
                 .consumer
@@ -70,6 +73,7 @@ impl RangeReader {
                 self.partition
             );
         }
+
         Ok(None)
     }
 }

@@ -76,6 +76,7 @@ pub(super) async fn run(
         sources: HashMap::new(),
         committed: Totals::default(),
     };
+
     if !args.dry_run {
         RedriveProgress::create_topic(client).await?;
         let sending = ProducerConfig::default().delivery_timeout(common.timeout());
@@ -86,6 +87,7 @@ pub(super) async fn run(
                 .await?,
         );
     }
+
     let result = redrive
         .all()
         .await
@@ -98,6 +100,7 @@ pub(super) async fn run(
             }
             _ => error,
         });
+
     let Redrive {
         producer,
         committed,
@@ -107,6 +110,7 @@ pub(super) async fn run(
         // This only aborts a failed transaction, which the next redrive would do too.
         drop(producer.close().await);
     }
+
     let done = if args.dry_run {
         "would be redriven"
     } else {
@@ -126,6 +130,7 @@ impl Redrive<'_> {
         if partitions.iter().all(|found| found.next == found.end) {
             return Ok(());
         }
+
         for found in &partitions {
             let mut reader = self.reader(&found.partition, found.start..found.next);
             while let Some(letter) = reader.next().await? {
@@ -134,6 +139,7 @@ impl Redrive<'_> {
                     .extend(Origin::of(&letter).map(|origin| (origin, copy)));
             }
         }
+
         for found in &partitions {
             let mut reader = self.reader(&found.partition, found.next..found.end);
             while self.args.number != Some(self.committed.total()) {
@@ -146,12 +152,15 @@ impl Redrive<'_> {
                     bytes += letter.value.as_ref().map_or(0, |value| value.len());
                     letters.push(letter);
                 }
+
                 if letters.is_empty() {
                     break;
                 }
+
                 self.some(found, letters).await?;
             }
         }
+
         Ok(())
     }
 
@@ -166,13 +175,16 @@ impl Redrive<'_> {
         let mut records = Vec::new();
         let mut next = None;
         let mut failure = None;
+
         for letter in letters {
             if self.args.number == Some(totals.total()) {
                 break;
             }
+
             let offset = letter.offset;
             let copy = self.hash_of_copy(&letter);
             let origin = Origin::of(&letter);
+
             // A crash can duplicate a letter, and several groups can give up on one record. Copies that differ are
             // from a topic that was deleted and created again.
             let earlier = origin.as_ref().and_then(|origin| self.handled.get(origin));
@@ -204,8 +216,10 @@ impl Redrive<'_> {
                     }
                 }
             }
+
             next = Some(offset.next());
         }
+
         if let (Some(producer), Some(next)) = (&mut self.producer, next) {
             let transaction = producer.begin().await?;
             for record in records.into_iter().chain([found.progress_record(next)]) {
@@ -213,6 +227,7 @@ impl Redrive<'_> {
             }
             transaction.commit().await?;
         }
+
         self.committed = totals;
         failure.map_or(Ok(()), Err)
     }
@@ -235,6 +250,7 @@ impl Redrive<'_> {
                 origin.partition
             ));
         }
+
         let content = if letter::has_copy(&letter) {
             Some(letter)
         } else {
@@ -246,6 +262,7 @@ impl Redrive<'_> {
                 origin.offset, origin.partition
             )
         };
+
         content
             .map(|content| origin.record(content))
             .ok_or_else(gone)
@@ -259,6 +276,7 @@ impl Redrive<'_> {
         let admin = self.client.admin();
         let mut wanted = Vec::new();
         self.sources.clear();
+
         for (origin, letter) in letters
             .iter()
             .filter_map(|letter| Some((Origin::of(letter)?, letter)))
@@ -276,8 +294,10 @@ impl Redrive<'_> {
                     .await?
                     .pop()
                     .map(|(start, end)| start..end);
+
                 self.sources.insert(partition.clone(), offsets);
             }
+
             if !letter::has_copy(letter)
                 && self.sources[partition]
                     .as_ref()
@@ -286,11 +306,13 @@ impl Redrive<'_> {
                 wanted.push(origin);
             }
         }
+
         wanted.sort_unstable();
         let mut originals = HashMap::new();
         let is_near = |one: &Origin, next: &Origin| {
             one.partition == next.partition && next.offset.since(one.offset) < GAP_MAX
         };
+
         for run in wanted.chunk_by(is_near) {
             let partition = &run[0].partition;
             let mut reader =
@@ -301,6 +323,7 @@ impl Redrive<'_> {
                 }
             }
         }
+
         Ok(originals)
     }
 
@@ -330,6 +353,7 @@ impl Totals {
         } else {
             ("Redrove", "Skipped")
         };
+
         let counted = |number, noun| {
             format!(
                 "{} {noun}{}",
@@ -337,10 +361,12 @@ impl Totals {
                 if number == 1 { "" } else { "s" }
             )
         };
+
         let mut lines = Vec::new();
         for (topic, records) in &self.records {
             lines.push(format!("{verb} {} to {topic}", counted(*records, "record")));
         }
+
         for (number, why) in [
             (self.duplicates, "that duplicated records already redriven"),
             (
@@ -353,6 +379,7 @@ impl Totals {
                     .then(|| format!("{skip} {} {why}", counted(number, "dead-letter record"))),
             );
         }
+
         if lines.is_empty() {
             let why = if args.number == Some(0) {
                 ""
@@ -361,6 +388,7 @@ impl Totals {
             };
             lines.push(format!("No records were redriven from {}{why}", args.topic));
         }
+
         let topics: Vec<_> = self
             .records
             .iter()
@@ -371,12 +399,14 @@ impl Totals {
             "duplicates": self.duplicates, "missing": self.missing,
         });
         common.print(&(lines.join("\n") + "\n"), &document)?;
+
         if !self.records.is_empty() {
             note(
                 "note: a redriven record is a new record in its topic. Every share group and consumer group of that \
                  topic receives it again, not only the group that gave up on it",
             );
         }
+
         Ok(())
     }
 }

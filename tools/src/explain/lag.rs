@@ -47,6 +47,7 @@ pub(super) async fn explain(
                  The likely cause is this cluster problem: {}",
                 found.sentence
             );
+
             return Ok(Explanation {
                 cause: "no-coordinator",
                 sentence,
@@ -55,6 +56,7 @@ pub(super) async fn explain(
         }
         described => (described?, Instant::now()),
     };
+
     if let Some(GroupPartition { partition, .. }) =
         before.partitions.iter().find(|it| it.end.is_none())
     {
@@ -67,6 +69,7 @@ pub(super) async fn explain(
             ..found
         });
     }
+
     let is_plain = before.members.is_empty() || before.partitions.iter().all(|it| lag(it) == 0);
     let after = if is_plain {
         before.clone()
@@ -77,6 +80,7 @@ pub(super) async fn explain(
     let mut paces = paces(&before, &after);
     let seconds = began.elapsed().as_secs_f64();
     let has_only_markers = discount_markers(common, &mut paces).await;
+
     let evidence = paces
         .iter()
         .take(PARTITIONS_SHOWN)
@@ -93,17 +97,20 @@ pub(super) async fn explain(
                     count(it.read)
                 )
             };
+
             format!("{}: {lag} behind, read by {member}{pace}", it.now.partition)
         });
     let mut evidence: Vec<_> = evidence.collect();
     let total = records(paces.iter().map(|it| it.lag).sum());
     let (mut cause, mut why) = cause(&before, &after, &paces, seconds);
+
     if has_only_markers && cause == "none" {
         why =
             "the group is keeping up. That lag counts only transaction markers, which take up offsets but are \
              never delivered"
                 .to_owned();
     }
+
     for pace in paces
         .iter()
         .filter(|it| it.is_behind)
@@ -118,12 +125,14 @@ pub(super) async fn explain(
         else {
             continue;
         };
+
         let held = format!(
             "{name} holds back read_committed consumers of {partition} at offset {last_stable_offset}"
         );
         let committed = position(pace.now);
         let is_waiting = committed <= last_stable_offset
             && last_stable_offset.since(committed) <= MARKERS_SKIPPED_MAX;
+
         if is_waiting
             && pace.now.member_id.is_some()
             && matches!(cause, "stuck" | "too-slow" | "catching-up")
@@ -135,13 +144,16 @@ pub(super) async fn explain(
                 "the group has no members, so start its consumers. In addition, {held}. {remedy}"
             );
         }
+
         evidence.push(held);
     }
+
     let state = if cause == "out-of-range" {
         "has an invalid offset".to_owned()
     } else {
         format!("is {total} behind")
     };
+
     Ok(Explanation {
         cause,
         sentence: format!("Group {name} {state}: {why}"),
@@ -162,9 +174,11 @@ async fn discount_markers(common: &GlobalOptions, paces: &mut [PartitionPace<'_>
     if ranges.is_empty() {
         return false;
     }
+
     let Ok(client) = common.client().await else {
         return false;
     };
+
     let empty = open_transaction::without_records(&client, ranges).await;
     for pace in paces.iter_mut() {
         pace.is_behind &= !empty.contains(&pace.now.partition);
@@ -210,6 +224,7 @@ fn paces<'a>(before: &GroupDescription, after: &'a GroupDescription) -> Vec<Part
         }
     });
     let mut paces: Vec<_> = paces.collect();
+
     paces.sort_by_key(|pace| Reverse(pace.lag));
     paces
 }
@@ -239,6 +254,7 @@ fn cause(
             ),
         );
     }
+
     let behind: Vec<_> = paces.iter().filter(|it| it.is_behind).collect();
     let sum =
         |of: fn(&PartitionPace<'_>) -> u64| behind.iter().map(|it| of(it)).sum::<u64>() as f64;
@@ -247,6 +263,7 @@ fn cause(
     let rates = format!(
         "the lagging partitions receive {came:.0} records per second, and the group commits {read:.0} per second"
     );
+
     match behind.iter().find(|it| it.read == 0).map(|it| (&it.now.partition, &it.now.member_id)) {
         _ if behind.is_empty() => (
             "none",

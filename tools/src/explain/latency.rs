@@ -39,6 +39,7 @@ pub(super) async fn explain(
     if let Some(refusal) = &info.error {
         return Err(refusal.clone().into());
     }
+
     if let Some(partition) = info.partitions.iter().find(|it| it.leader_node.is_none()) {
         let found = of_partition(common, admin, topic, partition.partition).await?;
         return Ok(Explanation {
@@ -49,6 +50,7 @@ pub(super) async fn explain(
             ..found
         });
     }
+
     let before = scrape_all(admin, &cluster).await?;
     tokio::time::sleep(window).await;
     let after = scrape_all(admin, &cluster).await?;
@@ -66,12 +68,14 @@ pub(super) async fn explain(
             Some(format!("{what} {}", milliseconds(it.mean(name, label)?)))
         })
         .collect();
+
         if averages.is_empty() {
             format!("broker {node} measured nothing")
         } else {
             format!("broker {node} averages: {}", averages.join("; "))
         }
     });
+
     let slowest = seen
         .iter()
         .filter_map(|(node, it)| Some((it.mean(COMMIT, Some(topic))?, *node)))
@@ -93,6 +97,7 @@ pub(super) async fn explain(
                 .find(|it| it.leader_node == Some(leader))
                 .map_or(vec![leader], |it| it.replicas.clone());
             let (cause, why) = cause(&seen, leader, &replicas, took);
+
             (
                 cause,
                 format!(
@@ -103,6 +108,7 @@ pub(super) async fn explain(
             )
         }
     };
+
     Ok(Explanation {
         cause,
         sentence,
@@ -125,6 +131,7 @@ fn cause(
             .filter_map(|node| Some((time(*node)?, *node)))
             .collect();
         times.sort_by(|one, other| one.0.total_cmp(&other.0));
+
         let decisive = times
             .get(replicas.len() / 2)
             .or(times.last())
@@ -138,6 +145,7 @@ fn cause(
         (decisive, brokers(&slow))
     };
     let (sync, disks) = of_majority(&|node| seen.get(&node)?.mean(SYNC, None));
+
     let (trip, far) = of_majority(&|node| {
         if node == leader {
             Some(0.0)
@@ -145,6 +153,7 @@ fn cause(
             own.mean(ROUND_TRIP, Some(&node.to_string()))
         }
     });
+
     // Use the busiest shard: a partition runs on one shard, and idle ones do not help it.
     let busiest = |node| {
         let it = seen.get(&node)?;
@@ -157,6 +166,7 @@ fn cause(
         Some(share) if share > BUSY_SHARE_MIN => (share, brokers(&[leader])),
         _ => of_majority(&busiest),
     };
+
     let throttled = own.rate(THROTTLED, None);
     // The throttling may concern other topics, so it must not hide a slow disk or link.
     if throttled > CAUSE_SHARE_MIN && sync.max(trip) < SLOW_SECONDS {

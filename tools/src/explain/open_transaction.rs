@@ -27,6 +27,7 @@ pub(super) async fn find(admin: &Admin, of: &TopicPartition, end: Offset) -> Opt
         .await
         .ok()
         .filter(|it| *it < end)?;
+
     let producers = admin
         .describe_producers(&of.topic, of.partition)
         .await
@@ -35,6 +36,7 @@ pub(super) async fn find(admin: &Admin, of: &TopicPartition, end: Offset) -> Opt
         .into_iter()
         .filter_map(|it| it.open_transaction)
         .min_by_key(|it| it.first_offset);
+
     let unknown = "Find that transaction with `raftline transaction list --state Ongoing` or `raftline \
         transaction find-hanging`";
     let Some(open) = oldest else {
@@ -44,6 +46,7 @@ pub(super) async fn find(admin: &Admin, of: &TopicPartition, end: Offset) -> Opt
             remedy: unknown,
         });
     };
+
     let listed = admin
         .transactions(Vec::new(), vec![open.producer_id])
         .await
@@ -68,6 +71,7 @@ pub(super) async fn find(admin: &Admin, of: &TopicPartition, end: Offset) -> Opt
         ),
         None => (format!("an open transaction ({details})"), unknown),
     };
+
     Some(Blocker {
         last_stable_offset,
         name,
@@ -86,6 +90,7 @@ pub(super) async fn without_records(
     for (of, range) in &ranges {
         consumer.assign(of.topic.clone(), of.partition, StartAt::Offset(range.start));
     }
+
     let mut empty = BTreeSet::new();
     let deadline = tokio::time::Instant::now() + READ_TIME_MAX;
     while !ranges.is_empty() && tokio::time::Instant::now() < deadline {
@@ -104,10 +109,12 @@ pub(super) async fn without_records(
             Ok(Err(_)) => break,
             Err(_) => {}
         }
+
         let passed = ranges.extract_if(.., |of, range| {
             consumer.position(&of.topic, of.partition) >= Some(range.end)
         });
         empty.extend(passed.map(|(of, _)| of));
     }
+
     empty
 }

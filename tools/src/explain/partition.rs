@@ -57,6 +57,7 @@ pub(super) fn explain(sight: &ClusterSnapshot, topic: &str, info: &PartitionInfo
             ),
         ),
     };
+
     Explanation {
         cause,
         sentence: format!("{name} {what}"),
@@ -107,14 +108,17 @@ impl PartitionView<'_> {
             (Some(ms @ 1000..), None) => format!("has had no leader for at least {} s", ms / 1000),
             _ => "has no leader".to_owned(),
         };
+
         let count = self.info.replicas.len();
         let mut nodes = self.info.replicas.clone();
         nodes.sort_by_key(|node| (Some(*node) != last, *node));
+
         if nodes.iter().all(|node| self.problem(*node).is_none()) {
             return format!(
                 "{how_long}: all its replicas are up and connected, so an election is in progress"
             );
         }
+
         let clauses = nodes.iter().map(|node| match self.problem(*node) {
             Some(_) if Some(*node) == last && self.status(*node).is_none() => {
                 format!("broker {node}, its last leader, is down")
@@ -122,6 +126,7 @@ impl PartitionView<'_> {
             Some(why) => why,
             None => format!("broker {node} is up"),
         });
+
         format!(
             "{how_long}: {}. The partition needs {} of its {count} replicas to elect a leader",
             clauses.collect::<Vec<_>>().join("; "),
@@ -137,14 +142,17 @@ impl PartitionView<'_> {
                  rebuild it, start that broker with an empty data directory and --join HOST:PORT"
             ));
         }
+
         let Some(status) = self.status(node) else {
             return Some(format!("broker {node} is down"));
         };
+
         let Some(own) = replica(self.sight, node, self.info.group)
             .filter(|it| it.role != "opening" || !it.failure.is_empty())
         else {
             return Some(format!("broker {node} has not loaded its replica yet"));
         };
+
         let unheard = status.peers.iter().filter(|peer| {
             !peer.alive
                 && self.info.replicas.contains(&peer.node)
@@ -190,6 +198,7 @@ impl PartitionView<'_> {
             }
             _ => return None,
         };
+
         Some(format!("broker {node} is up, but {but}"))
     }
 

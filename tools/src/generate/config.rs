@@ -33,6 +33,7 @@ pub(super) fn reference() -> String {
         - `raftlined --check` validates the options and certificates without opening any port or the data directory.\n\
         - `raftlined --print-config`, or `--print-config=json`, shows each value and its source.\n\n\
         | key | value | default | with `--dev` | meaning |\n| --- | --- | --- | --- | --- |\n";
+
     let rows = KEYS.iter().map(|key| {
         let code = |text: Option<&str>| text.map(|text| format!("`{text}`")).unwrap_or_default();
         let value = match key.arity {
@@ -47,10 +48,12 @@ pub(super) fn reference() -> String {
             code(key.dev_default),
             key.help.to_owned(),
         ];
+
         format!(
             "| {} |\n",
             cells.map(|cell| cell.replace('|', r"\|")).join(" | ")
         )
     });
+
     head.to_owned() + &rows.collect::<String>()
 }

@@ -23,6 +23,7 @@ pub(super) fn document() -> Value {
         panels.push(
             json!({ "type": "row", "title": title, "gridPos": { "x": 0, "y": top, "w": COLUMNS, "h": 1 } }),
         );
+
         for (index, shown) in row.iter().enumerate() {
             let x = index * width % COLUMNS;
             let y = top + 1 + index * width / COLUMNS * height;
@@ -31,15 +32,19 @@ pub(super) fn document() -> Value {
                 &json!({ "x": x, "y": y, "w": width, "h": height }),
             ));
         }
+
         top += 1 + (row.len() * width).div_ceil(COLUMNS) * height;
     }
+
     for (id, panel) in (1..).zip(&mut panels) {
         panel["id"] = json!(id);
     }
+
     let variables = json!([
         { "name": "source", "type": "datasource", "query": "prometheus" },
         { "name": "job", "type": "query", "datasource": source(), "query": "label_values(raftline_build_info, job)", "refresh": 2 },
     ]);
+
     json!({
         "uid": "raftline", "title": "Raftline", "schemaVersion": 39, "refresh": "30s", "graphTooltip": 1,
         "time": { "from": "now-1h", "to": "now" }, "templating": { "list": variables }, "panels": panels,
@@ -58,10 +63,12 @@ fn panel((title, unit, query): Panel, place: &Value) -> Value {
             rate("_bucket")
         ),
     };
+
     let legend: Vec<_> = by
         .split_terminator(", ")
         .map(|label| ["{{", label, "}}"].concat())
         .collect();
+
     json!({
         "type": if by.is_empty() { "stat" } else { "timeseries" }, "title": title, "gridPos": place, "datasource": source(),
         "fieldConfig": { "defaults": { "unit": unit, "min": 0, "color": { "mode": "palette-classic" } } },

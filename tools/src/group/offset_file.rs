@@ -36,6 +36,7 @@ fn parse_json(text: &str) -> anyhow::Result<Offsets> {
             single => entries.push(single),
         }
     }
+
     let mut offsets = Offsets::new();
     for (number, entry) in (1..).zip(&entries) {
         let [topic, partition, offset] = COLUMNS.map(|name| match &entry[name] {
@@ -46,6 +47,7 @@ fn parse_json(text: &str) -> anyhow::Result<Offsets> {
         insert(&mut offsets, [&topic, &partition, &offset])
             .with_context(|| format!("entry {number}"))?;
     }
+
     Ok(offsets)
 }
 
@@ -54,6 +56,7 @@ fn parse_csv(text: &str) -> anyhow::Result<Offsets> {
         line.chars()
             .all(|c| c.is_whitespace() || c == '"' || SEPARATORS.contains(&c))
     };
+
     // Excel starts a file with `sep=;` to name its separator.
     let is_comment = |line: &str| line.starts_with('#') || line.starts_with("sep=");
     let mut lines: Vec<(usize, &str)> = (1..)
@@ -61,9 +64,11 @@ fn parse_csv(text: &str) -> anyhow::Result<Offsets> {
         .map(|(number, line)| (number, line.trim_start_matches('\u{feff}')))
         .filter(|(_, line)| !is_blank(line) && !is_comment(line.trim_start()))
         .collect();
+
     // Topic names contain no separator, so the first one in a line is the right one.
     let separator_of = |line: &str| line.chars().find(|c| SEPARATORS.contains(c)).unwrap_or(',');
     let fields_of = |line| split(line, separator_of(line));
+
     // Titles may precede a header. A row with two numbers is never skipped as one.
     let titles = lines.iter().take_while(|(_, line)| {
         let fields = fields_of(line);
@@ -75,12 +80,14 @@ fn parse_csv(text: &str) -> anyhow::Result<Offsets> {
                 < 2
     });
     let titles = titles.count();
+
     if lines
         .get(titles)
         .is_some_and(|(_, line)| header_columns(&fields_of(line)).is_some())
     {
         lines.drain(..titles);
     }
+
     let separator = lines.first().map_or(',', |(_, line)| separator_of(line));
     let mut offsets = Offsets::new();
     let mut header = None;
@@ -90,19 +97,23 @@ fn parse_csv(text: &str) -> anyhow::Result<Offsets> {
             header = Some((columns, fields.len()));
             continue;
         }
+
         let (columns, width) = header.unwrap_or(([0, 1, 2], COLUMNS.len()));
         while fields.len() > width && fields.last() == Some(&"") {
             fields.pop();
         }
+
         // A surplus field may be the rest of a number, as in `1,200`.
         ensure!(
             fields.len() == width,
             "line {number} is not TOPIC,PARTITION,OFFSET: expected {width} fields, found {}",
             fields.len()
         );
+
         insert(&mut offsets, columns.map(|column| fields[column]))
             .with_context(|| format!("line {number}"))?;
     }
+
     Ok(offsets)
 }
 
@@ -128,6 +139,7 @@ fn header_columns(fields: &[&str]) -> Option<[usize; 3]> {
             names.iter().any(|name| letters.eq_ignore_ascii_case(name))
         })
     };
+
     Some([
         position(&["topic"])?,
         position(&["partition"])?,
@@ -143,6 +155,7 @@ fn insert(offsets: &mut Offsets, fields: [&str; 3]) -> anyhow::Result<()> {
     {
         bail!("the {column} is missing");
     }
+
     let [topic, partition, offset] = fields;
     ensure!(
         topic
@@ -151,12 +164,14 @@ fn insert(offsets: &mut Offsets, fields: [&str; 3]) -> anyhow::Result<()> {
         "`{}` is not a topic name: use letters, digits, dots, underscores and dashes",
         topic.escape_default()
     );
+
     let partition = TopicPartition::new(topic, PartitionIndex(number("partition", partition)?));
     let offset = Offset(number("offset", offset)?);
     ensure!(
         offsets.insert(partition.clone(), offset).is_none(),
         "{partition} is listed twice"
     );
+
     Ok(())
 }
 
@@ -181,6 +196,7 @@ mod tests {
             expected.values().collect::<Vec<_>>(),
             [&Offset(4), &Offset(1200)]
         );
+
         for text in [
             "topic,partition,offset\r\noff,0,4\r\noff,1,1200\r\n,,\r\n",
             "Offsets of billing;;\nMonday, 2026\ntopic;partition;offset\noff;0.0;4.0\noff;1.0;1200.0\n",

@@ -93,6 +93,7 @@ pub(super) async fn reset(
         to,
     } = args;
     change.check_group(admin).await?;
+
     let group = &change.group;
     let mut topics = BTreeSet::from_iter(topic);
     if all_topics {
@@ -104,6 +105,7 @@ pub(super) async fn reset(
                 .map(|offset| offset.topic),
         );
     }
+
     let partitions: Vec<PartitionIndex> = partition.into_iter().map(PartitionIndex).collect();
     let mut resets = Vec::new();
     for topic in &topics {
@@ -113,9 +115,11 @@ pub(super) async fn reset(
                 .await?,
         );
     }
+
     if let Some(count) = to.shift_by {
         resets = shifted(admin, resets, count).await?;
     }
+
     ensure!(
         !resets.is_empty(),
         "group `{group}` has no offsets in the selected partitions{}: see `raftline group describe {group}`",
@@ -125,6 +129,7 @@ pub(super) async fn reset(
             ""
         }
     );
+
     change.commit(common, admin, &resets).await
 }
 
@@ -145,6 +150,7 @@ pub(super) async fn export(
         ))
     });
     let (text, documents): (String, Vec<Value>) = told.unzip();
+
     common.print(&text, &documents.into())
 }
 
@@ -179,6 +185,7 @@ async fn set(
             "{partition} has no offset {offset}: choose one from {first} through {end}"
         );
     }
+
     let committed = admin.committed_offsets(&change.group, &partitions).await?;
     let resets = offsets
         .into_iter()
@@ -199,6 +206,7 @@ impl OffsetChange {
         if self.new {
             return Ok(());
         }
+
         admin
             .group_members(&self.group)
             .await
@@ -225,6 +233,7 @@ impl OffsetChange {
                 .collect();
             admin.commit_offsets(group, &offsets).await?;
         }
+
         let topics: BTreeSet<&str> = resets.iter().map(|reset| &*reset.partition.topic).collect();
         let only = topics.first().filter(|_| topics.len() == 1);
         let partitions: Vec<Value> = resets.iter().map(reset_json).collect();
@@ -262,6 +271,7 @@ async fn shifted(
                 ..reset
             })
         });
+
     Ok(shifted.collect())
 }
 
@@ -287,6 +297,7 @@ pub(crate) fn reset_text(group: &str, resets: &[OffsetReset], dry_run: bool) -> 
     };
     let rows: Vec<Vec<String>> = resets.iter().map(row).collect();
     let table = table(&["TOPIC", ">PARTITION", ">FROM", ">TO"], &rows);
+
     if dry_run {
         format!("Dry run, nothing was changed. New offsets of group {group} would be:\n\n{table}")
     } else {

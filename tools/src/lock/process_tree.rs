@@ -87,6 +87,7 @@ impl ProcessTree {
         others.retain(|process| !self.unrelated.contains(&process.id));
         let mut parents = vec![getpid()];
         let mut count = 0;
+
         while let Some(parent) = parents.pop() {
             for child in others.extract_if(.., |process| process.parent == parent) {
                 for signal in signals {
@@ -97,6 +98,7 @@ impl ProcessTree {
                 count += 1;
             }
         }
+
         count
     }
 

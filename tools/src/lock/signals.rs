@@ -21,6 +21,7 @@ impl ForwardedSignals {
             .filter(|signal| ignored & (1 << (signal.as_raw() - 1)) == 0);
         let listeners = handled
             .map(|signal| Ok((signal, unix::signal(SignalKind::from_raw(signal.as_raw()))?)));
+
         listeners.collect::<io::Result<_>>().map(Self)
     }
 

@@ -59,10 +59,12 @@ pub fn compare(places: &[Option<LogLocation>]) -> Comparison {
             .map_err(|error| damage.push(format!("{error:#}")))
             .ok()
     };
+
     let logs: Vec<Option<Log<OfflineDisk>>> = places
         .iter()
         .map(|place| place.as_ref().and_then(&mut open))
         .collect();
+
     let mut comparison = Comparison {
         last: logs
             .iter()
@@ -71,6 +73,7 @@ pub fn compare(places: &[Option<LogLocation>]) -> Comparison {
         floor_known: places.iter().flatten().all(|place| place.floor.is_some()),
         ..Comparison::default()
     };
+
     if let Err(error) = compare_entries(&logs, &mut comparison) {
         damage.push(format!("{error:#}"));
     }
@@ -90,6 +93,7 @@ fn compare_entries(
         .zip(logs)
         .filter_map(|(copy, log)| Some((copy, log.as_ref()?)))
         .collect();
+
     // The first log is the reference, so sort witnesses last.
     held.sort_by_cached_key(|(_, log)| is_witness_log(log));
     let from = held
@@ -97,6 +101,7 @@ fn compare_entries(
         .map(|(_, log)| log.start().0.index.next())
         .max()
         .unwrap_or_default();
+
     let clean_through = held
         .iter()
         .map(|(_, log)| log.compaction_extent().clean_through)
@@ -116,15 +121,18 @@ fn compare_entries(
             )
         })
         .collect();
+
     let Some(((one, first, _), others @ [_, ..])) = copies.split_first_mut() else {
         return Ok(());
     };
+
     for entry in first {
         let entry = entry.with_context(|| format!("copy {one}"))?;
         for (copy, other, gaps_through) in &mut *others {
             let Some(other) = other.next() else {
                 return Ok(());
             };
+
             let other = other.with_context(|| format!("copy {copy}"))?;
             if other != entry && !is_compacted(&entry, &other, *gaps_through) {
                 let what = if other.0 == entry.0 {
@@ -134,6 +142,7 @@ fn compare_entries(
                 };
                 let name = super::entry_name(&entry.0);
                 let other_name = super::entry_name(&other.0);
+
                 comparison.difference = Some(if name == other_name {
                     format!("{name} has a different {what} in copy {one} than in copy {copy}")
                 } else {
@@ -142,8 +151,10 @@ fn compare_entries(
                 return Ok(());
             }
         }
+
         comparison.compared += 1;
     }
+
     Ok(())
 }
 
@@ -175,21 +186,25 @@ fn is_compacted(one: &Entry, other: &Entry, clean_through: Index) -> bool {
     if place(one) != place(other) {
         return false;
     }
+
     if let (EntryKind::Snapshot, EntryKind::Gap) | (EntryKind::Gap, EntryKind::Snapshot) =
         (one.0.kind, other.0.kind)
     {
         // One replica replaced a corrupt snapshot with a gap.
         return true;
     }
+
     if one.0.id.index > clean_through {
         return false;
     }
+
     let drops = |(header, _): &Entry| {
         matches!(
             header.kind,
             EntryKind::NoOp | EntryKind::Data | EntryKind::Command
         )
     };
+
     match (one.0.kind, other.0.kind) {
         (EntryKind::Data, EntryKind::Data) => common_records_match(&one.1, &other.1),
         (EntryKind::Gap, _) => drops(other),
@@ -203,11 +218,13 @@ fn common_records_match(one: &Bytes, other: &Bytes) -> bool {
     let (Ok(one), Ok(other)) = (BatchView::open(one), BatchView::open(other)) else {
         return false;
     };
+
     let records: BTreeMap<Offset, Record<'_>> = one
         .records()
         .map_while(Result::ok)
         .map(|record| (record.offset, record))
         .collect();
+
     one.header().producer == other.header().producer
         && other.records().all(|record| {
             record.is_ok_and(|record| {
@@ -235,6 +252,7 @@ pub fn compare_all(dirs: &[PathBuf]) -> anyhow::Result<BTreeMap<GroupId, Compari
                 .collect(),
         );
     }
+
     let held = |group: &GroupId| {
         by_dir
             .iter()
@@ -252,16 +270,19 @@ pub fn compare_all(dirs: &[PathBuf]) -> anyhow::Result<BTreeMap<GroupId, Compari
             format!("{} holds Raft group {}", dir.display(), groups.join(", "))
         });
         let what: Vec<String> = what.collect();
+
         bail!(
             "cannot compare different logs ({}). Specify directories that hold replicas of the same partition \
              (Raft group)",
             what.join("; ")
         );
     }
+
     let groups: BTreeSet<GroupId> = by_dir
         .iter()
         .flat_map(|places| places.keys().copied())
         .collect();
+
     let mut comparisons = BTreeMap::new();
     for group in groups {
         let places: Vec<Option<LogLocation>> = by_dir
@@ -270,6 +291,7 @@ pub fn compare_all(dirs: &[PathBuf]) -> anyhow::Result<BTreeMap<GroupId, Compari
             .collect();
         comparisons.insert(group, compare(&places));
     }
+
     Ok(comparisons)
 }
 
@@ -302,6 +324,7 @@ pub fn run(common: &GlobalOptions, dirs: &[PathBuf]) -> anyhow::Result<ExitCode>
     let wrong =
         |comparison: &Comparison| comparison.difference.is_some() || comparison.damage.is_some();
     let different = comparisons.values().any(wrong);
+
     let mut rows = Vec::new();
     for (group, comparison) in &comparisons {
         let last: Vec<Option<u64>> = comparison
@@ -319,8 +342,10 @@ pub fn run(common: &GlobalOptions, dirs: &[PathBuf]) -> anyhow::Result<ExitCode>
                 "damage": comparison.damage,
                 "judged": comparison.floor_known,
             }))?;
+
             continue;
         }
+
         let mut row = vec![group.to_string(), output::count(comparison.compared)];
         row.extend(
             last.iter()
@@ -329,6 +354,7 @@ pub fn run(common: &GlobalOptions, dirs: &[PathBuf]) -> anyhow::Result<ExitCode>
         row.push(result(comparison));
         rows.push(row);
     }
+
     if common.output == OutputFormat::Text {
         let mut headings = vec![">RAFT GROUP".to_owned(), ">ENTRIES COMPARED".to_owned()];
         for (copy, dir) in (1..).zip(dirs) {
@@ -336,6 +362,7 @@ pub fn run(common: &GlobalOptions, dirs: &[PathBuf]) -> anyhow::Result<ExitCode>
             headings.push(format!(">LAST INDEX (COPY {copy})"));
         }
         headings.push("RESULT".to_owned());
+
         let headings: Vec<&str> = headings.iter().map(String::as_str).collect();
         print(&format!("\n{}", table(&headings, &rows)))?;
         if different {
@@ -344,6 +371,7 @@ pub fn run(common: &GlobalOptions, dirs: &[PathBuf]) -> anyhow::Result<ExitCode>
                  metadata.",
             );
         }
+
         if comparisons
             .values()
             .any(|comparison| comparison.difference.is_some())
@@ -354,6 +382,7 @@ pub fn run(common: &GlobalOptions, dirs: &[PathBuf]) -> anyhow::Result<ExitCode>
             );
         }
     }
+
     Ok(if different {
         ExitCode::FAILURE
     } else {

@@ -55,6 +55,7 @@ pub fn find(path: &Path, wanted: Option<GroupId>) -> anyhow::Result<Vec<LogLocat
     } else {
         vec![of_group(path)?]
     };
+
     if let Some(wanted) = wanted {
         let all: Vec<String> = places.iter().map(|place| place.group.to_string()).collect();
         places.retain(|place| place.group == wanted);
@@ -66,6 +67,7 @@ pub fn find(path: &Path, wanted: Option<GroupId>) -> anyhow::Result<Vec<LogLocat
             );
         }
     }
+
     places.sort_unstable_by_key(|place| place.group);
     Ok(places)
 }
@@ -89,6 +91,7 @@ fn of_broker(path: &Path, groups: &Path) -> anyhow::Result<Vec<LogLocation>> {
             });
         }
     }
+
     // A floor without a directory means that all durable data was lost. Deleted groups leave no floor behind.
     let gone = vouched
         .floors
@@ -103,6 +106,7 @@ fn of_broker(path: &Path, groups: &Path) -> anyhow::Result<Vec<LogLocation>> {
             disk: disk.clone(),
         }
     }));
+
     Ok(places)
 }
 
@@ -143,10 +147,12 @@ impl DurableFloors {
         } else {
             shards.iter().max().map_or(0, |last| last + 1)
         };
+
         let mut vouched = Self {
             floors: BTreeMap::new(),
             complete: count > 0,
         };
+
         for shard in 0..count {
             let dir = current_dir(&ReadOnlyDisk, path, shard, promised);
             let unreadable = || {
@@ -158,6 +164,7 @@ impl DurableFloors {
             let there =
                 StateFile::generation_of(&ReadOnlyDisk, &dir, shard).with_context(unreadable)?;
             vouched.complete &= there.is_some();
+
             let states = StateFile::inspect(&ReadOnlyDisk, &dir, shard).with_context(unreadable)?;
             vouched.floors.extend(
                 states
@@ -165,6 +172,7 @@ impl DurableFloors {
                     .map(|(group, state)| (group, state.floor)),
             );
         }
+
         Ok(vouched)
     }
 
@@ -191,6 +199,7 @@ pub fn data_dir_damage(path: &Path) -> anyhow::Result<Option<(PathBuf, String)>>
     };
     let promised = Identity::shards_of(&data_dir)?;
     let checked = check_promised(&ReadOnlyDisk, &data_dir, &promised, CopyPolicy::Adopted);
+
     let of_journal = |file: &PathBuf| {
         format!(
             "the file {} is corrupt. It is the broker's write-ahead log, so partition logs may be missing \
@@ -199,6 +208,7 @@ pub fn data_dir_damage(path: &Path) -> anyhow::Result<Option<(PathBuf, String)>>
         )
     };
     let damaged = journals(&data_dir)?.damaged().first().map(of_journal);
+
     Ok(checked
         .err()
         .map(|error| error.to_string())
@@ -217,6 +227,7 @@ fn of_group(path: &Path) -> anyhow::Result<LogLocation> {
         .into_iter()
         .filter(|name| sequence_of(name).is_some())
         .collect();
+
     if let Some((data_dir, group)) = enclosing_data_dir(path) {
         let mut vouched = DurableFloors::read(&data_dir)?;
         // With neither segments nor a floor, there is nothing to check.
@@ -232,12 +243,14 @@ fn of_group(path: &Path) -> anyhow::Result<LogLocation> {
             });
         }
     }
+
     if segments.is_empty() {
         bail!(
             "{} holds no logs: specify a broker's data directory, or one Raft group's directory under `groups`",
             path.display()
         );
     }
+
     for name in &segments {
         if let Ok(Ok(header)) = head(&path.join(name)).map(|head| SegmentHeader::decode(&head)) {
             return Ok(LogLocation {
@@ -248,6 +261,7 @@ fn of_group(path: &Path) -> anyhow::Result<LogLocation> {
             });
         }
     }
+
     bail!(
         "{} has segment files, but no segment file has a readable header. Check the file permissions. If \
          those are correct, the files are corrupt, so use another replica's copy",

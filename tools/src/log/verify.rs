@@ -84,6 +84,7 @@ pub fn check(place: &LogLocation) -> LogCheck {
             };
         }
     };
+
     checked.last = log.last().to_string();
     checked.tail_bytes = log.recovery().bytes_cut;
     for entry in log.replay(Index::ZERO) {
@@ -94,10 +95,12 @@ pub fn check(place: &LogLocation) -> LogCheck {
                 return checked;
             }
         };
+
         checked.entries += 1;
         if header.kind != EntryKind::Data {
             continue;
         }
+
         match check_batch(&header, &payload) {
             Ok(records) => checked.records += records,
             Err(reason) => {
@@ -109,6 +112,7 @@ pub fn check(place: &LogLocation) -> LogCheck {
             }
         }
     }
+
     checked
 }
 
@@ -126,12 +130,14 @@ fn check_batch(
             batch.base_offset, header.base_offset
         ));
     }
+
     if batch.offset_count != header.record_count {
         return Err(format!(
             "its record batch spans {} offsets instead of {}",
             batch.offset_count, header.record_count
         ));
     }
+
     if batch.leader_epoch != header.id.term.leader_epoch() {
         return Err(format!(
             "its record batch has leader epoch {} instead of {}",
@@ -139,6 +145,7 @@ fn check_batch(
             header.id.term.leader_epoch()
         ));
     }
+
     for record in view.records() {
         record.map_err(|error| format!("{error:#}"))?;
     }
@@ -169,6 +176,7 @@ pub fn run(common: &GlobalOptions, dirs: &[PathBuf]) -> anyhow::Result<ExitCode>
                 ]);
             }
         }
+
         for place in find(dir, None)? {
             let checked = check(&place);
             sound &= checked.is_intact();
@@ -183,8 +191,10 @@ pub fn run(common: &GlobalOptions, dirs: &[PathBuf]) -> anyhow::Result<ExitCode>
                     "judged": checked.floor_known,
                     "damage": checked.damage,
                 }))?;
+
                 continue;
             }
+
             rows.push(vec![
                 place.dir.display().to_string(),
                 output::count(checked.entries),
@@ -194,11 +204,13 @@ pub fn run(common: &GlobalOptions, dirs: &[PathBuf]) -> anyhow::Result<ExitCode>
             ]);
         }
     }
+
     if common.output == OutputFormat::Text {
         print(&table(
             &["LOG", ">ENTRIES", ">RECORDS", ">LAST (TERM.INDEX)", "STATE"],
             &rows,
         ))?;
+
         if rows
             .iter()
             .any(|row| row.last().is_some_and(|state| state.starts_with("DAMAGED")))
@@ -210,6 +222,7 @@ pub fn run(common: &GlobalOptions, dirs: &[PathBuf]) -> anyhow::Result<ExitCode>
             );
         }
     }
+
     Ok(if sound {
         ExitCode::SUCCESS
     } else {

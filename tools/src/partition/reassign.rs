@@ -56,6 +56,7 @@ pub(super) async fn run(
     } else {
         Pinning::Pinned
     };
+
     admin
         .move_with(
             topic,
@@ -66,10 +67,12 @@ pub(super) async fn run(
                 .pinning(pinning),
         )
         .await?;
+
     let mut say_at = Instant::now();
     let mut stalled = super::StalledMoves::default();
     let mut info = lookup(admin, &args.partition).await?;
     let change = info.change;
+
     while !has_arrived(&info) && !args.no_wait {
         if Instant::now() >= say_at {
             say_at = Instant::now() + PROGRESS_INTERVAL;
@@ -79,6 +82,7 @@ pub(super) async fn run(
                     .await
                     .of_partitions([&info]),
             );
+
             let adding = if info.adding.is_empty() {
                 &info.awaited
             } else {
@@ -91,13 +95,16 @@ pub(super) async fn run(
                 "{topic}/{partition}: adding {adding}, removing {removing}{backlog}"
             );
         }
+
         tokio::time::sleep(POLL).await;
         info = lookup(admin, &args.partition).await?;
     }
+
     if !args.replicas.is_empty() {
         let asked: Vec<u32> = args.replicas.iter().copied().chain(args.witness).collect();
         check_destination(topic, &info, &asked)?;
     }
+
     let is_there = has_arrived(&info);
     let wanted = destination(&info);
     match common.output {
@@ -117,6 +124,7 @@ pub(super) async fn run(
             output::brokers(&wanted)
         ))?,
     }
+
     Ok(())
 }
 
@@ -178,11 +186,13 @@ pub(super) async fn outcome(
         "{topic}/{partition} has no change with id {id}. Use the id that `partition move` printed. The latest \
          id is {last}"
     );
+
     let outcome = match (id < last, has_arrived(&info)) {
         (true, _) => "superseded",
         (false, false) => "under way",
         (false, true) => "done",
     };
+
     Ok(match common.output {
         OutputFormat::Json => print_json(
             &json!({ "change": id, "outcome": outcome, "last": last, "replicas": info.replicas }),

@@ -30,6 +30,7 @@ impl StalledMoves {
             self.0.remove(&info.group);
             return Ok(());
         };
+
         let since = self.0.entry(info.group).or_insert_with(Instant::now);
         let name = format!("{topic}/{}", info.partition);
         anyhow::ensure!(
@@ -39,6 +40,7 @@ impl StalledMoves {
              offline, run `raftline partition recover {name}`.\nCause: {failure}",
             output::brokers(&info.removing)
         );
+
         Ok(())
     }
 }
@@ -51,6 +53,7 @@ async fn closed_target(admin: &Admin, info: &PartitionInfo) -> Option<(u32, Stri
         let Ok(status) = admin.node_status(NodeId(node)).await else {
             continue;
         };
+
         let closed = status
             .replicas
             .into_iter()
@@ -59,6 +62,7 @@ async fn closed_target(admin: &Admin, info: &PartitionInfo) -> Option<(u32, Stri
             return Some((node, replica.failure));
         }
     }
+
     None
 }
 

@@ -91,6 +91,7 @@ impl InputArgs {
                 (1..=self.count).map(move |count| Ok(template.fill(count).into())),
             ));
         }
+
         for file in self.files.iter().filter(|_| self.template.is_none()) {
             let source: Box<dyn Read + Send> = match file.as_os_str() == STDIN {
                 true => Box::new(io::stdin()),
@@ -99,11 +100,13 @@ impl InputArgs {
                 ),
             };
             let lines = Lines::ending_in(self.delimiter.clone(), source);
+
             sources.push(match self.binary {
                 true => Box::new(lines),
                 false => Box::new(TextLines::new(lines, input::name(file), content)),
             });
         }
+
         Ok(sources.into_iter().enumerate().flat_map(|(file, lines)| {
             (1..).zip(lines).map(move |(line, bytes)| InputLine {
                 bytes,

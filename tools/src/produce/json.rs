@@ -24,9 +24,11 @@ impl<'a> JsonRecord<'a> {
                  several lines with `jq -c .`"
             );
         }
+
         if line.windows(3).any(|bytes| bytes == b"}\r{") {
             bail!(r"the lines end in CR without LF: add -D '\r'");
         }
+
         let record: Self = serde_json::from_slice(line)
             .context(r#"the line is not a JSON object such as {"key": "k", "value": "v"}"#)?;
         if record.0.contains_key("payload") {
@@ -54,6 +56,7 @@ impl<'a> JsonRecord<'a> {
         if !self.0.contains_key("value") && !self.0.contains_key("value_base64") {
             bail!(r#"the JSON object has no value. For a tombstone, write "value": null"#);
         }
+
         (record.key, record.value) = (self.take_bytes("key")?, self.take_bytes("value")?);
         let partition = |written: &str| {
             let index = whole(written.trim_matches('"'))
@@ -64,6 +67,7 @@ impl<'a> JsonRecord<'a> {
                 format!("the `partition` field is not a non-negative integer: found {written}")
             })
         };
+
         record.partition = self.take("partition").map(partition).transpose()?;
         record.timestamp = self.take("timestamp").map(timestamp).transpose()?;
         if let Some(written) = self.take("headers") {
@@ -74,6 +78,7 @@ impl<'a> JsonRecord<'a> {
             let invalid = |error| anyhow!("{error:#}.\nWrite `headers` as {expected}");
             record.headers.extend(headers(written).map_err(invalid)?);
         }
+
         // Ignore the fields that say where the record was consumed from.
         let _ = (self.take("topic"), self.take("offset"));
         self.finish("key, value, headers, timestamp and partition")
@@ -164,9 +169,11 @@ fn headers(written: &str) -> anyhow::Result<Vec<Header>> {
         };
         return named.into_iter().map(header).collect();
     }
+
     if let Ok(alternating) = serde_json::from_str(written) {
         return kcat::headers(alternating);
     }
+
     let header = |mut fields: JsonRecord<'_>| {
         // Kafka calls a header's name its key.
         let name = fields.take("name").or_else(|| fields.take("key"));
@@ -176,6 +183,7 @@ fn headers(written: &str) -> anyhow::Result<Vec<Header>> {
         };
         fields.finish("name and value").map(|()| header)
     };
+
     serde_json::from_str::<Vec<_>>(written)
         .ok()
         .context("the headers have an unsupported form")?

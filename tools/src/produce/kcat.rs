@@ -57,6 +57,7 @@ pub(super) fn headers(list: Vec<Option<ByteString>>) -> anyhow::Result<Vec<Heade
         list.len().is_multiple_of(2),
         "the last header has a name but no value"
     );
+
     let header = |pair: &[Option<ByteString>]| {
         let name = pair[0]
             .as_ref()
@@ -68,6 +69,7 @@ pub(super) fn headers(list: Vec<Option<ByteString>>) -> anyhow::Result<Vec<Heade
             value: pair[1].as_ref().map(|value| value.0.clone()),
         })
     };
+
     list.chunks(2).map(header).collect()
 }
 

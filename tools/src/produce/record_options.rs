@@ -89,6 +89,7 @@ impl RecordArgs {
             ),
             _ => return None,
         };
+
         Some(format!(
             "the timestamp {ms} is sent unchanged. It is read as milliseconds, and {meaning}. {advice}"
         ))
@@ -115,20 +116,24 @@ impl RecordArgs {
             },
             (false, _) => self.split(line, blank),
         };
+
         record.partition = self
             .partition
             .map(PartitionIndex)
             .or(record.partition.filter(|_| !self.repartition));
         record.key = record.key.or_else(|| self.key.clone().map(Bytes::from));
         record.timestamp = record.timestamp.or(self.timestamp.map(Timestamp));
+
         if let Some(seconds) = self.delay {
             record = record.delay(Duration::from_secs_f64(seconds));
         }
+
         let is_only_cr =
             |value: &Bytes| value == "\r" && !self.json && input.leaves_carriage_returns();
         record
             .value
             .take_if(|value| self.tombstone && (value.is_empty() || is_only_cr(value)));
+
         if let (Some(codec), Some(value)) = (codec, &mut record.value) {
             *value = codec.encode(value)?.into();
         }

@@ -33,6 +33,7 @@ impl Template {
             parts.extend([TemplatePart::Text(before.into()), field]);
             text = after;
         }
+
         parts.push(TemplatePart::Text(text.into()));
         Ok(Self(parts))
     }
@@ -48,6 +49,7 @@ impl Template {
                 .to_string(),
             TemplatePart::Random(length) => Alphanumeric.sample_string(&mut rand::rng(), *length),
         });
+
         filled.collect()
     }
 }

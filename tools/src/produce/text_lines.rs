@@ -53,24 +53,29 @@ impl<R: Read> TextLines<R> {
             };
             return Err(invalid(format!("{}{hint}", TextError::Encoding(encoding))));
         }
+
         // `cat` leaves the mark of a second file in the middle. In JSON it cannot be data.
         if (self.number == 1 || is_json) && line.starts_with(BYTE_ORDER_MARK) {
             line = line.slice(BYTE_ORDER_MARK.len()..);
         }
+
         if !self.has_warned_of_encoding && str::from_utf8(&line).is_err() {
             if is_json && KcatRecord::parse_binary(&line).is_some() {
                 return Ok(line);
             }
+
             if is_json {
                 return Err(invalid(
                     "the line is not valid UTF-8: save the input as UTF-8".to_owned(),
                 ));
             }
+
             self.has_warned_of_encoding = true;
             self.warn(
                 "is not valid UTF-8, and is sent unchanged: save text as UTF-8, or add --binary",
             );
         }
+
         if !is_json && !self.has_warned_of_line_ending && self.lines.splits_at_newlines() {
             if line.ends_with(b"\r") && self.lines.found_delimiter() {
                 self.has_warned_of_line_ending = true;
@@ -83,6 +88,7 @@ impl<R: Read> TextLines<R> {
                 );
             }
         }
+
         Ok(line)
     }
 

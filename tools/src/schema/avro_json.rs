@@ -32,6 +32,7 @@ pub(super) fn collect_types<'s>(schema: &'s Schema, types: &mut Types<'s>) {
         }
         types.insert(name.fullname(None), schema);
     }
+
     match schema {
         Schema::Array(array) => collect_types(&array.items, types),
         Schema::Map(map) => collect_types(&map.types, types),
@@ -135,6 +136,7 @@ pub(super) fn from_json(
             {
                 bail!("`{}` has no field `{unknown}`", record.name.fullname(None));
             }
+
             let fields = record.fields.iter().map(|field| {
                 let name = &field.name;
                 let read = match (members.get(name), &field.default) {
@@ -193,6 +195,7 @@ fn variant(value: &Value, variants: &[Schema], types: &Types<'_>) -> anyhow::Res
         .as_object()
         .filter(|members| members.len() == 1)
         .and_then(|members| members.iter().next());
+
     let mut why = Vec::new();
     for (at, variant) in variants.iter().enumerate() {
         let name = variant_name(variant);
@@ -201,11 +204,13 @@ fn variant(value: &Value, variants: &[Schema], types: &Types<'_>) -> anyhow::Res
         {
             return chosen(at, read);
         }
+
         match from_json(value, variant, types) {
             Ok(read) => return chosen(at, read),
             Err(error) => why.push(format!("{name}: {error:#}")),
         }
     }
+
     bail!(
         "the value matches none of the union's types ({})",
         why.join("; ")
@@ -254,6 +259,7 @@ fn unscaled(value: &Value, decimal: &DecimalSchema) -> anyhow::Result<Vec<u8>> {
             decimal.scale
         );
     }
+
     let padded = format!("{whole}{fraction:0<width$}", width = decimal.scale);
     let number: i128 = padded.parse().ok().with_context(|| {
         format!("`{text}` is not a decimal of up to 38 digits, such as \"12.34\"")
@@ -264,6 +270,7 @@ fn unscaled(value: &Value, decimal: &DecimalSchema) -> anyhow::Result<Vec<u8>> {
         .windows(2)
         .take_while(|pair| pair[0] == sign && (pair[1] ^ sign) < 0x80)
         .count();
+
     Ok(bytes[more..].to_vec())
 }
 
@@ -311,6 +318,7 @@ pub(super) fn to_json(
                 |((name, value), field): ((String, _), &apache_avro::schema::RecordField)| {
                     Ok((name, to_json(value, &field.schema, types)?))
                 };
+
             Value::Object(
                 members
                     .into_iter()
@@ -327,6 +335,7 @@ fn format_decimal(bytes: &[u8], scale: usize) -> anyhow::Result<String> {
     if bytes.len() > 16 {
         bail!("a decimal has more than 38 digits");
     }
+
     let sign = if bytes.first().is_some_and(|first| *first >= 0x80) {
         0xff
     } else {
@@ -334,10 +343,12 @@ fn format_decimal(bytes: &[u8], scale: usize) -> anyhow::Result<String> {
     };
     let mut all = [sign; 16];
     all[16 - bytes.len()..].copy_from_slice(bytes);
+
     let number = i128::from_be_bytes(all);
     let digits = format!("{:0>width$}", number.unsigned_abs(), width = scale + 1);
     let (whole, fraction) = digits.split_at(digits.len() - scale);
     let sign = if number < 0 { "-" } else { "" };
+
     Ok(if scale == 0 {
         format!("{sign}{whole}")
     } else {

@@ -39,10 +39,12 @@ impl<'b> LimitCheck<'b> {
         if depth > DEPTH_MAX {
             bail!("the record's values are nested more than {DEPTH_MAX} levels deep");
         }
+
         self.values_left = self.values_left.checked_sub(1).context(
             "the data is probably corrupt. It declares far more items than it has bytes, so decoding it could \
              exhaust the memory",
         )?;
+
         match resolve(schema, types)? {
             Schema::Null => {}
             Schema::Boolean => self.skip(1)?,
@@ -82,6 +84,7 @@ impl<'b> LimitCheck<'b> {
             // All other types are encoded as integers.
             _ => drop(self.number()?),
         }
+
         Ok(())
     }
 
@@ -129,6 +132,7 @@ impl<'b> LimitCheck<'b> {
                 return Ok((number >> 1).cast_signed() ^ -(number & 1).cast_signed());
             }
         }
+
         bail!("the Avro data contains an integer of more than 64 bits")
     }
 }

@@ -56,10 +56,12 @@ impl Codec {
                  without a `:.CONTEXT:` prefix"
             );
         }
+
         let found = admin
             .schema(&SchemaName::Latest(subject.to_owned()))
             .await?;
         let mut codec = Self::new(admin, found).await?;
+
         match (&mut codec.kind, message) {
             (Kind::Protobuf { file, message }, wanted) => {
                 *message = Some(select_message(file, wanted)?)
@@ -69,6 +71,7 @@ impl Codec {
             }
             (_, None) => {}
         }
+
         Ok(codec)
     }
 
@@ -79,6 +82,7 @@ impl Codec {
             .iter()
             .map(|(name, text)| Reference { name, text })
             .collect();
+
         let language = Language::named(&schema.language);
         let language = language.ok_or_else(|| {
             anyhow!(
@@ -88,6 +92,7 @@ impl Codec {
                 schema.language
             )
         })?;
+
         let kind = match language {
             Language::Avro => {
                 let (schema, others) = avro_schema::parse(&schema.text, &others)?;
@@ -102,6 +107,7 @@ impl Codec {
                 message: None,
             },
         };
+
         Ok(Self { id: found.id, kind })
     }
 
@@ -120,6 +126,7 @@ impl Codec {
                 for schema in all.iter() {
                     avro_json::collect_types(schema, &mut types);
                 }
+
                 let written = avro_json::from_json(&value, schema, &types).map_err(mismatch)?;
                 GenericDatumWriter::builder(schema)
                     .schemata(all)?
@@ -140,6 +147,7 @@ impl Codec {
                 if let Err(error) = validator.validate(&value) {
                     return Err(mismatch(anyhow!("at `{}`: {error}", error.instance_path())));
                 }
+
                 bytes.extend_from_slice(text);
             }
             Kind::Protobuf { message, .. } => {
@@ -153,6 +161,7 @@ impl Codec {
                 value.encode(&mut bytes)?;
             }
         }
+
         Ok(bytes)
     }
 
@@ -166,10 +175,12 @@ impl Codec {
                 for schema in all.iter() {
                     avro_json::collect_types(schema, &mut types);
                 }
+
                 LimitCheck::check(data, schema, &types)?;
                 let reader = GenericDatumReader::builder(schema)
                     .writer_schemata(all)?
                     .build()?;
+
                 serde_json::to_vec(&avro_json::to_json(
                     reader.read_value(&mut data)?,
                     schema,
@@ -235,6 +246,7 @@ impl SchemaReader {
         let Some(value) = &record.value else {
             return Ok(Some(record));
         };
+
         let offset = record.offset;
         let partition = record.partition;
         match self.decode(value).await {
@@ -250,15 +262,18 @@ impl SchemaReader {
                 if !is_its_own {
                     return Err(told);
                 }
+
                 if !self.skips {
                     bail!(
                         "{told:#}\nAdd --skip-unreadable to skip such records, or omit --schema to print them undecoded"
                     );
                 }
+
                 crate::output::note(&format!("skipped: {told:#}"));
                 return Ok(None);
             }
         }
+
         Ok(Some(record))
     }
 
@@ -281,12 +296,14 @@ async fn referenced(
 ) -> anyhow::Result<Vec<(String, String)>> {
     let mut found = Vec::new();
     let mut seen = HashSet::new();
+
     // A reference is pushed again with its text, and emitted after its own references.
     let mut waiting: Vec<(SchemaReference, Option<String>)> = references
         .iter()
         .rev()
         .map(|one| (one.clone(), None))
         .collect();
+
     while let Some((reference, text)) = waiting.pop() {
         if let Some(text) = text {
             found.push((reference.name, text));
@@ -297,6 +314,7 @@ async fn referenced(
             waiting.extend(schema.references.into_iter().rev().map(|one| (one, None)));
         }
     }
+
     Ok(found)
 }
 
@@ -308,6 +326,7 @@ fn select_message(
     let mut waiting: Vec<MessageDescriptor> = file.messages().collect();
     let mut found = None;
     let is_alone = waiting.len() == 1;
+
     while let Some(message) = waiting.pop() {
         let is_first = is_alone && names.is_empty();
         if wanted.map_or(is_first, |wanted| {
@@ -315,6 +334,7 @@ fn select_message(
         }) {
             found = Some(message.clone());
         }
+
         names.push(message.full_name().to_owned());
         waiting.extend(
             message
@@ -322,6 +342,7 @@ fn select_message(
                 .filter(|message| !message.is_map_entry()),
         );
     }
+
     names.sort();
     found.ok_or_else(|| match wanted {
         Some(wanted) => anyhow!(
@@ -354,8 +375,10 @@ fn message_path(message: &MessageDescriptor) -> Vec<usize> {
                 .position(|sibling| *sibling == message)
                 .unwrap_or_default(),
         );
+
         at = outer;
     }
+
     places.reverse();
     places
 }
@@ -377,6 +400,7 @@ mod tests {
                 Kind::Protobuf { file, message }
             }
         };
+
         Codec { id: 7, kind }
     }
 
@@ -399,6 +423,7 @@ mod tests {
         let many = [0xfe, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x01];
         let nine_million = [0x80, 0xd1, 0xca, 0x08, 0];
         let long = [2; 200_000];
+
         for (schema, data) in [
             (list, long.as_slice()),
             (endless, &[0]),
@@ -430,6 +455,7 @@ mod tests {
             round_trip(&avro, r#"{"id":5000000000}"#),
             r#"{"id":5000000000,"note":null,"tags":[]}"#
         );
+
         let wrong = avro
             .encode(br#"{"id":1,"nota":"x"}"#)
             .expect_err("a misspelt field");
@@ -444,6 +470,7 @@ mod tests {
                                    {"type":"record","name":"B","fields":[{"name":"x","type":"int"},{"name":"y","type":"F"}]},"string"]}]}"#,
             None,
         );
+
         let line = |decimal: &str, union: &str| {
             format!(r#"{{"b":"\u0000ÿ","f":"ab","d":"{decimal}","u":{union}}}"#)
         };
@@ -452,12 +479,14 @@ mod tests {
             let read = |text: &str| serde_json::from_str::<Value>(text).expect("JSON");
             assert_eq!(read(&found), read(&expected));
         };
+
         for decimal in ["12.34", "-0.05", "0.00", "-9999999.99", "1.28"] {
             same(
                 round_trip(&odd, &line(decimal, union)),
                 line(decimal, union),
             );
         }
+
         same(
             round_trip(&odd, &line("1.00", r#"{"B":{"x":1,"y":"cd"}}"#)),
             line("1.00", union),
@@ -466,12 +495,14 @@ mod tests {
             round_trip(&odd, &line("1.00", r#""text""#)),
             line("1.00", r#""text""#),
         );
+
         for wrong in ["1.234", "12345678.00", "x"] {
             assert!(
                 odd.encode(line(wrong, union).as_bytes()).is_err(),
                 "{wrong}"
             );
         }
+
         // The unscaled value 1,234 in two bytes, after their length.
         let written = odd
             .encode(line("12.34", union).as_bytes())
@@ -498,6 +529,7 @@ mod tests {
             None,
         );
         assert_eq!(round_trip(&json, r#"{"id": 1}"#), r#"{"id": 1}"#);
+
         let wrong = json.encode(br#"{"id":"x"}"#).expect_err("no integer");
         assert!(wrong.to_string().contains("/id"), "{wrong}");
 
@@ -505,6 +537,7 @@ mod tests {
         let nested = codec(Language::Protobuf, text, Some("p.B.C"));
         assert_eq!(round_trip(&nested, r#"{"c":"x"}"#), r#"{"c":"x"}"#);
         assert!(nested.encode(br#"{"d":"x"}"#).is_err());
+
         let file = protobuf::file(text, &[]).expect("Protobuf");
         let several = select_message(&file, None).expect_err("there are two");
         assert!(several.to_string().contains("p.A, p.B, p.B.C"), "{several}");

@@ -30,6 +30,7 @@ pub(super) fn describe(subject: &str, details: &str) -> String {
     if causes.is_empty() {
         return format!("the schema is not compatible with {subject}: {details}");
     }
+
     let version = rest
         .split_once('}')
         .map(|(version, _)| format!("version {version}"));
@@ -41,6 +42,7 @@ pub(super) fn describe(subject: &str, details: &str) -> String {
         (Some(version), None) => format!(" ({version})"),
         (None, _) => String::new(),
     };
+
     format!("the schema is not compatible with {subject}{against}:{causes}")
 }
 
@@ -54,6 +56,7 @@ fn cause_line(reason: &str) -> String {
         _ if text.starts_with("The old schema (reader)") => ("the old schema", "the new schema"),
         _ => return format!("\n  {text}"),
     };
+
     let text = text
         .replacen(" (reader)", "", 1)
         .replacen(" (writer)", "", 1);

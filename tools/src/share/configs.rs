@@ -54,6 +54,7 @@ pub(super) async fn alter(
         is_configured || create_dlq,
         "nothing to change: give --config NAME=VALUE or --reset NAME"
     );
+
     let mut set = configs
         .into_iter()
         .map(in_milliseconds)
@@ -67,6 +68,7 @@ pub(super) async fn alter(
                 .find(|config| config.name == DEAD_LETTER_TOPIC.name)
                 .map(|config| config.value);
         }
+
         let topic = topic
             .map(|topic| topic.trim().to_owned())
             .filter(|topic| !topic.is_empty());
@@ -75,6 +77,7 @@ pub(super) async fn alter(
             "nothing was changed, because the group has no dead-letter topic to create: add --config {}=dlq.NAME",
             DEAD_LETTER_TOPIC.name
         );
+
         // Setting the name again makes the controller check that an existing topic accepts dead letters.
         set.extend(
             topic
@@ -82,12 +85,15 @@ pub(super) async fn alter(
                 .map(|topic| (DEAD_LETTER_TOPIC.name.to_owned(), topic)),
         );
         admin.alter_group_configs(&group, set, reset).await?;
+
         let Some(topic) = topic else { return Ok(None) };
+
         let described = admin.describe_topic(&topic).await;
         Ok(described
             .is_err_and(|error| error.code() == Some(ErrorCode::UnknownTopicOrPartition))
             .then_some(topic))
     };
+
     let mut text = format!("Updated share group {group}\n");
     let mut created = None;
     if let Some(topic) = bounded(common, altering).await? {
@@ -101,6 +107,7 @@ pub(super) async fn alter(
                      finish, run `raftline share alter {group} --create-dlq`.\nCause: {error}"
                 )
             })?;
+
             text += &format!("Created dead-letter topic {topic}\n");
             created = Some(topic);
         } else {
@@ -111,6 +118,7 @@ pub(super) async fn alter(
             ));
         }
     }
+
     common.print(
         &text,
         &json!({ "group": group, "altered": is_configured, "created_topic": created }),
@@ -130,6 +138,7 @@ pub(super) async fn dead_letter_problem(admin: &Admin, group: &str) -> Option<St
         &admin.group_configs(group).await.ok()?,
         DEAD_LETTER_TOPIC.name,
     )?;
+
     let configs = match admin.describe_topic(&topic).await {
         Ok(described) => described.configs,
         Err(error)
@@ -141,6 +150,7 @@ pub(super) async fn dead_letter_problem(admin: &Admin, group: &str) -> Option<St
         }
         Err(_) => return None,
     };
+
     let (cause, setting) = if !value(&configs, ACCEPTS_DEAD_LETTERS)?.eq_ignore_ascii_case("true") {
         (
             "does not accept them",
@@ -151,6 +161,7 @@ pub(super) async fn dead_letter_problem(admin: &Admin, group: &str) -> Option<St
     } else {
         return None;
     };
+
     Some(format!(
         "topic {topic} {cause}. Run `raftline topic alter {topic} --config {setting}`"
     ))

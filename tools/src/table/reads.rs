@@ -79,6 +79,7 @@ pub(super) async fn get(common: &GlobalOptions, args: GetArgs) -> anyhow::Result
         .get_with(&args.key, consistency)
         .await?
         .ok_or_else(|| missing_key(&args))?;
+
     print_value(
         common,
         &entry.value,
@@ -102,6 +103,7 @@ pub(super) fn print_value(
     if common.output == OutputFormat::Json {
         return Ok(print_json(document)?);
     }
+
     let mut stdout = io::stdout();
     if stdout.is_terminal() {
         let mut text = Vec::new();
@@ -111,6 +113,7 @@ pub(super) fn print_value(
     } else {
         stdout.write_all(value)?;
     }
+
     Ok(stdout.flush()?)
 }
 
@@ -129,6 +132,7 @@ pub(super) async fn scan(common: &GlobalOptions, args: ScanArgs) -> anyhow::Resu
         .limit(args.limit)
         .revision(args.revision.map(Revision))
         .keys_only(args.keys_only);
+
     let range = args.selection.into_range()?;
     let mut scan = common
         .client()
@@ -136,6 +140,7 @@ pub(super) async fn scan(common: &GlobalOptions, args: ScanArgs) -> anyhow::Resu
         .table(args.table)
         .scan(range, options)
         .await?;
+
     let mut rows = RowWriter::new(common);
     while let Some(entry) = scan.next().await? {
         if args.keys_only {
@@ -146,6 +151,7 @@ pub(super) async fn scan(common: &GlobalOptions, args: ScanArgs) -> anyhow::Resu
             })?;
         }
     }
+
     Ok(rows.stdout.flush()?)
 }
 
@@ -156,6 +162,7 @@ pub(super) async fn watch(common: &GlobalOptions, args: WatchArgs) -> anyhow::Re
         Some(first) => table.watch_from(range, Revision(first)),
         None => table.watch(range).await?,
     };
+
     let mut rows = RowWriter::new(common);
     for _ in 0..args.limit.unwrap_or(u64::MAX) {
         let event = tokio::select! {
@@ -180,8 +187,10 @@ pub(super) async fn watch(common: &GlobalOptions, args: WatchArgs) -> anyhow::Re
                 })
             }
         }?;
+
         rows.stdout.flush()?;
     }
+
     Ok(())
 }
 
@@ -250,6 +259,7 @@ fn entry_json(entry: &KeyValue, value: Option<&[u8]>) -> Value {
         "lease": entry.lease.map(|lease| lease.to_string()),
     });
     put_bytes(&mut document, "key", Some(&entry.key));
+
     if value.is_some() {
         put_bytes(&mut document, "value", value);
     }

@@ -53,6 +53,7 @@ pub(super) async fn put(
         execute(&table, &[command]).await? != [RedisReply::Null],
         args.unmet_condition()
     );
+
     let mut document = json!({ "table": args.table });
     put_bytes(&mut document, "key", Some(&args.key));
     common.print(&format!("Stored {}\n", key_text(&args.key)), &document)
@@ -80,6 +81,7 @@ pub(super) async fn delete(common: &GlobalOptions, args: DeleteKeysArgs) -> anyh
             );
         }
     }
+
     let count = |reply| {
         if let RedisReply::Integer(count) = reply {
             count.unsigned_abs()
@@ -88,6 +90,7 @@ pub(super) async fn delete(common: &GlobalOptions, args: DeleteKeysArgs) -> anyh
         }
     };
     let deleted: u64 = replies.into_iter().map(count).sum();
+
     common.print(
         &deleted_text(deleted),
         &json!({ "table": args.table, "deleted": deleted }),
@@ -98,15 +101,18 @@ pub(super) async fn scan(common: &GlobalOptions, args: ScanArgs) -> anyhow::Resu
     let table = common.client().await?.redis_table(&args.table);
     reject_if(args.revision.is_some(), &table, NO_REVISIONS).await?;
     reject_if(args.serializable, &table, NO_STALE_READS).await?;
+
     let mut keys = selected_keys(&table, &args.selection).await?;
     if args.reverse {
         keys.reverse();
     }
+
     keys.truncate(
         args.limit
             .and_then(|limit| limit.try_into().ok())
             .unwrap_or(usize::MAX),
     );
+
     let mut rows = RowWriter::new(common);
     // Seven values of the largest size fit one reply.
     for keys in keys.chunks(if args.keys_only { KEYS_AT_ONCE } else { 7 }) {
@@ -124,6 +130,7 @@ pub(super) async fn scan(common: &GlobalOptions, args: ScanArgs) -> anyhow::Resu
             )?;
         }
     }
+
     Ok(rows.stdout.flush()?)
 }
 
@@ -172,12 +179,14 @@ async fn read_entries(
         let RedisReply::Status(kind) = replies[0].clone() else {
             return None;
         };
+
         let value = replies.get(1).and_then(|reply| strings(reply).pop());
         let mut document = json!({ "type": kind });
         put_bytes(&mut document, "key", Some(key));
         for value in value.iter() {
             put_bytes(&mut document, "value", Some(value));
         }
+
         (kind != "none").then(|| RedisEntry {
             key: key.clone(),
             kind,
@@ -185,6 +194,7 @@ async fn read_entries(
             document,
         })
     };
+
     Ok(keys
         .iter()
         .zip(replies.chunks(names.len()))
@@ -200,6 +210,7 @@ async fn selected_keys(
     if let Some(key) = selection.single_key() {
         return Ok(vec![key.to_vec()]);
     }
+
     let mut keys = BTreeSet::new();
     let mut cursor = b"0".to_vec();
     loop {
@@ -210,14 +221,17 @@ async fn selected_keys(
         let [RedisReply::Bytes(next), found] = &page[..] else {
             bail!(UNEXPECTED)
         };
+
         keys.extend(
             strings(found)
                 .into_iter()
                 .filter(|key| selection.contains(key)),
         );
+
         if next == b"0" {
             return Ok(keys.into_iter().collect());
         }
+
         cursor.clone_from(next);
     }
 }
@@ -241,6 +255,7 @@ fn without_errors(table: &RedisTable, replies: Vec<RedisReply>) -> anyhow::Resul
                  client to check the key's type (`TYPE KEY`) and to access the key",
                 table.name()
             );
+
             bail!(
                 "a Redis command on table `{}` failed: {}",
                 table.name(),
@@ -248,6 +263,7 @@ fn without_errors(table: &RedisTable, replies: Vec<RedisReply>) -> anyhow::Resul
             );
         }
     }
+
     Ok(replies)
 }
 
@@ -269,6 +285,7 @@ fn strings(reply: &RedisReply) -> Vec<Vec<u8>> {
     let RedisReply::Array(items) = reply else {
         return Vec::new();
     };
+
     items
         .iter()
         .filter_map(|item| {

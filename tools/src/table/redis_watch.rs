@@ -20,6 +20,7 @@ pub(super) async fn watch(common: &GlobalOptions, args: WatchArgs) -> anyhow::Re
     let mut start = StartAt::End;
     let mut checks = tokio::time::interval(REGION_CHECK_INTERVAL);
     let mut left = args.limit.unwrap_or(u64::MAX);
+
     while left > 0 {
         tokio::select! {
             _ = checks.tick() => {
@@ -40,6 +41,7 @@ pub(super) async fn watch(common: &GlobalOptions, args: WatchArgs) -> anyhow::Re
             }
         }
     }
+
     Ok(())
 }
 
@@ -56,6 +58,7 @@ impl<'a> KeyChange<'a> {
             .key
             .as_deref()
             .filter(|_| header(record, "cause") != Some(b"split"))?;
+
         match name.strip_prefix(b"__raftline/") {
             None => Some(Self {
                 key: name,
@@ -78,6 +81,7 @@ impl<'a> KeyChange<'a> {
             (Some(_), Some(_)) => "put-element",
             (Some(_), None) => "delete-element",
         };
+
         let kind = header(record, "type").map(|kind| [b"(", kind, b")"].concat());
         let place = format!("{}/{}", record.partition, record.offset);
         let value = kind.as_deref().or(record.value.as_deref());
@@ -86,6 +90,7 @@ impl<'a> KeyChange<'a> {
             .chain(self.element)
             .chain(value)
             .collect();
+
         rows.write(&fields, || {
             let mut document =
                 json!({ "type": action, "partition": record.partition.0, "offset": record.offset.0 });
@@ -96,6 +101,7 @@ impl<'a> KeyChange<'a> {
                 .filter(|(_, part)| part.is_some()) { put_bytes(&mut document, name, part); }
             document
         })?;
+
         rows.stdout.flush()
     }
 }

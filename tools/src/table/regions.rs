@@ -41,6 +41,7 @@ pub(super) async fn split(common: &GlobalOptions, args: SplitArgs) -> anyhow::Re
             &json!({ "table": name, "slot": slot, "done": false }),
         );
     }
+
     // The copy takes time in proportion to the region's size, so --timeout limits only each check.
     loop {
         let regions = match table.status().await {
@@ -54,6 +55,7 @@ pub(super) async fn split(common: &GlobalOptions, args: SplitArgs) -> anyhow::Re
             ),
             Ok(status) => status.regions,
         };
+
         if let Some(RegionStatus {
             partition, slots, ..
         }) = regions.iter().find(|it| it.slots.start == slot)
@@ -67,6 +69,7 @@ pub(super) async fn split(common: &GlobalOptions, args: SplitArgs) -> anyhow::Re
                 &json!({ "table": name, "slot": slot, "done": true, "region": partition.0 }),
             );
         }
+
         tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
@@ -89,15 +92,18 @@ async fn begin(table: &RedisTable, args: &SplitArgs) -> anyhow::Result<u32> {
                         args.table
                     )
                 })?;
+
             ensure!(
                 slots.len() > 1,
                 "region {partition} has only one hash slot, so it cannot be split"
             );
+
             splitting_at
                 .or(size.and_then(|size| size.middle_slot))
                 .unwrap_or(slots.start.midpoint(slots.end))
         }
     };
+
     table.begin_split(slot).await?;
     Ok(slot)
 }
@@ -126,6 +132,7 @@ pub(super) async fn describe(common: &GlobalOptions, name: &str) -> anyhow::Resu
             let splitting = splitting_at
                 .map(|slot| format!(" (splitting at {slot})"))
                 .unwrap_or_default();
+
             let row = vec![
                 partition.to_string(),
                 format!("{}-{}{splitting}", slots.start, slots.end - 1),
@@ -141,6 +148,7 @@ pub(super) async fn describe(common: &GlobalOptions, name: &str) -> anyhow::Resu
                 output::nodes(&replicas),
                 output::nodes(&in_sync),
             ];
+
             let document = json!({
                 "region": partition.0,
                 "first_slot": slots.start,
@@ -153,6 +161,7 @@ pub(super) async fn describe(common: &GlobalOptions, name: &str) -> anyhow::Resu
                 "replicas": replicas,
                 "in_sync": in_sync,
             });
+
             (row, document)
         },
     );
@@ -162,6 +171,7 @@ pub(super) async fn describe(common: &GlobalOptions, name: &str) -> anyhow::Resu
         .iter()
         .map(|region| region.size.map(|size| size.keys))
         .sum();
+
     let kind = if status.is_sharded {
         "redis-sharded"
     } else {
@@ -183,6 +193,7 @@ pub(super) async fn describe(common: &GlobalOptions, name: &str) -> anyhow::Resu
             &rows
         )
     );
+
     common.print(
         &text,
         &json!({ "table": name, "kind": kind, "keys": keys, "regions": regions }),

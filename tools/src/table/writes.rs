@@ -76,6 +76,7 @@ impl FenceArgs {
         let Some((key, token)) = &self.fence else {
             return Ok(table.commit(txn).await?);
         };
+
         let held = Compare::create_revision(key, Relation::Equal, *token);
         match table
             .commit(Txn::new().when(held).then(Operation::nested(txn)))
@@ -138,6 +139,7 @@ pub(super) async fn put(
         fence,
         ..
     } = args.clone();
+
     let mut txn = Txn::new().then(Operation::put(&key, value));
     if if_absent {
         txn = txn.when(Compare::absent(&key));
@@ -145,10 +147,12 @@ pub(super) async fn put(
     if let Some(expected) = if_value {
         txn = txn.when(Compare::value(&key, Relation::Equal, expected.into_vec()));
     }
+
     let outcome = fence.commit(common, &table, txn).await?;
     let shown = key_text(&key);
     let revision = outcome.revision;
     ensure!(outcome.succeeded, args.unmet_condition());
+
     let mut document = json!({ "table": table, "revision": revision.0 });
     put_bytes(&mut document, "key", Some(&key));
     common.print(
@@ -169,6 +173,7 @@ pub(super) async fn delete(common: &GlobalOptions, args: DeleteKeysArgs) -> anyh
     } else {
         selection.into_range()?
     };
+
     let outcome = fence
         .commit(common, &table, Txn::new().then(Operation::delete(range)))
         .await?;
@@ -178,6 +183,7 @@ pub(super) async fn delete(common: &GlobalOptions, args: DeleteKeysArgs) -> anyh
              this CLI and the brokers run the same Raftline version"
         )
     };
+
     common.print(
         &deleted_text(deleted),
         &json!({ "table": table, "deleted": deleted, "revision": outcome.revision.0 }),

@@ -14,6 +14,7 @@ pub(super) fn broker(cluster: &ClusterMetadata, name: &str) -> String {
     else {
         return String::new();
     };
+
     let rows = cluster.topics.iter().filter_map(|topic| {
         let hosted = || {
             topic
@@ -27,6 +28,7 @@ pub(super) fn broker(cluster: &ClusterMetadata, name: &str) -> String {
         let lagging = hosted()
             .filter(|it| !it.in_sync.contains(&broker.node))
             .count();
+
         hosted().next().map(|_| {
             vec![
                 topic.name.clone(),
@@ -36,6 +38,7 @@ pub(super) fn broker(cluster: &ClusterMetadata, name: &str) -> String {
             ]
         })
     });
+
     format!(
         "gRPC {}, Kafka {}, rack {}\n\n{}",
         broker.grpc_address,
@@ -58,11 +61,13 @@ pub(super) fn topic(cluster: &ClusterMetadata, name: &str) -> String {
             output::nodes(&it.in_sync),
         ]
     };
+
     let partitions = cluster
         .topics
         .iter()
         .filter(|topic| topic.name == name)
         .flat_map(|topic| &topic.partitions);
+
     table(
         &[">PARTITION", ">LEADER", "REPLICAS", "IN SYNC"],
         &partitions.map(row).collect::<Vec<_>>(),
@@ -81,6 +86,7 @@ pub(super) async fn group(admin: &Admin, name: &str) -> Result<String, AdminErro
         })
         .unzip();
     let ends = admin.list_offsets(&partitions, StartAt::End).await?;
+
     let mut rows = Vec::new();
     for ((partition, offset), end) in partitions.iter().zip(offsets).zip(ends) {
         let lag = end.get().saturating_sub(offset);
@@ -94,6 +100,7 @@ pub(super) async fn group(admin: &Admin, name: &str) -> Result<String, AdminErro
             ],
         ));
     }
+
     rows.sort_by_key(|(lag, _)| std::cmp::Reverse(*lag));
     let rows: Vec<_> = rows.into_iter().map(|(_, row)| row).collect();
     Ok(table(&["PARTITION", ">COMMITTED", ">END", ">LAG"], &rows))

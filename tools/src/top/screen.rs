@@ -22,6 +22,7 @@ pub(super) fn draw(frame: &mut Frame<'_>, snapshot: &TopSnapshot, view: &mut Top
         Line::from(printable(&snapshot.headline)).bold().fg(color),
         top,
     );
+
     let filter = printable(&view.filter);
     let keys = if view.detail.is_some() {
         draw_detail(frame, body, snapshot, view);
@@ -34,6 +35,7 @@ pub(super) fn draw(frame: &mut Frame<'_>, snapshot: &TopSnapshot, view: &mut Top
             (false, true) => KEYS.to_owned(),
         }
     };
+
     frame.render_widget(keys.dim(), bottom);
 }
 
@@ -66,12 +68,14 @@ fn table_widget(
         .iter()
         .map(|it| it.trim_start_matches('>').to_owned())
         .collect();
+
     let charted = if order.column == 0 {
         table.traffic_column()
     } else {
         order.column
     };
     let trend_heading = format!("{} TREND", headings[charted]);
+
     headings[order.column].push(if order.is_descending { '▼' } else { '▲' });
     let mut lines: Vec<Vec<String>> = [headings]
         .into_iter()
@@ -91,6 +95,7 @@ fn table_widget(
         used.saturating_add(*width).saturating_add(2)
     });
     let trend_width = width.saturating_sub(used).min(TREND_WIDTH_MAX);
+
     if trend_width >= TREND_WIDTH_MIN {
         widths.push(trend_width);
         lines[0].push(if cells(trend_heading.len()) <= trend_width {
@@ -102,6 +107,7 @@ fn table_widget(
             line.push(sparkline(&row.series(charted), trend_width.into()));
         }
     }
+
     let mut lines = lines.into_iter().map(|line| {
         let align = |(column, cell)| {
             if column == 0 {
@@ -116,6 +122,7 @@ fn table_widget(
     let widths = [Constraint::Min(8)]
         .into_iter()
         .chain(widths[1..].iter().copied().map(Length));
+
     Table::new(lines, widths)
         .header(header)
         .column_spacing(2)
@@ -126,11 +133,13 @@ fn draw_detail(frame: &mut Frame<'_>, area: Rect, snapshot: &TopSnapshot, view: 
     let Some((nth, name)) = &view.detail else {
         return;
     };
+
     let table = &snapshot.tables[*nth];
     let block = Block::bordered()
         .title(format!("{}: {}", table.title, printable(name)))
         .border_style(Color::Cyan);
     let inner = block.inner(area);
+
     frame.render_widget(block, area);
     let Some(row) = table.rows.iter().find(|row| row.name == *name) else {
         let noun = table.heading.to_lowercase();
@@ -141,6 +150,7 @@ fn draw_detail(frame: &mut Frame<'_>, area: Rect, snapshot: &TopSnapshot, view: 
             inner,
         );
     };
+
     let headings = table.headings();
     let now = table.cells(row);
     let chart = |column: usize| {
@@ -155,13 +165,16 @@ fn draw_detail(frame: &mut Frame<'_>, area: Rect, snapshot: &TopSnapshot, view: 
             &series,
             usize::from(inner.width).saturating_sub(label.len()),
         );
+
         Line::from(vec![label.into(), line.cyan()])
     };
+
     let [charts, rest] = Layout::vertical([Length(cells(headings.len())), Fill(1)]).areas(inner);
     frame.render_widget(
         Paragraph::new((1..headings.len()).map(chart).collect::<Vec<_>>()),
         charts,
     );
+
     let text = match (*nth, &snapshot.group_detail) {
         (BROKERS, _) => details::broker(&snapshot.cluster, name),
         (TOPICS, _) => details::topic(&snapshot.cluster, name),
@@ -172,6 +185,7 @@ fn draw_detail(frame: &mut Frame<'_>, area: Rect, snapshot: &TopSnapshot, view: 
         .lines()
         .map(|line| Line::from(printable(line)))
         .collect();
+
     view.detail_scroll = view
         .detail_scroll
         .min(cells(lines.len()).saturating_sub(rest.height));
@@ -228,8 +242,10 @@ mod tests {
                 )
             })
             .into();
+
             snapshot
         };
+
         let follow = |mut earlier: TopSnapshot, later| {
             earlier.advance(later);
             earlier
@@ -249,6 +265,7 @@ mod tests {
             };
             assert!(view.press(code.into(), &snapshot).is_continue(), "{keys:?}");
         }
+
         terminal
             .draw(|frame| draw(frame, &snapshot, &mut view))
             .unwrap();
@@ -288,6 +305,7 @@ mod tests {
                 .any(|line| line.contains("orders") && line.contains("▁▅█")),
             "{screen}"
         );
+
         let detail = screen_after("\n", (100, 30));
         for text in ["topics: orders", "peak        70 B  ▁▅█", "PARTITION"] {
             assert!(detail.contains(text), "{detail}");

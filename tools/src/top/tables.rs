@@ -139,6 +139,7 @@ impl TopSnapshot {
                         .iter()
                         .filter(|(own, _)| node.is_none_or(|node| node == **own));
                     let spans = readings.clone().filter_map(|(node, _)| seen.get(node));
+
                     match measure {
                         Count | Bytes => readings
                             .filter(|(_, it)| {
@@ -153,8 +154,10 @@ impl TopSnapshot {
                         Mean => spans.filter_map(|it| it.mean(name, label)).reduce(f64::max),
                     }
                 };
+
                 columns.iter().map(of_column).collect()
             };
+
         let by_label = |title, heading, columns: &'static [TopColumn]| {
             let labels: BTreeSet<&str> = after
                 .values()
@@ -166,6 +169,7 @@ impl TopSnapshot {
             rows.retain(|row| {
                 row.name != "(others)" || row.values.iter().any(|value| *value > Some(0.0))
             });
+
             TopTable {
                 title,
                 heading,
@@ -173,6 +177,7 @@ impl TopSnapshot {
                 rows,
             }
         };
+
         let rows = cluster.brokers.iter().map(|it| TopRow {
             is_down: !it.alive,
             ..TopRow::new(it.node.to_string(), measure(BROKERS, Some(it.node), None))
@@ -183,12 +188,14 @@ impl TopSnapshot {
             columns: BROKERS,
             rows: rows.collect(),
         };
+
         let (is_healthy, headline) = headline(&cluster);
         let tables = [
             brokers,
             by_label("topics", "TOPIC", TOPICS),
             by_label("groups", "GROUP", GROUPS),
         ];
+
         Self {
             is_healthy,
             headline,
@@ -207,6 +214,7 @@ impl TopSnapshot {
                 .into_iter()
                 .map(|row| (row.name, (row.history, row.values)))
                 .collect();
+
             for row in &mut table.rows {
                 let Some((history, values)) = earlier.remove(&row.name) else {
                     continue;
@@ -250,6 +258,7 @@ fn headline(cluster: &ClusterMetadata) -> (bool, String) {
         cluster.cluster_name,
         partitions().count()
     );
+
     (up == all && leaderless + lacking == 0, text)
 }
 
@@ -297,12 +306,14 @@ impl TopTable {
                 None => (one.name.parse::<u32>().ok(), &one.name)
                     .cmp(&(other.name.parse().ok(), &other.name)),
             };
+
             if order.is_descending {
                 ascending.reverse()
             } else {
                 ascending
             }
         });
+
         rows
     }
 
@@ -340,6 +351,7 @@ impl TopTable {
             .iter()
             .zip(&row.values)
             .map(|(column, value)| (column.1, json!(value)));
+
         values.chain([("name", json!(name))]).collect()
     }
 }

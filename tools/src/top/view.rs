@@ -68,6 +68,7 @@ impl TopView {
             }
             _ => {}
         }
+
         ControlFlow::Continue(())
     }
 

@@ -74,6 +74,7 @@ pub(super) async fn run(common: &GlobalOptions, args: DeleteRecordsArgs) -> anyh
         .as_deref()
         .map(read_file)
         .transpose()?;
+
     // The time spent waiting for stdin does not count.
     let common = &GlobalOptions {
         began: Instant::now(),
@@ -88,9 +89,11 @@ pub(super) async fn run(common: &GlobalOptions, args: DeleteRecordsArgs) -> anyh
         Ok((plan(&admin, wanted).await?, admin))
     };
     let (mut plan, admin) = timeouts::bounded(common, planned).await?;
+
     if args.dry_run {
         return report(common, &plan, &args);
     }
+
     if !args.yes && total(&plan) > 0 {
         input::confirm_deletion(&format!(
             "These records will be deleted:\n\n{}",
@@ -98,11 +101,13 @@ pub(super) async fn run(common: &GlobalOptions, args: DeleteRecordsArgs) -> anyh
         ))
         .await?;
     }
+
     for done in 0..plan.len() {
         let step = &mut plan[done];
         if step.up_to == step.from {
             continue;
         }
+
         match admin.delete_records(&step.partition, step.up_to).await {
             Ok(start) => step.up_to = start,
             Err(error) if total(&plan[..done]) == 0 => return Err(error.into()),
@@ -116,6 +121,7 @@ pub(super) async fn run(common: &GlobalOptions, args: DeleteRecordsArgs) -> anyh
             }
         }
     }
+
     report(common, &plan, &args)
 }
 
@@ -128,6 +134,7 @@ async fn from_flags(
         .as_deref()
         .zip(args.before)
         .context("give a topic and --before")?;
+
     let mut indexes = args.partition.clone();
     if indexes.is_empty() {
         let partitions = admin
@@ -138,6 +145,7 @@ async fn from_flags(
             .flat_map(|topic| topic.partitions);
         indexes.extend(partitions.map(|partition| partition.partition));
     }
+
     Ok(indexes
         .into_iter()
         .map(|index| (TopicPartition::new(topic, PartitionIndex(index)), before))
@@ -154,6 +162,7 @@ fn read_file(file: &Path) -> anyhow::Result<BTreeMap<TopicPartition, StartAt>> {
         "the `version` field in {name} must be 1"
     );
     ensure!(!parsed.partitions.is_empty(), "{name} lists no partitions");
+
     let mut wanted = BTreeMap::new();
     for OffsetJsonEntry {
         topic,
@@ -176,6 +185,7 @@ fn read_file(file: &Path) -> anyhow::Result<BTreeMap<TopicPartition, StartAt>> {
             "{name} lists {partition} twice: keep one entry"
         );
     }
+
     Ok(wanted)
 }
 
@@ -200,6 +210,7 @@ async fn plan(
                 absent.partition
             );
         }
+
         ensure!(
             described
                 .configs
@@ -209,6 +220,7 @@ async fn plan(
              cleanup.policy first"
         );
     }
+
     let mut plan = Vec::new();
     for ((partition, before), (from, end)) in wanted
         .into_iter()
@@ -231,12 +243,14 @@ async fn plan(
                 .await?
                 .min(end),
         };
+
         plan.push(Truncation {
             partition,
             from,
             up_to: up_to.max(from),
         });
     }
+
     Ok(plan)
 }
 
@@ -254,6 +268,7 @@ fn report(
             "records": step.records(),
         })
     });
+
     let verb = if args.dry_run {
         "Would delete"
     } else {
@@ -261,6 +276,7 @@ fn report(
     };
     let records = total(plan);
     let noun = if records == 1 { "record" } else { "records" };
+
     common.print(
         &format!("{verb} {} {noun}:\n\n{}", output::count(records), plan_table(plan)),
         &json!({ "dry_run": args.dry_run, "records": records, "partitions": partitions.collect::<Vec<_>>() }),
@@ -278,6 +294,7 @@ fn plan_table(plan: &[Truncation]) -> String {
             output::count(step.records()),
         ]
     };
+
     table(
         &[
             "TOPIC",

@@ -20,6 +20,7 @@ pub(super) async fn create(common: &GlobalOptions, args: CreateArgs) -> anyhow::
             .partitions(args.partitions.unwrap_or(0))
             .replication(args.replication.unwrap_or(0))
             .configs(configs.clone());
+
         match admin.create_topic(&topic).await {
             Ok(partitions) => Ok((
                 format!("Created topic {name} (partitions: {partitions})\n"),
@@ -34,9 +35,11 @@ pub(super) async fn create(common: &GlobalOptions, args: CreateArgs) -> anyhow::
             Err(error) => Err(error),
         }
     };
+
     if let Some(name) = names::single(&args.names) {
         return change_one(common, name, create).await;
     }
+
     let names = names::expand(&args.names)?;
     let admin = timeouts::bounded(common, common.client()).await?.admin();
     change_each(common, &admin, &names, "created", create).await
@@ -58,16 +61,20 @@ pub(super) async fn delete(common: &GlobalOptions, args: DeleteTopicsArgs) -> an
                 Err(error) => return Err(error),
             }
         };
+
         Ok((text, json!({ "topic": name, "deleted": deleted })))
     };
+
     if let Some(name) = names::single(&args.names).filter(|_| !args.regex) {
         return change_one(common, name, delete).await;
     }
+
     let admin = timeouts::bounded(common, common.client()).await?.admin();
     let names = match args.regex {
         true => timeouts::bounded(common, matching_topics(&admin, &args)).await?,
         false => names::expand(&args.names)?,
     };
+
     if args.regex && !args.yes && !args.dry_run && !names.is_empty() {
         input::confirm_deletion(&format!(
             "These topics and all their records will be deleted:\n  {}",
@@ -75,6 +82,7 @@ pub(super) async fn delete(common: &GlobalOptions, args: DeleteTopicsArgs) -> an
         ))
         .await?;
     }
+
     change_each(common, &admin, &names, "deleted", delete).await
 }
 
@@ -82,6 +90,7 @@ async fn matching_topics(admin: &Admin, args: &DeleteTopicsArgs) -> anyhow::Resu
     let patterns = TopicPatterns::new(&args.names)?;
     let metadata = admin.overview(Vec::new()).await?;
     ensure_formed(&metadata)?;
+
     let names: Vec<_> = metadata
         .topics
         .into_iter()
@@ -93,6 +102,7 @@ async fn matching_topics(admin: &Admin, args: &DeleteTopicsArgs) -> anyhow::Resu
         "no topic name fully matches `{}`. Write `.*` for any text, and see `raftline topic list`",
         args.names.join(", ")
     );
+
     Ok(names)
 }
 
@@ -135,9 +145,11 @@ async fn change_each(
             }
         }
     }
+
     if common.output == OutputFormat::Json {
         print_json(&documents)?;
     }
+
     let skipped = match names.get(documents.len()) {
         Some(next) => {
             format!(
@@ -152,5 +164,6 @@ async fn change_each(
         "{failed} of {} topics could not be {done}{skipped}. The errors above say why",
         names.len()
     );
+
     Ok(())
 }

@@ -53,11 +53,13 @@ pub(super) fn expand(arguments: &[String]) -> anyhow::Result<Vec<String>> {
                     "nothing was changed, because `{name}` is not a valid topic name: {why}{hint}"
                 )
             })?;
+
             if seen.insert(name.clone()) {
                 names.push(name);
             }
         }
     }
+
     Ok(names)
 }
 
@@ -77,6 +79,7 @@ fn expand_braces(pattern: &str) -> anyhow::Result<Vec<String>> {
             names.len() * choices.len() <= NAMES_MAX,
             "`{pattern}` expands to more than {NAMES_MAX} topic names: use smaller patterns"
         );
+
         names = names
             .iter()
             .flat_map(|name| {
@@ -85,8 +88,10 @@ fn expand_braces(pattern: &str) -> anyhow::Result<Vec<String>> {
                     .map(move |choice| format!("{name}{before}{choice}"))
             })
             .collect();
+
         rest = after;
     }
+
     Ok(names.into_iter().map(|name| name + rest).collect())
 }
 
@@ -100,12 +105,14 @@ fn choices(inside: &str) -> Option<Vec<String>> {
                 .collect(),
         );
     }
+
     let (first, last) = inside.split_once("..")?;
     let width = if first.len() > 1 && first.starts_with('0') {
         first.len().max(last.len())
     } else {
         0
     };
+
     let range = first.parse::<u64>().ok()?..=last.parse().ok()?;
     (!range.is_empty()).then(|| {
         range
@@ -130,6 +137,7 @@ mod tests {
         ])
         .unwrap();
         assert_eq!(names, ["a-09x", "a-10x", "b-09x", "b-10x", "c"]);
+
         for pattern in [
             "a{",
             "a{}",

@@ -34,6 +34,7 @@ impl TopicUsage {
                 .iter()
                 .flat_map(|topic| topic.partitions.iter().map(move |it| (topic, it)))
         };
+
         let leader_of: HashMap<u64, u32> = partitions()
             .filter_map(|(_, it)| Some((it.group, it.leader_node?)))
             .collect();
@@ -56,6 +57,7 @@ impl TopicUsage {
             {
                 responsive.insert(node);
             }
+
             for replica in status.into_iter().flat_map(|status| status.replicas) {
                 if leader_of.get(&replica.group) == Some(&node) && replica.role == "leader" {
                     usage.records.insert(
@@ -80,6 +82,7 @@ impl TopicUsage {
             let end = offset(StartAt::End).await.ok()?;
             Some((partition.group, end.get().saturating_sub(start.get())))
         });
+
         let counts: Vec<_> = counts
             .buffer_unordered(REQUESTS_MAX)
             .take_until(wait())

@@ -69,6 +69,7 @@ pub(super) async fn run(
     if let Some(name) = topic.filter(|_| topics.is_empty()) {
         bail!("topic `{name}` does not exist: see `raftline topic list`");
     }
+
     let mut suspects = Vec::new();
     let mut leaderless = Vec::new();
     for (topic, info) in topics
@@ -82,6 +83,7 @@ pub(super) async fn run(
             suspects.extend(open_transactions(admin, &partition).await?);
         }
     }
+
     let coordinated = coordinated(admin, &suspects).await?;
     suspects.retain(|it| !coordinated.contains(&(it.partition.clone(), it.producer.producer_id)));
     let mut hanging = Vec::new();
@@ -92,6 +94,7 @@ pub(super) async fn run(
                 .filter(|it| before.iter().any(|earlier| earlier.is_same_transaction(it))),
         );
     }
+
     print(common, &hanging)?;
     if let Some(first) = leaderless.first() {
         bail!(
@@ -99,6 +102,7 @@ pub(super) async fn run(
             leaderless.len()
         );
     }
+
     Ok(())
 }
 
@@ -124,6 +128,7 @@ async fn open_transactions(
             producer,
         })
     };
+
     Ok(producers.into_iter().filter_map(suspect).collect())
 }
 
@@ -136,6 +141,7 @@ async fn coordinated(
     if suspects.is_empty() {
         return Ok(known);
     }
+
     let producers = suspects.iter().map(|it| it.producer.producer_id).collect();
     let listed = admin
         .transactions(OPEN_STATES.map(String::from).into(), producers)
@@ -145,6 +151,7 @@ async fn coordinated(
         "cannot identify hanging transactions, because you lack permission to describe some transactional ids: ask \
          for the permission `describe transactional-id:*`"
     );
+
     for transaction in listed.transactions {
         for topic in admin
             .describe_transaction(&transaction.transactional_id)
@@ -158,6 +165,7 @@ async fn coordinated(
             known.extend(partitions.map(|partition| (partition, transaction.producer_id)));
         }
     }
+
     Ok(known)
 }
 
@@ -173,6 +181,7 @@ fn print(common: &GlobalOptions, hanging: &[Suspect]) -> anyhow::Result<()> {
             "abort_command": it.abort_command(),
         })
     };
+
     let row = |it: &Suspect| {
         vec![
             it.partition.to_string(),
@@ -183,6 +192,7 @@ fn print(common: &GlobalOptions, hanging: &[Suspect]) -> anyhow::Result<()> {
             format!("{} s", it.open.age_ms / 1000),
         ]
     };
+
     let text = if hanging.is_empty() {
         "No hanging transactions found\n".to_owned()
     } else {
@@ -191,6 +201,7 @@ fn print(common: &GlobalOptions, hanging: &[Suspect]) -> anyhow::Result<()> {
             .iter()
             .map(|it| format!("  {}\n", it.abort_command()))
             .collect();
+
         let rows = table(
             &[
                 "PARTITION",
@@ -201,7 +212,9 @@ fn print(common: &GlobalOptions, hanging: &[Suspect]) -> anyhow::Result<()> {
             ],
             &rows,
         );
+
         format!("{rows}\nTo abort them, run:\n{commands}")
     };
+
     common.print(&text, &hanging.iter().map(document).collect())
 }

@@ -45,6 +45,7 @@ fn invalid_arguments_exit_with_code_2() {
         2,
         &["NAME=VALUE"],
     );
+
     check(
         &["produce", "t", "--acks", "all"],
         2,
@@ -55,6 +56,7 @@ fn invalid_arguments_exit_with_code_2() {
         2,
         &["start, end, an offset, or @TIME"],
     );
+
     check(&["consume", "t", "--from", "@noon"], 2, &["@2026-11-22"]);
     check(
         &["consume", "t", "-f", "%q"],
@@ -66,6 +68,7 @@ fn invalid_arguments_exit_with_code_2() {
         2,
         &["--group", "--partition"],
     );
+
     check(&["group", "reset", "g", "--to-latest"], 2, &["--topic"]);
     check(
         &["group", "reset", "g", "--topic", "t"],
@@ -86,6 +89,7 @@ fn invalid_arguments_exit_with_code_2() {
         2,
         &["--to-offset"],
     );
+
     check(
         &["group", "reset", "g", "--topic", "t", "--to-time", "noon"],
         2,
@@ -96,6 +100,7 @@ fn invalid_arguments_exit_with_code_2() {
         2,
         &["Sleeping", "Stable"],
     );
+
     check(
         &["partition", "describe", "orders"],
         2,
@@ -124,6 +129,7 @@ fn unreachable_cluster_error_names_the_address() {
             &[&address, "is the cluster up?"],
         );
     }
+
     check(
         &["--brokers", "nowhere", "topic", "list"],
         1,
@@ -145,6 +151,7 @@ fn unhealthy_cluster_exits_with_code_10() {
         "json",
     ]);
     assert_eq!(output.status.code(), Some(10));
+
     let document: serde_json::Value =
         serde_json::from_slice(&output.stdout).expect("one JSON document");
     assert_eq!(document["healthy"], false);
@@ -165,6 +172,7 @@ fn offline_commands_explain_an_invalid_directory() {
         1,
         &["/nonexistent/folder"],
     );
+
     let damaged = dir.path().join("0000000000000001.segment");
     std::fs::File::create(&damaged)
         .expect("created")
@@ -200,6 +208,7 @@ fn cli_and_broker_report_invalid_environment_variables() {
             "{args:?}: {stderr}"
         );
     }
+
     let output = Command::new(env!("CARGO_BIN_EXE_raftline"))
         .args(["topic", "list"])
         .env("RAFTLINE_LOG", "inof")
@@ -244,6 +253,7 @@ fn diagnostics_have_no_colours_in_a_pipe() {
         .output()
         .expect("the binary runs");
     let said = String::from_utf8_lossy(&output.stderr);
+
     assert!(said.contains("DEBUG") && !said.contains('\x1b'), "{said:?}");
 }
 
@@ -259,6 +269,7 @@ fn version_includes_the_commit_in_a_git_checkout() {
             .success()
             .then(|| String::from_utf8_lossy(&output.stdout).trim().to_owned())
     };
+
     let is_checkout =
         text("git", &["rev-parse", "--show-prefix"]).is_some_and(|prefix| prefix == "tools/");
     let commit = text("git", &["rev-parse", "--short=8", "HEAD"]).filter(|_| is_checkout);

@@ -24,12 +24,14 @@ fn cli_guide_examples_print_the_documented_output() {
         Path::new(RAFTLINE).parent().unwrap().display(),
         std::env::var("PATH").unwrap()
     );
+
     let examples: Vec<_> = guide
         .split("\n$ ")
         .skip(1)
         .map(|rest| rest.split("\n```").next().unwrap())
         .collect();
     assert!(examples.len() > 30);
+
     for (line, expected) in examples
         .iter()
         .map(|example| example.split_once('\n').unwrap())
@@ -38,6 +40,7 @@ fn cli_guide_examples_print_the_documented_output() {
         shell
             .args(["90", "bash", "-c", &format!("exec 2>&1; {line}")])
             .current_dir(broker.data());
+
         let output = shell
             .env("PATH", &path)
             .env("XDG_CONFIG_HOME", broker.data())
@@ -50,6 +53,7 @@ fn cli_guide_examples_print_the_documented_output() {
             regex::escape(expected).replace('…', ".*")
         ))
         .unwrap();
+
         assert!(pattern.is_match(&said), "$ {line}\n{said}");
         assert_eq!(
             output.status.success(),
@@ -80,6 +84,7 @@ fn generated_files_are_current_and_use_existing_metrics() {
             made == kept.as_bytes(),
             "run: raftline generate {what} > {file}"
         );
+
         // `raftline_peer=debug` names a module in a log filter, not a metric.
         for found in name.captures_iter(&kept.replace("raftline_peer=debug", "")) {
             assert!(
@@ -96,6 +101,7 @@ fn until_end_stops_after_compaction_removed_the_last_records() {
     let mut broker = Broker::start();
     broker.kill();
     broker.start_again(&["--cleanup-interval-ms=100"]);
+
     let run = |line: &str, typed: &[u8]| broker.text(&line.split(' ').collect::<Vec<_>>(), typed);
     run(
         "topic create t -p 1 -c cleanup.policy=compact -c delete.retention.ms=0 -c segment.ms=100 -c max.compaction.lag.ms=100",
@@ -123,6 +129,7 @@ impl Background {
             .unwrap();
         let printed = BufReader::new(child.stdout.take().unwrap());
         let (sender, lines) = mpsc::channel();
+
         std::thread::Builder::new()
             .spawn(move || {
                 printed
@@ -158,12 +165,14 @@ fn dev_cluster_serves_long_running_commands_and_survives_restarts() {
         ));
         (dev.until("ready").parse::<Value>().unwrap(), dev)
     };
+
     let run = |ready: &Value, line: &str| {
         Background::start(&format!(
             "{line} --brokers {}",
             ready["brokers"].as_str().unwrap()
         ))
     };
+
     let (ready, dev) = start();
     let kill = |index: usize| {
         kill_process(
@@ -175,6 +184,7 @@ fn dev_cluster_serves_long_running_commands_and_survives_restarts() {
     let typing = run(&ready, "produce a1 --report -p 0");
     writeln!(typing.child.stdin.as_ref().unwrap(), "first").unwrap();
     typing.until("line 1 is stored");
+
     let reading = run(&ready, "consume --regex a.");
     reading.until("first");
     run(&ready, "produce a2 --template later").until("stored");
@@ -191,6 +201,7 @@ fn dev_cluster_serves_long_running_commands_and_survives_restarts() {
         run(&ready, "cluster health --wait --timeout 60").until("healthy"),
         "healthy"
     );
+
     dev.until("restarted");
     watching.until("Z healthy");
 
@@ -214,6 +225,7 @@ fn a_group_with_a_pattern_follows_new_and_deleted_topics() {
     broker.ok(&["produce", "c"], b"third");
     reading.until("third");
     drop(reading);
+
     let offsets = broker.text(&["group", "export", "g"], b"");
     let read: Vec<_> = offsets
         .lines()
@@ -235,6 +247,7 @@ fn brokers_exit_when_dev_is_killed() {
         folder.path().display()
     ));
     let ready: Value = dev.until("ready").parse().unwrap();
+
     dev.child.kill().unwrap();
     for address in ready["brokers"].as_str().unwrap().split(',') {
         until_said("ConnectionRefused", || {

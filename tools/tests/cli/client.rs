@@ -36,6 +36,7 @@ async fn filled(broker: &Broker, partitions: u32, records: u32) -> Client {
         .create_topic(&NewTopic::new("t").partitions(partitions))
         .await
         .unwrap();
+
     let producer = client.producer(ProducerConfig::default());
     for number in 0..partitions * records {
         drop(
@@ -49,6 +50,7 @@ async fn filled(broker: &Broker, partitions: u32, records: u32) -> Client {
                 .unwrap(),
         );
     }
+
     producer.close().await.unwrap();
     client
 }
@@ -68,6 +70,7 @@ async fn examples_run() {
     .await
     .unwrap()
     .unwrap();
+
     timeout(TEST_TIMEOUT, Box::pin(examples::job_queue::run(&client)))
         .await
         .unwrap()
@@ -76,6 +79,7 @@ async fn examples_run() {
         .await
         .unwrap()
         .unwrap();
+
     timeout(TEST_TIMEOUT, Box::pin(examples::replay::run(&client)))
         .await
         .unwrap()
@@ -84,10 +88,12 @@ async fn examples_run() {
         .await
         .unwrap()
         .unwrap();
+
     timeout(TEST_TIMEOUT, Box::pin(examples::hooks::run(&client)))
         .await
         .unwrap()
         .unwrap();
+
     tokio::task::spawn_blocking(move || {
         let broker = broker;
         examples::blocking::run(&broker.address).unwrap()
@@ -117,6 +123,7 @@ async fn readme_example_runs() -> anyhow::Result<()> {
         include_str!("client.rs").contains(&shown.trim().replace('\n', "\n    ")),
         "{shown}"
     );
+
     Ok(())
 }
 
@@ -129,6 +136,7 @@ fn restarted_static_member_waits_for_the_crashed_ones_session() {
         "--group-consumer-session-timeout-ms=4000",
     ]);
     broker.ok(&["produce", "t"], b"v\n");
+
     for _ in 0..2 {
         // The member outlives its runtime, so it never sends a leave request.
         let runtime = tokio::runtime::Builder::new_current_thread()
@@ -152,8 +160,10 @@ fn restarted_static_member_waits_for_the_crashed_ones_session() {
                     .offset,
                 Offset(0)
             );
+
             member
         });
+
         drop(runtime);
     }
 }
@@ -165,6 +175,7 @@ async fn secured_example_runs() {
     let out = folder.path().to_str().unwrap();
     broker.ok(&["cert", "dev", "--out", out], b"");
     broker.kill();
+
     let address = broker.address.clone();
     broker.address = format!("sasl+tls://{address}");
     let files = [
@@ -174,6 +185,7 @@ async fn secured_example_runs() {
     ]
     .map(|(key, name)| format!("--tls-{key}={out}/{name}"));
     broker.start_no_wait(&files.each_ref().map(String::as_str));
+
     let deadline = tokio::time::Instant::now() + TEST_TIMEOUT;
     while let Err(error) = examples::secured::run(&address, folder.path()).await {
         assert!(
@@ -192,9 +204,11 @@ async fn commit_never_passes_an_unacknowledged_record() {
         .unacknowledged_max(4);
     let mut consumer = client.group_consumer("g", ["t"], config);
     let mut records = Vec::new();
+
     while records.len() < 4 {
         records.extend(consumer.next_batch(100).await.unwrap());
     }
+
     assert_eq!(
         (
             records.len(),
@@ -202,6 +216,7 @@ async fn commit_never_passes_an_unacknowledged_record() {
         ),
         (4, Ok(None))
     );
+
     for (done, committed) in [(2, 0), (0, 1), (0, 1), (3, 1), (1, 4)] {
         consumer.acknowledger().acknowledge(&records[done]);
         consumer.commit().await.unwrap();
@@ -210,6 +225,7 @@ async fn commit_never_passes_an_unacknowledged_record() {
             Some(committed)
         );
     }
+
     assert_eq!(consumer.next().await.unwrap().offset, Offset(4));
 }
 
@@ -223,6 +239,7 @@ async fn partition_moves_between_heartbeats_after_the_revoke_wait() {
         "--group-consumer-heartbeat-interval-ms=60000",
         "--group-consumer-session-timeout-ms=400000",
     ]);
+
     let client = filled(&broker, 2, 2).await;
     let (tell, mut told) = mpsc::unbounded_channel();
     let config = GroupConsumerConfig::default().heartbeat_interval_max(Duration::from_secs(100));
@@ -236,10 +253,12 @@ async fn partition_moves_between_heartbeats_after_the_revoke_wait() {
         });
     let mut first = client.group_consumer("g", ["t"], never_ends);
     let mut records = Vec::new();
+
     while records.len() < 4 {
         records.push(first.next().await.unwrap());
     }
     assert_eq!(told.try_recv().unwrap().kind, RebalanceKind::Assigned);
+
     let done = first.acknowledger();
     // Cancelled calls neither skip the hook nor run it again.
     tokio::spawn(async move {
@@ -255,9 +274,11 @@ async fn partition_moves_between_heartbeats_after_the_revoke_wait() {
         (news.kind, news.partitions.len()),
         (RebalanceKind::Revoking, 1)
     );
+
     for record in records.iter().filter(|record| record.offset == Offset(0)) {
         done.acknowledge(record);
     }
+
     let record = timeout(TEST_TIMEOUT, second.next()).await.unwrap().unwrap();
     assert!(
         tokio::time::Instant::now().into_std() >= news.deadline,
@@ -276,6 +297,7 @@ async fn offsets_of_a_deleted_topic_do_not_apply_to_the_recreated_one() {
     let mut alone = client.consumer(ConsumerConfig::default());
     alone.assign("t", PartitionIndex(0), StartAt::Start);
     assert_eq!(member.next().await.unwrap(), alone.next().await.unwrap());
+
     alone.pause("t", PartitionIndex(0)).unwrap();
     client.admin().delete_topic("t").await.unwrap();
     filled(&broker, 1, 3).await;
@@ -301,6 +323,7 @@ async fn offsets_of_a_deleted_topic_do_not_apply_to_the_recreated_one() {
             .offset,
         Offset(0)
     );
+
     member.close().await.unwrap();
 }
 
@@ -310,6 +333,7 @@ async fn rebalance_hook_sets_positions_and_does_not_block_next_within() {
     let client = filled(&broker, 1, 5).await;
     let gate = Arc::new(tokio::sync::Mutex::new(()));
     let closed = gate.clone().lock_owned().await;
+
     let config = GroupConsumerConfig::default()
         .auto_commit(AutoCommit::Never)
         .on_rebalance(move |news| {
@@ -324,6 +348,7 @@ async fn rebalance_hook_sets_positions_and_does_not_block_next_within() {
                 news.set_position(news.partitions.first().unwrap(), Offset(next));
             }
         });
+
     let mut member = client.group_consumer("g", ["t"], config);
     while member
         .assignment()
@@ -334,6 +359,7 @@ async fn rebalance_hook_sets_positions_and_does_not_block_next_within() {
             Ok(None)
         );
     }
+
     drop(closed);
     assert_eq!(member.next().await.unwrap().offset, Offset(3));
     assert!(
@@ -342,6 +368,7 @@ async fn rebalance_hook_sets_positions_and_does_not_block_next_within() {
             .await
             .is_err()
     );
+
     member.close().await.unwrap();
     assert_eq!(
         client.admin().committed_offsets("g", &[]).await.unwrap()[0].offset,
@@ -417,6 +444,7 @@ async fn interceptors_and_metrics_observe_records_and_commits() {
         .consumer(ConsumerConfig::default().interceptor(tally.clone()));
     let mut consumer = client.group_consumer("g", ["t"], config);
     let mut sizes = Vec::new();
+
     for level in [-5, 19] {
         let config = ProducerConfig::default()
             .interceptor(tally.clone())
@@ -430,12 +458,14 @@ async fn interceptors_and_metrics_observe_records_and_commits() {
             .await
             .unwrap();
         assert_eq!(consumer.next().await.unwrap().value, None);
+
         sizes.push(
             tally
                 .of("raftline_client_consumed_bytes_total")
                 .swap(0, Ordering::Relaxed),
         );
     }
+
     assert!(sizes[1] < sizes[0], "{sizes:?}");
     consumer.close().await.unwrap();
     for name in [
@@ -446,6 +476,7 @@ async fn interceptors_and_metrics_observe_records_and_commits() {
     ] {
         assert_eq!(tally.of(name).load(Ordering::Relaxed), 2, "{name}");
     }
+
     for listed in include_str!("../../../docs/client.md")
         .split('`')
         .filter(|name| name.starts_with("raftline_client_"))

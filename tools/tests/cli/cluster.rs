@@ -12,9 +12,11 @@ fn produce_and_consume_preserve_every_byte() {
             .to_vec();
     input.extend(std::iter::repeat_n(b'x', 1_000_000));
     input.extend(b"\nthe last line has no end");
+
     let produced = broker.json(&["produce", "bytes"], &input);
     assert_eq!(produced["records"], 6);
     assert_eq!(produced["partitions"][0]["last_offset"], 5);
+
     let mut output = broker.ok(&["consume", "bytes", "--until-end"], b"");
     assert_eq!(
         output.pop(),
@@ -22,9 +24,11 @@ fn produce_and_consume_preserve_every_byte() {
         "consume ends every record with a newline"
     );
     assert!(output == input, "the bytes differ");
+
     for codec in ["gzip", "snappy", "lz4", "zstd"] {
         broker.ok(&["produce", "packed", "-z", codec, "-p", "0"], &input);
     }
+
     let output = broker.ok(
         &["consume", "packed", "-p", "0", "--until-end", "-f", "%s\\n"],
         b"",
@@ -43,6 +47,7 @@ fn records_are_found_by_offset_time_and_key() {
         &["produce", "t", "--key-separator", ":", "-H", "source=test"],
         b"a:1\nb:2\na:3\nnone\n",
     );
+
     let lines = |args: &[&str]| {
         let output = broker.ok(&[&["consume", "t", "--until-end"], args].concat(), b"");
         let mut lines: Vec<String> = String::from_utf8(output)
@@ -64,6 +69,7 @@ fn records_are_found_by_offset_time_and_key() {
     );
     assert_eq!(lines(&["--from", "@-1h"]), ["1", "2", "3", "none"]);
     assert_eq!(lines(&["--from", "end"]), Vec::<String>::new());
+
     let to_come = broker.run(
         &[
             "consume",
@@ -79,6 +85,7 @@ fn records_are_found_by_offset_time_and_key() {
         to_come.status.success() && said.contains("no record at or after that time"),
         "{said}"
     );
+
     let partition = raftline_client::partition_of_key(b"a", 3).to_string();
     let of_partition = lines(&["-p", &partition, "-f", "%k%o %s\\n"]);
     assert!(of_partition.contains(&"a0 1".into()), "{of_partition:?}");
@@ -86,13 +93,16 @@ fn records_are_found_by_offset_time_and_key() {
         broker.ok(&["consume", "t", "-p", &partition, "-n", "1"], b""),
         b"1\n"
     );
+
     let error = broker.refused(&["consume", "t", "-p", &partition, "--from", "99"], b"");
     assert!(error.contains("has no offset 99"), "{error}");
+
     let error = broker.refused(&["consume", "t", "--from", "99999999", "--until-end"], b"");
     assert!(
         error.contains("has no offset 99999999") && error.contains("start within"),
         "{error}"
     );
+
     let document = broker.ok(&["consume", "t", "-n", "4", "-o", "json"], b"");
     let values: Vec<Value> = document
         .split(|byte| *byte == b'\n')
@@ -125,6 +135,7 @@ fn topics_are_created_altered_and_deleted() {
         broker.json(&[&create[..], &["--if-not-exists"]].concat(), b"")["created"],
         false
     );
+
     for flag in ["--reset", "--config"] {
         let name = if flag == "--reset" {
             "nosuch"
@@ -137,6 +148,7 @@ fn topics_are_created_altered_and_deleted() {
             "{error}"
         );
     }
+
     broker.ok(
         &[
             "topic",
@@ -149,8 +161,10 @@ fn topics_are_created_altered_and_deleted() {
         ],
         b"",
     );
+
     let again = broker.json(&["topic", "alter", "orders", "--partitions", "4"], b"");
     assert_eq!(again["altered"], false, "it has them already");
+
     let described = broker.json(&["topic", "describe", "orders"], b"");
     assert_eq!(
         described["partitions"]
@@ -159,6 +173,7 @@ fn topics_are_created_altered_and_deleted() {
             .len(),
         4
     );
+
     let retention = described["configs"]
         .as_array()
         .expect("configs")
@@ -193,22 +208,26 @@ fn topics_are_created_altered_and_deleted() {
         "leader"
     );
     assert_eq!(broker.json(&["topic", "list"], b"")[0]["topic"], "orders");
+
     broker.ok(&["topic", "delete", "orders"], b"");
     assert!(
         broker
             .refused(&["topic", "describe", "orders"], b"")
             .contains("orders")
     );
+
     let node = &broker.json(&["cluster", "nodes"], b"")[0];
     assert_eq!(
         (&node["alive"], &node["messages_dropped"]["damaged"]),
         (&true.into(), &0.into())
     );
+
     let trusted = broker.json(&["cluster", "trust-clock", "1"], b"")["wall_time_ms"].as_i64();
     assert!(
         trusted.is_some_and(|ms| ms > 1_700_000_000_000),
         "what the clock says: {trusted:?}"
     );
+
     let levels = broker.json(&["cluster", "upgrade", "status"], b"");
     let level = levels["feature_level"].as_u64().expect("a level");
     assert!(
@@ -224,6 +243,7 @@ fn topics_are_created_altered_and_deleted() {
             .refused(&["cluster", "upgrade", "finalize", "--to", "1"], b"")
             .contains("cannot be downgraded")
     );
+
     let beyond = (level + 1).to_string();
     assert!(
         broker
@@ -245,6 +265,7 @@ fn bench_reports_results_and_the_logs_verify() {
         "--topic",
         "load",
     ];
+
     let produced = broker.json(
         &[&["bench", "produce", "--rate", "2000"], &short[..]].concat(),
         b"",
@@ -255,8 +276,10 @@ fn bench_reports_results_and_the_logs_verify() {
         broker.json(&[&["bench", "e2e"], &short[..]].concat(), b"")["latency_us"]["p50"].as_u64()
             > Some(0)
     );
+
     let consumed = broker.json(&["bench", "consume", "--topic", "load"], b"");
     assert!(consumed["records"].as_u64() >= produced["records"].as_u64());
+
     let shared = broker.json(
         &[
             "bench",
@@ -270,15 +293,18 @@ fn bench_reports_results_and_the_logs_verify() {
         ],
         b"",
     );
+
     assert_eq!(
         shared["records"].as_u64(),
         consumed["records"].as_u64().map(|records| 3 * records)
     );
     assert!(!String::from_utf8_lossy(&broker.ok(&["group", "list"], b"")).contains("bench-"));
+
     let data = broker.data().join("data");
     let data = data.to_str().expect("UTF-8");
     let verified = broker.ok(&["log", "verify", data, "-o", "json"], b"");
     assert!(!verified.is_empty() && !String::from_utf8_lossy(&verified).contains("\"damage\":\""));
+
     let dumped = broker.ok(&["log", "dump", data, "--group", "0", "-o", "json"], b"");
     assert!(
         String::from_utf8_lossy(&dumped).contains("load"),
@@ -306,6 +332,7 @@ fn consumes_more_partitions_than_one_connection_has_streams() {
         ],
         b"",
     );
+
     let lines = (0..3000)
         .map(|key| format!("{key}:v"))
         .collect::<Vec<_>>()
@@ -314,6 +341,7 @@ fn consumes_more_partitions_than_one_connection_has_streams() {
         &["produce", "wide", "--key-separator", ":", "--timeout", "60"],
         lines.as_bytes(),
     );
+
     let read = broker.json(&["bench", "consume", "--topic", "wide"], b"");
     assert_eq!(read["records"], 3000, "{read}");
 }
@@ -331,6 +359,7 @@ fn bench_generates_the_requested_load_and_reports_its_cost() {
         .chain(["--latency-log"])
         .chain(log.to_str())
         .collect();
+
     for (bench, until) in [("produce", ",acknowledged,"), ("e2e", ",consumed,")] {
         let result = broker.json(&[&["bench", bench], &load[..]].concat(), b"");
         let number = |path| {
@@ -351,13 +380,16 @@ fn bench_generates_the_requested_load_and_reports_its_cost() {
             number("/costs/brokers/sync_rounds") > 0.0 && number("/timeline/1/from_second") > 0.0,
             "{result}"
         );
+
         let lines = std::fs::read_to_string(&log).expect("a log");
         assert!(
             lines.starts_with("due_unix_us,until,latency_us\n"),
             "{lines}"
         );
+
         let unsent = result["unsent"].as_u64().expect("a count");
         assert_eq!(lines.matches(until).count() as u64 + unsent, 400, "{lines}");
+
         let html = std::fs::read_to_string(&page).expect("a page");
         assert!(
             html.contains(&format!("<h1>raftline bench {bench}"))
@@ -369,6 +401,7 @@ fn bench_generates_the_requested_load_and_reports_its_cost() {
             "{html}"
         );
     }
+
     let read = broker.ok(
         &[
             "consume",
@@ -382,6 +415,7 @@ fn bench_generates_the_requested_load_and_reports_its_cost() {
         b"",
     );
     let read = String::from_utf8_lossy(&read);
+
     assert!(
         read.contains("key-2") && !read.contains("key-3") && read.contains("GET /shop"),
         "{read}"
@@ -405,6 +439,7 @@ fn consume_from_an_offset_that_only_some_partitions_have() {
     let lines = |count: usize| "x\n".repeat(count).into_bytes();
     broker.ok(&["produce", "t", "-p", "0"], &lines(20));
     broker.ok(&["produce", "t", "-p", "1"], &lines(5));
+
     let from = |offset: &str, more: &[&str]| {
         let args = ["consume", "t", "--from", offset, "-f", "%p/%o "];
         let output = broker.run(&[&args, more].concat(), b"");
@@ -415,6 +450,7 @@ fn consume_from_an_offset_that_only_some_partitions_have() {
             text(output.stderr),
         )
     };
+
     for more in [
         &["--until-end"][..],
         &["-n", "2"],
@@ -431,17 +467,20 @@ fn consume_from_an_offset_that_only_some_partitions_have() {
             "{more:?}: {said}"
         );
     }
+
     let (code, out, said) = from("20", &["--until-end"]);
     assert_eq!(
         (code, out.as_str()),
         (Some(0), ""),
         "nothing yet, and no mistake: {said}"
     );
+
     let (code, _, said) = from("21", &["--until-end"]);
     assert!(
         code == Some(1) && said.contains("has no offset 21: it has offsets 0 up to 20"),
         "{said}"
     );
+
     let (code, _, said) = from("21", &["--until-end", "-g", "h"]);
     assert!(
         code == Some(1) && said.contains("has no offset 21"),

@@ -25,11 +25,13 @@ fn add_drain_and_replication_changes_move_replicas() {
     first.ok(&["topic", "create", "t", "--partitions", "6"], b"");
     let lines: String = (0..600).map(|number| format!("{number}\n")).collect();
     first.ok(&["produce", "t"], lines.as_bytes());
+
     let alone = first.refused(&["topic", "alter", "t", "--replication", "2"], b"");
     assert!(alone.contains("there are only 1"), "{alone}");
 
     let second = Broker::join(&first, 2);
     assert_eq!(held(&first), [6, 0, 0]);
+
     let added = second.json(&["cluster", "add", "2"], b"");
     assert_eq!(
         (added["moved"].as_array().map(Vec::len), &added["done"]),
@@ -41,8 +43,10 @@ fn add_drain_and_replication_changes_move_replicas() {
             .text(&["cluster", "add", "2"], b"")
             .contains("Nothing to move: broker 2 has its fair share")
     );
+
     second.ok(&["topic", "alter", "t", "--replication", "2"], b"");
     assert_eq!(held(&first), [6, 6, 0]);
+
     let stuck = first.refused(&["cluster", "drain", "1"], b"");
     assert!(
         stuck.contains("t/0") && stuck.contains("raftlined --join"),
@@ -56,6 +60,7 @@ fn add_drain_and_replication_changes_move_replicas() {
                 .contains("Took a snapshot")
         );
     }
+
     let third = Broker::join(&second, 3);
     assert!(
         third
@@ -68,6 +73,7 @@ fn add_drain_and_replication_changes_move_replicas() {
             .text(&["cluster", "cancel", "2"], b"")
             .contains("no replicas are moving")
     );
+
     let mut read: Vec<u32> = third
         .text(&["consume", "t", "--until-end"], b"")
         .lines()
@@ -75,8 +81,10 @@ fn add_drain_and_replication_changes_move_replicas() {
         .collect();
     read.sort_unstable();
     assert!(read.into_iter().eq(0..600), "all is there, once");
+
     let unknown = first.refused(&["cluster", "drain", "9"], b"");
     assert!(unknown.contains("its brokers are 1,2,3"), "{unknown}");
+
     let told: Value = first.json(&["cluster", "status"], b"");
     assert_eq!(told["healthy"], true, "{told}");
 }

@@ -45,6 +45,7 @@ impl Broker {
             "--log-level",
             "error",
         ]);
+
         let broker = Self {
             child: command.spawn().expect("the binary runs"),
             address,
@@ -70,6 +71,7 @@ impl Broker {
             child,
             folder,
         };
+
         broker.wait();
         broker
     }
@@ -104,6 +106,7 @@ impl Broker {
         for (node, address) in (1..).zip(&addresses) {
             command.arg("--peer").arg(format!("{node}={address}"));
         }
+
         let child = command
             .args(["--log-level", "error"])
             .spawn()
@@ -118,6 +121,7 @@ impl Broker {
             broker.run(&["cluster", "status"], b"").status.success(),
             "the broker answers"
         );
+
         broker
     }
 
@@ -195,6 +199,7 @@ impl Broker {
             .stderr(Stdio::piped())
             .spawn()
             .expect("the binary runs");
+
         let began = monotonic();
         while child.try_wait().expect("it is ours").is_none() {
             if began.elapsed() > WAIT_MAX {
@@ -204,6 +209,7 @@ impl Broker {
             }
             std::thread::sleep(Duration::from_millis(10));
         }
+
         let output = child.wait_with_output().expect("ended");
         let said = String::from_utf8_lossy(&output.stderr).into_owned();
         assert_eq!(
@@ -211,6 +217,7 @@ impl Broker {
             Some(1),
             "it should have refused to start: {said}"
         );
+
         said
     }
 
@@ -252,6 +259,7 @@ impl Broker {
             // A command that fails early does not read everything.
             let _ = pipe.write_all(&stdin);
         });
+
         let output = child.wait_with_output().expect("ended");
         writer.expect("spawned").join().expect("joined");
         output
@@ -321,6 +329,7 @@ fn command(address: &str, folder: &Path) -> Command {
         .arg("--data-dir")
         .arg(folder.join("data"))
         .stdin(Stdio::null());
+
     command
 }
 
@@ -338,6 +347,7 @@ pub fn files_below(directory: &Path) -> Vec<PathBuf> {
             }
         })
         .collect();
+
     files.sort();
     files
 }

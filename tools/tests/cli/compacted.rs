@@ -22,6 +22,7 @@ fn log_in(dir: &Path) -> Log<RealDisk> {
         segment_ms: i64::MAX,
     };
     let mut log = Log::open(disk, dir, GROUP, options, Position::ZERO).expect("opened");
+
     let mut header = EntryHeader {
         group: GROUP,
         id: EntryId::new(Term(1), Index(1)),
@@ -31,6 +32,7 @@ fn log_in(dir: &Path) -> Log<RealDisk> {
         payload_bytes: 0,
     };
     log.append(header, Default::default());
+
     for number in 0..10 {
         let mut builder = Builder::new(Codec::Lz4);
         let own = format!("own {number}");
@@ -41,6 +43,7 @@ fn log_in(dir: &Path) -> Log<RealDisk> {
         builder
             .push(Timestamp(number), Some(b"all"), Some(b"value"), &[])
             .expect("fits");
+
         let batch = builder.build();
         header = EntryHeader {
             id: EntryId::new(Term(1), header.id.index.next()),
@@ -50,8 +53,10 @@ fn log_in(dir: &Path) -> Log<RealDisk> {
             payload_bytes: u32::try_from(batch.len()).expect("small"),
             ..header
         };
+
         log.append(header, stamped(&batch, header.base_offset, Term(1)));
     }
+
     log.write().expect("written");
     let ticket = log.begin_sync().expect("something to sync");
     ticket.run().expect("synced");
@@ -70,6 +75,7 @@ fn raftline(args: &[&str]) -> String {
         "{args:?}: {}",
         String::from_utf8_lossy(&output.stderr)
     );
+
     String::from_utf8(output.stdout).expect("text")
 }
 
@@ -81,6 +87,7 @@ fn compacted_log_is_dumped_verified_and_compared() {
     ];
     let [raw, compacted] = dirs.each_ref().map(tempfile::TempDir::path);
     drop(log_in(raw));
+
     let mut log = log_in(compacted);
     let rule = CompactionRule {
         through: Index(9),
@@ -92,6 +99,7 @@ fn compacted_log_is_dumped_verified_and_compared() {
         .expect("durable")
         .expect("something to do");
     let done = job.run().expect("compacted");
+
     log.install_all(done).expect("adopted");
     drop(log);
 
@@ -101,6 +109,7 @@ fn compacted_log_is_dumped_verified_and_compared() {
         checked.each_ref().map(|checked| checked.damage.clone()),
         [None, None]
     );
+
     // Of the eight batches through entry 9, five keep their unique key, and the last one keeps the shared key's latest
     // record.
     assert_eq!(
@@ -131,6 +140,7 @@ fn compacted_log_is_dumped_verified_and_compared() {
         dump.contains("entry 3 of term 1: offsets 2 to 3 with 1 records left after compaction"),
         "{dump}"
     );
+
     let json = raftline(&["log", "dump", path, "-o", "json"]);
     assert!(
         json.lines()
@@ -138,6 +148,7 @@ fn compacted_log_is_dumped_verified_and_compared() {
             .is_some_and(|line| line.contains(r#""kind":"gap""#)),
         "{json}"
     );
+
     let segments = raftline(&["log", "dump", path, "--segments"]);
     assert!(
         segments.contains("compacted up to Raft index 9"),

@@ -15,11 +15,13 @@ fn killed() -> (Broker, PathBuf) {
     for _ in 0..3 {
         broker.ok(&["produce", "t"], b"one\ntwo\n");
     }
+
     let described = broker.json(&["topic", "describe", "t"], b"");
     let group = described["partitions"][0]["group"]
         .as_u64()
         .expect("a group");
     broker.kill();
+
     let dir = broker.data().join("data/groups").join(group.to_string());
     (broker, dir)
 }
@@ -28,6 +30,7 @@ fn killed() -> (Broker, PathBuf) {
 fn damage(dir: &Path) {
     let place = find(dir, None).expect("a log").remove(0);
     let segments = place.open().expect("whole").recovery().segments.clone();
+
     // Skip the next segment's file, which may have been preallocated.
     let (file, end) = segments
         .iter()
@@ -74,9 +77,11 @@ fn verify(path: &Path) -> (Option<i32>, String) {
 fn group_directory_reports_the_same_damage_as_the_data_directory() {
     let (broker, dir) = killed();
     assert_eq!(one(&dir).damage, None);
+
     let other = tempfile::tempdir().expect("a folder");
     copy(broker.data(), other.path());
     damage(&dir);
+
     let found = one(&dir).damage.expect("the last entry is damaged");
     let whole = find(&broker.data().join("data"), None).expect("logs");
     let whole: Vec<String> = whole
@@ -93,6 +98,7 @@ fn group_directory_reports_the_same_damage_as_the_data_directory() {
     };
     let here = broker.data().join("data");
     let there = other.path().join("data");
+
     for dirs in [
         [dir.clone(), name(other.path()), name(other.path())],
         [here, there.clone(), there],
@@ -103,6 +109,7 @@ fn group_directory_reports_the_same_damage_as_the_data_directory() {
             .filter(|comparison| comparison.damage.is_some())
             .collect();
         assert_eq!(damaged.len(), 1, "{comparisons:?}");
+
         let reach: Vec<bool> = damaged[0].last.iter().map(Option::is_some).collect();
         assert!(
             reach == [false, true, true] && damaged[0].compared > 0,
@@ -124,11 +131,13 @@ fn log_without_its_state_file_is_not_reported_as_intact() {
     let apart = tempfile::tempdir().expect("a folder");
     let apart = apart.path().join("copy");
     copy(&dir, &apart);
+
     let (code, text) = verify(&apart);
     assert!(
         code == Some(0) && text.contains("entries missing at the end cannot be detected"),
         "{code:?} {text}"
     );
+
     damage(&apart);
     let (code, text) = verify(&apart);
     assert!(
@@ -144,9 +153,11 @@ fn group_that_lost_its_segments_is_reported_as_damaged() {
         std::fs::remove_file(file.expect("listed").path()).expect("removed");
     }
     assert!(one(&dir).damage.is_some());
+
     std::fs::remove_dir(&dir).expect("removed");
     let (code, text) = verify(&broker.data().join("data"));
     assert_eq!(code, Some(1));
+
     let gone = text
         .lines()
         .filter(|line| line.contains("DAMAGED"))
@@ -165,6 +176,7 @@ fn missing_state_or_floors_file_is_reported_as_damage() {
         let lost = data.join(lost);
         let kept = data.join("kept");
         std::fs::rename(&lost, &kept).expect("moved");
+
         for path in [&data, &dir] {
             let (code, text) = verify(path);
             assert!(
@@ -172,8 +184,10 @@ fn missing_state_or_floors_file_is_reported_as_damage() {
                 "{lost:?}: {code:?} {text}"
             );
         }
+
         std::fs::rename(&kept, &lost).expect("moved back");
     }
+
     assert_eq!(verify(&data).0, Some(0));
 }
 

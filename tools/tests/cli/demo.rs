@@ -12,9 +12,11 @@ fn no_acknowledged_record_is_lost_when_a_leader_is_killed() {
             .write_all(format!("line {number}\r \u{2028} \n").as_bytes())
             .expect("written");
     }
+
     input
         .write_all(b"\xff\xfe\n\nthe last line has no end")
         .expect("written");
+
     let folder = tempfile::tempdir().expect("a folder");
     let output = Command::new(env!("CARGO_BIN_EXE_raftline"))
         .args(["demo", "--spread", "2", "-o", "json", "--input"])
@@ -24,11 +26,13 @@ fn no_acknowledged_record_is_lost_when_a_leader_is_killed() {
         .expect("the binary runs");
     let story = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(0), "{story}");
+
     let report: Value = serde_json::from_slice(&output.stdout).expect("one JSON document");
     assert_eq!(report["verdict"], "held", "{report}");
     assert_eq!(report["acknowledged"], 3003);
     assert_eq!(report["findings"]["read"], 3003);
     assert!(report["pause_ms"].as_f64().is_some_and(|pause| pause > 0.0));
+
     let left = std::fs::read_dir(folder.path())
         .expect("the folder")
         .count();
@@ -40,6 +44,7 @@ fn keeping_the_data_does_not_change_the_verdict() {
     let folder = tempfile::tempdir().expect("a folder");
     let input = folder.path().join("input");
     std::fs::write(&input, "a line\n".repeat(3000)).expect("written");
+
     let output = Command::new(env!("CARGO_BIN_EXE_raftline"))
         .args(["demo", "--spread", "2", "--keep", "--input"])
         .arg(input)

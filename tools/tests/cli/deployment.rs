@@ -32,6 +32,7 @@ impl Deployment {
             addresses[0]
         );
         std::fs::write(directory.path().join("raftline.toml"), config).unwrap();
+
         Self {
             directory,
             addresses,
@@ -48,6 +49,7 @@ impl Deployment {
             "--grpc",
             &self.addresses[node - 1],
         ]);
+
         command
             .env("RAFTLINE_HOSTNAME", format!("pod-{}", node - 1))
             .current_dir(&self.directory);
@@ -134,6 +136,7 @@ fn a_cluster_grows_shrinks_and_grows_again_on_the_old_directories() {
         cluster.json("cluster scale 1"),
         json!({ "removed": [], "filled": [] })
     );
+
     cluster.json("topic create t --partitions 6");
     cluster.json("produce t --template x --count 60");
     assert!(
@@ -141,6 +144,7 @@ fn a_cluster_grows_shrinks_and_grows_again_on_the_old_directories() {
             .error("cluster scale 3 --timeout 2")
             .contains("these brokers are not up: 2,3")
     );
+
     cluster.start(2);
     cluster.start(3);
     assert_eq!(
@@ -159,6 +163,7 @@ fn a_cluster_grows_shrinks_and_grows_again_on_the_old_directories() {
             .contains("no broker was removed")
     );
     assert_eq!(cluster.nodes("cordoned"), json!([false, false, false]));
+
     cluster.json("topic delete wide");
 
     // Broker 2 runs while it is removed. Broker 3 is down, and learns of its removal at its next start.
@@ -168,6 +173,7 @@ fn a_cluster_grows_shrinks_and_grows_again_on_the_old_directories() {
         cluster.json("cluster scale 1 --remove-only")["removed"],
         json!([2, 3])
     );
+
     until_said("waits to be stopped", || cluster.log(2));
     cluster.stop(2);
     assert_eq!(
@@ -180,6 +186,7 @@ fn a_cluster_grows_shrinks_and_grows_again_on_the_old_directories() {
     cluster.start(3);
     assert_eq!(cluster.json("cluster scale 3")["filled"], json!([2, 3]));
     assert_eq!(cluster.renamed_directories(), 2);
+
     cluster.json("cluster health --wait");
     assert_eq!(
         cluster.run("consume t --until-end").stdout,
@@ -201,12 +208,14 @@ fn brokers_identify_each_other_by_dns_name() {
             .try_into()
             .unwrap();
         let authority = Authority::create(cluster.directory.path(), Timestamp(now), 30).unwrap();
+
         // The URIs name another cluster, so only the DNS names count.
         for (node, host) in [(1, "pod-0.test"), (2, "pod-1.test"), (9, "*.test")] {
             authority
                 .issue_node("other", NodeId(node), &[host.to_owned()])
                 .unwrap();
         }
+
         cluster.start(1);
         cluster.start(2);
         cluster.json("cluster scale 2");
@@ -236,6 +245,7 @@ fn users_are_imported_from_a_directory() {
         )
         .unwrap();
     };
+
     write(".hidden", "skipped");
     assert!(broker.refused(&import, b"").contains("has no files"));
     write("ann", "pencil\n");
@@ -246,10 +256,12 @@ fn users_are_imported_from_a_directory() {
             .contains("bob: the file is empty")
     );
     assert_eq!(broker.json(&["user", "list"], b""), json!([]));
+
     write("bob", "eraser");
     for _ in 0..2 {
         assert_eq!(broker.text(&import, b""), "Imported users: ann, bob\n");
     }
+
     assert_eq!(
         broker
             .json(&["user", "list"], b"")

@@ -39,6 +39,7 @@ fn dev_broker_prints_a_banner_whose_commands_work() {
         .expect("the binary runs");
     let mut broker = Killed(child);
     let stdout = BufReader::new(broker.0.stdout.take().expect("piped"));
+
     let mut greeting = Vec::new();
     for line in stdout.lines() {
         let line = line.expect("text");
@@ -48,6 +49,7 @@ fn dev_broker_prints_a_banner_whose_commands_work() {
             break;
         }
     }
+
     let kafka = std::fs::read_to_string(folder.path().join("data/kafka.addr")).expect("it listens");
     assert!(
         greeting.iter().any(|line| line.contains("is ready")),
@@ -67,6 +69,7 @@ fn dev_broker_prints_a_banner_whose_commands_work() {
         .filter(|line| line.contains("raftline "))
         .collect();
     let commands: Vec<&&String> = said.iter().filter(|line| line.starts_with("  ")).collect();
+
     let mut read = 0;
     for command in commands.iter().filter(|line| !line.contains("(gRPC)")) {
         let output = Command::new("sh")
@@ -79,10 +82,12 @@ fn dev_broker_prints_a_banner_whose_commands_work() {
             "{command}: {}",
             String::from_utf8_lossy(&output.stderr)
         );
+
         if command.contains("consume") {
             read = String::from_utf8_lossy(&output.stdout).lines().count();
         }
     }
+
     assert_eq!(read, 1000, "{greeting:?}");
     let log = std::fs::read_to_string(log).expect("there");
     assert_eq!(log, "", "nothing was wrong");

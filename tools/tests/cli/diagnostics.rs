@@ -14,9 +14,11 @@ fn words(line: &str) -> Vec<&str> {
 fn a_client_is_listed_until_it_disconnects() {
     let broker = Broker::start();
     let mut kafka = TcpStream::connect(broker.kafka()).unwrap();
+
     // Metadata version 0 for all topics, from a client whose id holds an escape character.
     let request = b"\0\0\0\x16\0\x03\0\0\0\0\0\x01\0\x08billing\x1b\0\0\0\0";
     kafka.write_all(request).unwrap();
+
     let mut size = [0; 4];
     kafka.read_exact(&mut size).unwrap();
 
@@ -26,6 +28,7 @@ fn a_client_is_listed_until_it_disconnects() {
         .parse()
         .unwrap();
     assert_eq!(listed.as_array().unwrap().len(), 1, "{listed}");
+
     for (field, expected) in [
         ("address", json!(kafka.local_addr().unwrap().to_string())),
         ("protocol", json!("kafka")),
@@ -35,6 +38,7 @@ fn a_client_is_listed_until_it_disconnects() {
     ] {
         assert_eq!(listed[0][field], expected, "{field}");
     }
+
     let text = broker.text(&words("cluster clients"), b"");
     assert!(text.contains("billing?") && text.contains("grpc"), "{text}");
     assert_eq!(list("--user ann"), json!([]));
@@ -65,6 +69,7 @@ fn the_log_level_changes_at_run_time() {
         json!([{ "node": 1, "level": "info", "configured_level": "error" }])
     );
     assert!(is_logged());
+
     for invalid in ["inof", "", "debug,", "a=loud", "info\nforged"] {
         assert!(
             broker
@@ -73,10 +78,12 @@ fn the_log_level_changes_at_run_time() {
             "{invalid}"
         );
     }
+
     assert_eq!(level("")[0]["level"], "info");
     assert_eq!(level("--reset")[0]["level"], "error");
     assert!(!is_logged());
     assert_eq!(level("info --for 1s")[0]["level"], "info");
+
     until_said(r#""level":"error""#, || level("").to_string());
     assert!(!is_logged());
 }
@@ -86,11 +93,13 @@ fn each_broker_is_asked_and_a_change_is_audited() {
     let mut three = ThreeBrokers::start_all_with(3, &["--audit=true"]);
     let began = raftline_tools::clock::monotonic();
     three.run(&words("cluster log-level warn --broker 2"));
+
     let (_, levels) = three.run(&words("cluster log-level"));
     assert_eq!(
         [0, 1, 2].map(|nth| &levels[nth]["level"]),
         ["info", "warn", "info"]
     );
+
     let audit = until_said("set-log-level", || {
         three.text(&words("consume __audit --until-end"))
     });
@@ -105,6 +114,7 @@ fn each_broker_is_asked_and_a_change_is_audited() {
         (1..=3).all(|node| clients.iter().any(|client| client["node"] == node)),
         "{clients:?}"
     );
+
     let is_own = |client: &Value| {
         client["age_ms"].as_u64().map(u128::from) <= Some(began.elapsed().as_millis())
     };
@@ -125,6 +135,7 @@ fn top_sorts_and_filters_its_output() {
     for (topic, bytes) in [("web-a", 10), ("web-b", 50_000), ("other", 20_000)] {
         broker.ok(&["produce", topic], &vec![b'x'; bytes]);
     }
+
     let topics = |flags: &str| {
         let top = broker.json(&words(&format!("top --interval 1s {flags}")), b"");
         let names = top["topics"]

@@ -50,11 +50,13 @@ fn restored_identity_file_can_be_adopted() {
         &broker,
         &["no identity file", "restore the file `identity`"],
     );
+
     std::fs::write(&file, b"nonsense").expect("written");
     assert_start_fails(
         &broker,
         &["is damaged", "after this broker's last successful start"],
     );
+
     std::fs::remove_file(&file).expect("there");
     std::fs::copy(&kept, &file).expect("copied");
     assert_start_fails(&broker, &["is a copy", "--adopt-copy"]);
@@ -69,10 +71,12 @@ fn restored_state_file_lets_the_broker_start() {
     let kept = back_up(&file);
     std::fs::remove_file(&file).expect("there");
     assert_start_fails(&broker, &["is missing", "restore the file"]);
+
     let mut bytes = std::fs::read(&kept).expect("readable");
     bytes.truncate(bytes.len() / 2 - 1);
     std::fs::write(&file, bytes).expect("written");
     assert_start_fails(&broker, &["the file was shortened", "restore the file"]);
+
     std::fs::rename(&kept, &file).expect("renamed");
     assert_intact(&mut broker, &[]);
 }
@@ -85,6 +89,7 @@ fn restored_segment_reopens_the_replica() {
     let group = described["partitions"][0]["group"]
         .as_u64()
         .expect("a group");
+
     broker.kill();
     let file = broker
         .data()
@@ -94,11 +99,13 @@ fn restored_segment_reopens_the_replica() {
     bytes[0] ^= 1;
     std::fs::write(&file, bytes).expect("written");
     broker.start_no_wait(&[]);
+
     let health = broker.unhealthy("took its replica of t/0 offline");
     assert!(
         health.contains("restore an intact copy of the log, and restart"),
         "{health}"
     );
+
     broker.kill();
     std::fs::rename(&kept, &file).expect("renamed");
     assert_intact(&mut broker, &[]);
@@ -113,6 +120,7 @@ fn named_commands() -> Vec<(PathBuf, String)> {
         .map(|name| root.join(name))
         .into();
     let mut files = vec![root.join("README.md"), root.join("ARCHITECTURE.md")];
+
     while let Some(folder) = folders.pop() {
         for entry in std::fs::read_dir(&folder).expect("listed") {
             let path = entry.expect("listed").path();
@@ -126,6 +134,7 @@ fn named_commands() -> Vec<(PathBuf, String)> {
             }
         }
     }
+
     for file in files {
         let text = std::fs::read_to_string(&file).expect("text");
         for part in text
@@ -142,6 +151,7 @@ fn named_commands() -> Vec<(PathBuf, String)> {
             }
         }
     }
+
     found
 }
 
@@ -158,8 +168,10 @@ fn every_quoted_command_exists_with_its_flags() {
             .success()
             .then(|| String::from_utf8_lossy(&output.stdout).into_owned())
     };
+
     let named = named_commands();
     assert!(named.len() > 30, "{named:?}");
+
     for (file, command) in named {
         let words: Vec<&str> = command.split_whitespace().collect();
         let is_name = |word: &&&str| {
@@ -167,11 +179,13 @@ fn every_quoted_command_exists_with_its_flags() {
                 .all(|c| c.is_ascii_lowercase() || c.is_ascii_digit())
         };
         let names: Vec<&str> = words.iter().take(2).take_while(is_name).copied().collect();
+
         // The second word may be an argument rather than a subcommand, as in `consume t`.
         let text = help(&names).or_else(|| help(&names[..names.len().min(1)]));
         let Some(text) = text else {
             panic!("{}: `raftline {command}`: no such command", file.display())
         };
+
         for flag in words.iter().filter(|word| word.starts_with("--")) {
             assert!(
                 text.contains(flag) || *flag == "--help",

@@ -23,17 +23,20 @@ fn a_damaged_last_entry_is_replicated_again_and_leaves_only_a_warning() {
     let directory = three.data_dir(3);
     let floors = directory.join("shard-0/floors");
     let mut written = Vec::new();
+
     // Broker 3 must be a follower whose acknowledgement has reached the leader. That can take a few attempts.
     let has_warned = (1_000_000..1_000_020).any(|number| {
         let synced_floors = std::fs::read(&floors).expect("readable");
         written.push(number);
         three.write("t", &format!("{number}\n"));
+
         let find_record =
             || find_in_files(&directory.join("groups/1"), number.to_string().as_bytes());
         until_said("true", || find_record().is_some().to_string());
         three.until_healthy();
         three.kill(3);
         std::fs::write(&floors, synced_floors).expect("written");
+
         let (segment, at) = find_record().expect("the record is still there");
         let segment = std::fs::File::options()
             .write(true)
@@ -41,11 +44,13 @@ fn a_damaged_last_entry_is_replicated_again_and_leaves_only_a_warning() {
             .expect("writable");
         segment.write_all_at(b"0", at).expect("written");
         three.start_one(3, &["--shards", "1"]);
+
         until_said("\"healthy\":true", || {
             three.run(&["cluster", "health"]).1.to_string()
         })
         .contains("damaged log tail")
     });
+
     assert!(has_warned, "{}", three.log(3));
     three.kill(1);
     assert_eq!(three.numbers(), written);
@@ -65,9 +70,11 @@ fn flip_a_bit_in_each_file(outage: Outage) {
         |seed| seed.parse().expect("a number"),
     );
     println!("SEED={seed}");
+
     let mut three = ThreeBrokers::start_all_with(2, &["--shards", "1"]);
     let directory = three.data_dir(3);
     let floors = directory.join("shard-0/floors");
+
     // The journal is created by the first fsync that covers two logs.
     until_said("true", || {
         three.typing(
@@ -76,6 +83,7 @@ fn flip_a_bit_in_each_file(outage: Outage) {
         );
         directory.join("shard-0/journal").exists().to_string()
     });
+
     let files = crate::common::files_below(&directory);
     for kind in [
         "identity",
@@ -90,6 +98,7 @@ fn flip_a_bit_in_each_file(outage: Outage) {
             "{kind} is not among {files:?}"
         );
     }
+
     let mut written = Vec::new();
     for (round, (file, is_at_end)) in
         (seed..).zip(files.iter().flat_map(|file| [(file, false), (file, true)]))
@@ -97,12 +106,14 @@ fn flip_a_bit_in_each_file(outage: Outage) {
         let synced_floors = std::fs::read(&floors).expect("readable");
         written.push(u32::try_from(written.len()).expect("few"));
         three.write("t", &format!("{}\n", written.len() - 1));
+
         // An election leaves a vote among the last records of the state file.
         three.run(&["partition", "transfer", "t/0"]);
         three.kill(3);
         if outage == Outage::PowerCut {
             std::fs::write(&floors, synced_floors).expect("written");
         }
+
         let flipped = flip(file, is_at_end, round);
         println!("{}: flipped byte {flipped:?}", file.display());
         three.start_one(3, &["--shards", "1"]);
@@ -114,6 +125,7 @@ fn flip_a_bit_in_each_file(outage: Outage) {
             three.run(&["cluster", "health"]).1.to_string()
         });
     }
+
     three.kill(1);
     assert_eq!(three.numbers(), written);
 }
@@ -148,6 +160,7 @@ fn flip(path: &Path, is_at_end: bool, seed: u64) -> Option<u64> {
     } else {
         distance
     };
+
     let file = std::fs::File::options()
         .write(true)
         .open(path)

@@ -46,16 +46,19 @@ fn group_resumes_at_its_committed_offsets() {
     let mut broker = Broker::start();
     broker.ok(&["topic", "create", "t", "-p", "3"], b"");
     broker.ok(&["produce", "t"], &numbers(0..100));
+
     let consume = ["consume", "t", "--group", "billing"];
     let until_end = [&consume[..], &["--until-end"]].concat();
     let mut all = broker.ok(&[&consume[..], &["-n", "40"]].concat(), b"");
     assert_eq!(printed(&all).len(), 40);
+
     let described = broker.json(&["group", "describe", "billing"], b"");
     assert_eq!(
         (&described["lag"], &described["state"]),
         (&60.into(), &"Empty".into()),
         "{described}"
     );
+
     all.extend(broker.ok(&until_end, b""));
     assert_eq!(printed(&all), (0..100).collect::<Vec<_>>(), "each once");
     assert_eq!(
@@ -75,6 +78,7 @@ fn group_resumes_at_its_committed_offsets() {
         (100..110).collect::<Vec<_>>()
     );
     assert_eq!(printed(&broker.ok(&until_end, b"")), Vec::<u32>::new());
+
     // `--from` applies only to a group's first run, so records produced between runs are not skipped.
     let other = [
         "consume",
@@ -86,14 +90,17 @@ fn group_resumes_at_its_committed_offsets() {
         "--until-end",
     ];
     assert_eq!(printed(&broker.ok(&other, b"")), Vec::<u32>::new());
+
     broker.ok(&["produce", "t"], &numbers(110..120));
     assert_eq!(
         printed(&broker.ok(&other, b"")),
         (110..120).collect::<Vec<_>>()
     );
+
     let json = [&consume[..2], &["-g", "shipping", "-n", "1", "-o", "json"]].concat();
     let record: Value = serde_json::from_slice(&broker.ok(&json, b"")).expect("one document");
     assert_eq!(record["offset"], 0);
+
     let groups = broker.json(&["group", "list"], b"");
     let names = groups
         .as_array()
@@ -113,11 +120,13 @@ fn group_can_be_reset_and_deleted_only_without_members() {
     for partition in ["0", "1"] {
         broker.ok(&["produce", "t", "-p", partition], &numbers(0..10));
     }
+
     let mut member = broker.spawn(&["consume", "t", "-g", "g"]);
     let mut lines = BufReader::new(member.stdout.take().expect("piped")).lines();
     for _ in 0..20 {
         lines.next().expect("a line").expect("readable");
     }
+
     let described = broker.json(&["group", "describe", "g"], b"");
     assert_eq!(described["state"], "Stable", "{described}");
     assert_eq!(
@@ -129,6 +138,7 @@ fn group_can_be_reset_and_deleted_only_without_members() {
         described["partitions"][1]["member_id"],
         described["members"][0]["member_id"]
     );
+
     let to_earliest = ["group", "reset", "g", "--topic", "t", "--to-earliest"];
     let refused = broker.refused(&to_earliest, b"");
     assert!(
@@ -140,6 +150,7 @@ fn group_can_be_reset_and_deleted_only_without_members() {
             .refused(&["group", "delete", "g"], b"")
             .contains("has members")
     );
+
     let of_topic = ["group", "delete", "g", "--topic", "t"];
     assert_eq!(
         broker.run(&of_topic, b"").status.code(),
@@ -151,6 +162,7 @@ fn group_can_be_reset_and_deleted_only_without_members() {
     let pid = rustix::process::Pid::from_child(&member);
     rustix::process::kill_process(pid, rustix::process::Signal::TERM).expect("it runs");
     assert!(member.wait().expect("ended").success());
+
     let ten = Value::from(10);
     let zero = Value::from(0);
     assert_eq!(
@@ -164,6 +176,7 @@ fn group_can_be_reset_and_deleted_only_without_members() {
         (&false.into(), &zero)
     );
     assert_eq!(committed(&broker, "g")[0].0, 10, "nothing was changed");
+
     broker.ok(
         &[
             "group",
@@ -182,23 +195,28 @@ fn group_can_be_reset_and_deleted_only_without_members() {
         committed(&broker, "g"),
         [(ten.clone(), zero), (4.into(), 6.into())]
     );
+
     let until_end = ["consume", "t", "-g", "g", "--until-end"];
     assert_eq!(
         printed(&broker.ok(&until_end, b"")),
         (4..10).collect::<Vec<_>>()
     );
+
     broker.ok(
         &["group", "reset", "g", "--topic", "t", "--to-time", "-1h"],
         b"",
     );
     assert_eq!(printed(&broker.ok(&until_end, b"")).len(), 20);
+
     broker.ok(&["group", "reset", "g", "--topic", "t", "--to-latest"], b"");
     assert_eq!(printed(&broker.ok(&until_end, b"")).len(), 0);
+
     let beyond = broker.refused(
         &["group", "reset", "g", "--topic", "t", "--to-offset", "11"],
         b"",
     );
     assert!(beyond.contains("from 0 through 10"), "{beyond}");
+
     let nowhere = broker.refused(&["group", "reset", "g", "--topic", "u", "--to-latest"], b"");
     assert!(nowhere.contains("topic `u` does not exist"), "{nowhere}");
 
@@ -208,6 +226,7 @@ fn group_can_be_reset_and_deleted_only_without_members() {
             .refused(&of_topic, b"")
             .contains("no offsets in topic `t`")
     );
+
     broker.ok(&["group", "delete", "g"], b"");
     for command in [
         &["group", "describe", "g"][..],
@@ -221,6 +240,7 @@ fn group_can_be_reset_and_deleted_only_without_members() {
             "{unknown}"
         );
     }
+
     assert!(broker.refused(&to_earliest, b"").contains("--new"));
     broker.ok(&[&to_earliest[..], &["--new"]].concat(), b"");
     assert_eq!(committed(&broker, "g")[0].0, 0);
@@ -278,6 +298,7 @@ async fn settle(first: &mut GroupConsumer, second: &mut GroupConsumer, counts: (
             }
         }
     };
+
     tokio::time::timeout(TEST_TIMEOUT, settled)
         .await
         .expect("the partitions move");
@@ -289,11 +310,13 @@ async fn members_share_partitions_and_take_over_without_duplicates() {
     broker.ok(&["topic", "create", "t", "-p", "4"], b"");
     let client = client(&broker).await;
     produce(&client, 4, 0..100).await;
+
     let mut first = member(&client, AutoCommit::Every(Duration::from_secs(3600)));
     let mut seen = BTreeSet::new();
     for _ in 0..100 {
         assert!(seen.insert(read(&mut first).await), "each once");
     }
+
     // A revoked partition is committed before it moves, so no record is delivered twice.
     let mut second = member(&client, AutoCommit::Every(Duration::from_secs(3600)));
     settle(&mut first, &mut second, (2, 2)).await;
@@ -303,6 +326,7 @@ async fn members_share_partitions_and_take_over_without_duplicates() {
             .expect("joined")
             .is_disjoint(second.assignment().expect("joined"))
     );
+
     produce(&client, 4, 100..200).await;
     let mut counts = (0, 0);
     while seen.len() < 200 {
@@ -312,15 +336,18 @@ async fn members_share_partitions_and_take_over_without_duplicates() {
         };
         assert!(seen.insert(value), "{value} came twice");
     }
+
     assert_eq!(counts, (50, 50));
     first.close().await.expect("committed");
     produce(&client, 4, 200..300).await;
+
     for _ in 0..100 {
         assert!(
             seen.insert(read(&mut second).await),
             "the one that is left has all, each once"
         );
     }
+
     second.close().await.expect("committed");
     let lag = broker.json(&["group", "describe", "g"], b"")["lag"].clone();
     assert_eq!((seen.len(), lag), (300, 0.into()));
@@ -332,25 +359,31 @@ async fn only_uncommitted_records_are_redelivered() {
     broker.ok(&["topic", "create", "t", "-p", "1"], b"");
     let client = client(&broker).await;
     produce(&client, 1, 0..10).await;
+
     let mut consumer = member(&client, AutoCommit::Never);
     for expected in 0..5 {
         assert_eq!(read(&mut consumer).await, expected);
     }
     consumer.commit().await.expect("committed");
+
     for expected in 5..8 {
         assert_eq!(read(&mut consumer).await, expected);
     }
     consumer.close().await.expect("nothing to commit");
+
     let mut consumer = member(&client, AutoCommit::Every(Duration::from_millis(10)));
     for expected in 5..9 {
         assert_eq!(read(&mut consumer).await, expected);
     }
+
     // The background commit covers every record, because requesting the next one marks them as processed.
     assert_eq!(read(&mut consumer).await, 9);
+
     while committed(&broker, "g")[0].0 != 10 {
         let nothing = tokio::time::timeout(Duration::from_millis(20), consumer.next()).await;
         assert!(nothing.is_err(), "{nothing:?}");
     }
+
     // The member survives a restart of its coordinator.
     broker.kill_and_restart();
     produce(&client, 1, 10..12).await;
@@ -358,6 +391,7 @@ async fn only_uncommitted_records_are_redelivered() {
         (read(&mut consumer).await, read(&mut consumer).await),
         (10, 11)
     );
+
     consumer.close_without_last().await.expect("committed");
     assert_eq!(committed(&broker, "g"), [(11.into(), 1.into())]);
 }
@@ -368,28 +402,33 @@ async fn removed_member_cannot_commit_and_rejoins() {
     broker.ok(&["topic", "create", "t", "-p", "2"], b"");
     let client = client(&broker).await;
     produce(&client, 2, 0..4).await;
+
     let config = GroupConsumerConfig::default()
         .auto_commit(AutoCommit::Never)
         .heartbeat_interval_max(Duration::from_millis(50))
         .rebalance_timeout(Duration::from_millis(200));
     let mut slow = client.group_consumer("g", ["t"], config.clone());
     read(&mut slow).await;
+
     // The slow member stalls beyond the rebalance timeout, so the other member gets all partitions.
     let mut fast = client.group_consumer("g", ["t"], config);
     let mut seen = BTreeSet::new();
     while seen.len() < 4 {
         seen.insert(read(&mut fast).await);
     }
+
     let refused = slow.commit().await;
     assert!(
         matches!(refused, Err(CommitError::NotAMember { .. })),
         "{refused:?}"
     );
+
     fast.commit().await.expect("it is a member");
     settle(&mut slow, &mut fast, (1, 1)).await;
     slow.close().await.expect("nothing to commit");
     fast.close().await.expect("nothing to commit");
     assert_eq!(broker.json(&["group", "describe", "g"], b"")["lag"], 0);
+
     let refused = client
         .group_consumer("", ["t"], GroupConsumerConfig::default())
         .next()

@@ -12,8 +12,10 @@ const PARTITIONS: usize = 36;
 fn broker_failure_logs_a_few_lines_and_health_reports_its_effects() {
     let mut three = ThreeBrokers::start(PARTITIONS);
     assert_eq!(three.under_replicated(), 0);
+
     let before = three.log(1).len();
     three.kill(3);
+
     // Each leader reports its own partitions, at its own pace.
     three.until_named(
         &[
@@ -23,10 +25,12 @@ fn broker_failure_logs_a_few_lines_and_health_reports_its_effects() {
         &[],
     );
     assert_eq!(three.under_replicated(), PARTITIONS);
+
     let began = monotonic();
     while !three.log(1)[before..].contains("leaders changed") {
         assert!(began.elapsed() < WAIT_MAX, "{}", three.log(1));
     }
+
     let log = three.log(1)[before..].to_owned();
     let lines = |what: &str| log.lines().filter(|line| line.contains(what)).count();
     assert_eq!(lines("WARN") + lines("ERROR"), 1, "{log}");
@@ -42,11 +46,13 @@ fn broker_failure_logs_a_few_lines_and_health_reports_its_effects() {
     three.start_one(3, &[]);
     three.until_healthy();
     assert_eq!(three.under_replicated(), 0);
+
     three.kill(1);
     three.kill(2);
     let before = three.log(3).len();
     three.kill(3);
     three.start_one(3, &[]);
+
     let began = monotonic();
     let said = |log: &str| log.matches("cannot be reached").count();
     while said(&three.log(3)[before..]) < 2 {
@@ -71,6 +77,7 @@ fn health_reports_each_problem_of_a_broker() {
     let group = described["partitions"][4]["group"]
         .as_u64()
         .expect("a group");
+
     three.kill(2);
     let segment = three
         .data_dir(2)
@@ -80,7 +87,9 @@ fn health_reports_each_problem_of_a_broker() {
         segment,
     )
     .expect("writable");
+
     three.start_one(2, &["--disk-reserve", "1024TiB"]);
+
     // A broker with a full disk transfers its leaderships. Any resulting imbalance is only a warning.
     three.until_named(
         &[
@@ -90,6 +99,7 @@ fn health_reports_each_problem_of_a_broker() {
         &[],
     );
     assert_eq!(three.under_replicated(), 1);
+
     let (_, topics) = three.run(&["topic", "list"]);
     assert_eq!(topics[0]["partitions"][4]["under_replicated"], true);
     assert!(
@@ -97,6 +107,7 @@ fn health_reports_each_problem_of_a_broker() {
         "{}",
         three.log(2)
     );
+
     let refused = three.text(&["partition", "transfer", "t/4", "--to", "2"]);
     assert!(
         refused.contains("broker 2 cannot lead t/4, because its replica is offline"),
@@ -111,6 +122,7 @@ fn health_reports_each_problem_of_a_broker() {
         let limit = rustix::process::Rlimit { current, ..own };
         rustix::process::prlimit(Some(pid), nofile, limit).expect("it is ours");
     };
+
     let is_open = |descriptor: &u64| {
         std::fs::exists(format!("/proc/{}/fd/{descriptor}", pid.as_raw_pid())).expect("it is ours")
     };
@@ -119,6 +131,7 @@ fn health_reports_each_problem_of_a_broker() {
             .find(|descriptor| !is_open(descriptor))
             .map(|free| free + 1),
     );
+
     let others = [
         "produce requests",
         "does not",
@@ -128,6 +141,7 @@ fn health_reports_each_problem_of_a_broker() {
         "not in sync",
         "rejected connections",
     ];
+
     three.until_named(
         &[
             "broker 2 took its replica of t/4 offline",
@@ -135,6 +149,7 @@ fn health_reports_each_problem_of_a_broker() {
         ],
         &others,
     );
+
     // Logs wait for a descriptor, to be opened or written, and resume as soon as one is available.
     three.run(&[
         "topic",
@@ -145,6 +160,7 @@ fn health_reports_each_problem_of_a_broker() {
         "--replication",
         "3",
     ]);
+
     let began = monotonic();
     let waits = |log: &str| {
         log.contains("logs cannot be opened because no file descriptor")
@@ -153,6 +169,7 @@ fn health_reports_each_problem_of_a_broker() {
     while !waits(&three.log(1)) {
         assert!(began.elapsed() < WAIT_MAX, "{}", three.log(1));
     }
+
     limit(own.maximum);
     three.until_named(
         &[
@@ -174,6 +191,7 @@ fn health_warns_if_one_broker_leads_all_partitions() {
             assert!(began.elapsed() < WAIT_MAX);
         }
     }
+
     let (code, health) = three.run(&["cluster", "health"]);
     assert_eq!(
         (code, &health["healthy"]),

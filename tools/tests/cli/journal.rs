@@ -17,11 +17,13 @@ fn lose_unsynced(data_dir: &Path) -> usize {
         None,
     )
     .expect("readable");
+
     let within = |dir: &Path| {
         dir.read_dir()
             .expect("a directory")
             .map(|it| it.expect("readable").path())
     };
+
     let mut lost = 0;
     for path in within(&data_dir.join("groups")).flat_map(|log| within(&log)) {
         let file = File::options().write(true).open(&path).expect("a file");
@@ -31,6 +33,7 @@ fn lose_unsynced(data_dir: &Path) -> usize {
             lost += redo.bytes.len();
         }
     }
+
     lost
 }
 
@@ -48,6 +51,7 @@ fn write_more(cluster: &ThreeBrokers, written: &mut u32) {
             .write_all(lines.concat().as_bytes())
             .expect("it reads them");
         assert!(producer.wait().expect("ended").success());
+
         *written += 100;
     }
 }
@@ -56,6 +60,7 @@ fn write_more(cluster: &ThreeBrokers, written: &mut u32) {
 fn records_only_in_journals_are_verified_restored_and_served() {
     let mut cluster = ThreeBrokers::start(16);
     let mut written = 0;
+
     // Retry, because a journal is created on first need and a checkpoint may have just emptied it.
     for attempt in 0.. {
         assert!(attempt < 10, "nothing goes through the journals");
@@ -63,6 +68,7 @@ fn records_only_in_journals_are_verified_restored_and_served() {
         for node in 1..=3 {
             cluster.kill(node);
         }
+
         if [1, 2, 3]
             .map(|node| lose_unsynced(&cluster.data_dir(node)))
             .iter()
@@ -70,11 +76,13 @@ fn records_only_in_journals_are_verified_restored_and_served() {
         {
             break;
         }
+
         for node in 1..=3 {
             cluster.start_one(node, &[]);
         }
         cluster.until_healthy();
     }
+
     let dirs = [1, 2, 3].map(|node| cluster.data_dir(node).display().to_string());
     let dirs = dirs.each_ref().map(String::as_str);
     let verify = [&["log", "verify"][..], &dirs].concat();
@@ -88,6 +96,7 @@ fn records_only_in_journals_are_verified_restored_and_served() {
             .0,
         Some(0)
     );
+
     let verified = cluster.text(&["-o", "json", "log", "verify", &format!("{to}/node-1")]);
     let logs = serde_json::Deserializer::from_str(&verified).into_iter::<serde_json::Value>();
     let records = logs.map(|log| log.expect("JSON")["records"].as_u64().expect("a count"));
@@ -105,6 +114,7 @@ fn records_only_in_journals_are_verified_restored_and_served() {
 fn killed_brokers_restart_with_a_different_shard_count() {
     let mut cluster = ThreeBrokers::start_all_with(16, &["--shards", "1"]);
     let mut written = 0;
+
     // First one broker at a time, while its peers remember how much it had recorded.
     for node in 1..=3 {
         write_more(&cluster, &mut written);
@@ -115,16 +125,20 @@ fn killed_brokers_restart_with_a_different_shard_count() {
         cluster.until_healthy();
         assert!(cluster.data_dir(node).join("shard-2/state").exists());
     }
+
     // Then all brokers at once, so that none can make up for another's loss.
     write_more(&cluster, &mut written);
     for node in 1..=3 {
         cluster.kill(node);
     }
+
     // Simulate a crash of node 1 before the last step of its resharding.
     let dir = cluster.data_dir(1);
     std::fs::rename(dir.join("shard-2"), dir.join("shard-2.of-3")).expect("renamed");
+
     let verify = ["log", "verify", dir.to_str().expect("UTF-8")];
     assert_eq!(cluster.run(&verify).0, Some(0), "{}", cluster.text(&verify));
+
     for node in 1..=3 {
         lose_unsynced(&cluster.data_dir(node));
         cluster.start_one(node, &["--shards", "2"]);
@@ -132,6 +146,7 @@ fn killed_brokers_restart_with_a_different_shard_count() {
     cluster.until_healthy();
     write_more(&cluster, &mut written);
     assert_eq!(cluster.numbers(), (0..written).collect::<Vec<_>>());
+
     for node in 1..=3 {
         let log = cluster.log(node);
         assert!(
@@ -153,5 +168,6 @@ fn killed_brokers_restart_with_a_different_shard_count() {
             .count()
             .to_string()
     });
+
     cluster.until_healthy();
 }

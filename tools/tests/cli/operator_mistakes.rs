@@ -16,6 +16,7 @@ fn controller_refuses_to_empty_a_partition_with_a_live_replica() {
     until_said(" now", || {
         three.text(&["partition", "move", "t/0", "--replicas", "1,2"])
     });
+
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
     let client = Client::connect([three.addresses[2].clone()], ClientConfig::default());
     let admin = runtime.block_on(client).expect("it is up").admin();
@@ -32,12 +33,14 @@ fn controller_refuses_to_empty_a_partition_with_a_live_replica() {
                 .await
         })
     };
+
     let refusal = || {
         empty_on_node_3()
             .expect_err("the records would be lost")
             .to_string()
     };
     until_said("because it has a leader", refusal);
+
     // Without a leader, the one reachable copy still blocks the request.
     three.kill(2);
     three.kill(1);
@@ -58,10 +61,12 @@ fn with_a_flipped_bit(at: u64) -> ThreeBrokers {
             .0,
         Some(0)
     );
+
     // Node 1 must not read its log for a client or a follower, which would find the corruption.
     until_said("led by broker 2", || {
         three.text(&["partition", "transfer", "t/0", "--to", "2"])
     });
+
     for hundred in 0..20 {
         three.write(
             "t",
@@ -70,6 +75,7 @@ fn with_a_flipped_bit(at: u64) -> ThreeBrokers {
                 .collect::<String>(),
         );
     }
+
     three.until_healthy();
     let segment = three.data_dir(1).join("groups/1/0000000000000001.segment");
     let file = std::fs::File::options()
@@ -77,6 +83,7 @@ fn with_a_flipped_bit(at: u64) -> ThreeBrokers {
         .write(true)
         .open(segment)
         .expect("it is there");
+
     let mut byte = [0];
     file.read_exact_at(&mut byte, at).expect("readable");
     file.write_all_at(&[byte[0] ^ 1], at).expect("written");
@@ -105,6 +112,7 @@ fn move_to_an_unrepairable_copy_stalls_and_keeps_the_other() {
     });
     three.write("t", "1\n2\n");
     three.kill(1);
+
     // A log that is gone cannot be repaired by range, and one of two replicas cannot be rebuilt.
     std::fs::remove_dir_all(three.data_dir(1).join("groups/1")).expect("removed");
     three.start_one(1, &[]);
@@ -115,11 +123,13 @@ fn move_to_an_unrepairable_copy_stalls_and_keeps_the_other() {
             .0,
         Some(0)
     );
+
     let repeated = three.text(&["topic", "alter", "t", "--replication", "1"]);
     assert!(
         repeated.contains("is stalled") && repeated.contains("on broker 1 is offline"),
         "{repeated}"
     );
+
     until_said("recovered: 1 of 1", || {
         three.typing(&["partition", "recover", "t/0"], "accept data loss")
     });
@@ -134,6 +144,7 @@ fn a_lone_founder_with_an_empty_disk_does_not_start_a_second_cluster() {
     for node in [2, 3] {
         cluster.join(node, 1);
     }
+
     until_said("3 vote", || {
         format!(
             "{} vote",
@@ -145,9 +156,11 @@ fn a_lone_founder_with_an_empty_disk_does_not_start_a_second_cluster() {
                 .count()
         )
     });
+
     cluster.until_healthy();
     cluster.kill(1);
     std::fs::remove_dir_all(cluster.data_dir(1)).expect("removed");
+
     // The second time it is a supervisor's restart, which is refused before the broker listens.
     for refusals in 1..=2 {
         cluster.start_with(1, &alone, &[]);
@@ -169,7 +182,9 @@ fn a_lone_founder_with_an_empty_disk_does_not_start_a_second_cluster() {
                 .success()
         );
     }
+
     assert_eq!(cluster.log(1).matches("formatted=").count(), 2);
+
     // The message's advice works.
     until_said("Some(0)", || {
         format!(
@@ -179,6 +194,7 @@ fn a_lone_founder_with_an_empty_disk_does_not_start_a_second_cluster() {
     });
     std::fs::remove_dir_all(cluster.data_dir(1)).expect("removed");
     cluster.join(1, 2);
+
     until_said("3 up", || {
         format!(
             "{} up",
@@ -192,9 +208,11 @@ fn a_token_adopts_one_copy_once() {
     let mut broker = crate::common::Broker::start();
     broker.ok(&["produce", "t"], b"one\n");
     broker.kill();
+
     let data = broker.data().join("data");
     let backup = broker.data().join("backup");
     std::fs::rename(&data, &backup).expect("renamed");
+
     let restore = || {
         assert!(
             Command::new("cp")
@@ -206,6 +224,7 @@ fn a_token_adopts_one_copy_once() {
                 .success()
         )
     };
+
     let token = |refusal: String| {
         refusal
             .split("--adopt-copy-token ")
@@ -213,6 +232,7 @@ fn a_token_adopts_one_copy_once() {
             .expect("a token")[..8]
             .to_owned()
     };
+
     restore();
     let first = token(broker.refuses_to_start());
     assert_eq!(
@@ -220,12 +240,14 @@ fn a_token_adopts_one_copy_once() {
         first,
         "a refused start changes nothing"
     );
+
     // The token stays in the configuration.
     for _ in 0..2 {
         broker.start_again(&["--adopt-copy-token", &first]);
         assert_eq!(broker.text(&["consume", "t", "--until-end"], b""), "one\n");
         broker.kill();
     }
+
     std::fs::remove_dir_all(&data).expect("removed");
     restore();
     assert_ne!(
@@ -246,6 +268,7 @@ fn a_replica_that_failed_to_open_opens_once_the_cause_is_gone() {
     let mut three = ThreeBrokers::start(1);
     three.write("t", "1\n");
     three.kill(3);
+
     // A link to itself cannot be listed, even by root.
     let log = three.data_dir(3).join("groups/1");
     let aside = three.data_dir(3).join("aside");

@@ -16,6 +16,7 @@ fn closed_after(address: &str, first: &[u8]) {
         .set_read_timeout(Some(Duration::from_secs(20)))
         .expect("set");
     stream.write_all(first).expect("taken");
+
     let mut answer = Vec::new();
     match stream.read_to_end(&mut answer) {
         Ok(_) => {}
@@ -35,6 +36,7 @@ fn client_at_the_wrong_port_is_shown_both_ports() {
     for _ in 0..3 {
         closed_after(&grpc, API_VERSIONS);
     }
+
     let output = Command::new(env!("CARGO_BIN_EXE_raftline"))
         .args(["--brokers", &kafka, "--timeout", "1", "topic", "list"])
         .output()
@@ -49,6 +51,7 @@ fn client_at_the_wrong_port_is_shown_both_ports() {
         !said.contains("is the cluster up"),
         "it is, and answered: {said}"
     );
+
     closed_after(&kafka, b"GET / HTTP/1.1\r\n\r\n");
 
     assert_eq!(
@@ -56,6 +59,7 @@ fn client_at_the_wrong_port_is_shown_both_ports() {
         serde_json::json!([]),
         "others are served"
     );
+
     let log = broker.log();
     let lines = |what: &str| {
         log.lines()
@@ -64,6 +68,7 @@ fn client_at_the_wrong_port_is_shown_both_ports() {
     };
     let at_grpc = lines("a Kafka client connected to the gRPC port");
     let at_kafka = lines("a gRPC client connected to the Kafka port");
+
     for (lines, text) in [
         (&at_grpc, "at the gRPC port"),
         (&at_kafka, "at Kafka's port"),
@@ -104,14 +109,17 @@ fn clients_that_request_transactions_are_named_in_the_log() {
     let mut broker = Broker::start();
     broker.kill();
     std::fs::remove_dir_all(broker.data().join("data")).expect("removed");
+
     let older_data =
         flate2::read::GzDecoder::new(&include_bytes!("../released/0887b714.tar.gz")[..]);
     tar::Archive::new(older_data)
         .unpack(broker.data())
         .expect("it is intact");
     broker.start_again_with_log(&["--adopt-copy", "--shards", "2"]);
+
     let refusal = broker.refused(&["transaction", "describe", "x"], b"");
     assert!(refusal.contains("does not exist"), "{refusal}");
+
     let timeout = 60_000_i32.to_be_bytes();
     let find = request(10, 1, "seeks", &[short("x"), vec![1]].concat());
     let begin = request(22, 0, "begins", &[&short("x")[..], &timeout].concat());
@@ -119,6 +127,7 @@ fn clients_that_request_transactions_are_named_in_the_log() {
     stream
         .set_read_timeout(Some(Duration::from_secs(20)))
         .expect("set");
+
     for asked in [find, begin] {
         stream.write_all(&asked).expect("taken");
         let mut answer = [0; 8];
@@ -129,6 +138,7 @@ fn clients_that_request_transactions_are_named_in_the_log() {
             .read_exact(&mut vec![0; size as usize - 4])
             .expect("whole");
     }
+
     let log = broker.log();
     let names = |client: &str| {
         let named = |line: &&str| {
@@ -148,6 +158,7 @@ fn the_http_port_or_a_url_as_the_broker_address_is_explained() {
         "is an HTTP port, but this client uses gRPC. Connect to the gRPC port {}\n",
         broker.address
     );
+
     for (address, advice) in [(http.trim(), &*use_grpc), (&url, "not as a URL")] {
         let output = Command::new(env!("CARGO_BIN_EXE_raftline"))
             .args(["--brokers", address, "--timeout", "3", "topic", "list"])

@@ -39,6 +39,7 @@ fn reject_all(broker: &Broker, group: &str, copies: bool) {
         &format!("share alter {group} {configs} --create-dlq"),
         "",
     );
+
     run(
         broker,
         &format!("consume t --share {group} --reject --until-end"),
@@ -62,12 +63,15 @@ fn members_share_records_and_reset_repeats_them() {
         false
     );
     assert_eq!(json(&broker, "share list"), json!([]));
+
     run(&broker, "share reset g --topic t --to-earliest --new", "");
+
     // A record that was only prefetched must not reach the delivery limit of 5.
     let singly: String = (0..6)
         .map(|_| run(&broker, "consume t --share g -n 1", ""))
         .collect();
     assert_eq!(singly, "a\nb\nc\nd\ne\nf\n");
+
     let described = json(&broker, "share describe g");
     assert_eq!(
         [
@@ -96,10 +100,12 @@ fn members_share_records_and_reset_repeats_them() {
     assert_refused(&broker, "consume t --group g", "is a share group");
     assert_refused(&broker, "group describe g", "raftline share list");
     assert_refused(&broker, "share delete g --topic other", "no progress");
+
     run(&broker, "share delete g --topic t", "");
     assert_eq!(json(&broker, "share describe g")["partitions"], json!([]));
     run(&broker, "share delete g", "");
     assert_refused(&broker, "share describe g", "does not exist");
+
     for line in [
         "consume t --share g --from end",
         "consume t --share g -p 0",
@@ -124,37 +130,44 @@ fn list_shows_delayed_records_and_waiting_dead_letters() {
         String::from_utf8_lossy(&said.stderr).contains("--create-dlq"),
         "{said:?}"
     );
+
     run(&broker, "produce t --delay 1h --timestamp=-2h", "later");
     run(&broker, "produce t", "now");
     assert_eq!(
         run(&broker, "consume t --share g -n 1 --reject", ""),
         "now\n"
     );
+
     let mut listed = json(&broker, "share list")[0].take();
     assert!(listed["oldest_age_ms"].take().as_u64().unwrap() >= 7_200_000);
+
     let expected = json!({
         "group": "g", "members": 0, "backlog": 2, "in_flight": 0, "delayed": 1, "pending_dead_letters": 1,
         "oldest_age_ms": null,
     });
     assert_eq!(listed, expected);
+
     let warning = || String::from_utf8(broker.run(&words("share describe g"), b"").stderr).unwrap();
     assert!(
         warning().contains("topic dlq.t does not exist"),
         "{}",
         warning()
     );
+
     run(&broker, "topic create dlq.t", "");
     assert!(
         warning().contains("errors.deadletterqueue.group.enable=true"),
         "{}",
         warning()
     );
+
     run(&broker, "topic delete dlq.t --yes", "");
     assert_eq!(
         json(&broker, "share alter g --create-dlq")["created_topic"],
         "dlq.t"
     );
     assert_eq!(warning(), "");
+
     until_said(r#""pending_dead_letters":0"#, || {
         json(&broker, "share list").to_string()
     });
@@ -181,6 +194,7 @@ fn configs_are_set_validated_and_reset() {
             .unwrap()["value"]
             .clone()
     };
+
     run(&broker, "share alter g -c raftline.retry.backoff.ms=2m", "");
     assert_eq!(backoff(), "120000");
     assert_refused(
@@ -209,6 +223,7 @@ fn configs_are_set_validated_and_reset() {
         "share alter g -c share.heartbeat.interval.ms=50s",
         "must be below",
     );
+
     run(
         &broker,
         &format!("share alter late -c {DEAD_LETTERS}=dlq.late"),
@@ -221,6 +236,7 @@ fn configs_are_set_validated_and_reset() {
         "does not accept dead-letter records",
     );
     assert_eq!(backoff(), "120000");
+
     run(
         &broker,
         "share alter g --reset raftline.retry.backoff.ms",
@@ -236,6 +252,7 @@ fn each_record_is_redriven_once_with_or_without_a_copy() {
         run(&broker, "produce t -K : -H via=web", "k1:a\nk2:b\nk3:c");
         reject_all(&broker, "g", copies);
         reject_all(&broker, "other", !copies);
+
         let letters = json(&broker, "dlq list dlq.t --group g");
         assert_eq!(
             letters[1]["source"],
@@ -257,11 +274,13 @@ fn each_record_is_redriven_once_with_or_without_a_copy() {
             json(&broker, "dlq list"),
             json!([{ "topic": "dlq.t", "letters": 6, "not_redriven": 5 }])
         );
+
         let second = json(&broker, "dlq redrive dlq.t");
         assert_eq!([&second["records"], &second["duplicates"]], [2, 3]);
         assert_eq!(json(&broker, "dlq redrive dlq.t")["records"], 0);
         assert_eq!(json(&broker, "dlq list dlq.t"), json!([]));
         assert_eq!(json(&broker, "dlq list dlq.t --all")[5]["redriven"], true);
+
         let again = run(&broker, "consume t --share g --until-end -f %k:%s:%h,", "");
         assert_eq!(again, "k1:a:via=web,k2:b:via=web,k3:c:via=web,");
 
@@ -280,6 +299,7 @@ fn concurrent_redrives_do_not_repeat_each_other() {
         // A fenced redrive fails.
         child.wait_with_output().unwrap();
     }
+
     run(&broker, "dlq redrive dlq.t", "");
     let redriven = run(
         &broker,
@@ -308,6 +328,7 @@ fn redrive_stops_at_a_missing_record_unless_told_to_skip_it() {
         "offset 0 of t/0, and that original record is no longer in the log",
     );
     assert_eq!(json(&broker, "dlq list")[0]["not_redriven"], 3);
+
     let skipped = json(&broker, "dlq redrive dlq.t --skip-missing");
     assert_eq!([&skipped["records"], &skipped["missing"]], [1, 2]);
     assert_refused(&broker, "dlq redrive t", "not a dead-letter topic");
@@ -325,9 +346,11 @@ fn commands_need_their_permissions_and_are_audited() {
             "password-of-test",
         );
     }
+
     run(&broker, "share reset g --topic t --to-earliest --new", "");
     broker.kill();
     broker.start_secured(&["--super-users=User:root", "--audit=true"]);
+
     let run_as = |user: &str, line: &str| {
         let mut command = Command::new(env!("CARGO_BIN_EXE_raftline"));
         command
@@ -339,8 +362,10 @@ fn commands_need_their_permissions_and_are_audited() {
             String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned(),
         )
     };
+
     until_said("\ng ", || run_as("root", "share list").1);
     assert_eq!(run_as("ann", "share list -o json"), (true, "[]\n".into()));
+
     let alter = format!("share alter g -c {DEAD_LETTERS}=dlq.t");
     for (line, permissions) in [
         ("share describe g", &["describe group:g"][..]),
@@ -360,9 +385,11 @@ fn commands_need_their_permissions_and_are_audited() {
             );
             assert!(run_as("root", &format!("acl create ann {permission}")).0);
         }
+
         let (is_done, said) = run_as("ann", line);
         assert!(is_done, "{line}: {said}");
     }
+
     for action in ["alter-configs", "delete-group"] {
         until_said(
             &format!(r#""{action}" "group:g" "User:ann" "done""#),

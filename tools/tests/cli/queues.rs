@@ -24,6 +24,7 @@ async fn connect(addresses: &[String], configs: &[(&str, &str)]) -> Client {
             .create_topic(&NewTopic::new("t").partitions(1))
             .await,
     );
+
     let configs = configs
         .iter()
         .map(|(name, value)| ((*name).into(), (*value).into()));
@@ -32,6 +33,7 @@ async fn connect(addresses: &[String], configs: &[(&str, &str)]) -> Client {
         .alter_group_configs("g", configs.collect(), Vec::new())
         .await
         .unwrap();
+
     client
 }
 
@@ -74,6 +76,7 @@ async fn send(client: &Client, numbers: Range<u32>) {
                 .unwrap(),
         );
     }
+
     producer.close().await.unwrap();
 }
 
@@ -119,11 +122,13 @@ async fn each_verdict_has_its_effect() {
     let (_broker, client) = start(&[("share.delivery.count.limit", "2")]).await;
     let mut consumer = join(&client, 10).await;
     send(&client, 0..4).await;
+
     let [accepted, rejected, dropped, delayed] = take(&mut consumer, 4).await.try_into().unwrap();
     assert_eq!(
         [&accepted, &rejected, &dropped, &delayed].map(seen),
         [(0, 1), (1, 1), (2, 1), (3, 1)]
     );
+
     until(&client, |group| {
         group.members.len() == 1 && group.partitions[0].in_flight == 4
     })
@@ -131,18 +136,22 @@ async fn each_verdict_has_its_effect() {
     accepted.ack().await.unwrap();
     rejected.reject().await.unwrap();
     drop(dropped);
+
     let again = next(&mut consumer).await;
     assert_eq!(seen(&again), (2, 2));
+
     // This reaches the delivery limit.
     again.nack(None).await.unwrap();
 
     let began = monotonic();
     let delay = Duration::from_millis(700);
     delayed.nack(Some(delay)).await.unwrap();
+
     let again = next(&mut consumer).await;
     assert!(seen(&again) == (3, 2) && began.elapsed() >= delay);
     drop(again.ack());
     consumer.close().await.unwrap();
+
     let group = client.admin().describe_share_group("g").await.unwrap();
     assert!(is_drained(&group) && group.members.is_empty(), "{group:?}");
 }
@@ -158,6 +167,7 @@ async fn record_is_not_delivered_before_its_due_time() {
             .delay(Duration::from_millis(millis));
         producer.send(record).await.unwrap().await.unwrap();
     }
+
     let due = next(&mut consumer).await;
     assert!(seen(&due) == (1, 1) && wall_ms() >= due.due_time().unwrap().get());
     until(&client, |group| group.partitions[0].delayed == 1).await;
@@ -168,6 +178,7 @@ async fn acknowledgements_are_batched_and_prefetching_is_bounded() {
     let (_broker, client) = start(&[]).await;
     let mut consumer = join(&client, 500).await;
     send(&client, 0..600).await;
+
     let held = take(&mut consumer, 500).await;
     let mut other = join(&client, 500).await;
     assert_eq!(
@@ -175,9 +186,11 @@ async fn acknowledgements_are_batched_and_prefetching_is_bounded() {
         (500, 1),
         "the first member has stopped at its limit"
     );
+
     for result in join_all(held.into_iter().map(QueueDelivery::ack)).await {
         result.unwrap();
     }
+
     let metrics = client.admin().node_metrics(NodeId(1)).await.unwrap();
     let counted = metrics.lines().find(|line| {
         line.starts_with("raftline_api_duration_seconds_count") && line.contains("ConsumeQueue")
@@ -197,6 +210,7 @@ async fn prefetched_records_keep_their_delivery_count() {
     let (_broker, client) = start(&[]).await;
     let mut first = join(&client, 10).await;
     send(&client, 0..3).await;
+
     let held = next(&mut first).await;
     until(&client, |group| group.partitions[0].in_flight == 3).await;
     first.close().await.unwrap();
@@ -204,6 +218,7 @@ async fn prefetched_records_keep_their_delivery_count() {
         held.ack().await,
         Err(AcknowledgeError::LockLost { .. })
     ));
+
     let again: BTreeSet<_> = take(&mut join(&client, 10).await, 3)
         .await
         .iter()
@@ -231,6 +246,7 @@ async fn extended_lock_outlasts_one_that_expires() {
     ];
     let (_broker, client) = start(&configs).await;
     let mut consumer = join(&client, 2).await;
+
     send(&client, 0..2).await;
     let [extended, expired] = take(&mut consumer, 2).await.try_into().unwrap();
     let renewing = async {
@@ -238,11 +254,13 @@ async fn extended_lock_outlasts_one_that_expires() {
             extended.extend().await.unwrap();
         }
     };
+
     tokio::select! {
         () = until(&client, |group| group.partitions[0].delayed == 1) => {}
         () = renewing => {}
     }
     assert!(extended.lock_time_left() > expired.lock_time_left());
+
     // Both travel in one request, and only one of them fails.
     let (kept, lost) = tokio::join!(extended.ack(), expired.ack());
     assert!(
@@ -272,6 +290,7 @@ async fn consumer_survives_a_transfer_and_a_killed_leader() {
     let admin = client.admin();
     let mut consumer = join(&client, 20).await;
     send(&client, 0..300).await;
+
     let mut delivered = BTreeSet::new();
     let mut confirmed = BTreeSet::new();
     let working = async {
@@ -282,6 +301,7 @@ async fn consumer_survives_a_transfer_and_a_killed_leader() {
                 !confirmed.contains(&number),
                 "{number} was delivered after its confirmation"
             );
+
             delivered.insert(number);
             if step == 50 {
                 admin.transfer("t", delivery.partition, None).await.unwrap();
@@ -293,18 +313,21 @@ async fn consumer_survives_a_transfer_and_a_killed_leader() {
                     .topic
                     .unwrap()
                     .partitions;
+
                 three.kill(
                     partitions[delivery.partition.0 as usize]
                         .leader_node
                         .unwrap_or(1) as usize,
                 );
             }
+
             match delivery.ack().await {
                 Ok(()) => confirmed.extend([number]),
                 Err(error) => assert!(!matches!(error, AcknowledgeError::Refused(_)), "{error}"),
             }
         }
     };
+
     let drained = async {
         while !is_drained(&admin.describe_share_group("g").await.unwrap()) {
             tokio::time::sleep(Duration::from_millis(100)).await;
@@ -314,6 +337,7 @@ async fn consumer_survives_a_transfer_and_a_killed_leader() {
         () = working => {}
         () = drained => {}
     }
+
     assert_eq!(delivered.len(), 300);
 }
 
@@ -322,6 +346,7 @@ async fn consumer_reads_a_topic_that_is_created_again() {
     let (_broker, client) = start(&[("share.heartbeat.interval.ms", "200")]).await;
     let mut consumer = join(&client, 10).await;
     send(&client, 0..1).await;
+
     let old = next(&mut consumer).await;
     client.admin().delete_topic("t").await.unwrap();
     client
@@ -330,12 +355,14 @@ async fn consumer_reads_a_topic_that_is_created_again() {
         .await
         .unwrap();
     send(&client, 7..8).await;
+
     let new = next(&mut consumer).await;
     assert_eq!((seen(&new), new.offset), ((7, 1), old.offset));
     assert!(matches!(
         old.ack().await,
         Err(AcknowledgeError::LockLost { .. })
     ));
+
     new.ack().await.unwrap();
 }
 
@@ -352,6 +379,7 @@ async fn fetch_quota_delays_later_fetches() {
         ],
         b"",
     );
+
     let mut consumer = join(&client, 1).await;
     let producer = client.producer(ProducerConfig::default());
     for _ in 0..8 {
@@ -362,10 +390,12 @@ async fn fetch_quota_delays_later_fetches() {
             .await
             .unwrap();
     }
+
     let began = monotonic();
     for _ in 0..8 {
         next(&mut consumer).await.ack().await.unwrap();
     }
+
     // The first seven records take 3.5 s at this rate, less the allowed burst.
     assert!(
         began.elapsed() >= Duration::from_secs(2),
@@ -389,6 +419,7 @@ async fn group_id_names_one_kind_of_group() {
             .code(),
         mismatch
     );
+
     let error = client
         .group_consumer("g", ["t"], GroupConsumerConfig::default())
         .next()
@@ -438,6 +469,7 @@ async fn malformed_stream_requests_are_rejected() {
         topic_id: topic_id.into(),
         partition: 0,
     };
+
     let fetch = |max_records, partitions| {
         Request::Fetch(pb::Fetch {
             partitions,
@@ -446,6 +478,7 @@ async fn malformed_stream_requests_are_rejected() {
             max_wait_ms: 30_000,
         })
     };
+
     let acknowledge = |r#type, offsets| {
         let one = pb::Acknowledgement {
             partition: Some(partition("1")),
@@ -453,11 +486,13 @@ async fn malformed_stream_requests_are_rejected() {
             r#type,
             delay_ms: None,
         };
+
         Request::Acknowledge(pb::Acknowledge {
             correlation_id: 1,
             acknowledgements: vec![one],
         })
     };
+
     let group = || Request::Group("g".into());
     for requests in [
         vec![fetch(1, Vec::new())],
@@ -480,6 +515,7 @@ async fn malformed_stream_requests_are_rejected() {
             .await
             .unwrap();
         let status = replies.get_mut().message().await.unwrap_err();
+
         assert_eq!(status.code(), tonic::Code::InvalidArgument, "{requests:?}");
     }
 }
@@ -491,6 +527,7 @@ async fn only_one_of_several_conditional_appends_succeeds() {
     let producers: Vec<_> = (0..4)
         .map(|_| client.producer(ProducerConfig::default()))
         .collect();
+
     for expected in (0..10).step_by(2).map(Offset) {
         let events = || [Record::to("t").value("a"), Record::to("t").value("b")];
         let results = join_all(
@@ -506,6 +543,7 @@ async fn only_one_of_several_conditional_appends_succeeds() {
                 .collect::<Vec<_>>(),
             [expected]
         );
+
         let actual = Offset(expected.0 + 2);
         let conflict = AppendError::UnexpectedOffset {
             partition: partition.clone(),
@@ -514,6 +552,7 @@ async fn only_one_of_several_conditional_appends_succeeds() {
         };
         assert_eq!(lost, vec![Err(conflict); 3]);
     }
+
     assert_eq!(
         client
             .admin()
@@ -528,6 +567,7 @@ async fn only_one_of_several_conditional_appends_succeeds() {
 async fn broker_recognises_the_retry_of_a_conditional_append() {
     use raftline_proto::api::{self, broker_client::BrokerClient};
     use raftline_proto::batch::{Builder, Codec};
+
     let (broker, _client) = start(&[]).await;
     let mut stub = BrokerClient::new(channel(&broker).await);
     let id = stub
@@ -536,16 +576,19 @@ async fn broker_recognises_the_retry_of_a_conditional_append() {
         .unwrap()
         .into_inner()
         .producer_id;
+
     let mut builder = Builder::new(Codec::None);
     builder
         .push(Timestamp(wall_ms()), None, Some(b"v"), &[])
         .unwrap();
+
     let id = raftline_proto::ids::ProducerId(id);
     builder.set_producer(raftline_proto::entry::ProducerBatch {
         id,
         epoch: 0,
         base_sequence: 0,
     });
+
     let produce = api::ProduceRequest {
         topic: "t".into(),
         batch: builder.build(),
@@ -555,6 +598,7 @@ async fn broker_recognises_the_retry_of_a_conditional_append() {
         produce: Some(produce),
         expected_offset: 0,
     };
+
     for duplicate in [false, true] {
         let produced = stub
             .produce_at(request.clone())

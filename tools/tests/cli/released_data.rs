@@ -52,12 +52,14 @@ fn has_topics_and_groups(broker: &Broker) {
             b"",
         )
     };
+
     let record = |offset: u32| format!("{offset} k{} v{offset}\n", offset % 10);
     assert_eq!(
         read("orders", "0"),
         (0..500).map(record).collect::<String>()
     );
     assert_eq!(read("orders", "1"), (0..10).map(record).collect::<String>());
+
     let first = broker.json(&["consume", "orders", "-p", "0", "-n", "1"], b"");
     assert!(first["headers"].to_string().contains("fixture"), "{first}");
 
@@ -80,6 +82,7 @@ fn has_topics_and_groups(broker: &Broker) {
         topics.contains("orders") && !topics.contains("deleted"),
         "{topics}"
     );
+
     let configs = broker.text(&["topic", "describe", "compacted"], b"");
     assert!(
         configs
@@ -123,9 +126,11 @@ fn a_directory_of_feature_level_10_opens_whole() {
                 "{schema}"
             );
         }
+
         let acls = broker.json(&["acl", "list"], b"");
         assert_eq!(acls.as_array().map(Vec::len), Some(2), "{acls}");
     });
+
     broker.kill();
     broker.start_secured(&FLAGS[1..]);
     let as_alice = |password: &str, args: &[&str]| {
@@ -136,6 +141,7 @@ fn a_directory_of_feature_level_10_opens_whole() {
         let output = command.args(args).output().expect("the binary runs");
         String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned()
     };
+
     until_said("v9\n", || {
         as_alice(
             "fixture-password",
@@ -164,6 +170,7 @@ fn a_directory_of_the_first_release_is_left_alone_while_peers_run_that_release()
     broker.kill();
     std::fs::remove_dir_all(broker.data().join("data")).expect("removed");
     unpack("b2ea973", broker.data());
+
     let before = contents(broker.data());
     let refusal = broker.refuses_to_start_with(&[
         &format!("--peer=1={}", broker.address),

@@ -22,9 +22,11 @@ fn a_lost_data_directory_is_replaced_by_one_command() {
         "--config",
         "segment.bytes=1048576",
     ]);
+
     three.write("large", &format!("{}\n", "x".repeat(1000)).repeat(4000));
     three.kill(3);
     std::fs::remove_dir_all(three.data_dir(3)).expect("removed");
+
     // Retry until the other brokers have noticed that it is down.
     let given_up = loop {
         let said = three.text(&["cluster", "replace", "3", "--no-wait"]);
@@ -36,6 +38,7 @@ fn a_lost_data_directory_is_replaced_by_one_command() {
         given_up.contains("start broker 3 with an empty data directory"),
         "{given_up}"
     );
+
     let health = three.text(&["cluster", "health"]);
     assert!(health.contains("broker 3 has lost its data"), "{health}");
 
@@ -43,18 +46,21 @@ fn a_lost_data_directory_is_replaced_by_one_command() {
     let mut progress = BufReader::new(waiting.stderr.take().expect("piped")).lines();
     let first = progress.next().expect("a line").expect("text");
     assert!(first.contains("waiting for broker 3"), "{first}");
+
     three.start_one(3, &[]);
     let back = String::from_utf8(waiting.wait_with_output().expect("ours").stdout).expect("text");
     assert!(
         back.contains("broker 3 has all its replicas again"),
         "{back}"
     );
+
     three.until_healthy();
     assert!(
         three.log(3).contains("copied the leader's segment files"),
         "{}",
         three.log(3)
     );
+
     three.kill(1);
     assert!(three.numbers().into_iter().eq(0..500), "all is there, once");
 }
@@ -72,6 +78,7 @@ fn a_disk_with_an_only_copy_is_replaced_once_the_loss_is_accepted() {
         "--replication",
         "1",
     ]);
+
     three.run(&[
         "topic",
         "create",
@@ -81,9 +88,11 @@ fn a_disk_with_an_only_copy_is_replaced_once_the_loss_is_accepted() {
         "--replication",
         "2",
     ]);
+
     three.until_healthy();
     three.kill(3);
     std::fs::remove_dir_all(three.data_dir(3)).expect("removed");
+
     let accept = ["cluster", "replace", "3", "--accept-loss", "--no-wait"];
     let refused = until_said("too few replicas of double/", || {
         three.typing(&accept, "accept data loss")
@@ -92,12 +101,14 @@ fn a_disk_with_an_only_copy_is_replaced_once_the_loss_is_accepted() {
         !refused.contains("To continue, type"),
         "it asks in vain: {refused}"
     );
+
     until_said("Deleted topic", || {
         three.text(&["topic", "delete", "double"])
     });
     until_said("moved, because too few replicas of single/", || {
         three.text(&["cluster", "drain", "3"])
     });
+
     let refused = until_said("only copy of single/", || {
         three.text(&["cluster", "replace", "3"])
     });
@@ -105,15 +116,18 @@ fn a_disk_with_an_only_copy_is_replaced_once_the_loss_is_accepted() {
         refused.contains("cluster replace 3 --accept-loss"),
         "{refused}"
     );
+
     until_said("the answer was not `accept data loss`", || {
         three.typing(&accept, "yes")
     });
+
     let given_up = three.typing(&accept, "accept data loss");
     assert!(
         given_up.contains("ALL records of single/")
             && given_up.contains("never again use the old data"),
         "{given_up}"
     );
+
     three.start_one(3, &[]);
     until_said("recovered: 1 of 1", || {
         three.typing(&["partition", "recover", "--all"], "accept data loss")
@@ -136,12 +150,14 @@ fn broker_is_removed_once_others_have_its_replicas() {
             .contains("an odd number"),
         "two decide no better than one"
     );
+
     three.run(&["topic", "alter", "t", "--replication", "2"]);
     let removed = three.text(&["cluster", "remove", "2"]);
     assert!(
         removed.contains("Removed broker 2 from the cluster"),
         "{removed}"
     );
+
     let ended = three.brokers[1]
         .take()
         .expect("started")
@@ -155,6 +171,7 @@ fn broker_is_removed_once_others_have_its_replicas() {
         "{}",
         three.log(2)
     );
+
     three.until_healthy();
     assert!(
         three
@@ -172,6 +189,7 @@ fn drain_waits_for_replicas_that_are_already_moving() {
         three.text(&["cluster", "uncordon", "4"])
     });
     three.until_healthy();
+
     // A frozen broker still counts as alive for a moment, but copies nothing.
     let pid = Pid::from_child(three.brokers[3].as_ref().expect("it runs"));
     let moves = || {
@@ -187,6 +205,7 @@ fn drain_waits_for_replicas_that_are_already_moving() {
             "--no-wait",
         ])
     };
+
     until_said("Moving the replicas of t/0 to brokers 1, 2 and 4", moves);
     until_said("1 moving", || three.text(&["topic", "list"]));
     let mut drain = three.spawn(&["cluster", "drain", "3"]);
@@ -196,6 +215,7 @@ fn drain_waits_for_replicas_that_are_already_moving() {
         first.contains("waiting for t/0 to be copied to brokers 1,2,4"),
         "{first}"
     );
+
     kill_process(pid, Signal::CONT).expect("it runs");
     assert!(drain.wait().expect("ours").success());
     assert_eq!(
@@ -218,11 +238,13 @@ fn a_cordoned_broker_gets_no_new_replicas() {
             .contains("broker 2 is cordoned: no new replicas")
     );
     assert!(three.text(&["cluster", "nodes"]).contains("cordoned"));
+
     let refused = three.text(&["topic", "create", "u", "--replication", "3"]);
     assert!(
         refused.contains("only 2 can take new replicas"),
         "{refused}"
     );
+
     three.run(&[
         "topic",
         "create",
@@ -232,6 +254,7 @@ fn a_cordoned_broker_gets_no_new_replicas() {
         "--replication",
         "2",
     ]);
+
     for partition in ["u/0", "u/1", "u/2"] {
         let refused = three.text(&["partition", "move", partition, "--replicas", "1,2"]);
         assert!(refused.contains("cluster uncordon 2"), "{refused}");
@@ -270,6 +293,7 @@ fn last_of_three_brokers_is_recovered_and_the_others_rejoin_empty() {
             .text(&["partition", "recover", "t/0"])
             .contains("every selected partition has a leader")
     );
+
     until_all_hold(&three, 2);
     three.kill(2);
     three.kill(3);
@@ -282,6 +306,7 @@ fn last_of_three_brokers_is_recovered_and_the_others_rejoin_empty() {
             .typing(&["cluster", "recover"], "yes")
             .contains("the answer was not `accept data loss`")
     );
+
     until_said("Recovered the metadata", || {
         three.typing(&["cluster", "recover", "--to", "1"], "accept data loss")
     });
@@ -291,17 +316,20 @@ fn last_of_three_brokers_is_recovered_and_the_others_rejoin_empty() {
             "accept data loss",
         )
     });
+
     three.write("t", "3\n");
     assert_eq!(three.log(1).matches("unsafe recovery").count(), 2);
 
     for node in [2, 3] {
         three.start_one(node, &[]);
     }
+
     for node in [2, 3] {
         until_said("refused by the cluster", || three.log(node));
         three.kill(node);
         std::fs::remove_dir_all(three.data_dir(node)).expect("removed");
     }
+
     for node in [2, 3] {
         three.start_one(node, &[]);
     }
@@ -320,6 +348,7 @@ fn new_cluster_is_restored_from_backups_of_different_ages() {
     three.write("t", "3\n");
     three.kill(1);
     three.kill(2);
+
     let [first, second, third] = [1, 2, 3].map(|node| three.data_dir(node).display().to_string());
     let restore = [
         "cluster",
@@ -335,6 +364,7 @@ fn new_cluster_is_restored_from_backups_of_different_ages() {
             .text(&[&restore[..], &["--dry-run"]].concat())
             .contains("t/1: offsets 0 up to")
     );
+
     flip(&three, 3, "groups/0/0000000000000001.segment", |_| Some(20));
     let said = three.text(&restore);
     assert!(
@@ -342,6 +372,7 @@ fn new_cluster_is_restored_from_backups_of_different_ages() {
         "{said}"
     );
     assert!(three.text(&restore).contains("already exists"));
+
     for node in 1..=3 {
         std::fs::remove_dir_all(three.data_dir(node)).expect("removed");
         std::fs::rename(
@@ -351,6 +382,7 @@ fn new_cluster_is_restored_from_backups_of_different_ages() {
         .expect("moved");
         three.start_one(node, &[]);
     }
+
     three.until_healthy();
     assert_ne!(id(&three), old_id);
     three.kill(1);
@@ -381,12 +413,14 @@ fn broker_with_corrupt_votes_or_metadata_recovers_by_itself() {
         three.start_one(node, &[]);
         until_said(says, || three.log(node));
         three.until_healthy();
+
         // The response is sent once all brokers have applied the change.
         assert_eq!(
             three.run(&["topic", "create", &format!("after-{node}")]).0,
             Some(0)
         );
     }
+
     three.kill(3);
     three.write("t", "2\n");
     assert_eq!(
@@ -405,6 +439,7 @@ fn broker_without_its_votes_is_readmitted_while_another_is_down() {
         three.text(&["partition", "move", "t/1", "--replicas", "1,2,4"])
     });
     three.write("t", "1\n2\n");
+
     for node in [4, 1] {
         three.kill(node);
     }
@@ -424,12 +459,14 @@ fn cluster_survives_lost_votes_of_different_shards_on_a_majority() {
     for node in [1, 2] {
         three.kill(node);
     }
+
     flip(&three, 1, "shard-0/state", |_| Some(20));
     let of_2 = |shard: u32| three.data_dir(2).join(format!("shard-{shard}/state"));
     std::fs::copy(of_2(0), of_2(1)).expect("copied");
     for node in [1, 2] {
         three.start_one(node, &shards);
     }
+
     three.until_healthy();
     three.kill(3);
     assert_eq!(
@@ -437,6 +474,7 @@ fn cluster_survives_lost_votes_of_different_shards_on_a_majority() {
         Some(0),
         "both vote again"
     );
+
     three.write("t", "5\n");
     assert_eq!(three.numbers(), [1, 2, 3, 4, 5]);
 }
@@ -449,16 +487,19 @@ fn partition_whose_replicas_all_lost_their_votes_is_recovered_without_loss() {
     for node in 1..=3 {
         three.kill(node);
     }
+
     for node in 1..=3 {
         std::fs::remove_dir_all(three.data_dir(node).join("shard-1")).expect("removed");
         three.start_one(node, &shards);
     }
+
     for node in 1..=3 {
         drop(until_said(
             "replicas vote in leader elections again",
             || three.log(node),
         ))
     }
+
     three.until_named(&["t/0 has no leader"], &["t/0"]);
     until_said("recovered: 1 of 1", || {
         three.typing(&["partition", "recover", "t/0"], "accept data loss")
@@ -475,10 +516,12 @@ fn voteless_replica_blocks_no_other_and_keeps_waiting_after_a_restart() {
         three.text(&["partition", "move", "t/1", "--replicas", "1,4"])
     });
     three.write("t", "1\n2\n");
+
     for node in [4, 1] {
         three.kill(node);
     }
     flip(&three, 1, "shard-0/state", |_| Some(20));
+
     for _ in 0..2 {
         three.start_one(1, &[]);
         three.until_named(
@@ -487,6 +530,7 @@ fn voteless_replica_blocks_no_other_and_keeps_waiting_after_a_restart() {
         );
         three.kill(1);
     }
+
     three.start_one(1, &[]);
     until_said("records this replica's votes", || {
         three.text(&["cluster", "health"])
@@ -505,6 +549,7 @@ fn voteless_replica_that_waits_for_a_lost_broker_can_be_recovered() {
         three.text(&["partition", "move", "t/0", "--replicas", "1,4"])
     });
     three.write("t", "1\n2\n");
+
     for node in [4, 1] {
         three.kill(node);
     }
@@ -514,6 +559,7 @@ fn voteless_replica_that_waits_for_a_lost_broker_can_be_recovered() {
         "the copy on broker 1 will be kept (offsets 0 up to 2",
         || three.text(&["partition", "recover", "t/0", "--dry-run"]),
     );
+
     until_said("recovered: 1 of 1", || {
         three.typing(&["partition", "recover", "t/0"], "accept data loss")
     });
@@ -528,9 +574,11 @@ fn replicas_corrupted_at_different_places_repair_each_other() {
         three.write("t", &format!("{number}\n"));
     }
     until_all_hold(&three, 12);
+
     for node in 1..=3 {
         three.kill(node);
     }
+
     for node in 1..=3 {
         let record = (7_000_000 + 3 * node).to_string();
         // The first metadata record has the cluster's name, and each broker's record has its address.
@@ -543,6 +591,7 @@ fn replicas_corrupted_at_different_places_repair_each_other() {
         });
         three.start_one(node, &[]);
     }
+
     three.until_healthy();
     assert!(three.numbers().into_iter().eq(7_000_000..7_000_012));
     assert!((1..=3).all(|node| three.log(node).contains("replica repaired")));
@@ -555,22 +604,26 @@ fn corrupt_voteless_log_is_not_offered_for_recovery() {
     until_said(" now", || {
         three.text(&["partition", "move", "t/0", "--replicas", "1,4"])
     });
+
     for line in ["first\n", "second\n", "third\n"] {
         three.write("t", line);
     }
     for node in [4, 1] {
         three.kill(node);
     }
+
     flip(&three, 1, "shard-0/state", |_| Some(20));
     let segment = "groups/1/0000000000000001.segment";
     flip(&three, 1, segment, |bytes| {
         bytes.windows(6).position(|it| it == b"second")
     });
+
     let dir = three.data_dir(1);
     let disk = RealDisk::new(&dir).expect("a disk");
     let read = |floor| WaitingLog::read(&disk, &dir, GroupId(1), floor);
     let floors = floors_of(&disk, &dir, 0);
     assert!(read(Some(floors[&GroupId(1)])).is_none() && read(None).is_none());
+
     three.start_one(1, &[]);
     until_said("OFFLINE COPY ON BROKER 1", || {
         three.text(&["partition", "recover", "t/0", "--dry-run"])
@@ -589,11 +642,13 @@ fn leave_a_copy_behind(three: &mut ThreeBrokers) -> [usize; 3] {
         "--replication",
         "2",
     ]);
+
     let placed = three.run(&["partition", "list", "--topic", "w"]).1;
     let [first, second]: [usize; 2] =
         serde_json::from_value(placed[0]["replicas"].clone()).expect("two");
     let witness = 6 - first - second;
     three.write("w", "before the witness\n");
+
     let moved = three.text(&[
         "partition",
         "move",
@@ -604,6 +659,7 @@ fn leave_a_copy_behind(three: &mut ThreeBrokers) -> [usize; 3] {
         &witness.to_string(),
     ]);
     assert!(moved.contains(" now"), "{moved}");
+
     three.kill(first);
     three.write("w", "with the witness\n");
     until_said("one more failure loses data", || {
@@ -637,6 +693,7 @@ fn broker_with_stale_metadata_does_not_allow_replacing_a_needed_disk() {
     until_said("deleted: true", || {
         format!("deleted: {}", !three.data_dir(3).join("groups/1").exists())
     });
+
     // A graceful shutdown records the commit index.
     let mut third = three.brokers[2].take().expect("it runs");
     kill_process(Pid::from_child(&third), Signal::TERM).expect("it runs");
@@ -645,14 +702,17 @@ fn broker_with_stale_metadata_does_not_allow_replacing_a_needed_disk() {
         three.text(&["topic", "create", "w", "--replication", "3"])
     });
     three.write("w", "acknowledged\n");
+
     for node in [1, 2, 4] {
         three.kill(node);
     }
+
     let logged = three.log(3).len();
     three.start_one(3, &[]);
     until_said("clients may receive outdated topic metadata", || {
         three.log(3).split_off(logged)
     });
+
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
     let client = Client::connect([three.addresses[2].clone()], ClientConfig::default());
     let admin = runtime.block_on(client).expect("it is up").admin();
@@ -660,11 +720,13 @@ fn broker_with_stale_metadata_does_not_allow_replacing_a_needed_disk() {
         .block_on(admin.overview(Vec::new()))
         .expect("it is up");
     assert!(known.topics.is_empty(), "{known:?}");
+
     let ask = || {
         let admin = admin.clone();
         let lost = known.brokers[0].clone();
         runtime.spawn(async move { admin.remove_broker(&lost, Removal::Lost).await })
     };
+
     let refusal = |asked| {
         let answer: Result<_, _> = runtime.block_on(asked);
         Result::<(), AdminError>::expect_err(
@@ -673,6 +735,7 @@ fn broker_with_stale_metadata_does_not_allow_replacing_a_needed_disk() {
         )
         .to_string()
     };
+
     let early = ask();
     three.start_one(2, &[]);
     refusal(early);
@@ -684,12 +747,14 @@ fn witness_votes_but_stores_no_records() {
     let mut three = ThreeBrokers::start(1);
     let [first, second, witness] = leave_a_copy_behind(&mut three);
     let placed = three.run(&["partition", "list", "--topic", "w"]).1;
+
     // One of the two remaining voters loses its votes.
     three.kill(second);
     flip(&three, second, "shard-0/state", |_| Some(20));
     for node in [first, second] {
         three.start_one(node, &[]);
     }
+
     three.until_healthy();
     let records_on = |node| {
         let file = three.data_dir(node).join(format!(
@@ -701,6 +766,7 @@ fn witness_votes_but_stores_no_records() {
             .count()
     };
     assert_eq!([second, witness].map(records_on), [2, 0]);
+
     let dirs = [witness, second].map(|node| {
         three.kill(node);
         three.data_dir(node).display().to_string()
@@ -724,14 +790,17 @@ fn only_copy_is_not_truncated_when_its_floor_and_votes_are_lost() {
         "--replication",
         "1",
     ]);
+
     for line in ["first\n", "second\n"] {
         three.write("one", line);
     }
+
     let placed = three.run(&["partition", "list", "--topic", "one"]).1;
     let [node]: [usize; 1] = serde_json::from_value(placed[0]["replicas"].clone()).expect("one");
     three.kill(node);
     flip(&three, node, "shard-0/state", |_| Some(20));
     std::fs::write(three.data_dir(node).join("shard-0/floors"), [0; 256]).expect("written");
+
     let segment = format!("groups/{}/0000000000000001.segment", placed[0]["group"]);
     flip(&three, node, &segment, |bytes| {
         bytes.windows(5).position(|it| it == b"first")
@@ -753,18 +822,22 @@ fn only_copy_keeps_the_state_files_floor_when_the_floors_file_is_lost() {
             "--replication",
             "1",
         ]);
+
         three.write("one", "first\n");
         let placed = three.run(&["partition", "list", "--topic", "one"]).1;
         let [node]: [usize; 1] =
             serde_json::from_value(placed[0]["replicas"].clone()).expect("one");
+
         // A restart moves the floors into the state file, and empties the journal.
         three.kill(node);
         three.start_one(node, &shards);
         three.until_healthy();
         three.kill(node);
+
         let shard = if shards[1] == "1" { 0 } else { 1 };
         std::fs::remove_file(three.data_dir(node).join(format!("shard-{shard}/floors")))
             .expect("removed");
+
         let segment = three
             .data_dir(node)
             .join("groups/3/0000000000000001.segment");
@@ -788,20 +861,24 @@ fn partition_that_lost_all_replicas_stays_leaderless_until_recovered() {
         "--replication",
         "1",
     ]);
+
     three.until_healthy();
     for node in [2, 3] {
         three.kill(node);
         std::fs::remove_dir_all(three.data_dir(node)).expect("removed");
     }
+
     until_said("Recovered the metadata", || {
         three.typing(&["cluster", "recover"], "accept data loss")
     });
     until_said("recovered: 1 of 3", || {
         three.typing(&["partition", "recover", "--all"], "accept data loss")
     });
+
     for node in [2, 3] {
         three.start_one(node, &[]);
     }
+
     until_said("(2)", || {
         format!(
             "({})",
@@ -812,6 +889,7 @@ fn partition_that_lost_all_replicas_stays_leaderless_until_recovered() {
                 .count()
         )
     });
+
     let listed = three.text(&["partition", "list", "--topic", "single"]);
     assert_eq!(listed.matches("no leader").count(), 2, "{listed}");
     until_said("partitions recovered", || {
@@ -826,10 +904,12 @@ fn with_a_damaged_last_copy() -> ThreeBrokers {
     let mut three = ThreeBrokers::start(1);
     three.write("t", "1\n2\n");
     until_all_hold(&three, 2);
+
     let group = three.run(&["partition", "list", "--topic", "t"]).1[0]["group"].to_string();
     for node in [2, 3] {
         three.kill(node);
     }
+
     until_said("Recovered the metadata", || {
         three.typing(&["cluster", "recover"], "accept data loss")
     });
@@ -840,10 +920,12 @@ fn with_a_damaged_last_copy() -> ThreeBrokers {
         &format!("groups/{group}/0000000000000001.segment"),
         |_| Some(20),
     );
+
     three.start_one(1, &[]);
     until_said("took its replica of t/0 offline", || {
         three.text(&["cluster", "health"])
     });
+
     for node in [2, 3] {
         std::fs::remove_dir_all(three.data_dir(node)).expect("removed");
         three.join(node, 1);
@@ -857,6 +939,7 @@ fn partition_with_a_corrupt_last_copy_is_recreated_only_with_empty() {
     until_said("--empty to recreate a partition", || {
         three.typing(&["partition", "recover", "--all"], "accept data loss")
     });
+
     let said = until_said("recovered: 1 of 1", || {
         three.typing(
             &["partition", "recover", "--all", "--empty"],
@@ -867,6 +950,7 @@ fn partition_with_a_corrupt_last_copy_is_recreated_only_with_empty() {
         said.contains("t/0: ALL its records will be lost") && said.contains("COPY ON BROKER 1"),
         "{said}"
     );
+
     three.until_healthy();
     three.write("t", "3\n");
     assert_eq!(three.numbers(), [3]);

@@ -17,10 +17,12 @@ fn without_founders() -> ThreeBrokers {
             cluster.text(&["cluster", "uncordon", &node.to_string()])
         });
     }
+
     cluster.until_healthy();
     for node in 1..=3 {
         cluster.run(&["cluster", "cordon", &node.to_string()]);
     }
+
     for node in 1..=3 {
         until_said("Removed broker", || {
             cluster.text(&["cluster", "remove", &node.to_string()])
@@ -41,6 +43,7 @@ fn joined_brokers_restart_without_the_founders() {
         }
         cluster.until_healthy();
     }
+
     assert_eq!(cluster.numbers(), [1]);
 }
 
@@ -52,11 +55,13 @@ fn joined_brokers_restart_at_new_addresses() {
         cluster.kill(node);
         cluster.addresses[node - 1] = free_addresses(1).expect("a free port").remove(0);
     }
+
     // Restart the third too, so that it is not a leader that contacts them.
     cluster.kill(6);
     for node in [6, 4, 5] {
         cluster.join(node, 6);
     }
+
     until_said(&cluster.addresses[3], || {
         cluster
             .text(&["cluster", "nodes"])
@@ -86,6 +91,7 @@ fn founder_restarts_at_an_address_that_no_peer_has_configured() {
             .filter(|line| line.contains(" up "))
             .collect()
     });
+
     cluster.until_healthy();
 
     // Node 1 restarts with its old flags, and needs node 3 for a majority.
@@ -106,6 +112,7 @@ fn founders_that_all_moved_find_each_other_through_their_flags() {
         cluster.kill(node);
     }
     cluster.addresses.rotate_left(1);
+
     for node in 1..=3 {
         cluster.start_one(node, &[]);
     }
@@ -120,10 +127,12 @@ fn recovery_survivor_rebuilds_its_metadata_from_a_log_that_starts_with_it_as_sol
     for node in [1, 2] {
         cluster.kill(node);
     }
+
     until_said("Recovered the metadata", || {
         cluster.typing(&["cluster", "recover"], "accept data loss")
     });
     cluster.run(&["topic", "delete", "t"]);
+
     for topic in ["a", "b", "c"] {
         assert_eq!(
             cluster
@@ -133,10 +142,12 @@ fn recovery_survivor_rebuilds_its_metadata_from_a_log_that_starts_with_it_as_sol
         );
         assert_eq!(cluster.run(&["cluster", "snapshot"]).0, Some(0));
     }
+
     for node in [1, 2] {
         std::fs::remove_dir_all(cluster.data_dir(node)).expect("removed");
         cluster.join(node, 3);
     }
+
     until_said("3 vote", || {
         format!(
             "{} vote",
@@ -148,6 +159,7 @@ fn recovery_survivor_rebuilds_its_metadata_from_a_log_that_starts_with_it_as_sol
                 .count()
         )
     });
+
     cluster.until_healthy();
     cluster.kill(3);
     std::fs::remove_dir_all(cluster.data_dir(3).join("groups/0")).expect("removed");
@@ -155,6 +167,7 @@ fn recovery_survivor_rebuilds_its_metadata_from_a_log_that_starts_with_it_as_sol
     until_said("replica repaired", || cluster.log(3));
     cluster.until_healthy();
     cluster.kill(1);
+
     let create = [
         "topic",
         "create",
@@ -173,6 +186,7 @@ fn no_broker_is_safe_to_stop_while_another_has_lost_its_votes() {
     let mut cluster = ThreeBrokers::start(30);
     cluster.kill(3);
     std::fs::remove_file(cluster.data_dir(3).join("shard-0/state")).expect("removed");
+
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
     let client = Client::connect([cluster.addresses[0].clone()], ClientConfig::default());
     let admin = runtime.block_on(client).expect("it is up").admin();
@@ -187,9 +201,11 @@ fn no_broker_is_safe_to_stop_while_another_has_lost_its_votes() {
             })
         })
     };
+
     until_it_is(false);
     cluster.start_one(3, &[]);
     until_it_is(true);
+
     let replicas = runtime
         .block_on(admin.node_status(NodeId(3)))
         .expect("it is up")
@@ -207,6 +223,7 @@ fn directory_in_place_of_a_segment_is_moved_aside() {
     let mut cluster = ThreeBrokers::start(1);
     cluster.write("t", "1\n2\n");
     cluster.kill(3);
+
     let groups = cluster.data_dir(3).join("groups");
     let segment = groups.join("1/0000000000000001.segment");
     std::fs::remove_file(&segment).expect("removed");
@@ -229,6 +246,7 @@ fn broker_that_lost_its_votes_and_metadata_recovers_by_itself() {
     for part in ["shard-0", "groups/0"] {
         std::fs::remove_dir_all(cluster.data_dir(3).join(part)).expect("removed");
     }
+
     cluster.start_one(3, &[]);
     cluster.until_healthy();
     cluster.kill(1);
@@ -245,6 +263,7 @@ fn founder_that_lost_its_votes_finds_its_peers_through_join() {
         std::fs::remove_file(cluster.data_dir(node).join("shard-0/state")).expect("removed");
         cluster.join(node, 1);
         cluster.until_healthy();
+
         if cluster.brokers.len() == 3 {
             // The next broker to restart then has this one as its only remembered peer.
             cluster.join(4, 1);
@@ -254,6 +273,7 @@ fn founder_that_lost_its_votes_finds_its_peers_through_join() {
             cluster.until_healthy();
         }
     }
+
     assert_eq!(cluster.numbers(), [1]);
 }
 
@@ -262,6 +282,7 @@ fn segment_of_another_group_is_moved_aside() {
     let mut cluster = ThreeBrokers::start(2);
     cluster.write("t", "1\n2\n");
     cluster.kill(3);
+
     let groups = cluster.data_dir(3).join("groups");
     let stray = std::fs::read(groups.join("2/0000000000000001.segment")).expect("readable");
     std::fs::write(groups.join("1/0000000000000007.segment"), &stray).expect("written");
@@ -273,6 +294,7 @@ fn segment_of_another_group_is_moved_aside() {
         std::fs::read(groups.join("1.0000000000000007.segment.stray")).ok(),
         Some(stray)
     );
+
     cluster.kill(3);
     assert_eq!(
         cluster
@@ -295,6 +317,7 @@ fn only_copy_lost_with_the_votes_and_metadata_does_not_reuse_offsets() {
         "--replication",
         "1",
     ]);
+
     cluster.write("one", "1\n2\n");
     let placed = cluster.run(&["partition", "list", "--topic", "one"]).1;
     let [node]: [usize; 1] = serde_json::from_value(placed[0]["replicas"].clone()).expect("one");
@@ -302,6 +325,7 @@ fn only_copy_lost_with_the_votes_and_metadata_does_not_reuse_offsets() {
         placed[0]["group"], 3,
         "it is not on the shard of the metadata"
     );
+
     cluster.kill(node);
     for part in ["shard-0", "shard-1", "groups/0", "groups/3"] {
         std::fs::remove_dir_all(cluster.data_dir(node).join(part)).expect("removed");
@@ -325,12 +349,14 @@ fn former_leader_without_a_majority_is_not_reported_as_leader() {
             cluster.text(&["partition", "transfer", "t/0", "--to", "3"])
         });
         cluster.write("t", "1\n");
+
         for node in [3, 4] {
             cluster.kill(node);
         }
         if loses_votes {
             std::fs::remove_file(cluster.data_dir(3).join("shard-0/state")).expect("removed");
         }
+
         cluster.start_one(3, &[]);
         until_said(&cluster.addresses[2], || {
             cluster
@@ -339,12 +365,14 @@ fn former_leader_without_a_majority_is_not_reported_as_leader() {
                 .filter(|line| line.contains(" up "))
                 .collect()
         });
+
         // Query each broker separately, as a client would.
         for (address, node) in cluster.addresses.iter().zip(1..=3) {
             until_said(&format!("({node}, None)"), || {
                 format!("{:?}", leader_reported_by(address))
             });
         }
+
         cluster.until_named(&["t/0 has no leader"], &["broker 4", "t/0"]);
     }
 }
@@ -361,6 +389,7 @@ fn leader_reported_by(address: &str) -> (u32, Option<u32>) {
             .cluster(vec!["t".into()])
             .await
             .expect("it answers");
+
         (
             told.answering_node,
             told.topics[0].partitions[0].leader_node,
@@ -377,12 +406,14 @@ fn recovery_plan_counts_the_logs_of_a_shard_without_votes() {
     for node in [1, 2] {
         cluster.kill(node);
     }
+
     // Stop it gracefully, so that it records the metadata's commit index.
     let mut last = cluster.brokers[2].take().expect("it runs");
     kill_process(Pid::from_child(&last), Signal::TERM).expect("it runs");
     last.wait().expect("ended");
     std::fs::remove_file(cluster.data_dir(3).join("shard-1/state")).expect("removed");
     cluster.start_one(3, &shards);
+
     until_said(
         "t/0: the copy on broker 3 will be kept (offsets 0 up to",
         || cluster.text(&["cluster", "recover", "--dry-run"]),
@@ -401,6 +432,7 @@ fn original_replica_that_lost_its_log_does_not_lead_alone() {
         "--replication",
         "1",
     ]);
+
     cluster.write("one", "1\n");
     let placed = cluster.run(&["partition", "list", "--topic", "one"]).1;
     let [founder]: [usize; 1] = serde_json::from_value(placed[0]["replicas"].clone()).expect("one");
@@ -410,6 +442,7 @@ fn original_replica_that_lost_its_log_does_not_lead_alone() {
             .0,
         Some(0)
     );
+
     cluster.write("one", "2\n");
     cluster.kill(founder);
     std::fs::remove_file(cluster.data_dir(founder).join("shard-0/floors")).expect("removed");
@@ -445,16 +478,19 @@ fn stale_copy_is_not_elected_by_a_replica_that_lost_its_log() {
             "4",
         ])
     });
+
     cluster.write("t", "1\n");
     cluster.kill(2);
     cluster.write("t", "2\n");
     cluster.kill(1);
     std::fs::remove_file(cluster.data_dir(1).join("shard-0/floors")).expect("removed");
     std::fs::remove_dir_all(cluster.data_dir(1).join("groups/1")).expect("removed");
+
     for node in [2, 1] {
         cluster.start_one(node, &[]);
     }
     until_said("replicas vote in leader elections again", || cluster.log(1));
+
     let written = cluster.typing(&["--timeout", "3", "produce", "t"], "3");
     assert!(written.contains("no acknowledgement"), "{written}");
     until_said("the copy on broker 2 will be kept (offsets 0 up to", || {
@@ -467,6 +503,7 @@ fn restored_shard_copy_without_its_state_file_is_not_readmitted() {
     let mut cluster = ThreeBrokers::start(1);
     cluster.write("t", "1\n");
     cluster.kill(3);
+
     let shard = cluster.data_dir(3).join("shard-0");
     std::fs::copy(shard.join("floors"), shard.join("copy")).expect("copied");
     std::fs::rename(shard.join("copy"), shard.join("floors")).expect("renamed");
@@ -493,6 +530,7 @@ fn files_deleted_under_a_running_broker_are_detected_and_rebuilt() {
     let mut three = ThreeBrokers::start(2);
     three.write("t", "1\n2\n3\n4\n");
     three.until_healthy();
+
     let segment = |node, group| {
         three
             .data_dir(node)
@@ -503,6 +541,7 @@ fn files_deleted_under_a_running_broker_are_detected_and_rebuilt() {
     std::fs::remove_file(segment(2, &first)).expect("it is there");
     std::fs::remove_dir_all(segment(3, &second).parent().expect("its folder"))
         .expect("it is there");
+
     for node in [2, 3] {
         until_said("replica closed", || three.log(node));
     }
@@ -534,6 +573,7 @@ fn broker_with_an_emptied_directory_exits_with_advice() {
         std::fs::remove_dir_all(three.data_dir(2).join(part)).expect("it is there");
     }
     three.start_one(2, &[]);
+
     until_said(
         "has been emptied. Restore its contents. If they are lost, run `raftline cluster replace",
         || three.log(2),

@@ -53,17 +53,20 @@ fn run_in(directory: &Path, brokers: &str, line: &str) -> Outcome {
         ),
         None => (line, Stdio::null()),
     };
+
     let mut command = Command::new(env!("CARGO_BIN_EXE_raftline"));
     command
         .args(line.split(' '))
         .current_dir(directory)
         .env("XDG_CONFIG_HOME", directory)
         .stdin(stdin);
+
     let output = command
         .envs((!brokers.is_empty()).then_some(("RAFTLINE_BROKERS", brokers)))
         .output()
         .unwrap();
     let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
+
     Outcome {
         code: output.status.code(),
         stdout: text(&output.stdout),
@@ -99,6 +102,7 @@ fn lines_lose_their_byte_order_mark_and_other_surprises_are_reported() {
             bytes,
         )
     };
+
     let stored = |topic: &str| {
         run(
             &broker,
@@ -118,6 +122,7 @@ fn lines_lose_their_byte_order_mark_and_other_surprises_are_reported() {
     )
     .ok();
     assert_eq!(stored("split"), "ann=tea(3)bob=(-1)");
+
     produce("blank", b"ann:tea\n\n\n").says(0, &["is blank", "line 2 of in.txt"]);
     produce("cr", b"ann:tea\rbob:milk\r").says(0, &[r"-D '\r'"]);
 
@@ -152,6 +157,7 @@ fn json_lines_are_read_as_other_tools_write_them() {
         br#"{"value": 1, "partition": "0", "timestamp": 1798556394000.0}"#,
     )
     .ok();
+
     let seconds = "{\"value\": \"x\", \"timestamp\": 1798556394}\n".repeat(2);
     produce("t --json", seconds.as_bytes()).says(0, &["line 1 of in.jsonl", "1970", "in seconds"]);
     produce("t --json", b"{\"value\": 1}\n{\"value\": \"K\xf6ln\"}\n")
@@ -180,6 +186,7 @@ fn offsets_are_imported_from_spreadsheets() {
     };
     let expected = import("plain.csv", b"off,0,4\noff,1,0\n").ok();
     assert!(expected.contains(r#""to_offset":4"#), "{expected}");
+
     let json =
         r#"[{"topic":"off","partition":0,"offset":4},{"topic":"off","partition":1,"offset":0}]"#;
     for (name, bytes) in [
@@ -197,6 +204,7 @@ fn offsets_are_imported_from_spreadsheets() {
     ] {
         assert_eq!(import(name, &bytes).ok(), expected, "{name}");
     }
+
     import(
         "comma.json",
         b"[\n  {\"topic\": \"off\", \"partition\": 0, \"offset\": 4},\n]\n",
@@ -224,6 +232,7 @@ fn schemas_are_read_whatever_their_encoding_and_errors_name_the_file() {
             compact(text)
         );
     }
+
     for command in ["schema register s", "schema check bom.proto"] {
         run_on(
             &broker,
@@ -233,6 +242,7 @@ fn schemas_are_read_whatever_their_encoding_and_errors_name_the_file() {
         )
         .says(1, &["broken.proto", "line 4", "column", "';'"]);
     }
+
     let register = |name: &str, bytes: &[u8]| run_on(&broker, "schema register s", name, bytes);
     register("order.json", AVRO.as_bytes()).says(
         1,
@@ -250,12 +260,14 @@ fn passwords_come_from_files_and_a_wrong_one_is_not_a_health_problem() {
     save(broker.data(), "bom.txt", format!("{BOM}secret\r\n"));
     save(broker.data(), "utf16.txt", utf16("secret\r\n"));
     save(broker.data(), "wrong.txt", "other");
+
     let users = [
         ("ann", "--password-stdin < bom.txt"),
         ("bob", "--password-stdin < utf16.txt"),
         ("cy", "--password-file bom.txt"),
         ("di", "--new-password-file utf16.txt"),
     ];
+
     for (user, source) in users {
         assert!(
             !run(&broker, &format!("user create {user} {source}"))
@@ -274,9 +286,11 @@ fn passwords_come_from_files_and_a_wrong_one_is_not_a_health_problem() {
         "--kafka=127.0.0.1:0",
         "--http=127.0.0.1:0",
     ]);
+
     command
         .arg(format!("--grpc=sasl://{}", broker.address))
         .current_dir(broker.data());
+
     let _secured = KillOnDrop(
         command
             .stdout(Stdio::null())
@@ -294,12 +308,14 @@ fn passwords_come_from_files_and_a_wrong_one_is_not_a_health_problem() {
         )
         .ok();
     }
+
     run(&broker, "topic list --username ann --password-file bom.txt").ok();
     run(
         &broker,
         "user create eve --username ann --password-file bom.txt",
     )
     .says(0, &["--new-password-file"]);
+
     for flags in ["health", "health --broker 1", "health --watch"] {
         run(
             &broker,
@@ -329,6 +345,7 @@ fn a_contexts_file_may_hold_lists_and_booleans() {
             "--brokers a:1,b:2\n--tls true\n"
         );
     }
+
     save(directory.path(), "raftline/contexts.toml", b"\n# K\xf6ln\n");
     run_in(directory.path(), "", "context list")
         .says(1, &["contexts.toml", "line 2", "save it as UTF-8"]);

@@ -17,11 +17,13 @@ fn subjects_are_registered_checked_and_deleted() {
         registered,
         json!({ "subject": "orders-value", "version": 1, "id": 1 })
     );
+
     let text = broker.text(&["schema", "register", "orders-value"], WITH_NOTE);
     assert_eq!(
         text,
         "The schema is registered as version 2 of orders-value, with schema id 2\n"
     );
+
     let said = broker.refused(&["schema", "check", "orders-value"], WITHOUT_DEFAULT);
     assert!(
         said.contains("is not compatible with orders-value") && said.contains("/fields/1"),
@@ -46,6 +48,7 @@ fn subjects_are_registered_checked_and_deleted() {
             .as_bytes(),
         WITH_NOTE
     );
+
     let described = broker.text(&["schema", "describe", "orders-value"], b"");
     assert!(
         described.contains("versions       1-2") && described.contains("BACKWARD"),
@@ -56,14 +59,17 @@ fn subjects_are_registered_checked_and_deleted() {
         broker.text(&["schema", "config", "orders-value", "--set", "none"], b""),
         "NONE\n"
     );
+
     broker.ok(&["schema", "check", "orders-value"], WITHOUT_DEFAULT);
     let reset = broker.text(&["schema", "config", "orders-value", "--reset"], b"");
     assert_eq!(
         reset,
         "BACKWARD (inherited from the global or context default; not set for orders-value itself)\n"
     );
+
     let wrong = broker.refused(&["schema", "config", "--set", "SOME"], b"");
     assert!(wrong.contains("FULL_TRANSITIVE"), "{wrong:?}");
+
     let read_only = broker.json(&["schema", "mode", "--set", "READONLY"], b"");
     assert_eq!(
         read_only,
@@ -75,6 +81,7 @@ fn subjects_are_registered_checked_and_deleted() {
             .status
             .success()
     );
+
     broker.ok(&["schema", "mode", "--reset"], b"");
 
     assert_eq!(
@@ -85,12 +92,14 @@ fn subjects_are_registered_checked_and_deleted() {
         broker.json(&["schema", "list"], b""),
         json!([{ "subject": "orders-value", "versions": [2] }])
     );
+
     broker.ok(&["schema", "delete", "orders-value"], b"");
     broker.ok(&["schema", "delete", "orders-value", "--permanent"], b"");
     assert_eq!(
         broker.json(&["schema", "list", "--deleted"], b""),
         json!([])
     );
+
     let gone = broker.refused(&["schema", "get", "orders-value"], b"");
     assert!(gone.contains("'orders-value' not found"), "{gone:?}");
 }
@@ -110,12 +119,14 @@ fn records_round_trip_through_their_schemas() {
         ],
         b"",
     );
+
     broker.ok(&["schema", "register", "orders-value"], ORDER);
     let plain = broker.refused(&["produce", "orders"], b"{\"id\":1}\n");
     assert!(
         plain.contains("confluent.value.schema.validation"),
         "{plain:?}"
     );
+
     broker.ok(
         &["produce", "orders", "--schema", "orders-value"],
         b"{\"id\":1}\n{\"id\":2}\n",
@@ -125,6 +136,7 @@ fn records_round_trip_through_their_schemas() {
         &["produce", "orders", "--schema", "orders-value"],
         b"{\"id\":3,\"note\":\"hot\"}\n",
     );
+
     let said = broker.refused(
         &["produce", "orders", "--schema", "orders-value"],
         b"{\"id\":4}\n{\"id\":5,\"nota\":\"x\"}\n",
@@ -136,11 +148,13 @@ fn records_round_trip_through_their_schemas() {
         read,
         "{\"id\":1}\n{\"id\":2}\n{\"id\":3,\"note\":\"hot\"}\n{\"id\":4,\"note\":\"-\"}\n"
     );
+
     let grouped = broker.text(
         &["consume", "orders", "--schema", "--group", "g", "-n", "2"],
         b"",
     );
     assert_eq!(grouped, "{\"id\":1}\n{\"id\":2}\n");
+
     let document = broker.json(
         &["consume", "orders", "--schema", "--from", "2", "-n", "1"],
         b"",
@@ -153,6 +167,7 @@ fn records_round_trip_through_their_schemas() {
         &["schema", "register", "bought-value", "--type", "protobuf"],
         file,
     );
+
     let which = [
         "produce",
         "bought",
@@ -162,14 +177,17 @@ fn records_round_trip_through_their_schemas() {
         "shop.Bought",
     ];
     broker.ok(&which, b"{\"item\":{\"name\":\"tea\"}}\n");
+
     let read = broker.text(&["consume", "bought", "--schema", "--until-end"], b"");
     assert_eq!(read, "{\"item\":{\"name\":\"tea\"}}\n");
     broker.ok(&["produce", "bought"], b"plain\n");
+
     let unread = broker.refused(&["consume", "bought", "--schema", "--until-end"], b"");
     assert!(
         unread.contains("offset 1") && unread.contains("--skip-unreadable"),
         "{unread:?}"
     );
+
     broker.ok(&which, b"{\"item\":{\"name\":\"milk\"}}\n");
     let all = "{\"item\":{\"name\":\"tea\"}}\n{\"item\":{\"name\":\"milk\"}}\n";
     for more in [&[][..], &["--group", "readers"]] {
@@ -193,15 +211,18 @@ fn floats_are_printed_even_if_a_later_record_is_undecodable() {
     let broker = Broker::start();
     broker.ok(&["topic", "create", "t", "--partitions", "1"], b"");
     broker.ok(&["schema", "register", "t-value"], b"\"float\"");
+
     let produce = ["produce", "t", "--schema", "t-value"];
     assert!(
         broker
             .refused(&produce, b"1e300\n")
             .contains("fits a float")
     );
+
     let floats = "1.5\n\"-Infinity\"\n\"NaN\"\n";
     broker.ok(&produce, floats.as_bytes());
     broker.ok(&["produce", "t"], b"plain\n");
+
     let read = broker.run(&["consume", "t", "--schema", "--until-end"], b"");
     assert_eq!(
         (read.status.code(), &*String::from_utf8_lossy(&read.stdout)),

@@ -36,6 +36,7 @@ impl SecuredCluster {
                 .run("cert dev --out @ --cluster health --nodes 4")
                 .contains("wrote")
         );
+
         securing
     }
 
@@ -108,6 +109,7 @@ impl SecuredCluster {
                     .unwrap()
                     .success()
             );
+
             load.wait_for_progress();
             self.three.start_one(
                 node,
@@ -116,6 +118,7 @@ impl SecuredCluster {
                     .split(' ')
                     .collect::<Vec<_>>(),
             );
+
             until_said(r#""healthy":true"#, || {
                 self.run(format!("cluster health -o json {asking}").trim())
             });
@@ -135,6 +138,7 @@ impl SecuredCluster {
                 .write_all(request)
                 .and_then(|()| stream.take(bytes_max).read_to_end(&mut said)),
         );
+
         String::from_utf8_lossy(&said).into_owned()
     }
 
@@ -165,6 +169,7 @@ impl Load {
                 .await
                 .unwrap()
                 .producer(ProducerConfig::default());
+
             while !is_over.load(Ordering::Relaxed) {
                 producer
                     .send(Record::to("t").value(next.to_string()))
@@ -175,8 +180,10 @@ impl Load {
                 next += 1;
                 progress.send_replace(next);
             }
+
             next
         });
+
         Self {
             runtime,
             acknowledged,
@@ -214,6 +221,7 @@ fn security_is_enabled_under_load_without_leaking_secrets() {
     );
     load.wait_for_progress();
     assert!(cluster.kafka_is_open());
+
     until_said(
         r#""outcome":"would-be-denied","principal":"User:ANONYMOUS","resource":"topic:t""#,
         || cluster.run(&format!("consume __audit --until-end {ADMIN}")),
@@ -228,6 +236,7 @@ fn security_is_enabled_under_load_without_leaking_secrets() {
             .run(&format!("acl create ann write topic:t {ADMIN}"))
             .contains("ACLs are not enforced until")
     );
+
     let tls = Some(TlsConfig::from_files(Some(&cluster.folder.join("ca.pem")), None).unwrap());
     let credentials = Some(Credentials::Scram {
         user: "ann".into(),
@@ -239,12 +248,14 @@ fn security_is_enabled_under_load_without_leaking_secrets() {
         ClientConfig::default().tls(tls).credentials(credentials),
         load.end(),
     );
+
     cluster.roll(&load, ("sasl+tls", "--peer-tls=required --acls=log"), ADMIN);
     assert!(!cluster.kafka_is_open());
     cluster.roll(&load, ("sasl+tls", "--acls=enforce"), ADMIN);
     cluster.signal(1, Signal::HUP);
     until_said("certificates reloaded", || cluster.three.log(1));
     load.wait_for_progress();
+
     let expected: String = (0..load.end())
         .map(|number| format!("{number}\n"))
         .collect();
@@ -263,6 +274,7 @@ fn security_is_enabled_under_load_without_leaking_secrets() {
     until_said(r#""healthy":true"#, || {
         cluster.run(&format!("cluster health -o json {ADMIN}"))
     });
+
     for (flags, said) in [
         ("context create c --ca-cert @/ca.pem", "Created context c"),
         ("topic list --context c", "needs a login"),
@@ -277,6 +289,7 @@ fn security_is_enabled_under_load_without_leaking_secrets() {
             .output();
         assert!(format!("{told:?}").contains(said), "{told:?}");
     }
+
     let mut output = check_security_commands(&cluster);
     // The Base64 form of `ann:planted-password`.
     let basic = "YW5uOnBsYW50ZWQtcGFzc3dvcmQ";
@@ -287,9 +300,11 @@ fn security_is_enabled_under_load_without_leaking_secrets() {
             u64::MAX,
         );
     }
+
     output += &cluster.run(&format!("broker --print-config {flags}"));
     output += &cluster.run(&format!("consume __audit --until-end {ADMIN}"));
     output.extend((1..=3).map(|node| cluster.three.log(node)));
+
     for there in [
         "raftline_logins_total",
         "command line",
@@ -299,6 +314,7 @@ fn security_is_enabled_under_load_without_leaking_secrets() {
     ] {
         assert!(output.contains(there), "{there}");
     }
+
     let key = std::fs::read_to_string(cluster.folder.join("node-1.key")).unwrap();
     for secret in [
         PASSWORD,
@@ -447,6 +463,7 @@ fn check_security_commands(cluster: &SecuredCluster) -> String {
         (ADMIN, "user describe bob", "user `bob` does not exist"),
         (ADMIN, "acl create ann describe cluster", "kafka-cluster"),
     ];
+
     let said = steps.map(|(who, line, expected)| {
         let said = cluster.run(&format!("{line} {who}"));
         assert!(
@@ -458,6 +475,7 @@ fn check_security_commands(cluster: &SecuredCluster) -> String {
         );
         said
     });
+
     said.concat()
 }
 
@@ -472,10 +490,12 @@ fn permissions_survive_join_recovery_and_restore_which_are_audited() {
             & 0o777
     };
     assert_eq!(mode(&cluster), 0o700);
+
     for node in 1..=3 {
         cluster.three.kill(node);
     }
     std::fs::set_permissions(cluster.three.data_dir(1), PermissionsExt::from_mode(0o755)).unwrap();
+
     let founders: Vec<_> = (1..)
         .zip(&cluster.three.addresses)
         .map(|(node, at)| format!("--peer={node}={at}"))
@@ -483,8 +503,10 @@ fn permissions_survive_join_recovery_and_restore_which_are_audited() {
     for node in 1..=3 {
         cluster.start_enforcing(node, &founders);
     }
+
     cluster.until("cluster health -o json", r#""healthy":true"#);
     assert_eq!(mode(&cluster), 0o750);
+
     for line in [
         "user create ann --password-stdin",
         "acl create ann read topic:t",
@@ -492,6 +514,7 @@ fn permissions_survive_join_recovery_and_restore_which_are_audited() {
     ] {
         cluster.until(line, "ann");
     }
+
     let lists = |cluster: &SecuredCluster| {
         ["user list", "acl list", "quota list"].map(|line| cluster.until(line, "ann "))
     };
@@ -503,6 +526,7 @@ fn permissions_survive_join_recovery_and_restore_which_are_audited() {
     cluster.until_audited("admit-broker", "broker:4");
     cluster.until("cluster remove 4", "Removed broker 4");
     cluster.until_audited("remove-broker", "broker:4");
+
     for node in [2, 1] {
         cluster.run(&format!("partition transfer t/0 --to {node} {ADMIN}"));
     }
@@ -534,9 +558,11 @@ fn permissions_survive_join_recovery_and_restore_which_are_audited() {
             ))
             .contains("the old cluster's TLS")
     );
+
     std::fs::remove_dir_all(&directory).unwrap();
     std::fs::rename(cluster.folder.join("new/node-1"), directory).unwrap();
     assert_eq!(mode(&cluster), 0o700);
+
     cluster.start_enforcing(1, &founders[..1]);
     assert_eq!(lists(&cluster), before);
     cluster.until_audited("remove-broker", "broker:4");
@@ -556,6 +582,7 @@ fn producer_throttled_beyond_its_timeout_does_not_fail() {
         ],
         b"",
     );
+
     broker.ok(
         &["produce", "t", "--timeout", "4"],
         format!("{:1023}\n", 0).repeat(6 << 10).as_bytes(),

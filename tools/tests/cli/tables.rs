@@ -45,6 +45,7 @@ async fn start() -> (Broker, Client, Table) {
         .create_table(&NewTable::new("kv"))
         .await
         .unwrap();
+
     let table = client.table("kv");
     (broker, client, table)
 }

@@ -19,6 +19,7 @@ fn on_terminal(broker: &Broker, arguments: &str, typed: &str) -> (Option<i32>, S
     command
         .args(["-qec", &line, "/dev/null"])
         .env("SHELL", "/bin/sh");
+
     let mut child = command
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
@@ -26,6 +27,7 @@ fn on_terminal(broker: &Broker, arguments: &str, typed: &str) -> (Option<i32>, S
         .expect("script is installed");
     let mut keyboard = child.stdin.take().unwrap();
     keyboard.write_all(typed.as_bytes()).unwrap();
+
     let output = child.wait_with_output().unwrap();
     (
         output.status.code(),
@@ -57,11 +59,13 @@ fn text_from_clients_is_escaped_in_results_and_errors() {
         ],
         b"",
     );
+
     let schema = format!("syntax = \"proto3\";\n// {HOSTILE}\nmessage A {{}}\n");
     broker.ok(
         &["schema", "register", "s", "--type", "protobuf"],
         schema.as_bytes(),
     );
+
     for command in [
         &["group", "describe", HOSTILE][..],
         &["group", "list"],
@@ -71,6 +75,7 @@ fn text_from_clients_is_escaped_in_results_and_errors() {
         assert_escaped(&broker.text(command, b""));
         assert_escaped(&broker.text(&[command, &["-o", "json"]].concat(), b""));
     }
+
     assert_eq!(
         broker.json(&["schema", "get", "s"], b"")["schema"],
         schema,
@@ -97,9 +102,11 @@ fn records_are_escaped_on_a_terminal_and_exact_in_a_pipe() {
         broker.text(&["consume", "t", "-n", "1", "-f", "%s"], b""),
         HOSTILE
     );
+
     for flags in ["-f '%k %s %h'", "-o json"] {
         assert_escaped(&on_terminal(&broker, &format!("consume t -n 1 {flags}"), "").1);
     }
+
     let (_, bold) = on_terminal(&broker, r"consume t -n 1 -f '\x1b[1m%o'", "");
     assert_eq!(bold, "\x1b[1m0", "the user's own format is kept");
 }
@@ -134,10 +141,12 @@ fn trace_produce_asks_on_a_terminal_and_only_warns_in_a_script() {
             "{flags}"
         );
     }
+
     let script = broker.run(&["trace", "produce", "t"], b"");
     assert!(
         script.status.success() && String::from_utf8_lossy(&script.stderr).contains("real record")
     );
+
     let json = broker.run(&["trace", "produce", "t", "-o", "json"], b"");
     assert!(json.status.success() && json.stderr.is_empty(), "{json:?}");
     assert_eq!(count(), 6);

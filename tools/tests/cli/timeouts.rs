@@ -43,11 +43,13 @@ fn fail_within<'a>(
             .spawn()
             .expect("the binary runs");
         let mut pipe = child.stdin.take().expect("piped");
+
         // A command that reads no input may have exited already.
         let _ = pipe.write_all(b"one\n");
         (*args, child)
     };
     let children: Vec<_> = commands.map(spawn).collect();
+
     let mut all = String::new();
     for (args, child) in children {
         let Output {
@@ -66,8 +68,10 @@ fn fail_within<'a>(
             began.elapsed()
         );
         assert_eq!(status.code(), Some(code), "{args:?}: {text}");
+
         all.push_str(&text);
     }
+
     all
 }
 
@@ -115,12 +119,14 @@ fn every_command_times_out_against_a_frozen_broker() {
     broker.ok(&["topic", "create", "t"], b"");
     broker.ok(&["produce", "t"], b"one\ntwo\n");
     broker.pause();
+
     let others: [&[&str]; 3] = [
         &["topic", "list"],
         &["topic", "describe", "t"],
         &["cluster", "status"],
     ];
     fail_in_time(&broker.address, COMMANDS.iter().chain(&others), 1);
+
     let text = fail_in_time(&broker.address, [HEALTH].iter(), 10);
     assert!(
         !text.contains("`raftline cluster health`"),
@@ -147,10 +153,12 @@ fn joining_a_group_that_cannot_write_times_out_with_the_cause() {
     broker.kill();
     broker.start_no_wait(&["--disk-reserve", "1024TiB"]);
     broker.unhealthy("it rejects produce requests");
+
     let joins: [&[&str]; 2] = [
         &["consume", "t", "-g", "g"],
         &["consume", "t", "-g", "g", "--until-end"],
     ];
+
     for join in joins {
         // With a slow disk, the coordinator takes up to 4 s to report that it cannot write.
         let text = fail_within("6", &broker.address, [join].iter(), 1);
@@ -173,11 +181,13 @@ fn group_consumer_times_out_on_a_leaderless_partition() {
         "--replication",
         "1",
     ]);
+
     // Commit all offsets first, so that the next member needs no offset lookup from the leaders.
     assert_eq!(
         three.run(&["consume", "u", "-g", "g", "--until-end"]).0,
         Some(0)
     );
+
     three.kill(3);
     three.until_named(&["broker 3 does not answer", "u/", "not in sync"], &[]);
     let text = fail_in_time(
@@ -193,21 +203,26 @@ fn commands_time_out_after_a_topic_loses_its_majority() {
     let mut three = ThreeBrokers::start(3);
     let (code, _) = three.run(&["produce", "t", "/dev/null"]);
     assert_eq!(code, Some(0));
+
     three.kill(2);
     three.kill(3);
+
     // Only these commands need a majority. The remaining broker can still describe the topic, and the offsets topic
     // does not exist.
     let decided = |args: &&&[&str]| {
         args[0] == "produce" || (args[0] == "topic" && args[1] != "list") || args[0] == "bench"
     };
     fail_in_time(&three.addresses[0], COMMANDS.iter().filter(decided), 1);
+
     let text = fail_in_time(&three.addresses[0], [HEALTH].iter(), 10);
     assert!(
         text.contains("broker 2 does not answer") && text.contains("has no leader"),
         "{text}"
     );
+
     let (_, topics) = three.run(&["topic", "describe", "t"]);
     assert_eq!(topics["partitions"][0]["leader"], Value::Null, "{topics}");
+
     let listed = three.text(&["partition", "list"]);
     assert!(
         listed.contains("no leader") && !listed.contains("under-replicated"),
@@ -232,6 +247,7 @@ fn consumer_fails_when_its_broker_freezes() {
             (child, out)
         })
         .collect();
+
     broker.pause();
     for (mut child, _out) in running {
         assert_eq!(child.wait().expect("ended").code(), Some(1));

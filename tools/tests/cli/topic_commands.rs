@@ -76,6 +76,7 @@ fn several_topics_are_created_and_deleted_at_once() {
         topic_names(&broker),
         ["a", "b", "t-1", "t-2", "t-3", "xt-1"]
     );
+
     run("topic delete -r t-.* --yes");
     assert_eq!(topic_names(&broker), ["a", "b", "xt-1"]);
     assert_eq!(
@@ -96,6 +97,7 @@ fn records_are_deleted_by_offset_time_and_file() {
     broker.ok(&words("produce t -p 0 --timestamp -2h"), b"a\nb\nc\n");
     broker.ok(&words("produce t -p 0"), b"d\ne\n");
     broker.ok(&words("produce t -p 1"), b"z\n");
+
     let left = || {
         ["0", "1"]
             .map(|it| broker.text(&words(&format!("consume t --until-end -f %s -p {it}")), b""))
@@ -142,6 +144,7 @@ fn records_are_deleted_by_offset_time_and_file() {
             json!({ "partitions": entries, "version": 1 })
         )
     };
+
     let from_stdin = "topic delete-records --offset-json-file - -y";
     assert_refused(
         &broker,
@@ -155,6 +158,7 @@ fn records_are_deleted_by_offset_time_and_file() {
         &file([entry(0, 4), entry(1, -2)]),
         "-1 for the end",
     );
+
     delete(
         "--offset-json-file - -y",
         &file([entry(0, 4), entry(1, -1)]),
@@ -181,6 +185,7 @@ fn topic_list_counts_one_replica_of_each_partition() {
         (100_000..150_000).contains(&listed[0]["size_bytes"].as_u64().unwrap()),
         "{listed}"
     );
+
     let text = three.text(&["topic", "list"]);
     assert!(
         text.contains("RECORDS") && text.contains(" 100 ") && text.contains("KiB"),
@@ -201,6 +206,7 @@ fn configs_take_units_and_describe_shows_the_changed_ones() {
             .unwrap()["value"]
             .clone()
     };
+
     broker.ok(
         &words("topic create t -c retention.ms=14d -c retention.bytes=1GB --timeout 1m"),
         b"",
@@ -223,6 +229,7 @@ fn configs_take_units_and_describe_shows_the_changed_ones() {
         "such as 500ms",
     );
     assert_refused(&broker, "topic alter t -c retention.bytes=1G", "", "1GiB");
+
     broker.ok(&words("produce t --linger-ms 0.005s -H wait.ms=7d"), b"x");
     assert_eq!(
         broker.text(&words("consume t -n 1 -f %h"), b""),
@@ -276,6 +283,7 @@ fn short_broker_flag_works_and_kafkas_flag_gets_a_hint() {
         run(&format!("topic ls -b {} -o json", broker.address)).stdout,
         b"[]\n"
     );
+
     for line in [
         "--bootstrap-server # topic list",
         "topic list --bootstrap-server=#",
@@ -304,6 +312,7 @@ fn produce_reads_the_json_of_kcat() {
         line(br#""key":"k","payload":null"#),
         line(b"\"headers\":[\"id\",\"\xfe\"],\"key\":null,\"payload\":\"\xff\\u0000\\n\""),
     ];
+
     broker.ok(&words("produce t --json"), &lines.concat());
     let printed = broker.text(&words("consume t --until-end -o json"), b"");
     let records: Vec<Value> = printed.lines().map(|line| line.parse().unwrap()).collect();

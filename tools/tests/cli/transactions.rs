@@ -31,6 +31,7 @@ async fn start(partitions: u32) -> (Broker, Client) {
     let client = Client::connect([&broker.address], ClientConfig::default())
         .await
         .unwrap();
+
     for topic in ["t", "out"] {
         client
             .admin()
@@ -38,6 +39,7 @@ async fn start(partitions: u32) -> (Broker, Client) {
             .await
             .unwrap();
     }
+
     (broker, client)
 }
 

@@ -31,20 +31,24 @@ pub(super) fn records_a_batch(topic: &Topic) -> anyhow::Result<f64> {
             .inner()
             .fetch_watermarks(&topic.name, partition.id(), ASK)?;
         let mut stream = TcpStream::connect(format!("{}:{}", leader.host(), leader.port()))?;
+
         stream.set_read_timeout(Some(ASK))?;
         write_frame(
             &mut stream,
             &fetch_request(&topic.name, partition.id(), end / 2)?,
         )?;
+
         counts.extend(record_counts(batches_of(read_frame(
             &mut stream,
             &mut Vec::new(),
         )?)?));
     }
+
     ensure!(
         !counts.is_empty(),
         "what was acknowledged cannot be read back"
     );
+
     Ok(f64::from(counts.iter().sum::<u32>()) / counts.len() as f64)
 }
 
@@ -74,9 +78,11 @@ fn batches_of(mut answer: &[u8]) -> anyhow::Result<&[u8]> {
     take(rest, 12)?; // correlation id, throttle time, topics
     take_string(rest)?;
     take(rest, 8)?; // partitions, and this one's number
+
     let error = rest.try_get_i16()?;
     ensure!(error == 0, "a fetch is refused with error {error}");
     take(rest, 16)?; // high watermark, last stable offset
+
     let aborted = take_count(rest)?;
     take(rest, 16 * aborted)?;
     let bytes = take_count(rest)?;

@@ -35,6 +35,7 @@ pub fn producer_config(ports: [u16; BROKERS], load: Load) -> ClientConfig {
     config
         .set("max.in.flight", IN_FLIGHT.to_string())
         .set("batch.size", BATCH_BYTES.to_string());
+
     // The load's window already bounds the queue.
     config.set("queue.buffering.max.messages", "0");
     config
@@ -65,6 +66,7 @@ pub fn producer(
                 producer.poll(POLL);
             }
         })?;
+
     Ok(Box::new(KafkaProducer {
         producer,
         topic: topic.into(),
@@ -121,15 +123,18 @@ pub fn reader(
         .set("group.id", "compare")
         .set("enable.auto.commit", "false")
         .set("check.crcs", "true");
+
     // With the defaults, a full queue or the end of a partition delays the next fetch by half a second or more.
     config
         .set("fetch.queue.backoff.ms", "5")
         .set("fetch.wait.max.ms", "50");
+
     let consumer: BaseConsumer = config.create()?;
     let mut beginning = TopicPartitionList::new();
     for partition in 0..topic.partitions {
         beginning.add_partition_offset(&topic.name, partition.cast_signed(), Offset::Offset(0))?;
     }
+
     Ok(Box::new(move || {
         consumer.assign(&beginning)?;
         for read in 0..records {
@@ -148,17 +153,20 @@ pub(super) fn create(topic: &Topic) -> anyhow::Result<()> {
         ensure!(known == BROKERS, "{known} are");
         Ok(())
     })?;
+
     let replication = TopicReplication::Fixed(BROKERS.try_into()?);
     let mut new = NewTopic::new(&topic.name, topic.partitions.cast_signed(), replication);
     if topic.system == System::KafkaFlush {
         new = new.set("flush.messages", "1");
     }
+
     for result in topic
         .runtime
         .block_on(admin.create_topics([&new], &patient()))?
     {
         result.map_err(|(name, code)| anyhow!("topic {name} cannot be made: {code}"))?;
     }
+
     clock::wait_for(
         "every partition has a leader and all its replicas in sync",
         || {
@@ -175,6 +183,7 @@ pub(super) fn create(topic: &Topic) -> anyhow::Result<()> {
                 "{ready} of {} have",
                 topic.partitions
             );
+
             Ok(())
         },
     )
@@ -187,6 +196,7 @@ pub(super) fn delete(topic: &Topic) -> anyhow::Result<()> {
     {
         result.map_err(|(name, code)| anyhow!("topic {name} cannot be deleted: {code}"))?;
     }
+
     if topic.cluster.kind == ClusterKind::Raftline {
         return clock::wait_for("Raftline has freed the topic's files", || {
             let mut allowed = LEFT_BYTES_MAX;
@@ -195,6 +205,7 @@ pub(super) fn delete(topic: &Topic) -> anyhow::Result<()> {
             groups.try_for_each(|folder| count_against(&mut allowed, &folder))
         });
     }
+
     // Kafka responds first and deletes the files later, after a moment of apparent idleness.
     let prefix = format!("{}-", topic.name);
     clock::wait_for("Kafka has deleted the topic's files", || {
@@ -207,6 +218,7 @@ pub(super) fn delete(topic: &Topic) -> anyhow::Result<()> {
                 );
             }
         }
+
         Ok(())
     })
 }
@@ -226,6 +238,7 @@ fn count_against(allowed: &mut u64, folder: &Path) -> anyhow::Result<()> {
             count_against(allowed, &entry.path())?;
         }
     }
+
     Ok(())
 }
 

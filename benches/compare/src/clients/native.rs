@@ -22,6 +22,7 @@ pub(super) fn settings() -> String {
         ..
     } = ProducerConfig::default();
     let linger = linger.as_millis();
+
     format!(
         "raftline-client: linger {linger} ms, batch ≤ {batch_bytes} B, {in_flight_batches} batches in flight a \
          partition and {in_flight_bytes} B in all, idempotent"
@@ -65,12 +66,14 @@ pub fn reader(
     let runtime = topic.runtime.handle().clone();
     let name = topic.name.clone();
     let partitions = topic.partitions;
+
     Ok(Box::new(move || {
         let _context = runtime.enter();
         let mut consumer = client.consumer(ConsumerConfig::default());
         for partition in 0..partitions {
             consumer.assign(name.as_str(), PartitionIndex(partition), StartAt::Start);
         }
+
         let read = async {
             for _ in 0..records {
                 consumer.next().await?;

@@ -24,6 +24,7 @@ pub(super) fn create(topic: &Topic) -> anyhow::Result<()> {
             storage: StorageType::File,
             ..Config::default()
         };
+
         clock::wait_for("the stream has a leader and all its replicas", || {
             let stream = topic
                 .runtime
@@ -35,9 +36,11 @@ pub(super) fn create(topic: &Topic) -> anyhow::Result<()> {
                 .filter(|cluster| cluster.leader.is_some());
             let followers = cluster.map_or(0, |cluster| cluster.replicas.len());
             ensure!(followers + 1 == BROKERS, "it has {followers} followers");
+
             Ok(())
         })?;
     }
+
     Ok(())
 }
 
@@ -65,12 +68,14 @@ pub(super) fn producer(topic: &Topic, tally: &Arc<Tally>) -> anyhow::Result<Box<
             .as_ref()
             .and_then(|cluster| cluster.leader.clone());
         let nth = (1..=BROKERS).position(|node| leader == Some(format!("node{node}")));
+
         // A stream without configured subjects uses its name as the subject.
         Ok((
             contexts[nth.context("a stream has no leader")?].clone(),
             topic.part_name(partition).into(),
         ))
     };
+
     Ok(Box::new(NatsProducer {
         routes: (0..topic.partitions)
             .map(route)

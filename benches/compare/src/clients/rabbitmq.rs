@@ -27,6 +27,7 @@ pub(super) fn create(topic: &Topic) -> anyhow::Result<()> {
     ] {
         arguments.insert(name.try_into()?, value.into());
     }
+
     topic.runtime.block_on(async {
         for nth in 0..BROKERS {
             let connection = connect(topic, nth).await?;
@@ -38,11 +39,14 @@ pub(super) fn create(topic: &Topic) -> anyhow::Result<()> {
                     .queue_declare(queue.arguments(arguments.clone()).finish())
                     .await?;
             }
+
             channel.close().await?;
             connection.close().await?;
         }
+
         anyhow::Ok(())
     })?;
+
     // AMQP does not report a queue's member count, and nodes that have not formed a cluster would create one replica.
     clock::wait_for("every node has a folder for every queue", || {
         for node in 1..=BROKERS {
@@ -54,6 +58,7 @@ pub(super) fn create(topic: &Topic) -> anyhow::Result<()> {
                 "node {node} has {queues}"
             );
         }
+
         Ok(())
     })
 }
@@ -78,6 +83,7 @@ pub(super) fn producer(topic: &Topic, tally: &Arc<Tally>) -> anyhow::Result<Box<
         for nth in 0..BROKERS {
             connections.push(connect(topic, nth).await?);
         }
+
         let mut queues = Vec::new();
         // Publish to the node that declared the queue, which is its leader.
         for (partition, connection) in (0..topic.partitions).zip(connections.iter().cycle()) {
@@ -90,10 +96,12 @@ pub(super) fn producer(topic: &Topic, tally: &Arc<Tally>) -> anyhow::Result<Box<
             channel
                 .confirm_select(ConfirmSelectArguments::default())
                 .await?;
+
             // Without `mandatory`, a message that reaches no queue would be confirmed like any other.
             let route = BasicPublishArguments::new("", &topic.part_name(partition))
                 .mandatory(true)
                 .finish();
+
             queues.push(Queue {
                 channel,
                 route,
@@ -101,6 +109,7 @@ pub(super) fn producer(topic: &Topic, tally: &Arc<Tally>) -> anyhow::Result<Box<
                 sent: 0,
             });
         }
+
         let runtime = topic.runtime.handle().clone();
         Ok(Box::new(AmqpProducer {
             connections,

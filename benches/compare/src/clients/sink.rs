@@ -40,6 +40,7 @@ impl Sink {
             records,
             is_closed,
         }));
+
         for port in ports {
             let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port))?;
             let shared = sink.0.clone();
@@ -57,6 +58,7 @@ impl Sink {
                 }
             })?;
         }
+
         Ok(sink)
     }
 
@@ -90,12 +92,14 @@ impl Shared {
             let version = request.try_get_i16()?;
             let mut answer = take(request, 4)?.to_vec(); // correlation id
             take_string(request)?; // client id
+
             match key {
                 PRODUCE => self.produce(request, &mut answer)?,
                 METADATA => self.metadata(&mut answer)?,
                 API_VERSIONS => api_versions(version, &mut answer),
                 _ => bail!("API {key} was not offered"),
             }
+
             write_frame(&mut stream, &answer)?;
         }
     }
@@ -106,10 +110,12 @@ impl Shared {
         take(request, 6)?; // acks, timeout
         let topics = request.try_get_i32()?;
         answer.put_i32(topics);
+
         for _ in 0..topics {
             put_string(answer, take_string(request)?)?;
             let partitions = request.try_get_i32()?;
             answer.put_i32(partitions);
+
             for _ in 0..partitions {
                 answer.put_i32(request.try_get_i32()?);
                 answer.put_i16(0); // no error
@@ -122,6 +128,7 @@ impl Shared {
                 }
             }
         }
+
         answer.put_i32(0); // throttle time
         Ok(())
     }
@@ -136,12 +143,14 @@ impl Shared {
             answer.put_i32(port.into());
             answer.put_i16(-1); // no rack
         }
+
         answer.put_i32(0); // controller
         answer.put_i32(1); // topics
         answer.put_i16(0); // no error
         put_string(answer, Sink::TOPIC.as_bytes())?;
         answer.put_i8(0); // not internal
         answer.put_u32(self.partitions);
+
         for partition in 0..self.partitions {
             let leader = partition % brokers;
             answer.put_i16(0); // no error
@@ -150,6 +159,7 @@ impl Shared {
                 answer.put_u32(field);
             }
         }
+
         Ok(())
     }
 }
@@ -163,6 +173,7 @@ fn api_versions(asked_in: i16, answer: &mut Vec<u8>) {
         UNSUPPORTED_VERSION
     });
     answer.put_i32(4);
+
     // Fetch is never used, but librdkafka sends format 2 batches only to a broker that offers Fetch 4.
     for (key, version) in [(PRODUCE, 3), (FETCH, 4), (METADATA, 1), (API_VERSIONS, 0)] {
         for field in [key, version, version] {

@@ -17,6 +17,7 @@ pub(super) fn start(
         .home
         .join(format!("systems/kafka-{}", options.kafka_version));
     install(&[&"kafka", &options.kafka_version, &installed])?;
+
     let class_path = fs::read_to_string(installed.join("class-path"))?;
     let java = || {
         let mut command = Process::command("java");
@@ -25,12 +26,14 @@ pub(super) fn start(
             .arg("-Dorg.slf4j.simpleLogger.defaultLogLevel=warn");
         command
     };
+
     let ports = free_ports::<BROKERS>()?;
     let controller_ports = free_ports::<BROKERS>()?;
     let voters: Vec<String> = (1..)
         .zip(controller_ports)
         .map(|(node, port)| format!("{node}@{}", address(port)))
         .collect();
+
     let config = |node: usize| folder.join(format!("{node}.properties"));
     for node in 1..=BROKERS {
         let clients = address(ports[node - 1]);
@@ -43,6 +46,7 @@ pub(super) fn start(
             format!("controller.quorum.voters={}", voters.join(",")),
         ];
         fs::write(config(node), format!("{}\n{SETTINGS}", own.join("\n")))?;
+
         let format = [
             "-XX:TieredStopAtLevel=1",
             "kafka.tools.StorageTool",
@@ -53,6 +57,7 @@ pub(super) fn start(
         ];
         output_of(java().args(format).arg(config(node)))?;
     }
+
     let mut processes = Vec::new();
     for node in 1..=BROKERS {
         let mut command = java();
@@ -65,12 +70,14 @@ pub(super) fn start(
             folders.log(ClusterKind::Kafka, node),
         )?);
     }
+
     let jvm = output_of(Command::new("java").arg("--version"))?;
     let version = format!(
         "Kafka {} on {}",
         options.kafka_version,
         jvm.lines().next().unwrap_or_default()
     );
+
     Ok(Cluster {
         kind: ClusterKind::Kafka,
         version,

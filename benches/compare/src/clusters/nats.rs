@@ -18,11 +18,13 @@ pub(super) fn start(
         .home
         .join(format!("systems/nats-v{}", options.nats_version));
     install(&[&"nats", &options.nats_version, &installed])?;
+
     let binary = installed.join("nats-server");
     let version = output_of(Command::new(&binary).arg("--version"))?;
     let ports = free_ports::<BROKERS>()?;
     let route_ports = free_ports::<BROKERS>()?;
     let routes = route_ports.map(|port| format!("nats://{}", address(port)));
+
     let mut processes = Vec::new();
     for node in 1..=BROKERS {
         let mut config = json!({
@@ -34,6 +36,7 @@ pub(super) fn start(
         if kind == ClusterKind::NatsSync {
             config["jetstream"]["sync_interval"] = "always".into();
         }
+
         let file = folder.join(format!("{node}.conf"));
         std::fs::write(&file, serde_json::to_string_pretty(&config)?)?;
         processes.push(Process::start(
@@ -41,6 +44,7 @@ pub(super) fn start(
             folders.log(kind, node),
         )?);
     }
+
     Ok(Cluster {
         kind,
         version,

@@ -15,6 +15,7 @@ pub(super) fn start(folders: &Folders, folder: PathBuf) -> anyhow::Result<Cluste
         "RabbitMQ ${Version}",
         "rabbitmq-server",
     ]))?;
+
     let ports = free_ports::<BROKERS>()?;
     let peer_ports = free_ports::<BROKERS>()?;
     let [mapper_port] = free_ports()?;
@@ -22,12 +23,14 @@ pub(super) fn start(folders: &Folders, folder: PathBuf) -> anyhow::Result<Cluste
         ("ERL_EPMD_PORT", mapper_port.to_string()),
         ("ERL_EPMD_ADDRESS", "127.0.0.1".into()),
     ];
+
     let mapper_log = folders.logs.join("rabbitmq-epmd.log");
     let mapper = Process::start(
         Process::command("epmd").envs(mapper_environment.clone()),
         mapper_log,
     )?;
     mapper.wait_until_listening(mapper_port)?;
+
     let mut processes = Vec::new();
     for node in 1..=BROKERS {
         let own = folder.join(node.to_string());
@@ -36,26 +39,31 @@ pub(super) fn start(folders: &Folders, folder: PathBuf) -> anyhow::Result<Cluste
             "listeners.tcp.1 = {}\nlog.console.level = warning\n",
             address(ports[node - 1])
         );
+
         if node > 1 {
             config += "cluster_formation.peer_discovery_backend = classic_config\n";
             config += "cluster_formation.classic_config.nodes.1 = node1@localhost\n";
         }
         fs::write(own.join("rabbitmq.conf"), config)?;
+
         let mut command = Process::command("/usr/lib/rabbitmq/bin/rabbitmq-server");
         command
             .current_dir(&own)
             .envs(mapper_environment.clone())
             .envs(ENVIRONMENT);
         command.envs(PATHS.map(|(name, file)| (name, own.join(file))));
+
         // The first node writes its Erlang cookie to `HOME`, where the others read it.
         command.env("HOME", &folder);
         command.env("RABBITMQ_NODENAME", format!("node{node}@localhost"));
         command.env("RABBITMQ_DIST_PORT", peer_ports[node - 1].to_string());
+
         let process = Process::start(&mut command, folders.log(ClusterKind::Rabbitmq, node))?;
         // Start the nodes in sequence, because a node that finds no peer forms its own cluster.
         process.wait_until_listening(ports[node - 1])?;
         processes.push(process);
     }
+
     processes.push(mapper);
     Ok(Cluster {
         kind: ClusterKind::Rabbitmq,

@@ -17,9 +17,11 @@ pub(super) fn start(
         .raftline
         .clone()
         .map_or_else(|| build(folders), Ok)?;
+
     // Run a copy, so that a concurrent build cannot replace the binary.
     let binary = folder.join("raftline");
     std::fs::copy(&given, &binary).with_context(|| format!("cannot read {}", given.display()))?;
+
     let version = output_of(Command::new(&binary).arg("--version"))?;
     let ports = free_ports::<BROKERS>()?;
     let native_ports = free_ports::<BROKERS>()?;
@@ -27,6 +29,7 @@ pub(super) fn start(
         .zip(native_ports)
         .map(|(node, port)| format!("--peer={node}={}", address(port)))
         .collect();
+
     let mut processes = Vec::new();
     for node in 1..=BROKERS {
         let mut command = Process::command(&binary);
@@ -40,11 +43,13 @@ pub(super) fn start(
             "--kafka",
             &address(ports[node - 1]),
         ]);
+
         processes.push(Process::start(
             &mut command,
             folders.log(ClusterKind::Raftline, node),
         )?);
     }
+
     let native_ports = Some(native_ports);
     Ok(Cluster {
         kind: ClusterKind::Raftline,
@@ -65,6 +70,7 @@ fn build(folders: &Folders) -> anyhow::Result<PathBuf> {
     cargo
         .args(["build", "--release", "--bin", "raftline", "--target-dir"])
         .arg(target);
+
     let status = cargo
         .current_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("../.."))
         .status();
@@ -72,5 +78,6 @@ fn build(folders: &Folders) -> anyhow::Result<PathBuf> {
         status.context("cannot run cargo")?.success(),
         "it cannot be built; RAFTLINE can name a binary"
     );
+
     Ok(target.join("release/raftline"))
 }

@@ -31,6 +31,7 @@ pub(super) fn of_comparison(comparison: &Comparison) -> Option<Chart> {
             .iter()
             .map(move |row| Curve::new(row.system.label(), row.system as usize, points(row)))
     };
+
     match comparison.case {
         Case::Flat { .. } | Case::Consume { .. } => Chart::new(
             "Records a second, the turns one after the other",
@@ -57,6 +58,7 @@ pub(super) fn of_warm_ups(warm_ups: &[WarmUp]) -> Vec<Chart> {
         };
         Chart::new(title, Axis::Seconds, warm_ups.iter().map(curve))
     };
+
     let paced = chart("Records a broker CPU-second, paced", |round| {
         round.paced_efficiency
     });
@@ -77,6 +79,7 @@ fn rates(row: &Row) -> Vec<(f64, f64)> {
         );
         start += turn.seconds;
     }
+
     points
 }
 
@@ -121,6 +124,7 @@ impl Chart {
             range(points().map(|(_, y)| *y).filter(|y| *y > 0.0)).unwrap_or((1.0, 1.0));
         let bottom = 10_f64.powf(least.log10().floor());
         let top = 10_f64.powf(greatest.log10().floor() + 1.0);
+
         let mut svg = String::new();
         {
             let area = SVGBackend::with_string(&mut svg, (760, 320)).into_drawing_area();
@@ -129,6 +133,7 @@ impl Chart {
                 .margin(20)
                 .x_label_area_size(25)
                 .y_label_area_size(60);
+
             let mut chart = builder.build_cartesian_2d(0.0..right, (bottom..top).log_scale())?;
             let x_label = |x: &f64| match self.axis {
                 Axis::Seconds => format!("{x} s"),
@@ -142,6 +147,7 @@ impl Chart {
             mesh.x_label_formatter(&x_label)
                 .y_label_formatter(&y_label)
                 .draw()?;
+
             for curve in &self.curves {
                 // A logarithmic axis has no zero, so draw a second without records at the bottom.
                 let points = curve.points.iter().map(|&(x, y)| (x, y.max(bottom)));
@@ -149,6 +155,7 @@ impl Chart {
             }
             area.present()?;
         }
+
         Ok(svg)
     }
 }

@@ -25,6 +25,7 @@ fn markdown_table(rows: &[Vec<String>]) -> String {
     };
     let widths: Vec<usize> = (0..rows[0].len()).map(width).collect();
     let rule: Vec<String> = widths.iter().map(|width| "-".repeat(*width)).collect();
+
     let line = |row: &Vec<String>| {
         let cells: Vec<String> = row
             .iter()
@@ -33,6 +34,7 @@ fn markdown_table(rows: &[Vec<String>]) -> String {
             .collect();
         format!("| {} |\n", cells.join(" | "))
     };
+
     [&rows[0], &rule]
         .into_iter()
         .chain(&rows[1..])
@@ -45,6 +47,7 @@ pub(super) fn html(blocks: &[Block]) -> anyhow::Result<String> {
         "<!doctype html>\n<html lang=\"en\">\n<meta charset=\"utf-8\">\n<title>{TITLE}</title>\n"
     );
     page += &format!("<style>{STYLE}</style>\n<h1>{TITLE}</h1>\n");
+
     for block in blocks {
         page += &match block {
             Block::Heading(heading) => format!("<h2>{}</h2>\n", escaped(heading)),
@@ -53,6 +56,7 @@ pub(super) fn html(blocks: &[Block]) -> anyhow::Result<String> {
             Block::Chart(chart) => figure(chart)?,
         };
     }
+
     Ok(page + "</html>\n")
 }
 
@@ -67,6 +71,7 @@ fn html_table(rows: &[Vec<String>]) -> String {
         );
         table += "</tr>\n";
     }
+
     table + "</table>\n"
 }
 
@@ -76,6 +81,7 @@ fn figure(chart: &Chart) -> anyhow::Result<String> {
         chart.title,
         chart.svg()?
     );
+
     for curve in &chart.curves {
         let RGBColor(red, green, blue) = curve.colour;
         figure += &format!(
@@ -83,6 +89,7 @@ fn figure(chart: &Chart) -> anyhow::Result<String> {
             curve.label
         );
     }
+
     Ok(figure + "</div></figure>\n")
 }
 

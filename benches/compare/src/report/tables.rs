@@ -22,11 +22,13 @@ pub(super) fn bars(bars: &[Bar]) -> Block {
             Verdict::Stated => "stated",
             Verdict::NotMeasured => "not measured",
         };
+
         let caveat = if bar.is_warm || bar.value.is_none() {
             ""
         } else {
             " (not warm)"
         };
+
         vec![
             bar.measure.clone(),
             cell(bar.value),
@@ -35,6 +37,7 @@ pub(super) fn bars(bars: &[Bar]) -> Block {
             format!("{verdict}{caveat}"),
         ]
     };
+
     table(
         &["measure", "ratio", "of single turns", "bar", "verdict"],
         bars.iter().map(line),
@@ -61,12 +64,14 @@ pub(super) fn comparison(comparison: &Comparison, results: &Results) -> Vec<Bloc
             }));
         }
     }
+
     let mut figures = figures(comparison.case);
     figures.push((
         "acknowledged means".into(),
         Box::new(|row| row.acknowledgement.into()),
     ));
     figures.push(("client".into(), Box::new(|row| row.client.clone())));
+
     for columns in [figures, ratios(comparison.case, results)] {
         let head: Vec<&str> = ["system"]
             .into_iter()
@@ -78,8 +83,10 @@ pub(super) fn comparison(comparison: &Comparison, results: &Results) -> Vec<Bloc
                 .chain(columns.iter().map(|(_, of)| of(row)))
                 .collect()
         };
+
         blocks.push(table(&head, comparison.rows.iter().map(line)));
     }
+
     blocks
 }
 
@@ -111,6 +118,7 @@ fn figures<'a>(case: Case) -> Vec<Column<'a>> {
             ("p99.99 ms", |turn| Some(turn.latency.as_ref()?.p9999)),
         ],
     };
+
     let common: [Figure; 7] = [
         ("records a batch", |turn| turn.records_a_batch),
         BROKER_CORES,
@@ -120,6 +128,7 @@ fn figures<'a>(case: Case) -> Vec<Column<'a>> {
         ("rest", |turn| Some(turn.cores.rest)),
         ("stolen", |turn| Some(turn.cores.stolen)),
     ];
+
     [&[RATE], own, &common]
         .concat()
         .into_iter()
@@ -144,6 +153,7 @@ fn ratios<'a>(case: Case, results: &'a Results) -> Vec<Column<'a>> {
         ),
         Case::Single | Case::Half { .. } => (&[P50, P99, BROKER_CORES], None),
     };
+
     let mut columns: Vec<Column> = Vec::new();
     for &(name, of) in compared {
         let ours = move |row: &Row| ratio(results.row(case, row.system.counterpart()?)?, row, of);
@@ -152,6 +162,7 @@ fn ratios<'a>(case: Case, results: &'a Results) -> Vec<Column<'a>> {
             Box::new(move |row| cell(ours(row))),
         ));
     }
+
     if let Some((few, (name, of))) = few {
         let own = move |row: &Row| ratio(row, results.row(few, row.system)?, of);
         columns.push((
@@ -159,6 +170,7 @@ fn ratios<'a>(case: Case, results: &'a Results) -> Vec<Column<'a>> {
             Box::new(move |row| cell(own(row))),
         ));
     }
+
     columns.extend(shares(case, results));
     columns
 }
@@ -167,10 +179,12 @@ fn shares(case: Case, results: &Results) -> Vec<Column<'_>> {
     let share = |name: &str, of: fn(&Turn) -> Option<f64>, limit: fn(&Limits) -> f64| {
         column(name, move |turn| quotient(of(turn)?, results.limit(limit)?))
     };
+
     // The client-only measurement has no brokers, and so stores no replicas.
     let stored = |turn: &Turn| {
         (turn.cores.brokers > 0.0).then(|| BROKERS as f64 * turn.megabytes_per_second())
     };
+
     match case {
         Case::Paced { .. } | Case::Half { .. } => vec![
             share("p50 in syncs", Turn::p50, |limits| limits.sync_ms_p50),
@@ -277,6 +291,7 @@ pub(super) fn limits(results: &Results) -> Block {
             limits.crc32c_mb_per_second
         }),
     ];
+
     table(
         &["limit", "median", "measured before each case"],
         lines.into_iter(),
@@ -291,11 +306,13 @@ pub(super) fn warm_ups(results: &Results) -> Block {
                 format!("{} → {}", number(of(first)), number(of(last)))
             })
         };
+
         let state = match ends {
             None => "NO WARM-UP",
             Some(_) if warm_up.is_level => "level",
             Some(_) => "NOT LEVEL: cut short by --warm-up-max",
         };
+
         vec![
             warm_up.cluster.name().into(),
             cell(ends.map(|(_, last)| last.seconds)),
@@ -306,6 +323,7 @@ pub(super) fn warm_ups(results: &Results) -> Block {
             state.into(),
         ]
     };
+
     let head = [
         "cluster",
         "seconds",

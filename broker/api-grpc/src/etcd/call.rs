@@ -81,6 +81,7 @@ impl TableCall {
                 )));
             }
         };
+
         authorize(broker, &context, &name, needs)?;
         let found = match broker.tables.find(&name) {
             Err(OpenError::Topic(_)) if is_of_etcd => {
@@ -98,6 +99,7 @@ impl TableCall {
         let requires_leader = headers
             .get("hasleader")
             .is_some_and(|value| value == "true");
+
         Ok((
             Self {
                 broker: Arc::clone(broker),
@@ -126,6 +128,7 @@ impl TableCall {
                 .throttle(admission.charge(context, QuotaKind::Produce, operation.encoded_len()))
                 .await;
         }
+
         // A poll waits on behalf of a stream, so the deadline of the call does not shorten it.
         let deadline = context
             .deadline
@@ -135,6 +138,7 @@ impl TableCall {
             .tables
             .ask(self.group, operation, deadline)
             .await?;
+
         if has_quotas {
             admission
                 .throttle(admission.charge(context, QuotaKind::Fetch, outcome.encoded_len()))
@@ -212,6 +216,7 @@ impl TableCall {
             .context
             .expires
             .map_or(Duration::MAX, |end| end.since(now));
+
         tokio::select! {
             done = work => done,
             () = self.broker.stop.cancelled() => Err(errors::stopping()),
@@ -235,6 +240,7 @@ impl TableCall {
                 self.requires_leader && self.broker.tables.leader(self.group).is_none();
             give_up_at = lacks_leader
                 .then(|| give_up_at.unwrap_or_else(|| Instant::now() + LEADERLESS_WAIT));
+
             let changed = match give_up_at {
                 Some(at) => timeout_at(at, changes.changed()).await,
                 None => Ok(changes.changed().await),
@@ -243,6 +249,7 @@ impl TableCall {
                 return errors::of_table(TableError::Unavailable);
             }
         }
+
         errors::of_opening(
             &self.name,
             TableKind::Etcd,

@@ -156,10 +156,12 @@ async fn acquire(
         rev: 0,
         lease,
     };
+
     let own = operation(RangeRequest {
         key: place.key.clone(),
         ..RangeRequest::default()
     });
+
     // A contender that is already in the queue keeps its place, because a put keeps the creation revision.
     let joined = ask!(
         call,
@@ -169,10 +171,12 @@ async fn acquire(
         })
     )?;
     place.rev = found(&joined, 1).map_or(0, |own| own.create_revision);
+
     let mut waiter = Waiter {
         call,
         place: Some(place.clone()),
     };
+
     loop {
         let earlier = RangeRequest {
             max_create_revision: place.rev - 1,
@@ -186,6 +190,7 @@ async fn acquire(
             waiter.place = None;
             return Ok((looked.header, place));
         };
+
         let from = looked.header.map_or(0, |header| header.revision) + 1;
         tokio::select! {
             changed = call.next_change(&previous.key, &[], from) => changed?,
@@ -235,15 +240,18 @@ async fn observe(
         } else {
             revision
         };
+
         if leader.kv.is_some() && leader.kv != reported {
             reported.clone_from(&leader.kv);
             responses.send(leader).await?;
         }
+
         let changes = call
             .next_change(&range.key, &range.range_end, read_at + 1)
             .await?;
         let first = changes.events.first().and_then(|event| event.kv.as_ref());
         revision = first.map_or(changes.through.max(read_at), |kv| kv.mod_revision);
+
         if changes.compact_revision != 0 {
             revision = 0;
         }
@@ -262,6 +270,7 @@ async fn first_in_queue(
             ..queue(name, SortOrder::Ascend)
         })
     )?;
+
     Ok(LeaderResponse {
         header: found.header,
         kv: found.kvs.into_iter().next(),
@@ -294,6 +303,7 @@ fn if_in_place(place: &LeaderKey, then: RequestOp) -> TxnRequest {
         })),
         ..Compare::default()
     };
+
     TxnRequest {
         compare: vec![compare],
         success: vec![then],

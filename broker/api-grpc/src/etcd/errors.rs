@@ -127,6 +127,7 @@ pub(super) fn of_table(error: TableError) -> Status {
             exhausted(text, text)
         }
     };
+
     status(code, text, explanation)
 }
 
@@ -137,6 +138,7 @@ pub(crate) fn of_opening(name: &str, kind: TableKind, error: OpenError) -> Statu
     } else {
         ("an etcd", "")
     };
+
     match error {
         OpenError::NotATable => status(
             Code::FailedPrecondition,
@@ -170,6 +172,7 @@ pub(crate) fn of_opening(name: &str, kind: TableKind, error: OpenError) -> Statu
             let text = format!(
                 "the table `{shown}`, which stores the etcd keys, cannot be created: {cause}"
             );
+
             status(Code::FailedPrecondition, &text, &text)
         }
         OpenError::Topic(why) => status(Code::Unavailable, NO_LEADER, &no_topic(name, why).message),

@@ -62,6 +62,7 @@ impl Lease for EtcdService {
                     ask!(call, KeepAlive(renewal))
                 }
             };
+
             let mut renewed = Box::pin(renewals.map_ok(renew).try_buffered(RENEWALS_IN_FLIGHT_MAX));
             while let Some(response) = renewed.try_next().await? {
                 responses.send(response).await?;

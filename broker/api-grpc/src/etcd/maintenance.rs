@@ -51,6 +51,7 @@ impl Cluster for EtcdService {
                 .collect(),
             is_learner: false,
         });
+
         Ok(Response::new(MemberListResponse {
             header: call.header(0),
             members: members.collect(),
@@ -85,6 +86,7 @@ impl Maintenance for EtcdService {
         let leader = self.0.tables.leader(call.group);
         let header = call.header(usage.revision);
         let bytes = usage.bytes.cast_signed();
+
         Ok(Response::new(StatusResponse {
             version: API_VERSION.to_owned(),
             db_size: bytes,
@@ -151,6 +153,7 @@ impl Auth for EtcdService {
                 explanation,
             ));
         };
+
         let AuthenticateRequest { name, password } = request.get_ref();
         let token = format!("Basic {}", STANDARD.encode(format!("{name}:{password}")));
         match identity

@@ -33,6 +33,7 @@ impl<T: Send + 'static> Responses<T> {
                 drop(sender.send(Err(status)).await);
             }
         });
+
         Response::new(Box::pin(ReceiverStream::new(receiver)))
     }
 

@@ -104,6 +104,7 @@ impl WatchSession {
         if request.key.is_empty() {
             request.key = [0].as_slice().into();
         }
+
         // A watch that starts now must not report a change that was acknowledged before.
         let revision = self.call.usage(request.start_revision == 0).await?.revision;
         let created = WatchResponse {
@@ -118,6 +119,7 @@ impl WatchSession {
             };
             return self.responses.send(refused).await;
         }
+
         let watch_id = match request.watch_id {
             0 => self.unused_id(),
             chosen => chosen,
@@ -127,6 +129,7 @@ impl WatchSession {
         } else {
             request.start_revision
         };
+
         self.created += 1;
         self.watchers.insert(
             watch_id,
@@ -136,6 +139,7 @@ impl WatchSession {
                 next,
             },
         );
+
         self.responses
             .send(WatchResponse {
                 watch_id,
@@ -195,9 +199,11 @@ impl WatchSession {
         {
             return Ok(());
         }
+
         let Some(furthest) = self.watchers.values().map(|watcher| watcher.next - 1).max() else {
             return Ok(());
         };
+
         let through = current.max(furthest);
         for id in self.watchers.keys().copied().collect::<Vec<_>>() {
             while let Some(poll) = self
@@ -217,9 +223,11 @@ impl WatchSession {
                 if found.revision < through {
                     return Ok(());
                 }
+
                 self.send_events(id, found).await?;
             }
         }
+
         self.responses.send(self.response(NO_WATCH, through)).await
     }
 
@@ -239,6 +247,7 @@ impl WatchSession {
         let through = found.through;
         let is_idle = found.events.is_empty() && through == found.revision;
         self.send_events(id, found).await?;
+
         let wants_progress = |watcher: &Watcher| {
             watcher.request.progress_notify
                 && watcher.next == through + 1
@@ -247,6 +256,7 @@ impl WatchSession {
         if is_idle && self.watchers.get(&id).is_some_and(wants_progress) {
             self.responses.send(self.response(id, through)).await?;
         }
+
         Ok(())
     }
 
@@ -258,9 +268,11 @@ impl WatchSession {
             compact_revision,
             ..
         } = found;
+
         let Some(watcher) = self.watchers.get_mut(&id) else {
             return Ok(());
         };
+
         if watcher.next < compact_revision {
             self.watchers.remove(&id);
             // As in etcd, this response has no revision, because a client could mistake one for progress.
@@ -271,6 +283,7 @@ impl WatchSession {
             };
             return self.responses.send(canceled).await;
         }
+
         events.retain(|event| watcher.wants(event));
         watcher.next = watcher.next.max(through + 1);
         let bytes_max = if watcher.request.fragment {
@@ -278,6 +291,7 @@ impl WatchSession {
         } else {
             usize::MAX
         };
+
         while !events.is_empty() {
             let rest = events.split_off(fitting(&events, bytes_max));
             let (events, fragment) = (std::mem::replace(&mut events, rest), !events.is_empty());
@@ -289,6 +303,7 @@ impl WatchSession {
                 })
                 .await?;
         }
+
         Ok(())
     }
 
@@ -311,6 +326,7 @@ impl Watcher {
         } = &self.request;
         let key = key.clone();
         let range_end = range_end.clone();
+
         WatchPoll {
             key,
             range_end,

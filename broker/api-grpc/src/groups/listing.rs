@@ -26,11 +26,13 @@ pub(crate) async fn list(
                 .await
         }
     };
+
     let groups = found
         .groups
         .into_values()
         .filter(|(found, _)| broker.admission.may_see_group(context, &found.group))
         .map(|(group, coordinator)| info(group, coordinator));
+
     ListConsumerGroupsReply {
         groups: groups.collect(),
         partitions: found.partitions.into_iter().collect(),

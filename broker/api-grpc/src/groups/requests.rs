@@ -42,6 +42,7 @@ async fn ask(
                 changes::outcome(&it.answer)
             })
     };
+
     audit::recorded(
         || change,
         Box::pin(
@@ -81,6 +82,7 @@ pub(crate) async fn describe_consumer_group(
         }
         reply
     };
+
     let group = request.group;
     let CoordinatorAnswer {
         answer,
@@ -93,6 +95,7 @@ pub(crate) async fn describe_consumer_group(
         },
     )
     .await?;
+
     match answer {
         Ok(GroupResponse::ConsumerDescribed(found)) => {
             return Ok(shown(consumer(coordinator, group, found)));
@@ -100,6 +103,7 @@ pub(crate) async fn describe_consumer_group(
         Err(GroupError::GroupIdNotFound) => {}
         other => return Err(failed(&group, other)),
     }
+
     let CoordinatorAnswer {
         answer,
         coordinator,
@@ -111,6 +115,7 @@ pub(crate) async fn describe_consumer_group(
         },
     )
     .await?;
+
     match answer {
         Ok(GroupResponse::Described(found)) => Ok(shown(classic(coordinator, group, found))),
         other => Err(failed(&group, other)),
@@ -129,6 +134,7 @@ fn consumer(
         group_type: GroupType::Consumer,
         members: u32::try_from(found.members.len()).unwrap_or(u32::MAX),
     };
+
     let member = |member: ConsumerMemberDescription| ConsumerGroupMember {
         member_id: member.member_id,
         instance_id: member.instance_id,
@@ -140,6 +146,7 @@ fn consumer(
         assignment: encode_assignment(&member.assignment),
         target: encode_assignment(&member.target),
     };
+
     DescribeConsumerGroupReply {
         group: Some(info(listing, coordinator)),
         assignor: found.assignor,
@@ -171,6 +178,7 @@ fn classic(
         group_type: GroupType::Classic,
         members: u32::try_from(members.len()).unwrap_or(u32::MAX),
     };
+
     DescribeConsumerGroupReply {
         group: Some(info(listing, coordinator)),
         assignor: found.protocol,
@@ -193,14 +201,17 @@ pub(crate) async fn consumer_group_heartbeat(
             "the heartbeat has no member_id",
         ));
     }
+
     if request.rebalance_timeout_ms == 0 {
         let text = "the heartbeat's rebalance_timeout_ms is 0, but must be at least 1";
         return Err(errors::error(ErrorCode::InvalidRequest, text));
     }
+
     let joins = request.member_epoch == 0;
     if joins {
         check_not_share_group(broker, &group).await?;
     }
+
     let asked = ConsumerHeartbeat {
         group: group.clone(),
         member_id: request.member_id,
@@ -219,6 +230,7 @@ pub(crate) async fn consumer_group_heartbeat(
         client_host: host,
         fresh_id: rand::random(),
     };
+
     match ask(broker, context, GroupRequest::ConsumerHeartbeat(asked))
         .await?
         .answer
@@ -259,6 +271,7 @@ pub(crate) async fn hold_heartbeat(
             member_epoch,
         },
     );
+
     let held = broker
         .stop
         .run_until_cancelled(tokio::time::timeout(HEARTBEAT_HOLD_MAX, held))
@@ -266,6 +279,7 @@ pub(crate) async fn hold_heartbeat(
     let Ok(held) = held.ok_or_else(errors::stopping)? else {
         return Ok(HoldHeartbeatReply::default());
     };
+
     match held?.answer {
         Ok(GroupResponse::Done) => Ok(HoldHeartbeatReply {
             has_news: true,
@@ -313,6 +327,7 @@ pub(crate) async fn commit_with<F: Future<Output = Result<Answer, Error>>>(
     if from_outside {
         check_not_share_group(broker, &group).await?;
     }
+
     let mut offsets = Vec::with_capacity(request.offsets.len());
     let (stale, current): (Vec<_>, Vec<_>) = request
         .offsets
@@ -329,6 +344,7 @@ pub(crate) async fn commit_with<F: Future<Output = Result<Answer, Error>>>(
             error: Some(errors::error(ErrorCode::UnknownTopicOrPartition, text)),
         }
     });
+
     for asked in current {
         let offset = asked
             .offset
@@ -340,6 +356,7 @@ pub(crate) async fn commit_with<F: Future<Output = Result<Answer, Error>>>(
                 );
                 errors::error(ErrorCode::InvalidRequest, text)
             })?;
+
         offsets.push(CommitOffset {
             topic_partition: to_topic_partition(asked.topic, asked.partition)?,
             offset,
@@ -347,6 +364,7 @@ pub(crate) async fn commit_with<F: Future<Output = Result<Answer, Error>>>(
             metadata: asked.metadata,
         });
     }
+
     let commit = OffsetCommit {
         group: group.clone(),
         member_id: request.member_id,
@@ -358,6 +376,7 @@ pub(crate) async fn commit_with<F: Future<Output = Result<Answer, Error>>>(
         },
         offsets,
     };
+
     match submit(commit).await? {
         Ok(GroupResponse::Partitions(outcomes)) => Ok(CommitOffsetsReply {
             failures: stale.chain(failures(&group, outcomes)).collect(),
@@ -396,6 +415,7 @@ pub(crate) async fn fetch_offsets(
         partitions,
         require_stable: request.require_stable,
     };
+
     match ask(broker, context, GroupRequest::OffsetFetch(fetch))
         .await?
         .answer
@@ -406,9 +426,11 @@ pub(crate) async fn fetch_offsets(
                     .admission
                     .may_see_topic(context, &found.topic_partition.topic)
             });
+
             if let Some(unstable) = offsets.iter().find(|found| found.is_unstable) {
                 return Err(unstable_offset(&group, &unstable.topic_partition));
             }
+
             let offset = |found: FetchedOffset| CommittedOffset {
                 partition: unsigned(found.topic_partition.partition),
                 topic: found.topic_partition.topic,
@@ -416,6 +438,7 @@ pub(crate) async fn fetch_offsets(
                 metadata: found.metadata,
                 raft_group: 0,
             };
+
             Ok(FetchOffsetsReply {
                 offsets: offsets.into_iter().map(offset).collect(),
                 error: None,
@@ -445,6 +468,7 @@ pub(crate) async fn delete_offsets(
         group: group.clone(),
         partitions: flatten_partitions(request.partitions)?,
     };
+
     match ask(broker, context, GroupRequest::OffsetDelete(delete))
         .await?
         .answer
@@ -532,6 +556,7 @@ fn decode_assignment(topics: &[TopicPartitions]) -> Result<Assignment, Error> {
                 .insert(place.partition);
         }
     }
+
     Ok(assignment)
 }
 
@@ -557,6 +582,7 @@ fn parse_classic_assignment(bytes: &[u8]) -> Option<Vec<TopicPartitions>> {
     if version < 0 || count < 0 {
         return None;
     }
+
     let mut topics = Vec::new();
     // The loop stops at the first missing item, so an inflated count is harmless.
     for _ in 0..count {
@@ -570,6 +596,7 @@ fn parse_classic_assignment(bytes: &[u8]) -> Option<Vec<TopicPartitions>> {
         }
         topics.push(TopicPartitions { topic, partitions });
     }
+
     Some(topics)
 }
 
@@ -596,6 +623,7 @@ mod tests {
             partitions: vec![3, 5],
         }];
         assert_eq!(parse_classic_assignment(&bytes), Some(expected));
+
         for cut in 0..21 {
             assert_eq!(parse_classic_assignment(&bytes[..cut]), None, "cut {cut}");
         }

@@ -91,6 +91,7 @@ pub(super) fn producer(
             "the batch is transactional, but has no producer id. Set one in its header"
         }
     };
+
     Err(errors::error(
         ErrorCode::InvalidBatch,
         format!("the batch for {place} was rejected, because {cause}"),
@@ -104,21 +105,26 @@ impl ProduceReader {
         let broker = Arc::clone(&self.broker);
         let refused = self.refused.clone();
         let requests = Arc::clone(&self.in_flight_requests);
+
         tokio::spawn(async move {
             if let Some(earlier) = earlier {
                 let _closed = earlier.await;
             }
+
             if refused.is_closed() {
                 return;
             }
             let Err(error) = admit_and_submit(&broker, batch).await else {
                 return;
             };
+
             drop(guard);
+
             // The request keeps its permits until its reply is queued, which bounds the number of these tasks.
             let Some(request) = requests.lock().remove(&tag) else {
                 return;
             };
+
             request.held.1.count_error();
             let reply = ProduceReply {
                 correlation_id: request.correlation_id,
@@ -139,6 +145,7 @@ async fn admit_and_submit(broker: &Broker, batch: TransactionalAppend) -> Result
         append,
         sink,
     } = batch;
+
     let sender = TransactionalSender {
         id: &id,
         producer,
@@ -149,6 +156,7 @@ async fn admit_and_submit(broker: &Broker, batch: TransactionalAppend) -> Result
         partition: partition.cast_signed(),
         group: append.group,
     };
+
     let admitted = broker
         .transactions
         .admit_batches(sender, &[participant])
@@ -171,11 +179,13 @@ async fn admit_and_submit(broker: &Broker, batch: TransactionalAppend) -> Result
             },
             Refusal::Coordinator(error) => errors::transaction(&id, error),
         })?;
+
     let writable = Writable::of(&topic).map_err(errors::read_only)?;
     let append = Append {
         precondition,
         ..append
     };
+
     broker
         .partitions
         .append(writable, append, sink)

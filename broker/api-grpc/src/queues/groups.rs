@@ -29,6 +29,7 @@ pub(super) async fn heartbeat(
         client_host: context.host(),
         session_timeout_ms: 0,
     };
+
     let membership = broker
         .shares
         .heartbeat(&request.group, heartbeat)
@@ -38,6 +39,7 @@ pub(super) async fn heartbeat(
             (_, Code::GroupIdNotFound) => errors::error(ErrorCode::UnknownMember, failure.message),
             _ => share_error(failure),
         })?;
+
     let assignment = membership.assignment.map(|assignment| {
         let topics = assignment.topics.into_iter();
         let topics = topics.filter(|topic| broker.admission.may_see_topic(context, &topic.name));
@@ -50,6 +52,7 @@ pub(super) async fn heartbeat(
             topics: topics.collect(),
         }
     });
+
     Ok(pb::ShareGroupHeartbeatReply {
         error: None,
         member_epoch: membership.member_epoch,
@@ -100,6 +103,7 @@ pub(super) async fn describe(
                 .collect(),
         }
     });
+
     let partitions = statuses
         .into_iter()
         .filter(|status| is_shown(&status.topic))
@@ -115,6 +119,7 @@ pub(super) async fn describe(
                 .and_then(|age| age.as_millis().try_into().ok()),
             topic: status.topic,
         });
+
     Ok(pb::DescribeShareGroupReply {
         error: None,
         members: members.collect(),
@@ -142,15 +147,18 @@ pub(super) async fn reset(
             };
             return Err(errors::unknown_partition(place, topic.partitions.len()));
         }
+
         i64::try_from(*offset)
             .map_err(|_| invalid("a start offset exceeds the maximum of 2^63 - 1"))?;
         starts.push((Partition::new(topic.id, partition.cast_signed()), *offset));
     }
+
     if starts.is_empty() {
         return Err(invalid(
             "the reset names no partition: give at least one start offset",
         ));
     }
+
     broker
         .shares
         .reset(&request.group, &starts)
@@ -182,6 +190,7 @@ pub(super) fn describe_configs(broker: &Broker, group: &str) -> pb::DescribeGrou
         is_default: !set.contains_key(key.name),
         documentation: key.documentation.to_owned(),
     });
+
     pb::DescribeGroupConfigsReply {
         error: None,
         configs: configs.collect(),
@@ -202,6 +211,7 @@ pub(super) async fn alter_configs(
         .cluster
         .alter_configs(ConfigOwner::Group(&group), changes, false)
         .await;
+
     altered.map_err(|why| errors::no_topic(&group, why))
 }
 

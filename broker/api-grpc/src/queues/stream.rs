@@ -43,6 +43,7 @@ pub(super) async fn serve(
             return drop(replies.try_send(Err(Status::unavailable(errors::stopping().message))));
         }
     };
+
     if let Err(status) = served {
         broker.admission.count_error(&context);
         drop(replies.send(Err(status)).await);
@@ -82,6 +83,7 @@ async fn run(
         group: &group,
         session: &session,
     };
+
     drop(consumer.admit(&mut context).await?);
     let mut fetch = None::<BoxFuture<'_, pb::Fetched>>;
     let mut waiting = FuturesUnordered::new();
@@ -92,6 +94,7 @@ async fn run(
                 .await,
         )
     };
+
     loop {
         tokio::select! {
             Some(fetched) = OptionFuture::from(fetch.as_mut()) => {
@@ -133,6 +136,7 @@ async fn run(
             }
         }
     }
+
     drop(fetch);
     session.release_all();
     while let Some(acknowledged) = waiting.next().await {
@@ -175,12 +179,14 @@ impl<'a> Consumer<'a> {
                 "the fetch's max_records is 0, but must be at least 1",
             ));
         }
+
         if request.partitions.len() > QUEUE_FETCH_PARTITIONS_MAX {
             return Err(Status::invalid_argument(format!(
                 "the fetch names {} partitions, but the limit is {QUEUE_FETCH_PARTITIONS_MAX}",
                 request.partitions.len()
             )));
         }
+
         let mut partitions = request
             .partitions
             .iter()
@@ -188,6 +194,7 @@ impl<'a> Consumer<'a> {
             .collect::<Result<Vec<_>, _>>()?;
         partitions.sort_unstable_by_key(|partition| (partition.topic(), partition.index));
         partitions.dedup();
+
         let admission = &self.broker.admission;
         let asked = if request.max_bytes == 0 {
             limits::FETCH_BYTES
@@ -202,12 +209,14 @@ impl<'a> Consumer<'a> {
             bytes_max: usize::try_from(bytes_max).unwrap_or(usize::MAX),
             is_strict: true,
         };
+
         let wait = Duration::from_millis(request.max_wait_ms.into()).min(limits::FETCH_WAIT_MAX);
         let fetching = async move {
             // The earlier replies are paid for first, so that no lock runs during the throttle time.
             admission
                 .throttle(admission.charge(&context, QuotaKind::Fetch, 0))
                 .await;
+
             let mut readable = Vec::with_capacity(partitions.len());
             let mut results = Vec::new();
             for topic in partitions.chunk_by(|one, next| one.topic() == next.topic()) {
@@ -218,20 +227,24 @@ impl<'a> Consumer<'a> {
                     }
                 }
             }
+
             let acquiring = pin!(self.session.fetch(&readable, acquire_limits, wait));
             let acquired = admission.metered(&context, acquiring).await.into_iter();
             results.extend(
                 acquired.map(|(partition, result)| fetched(partition, result.map_err(share_error))),
             );
+
             let bytes = results
                 .iter()
                 .flat_map(|result| &result.batches)
                 .map(|batch| batch.len())
                 .sum();
             admission.charge(&context, QuotaKind::Fetch, bytes);
+
             if results.iter().any(|result| result.error.is_some()) {
                 admitted.count_error();
             }
+
             let lock_duration = self.broker.shares.group_settings(self.group).lock_duration;
             let lock_duration_ms = lock_duration.as_millis().try_into().unwrap_or(u32::MAX);
             pb::Fetched {
@@ -239,6 +252,7 @@ impl<'a> Consumer<'a> {
                 lock_duration_ms,
             }
         };
+
         Ok(fetching.boxed())
     }
 
@@ -262,6 +276,7 @@ impl<'a> Consumer<'a> {
                 format!("a request may acknowledge at most {ACKNOWLEDGED_OFFSETS_MAX} offsets");
             return Err(Status::invalid_argument(why));
         }
+
         let mut failures = Vec::new();
         let mut pending = Vec::new();
         for acknowledgement in acknowledgements {
@@ -271,10 +286,12 @@ impl<'a> Consumer<'a> {
             let mut offsets = acknowledgement.offsets;
             offsets.sort_unstable();
             offsets.dedup();
+
             if let Err(error) = self.check_read(context, partition.topic()) {
                 failures.push(failure(partition, offsets, error));
                 continue;
             }
+
             let applied = self.apply(partition, &offsets, verdict);
             if applied
                 .rejection()
@@ -283,6 +300,7 @@ impl<'a> Consumer<'a> {
                 pending.push((partition, offsets, applied));
                 continue;
             }
+
             // The queue applies all or none, but one expired lock must not fail the other records.
             let singly = |offset| {
                 (
@@ -293,12 +311,14 @@ impl<'a> Consumer<'a> {
             };
             pending.extend(offsets.into_iter().map(singly));
         }
+
         Ok(async move {
             for (partition, offsets, applied) in pending {
                 let was_applied = applied.rejection().is_none();
                 let Err(why) = applied.durable().await else {
                     continue;
                 };
+
                 let mut error = share_error(why);
                 if was_applied && error.code() != ErrorCode::TimedOut {
                     let why = format!(
@@ -308,11 +328,14 @@ impl<'a> Consumer<'a> {
                     );
                     error = errors::error(ErrorCode::LeadershipLost, why);
                 }
+
                 failures.push(failure(partition, offsets, error));
             }
+
             if !failures.is_empty() {
                 admitted.count_error();
             }
+
             pb::Acknowledged {
                 correlation_id,
                 failures,
@@ -347,6 +370,7 @@ impl<'a> Consumer<'a> {
             self.broker
                 .admission
                 .require(context, Operation::Read, Resource::topic(&topic.name));
+
         allowed.map_err(errors::not_authorized)
     }
 }
@@ -397,6 +421,7 @@ fn fetched(partition: Partition, result: Result<Acquisition, Error>) -> pb::Fetc
         last_offset: *range.offsets.end(),
         delivery_count: range.deliveries.into(),
     });
+
     pb::FetchedPartition {
         partition: Some(encode_partition(partition)),
         error,

@@ -47,10 +47,12 @@ pub(super) async fn set_user(Action(viewer, query): Action, body: Body<NewPasswo
         .broker
         .admission
         .require_credential_change(&viewer.context, &query.name)?;
+
     let password = body?.0.password;
     if password.is_empty() {
         return Err(invalid("the password must not be empty"));
     }
+
     let hash = move || {
         let password = Secret::new(password);
         let iterations = *SCRAM_ITERATIONS.start();
@@ -64,8 +66,10 @@ pub(super) async fn set_user(Action(viewer, query): Action, body: Body<NewPasswo
                 credential,
             }
         });
+
         changes.collect::<Vec<_>>()
     };
+
     let changes = tokio::task::spawn_blocking(hash)
         .await
         .map_err(|error| unavailable(error.to_string()))?;
@@ -77,11 +81,13 @@ pub(super) async fn delete_user(Action(viewer, query): Action) -> Done {
         .broker
         .admission
         .require_credential_change(&viewer.context, &query.name)?;
+
     let removal = |&mechanism| AccessRecord::Credential {
         user: query.name.as_str().into(),
         mechanism,
         credential: None,
     };
+
     apply(
         &viewer,
         &ScramMechanism::ALL.iter().map(removal).collect::<Vec<_>>(),
@@ -126,6 +132,7 @@ pub(super) async fn quotas(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
             .collect();
         json!({ "entity": entity, "key": kind.name(), "rate": rate.get() })
     });
+
     Ok(list_view(rows, json!({ "total": total })))
 }
 
@@ -146,6 +153,7 @@ pub(super) async fn set_quota(
             .transpose()
             .map_err(invalid)?,
     };
+
     apply(&viewer, &[change]).await
 }
 

@@ -59,6 +59,7 @@ pub(super) async fn history(Viewer { broker, .. }: &Viewer, _: &ViewQuery) -> Vi
             samples: samples.ok()?,
         })
     });
+
     Ok(list_view(rows, json!({})))
 }
 
@@ -77,6 +78,7 @@ pub(super) async fn alter(
         .chain(priority)
         .map(|(name, value)| (name.to_owned(), value))
         .collect();
+
     let node = find_broker(&viewer, &query)?;
     viewer
         .execute(ControllerCommand::AlterBroker { node, configs })
@@ -93,6 +95,7 @@ pub(super) async fn moves(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
         .iter()
         .flat_map(|(.., record)| record.replicas.clone())
         .collect();
+
     let inquiry = Inquiry::Replicas(shown.iter().map(|(.., record)| record.group.0).collect());
     let logs = broker
         .inspection
@@ -106,6 +109,7 @@ pub(super) async fn moves(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
                 Some(ReplicaLogState::Open { bytes, .. }) => Some(*bytes),
                 Some(ReplicaLogState::Closed { .. }) | None => None,
             };
+
             json!({
                 "topic": topic, "partition": partition,
                 "adding": record.reported_adding().map(NodeId::get).collect::<Vec<_>>(),
@@ -114,6 +118,7 @@ pub(super) async fn moves(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
                 "copied": record.adding().map(bytes).min().flatten(),
             })
         });
+
     Ok(list_view(rows, json!({ "total": total })))
 }
 
@@ -147,6 +152,7 @@ pub(super) async fn drain(Action(viewer, query): Action) -> Done {
     let total = moves.len();
     let mut started = 0;
     let until = clock.after(DRAIN_STEP_TIME);
+
     for PlannedMove {
         topic,
         partition,
@@ -162,6 +168,7 @@ pub(super) async fn drain(Action(viewer, query): Action) -> Done {
             .await?;
         started += 1;
     }
+
     Ok(Json(
         json!({ "started": started, "remaining": total - started, "blocked": blocked.len() }),
     ))
@@ -180,21 +187,25 @@ fn plan_drain(viewer: &Viewer, drained: NodeId) -> DrainPlan {
         .filter(is_eligible)
         .map(|node| (node, 0))
         .collect();
+
     for node in partitions(&image).flat_map(|(.., record)| record.destination()) {
         held.entry(node).and_modify(|count| *count += 1);
     }
+
     let mut plan = DrainPlan::default();
     for (topic, partition, record) in partitions(&image) {
         let mut replicas = record.destination();
         let Some(at) = replicas.iter().position(|node| *node == drained) else {
             continue;
         };
+
         let in_rack = |node| {
             replicas
                 .iter()
                 .filter(|it| **it != drained && image.rack(**it) == image.rack(node))
                 .count()
         };
+
         let free = held
             .iter_mut()
             .filter(|(node, _)| !replicas.contains(node) && !record.witnesses().contains(node));
@@ -212,6 +223,7 @@ fn plan_drain(viewer: &Viewer, drained: NodeId) -> DrainPlan {
             None => plan.blocked.push(format!("{topic}/{partition}")),
         }
     }
+
     plan
 }
 
@@ -240,6 +252,7 @@ fn find_broker(viewer: &Viewer, query: &ViewQuery) -> Result<NodeId, HttpError> 
         .number
         .and_then(|node| node.try_into().ok())
         .map(NodeId);
+
     node.filter(|node| viewer.broker.view.image().brokers.contains_key(node))
         .ok_or_else(|| {
             not_found(match query.number {

@@ -22,6 +22,7 @@ pub(super) async fn alter_topic(
         .into_iter()
         .map(|(name, value)| (name, value.map_or(ConfigChange::Reset, ConfigChange::Set)))
         .collect();
+
     match viewer
         .broker
         .cluster
@@ -45,6 +46,7 @@ pub(super) async fn transfer(
         .as_ref()
         .and_then(|topic| topic.partitions.get(query.partition?))
         .ok_or_else(|| not_found("there is no such partition"))?;
+
     match viewer
         .broker
         .leadership

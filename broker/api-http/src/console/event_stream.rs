@@ -27,6 +27,7 @@ pub(super) async fn respond(
     if !header_text(&headers, "accept").contains("text/event-stream") {
         return view(&viewer, &mut query).await.map(document);
     }
+
     let place = acquire_stream_slot(&viewer)
         .ok_or_else(|| unavailable("too many console pages are open on this broker: close some"))?;
     let first = view(&viewer, &mut query).await?;
@@ -41,6 +42,7 @@ pub(super) async fn respond(
         }
         drop(place);
     });
+
     Ok((
         [(header::CONTENT_TYPE, "text/event-stream")],
         Body::from_stream(ReceiverStream::new(body)),
@@ -56,6 +58,7 @@ fn acquire_stream_slot(viewer: &Viewer) -> Option<Arc<Arc<str>>> {
     let mut streams = viewer.console.streams.lock();
     let place = Arc::new(Arc::clone(&viewer.context.principal));
     streams.retain(|stream| stream.strong_count() > 0);
+
     let own = streams
         .iter()
         .filter_map(Weak::upgrade)
@@ -66,6 +69,7 @@ fn acquire_stream_slot(viewer: &Viewer) -> Option<Arc<Arc<str>>> {
     } else {
         STREAMS_MAX / 4
     };
+
     (streams.len() + kept < STREAMS_MAX && own < STREAMS_PER_USER_MAX)
         .then_some(place)
         .inspect(|place| streams.push(Arc::downgrade(place)))
@@ -87,6 +91,7 @@ async fn send_updates(
         if !viewer.is_still_logged_in() {
             return;
         }
+
         let next = match refresh(view, viewer, &mut query).await {
             Ok(refreshed) => refreshed,
             Err(refusal) => {
@@ -100,6 +105,7 @@ async fn send_updates(
                 );
             }
         };
+
         event = if next == last {
             ":\n\n".to_owned()
         } else {
@@ -124,6 +130,7 @@ async fn refresh(
              request. Changing ACLs will not help. Ask the broker's administrator, then reload the page",
         )
     })?;
+
     broker
         .admission
         .require_declared(&context, viewer.right, None)?;

@@ -46,6 +46,7 @@ pub(super) async fn groups(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
     let (total, shown) = query.window(all.groups.values().filter(|(it, _)| {
         it.group.contains(&query.filter) && broker.admission.may_see_group(context, &it.group)
     }));
+
     let mut rows = Vec::new();
     for (listed, coordinator) in shown {
         let mut lag = None;
@@ -56,11 +57,13 @@ pub(super) async fn groups(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
             find_ends(viewer, &mut progress, 0).await;
             lag = total_lag(&progress);
         }
+
         rows.push(json!({
             "name": listed.group, "state": listed.state, "type": listed.group_type.name(), "members": listed.members,
             "coordinator": coordinator.0, "lag": lag,
         }));
     }
+
     Ok(list_view(
         rows,
         json!({ "total": total, "is_whole": all.missing == 0, "has_lags": total <= LAGS_MAX }),
@@ -73,6 +76,7 @@ pub(super) async fn group(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
         Operation::Describe,
         Resource::group(&query.name),
     )?;
+
     let (state, described) = members(viewer, &query.name).await?;
     let mut progress = committed(viewer, &query.name).await?;
     let mut members = Vec::new();
@@ -83,27 +87,32 @@ pub(super) async fn group(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
                 .admission
                 .may_see_topic(&viewer.context, topic)
         });
+
         let owned: Vec<_> = assignment
             .iter()
             .flat_map(|(topic, partitions)| partitions.iter().map(|it| (topic.clone(), *it)))
             .collect();
         members
             .push(json!({ "id": id, "client": client, "host": host, "partitions": owned.len() }));
+
         for partition in owned {
             progress.entry(partition).or_default().member = Some(id.clone());
         }
     }
+
     find_ends(
         viewer,
         &mut progress,
         query.first.saturating_sub(ENDS_MAX - ROWS_MAX),
     )
     .await;
+
     let (total, shown) = query.window(&progress);
     let topics: BTreeSet<_> = progress.keys().map(|(topic, _)| topic).collect();
     let rows = shown.into_iter().map(|((topic, partition), it)| json!({
         "topic": topic, "partition": partition, "committed": it.committed, "end": it.end, "lag": it.lag(), "member": it.member,
     }));
+
     Ok(list_view(
         rows,
         json!({
@@ -121,6 +130,7 @@ pub(super) async fn readers(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
     let mut visible: Vec<_> = all.groups.values().map(|(listed, _)| listed).collect();
     visible.retain(|it| viewer.may(Operation::Describe, Resource::group(&it.group)));
     visible.sort_by_key(|it| it.members == 0);
+
     let mut rows = Vec::new();
     let mut is_whole = all.missing == 0 && visible.len() <= READERS_MAX;
     for listed in visible.into_iter().take(READERS_MAX) {
@@ -128,6 +138,7 @@ pub(super) async fn readers(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
             is_whole = false;
             continue;
         };
+
         progress.retain(|(topic, _), _| *topic == query.name);
         let is_assigned = async || {
             let described = members(viewer, &listed.group).await;
@@ -136,11 +147,13 @@ pub(super) async fn readers(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
                     .any(|(_, assigned)| assigned.contains_key(&query.name))
             })
         };
+
         if !progress.is_empty() || (listed.members > 0 && is_assigned().await) {
             find_ends(viewer, &mut progress, 0).await;
             rows.push(json!({ "name": listed.group, "state": listed.state, "members": listed.members, "lag": total_lag(&progress) }));
         }
     }
+
     let shares = super::shares::readers(viewer, topic.id).await;
     is_whole &= shares.is_some();
     Ok(list_view(
@@ -169,6 +182,7 @@ pub(super) async fn change(
             "a group name must have 1 to {NAME_BYTES_MAX} bytes"
         )));
     }
+
     let outcome = |asked: &Result<CoordinatorAnswer, _>| {
         asked
             .as_ref()
@@ -176,11 +190,13 @@ pub(super) async fn change(
                 changes::outcome(&it.answer)
             })
     };
+
     let asked = Box::pin(
         broker
             .group_router
             .ask_group_coordinator(request, context.deadline),
     );
+
     audit::recorded(|| audited, asked, outcome)
         .await?
         .answer
@@ -204,6 +220,7 @@ async fn all_groups(
         states: Vec::new(),
         types: Vec::new(),
     };
+
     console
         .groups
         .get(
@@ -226,6 +243,7 @@ async fn members(
         },
     )
     .await?;
+
     if answer == Err(GroupError::GroupIdNotFound) {
         answer = ask(
             viewer,
@@ -235,6 +253,7 @@ async fn members(
         )
         .await?;
     }
+
     match answer {
         Ok(GroupResponse::ConsumerDescribed(found)) => {
             let members = found
@@ -282,16 +301,19 @@ pub(super) async fn committed(viewer: &Viewer, group: &str) -> Result<GroupProgr
             )));
         }
     };
+
     let shown = offsets.into_iter().filter(|it| {
         viewer
             .broker
             .admission
             .may_see_topic(&viewer.context, &it.topic_partition.topic)
     });
+
     let progress = |offset: i64| PartitionProgress {
         committed: offset.try_into().ok(),
         ..PartitionProgress::default()
     };
+
     Ok(shown
         .map(|it| {
             (
@@ -315,6 +337,7 @@ async fn find_ends(viewer: &Viewer, progress: &mut GroupProgress, first: usize) 
                 .group,
         )
     };
+
     let asked = progress
         .keys()
         .skip(first)
@@ -322,6 +345,7 @@ async fn find_ends(viewer: &Viewer, progress: &mut GroupProgress, first: usize) 
         .filter_map(group_of)
         .collect();
     let ends = viewer.broker.replicas.ends(asked).await;
+
     for (partition, it) in progress {
         it.end = group_of(partition)
             .and_then(|group| ends.get(&group))

@@ -41,6 +41,7 @@ pub(super) async fn list(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
         query,
     )
     .await?;
+
     let rows = found
         .into_iter()
         .map(|offsets| offsets.map(|it| [it.start, it.end]));
@@ -61,6 +62,7 @@ pub(super) async fn preview_reset(viewer: &Viewer, query: &ViewQuery) -> ViewRes
     let topics = topics.collect::<Result<Vec<_>, _>>()?;
     let mut places = Vec::new();
     let mut rows = Vec::new();
+
     for topic in &topics {
         for (partition, record) in (0..).zip(&topic.partitions) {
             if query
@@ -69,6 +71,7 @@ pub(super) async fn preview_reset(viewer: &Viewer, query: &ViewQuery) -> ViewRes
             {
                 continue;
             }
+
             let current = progress
                 .get(&(topic.name.clone(), partition))
                 .and_then(|it| it.committed);
@@ -79,10 +82,12 @@ pub(super) async fn preview_reset(viewer: &Viewer, query: &ViewQuery) -> ViewRes
                 (Some(_), None) => continue,
                 (None, _) => position(query)?,
             };
+
             places.push((record, from));
             rows.push((&topic.name, partition, current));
         }
     }
+
     if rows.is_empty() {
         let has_partition = |only| topics.iter().any(|topic| only < topic.partitions.len());
         return Err(not_found(if topics.is_empty() {
@@ -93,11 +98,13 @@ pub(super) async fn preview_reset(viewer: &Viewer, query: &ViewQuery) -> ViewRes
             "nothing can be reset, because the chosen partition does not exist"
         }));
     }
+
     let rows = rows.into_iter().zip(resolve(viewer, places, query).await?).map(|((topic, partition, current), offsets)| {
         let Range { start, end } =
             offsets.ok_or_else(|| unavailable(format!("the leader of {topic}/{partition} did not answer: try again")))?;
         Ok(json!({ "topic": topic, "partition": partition, "current": current, "new": start, "end": end }))
     });
+
     Ok(list_view(
         rows.collect::<Result<Vec<_>, HttpError>>()?,
         json!({}),
@@ -115,11 +122,13 @@ pub(super) async fn commit(Action(viewer, query): Action, body: Body<NewOffsets>
         );
         return Err(HttpError::unprocessable(422, text));
     }
+
     let change = changes::one(
         "reset-offsets",
         format!("group:{}", query.name),
         json!({ "offsets": wanted }),
     );
+
     for (topic, partition, offset) in wanted {
         viewer.topic(Operation::Read, &topic)?;
         offsets.push(CommitOffset {
@@ -131,6 +140,7 @@ pub(super) async fn commit(Action(viewer, query): Action, body: Body<NewOffsets>
             metadata: String::new(),
         });
     }
+
     // Generation -1 marks a commit by a non-member.
     let commit = OffsetCommit {
         group: query.name,
@@ -147,6 +157,7 @@ pub(super) async fn commit(Action(viewer, query): Action, body: Body<NewOffsets>
              and please report this with `raftline debug bundle`",
         ));
     };
+
     match outcomes
         .into_iter()
         .find_map(|it| Some((it.topic_partition, it.error?)))
@@ -194,6 +205,7 @@ async fn resolve(
             places,
             only_committed,
         };
+
         if let Ok((answers, _)) = viewer
             .broker
             .inspection
@@ -205,6 +217,7 @@ async fn resolve(
             }
         }
     }
+
     Ok(found)
 }
 

@@ -70,10 +70,12 @@ pub(super) async fn records(viewer: &Viewer, query: &mut ViewQuery) -> ViewResul
         .enumerate()
         .filter(|(index, _)| query.partition.is_none_or(|it| it == *index))
         .collect();
+
     let only_committed = only_committed(query)?;
     let mut rows = Vec::new();
     let mut remarks = Vec::new();
     let mut is_at_end = true;
+
     if chosen.len() > BROWSED_PARTITIONS_MAX {
         chosen.truncate(BROWSED_PARTITIONS_MAX);
         remarks.push(format!(
@@ -81,12 +83,14 @@ pub(super) async fn records(viewer: &Viewer, query: &mut ViewQuery) -> ViewResul
              enter its number."
         ));
     }
+
     let records_max = ROWS_MAX
         .checked_div(chosen.len())
         .ok_or_else(|| not_found("the topic has no such partition"))?;
     let beginning = beginning(query, records_max)?;
     let mut cursor = read_cursor(&query.cursor)?;
     let bytes_left = PAGE_BYTES_MAX / chosen.len();
+
     if !cursor.is_empty()
         && chosen
             .iter()
@@ -98,12 +102,14 @@ pub(super) async fn records(viewer: &Viewer, query: &mut ViewQuery) -> ViewResul
             .map(|(_, record)| (record.group.0, BrowseFrom::Offset(0)))
             .collect();
     }
+
     if !query.filter.is_empty() && matches!(beginning, BrowseFrom::Last(1..)) {
         remarks.push(format!(
             "Only the last {records_max} offsets of each partition were searched. To search all records, \
              set From to Oldest (from=start in the HTTP API)."
         ));
     }
+
     let outlook = viewer.broker.liveness.snapshot();
     let mut by_leader = BTreeMap::<_, VecDeque<_>>::new();
     for (partition, record) in chosen {
@@ -116,6 +122,7 @@ pub(super) async fn records(viewer: &Viewer, query: &mut ViewQuery) -> ViewResul
                 BrowseFrom::Time(viewer.broker.clock.now().wall.0),
             );
         }
+
         by_leader
             .entry(
                 viewer
@@ -145,6 +152,7 @@ pub(super) async fn records(viewer: &Viewer, query: &mut ViewQuery) -> ViewResul
                 found: Vec::new(),
             });
     }
+
     for (partition, outcome) in scan_all(viewer, by_leader).await {
         match outcome {
             Ok(scan) => {
@@ -155,6 +163,7 @@ pub(super) async fn records(viewer: &Viewer, query: &mut ViewQuery) -> ViewResul
             Err(why) => remarks.push(format!("Partition {partition} was not read: {why}.")),
         }
     }
+
     query.cursor = write_cursor(&cursor);
     Ok(list_view(
         rows,
@@ -177,6 +186,7 @@ pub(super) async fn messages(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
         };
         Some((usize::try_from(partition).ok()?, from..up_to))
     });
+
     let ranges = ranges
         .collect::<Option<BTreeMap<_, _>>>()
         .filter(|all| all.len() <= BROWSED_PARTITIONS_MAX);
@@ -186,6 +196,7 @@ pub(super) async fn messages(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
              commas. Write each as PARTITION:FIRST_OFFSET:END_OFFSET (end excluded), for example 0:100:200"
         ))
     })?;
+
     if query.topic_id()?.is_some_and(|id| id != topic.id) {
         return Err(HttpError::new(
             StatusCode::CONFLICT,
@@ -194,6 +205,7 @@ pub(super) async fn messages(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
              topic",
         ));
     }
+
     let outlook = viewer.broker.liveness.snapshot();
     let mut by_leader = BTreeMap::<_, VecDeque<_>>::new();
     for (&partition, range) in &ranges {
@@ -202,6 +214,7 @@ pub(super) async fn messages(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
             .get(partition)
             .ok_or_else(|| not_found("the topic has no such partition"))?;
         let (leader, _) = viewer.broker.liveness.leader_and_in_sync(&outlook, record);
+
         by_leader
             .entry(leader)
             .or_default()
@@ -221,6 +234,7 @@ pub(super) async fn messages(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
                 found: Vec::new(),
             });
     }
+
     let mut rows = Vec::new();
     let mut scans = Vec::new();
     for (partition, outcome) in scan_all(viewer, by_leader).await {
@@ -232,6 +246,7 @@ pub(super) async fn messages(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
             Err(why) => json!({ "partition": partition, "error": why }),
         });
     }
+
     Ok(list_view(rows, json!({ "scans": scans })))
 }
 
@@ -305,6 +320,7 @@ async fn scan_all(
             }
         }
     }
+
     outcomes
 }
 
@@ -324,6 +340,7 @@ async fn scan_first(
             .unwrap_or(0),
         only_committed: scans[0].only_committed,
     };
+
     let leader = leader.ok_or(
         "the partition has no leader. Try again shortly. If this persists, run `raftline cluster health`",
     )?;
@@ -336,6 +353,7 @@ async fn scan_first(
             OTHER_VERSION => super::writes::other_version(leader),
             _ => why,
         })?;
+
     if !(1..=scans.len()).contains(&excerpts.len()) {
         return Err(
             "internal error. Reload the page. If this repeats, please report it with `raftline debug \
@@ -343,6 +361,7 @@ async fn scan_first(
                 .to_owned(),
         );
     }
+
     let mut batches = batches.into_iter();
     let mut outcomes = ScanOutcomes::new();
     for (scan, excerpt) in scans.drain(..excerpts.len()).zip(excerpts) {
@@ -358,8 +377,10 @@ async fn scan_first(
             }
             Err(why) => Err(why),
         };
+
         outcomes.insert(partition, outcome);
     }
+
     Ok(outcomes)
 }
 
@@ -385,6 +406,7 @@ impl PartitionScan {
         if batches.is_empty() {
             return Ok(self);
         }
+
         tokio::time::sleep(BROWSING_PAUSE).await;
         let bytes = batches.iter().map(Bytes::len).sum();
         broker
@@ -395,6 +417,7 @@ impl PartitionScan {
                     .charge(&viewer.context, QuotaKind::Fetch, bytes),
             )
             .await;
+
         let is_light =
             bytes <= SCANNED_IN_PLACE_BYTES_MAX && batches.iter().all(|it| is_uncompressed(it));
         let scan = move || {
@@ -406,6 +429,7 @@ impl PartitionScan {
         if is_light {
             return scan();
         }
+
         let turn = Arc::clone(&viewer.console.decompression_lock)
             .lock_owned()
             .await;
@@ -427,6 +451,7 @@ impl PartitionScan {
             lowered.make_ascii_lowercase();
             search.find(&lowered).is_some()
         };
+
         for batch in batches {
             let view = BatchView::open(batch)?;
             for record in view.records() {
@@ -434,21 +459,25 @@ impl PartitionScan {
                 if self.found.len() >= self.records_max || self.bytes_left == 0 {
                     return Ok(());
                 }
+
                 if record.offset.0 >= self.up_to {
                     self.next = self.next.max(self.up_to);
                     return Ok(());
                 } else if record.offset.0 < self.next {
                     continue;
                 }
+
                 self.times = Some((
                     self.times.map_or(record.timestamp.0, |(first, _)| first),
                     record.timestamp.0,
                 ));
+
                 let is_found = self.search.is_empty()
                     || contains(record.key)
                     || contains(record.value)
                     || { record.headers }
                         .any(|header| contains(Some(header.name)) || contains(header.value));
+
                 if is_found && filter.find(record.key.unwrap_or_default()).is_some() {
                     let size = record.value.map(<[u8]>::len);
                     let small = |bytes| encoded(bytes, VALUE_BYTES_MAX / 64);
@@ -457,6 +486,7 @@ impl PartitionScan {
                         .take(HEADERS_MAX)
                         .map(|header| [small(Some(header.name)), small(header.value)])
                         .collect();
+
                     let key = small(record.key);
                     let value = encoded(record.value, VALUE_BYTES_MAX);
                     let shown = headers
@@ -467,6 +497,7 @@ impl PartitionScan {
                         .map(String::len)
                         .sum();
                     self.bytes_left = self.bytes_left.saturating_sub(shown);
+
                     let offset = record.offset.0;
                     let time = record.timestamp.0;
                     let row = RecordRow {
@@ -478,16 +509,20 @@ impl PartitionScan {
                         size,
                         headers,
                     };
+
                     self.found.push(to_raw_value(&row).expect("it has no map"));
                 }
+
                 self.next = self.next.max(record.offset.0.saturating_add(1));
             }
+
             self.next = self.next.max(view.header().next_offset().0);
             unpacked += view.decompressed_bytes();
             if unpacked > PAGE_BYTES_MAX {
                 break;
             }
         }
+
         Ok(())
     }
 }

@@ -53,11 +53,13 @@ impl Console {
         let lacks_token = session
             .as_ref()
             .is_some_and(|it| !it.csrf_token.is(header("x-csrf-token").as_bytes()));
+
         if !request.method().is_safe() && lacks_token {
             let why = "nothing was changed, because this page does not match your current login (wrong or missing \
                  CSRF token). Reload the page, then try again";
             return Err(HttpError::new(StatusCode::FORBIDDEN, 40301, why));
         }
+
         Ok(session)
     }
 
@@ -66,12 +68,14 @@ impl Console {
             [(); 2].map(|()| Secret::new(URL_SAFE_NO_PAD.encode(random_bytes::<32>())));
         let mut sessions = self.sessions.lock();
         sessions.retain(|session| broker.admission.is_login_valid(&session.login));
+
         let own: Vec<usize> = (0..sessions.len())
             .filter(|at| sessions[*at].login.principal == login.principal)
             .collect();
         if own.len() >= SESSIONS_PER_USER_MAX || sessions.len() >= SESSIONS_MAX {
             sessions.remove(own.first().copied().unwrap_or(0));
         }
+
         let session = Arc::new(BrowserSession {
             login,
             cookie,
@@ -90,6 +94,7 @@ impl Viewer {
             .as_ref()
             .map(|session| &session.login)
             .or(self.login.as_ref());
+
         login.is_none_or(|login| self.broker.admission.is_login_valid(login))
             && self.session.as_ref().is_none_or(|own| {
                 self.console
@@ -111,6 +116,7 @@ impl Viewer {
         let cookie = format!(
             "{name}={value}; Path=/console; Max-Age={seconds}; HttpOnly; SameSite=Strict{secure}"
         );
+
         ([(header::SET_COOKIE, cookie)], Json(json!({}))).into_response()
     }
 }
@@ -127,6 +133,7 @@ pub(super) async fn describe(Extension(viewer): Extension<Viewer>) -> Json<Value
     if visitor.needs_login() && session.is_none() && viewer.login.is_none() {
         return Json(json!({ "needs_login": true }));
     }
+
     Json(json!({
         "cluster": broker.identity.cluster_name(), "node": broker.identity.node().0, "principal": *context.principal,
         "can_log_in": visitor.policy.sasl && &*context.principal == ANONYMOUS,
@@ -153,6 +160,7 @@ pub(super) async fn log_in(Extension(viewer): Extension<Viewer>) -> Result<Respo
     let ends = *login
         .expires
         .insert(clock.no_later_than(login.expires, SESSION_LIFETIME));
+
     Ok(viewer.set_cookie(
         viewer.console.begin(&viewer.broker, login).cookie.expose(),
         ends.since(clock.monotonic()),

@@ -29,12 +29,14 @@ pub(super) async fn describe(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
     } = viewer;
     let group = Resource::group(&query.name);
     viewer.require(Operation::Describe, group)?;
+
     let description = Box::pin(broker.shares.describe(&query.name))
         .await
         .map_err(refusal)?;
     let is_visible = |topic: &str| broker.admission.may_see_topic(context, topic);
     let mut statuses = Box::pin(broker.shares.statuses(&description)).await;
     statuses.retain(|it| is_visible(&it.topic));
+
     let members = description
         .members
         .iter()
@@ -43,6 +45,7 @@ pub(super) async fn describe(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
             let topics: Vec<_> = it.topics.iter().filter(|topic| is_visible(topic)).collect();
             json!({ "id": id, "client": it.client_id, "host": it.client_host, "topics": topics })
         });
+
     let (total, shown) = query.window(&statuses);
     let now = broker.clock.now().wall;
     let rows = shown.into_iter().map(|it| json!({
@@ -50,6 +53,7 @@ pub(super) async fn describe(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
         "in_flight": it.head.acquired, "delayed": it.head.delayed, "pending_dead_letters": it.head.archiving,
         "oldest_ms": it.oldest_age(now).and_then(|age| u64::try_from(age.as_millis()).ok()),
     }));
+
     Ok(list_view(
         rows,
         json!({
@@ -67,15 +71,18 @@ pub(super) async fn readers(viewer: &Viewer, topic: TopicId) -> Option<Vec<Value
     let mut rows = Vec::new();
     let mut all = Box::pin(shares.list()).await.ok()?;
     all.retain(|it| viewer.may(Operation::Describe, Resource::group(&it.group)));
+
     if all.len() > READERS_MAX {
         return None;
     }
+
     for listed in all {
         let mut description = Box::pin(shares.describe(&listed.group)).await.ok()?;
         description.partitions.retain(|it| {
             it.partition
                 .is_some_and(|partition| partition.topic() == topic)
         });
+
         if !description.partitions.is_empty() {
             let lag: Option<u64> = Box::pin(shares.statuses(&description))
                 .await
@@ -87,9 +94,11 @@ pub(super) async fn readers(viewer: &Viewer, topic: TopicId) -> Option<Vec<Value
             } else {
                 "Stable"
             };
+
             rows.push(json!({ "name": listed.group, "state": state, "members": listed.members, "lag": lag, "is_share": true }));
         }
     }
+
     Some(rows)
 }
 

@@ -36,6 +36,7 @@ pub(super) async fn list(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
         it.name.contains(&query.filter) && broker.admission.may_see_topic(context, &it.name)
     });
     all.sort_unstable_by_key(|(it, _)| &it.name);
+
     let (total, shown) = query.window(all);
     let mut rows = Vec::new();
     for (topic, kind) in shown {
@@ -46,6 +47,7 @@ pub(super) async fn list(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
             "quota_bytes": quota_bytes(&topic.configs).saturating_mul(topic.partitions.len() as u64),
         }));
     }
+
     Ok(list_view(rows, json!({ "total": total })))
 }
 
@@ -73,6 +75,7 @@ pub(super) async fn leases(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
             "first_key": it.keys.first().map(|key| shortened(key)),
         }));
     }
+
     Ok(charged(viewer, list_view(rows, json!({ "total": total }))).await)
 }
 
@@ -86,12 +89,14 @@ pub(super) async fn locks(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
     };
     let found = range(viewer, query, request).await?;
     let mut locks = BTreeMap::<_, Vec<_>>::new();
+
     // A range without values omits each key's lease, so the end of the key is compared with the live leases.
     let live: BTreeMap<_, _> = lease_ids(viewer, query)
         .await?
         .into_iter()
         .map(|id| (format!("{id:x}").into_bytes(), id))
         .collect();
+
     for it in &found.kvs {
         if let Some(at) = memchr::memrchr(b'/', &it.key)
             && let Some(lease) = live.get(&it.key[at + 1..])
@@ -102,11 +107,13 @@ pub(super) async fn locks(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
                 .push((it.create_revision, *lease));
         }
     }
+
     let (total, shown) = query.window(locks);
     let rows = shown.into_iter().filter_map(|(name, contenders)| {
         let (revision, lease) = contenders.iter().min()?;
         Some(json!({ "name": shortened(name), "lease": format!("{lease:x}"), "revision": revision, "waiting": contenders.len() - 1 }))
     });
+
     Ok(charged(
         viewer,
         list_view(rows, json!({ "total": total, "is_whole": !found.more })),
@@ -148,9 +155,11 @@ async fn usage(
             };
             (it.keys, it.bytes)
         };
+
         keys = keys + part.0;
         bytes = bytes + part.1;
     }
+
     Some((keys, bytes))
 }
 
@@ -159,18 +168,21 @@ async fn etcd_keys(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
         limit: 50,
         ..with_prefix(&query.filter)
     };
+
     if !query.cursor.is_empty() {
         let from = STANDARD.decode(&query.cursor);
         request.key = from
             .map_err(|_| HttpError::malformed("`cursor` must be a value from an earlier response"))?
             .into();
     }
+
     let found = range(viewer, query, request).await?;
     let cursor = found
         .kvs
         .last()
         .filter(|_| found.more)
         .map(|last| STANDARD.encode([&last.key[..], b"\0"].concat()));
+
     let rows = found.kvs.iter().map(|it| json!({
         "key": shortened(&it.key), "value": shortened(&it.value), "size": it.value.len(), "revision": it.mod_revision,
         "lease": (it.lease != 0).then(|| format!("{:x}", it.lease)),
@@ -190,6 +202,7 @@ async fn redis_keys(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
     } else {
         &query.cursor
     };
+
     let count = ROWS_MAX.to_string();
     let scan: Vec<&[u8]> = vec![
         b"SCAN",
@@ -199,6 +212,7 @@ async fn redis_keys(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
         b"COUNT",
         count.as_bytes(),
     ];
+
     let page = match run(viewer, query, &[scan]).await?.pop() {
         Some(RedisReply::Array(page)) => page,
         Some(RedisReply::Error(why)) => return Err(unavailable(why)),
@@ -207,6 +221,7 @@ async fn redis_keys(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
     let [RedisReply::Bytes(cursor), RedisReply::Array(keys)] = &page[..] else {
         return Err(unexpected());
     };
+
     let keys: Vec<&[u8]> = keys
         .iter()
         .filter_map(|it| {
@@ -217,6 +232,7 @@ async fn redis_keys(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
             }
         })
         .collect();
+
     let last = (TABLE_VALUE_BYTES_MAX - 1).to_string();
     let mut reads = Vec::<Vec<&[u8]>>::new();
     for &key in &keys {
@@ -227,6 +243,7 @@ async fn redis_keys(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
             vec![b"GETRANGE", key, b"0", last.as_bytes()],
         ]);
     }
+
     // The string commands fail for other types, whose value and size are then null.
     let field = |reply: &RedisReply| match reply {
         RedisReply::Status(text) => json!(text),
@@ -234,10 +251,12 @@ async fn redis_keys(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
         RedisReply::Bytes(bytes) => json!(shortened(bytes)),
         _ => Value::Null,
     };
+
     let replies = run(viewer, query, &reads).await?;
     let rows = keys.iter().zip(replies.as_chunks::<4>().0).map(|(key, it)| json!({
         "key": shortened(key), "type": field(&it[0]), "ttl_ms": field(&it[1]), "size": field(&it[2]), "value": field(&it[3]),
     }));
+
     Ok(list_view(
         rows,
         json!({ "api": "Redis", "cursor": (cursor != b"0").then(|| String::from_utf8_lossy(cursor)) }),
@@ -256,17 +275,20 @@ async fn run(
     let mut table = tables
         .redis_table(&query.name, None)
         .map_err(|_| not_found("the table no longer exists"))?;
+
     for arguments in reads {
         let route =
             commands::find(arguments[0]).and_then(|command| table.route(command, arguments));
         pipeline.push(route.ok_or_else(unexpected)?, &[&encode_command(arguments)]);
     }
+
     while !pipeline.is_empty() {
         match pipeline.pop_reply() {
             Some(reply) => replies.extend(decode_replies(&reply).ok_or_else(unexpected)?),
             None => tables.advance(&mut table, &mut pipeline, &|_| true).await,
         }
     }
+
     Ok(replies)
 }
 
@@ -278,6 +300,7 @@ fn with_prefix(prefix: &str) -> RangeRequest {
         Some(last) => *last += 1,
         None => (key, end) = (vec![0], vec![0]),
     }
+
     RangeRequest {
         key: key.into(),
         range_end: end.into(),
@@ -308,6 +331,7 @@ async fn ask(
         ))
     })?;
     let answer = Box::pin(broker.tables.ask(group, request, None)).await;
+
     answer.map_err(|error| match error {
         TableError::Unavailable | TableError::OutcomeUnknown => unavailable(
             "the table could not be read, because no leader of it answered. Try again. If this persists, run \

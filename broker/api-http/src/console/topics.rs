@@ -48,6 +48,7 @@ pub(super) async fn list(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
     let sees_sizes = viewer.may(Operation::Describe, Resource::CLUSTER);
     let records = |topic: &TopicImage| usage.get(&topic.name).map(|it| it.records);
     let measured = |topic: &TopicImage| usage.get(&topic.name).filter(|_| sees_sizes);
+
     let mut all: Vec<_> = image
         .topics
         .iter()
@@ -56,6 +57,7 @@ pub(super) async fn list(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
         })
         .collect();
     all.sort_unstable_by_key(|topic| &topic.name);
+
     match query.sort.trim_start_matches('-') {
         "" | "name" => {}
         "partitions" => all.sort_by_key(|topic| topic.partitions.len()),
@@ -72,10 +74,12 @@ pub(super) async fn list(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
             ));
         }
     }
+
     if query.sort.starts_with('-') {
         all.reverse();
     }
     all.sort_by_key(|topic| topic.name.starts_with("__"));
+
     let (total, shown) = query.window(all);
     let mut rows = Vec::new();
     let mut seen = 0;
@@ -84,6 +88,7 @@ pub(super) async fn list(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
             .inspection
             .count_partitions(&[topic], &mut seen)
             .await;
+
         rows.push(json!({
             "name": topic.name, "partitions": topic.partitions.len(), "replication": topic.replication(),
             "leaderless": counts.leaderless, "under_replicated": counts.under_replicated,
@@ -91,6 +96,7 @@ pub(super) async fn list(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
             "cleanup": config(viewer, topic, "cleanup.policy"),
         }));
     }
+
     Ok(list_view(rows, json!({ "total": total })))
 }
 
@@ -103,6 +109,7 @@ pub(super) async fn describe(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
     let may = |operation| viewer.may(operation, Resource::topic(&topic.name));
     let is_writable = Writable::of(&topic).is_ok();
     let may_delete = may(Operation::Delete) || viewer.may(Operation::Delete, Resource::CLUSTER);
+
     Ok(json_text(&json!({
         "id": topic.id.to_string(), "partitions": topic.partitions.len(), "replication": topic.replication(),
         "records": usage.map(|it| it.records), "size": measured.map(|it| it.bytes), "rate": measured.map(|it| it.rate),
@@ -118,6 +125,7 @@ pub(super) async fn create(Action(viewer, query): Action, body: Body<NewTopic>) 
         broker, context, ..
     } = &viewer;
     broker.admission.require_create(context, &query.name)?;
+
     let JsonBody(NewTopic {
         partitions,
         replication,
@@ -129,6 +137,7 @@ pub(super) async fn create(Action(viewer, query): Action, body: Body<NewTopic>) 
         configs,
         Vec::new(),
     );
+
     viewer.execute(command).await.map(done)
 }
 
@@ -155,6 +164,7 @@ pub(super) async fn delete(Action(viewer, query): Action) -> Done {
         .broker
         .admission
         .require_delete(&viewer.context, &query.name)?;
+
     let id = query.topic_id()?;
     viewer
         .execute(ControllerCommand::DeleteTopic {
@@ -184,11 +194,13 @@ async fn usage(
     {
         return Arc::clone(known);
     }
+
     let nodes: Vec<_> = broker.view.image().brokers.keys().copied().collect();
     let answers = broker
         .inspection
         .inquire_all::<BTreeMap<String, TopicUsage>>(nodes, &Inquiry::Usage)
         .await;
+
     let mut totals = BTreeMap::<String, TopicUsage>::new();
     for (name, part) in answers.into_values().flatten().flatten() {
         let total = totals.entry(name).or_default();
@@ -196,5 +208,6 @@ async fn usage(
         total.records += part.records;
         total.rate += part.rate;
     }
+
     Arc::clone(&cache.insert((broker.clock.monotonic(), Arc::new(totals))).1)
 }

@@ -18,11 +18,13 @@ pub(super) async fn list(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
         .await;
     let mut all =
         listed.map_err(|_| unavailable("a transaction coordinator did not answer: try again"))?;
+
     all.retain(|it| {
         it.id.contains(&query.filter)
             && viewer.may(Operation::Describe, Resource::transactional_id(&it.id))
     });
     all.sort_by_key(|it| !it.state.is_open());
+
     let (total, shown) = query.window(all);
     let rows = shown.into_iter().map(|it| json!({
         "name": it.id, "state": it.state.name(), "producer": it.producer.id.0.to_string(), "epoch": it.producer.epoch,
@@ -37,6 +39,7 @@ pub(super) async fn describe(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
     } = viewer;
     let id = Resource::transactional_id(&query.name);
     viewer.require(Operation::Describe, id)?;
+
     let found = broker
         .transactions
         .describe(&query.name, Reach::Anywhere)
@@ -48,6 +51,7 @@ pub(super) async fn describe(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
             .iter()
             .filter(|it| broker.admission.may_see_topic(context, &it.topic)),
     );
+
     let rows = shown
         .into_iter()
         .map(|it| json!({ "topic": it.topic, "partition": it.partition }));

@@ -50,6 +50,7 @@ pub(super) async fn partitions(viewer: &Viewer, query: &ViewQuery) -> ViewResult
         .iter()
         .flat_map(|(_, record)| record.replicas.clone())
         .collect();
+
     let groups: Vec<_> = shown.iter().map(|(_, record)| record.group.0).collect();
     let inquiry = Inquiry::Replicas(groups.clone());
     let told = viewer
@@ -61,6 +62,7 @@ pub(super) async fn partitions(viewer: &Viewer, query: &ViewQuery) -> ViewResult
             broker.inspection.inquire_all(nodes, &inquiry),
         )
         .await;
+
     let outlook = broker.liveness.snapshot();
     let sees_logs = viewer.may(Operation::Describe, Resource::CLUSTER);
     let rows = shown.iter().enumerate().map(|(nth, &(partition, record))| {
@@ -78,12 +80,14 @@ pub(super) async fn partitions(viewer: &Viewer, query: &ViewQuery) -> ViewResult
                 witness: record.witnesses().contains(&node),
                 log: log(node).filter(|_| sees_logs),
             });
+
         let (start, end, stable) = match leader.and_then(log) {
             Some(ReplicaLogState::Open {
                 start, end, stable, ..
             }) => (Some(*start), Some(*end), *stable),
             Some(ReplicaLogState::Closed { .. }) | None => (None, None, None),
         };
+
         let term = broker.view.leader(record.group).map(|it| it.term.0);
         PartitionRow {
             partition,
@@ -95,6 +99,7 @@ pub(super) async fn partitions(viewer: &Viewer, query: &ViewQuery) -> ViewResult
             replicas: replicas.collect(),
         }
     });
+
     Ok(list_view(
         rows,
         json!({ "total": total, "may_alter": viewer.may(Operation::Alter, Resource::CLUSTER) }),
@@ -112,6 +117,7 @@ pub(super) async fn topic_configs(viewer: &Viewer, query: &ViewQuery) -> ViewRes
             _ => &[],
         },
     }));
+
     Ok(list_view(
         rows,
         json!({ "may_alter": viewer.may(Operation::AlterConfigs, Resource::topic(&topic.name)) }),
@@ -140,6 +146,7 @@ pub(super) async fn subjects(
         .into_iter()
         .flat_map(|(name, _)| schemas::find(known, name, WhichVersion::Latest, Deleted::Excluded));
     let rows = rows.map(|it| json!({ "name": it.subject, "version": it.version, "id": it.id.0, "language": it.schema.language }));
+
     Ok(list_view(rows, json!({ "total": total })))
 }
 
@@ -151,10 +158,12 @@ pub(super) async fn subject(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
         Operation::Describe,
         subject_resource(name),
     )?;
+
     let version = query.number.map_or(WhichVersion::Latest, |it| {
         WhichVersion::Number(it.try_into().unwrap_or(u32::MAX))
     });
     let found = schemas::find(known, name, version, Deleted::Excluded)?;
+
     Ok(json_text(&json!({
         "version": found.version, "id": found.id.0, "language": found.schema.language, "text": found.schema.text,
         "versions": schemas::versions(known, name, Deleted::Excluded)?.into_keys().collect::<Value>(),
@@ -195,6 +204,7 @@ pub(super) async fn users(Viewer { broker, .. }: &Viewer, query: &ViewQuery) -> 
     {
         users.entry(user).or_default().push(mechanism.name());
     }
+
     let (total, shown) = query.window(users);
     let rows = shown
         .into_iter()
@@ -211,6 +221,7 @@ pub(super) async fn acls(Viewer { broker, .. }: &Viewer, query: &ViewQuery) -> V
         "principal": acl.principal, "permission": acl.permission.name(), "operation": acl.operation.name(), "hosts": acl.hosts.to_string(),
         "resource": acl.pattern.resource_type.name(), "pattern": acl.pattern.pattern_type.name(), "name": acl.pattern.name,
     }));
+
     Ok(list_view(
         rows,
         json!({ "total": total, "enforced": broker.security.config.acls == AclMode::Enforce }),

@@ -62,6 +62,7 @@ pub(super) async fn produce(Action(viewer, query): Action, body: Body<NewRecord>
             value: value.as_deref(),
         })
         .collect();
+
     let rejected =
         |why: &dyn std::fmt::Display| invalid(format!("the record was not produced: {why}"));
     let mut builder = Builder::new(Codec::None);
@@ -73,6 +74,7 @@ pub(super) async fn produce(Action(viewer, query): Action, body: Body<NewRecord>
             &headers,
         )
         .map_err(|why| rejected(&why))?;
+
     let batch = builder.build();
     broker
         .admission
@@ -82,6 +84,7 @@ pub(super) async fn produce(Action(viewer, query): Action, body: Body<NewRecord>
                 .charge(context, QuotaKind::Produce, batch.len()),
         )
         .await;
+
     broker
         .batches
         .check(writable, &batch, &mut ScanBudget::new(context))
@@ -91,6 +94,7 @@ pub(super) async fn produce(Action(viewer, query): Action, body: Body<NewRecord>
             BatchRefusal::Undecided => unavailable(SCHEMAS_UNDECIDED),
             BatchRefusal::OverBudget => unavailable(OVER_BUDGET),
         })?;
+
     let leader = by_leader(&viewer, [partition]).into_keys().next();
     let leader = leader.ok_or_else(|| {
         unavailable(
@@ -98,11 +102,13 @@ pub(super) async fn produce(Action(viewer, query): Action, body: Body<NewRecord>
              run `raftline cluster health`",
         )
     })?;
+
     let append = Inquiry::Append {
         topic: query.name,
         group: partition.group.0,
         batch: STANDARD.encode(&batch),
     };
+
     match forward::<WriteOutcome>(&viewer, leader, append)
         .await
         .flatten()
@@ -127,6 +133,7 @@ pub(super) async fn delete_records(
     let id = query.topic_id()?;
     let wanted = body?.0.up_to;
     Writable::of(&topic).map_err(invalid)?;
+
     if id.is_some_and(|id| id != topic.id) {
         return Err(invalid(
             "nothing was deleted, because the topic was recreated: load the page again",
@@ -136,6 +143,7 @@ pub(super) async fn delete_records(
             "nothing was deleted: one request may name at most {ROWS_MAX} partitions"
         )));
     }
+
     let records = wanted
         .iter()
         .map(|(index, _)| find_partition(&topic, *index))
@@ -146,6 +154,7 @@ pub(super) async fn delete_records(
             "nothing was deleted, because a partition has no leader: try again",
         ));
     }
+
     for (leader, indexes) in led {
         let ends = indexes
             .iter()
@@ -159,6 +168,7 @@ pub(super) async fn delete_records(
                 ends,
             },
         );
+
         let change = |nth: &usize| {
             let details = json!({ "partition": wanted[*nth].0, "below": wanted[*nth].1 });
             changes::one("delete-records", format!("topic:{}", topic.name), details)
@@ -170,6 +180,7 @@ pub(super) async fn delete_records(
         )
         .await;
         let outcomes = outcomes.unwrap_or_else(|failure| vec![Err(failure)]);
+
         for (nth, outcome) in indexes.iter().zip(outcomes) {
             let partition = wanted[*nth].0;
             outcome.map_err(|failure| match failure {
@@ -182,6 +193,7 @@ pub(super) async fn delete_records(
             })?;
         }
     }
+
     Ok(Json(json!({})))
 }
 

@@ -42,10 +42,12 @@ pub(super) async fn schema(
     broker
         .admission
         .require_schema(&context, [(&*within, id_of(&id)?)])?;
+
     let text = broker
         .schemas
         .text(&within, &schema, options.format.as_deref())
         .await?;
+
     let mut told = SchemaResponse::new(&schema, text);
     if options.fetch_max_id {
         told.max_id = Some(broker.view.image().schemas.next_id(&within).0 - 1);
@@ -68,6 +70,7 @@ pub(super) async fn text(
     broker
         .admission
         .require_schema(&context, [(&*within, id_of(&id)?)])?;
+
     Ok(SchemaText(
         broker
             .schemas
@@ -98,6 +101,7 @@ pub(super) async fn by_guid(
     broker
         .admission
         .require_schema(&context, places.iter().map(|(within, id)| (&**within, *id)))?;
+
     let within = places.first().map_or("", |(within, _)| within);
     let text = broker
         .schemas
@@ -125,6 +129,7 @@ pub(super) async fn of_guid(
     broker
         .admission
         .require_schema(&context, places.iter().map(|(within, id)| (&**within, *id)))?;
+
     let told = |(within, id): (Arc<str>, SchemaId)| ContextId {
         context: context_name(&within),
         id: id.0,
@@ -152,6 +157,7 @@ pub(super) async fn versions(
     if schemas.schema(within, id).is_none() {
         return Err(SchemaRefusal::SchemaNotFound(Some(id)).into());
     }
+
     let is_told = |name: &str, number: u32| {
         let version = schemas
             .subject(name)
@@ -161,6 +167,7 @@ pub(super) async fn versions(
     let versions = schemas.versions_of(within, id).filter(|(name, number)| {
         is_told(name, *number) && broker.admission.may_see_subject(&context, name)
     });
+
     Ok(RegistryJson(listing.page(versions.map(
         |(name, version)| VersionResponse {
             subject: name.to_string(),

@@ -42,6 +42,7 @@ impl SchemaRequest {
                 HttpError::unprocessable(42201, text)
             })?,
         };
+
         // A number too large for `u32` saturates, and is later rejected like any other that is too large to import.
         let number = |number: Option<i64>| {
             number
@@ -64,17 +65,20 @@ impl SchemaRequest {
                     format!("invalid version in reference `{name}`: use 1 or higher, or -1 for the latest"),
                 )
             });
+
             version.map(|version| SchemaReference {
                 name,
                 subject,
                 version,
             })
         };
+
         let references = self
             .references
             .unwrap_or_default()
             .into_iter()
             .map(reference);
+
         Ok(SchemaDraft {
             language,
             text: self.schema.unwrap_or_default(),
@@ -122,12 +126,14 @@ impl SchemaResponse {
                 subject,
                 version,
             } = reference.clone();
+
             Reference {
                 name,
                 subject,
                 version: version.into(),
             }
         };
+
         Self {
             subject: None,
             version: None,
@@ -154,6 +160,7 @@ impl SchemaResponse {
         let version = Some(*version);
         let id = Some(id.0);
         let guid = Some(Guid::from(&**schema).to_string());
+
         Self {
             subject,
             version,
@@ -190,6 +197,7 @@ impl Default for ListParams {
         let deleted = false;
         let deleted_only = false;
         let latest_only = false;
+
         Self {
             deleted,
             deleted_only,

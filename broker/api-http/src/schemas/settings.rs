@@ -90,6 +90,7 @@ pub(super) async fn config(
     if !(is_set || settings::is_for_all(scope) || options.default_to_global) {
         return Err(SchemaRefusal::NoCompatibility(scope.to_owned()).into());
     }
+
     let normalize = settings::is_normalizing(schemas, scope).then_some(true);
     Ok(RegistryJson(ConfigResponse {
         compatibility_level: settings::compatibility(schemas, scope).name(),
@@ -112,6 +113,7 @@ pub(super) async fn set_config(
             HttpError::unprocessable(42203, text)
         })
     });
+
     let says_nothing = |value: &Value| match value {
         Value::Null | Value::Bool(false) => true,
         Value::String(text) => text.is_empty(),
@@ -128,8 +130,10 @@ pub(super) async fn set_config(
                  compatibilityGroup, normalize and validateNewSchemas"
             ),
         };
+
         return Err(HttpError::unprocessable(42205, text));
     }
+
     let set = NewSettings {
         compatibility: compatibility.transpose()?,
         compatibility_group: sent.compatibility_group.clone(),
@@ -140,6 +144,7 @@ pub(super) async fn set_config(
         .schemas
         .configure(&scope, set, context.deadline)
         .await?;
+
     Ok(RegistryJson(sent))
 }
 
@@ -160,6 +165,7 @@ pub(super) async fn reset_config(
         QueryParams(options),
     )
     .await?;
+
     broker
         .schemas
         .reset(&scope.0, Settings::Compatibility, context.deadline)
@@ -220,6 +226,7 @@ pub(super) async fn reset_mode(
         QueryParams(options),
     )
     .await?;
+
     broker
         .schemas
         .reset(&scope.0, Settings::Mode, context.deadline)

@@ -57,6 +57,7 @@ pub(super) async fn list(
 ) -> JsonResult<Vec<String>> {
     let image = broker.schemas.current(context.deadline).await?;
     let deleted = listing.deleted();
+
     // `deletedOnly` lists only subjects whose versions are all deleted.
     let is_told = |subject: &SubjectImage| match deleted {
         Deleted::Only => {
@@ -67,6 +68,7 @@ pub(super) async fn list(
             .values()
             .any(|version| deleted.admits(version)),
     };
+
     let subjects = image.schemas.subjects("").filter(|(name, _)| {
         listing.matches_subject(name) && broker.admission.may_see_subject(&context, name)
     });
@@ -88,6 +90,7 @@ pub(super) async fn contexts(
                 name.starts_with(within) && broker.admission.may_see_subject(&context, name)
             })
     };
+
     // The default context is always listed.
     let names = image
         .schemas
@@ -121,6 +124,7 @@ pub(super) async fn schemas(
         } else {
             0
         };
+
         versions
             .into_keys()
             .skip(before)
@@ -137,6 +141,7 @@ pub(super) async fn schemas(
         .ok()?;
         Some(SchemaResponse::of(&found, found.schema.text.clone()))
     });
+
     Ok(stream_json_array(found))
 }
 
@@ -174,6 +179,7 @@ async fn find_version(
             options.format.as_deref(),
         )
         .await?;
+
     Ok((found, text))
 }
 
@@ -211,6 +217,7 @@ pub(super) async fn with_metadata(
         .schemas
         .with_metadata(subject, properties, options.deleted(), context.deadline)
         .await?;
+
     let text = broker
         .schemas
         .text(
@@ -251,6 +258,7 @@ pub(super) async fn referrers(
             .and_then(|subject| subject.versions.get(&number));
         version.is_some_and(|version| listing.deleted().admits(version))
     };
+
     let referrers = schemas
         .referrers(&found.subject, found.version)
         .filter(|(within, id)| {
@@ -291,6 +299,7 @@ pub(super) async fn register(
         )
         .await?;
     let guid = Guid::from(&*registered.schema).to_string();
+
     Ok(RegistryJson(
         json!({ "id": registered.id.0, "version": registered.version, "guid": guid }),
     ))
@@ -313,6 +322,7 @@ pub(super) async fn look_up(
             context.deadline,
         )
         .await?;
+
     let text = broker
         .schemas
         .text(
@@ -397,6 +407,7 @@ async fn compare(
         Err(SchemaRefusal::InvalidSchema(why)) if options.verbose => vec![why],
         found => found?,
     };
+
     let mut answer = json!({ "is_compatible": found.is_empty() });
     if options.verbose {
         answer["messages"] = found.into();

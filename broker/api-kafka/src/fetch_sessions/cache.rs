@@ -45,6 +45,7 @@ impl Cache {
         let Some(slot) = self.slots.get_mut(&id) else {
             return false;
         };
+
         let bytes = slot.session.bytes();
         self.by_use.remove(&(slot.mark_used, id));
         self.displaceable.remove(&(slot.bytes, id));
@@ -52,9 +53,11 @@ impl Cache {
         slot.mark_used = now;
         slot.bytes = bytes;
         self.by_use.insert((now, id));
+
         if is_old(slot.session.created, now) {
             self.displaceable.insert((bytes, id));
         }
+
         let fits = self.bytes <= KAFKA_SESSIONS_BYTES_MAX;
         if !fits {
             self.remove(id);
@@ -75,16 +78,19 @@ impl Cache {
         if session.is_empty() || session.is_too_large() {
             return None;
         }
+
         let own = self.by_connection.get(&connection);
         if let Some(oldest) = own.filter(|own| own.len() >= KAFKA_SESSIONS_PER_CONNECTION_MAX) {
             self.remove(oldest[0]);
         }
+
         while self.slots.len() >= KAFKA_SESSIONS_MAX
             || self.bytes + bytes > KAFKA_SESSIONS_BYTES_MAX
         {
             let goes = self.eviction_candidate(now, bytes)?;
             self.remove(goes);
         }
+
         let id = loop {
             // Ids are positive, because 0 means "no session".
             let id = draw() & i32::MAX;
@@ -103,6 +109,7 @@ impl Cache {
                 bytes,
             },
         );
+
         Some(id)
     }
 
@@ -111,9 +118,11 @@ impl Cache {
         let Some(slot) = self.slots.remove(&id) else {
             return;
         };
+
         self.by_use.remove(&(slot.mark_used, id));
         self.displaceable.remove(&(slot.bytes, id));
         self.bytes -= slot.bytes;
+
         let connection = slot.session.connection();
         if let Some(own) = self.by_connection.get_mut(&connection) {
             own.retain(|other| *other != id);
@@ -152,6 +161,7 @@ impl Cache {
             self.slots.values().map(|slot| slot.bytes).sum::<usize>(),
             self.bytes
         );
+
         count
     }
 }

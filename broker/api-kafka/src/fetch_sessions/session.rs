@@ -107,6 +107,7 @@ impl Session {
             known.partition = partition;
             return;
         }
+
         self.bytes += PARTITION_BYTES + topic.bytes();
         let remembered = SessionPartition {
             topic: topic.clone(),
@@ -147,17 +148,20 @@ impl Session {
         let Some(known) = self.partitions.get_mut(place) else {
             return true;
         };
+
         let answer = &found.answer;
         let offsets = Offsets {
             high_watermark: answer.high_watermark,
             last_stable: answer.last_stable_offset,
             log_start: answer.log_start_offset,
         };
+
         let is_error = answer.error != ErrorCode::None;
         let has_records = answer.records.iter().any(|records| !records.is_empty());
         let is_sent_on = answer.preferred_read_replica.is_some();
         let must_tell =
             is_error || is_sent_on || has_records || known.sent_offsets != Some(offsets);
+
         // After an error, the next successful result must be sent.
         known.sent_offsets = (!is_error).then_some(offsets);
         if has_records && let Some(known) = self.partitions.remove(place) {
@@ -165,6 +169,7 @@ impl Session {
             self.partitions.insert(self.next_position, known);
             self.next_position += 1;
         }
+
         must_tell
     }
 }

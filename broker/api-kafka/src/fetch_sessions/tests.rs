@@ -43,6 +43,7 @@ fn request(
         id,
         partitions: forgotten.to_vec(),
     };
+
     FetchRequest {
         wait_ms_max: 0,
         bytes_min: 0,
@@ -71,6 +72,7 @@ fn found(index: i32, world: World<'_>) -> FetchPartitionResponse {
     let Some((high_watermark, has_records)) = there else {
         return FetchPartitionResponse::of_error(index, ErrorCode::NotLeaderOrFollower);
     };
+
     FetchPartitionResponse {
         high_watermark: Some(Offset(high_watermark)),
         log_start_offset: Some(Offset(0)),
@@ -119,6 +121,7 @@ fn fetch_at(
         topic: wanted.topic,
         asked: wanted.partition,
     });
+
     (read, sessions.finish(now, turn, found.collect()))
 }
 
@@ -153,6 +156,7 @@ fn incremental_fetch_reads_all_partitions_and_returns_the_changed_ones() {
         (read, returned_indexes(&first), first.error),
         (vec![0, 1, 2], vec![0, 1, 2], ErrorCode::None)
     );
+
     let id = first.session_id;
     assert!(id > 0);
 
@@ -161,12 +165,14 @@ fn incremental_fetch_reads_all_partitions_and_returns_the_changed_ones() {
         (read, returned_indexes(&nothing), nothing.session_id),
         (vec![0, 1, 2], vec![], id)
     );
+
     let (_, moved) = fetch(
         &sessions,
         &request((id, 2), &[], &[]),
         &[(0, quiet), (1, Some((6, false))), (2, quiet)],
     );
     assert_eq!(returned_indexes(&moved), [1], "its high watermark");
+
     let world = [(0, quiet), (1, Some((6, false)))];
     for epoch in [3, 4] {
         let (_, failed) = fetch(&sessions, &request((id, epoch), &[], &[]), &world);
@@ -176,6 +182,7 @@ fn incremental_fetch_reads_all_partitions_and_returns_the_changed_ones() {
             "an error is returned every time"
         );
     }
+
     let world = [(0, quiet), (1, Some((6, false))), (2, quiet)];
     let (_, healed) = fetch(&sessions, &request((id, 5), &[], &[]), &world);
     assert_eq!(
@@ -183,6 +190,7 @@ fn incremental_fetch_reads_all_partitions_and_returns_the_changed_ones() {
         [2],
         "the end of an error is returned"
     );
+
     let (read, changed) = fetch(
         &sessions,
         &request((id, 6), &[3, 0], &[1]),
@@ -211,6 +219,7 @@ fn partition_that_returned_records_moves_to_the_end() {
         (2, Some((9, true))),
     ];
     let (read, next) = fetch(&sessions, &request((id, 1), &[], &[]), &world);
+
     assert_eq!((read, returned_indexes(&next)), (vec![2, 0, 1], vec![2]));
     let (read, _) = fetch(&sessions, &request((id, 2), &[], &[]), &world);
     assert_eq!(read, [0, 1, 2]);
@@ -251,16 +260,20 @@ fn request_that_does_not_match_its_session_gets_the_specific_error() {
         .begin(NOW, ConnectionId(1), 12, &request((id, 2), &[], &[]))
         .expect("in turn")
         .0;
+
     sessions
         .begin(NOW, ConnectionId(2), 12, &request((id, 3), &[], &[]))
         .expect("in turn");
+
     let late = sessions.finish(NOW, turn, Vec::new());
     assert_eq!(late.error, ErrorCode::InvalidFetchSessionEpoch);
+
     // A request whose session is closed during the fetch gets all results, and no session id.
     let (turn, wanted) = sessions
         .begin(NOW, ConnectionId(1), 12, &request((id, 4), &[], &[]))
         .expect("in turn");
     fetch(&sessions, &request((id, -1), &[], &[]), &[]);
+
     let all = wanted.into_iter().map(|wanted| FetchedPartition {
         answer: found(wanted.partition.index, &[(0, Some((0, false)))]),
         topic: wanted.topic,
@@ -292,6 +305,7 @@ fn session_ends_when_it_is_closed_or_empty() {
         "a new session replaces the old"
     );
     assert_eq!(sessions.cache.lock().len(), 1);
+
     let (read, last) = fetch(&sessions, &request((third.session_id, 1), &[], &[0]), &[]);
     assert_eq!(
         (read, last.session_id, last.error),
@@ -350,11 +364,13 @@ fn full_cache_evicts_idle_or_smaller_sessions() {
             ErrorCode::None
         );
     }
+
     assert!(begin(&sessions, later, slots, 1) > 0);
     let gone = fetch_at(&sessions, later, 0, &request((ids[0], 1), &[], &[]), &[])
         .1
         .error;
     assert_eq!(gone, ErrorCode::FetchSessionIdNotFound);
+
     // The others are no longer new, so a larger session evicts one of them, but one of the same size does not.
     assert_eq!(begin(&sessions, later, slots, 2), 0);
     assert!(begin(&sessions, later, slots, 3) > 0);
@@ -372,6 +388,7 @@ fn connection_keeps_only_its_newest_sessions() {
         sessions.cache.lock().len(),
         KAFKA_SESSIONS_PER_CONNECTION_MAX + 1
     );
+
     let (gone, kept) = ids.split_at(ids.len() - KAFKA_SESSIONS_PER_CONNECTION_MAX);
     let error = |id| fetch(&sessions, &request((id, 1), &[], &[]), &[]).1.error;
     assert!(
@@ -394,6 +411,7 @@ fn session_size_and_cache_size_are_bounded() {
         0,
         "fetched without a session"
     );
+
     let id = begin(&sessions, NOW, 1, 10);
     let indexes: Vec<i32> = (0..many).collect();
     let grown = fetch(&sessions, &request((id, 1), &indexes, &[]), &[]).1;
@@ -415,6 +433,7 @@ fn session_size_and_cache_size_are_bounded() {
                 partition(i32::try_from(session.wanted().len()).expect("few")),
             );
         }
+
         if sessions
             .cache
             .lock()
@@ -423,8 +442,10 @@ fn session_size_and_cache_size_are_bounded() {
         {
             break;
         }
+
         made += 1;
     }
+
     assert!(made > 1 && made <= KAFKA_SESSIONS_BYTES_MAX / (KAFKA_SESSION_BYTES_MAX - 3 * 30_000));
     assert_eq!(sessions.cache.lock().len(), made);
 }
@@ -437,6 +458,7 @@ fn random_requests_preserve_the_cache_invariants() {
         seed = seed.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);
         i32::try_from((seed >> 8) % below).expect("small")
     };
+
     let mut ids = vec![(7, 1)];
     for step in 0..20_000_u64 {
         let now = NOW + Duration::from_secs(step);
@@ -447,6 +469,7 @@ fn random_requests_preserve_the_cache_invariants() {
             2 => (ids[at].0, draw(3)),
             _ => ids[at],
         };
+
         let partitions: Vec<i32> = (0..draw(4)).map(|_| draw(8)).collect();
         let forgotten: Vec<i32> = (0..draw(4)).map(|_| draw(8)).collect();
         let request = request(session, &partitions, &forgotten);
@@ -459,12 +482,14 @@ fn random_requests_preserve_the_cache_invariants() {
             &[(draw(8), Some((step, true)))],
         )
         .1;
+
         if told.session_id != 0 {
             match ids.iter_mut().find(|(id, _)| *id == told.session_id) {
                 Some((_, epoch)) => *epoch += 1,
                 None => ids.push((told.session_id, 1)),
             }
         }
+
         assert!(sessions.cache.lock().len() <= 20 * KAFKA_SESSIONS_PER_CONNECTION_MAX);
         if ids.len() > 64 {
             ids.remove(0);

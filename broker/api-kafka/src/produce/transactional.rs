@@ -49,6 +49,7 @@ pub(super) async fn admit(
         let PendingPartition::Unverified(batch) = slot else {
             continue;
         };
+
         // This error remains in the slot only if the batch has another producer than the request's first one.
         let why = "all batches of a transactional request must have the same producer id and epoch";
         let mixed = PendingPartition::refused(batch.index, ErrorCode::InvalidRecord, why.into());
@@ -58,9 +59,11 @@ pub(super) async fn admit(
             batches.push((slot, batch));
         }
     }
+
     let Some(producer) = producer.flatten() else {
         return;
     };
+
     let version = if terms.version >= VERSION_TWO_FROM {
         TransactionVersion::Two
     } else {
@@ -71,6 +74,7 @@ pub(super) async fn admit(
         partition: batch.index,
         group: batch.record.group,
     };
+
     let participants: Vec<Participant> = batches
         .iter()
         .map(|(_, batch)| participant(batch))
@@ -85,6 +89,7 @@ pub(super) async fn admit(
         .transactions
         .admit_batches(sender, &participants)
         .await;
+
     for ((slot, batch), admitted) in batches.into_iter().zip(admitted) {
         let ValidBatch {
             topic,
@@ -92,6 +97,7 @@ pub(super) async fn admit(
             record,
             append,
         } = *batch;
+
         *slot = match (admitted, Writable::of(&topic)) {
             (Ok(precondition), Ok(topic)) => {
                 send(

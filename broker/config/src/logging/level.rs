@@ -102,11 +102,13 @@ impl Control {
         if text.is_some_and(is_malformed) {
             return Err(LogLevelError::Invalid);
         }
+
         let text = text.unwrap_or(&self.level.configured).trim().to_owned();
         let filter = super::filter(&text).ok_or(LogLevelError::Invalid)?;
         if let Some(expiry) = self.expiry.take() {
             expiry.abort();
         }
+
         // Logged first, because the new filter may hide the line.
         tracing::warn!(
             from = self.level.current,

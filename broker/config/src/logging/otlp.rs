@@ -34,6 +34,7 @@ pub(super) fn layer<S: Subscriber + for<'a> LookupSpan<'a>>(
             )
         })
         .ok()?;
+
     let names = [
         KeyValue::new("service.namespace", config.cluster_name.clone()),
         KeyValue::new("service.instance.id", config.node.to_string()),
@@ -46,9 +47,11 @@ pub(super) fn layer<S: Subscriber + for<'a> LookupSpan<'a>>(
         .with_batch_exporter(exporter)
         .with_resource(resource)
         .build();
+
     let layer = tracing_opentelemetry::layer()
         .with_tracer(provider.tracer("raftline"))
         .with_tracked_inactivity(false);
+
     // Export only request spans. Exporting the exporter's own spans would create a loop.
     Some(layer.with_filter(Targets::new().with_target(super::SPAN_TARGET, LevelFilter::INFO)))
 }

@@ -41,11 +41,13 @@ pub(super) fn with_moved_modules(filter: &Targets) -> Targets {
     let mut directives: Vec<_> = filter.iter().collect();
     // A later directive replaces an earlier one for the same target, so the most specific one must come last.
     directives.sort_by_key(|(target, _)| target.len());
+
     let mut extended = filter.clone();
     for (target, level) in directives {
         let Some(module) = target.strip_prefix("raftline_broker") else {
             continue;
         };
+
         let module = module.trim_start_matches(':');
         for (old, new) in MOVED {
             if old.starts_with(module) {
@@ -55,6 +57,7 @@ pub(super) fn with_moved_modules(filter: &Targets) -> Targets {
             }
         }
     }
+
     // Directives that name a crate directly take precedence.
     extended.with_targets(
         filter
@@ -90,6 +93,7 @@ mod tests {
                 "{module} misses {target}"
             );
         }
+
         assert!(!logs_debug(
             "info,raftline_broker::peer::dial=debug",
             "raftline_peer::accept"

@@ -67,6 +67,7 @@ impl Certificates {
             cluster,
             node,
         )?);
+
         Ok(Self {
             files,
             peers,
@@ -117,12 +118,14 @@ impl Certificates {
                 days @ ..CERTIFICATE_WARNING_DAYS => format!("expires within {} days", days + 1),
                 _ => return None,
             };
+
             Some(format!(
                 "a certificate in {} {when}: replace the file; the broker reloads it without a restart",
                 path.display()
             ))
         });
         let mut warnings: Vec<_> = expiring.chain(self.reload_error.get()).collect();
+
         warnings.dedup();
         warnings
     }
@@ -141,6 +144,7 @@ impl Certificates {
                     || digest(&own.files) != own.loaded.load().digest;
                 is_due.then(|| own.reload())
             };
+
             if tokio::task::spawn_blocking(look).await.is_err() {
                 return;
             }
@@ -170,6 +174,7 @@ impl LoadedFiles {
         node: NodeId,
     ) -> Result<Self, FileError> {
         use ClientCertificate::{Asked, NotAsked, Required};
+
         let digest = digest(files);
         let own = Arc::new(files::read_key_pair(&files.server.0, &files.server.1)?);
         if trust::is_version_1(&own.cert[0]) {
@@ -180,12 +185,14 @@ impl LoadedFiles {
                 trust::REISSUE_SERVER
             );
         }
+
         let for_clients = |wanted| server_config(&own, files.client_authorities.as_deref(), wanted);
         let for_clients = [
             for_clients(NotAsked)?,
             for_clients(Asked)?,
             for_clients(Required)?,
         ];
+
         let mut loaded = Self {
             digest,
             for_clients,
@@ -193,6 +200,7 @@ impl LoadedFiles {
             to_peers: None,
             expiries: Vec::new(),
         };
+
         if let Some(authorities) = files
             .authorities
             .as_deref()
@@ -207,12 +215,14 @@ impl LoadedFiles {
                     unidentified_reason(name, cluster, node),
                 ));
             }
+
             loaded.for_peers = Some(server_config(&own, Some(authorities), Asked)?);
             loaded.to_peers = Some(PeerCredentials {
                 own,
                 trusted: Arc::new(TrustStore::read(authorities)?),
             });
         }
+
         for (role, path) in certificate_files(files) {
             let first = files::read_certificates(path)?
                 .iter()
@@ -222,6 +232,7 @@ impl LoadedFiles {
                 .expiries
                 .extend(first.map(|at| (role, path.clone(), at)));
         }
+
         Ok(loaded)
     }
 }
@@ -243,6 +254,7 @@ fn unidentified_reason(name: Option<&PeerName>, cluster: &str, node: NodeId) -> 
             uri = node_uri(cluster, node)
         ),
     };
+
     format!("other brokers would not accept this certificate as broker {node}, because {cause}")
 }
 
@@ -262,12 +274,14 @@ fn server_config(
             TrustStore::read(path)?.into_client_verifier(auth)
         }
     };
+
     let mut config = ServerConfig::builder_with_provider(provider())
         .with_safe_default_protocol_versions()
         .expect("the provider has both versions")
         .with_client_cert_verifier(verifier)
         .with_cert_resolver(Arc::new(SingleCertAndKey::from(Arc::clone(own))));
     config.ignore_client_order = true;
+
     // Disable session resumption: a resumed session could outlive its certificate.
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;
@@ -287,6 +301,7 @@ fn certificate_files(files: &TlsFiles) -> impl Iterator<Item = (&'static str, &P
         ("ca", authorities.as_ref()),
         ("client-ca", client_authorities.as_ref()),
     ];
+
     all.into_iter()
         .filter_map(|(role, path)| Some((role, path?)))
 }

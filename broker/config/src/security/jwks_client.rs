@@ -32,6 +32,7 @@ impl Proxy {
         let ("http", rest) = url.split_once("://").unwrap_or(("http", &url)) else {
             return None;
         };
+
         let (login, server) = rest.rsplit_once('@').unwrap_or(("", rest));
         let server: Uri = format!("http://{server}").parse().ok()?;
         let exceptions = either("no_proxy").unwrap_or_default().to_ascii_lowercase();
@@ -66,10 +67,12 @@ impl Proxy {
         let stream = TcpStream::connect(addresses.as_slice()).await?;
         let (mut sender, connection) =
             hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
+
         let mut request = Request::connect(address).header(header::HOST, address);
         if let Some(authorization) = &self.authorization {
             request = request.header(header::PROXY_AUTHORIZATION, authorization);
         }
+
         let request = request.body(Body::empty())?;
         let opening = async move {
             let response = sender.send_request(request).await?;
@@ -81,6 +84,7 @@ impl Proxy {
             Ok(hyper::upgrade::on(response).await?)
         };
         let tunnel = tokio::join!(opening, connection.with_upgrades()).0?;
+
         // In TLS the client speaks first, so nothing has been read beyond the proxy's answer.
         let tunnel = tunnel
             .downcast::<TokioIo<TcpStream>>()
@@ -122,11 +126,13 @@ async fn connect(
     let Some(proxy) = proxy.filter(|proxy| proxy.serves(url)) else {
         return Ok(tls::connect(&address, (!is_plain).then_some(tls)).await?);
     };
+
     let tunnel = timeout(
         JWKS_FETCH_TIMEOUT / 2,
         proxy.connect(&address, Arc::clone(&tls)),
     )
     .await;
+
     match tunnel.ok().context("timed out").flatten() {
         Ok(stream) => Ok(stream),
         // The variable is often set for a whole machine, while the issuer is on the internal network.
@@ -159,15 +165,18 @@ async fn get(
         {
             return Ok(JwksResponse::Redirect(location.to_str()?.to_owned()));
         }
+
         ensure!(
             response.status().is_success(),
             "{server} responded with HTTP status {}",
             response.status()
         );
+
         Ok(JwksResponse::Body(
             axum::body::to_bytes(Body::new(response.into_body()), JWKS_BYTES_MAX).await?,
         ))
     };
+
     tokio::join!(exchange, connection).0
 }
 
@@ -180,6 +189,7 @@ fn redirect(from: &Uri, location: &str) -> anyhow::Result<Uri> {
         .path()
         .rsplit_once('/')
         .map_or("", |(directory, _)| directory);
+
     let is_absolute = location
         .split_once("://")
         .is_some_and(|(before, _)| !before.contains(['/', '?']));
@@ -190,6 +200,7 @@ fn redirect(from: &Uri, location: &str) -> anyhow::Result<Uri> {
         _ if location.starts_with('?') => format!("{scheme}://{server}{}{location}", from.path()),
         _ => format!("{scheme}://{server}{directory}/{location}"),
     };
+
     let target: Uri = target
         .parse()
         .ok()
@@ -200,6 +211,7 @@ fn redirect(from: &Uri, location: &str) -> anyhow::Result<Uri> {
         target.scheme_str() == Some("https") || stays_local,
         "{server} redirects to a URL without https://"
     );
+
     Ok(target)
 }
 
@@ -235,6 +247,7 @@ fn percent_decode(text: &str) -> Vec<u8> {
             None => bytes.extend([b'%'].into_iter().chain(part.bytes())),
         }
     }
+
     bytes
 }
 
@@ -322,6 +335,7 @@ mod tests {
                 answer(&mut listener.accept().await.unwrap().0, response).await;
             }
         };
+
         let tls = tls::client_config(None, None).unwrap().into();
         let error = tokio::join!(download(&url, tls, None), server)
             .0
@@ -338,6 +352,7 @@ mod tests {
         authority
             .issue_node("c", NodeId(1), &["idp.invalid".into()])
             .unwrap();
+
         let key = files::read_key_pair(&path("node-1.pem"), &path("node-1.key")).unwrap();
         let issuer = ServerConfig::builder_with_provider(tls::provider())
             .with_safe_default_protocol_versions()
@@ -350,6 +365,7 @@ mod tests {
             &format!("http://ann:p%40ss@{}/", listener.local_addr().unwrap()),
             "",
         );
+
         let mock = async {
             let mut heads = String::new();
             for response in [
@@ -360,8 +376,10 @@ mod tests {
                 heads += &answer(&mut stream, "HTTP/1.1 200 OK\r\n\r\n").await;
                 heads += &answer(&mut issuer.accept(stream).await.unwrap(), response).await;
             }
+
             heads
         };
+
         let tls = tls::client_config(Some(&path("ca.pem")), None)
             .unwrap()
             .into();
@@ -370,6 +388,7 @@ mod tests {
             mock
         );
         assert_eq!(body.unwrap(), "keys");
+
         for expected in [
             "CONNECT idp.invalid:443 ",
             "Basic YW5uOnBAc3M=",

@@ -88,6 +88,7 @@ mod tests {
                 "{pattern}: {names:?}"
             );
         }
+
         assert_eq!(PeerName::parse("{rack}.lan"), None);
     }
 }

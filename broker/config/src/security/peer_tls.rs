@@ -61,8 +61,10 @@ impl PeerConnector {
         let Some(certificates) = &self.0 else {
             return tls::connect(address, None).await;
         };
+
         let secured =
             tls::connect(address, Some(client_config(certificates, node, protocol))).await;
+
         // Fall back to plaintext only if the peer does not speak TLS, never after a rejected certificate.
         match (
             secured.as_ref().is_err_and(tls::is_plaintext_listener),
@@ -95,6 +97,7 @@ impl PeerConnector {
                     .map(TokioIo::new)
             }
         });
+
         endpoint.connect_with_connector(dial).await
     }
 }
@@ -115,6 +118,7 @@ fn client_config(
         name,
         node,
     };
+
     let builder = tls::client_builder()
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(verifier));

@@ -146,6 +146,7 @@ impl ListenerSecurity {
             "sasl+mtls" => (TlsMode::Mutual, true),
             _ => return None,
         };
+
         Some(Self {
             tls,
             sasl,
@@ -179,6 +180,7 @@ impl fmt::Display for ListenerSecurity {
             .filter_map(|(has, part)| has.then_some(part))
             .collect::<Vec<_>>()
             .join("+");
+
         formatter.write_str(if scheme.is_empty() {
             "plaintext"
         } else {

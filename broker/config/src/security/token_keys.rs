@@ -33,6 +33,7 @@ impl TokenKeys {
             .as_deref()
             .map(TrustStore::read)
             .transpose()?;
+
         let keys = (!is_url(&config))
             .then(|| read(config.jwks.as_ref()))
             .transpose()?
@@ -40,6 +41,7 @@ impl TokenKeys {
         if keys.as_ref().is_some_and(|keys| keys.is_empty()) {
             return Err(FileError::new(config.jwks.as_ref(), NO_KEYS));
         }
+
         Ok(Self {
             config,
             keys: watch::Sender::new(keys),
@@ -82,11 +84,13 @@ impl TokenKeys {
                     ))
                 }
             };
+
             let every = if trouble.is_none() && is_url(&self.config) {
                 JWKS_FETCH_EVERY
             } else {
                 FILES_READ_EVERY
             };
+
             self.reload_error.set(trouble);
             sleep(JWKS_FETCH_PAUSE).await;
             tokio::select! {
@@ -110,6 +114,7 @@ impl TokenKeys {
                     )
                 })?;
         }
+
         Ok(spawn_blocking(move || read(config.jwks.as_ref())).await??)
     }
 }

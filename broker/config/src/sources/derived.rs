@@ -19,6 +19,7 @@ pub(super) fn derive(values: &mut Values) -> Result<(), ConfigError> {
                     format!("a file with one line of text, but {reason}"),
                 )
             })?;
+
             values.0.insert(
                 key,
                 Value {
@@ -28,12 +29,15 @@ pub(super) fn derive(values: &mut Values) -> Result<(), ConfigError> {
             );
         }
     }
+
     let hostname = text(values, "hostname").or_else(|| read_line(KERNEL_HOSTNAME).ok());
     match_hostname(values, hostname.as_deref())?;
+
     // Without a valid id, leave the placeholders. Validation then reports the id, which is the cause.
     let Some(id) = text(values, "node-id").and_then(|id| id.parse().ok()) else {
         return Ok(());
     };
+
     fill(
         values,
         &Placeholders {
@@ -46,9 +50,11 @@ pub(super) fn derive(values: &mut Values) -> Result<(), ConfigError> {
 
 fn match_hostname(values: &mut Values, hostname: Option<&str>) -> Result<(), ConfigError> {
     const KEY: &str = "hostname-pattern";
+
     let Some(Value { texts, origin }) = values.get(KEY).cloned() else {
         return Ok(());
     };
+
     let pattern =
         Template::parse_host_pattern(texts.concat().trim()).filter(Template::has_placeholders);
     let pattern = pattern.ok_or_else(|| {
@@ -58,10 +64,12 @@ fn match_hostname(values: &mut Values, hostname: Option<&str>) -> Result<(), Con
             "a host name with {id}, {rack} or both, such as kafka-{id}".to_owned(),
         )
     })?;
+
     let hostname = hostname.ok_or(ConfigError::Needed {
         key: "hostname",
         by: KEY,
     })?;
+
     // The same machine may report its name with or without the domain.
     let mut names = hostname
         .match_indices('.')
@@ -76,6 +84,7 @@ fn match_hostname(values: &mut Values, hostname: Option<&str>) -> Result<(), Con
         );
         invalid(values, KEY, expected)
     })?;
+
     for (key, text) in [
         ("node-id", found.id.map(|id| id.to_string())),
         ("rack", found.rack),
@@ -90,6 +99,7 @@ fn match_hostname(values: &mut Values, hostname: Option<&str>) -> Result<(), Con
             );
         }
     }
+
     Ok(())
 }
 
@@ -112,6 +122,7 @@ fn fill(values: &mut Values, placeholders: &Placeholders) -> Result<(), ConfigEr
             }
         }
     }
+
     Ok(())
 }
 

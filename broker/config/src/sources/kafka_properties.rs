@@ -11,6 +11,7 @@ pub(super) fn explain(text: &str) -> Option<String> {
             _ = write!(replacements, "\n  line {number}: {property} becomes {key}");
         }
     }
+
     (!replacements.is_empty()).then(|| {
         format!(
             "the file looks like Kafka's server.properties, but Raftline reads TOML with its own keys. `raftline \

@@ -24,6 +24,7 @@ impl LeaderContext<'_> {
             }),
             None => Err(GroupError::GroupIdNotFound),
         };
+
         self.turn
             .respond(request, described.map(GroupResponse::Described));
     }
@@ -49,6 +50,7 @@ impl LeaderContext<'_> {
             let group_type = GroupType::Classic;
             let group = id.clone();
             let members = 0;
+
             listings.insert(
                 id.clone(),
                 GroupListing {
@@ -60,6 +62,7 @@ impl LeaderContext<'_> {
                 },
             );
         }
+
         let members = |count| u32::try_from(count).unwrap_or(u32::MAX);
         for (id, body) in self.groups.iter() {
             let listing = match body {
@@ -78,8 +81,10 @@ impl LeaderContext<'_> {
                     members: members(group.members_len()),
                 },
             };
+
             listings.insert(id.clone(), listing);
         }
+
         let among = |names: &[String], name: &str| {
             names.is_empty() || names.iter().any(|wanted| wanted.eq_ignore_ascii_case(name))
         };
@@ -101,6 +106,7 @@ impl LeaderContext<'_> {
             Some(ProtocolState::Consumer(consumer)) => (consumer.is_empty(), consumer.tombstones()),
             None => (true, Vec::new()),
         };
+
         if !self.exists(group) {
             self.turn.refuse(request, GroupError::GroupIdNotFound);
         } else if !deletable {

@@ -44,6 +44,7 @@ pub(super) fn preferred(members: &BTreeMap<String, ConsumerMemberValue>) -> Assi
         .clone()
         .filter(|assignor| *assignor == Assignor::Range)
         .count();
+
     if range > asked.count() - range {
         Assignor::Range
     } else {
@@ -90,6 +91,7 @@ impl<'a> AssignmentBuilder<'a> {
             .iter()
             .map(|(id, member)| member.instance_id.as_ref().unwrap_or(id))
             .collect();
+
         let mut topics: BTreeMap<&String, (i32, Vec<usize>)> = BTreeMap::new();
         for (number, (id, member)) in members.iter().enumerate() {
             let matched = matches.get(id);
@@ -110,6 +112,7 @@ impl<'a> AssignmentBuilder<'a> {
                 }
             }
         }
+
         let loads = vec![0; ids.len()];
         Self {
             ids,
@@ -127,6 +130,7 @@ impl<'a> AssignmentBuilder<'a> {
             let (Ok(count), members) = (usize::try_from(count), subscribers.len()) else {
                 continue;
             };
+
             let each = count / members;
             let more = count % members;
             let mut partitions = 0_i32..;
@@ -142,6 +146,7 @@ impl<'a> AssignmentBuilder<'a> {
                 }
             }
         }
+
         target
     }
 
@@ -161,6 +166,7 @@ impl<'a> AssignmentBuilder<'a> {
                 }
             }
         }
+
         for _ in 0..BALANCE_ROUNDS_MAX {
             let mut moved = false;
             for ((topic, _), owner) in owners.iter_mut().rev() {
@@ -172,6 +178,7 @@ impl<'a> AssignmentBuilder<'a> {
                 else {
                     continue;
                 };
+
                 if self.loads[from] >= self.loads[to] + 2 {
                     self.loads[from] -= 1;
                     self.loads[to] += 1;
@@ -179,10 +186,12 @@ impl<'a> AssignmentBuilder<'a> {
                     moved = true;
                 }
             }
+
             if !moved {
                 break;
             }
         }
+
         let mut target = self.empty_target();
         for ((topic, partition), owner) in owners {
             if let Some(owner) = owner {
@@ -193,6 +202,7 @@ impl<'a> AssignmentBuilder<'a> {
                     .insert(partition);
             }
         }
+
         target
     }
 
@@ -206,6 +216,7 @@ impl<'a> AssignmentBuilder<'a> {
         for (topic, (count, _)) in topics {
             owners.extend((0..*count).map(|partition| ((*topic, partition), None)));
         }
+
         for number in 0..self.ids.len() {
             for (topic, partitions) in earlier.get(self.ids[number]).into_iter().flatten() {
                 let Some((name, (_, subscribers))) = topics.get_key_value(topic) else {
@@ -214,6 +225,7 @@ impl<'a> AssignmentBuilder<'a> {
                 if subscribers.binary_search(&number).is_err() {
                     continue;
                 }
+
                 for partition in partitions {
                     if let Some(owner @ None) = owners.get_mut(&(*name, *partition)) {
                         *owner = Some(number);
@@ -222,6 +234,7 @@ impl<'a> AssignmentBuilder<'a> {
                 }
             }
         }
+
         owners
     }
 
@@ -290,6 +303,7 @@ mod tests {
             }
             text += "\n";
         }
+
         text
     }
 
@@ -339,10 +353,12 @@ mod tests {
             &topics,
         );
         let moved = three["c"]["t"].len();
+
         assert_eq!(moved, 3, "{}", shown(&three));
         for id in ["a", "b"] {
             assert!(three[id]["t"].is_subset(&two[id]["t"]), "{}", shown(&three));
         }
+
         let again = assign(
             Assignor::Uniform,
             &members(&["a", "b", "c"], &["t"]),
@@ -369,6 +385,7 @@ mod tests {
             );
             seen += &shown(&target);
         }
+
         let expected = "a: t0 t1 t2 t3 t4 t5\n\
                         a: t0 t1 t2\nb: t3 t4 t5\n\
                         a: t0 t1\nb: t3 t4\nc: t2 t5\n";
@@ -388,6 +405,7 @@ mod tests {
                     (String::from(*name), TopicSummary { partitions, id: 1 })
                 })
                 .collect();
+
             let mut members = BTreeMap::new();
             let mut earlier = BTreeMap::new();
             for number in 0..=rng.below(5) {
@@ -408,6 +426,7 @@ mod tests {
                             .collect(),
                     )
                 });
+
                 earlier.insert(format!("m{number}"), had.collect());
                 let member = ConsumerMemberValue {
                     subscribed_topics,
@@ -415,6 +434,7 @@ mod tests {
                 };
                 members.insert(format!("m{number}"), member);
             }
+
             for assignor in [Assignor::Uniform, Assignor::Range] {
                 let target = assign(assignor, &members, &Matches::new(), &earlier, &counts);
                 check(seed, &members, &counts, &target);
@@ -445,6 +465,7 @@ mod tests {
                 }
             }
         }
+
         let read = |topic: &String| {
             members
                 .values()

@@ -137,6 +137,7 @@ impl ClassicGroup {
         group.protocol.clone_from(&value.protocol);
         group.leader.clone_from(&value.leader);
         group.recorded = true;
+
         let protocol = value.protocol.clone().unwrap_or_default();
         for member in &value.members {
             let session_timeout = Duration::from_millis(u64::from(member.session_timeout_ms));
@@ -144,11 +145,13 @@ impl ClassicGroup {
                 name: protocol.clone(),
                 metadata: member.subscription.clone(),
             };
+
             if let Some(instance_id) = &member.instance_id {
                 group
                     .instances
                     .insert(instance_id.clone(), member.member_id.clone());
             }
+
             let loaded = Member {
                 instance_id: member.instance_id.clone(),
                 client_id: member.client_id.clone(),
@@ -163,8 +166,10 @@ impl ClassicGroup {
                 is_new: false,
                 owes_sync: false,
             };
+
             group.members.insert(member.member_id.clone(), loaded);
         }
+
         if !group.members.is_empty() {
             group.state = ClassicState::Stable;
         }
@@ -208,6 +213,7 @@ impl ClassicGroup {
                 None
             }
         };
+
         let sessions = self.members.values().filter_map(|member| member.session);
         sessions
             .chain(self.pending.values().copied())
@@ -239,6 +245,7 @@ impl ClassicGroup {
             subscription: member.subscription(protocol).to_owned(),
             assignment: member.assignment.clone(),
         };
+
         let value = ClassicValue {
             generation: self.generation,
             protocol_type: self.protocol_type.clone().unwrap_or_default(),
@@ -247,6 +254,7 @@ impl ClassicGroup {
             state_timestamp: self.state_timestamp,
             members: self.members.iter().map(member).collect(),
         };
+
         GroupRecord::Classic {
             group: self.id.clone(),
             value: Some(value),

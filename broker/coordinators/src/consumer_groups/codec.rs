@@ -72,6 +72,7 @@ impl GroupRecord {
             kind::CONSUMER_CURRENT => read::consumer_current(&mut key, value)?,
             found => return Err(RecordError::Kind { found }),
         };
+
         key.finish()?;
         Ok(record)
     }

@@ -82,6 +82,7 @@ impl ConsumerGroup {
             let span = Duration::from_millis(u64::from(member.rebalance_timeout_ms));
             let ends = convert::session_ends(Some(member), config.consumer_session_timeout, now);
             let revoke_by = revoking.then(|| now + span);
+
             (
                 member_id.clone(),
                 Session {
@@ -97,6 +98,7 @@ impl ConsumerGroup {
         } else {
             TopicTracker::default()
         };
+
         Self {
             id: id.to_owned(),
             state: state.clone(),
@@ -116,13 +118,16 @@ impl ConsumerGroup {
                 session.ends = again;
                 continue;
             };
+
             session.ends = earlier.ends.max(again);
+
             // The revocation deadline applies only if the committed state requires a revocation.
             session.revoke_by = session
                 .revoke_by
                 .map(|by| earlier.revoke_by.map_or(by, |by| by.max(again)));
             session.rejoin_by = earlier.rejoin_by.map(|by| by.max(again));
         }
+
         committed.tracker = self.tracker;
         if !committed.is_empty() {
             committed.tracker.schedule_check(again);
@@ -160,22 +165,26 @@ impl ConsumerGroup {
         let mut ids: BTreeSet<&String> = self.state.members.keys().collect();
         ids.extend(self.state.targets.keys());
         ids.extend(self.state.currents.keys());
+
         let mut tombstones: Vec<GroupRecord> = ids
             .into_iter()
             .flat_map(|member_id| self.member_tombstones(member_id))
             .collect();
+
         if self.state.group.is_some() {
             tombstones.push(GroupRecord::Consumer {
                 group: self.id.clone(),
                 value: None,
             });
         }
+
         if self.state.target_epoch.is_some() {
             tombstones.push(GroupRecord::ConsumerTargetEpoch {
                 group: self.id.clone(),
                 value: None,
             });
         }
+
         tombstones
     }
 
@@ -212,6 +221,7 @@ impl ConsumerGroup {
             topics_digest: self.topics_digest(catalog),
             epoch_timestamp: now,
         };
+
         self.plan(
             GroupRecord::Consumer {
                 group: self.id.clone(),

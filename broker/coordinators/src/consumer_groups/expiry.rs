@@ -17,12 +17,14 @@ impl LeaderContext<'_> {
             if tombstones.len() >= EXPIRED_RECORDS_MAX {
                 break;
             }
+
             // A group is deleted in a later pass than its offsets.
             if self.turn.log.has_planned_offsets(self.store, id)
                 || self.store.offsets.contains_key(id)
             {
                 continue;
             }
+
             match body {
                 ProtocolState::Classic(group) if group.is_empty() => {
                     tombstones.extend(group.tombstone())
@@ -32,11 +34,14 @@ impl LeaderContext<'_> {
                 }
                 ProtocolState::Classic(_) | ProtocolState::Consumer(_) => continue,
             }
+
             gone.push(id.clone());
         }
+
         for id in gone {
             self.groups.remove(&id);
         }
+
         let more = tombstones.len() >= EXPIRED_RECORDS_MAX;
         self.turn.append_each(tombstones);
         more
@@ -51,14 +56,17 @@ impl LeaderContext<'_> {
                 Some(ProtocolState::Classic(_) | ProtocolState::Consumer(_)) => continue,
                 None => None,
             };
+
             for (key, value) in offsets.iter() {
                 if tombstones.len() >= EXPIRED_RECORDS_MAX {
                     return tombstones;
                 }
+
                 // Retention counts from the commit or from the time the group became empty, whichever is later.
                 let since = since.map_or(value.commit_timestamp, |since| {
                     since.max(value.commit_timestamp)
                 });
+
                 if self.is_old(since)
                     && !self.turn.log.is_pending(id, &key)
                     && !self.is_unstable(id, &key)
@@ -67,6 +75,7 @@ impl LeaderContext<'_> {
                 }
             }
         }
+
         tombstones
     }
 

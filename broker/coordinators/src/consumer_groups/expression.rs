@@ -32,6 +32,7 @@ impl Expression {
                 text.len()
             ));
         }
+
         let expression = parse(&without_quotes(text))?;
         let too_large = || {
             format!(
@@ -39,6 +40,7 @@ impl Expression {
                  bytes. Use smaller repetition counts or fewer alternatives"
             )
         };
+
         let states = thompson::Config::new()
             .utf8(false)
             .which_captures(WhichCaptures::None)
@@ -47,6 +49,7 @@ impl Expression {
             .configure(states)
             .build_from_hir(&expression);
         let states = states.map_err(|_| too_large())?;
+
         // `MatchKind::All` lets any alternative match the whole name, not only the first one that matches a prefix.
         let table = dense::Config::new()
             .start_kind(StartKind::Anchored)
@@ -57,6 +60,7 @@ impl Expression {
             .configure(table)
             .build_from_nfa(&states);
         let automaton = table.map_err(|_| too_large())?;
+
         Ok(Self { automaton })
     }
 
@@ -66,12 +70,14 @@ impl Expression {
         let Ok(mut state) = self.automaton.start_state(&anchored) else {
             return false;
         };
+
         for byte in name.bytes() {
             state = self.automaton.next_state(state, byte);
             if self.automaton.is_dead_state(state) {
                 return false;
             }
         }
+
         self.automaton
             .is_match_state(self.automaton.next_eoi_state(state))
     }
@@ -113,6 +119,7 @@ fn without_quotes(text: &str) -> String {
             rest = &from[about..];
         }
     }
+
     plain + rest
 }
 
@@ -224,6 +231,7 @@ mod tests {
         ] {
             assert_eq!(reason(text), automaton, "{text}");
         }
+
         let nested = |depth: usize| format!("{}a{}", "(".repeat(depth), ")".repeat(depth));
         assert!(reason(&nested(200)).contains("exceed the maximum number of nested"));
         assert!(Expression::compile(&nested(50)).is_ok());
@@ -232,6 +240,7 @@ mod tests {
             "the expression is 2049 bytes long, and the limit is 2048"
         );
         assert!(Expression::compile(&"a".repeat(EXPRESSION_BYTES_MAX)).is_ok());
+
         // Clients join a list of patterns like this: 60 names of 30 bytes, each with any prefix.
         let names: Vec<String> = (0..60)
             .map(|number| format!("^.*some-topic-of-a-long-name{number:03}"))
@@ -294,6 +303,7 @@ mod tests {
                     .map(|at| at + 1)
                     .collect()
             };
+
             match self {
                 Self::Letter(letter) => one(&|found| found == *letter),
                 Self::Any => one(&|_| true),
@@ -305,6 +315,7 @@ mod tests {
                     for _ in 0..*least {
                         at = inner.ends(name, &at);
                     }
+
                     let mut all = at.clone();
                     for _ in 0..most.map_or(name.len() + 1, |most| most - least) {
                         at = inner.ends(name, &at);
@@ -325,6 +336,7 @@ mod tests {
             let Ok(expression) = Expression::compile(&text) else {
                 continue;
             };
+
             for _ in 0..20 {
                 let name: Vec<char> = (0..rng.below(7))
                     .map(|_| ['a', 'b', '-', '.'][rng.index(4)])
@@ -383,12 +395,14 @@ mod tests {
             "#",
             " ",
         ];
+
         let mut compiled = 0;
         for seed in 0..5_000 {
             let rng = &mut Random::new(seed);
             let text: String = (0..rng.below(12))
                 .map(|_| pieces[rng.index(pieces.len())])
                 .collect();
+
             match Expression::compile(&text) {
                 Ok(expression) => {
                     compiled += 1;
@@ -404,6 +418,7 @@ mod tests {
                 ),
             }
         }
+
         assert!(compiled > 500, "{compiled}");
     }
 }

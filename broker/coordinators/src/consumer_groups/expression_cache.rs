@@ -59,6 +59,7 @@ impl ExpressionCache {
         if self.entries.contains_key(text) {
             return Ok(());
         }
+
         let expression =
             Expression::compile(text).map_err(|reason| GroupError::InvalidRegularExpression {
                 reason: format!(
@@ -67,17 +68,20 @@ impl ExpressionCache {
                 ),
             })?;
         let bytes = expression_bytes(text, &expression);
+
         if !self.has_capacity(bytes) {
             let in_use = in_use();
             self.entries.retain(|text, _| in_use.contains(text));
             // Cached matches can be recomputed, so their memory is freed too.
             self.forget_matches();
         }
+
         if !self.has_capacity(bytes) {
             let reason = "the group's coordinator has no memory left for another subscription pattern. Use fewer \
                 or simpler patterns, or subscribe to topic names";
             return Err(GroupError::GroupMaxSizeReached(reason.into()));
         }
+
         self.keep(text, expression);
         Ok(())
     }
@@ -100,6 +104,7 @@ impl ExpressionCache {
         {
             return matched.clone();
         }
+
         if let Some(kept) = self.entries.get_mut(text) {
             let matched = Arc::new(search(&kept.expression, topics));
             let bytes = names_bytes(&matched);
@@ -109,6 +114,7 @@ impl ExpressionCache {
             }
             return matched;
         }
+
         // The expression already compiled when it was admitted, possibly on a previous leader.
         let Ok(expression) = Expression::compile(text) else {
             return Arc::default();
@@ -117,6 +123,7 @@ impl ExpressionCache {
             self.keep(text, expression);
             return self.matched(text, topics);
         }
+
         Arc::new(search(&expression, topics))
     }
 
@@ -129,6 +136,7 @@ impl ExpressionCache {
         if let Some((_, names)) = cached {
             return names.clone();
         }
+
         let matched = self.matched(text, topics);
         let names: Arc<TopicNames> = Arc::new(
             matched
@@ -137,6 +145,7 @@ impl ExpressionCache {
                 .cloned()
                 .collect(),
         );
+
         if let Some(kept) = self.entries.get_mut(text) {
             if kept.filtered.len() == CACHED_FILTERS_MAX {
                 self.bytes -= names_bytes(&kept.filtered.remove(0).1);
@@ -147,6 +156,7 @@ impl ExpressionCache {
                 self.bytes += bytes;
             }
         }
+
         names
     }
 

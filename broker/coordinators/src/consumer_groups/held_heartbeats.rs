@@ -41,6 +41,7 @@ impl HeldHeartbeats {
         let Some(held) = self.0.get_mut(id) else {
             return;
         };
+
         let has_news = group.map(ConsumerGroup::change_predicate);
         held.retain(|member_id, (request, epoch)| {
             let waits = has_news
@@ -51,6 +52,7 @@ impl HeldHeartbeats {
             }
             waits
         });
+
         if held.is_empty() {
             self.0.remove(id);
         }

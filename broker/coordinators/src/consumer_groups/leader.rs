@@ -76,6 +76,7 @@ impl LeaderState {
                 groups.insert(id.clone(), body);
             }
         }
+
         let cleanup_at = now.monotonic + config.offsets_check_interval;
         let log = PendingLog::new(store);
         let markers = RecentMarkers::new(now.monotonic);
@@ -177,6 +178,7 @@ impl LiveGroups {
             self.remove(id);
             return;
         }
+
         let deadline = live.body.deadline();
         if deadline != live.timer_at {
             if let Some(armed) = live.timer_at {
@@ -214,6 +216,7 @@ impl ProtocolState {
             .consumer
             .get(id)
             .map(|state| ConsumerGroup::load(id, state, config, now));
+
         match (consumer, store.classic.get(id)) {
             // A conversion is one batch, so both should never exist. If they do, a KIP-848 group with members wins.
             (Some(group), Some(_)) if !group.is_empty() => Some(Self::Consumer(group)),
@@ -293,6 +296,7 @@ impl LeaderContext<'_> {
                 Some(ProtocolState::Consumer(group)) => group.tick(catalog, &mut self.turn),
                 None => {}
             }
+
             self.finish_update(&id);
         }
     }
@@ -300,10 +304,12 @@ impl LeaderContext<'_> {
     /// Bumps the epoch of KIP-848 groups whose topics changed.
     pub fn follow_topics(mut self, change: TopicsChange) {
         let Some(topics) = self.topics else { return };
+
         let catalog = &mut Catalog {
             topics,
             expressions: self.expressions,
         };
+
         let mut behind = Vec::new();
         for (id, live) in &mut self.groups.groups {
             match &mut live.body {
@@ -316,6 +322,7 @@ impl LeaderContext<'_> {
                 ProtocolState::Classic(_) => {}
             }
         }
+
         for id in behind {
             self.groups.rearm(&id);
         }
@@ -342,6 +349,7 @@ impl LeaderContext<'_> {
                     .refuse(request, GroupError::CoordinatorLoadInProgress);
                 return;
             };
+
             let catalog = &mut Catalog {
                 topics,
                 expressions: self.expressions,
@@ -350,10 +358,12 @@ impl LeaderContext<'_> {
             self.finish_update(&id);
             return;
         }
+
         if let Err(error) = self.ensure_classic_group(&join) {
             self.turn.refuse(request, error);
             return;
         }
+
         if let Some(group) = self.groups.classic(&id) {
             group.join(join, request, &mut self.turn);
         }
@@ -372,6 +382,7 @@ impl LeaderContext<'_> {
             None => Vec::new(),
         };
         self.turn.append(tombstones);
+
         let group = ClassicGroup::new(join.group.clone(), self.turn.now.wall);
         self.groups
             .insert_new(join.group.clone(), ProtocolState::Classic(group));
@@ -401,6 +412,7 @@ impl LeaderContext<'_> {
             }
             None => Err(GroupError::UnknownMemberId),
         };
+
         self.turn
             .respond(request, beaten.map(|()| GroupResponse::Done));
     }
@@ -417,6 +429,7 @@ impl LeaderContext<'_> {
             self.finish_update(&id);
             return;
         }
+
         if let Some(group) = self.groups.classic(&id) {
             group.leave(leave, request, &mut self.turn);
         } else {
@@ -428,6 +441,7 @@ impl LeaderContext<'_> {
             let left = unknown.collect();
             self.turn.respond(request, Ok(GroupResponse::Left(left)));
         }
+
         self.groups.rearm(&id);
     }
 
@@ -438,6 +452,7 @@ impl LeaderContext<'_> {
                 .refuse(request, GroupError::CoordinatorLoadInProgress);
             return;
         };
+
         if let Err(error) = self
             .admit_expression(&beat)
             .and_then(|()| self.ensure_consumer_group(&beat))
@@ -445,10 +460,12 @@ impl LeaderContext<'_> {
             self.turn.refuse(request, error);
             return;
         }
+
         let catalog = &mut Catalog {
             topics,
             expressions: self.expressions,
         };
+
         if let Some(ProtocolState::Consumer(group)) = self.groups.get_mut(&id) {
             if beat.member_epoch < 0 {
                 group.leave(beat, request, catalog, &mut self.turn);
@@ -456,6 +473,7 @@ impl LeaderContext<'_> {
                 group.heartbeat(beat, request, catalog, &mut self.turn);
             }
         }
+
         self.finish_update(&id);
     }
 
@@ -473,6 +491,7 @@ impl LeaderContext<'_> {
             }
             Some(ProtocolState::Consumer(_) | ProtocolState::Classic(_)) | None => None,
         };
+
         if let Some((mut classic, mut records)) = classic {
             records.push(classic.to_record());
             self.turn.append(records);
@@ -480,6 +499,7 @@ impl LeaderContext<'_> {
             self.groups
                 .insert_new(id.to_owned(), ProtocolState::Classic(classic));
         }
+
         self.groups.rearm(id);
         self.release_held(id);
     }
@@ -500,6 +520,7 @@ impl LeaderContext<'_> {
         if self.upgrade(beat)? {
             return Ok(());
         }
+
         let tombstone = match self.groups.get(&beat.group) {
             Some(ProtocolState::Consumer(_)) => return Ok(()),
             Some(ProtocolState::Classic(group))
@@ -515,6 +536,7 @@ impl LeaderContext<'_> {
             }
             Some(ProtocolState::Classic(_)) | None => return Err(GroupError::GroupIdNotFound),
         };
+
         self.turn.append(tombstone.into_iter().collect());
         let group = ConsumerGroup::new(beat.group.clone());
         self.groups
@@ -529,6 +551,7 @@ impl LeaderContext<'_> {
         else {
             return Ok(false);
         };
+
         if beat.member_epoch != 0 || group.is_deletable() || !self.turn.config.migration.upgrades()
         {
             return Ok(false);
@@ -539,9 +562,11 @@ impl LeaderContext<'_> {
         if group.members_len() >= self.turn.config.members_max.min(MEMBERS_MAX) {
             return Err(GroupError::too_many_members(self.turn.config.members_max));
         }
+
         for waiting in group.take_waiting() {
             self.turn.refuse(waiting, GroupError::RebalanceInProgress);
         }
+
         let mut records: Vec<_> = group.tombstone().into_iter().collect();
         let catalog = &mut Catalog {
             topics,
@@ -554,6 +579,7 @@ impl LeaderContext<'_> {
             catalog,
             &self.turn,
         );
+
         records.extend(made);
         self.turn.append(records);
         self.groups

@@ -35,6 +35,7 @@ impl LeaderContext<'_> {
             self.turn.refuse(request, error);
             return;
         }
+
         let metadata_bytes_max = self
             .turn
             .config
@@ -45,6 +46,7 @@ impl LeaderContext<'_> {
             room == 0 && self.turn.log.planned_offsets_max(self.store, &commit.group) == 0;
         let mut records = Vec::with_capacity(commit.offsets.len());
         let mut outcomes = Vec::with_capacity(commit.offsets.len());
+
         for asked in commit.offsets {
             let key = (
                 asked.topic_partition.topic.clone(),
@@ -65,6 +67,7 @@ impl LeaderContext<'_> {
             } else {
                 None
             };
+
             if error.is_none() {
                 room = room.saturating_sub(usize::from(!known));
                 let value = OffsetValue {
@@ -73,6 +76,7 @@ impl LeaderContext<'_> {
                     metadata: asked.metadata,
                     commit_timestamp: self.turn.now.wall,
                 };
+
                 if let Some(transaction) = transaction {
                     records.push(self.pending_record(transaction, (&commit.group, key), value));
                 } else {
@@ -86,11 +90,13 @@ impl LeaderContext<'_> {
                     records.push(offset_record(&commit.group, key, Some(value)));
                 }
             }
+
             outcomes.push(PartitionOutcome {
                 topic_partition: asked.topic_partition,
                 error,
             });
         }
+
         let nothing = records.is_empty();
         self.turn.append_each(records);
         self.answer_partitions(request, &commit.group, nothing, outcomes);
@@ -101,6 +107,7 @@ impl LeaderContext<'_> {
             self.turn.refuse(request, error);
             return;
         }
+
         let mut fetched: Vec<FetchedOffset> = match fetch.partitions {
             Some(partitions) => partitions
                 .into_iter()
@@ -117,9 +124,11 @@ impl LeaderContext<'_> {
                     let topic_partition = TopicPartition { topic, partition };
                     fetched_offset(topic_partition, Some(value))
                 });
+
                 named.collect()
             }
         };
+
         for one in fetched.iter_mut().filter(|_| fetch.require_stable) {
             let TopicPartition { topic, partition } = one.topic_partition.clone();
             if self.is_unstable(&fetch.group, &(topic, partition)) {
@@ -129,6 +138,7 @@ impl LeaderContext<'_> {
                 };
             }
         }
+
         self.turn
             .respond(request, Ok(GroupResponse::Offsets(fetched)));
     }
@@ -138,6 +148,7 @@ impl LeaderContext<'_> {
             self.turn.refuse(request, GroupError::GroupIdNotFound);
             return;
         }
+
         let none = Topics::new();
         let catalog = &mut Catalog {
             topics: self.topics.unwrap_or(&none),
@@ -147,6 +158,7 @@ impl LeaderContext<'_> {
             Some(ProtocolState::Consumer(group)) => group.subscribed_topics(catalog),
             Some(ProtocolState::Classic(_)) | None => TopicNames::new(),
         };
+
         let mut records = Vec::new();
         let mut outcomes = Vec::with_capacity(delete.partitions.len());
         for asked in delete.partitions {
@@ -162,6 +174,7 @@ impl LeaderContext<'_> {
                 self.turn.refuse(request, GroupError::NonEmptyGroup);
                 return;
             }
+
             let key = (asked.topic.clone(), asked.partition);
             let mut error = checked.err();
             if error.is_none() {
@@ -172,6 +185,7 @@ impl LeaderContext<'_> {
                         .of_partition(&delete.group, &key)
                         .map(tombstone),
                 );
+
                 // An offset can be deleted even if its partition no longer exists.
                 if self
                     .turn
@@ -183,11 +197,13 @@ impl LeaderContext<'_> {
                     error = Some(GroupError::UnknownTopicOrPartition);
                 }
             }
+
             outcomes.push(PartitionOutcome {
                 topic_partition: asked,
                 error,
             });
         }
+
         let nothing = records.is_empty();
         self.turn.append_each(records);
         self.answer_partitions(request, &delete.group, nothing, outcomes);
@@ -212,12 +228,14 @@ impl LeaderContext<'_> {
             .filter(|(_, offsets)| offsets.topics().any(|topic| gone.contains(topic)));
         let mut groups: BTreeSet<String> = affected.map(|(group, _)| group.clone()).collect();
         groups.extend(self.turn.log.groups().cloned());
+
         for group in groups {
             let keys = self.turn.log.planned_offsets(self.store, &group);
             let keys = keys.into_iter().filter(|(topic, _)| gone.contains(topic));
             let tombstones = keys.map(|key| offset_record(&group, key, None)).collect();
             self.turn.append_each(tombstones);
         }
+
         let pending = self
             .turn
             .log
@@ -255,9 +273,11 @@ impl LeaderContext<'_> {
                 some of those transactions have ended";
             return Err(GroupError::InvalidCommitOffsetSize(reason.into()));
         }
+
         if commit.generation < 0 && commit.member_id.is_empty() && commit.instance_id.is_none() {
             return Ok(());
         }
+
         match self.check_commit(commit) {
             // The member belongs to the current generation, and only waits for its assignment.
             Err(GroupError::RebalanceInProgress) => Ok(()),

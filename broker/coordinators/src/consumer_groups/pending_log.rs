@@ -120,6 +120,7 @@ impl CallContext<'_> {
                 batch_bytes = 0;
             }
         }
+
         self.append(batch);
     }
 
@@ -173,6 +174,7 @@ impl PendingLog {
         if self.applied == self.appended {
             return false;
         }
+
         self.applied = self.applied + 1;
         self.is_uncertain = false;
         if let GroupRecord::Offset {
@@ -191,6 +193,7 @@ impl PendingLog {
                 self.groups.remove(record.group());
             }
         }
+
         true
     }
 
@@ -201,6 +204,7 @@ impl PendingLog {
             self.transactional.clone_from(&store.transactional);
         }
         self.applied = self.appended;
+
         DiscardedRecords {
             has_transactional,
             offsets: core::mem::take(&mut self.offsets).into_keys().collect(),
@@ -247,6 +251,7 @@ impl PendingLog {
             .get(group)
             .map(|offsets| offsets.iter().map(|(key, _)| key).collect())
             .unwrap_or_default();
+
         for (key, under_way) in self.offsets.get(group).into_iter().flatten() {
             if under_way.last_is_value {
                 keys.insert(key.clone());
@@ -254,6 +259,7 @@ impl PendingLog {
                 keys.remove(key);
             }
         }
+
         keys
     }
 
@@ -320,12 +326,14 @@ impl PendingLog {
         let Some(offsets) = self.offsets.get_mut(group) else {
             return;
         };
+
         if let Some(under_way) = offsets.get_mut(key) {
             under_way.count -= 1;
             if under_way.count == 0 {
                 offsets.remove(key);
             }
         }
+
         if offsets.is_empty() {
             self.offsets.remove(group);
         }
@@ -362,6 +370,7 @@ fn record_bytes(record: &GroupRecord) -> usize {
         | GroupRecord::Consumer { .. }
         | GroupRecord::ConsumerTargetEpoch { .. } => 0,
     };
+
     RECORD_BYTES_MIN + record.group().len() + value
 }
 

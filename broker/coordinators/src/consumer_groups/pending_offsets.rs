@@ -31,6 +31,7 @@ impl PendingOffsets {
             self.offsets.insert(key.clone(), value.clone());
             return;
         }
+
         keys.remove(key);
         if keys.is_empty() {
             self.by_producer.remove(&key.producer);
@@ -98,6 +99,7 @@ impl PendingOffsets {
                 }..,
             )
         });
+
         range.into_iter().flatten()
     }
 }

@@ -247,6 +247,7 @@ impl CurrentValue {
                 }
             }
         }
+
         Self {
             earlier_epochs,
             ..self

@@ -59,6 +59,7 @@ impl LeaderContext<'_> {
                 committed
             }
         };
+
         if let Some(body) = body {
             self.groups.insert(id.into(), body);
         }

@@ -72,6 +72,7 @@ impl Groups {
                 .fill_part(after, &mut packer)
                 .or_else(|| self.fill_pending(None, &mut packer)),
         };
+
         StatePart {
             state: packer.writer.into_bytes(),
             records: packer.records,
@@ -105,11 +106,13 @@ impl Groups {
         if place.is_some() {
             return place;
         }
+
         let classic_from = match after {
             Some(Cursor::Classic { group }) => Some(Excluded(group.as_str())),
             Some(Cursor::Offset { .. }) | None => Some(Unbounded),
             Some(Cursor::Consumer { .. } | Cursor::Pending(_)) => None,
         };
+
         if let Some(from) = classic_from {
             for (group, value) in self.store.classic.range::<str, _>((from, Unbounded)) {
                 let record = GroupRecord::Classic {
@@ -123,6 +126,7 @@ impl Groups {
                 }
             }
         }
+
         let (group_from, done) = match after {
             Some(Cursor::Consumer {
                 group,
@@ -133,6 +137,7 @@ impl Groups {
                 ("", None)
             }
         };
+
         for (group, state) in self
             .store
             .consumer
@@ -144,6 +149,7 @@ impl Groups {
                 if done.is_some_and(|done| (kind, member_id) <= done) {
                     continue;
                 }
+
                 if packer.record(self.key_and_value(&record)) {
                     return Some(Cursor::Consumer {
                         group: group.clone(),
@@ -153,6 +159,7 @@ impl Groups {
                 }
             }
         }
+
         None
     }
 
@@ -177,6 +184,7 @@ impl Groups {
                 }
             }
         }
+
         None
     }
 
@@ -187,6 +195,7 @@ impl Groups {
         let failed = |error: CursorError| {
             raftline_machines::machine::unreadable(format_args!("in the snapshot, {error}"))
         };
+
         while reader.remaining() > 0 {
             match reader.u8().map_err(failed)? {
                 OFFSETS => {
@@ -197,6 +206,7 @@ impl Groups {
                     for _ in 0..count {
                         offsets.push(offset(&mut reader)?);
                     }
+
                     records += count as u64;
                     if !offsets.is_empty() {
                         self.store
@@ -219,6 +229,7 @@ impl Groups {
                 }
             }
         }
+
         Ok(records)
     }
 }
@@ -253,10 +264,12 @@ impl PartEncoder {
                 break;
             }
         }
+
         self.writer.u8(OFFSETS);
         self.bytes(group.as_bytes());
         self.bytes(topic.as_bytes());
         self.size(taken.len());
+
         for (partition, value) in &taken {
             self.writer.u32(partition.cast_unsigned());
             self.writer.u64(value.offset.cast_unsigned());
@@ -265,6 +278,7 @@ impl PartEncoder {
                 .u64(value.commit_timestamp.get().cast_unsigned());
             self.bytes(value.metadata.as_bytes());
         }
+
         self.records += taken.len() as u64;
         taken
             .last()

@@ -100,6 +100,7 @@ impl Store {
                     value: Some(value.clone()),
                 })
         });
+
         let classic = self
             .classic
             .iter()
@@ -107,6 +108,7 @@ impl Store {
                 group: group.clone(),
                 value: Some(value.clone()),
             });
+
         let consumer = self
             .consumer
             .iter()
@@ -132,6 +134,7 @@ impl ConsumerState {
             group: String::from(group),
             value: Some(value.clone()),
         });
+
         let target_epoch =
             self.target_epoch
                 .iter()
@@ -139,6 +142,7 @@ impl ConsumerState {
                     group: String::from(group),
                     value: Some(*epoch),
                 });
+
         let members =
             self.members
                 .iter()
@@ -147,6 +151,7 @@ impl ConsumerState {
                     member_id: member_id.clone(),
                     value: Some(value.clone()),
                 });
+
         let targets =
             self.targets
                 .iter()
@@ -155,6 +160,7 @@ impl ConsumerState {
                     member_id: member_id.clone(),
                     value: Some(value.clone()),
                 });
+
         let currents =
             self.currents
                 .iter()
@@ -163,6 +169,7 @@ impl ConsumerState {
                     member_id: member_id.clone(),
                     value: Some(value.clone()),
                 });
+
         own.chain(target_epoch)
             .chain(members)
             .chain(targets)

@@ -29,11 +29,13 @@ impl Subscription {
         let mut reader = Reader::new(bytes);
         let (version, topics) = head(&mut reader)?;
         skip_bytes(&mut reader)?;
+
         let owned = if version >= OWNED_FROM {
             partitions(&mut reader)?
         } else {
             Assignment::new()
         };
+
         Some(Self {
             topics,
             owned,
@@ -49,6 +51,7 @@ impl Subscription {
             .to_be_bytes()
             .to_vec();
         bytes.extend(count(assigned.len()));
+
         for (topic, partitions) in assigned {
             let size = i16::try_from(topic.len()).expect("request validation limits name lengths");
             bytes.extend(size.to_be_bytes());
@@ -60,6 +63,7 @@ impl Subscription {
                     .flat_map(|partition| partition.to_be_bytes()),
             );
         }
+
         // No user data.
         bytes.extend((-1_i32).to_be_bytes());
         bytes
@@ -90,6 +94,7 @@ fn head(reader: &mut Reader<'_>) -> Option<(i16, BTreeSet<String>)> {
     if version < 0 || count < 0 {
         return None;
     }
+
     let mut topics = BTreeSet::new();
     // The loop ends at the first missing string, however large the count is.
     for _ in 0..count {
@@ -122,6 +127,7 @@ fn partitions(reader: &mut Reader<'_>) -> Option<Assignment> {
     if topics < 0 {
         return None;
     }
+
     let mut assignment = Assignment::new();
     for _ in 0..topics {
         let name = topic(reader)?;
@@ -134,6 +140,7 @@ fn partitions(reader: &mut Reader<'_>) -> Option<Assignment> {
                 .insert(partition);
         }
     }
+
     Some(assignment)
 }
 
@@ -166,6 +173,7 @@ mod tests {
                 .collect::<Vec<_>>(),
             ["a", "bc"]
         );
+
         for cut in 0..13 {
             assert_eq!(topics_of(&bytes[..cut]), None, "cut {cut}");
         }
@@ -179,6 +187,7 @@ mod tests {
         let read = Subscription::read(&bytes).expect("a subscription");
         let owned: Assignment = [("a".to_owned(), BTreeSet::from([4, 7]))].into();
         assert_eq!(read.owned, owned);
+
         for cut in 0..bytes.len() {
             assert_eq!(Subscription::read(&bytes[..cut]), None, "cut {cut}");
         }

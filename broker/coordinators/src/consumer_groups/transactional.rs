@@ -74,11 +74,13 @@ impl LeaderContext<'_> {
             .of_partition(group, &at)
             .map(|(_, value)| value.order)
             .max();
+
         let Producer {
             id: producer,
             epoch,
         } = transaction.producer;
         let serial = transaction.serial;
+
         GroupRecord::PendingOffset {
             key: PendingKey {
                 group: group.into(),
@@ -103,6 +105,7 @@ impl LeaderContext<'_> {
         let planned = &self.turn.log.transactional;
         let has_ended =
             |value: &PendingValue| serial == Serial::NONE || !value.serial.is_after(serial);
+
         let mut records = Vec::new();
         for (key, value) in planned
             .of_producer(producer)
@@ -114,18 +117,22 @@ impl LeaderContext<'_> {
                     .of_partition(&key.group, &at)
                     .filter(|(_, other)| other.order < value.order);
                 records.extend(earlier.map(tombstone));
+
                 let offset = OffsetValue {
                     commit_timestamp: self.turn.now.wall,
                     ..value.offset.clone()
                 };
                 records.push(offset_record(&key.group, at, Some(offset)));
             }
+
             // The tombstone is last, so that a repeated marker finishes the work if only a part is committed.
             records.push(tombstone((key, value)));
         }
+
         if serial == Serial::NONE && records.is_empty() {
             return self.turn.refuse(request, GroupError::InvalidTxnState);
         }
+
         if records.is_empty() && self.turn.log.is_uncertain {
             // Offsets of this transaction may yet commit, and would never get another marker. Writing a record that
             // changes nothing makes the answer wait for their outcome.
@@ -137,6 +144,7 @@ impl LeaderContext<'_> {
             };
             records.push(GroupRecord::PendingOffset { key, value: None });
         }
+
         if serial != Serial::NONE {
             self.markers.note(producer, serial, self.turn.now.monotonic);
         }
@@ -157,6 +165,7 @@ impl LeaderContext<'_> {
                 },
                 since: value.offset.commit_timestamp,
             });
+
         self.turn.respond(
             request,
             Ok(GroupResponse::PendingProducers(producers.collect())),

@@ -80,6 +80,7 @@ impl GroupRequest {
                 | Self::Describe { .. }
                 | Self::ConsumerDescribe { .. }
         );
+
         if reads {
             Freshness::Linearizable
         } else {

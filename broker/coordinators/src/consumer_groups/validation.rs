@@ -52,26 +52,31 @@ fn check_join(join: &JoinGroup, config: &GroupsConfig) -> Result<(), GroupError>
     check_name("client id", &join.client_id)?;
     check_name("client host", &join.client_host)?;
     check_name("protocol type", &join.protocol_type)?;
+
     let session = u64::try_from(join.session_timeout_ms).map(Duration::from_millis);
     let bounds = config.session_timeout_min..=config.session_timeout_max;
     if !session.is_ok_and(|session| bounds.contains(&session)) {
         return Err(GroupError::InvalidSessionTimeout);
     }
+
     if join.protocols.len() > PROTOCOLS_MAX {
         return Err(GroupError::InvalidRequest(
             "a member offers more than 32 protocols".into(),
         ));
     }
+
     let mut bytes = 0;
     for protocol in &join.protocols {
         check_name("protocol name", &protocol.name)?;
         bytes += protocol.name.len() + protocol.metadata.len();
     }
+
     if bytes > MEMBER_BYTES_MAX {
         return Err(GroupError::InvalidRequest(
             "a member's subscription is longer than 1 MiB".into(),
         ));
     }
+
     Ok(())
 }
 
@@ -114,10 +119,12 @@ fn check_consumer(beat: &ConsumerHeartbeat) -> Result<(), GroupError> {
         "group.instance.id",
         beat.instance_id.as_ref(),
     )?;
+
     check_optional_name("rack id", "client.rack", beat.rack_id.as_ref())?;
     check_name("client id", &beat.client_id)?;
     check_name("client host", &beat.client_host)?;
     check_subscription(beat)?;
+
     if beat
         .server_assignor
         .as_ref()
@@ -125,6 +132,7 @@ fn check_consumer(beat: &ConsumerHeartbeat) -> Result<(), GroupError> {
     {
         return Err(GroupError::UnsupportedAssignor);
     }
+
     match beat.member_epoch {
         0 => check_consumer_join(beat),
         _ if beat.member_id.is_empty() => Err(GroupError::InvalidRequest(
@@ -154,6 +162,7 @@ fn check_consumer_join(beat: &ConsumerHeartbeat) -> Result<(), GroupError> {
                 .into(),
         ));
     }
+
     if !beat
         .owned
         .as_ref()
@@ -165,11 +174,13 @@ fn check_consumer_join(beat: &ConsumerHeartbeat) -> Result<(), GroupError> {
                 .into(),
         ));
     }
+
     if beat.subscribed_topics.is_none() && beat.subscribed_regex.is_none() {
         return Err(GroupError::InvalidRequest(
             "a joining member must subscribe to topic names or a regular expression".into(),
         ));
     }
+
     Ok(())
 }
 
@@ -181,6 +192,7 @@ fn check_subscription(beat: &ConsumerHeartbeat) -> Result<(), GroupError> {
             "this consumer subscribes to more than 2000 topics".into(),
         ));
     }
+
     if owned.clone().count() > ASSIGNED_TOPICS_MAX {
         return Err(GroupError::InvalidRequest(
             "the client reports that it owns partitions of more than 12000 topics, which the broker never \
@@ -188,6 +200,7 @@ fn check_subscription(beat: &ConsumerHeartbeat) -> Result<(), GroupError> {
                 .into(),
         ));
     }
+
     if owned
         .clone()
         .any(|(_, partitions)| partitions.len() > ASSIGNED_PARTITIONS_MAX)
@@ -198,12 +211,14 @@ fn check_subscription(beat: &ConsumerHeartbeat) -> Result<(), GroupError> {
                 .into(),
         ));
     }
+
     let mut names = subscribed.chain(owned.map(|(name, _)| name));
     if names.any(|name| name.len() > TOPIC_NAME_BYTES_MAX) {
         return Err(GroupError::InvalidRequest(
             "a topic's name is longer than 249 bytes".into(),
         ));
     }
+
     Ok(())
 }
 
@@ -218,11 +233,13 @@ fn check_partitions<'a>(
                 "the request names more than 10000 partitions".into(),
             ));
         }
+
         if topic_partition.topic.len() > TOPIC_NAME_BYTES_MAX {
             return Err(GroupError::InvalidRequest(
                 "a topic's name is longer than 249 bytes".into(),
             ));
         }
     }
+
     Ok(())
 }

@@ -59,6 +59,7 @@ impl Cache {
         } else {
             return None;
         };
+
         self.reads += 1;
         Some(QueueRead {
             number: self.reads,
@@ -87,6 +88,7 @@ impl Cache {
         let Some(up_to) = batches.last().map(|last| last.up_to) else {
             return;
         };
+
         for mut batch in batches {
             batch
                 .records
@@ -95,6 +97,7 @@ impl Cache {
                 self.reloaded.insert((batch.from, number), batch);
             }
         }
+
         for offset in wanted.iter().take_while(|offset| **offset < up_to) {
             if records.unread.contains(offset) {
                 records.set(*offset, None);

@@ -76,6 +76,7 @@ impl Context<'_> {
                 .iter()
                 .map(|record| self.store.apply(record.clone())),
         );
+
         if !records.is_empty() {
             self.outputs.push(Output::Append { records });
         }
@@ -169,6 +170,7 @@ impl ShareCoordinator {
         else {
             return None;
         };
+
         Some(Context {
             now: now.monotonic,
             group,
@@ -185,9 +187,11 @@ impl ShareCoordinator {
         let Some(leader) = self.leader.take() else {
             return;
         };
+
         for record in leader.undo.into_iter().rev() {
             drop(self.store.apply(record));
         }
+
         let fail = |(_, request, _)| Output::Respond {
             request,
             answer: failure.clone(),
@@ -207,6 +211,7 @@ impl ShareCoordinator {
         if self.leader.is_none() || self.deleted.is_empty() {
             return;
         }
+
         let deleted = core::mem::take(&mut self.deleted);
         for group in self.store.groups.keys().cloned().collect::<Vec<_>>() {
             if let Some(mut context) = self.context(now, &group, outputs) {
@@ -290,6 +295,7 @@ impl Machine for ShareCoordinator {
                 answer: Self::loading_answer(),
             });
         }
+
         let answer = self.context(now, &group, outputs).map(|mut context| match operation {
             Some(operation) => context.perform(operation, may_create),
             None => Err(Failure::new(
@@ -299,6 +305,7 @@ impl Machine for ShareCoordinator {
                  their versions",
             )),
         });
+
         match (answer, &mut self.leader) {
             (Some(answer), Some(leader)) if !leader.undo.is_empty() => {
                 leader
@@ -327,6 +334,7 @@ impl Machine for ShareCoordinator {
         else {
             return;
         };
+
         undo.pop_front();
         *committed += 1;
         while let Some((_, request, answer)) =
@@ -375,6 +383,7 @@ impl Machine for ShareCoordinator {
                 None => self.topics.remove(&name),
             };
             let gone = before.filter(|before| topic.is_none_or(|topic| topic.id != before.id));
+
             if let Some(id) = gone
                 .map(|gone| TopicId(gone.id))
                 .filter(|id| self.is_read(*id))
@@ -382,6 +391,7 @@ impl Machine for ShareCoordinator {
                 self.deleted.insert(id);
             }
         }
+
         self.deleted = self
             .deleted
             .iter()

@@ -49,6 +49,7 @@ impl Sessions {
                 );
             }
         }
+
         sessions
     }
 
@@ -95,12 +96,14 @@ impl Context<'_> {
             ..
         } = heartbeat;
         let before = self.store.member(self.group, &id).cloned();
+
         if member_epoch != JOIN && before.is_none() {
             return Err(Failure::new(
                 Code::UnknownMemberId,
                 "the share group has no such member: join it again",
             ));
         }
+
         let mut epoch = self
             .epoch()
             .or_else(|missing| if may_create { Ok(0) } else { Err(missing) })?;
@@ -111,11 +114,13 @@ impl Context<'_> {
                 ..Membership::default()
             });
         }
+
         if member_epoch > epoch {
             let why = "the consumer's membership does not match the share group's state, so it must join \
                 the share group again. Kafka clients do this automatically";
             return Err(Failure::new(Code::FencedMemberEpoch, why));
         }
+
         if before.is_none() && self.store.members(self.group).count() >= MEMBERS_MAX {
             let why = format!("the share group has reached its limit of {MEMBERS_MAX} members");
             return Err(Failure::new(Code::GroupMaxSizeReached, why));
@@ -130,6 +135,7 @@ impl Context<'_> {
                 .into_iter()
                 .collect()
         });
+
         client_id.truncate(client_id.floor_char_boundary(NAME_BYTES_MAX));
         let member = Member {
             topics: topics.unwrap_or_else(|| old.topics.clone()),
@@ -138,6 +144,7 @@ impl Context<'_> {
             client_host,
             session_timeout_ms: heartbeat.session_timeout_ms,
         };
+
         if before.as_ref() != Some(&member) {
             if member.topics != old.topics {
                 self.check_space()?;
@@ -158,11 +165,13 @@ impl Context<'_> {
                 .map(|topic| (topic.id(), topic.partitions))
                 .collect(),
         );
+
         let key = (self.group.into(), id);
         let is_news = self
             .sessions
             .remove(&key)
             .is_none_or(|session| session.assigned != assigned);
+
         self.sessions.insert(
             key,
             MemberSession {
@@ -170,12 +179,14 @@ impl Context<'_> {
                 assigned,
             },
         );
+
         let awaits_topic = assignment.topics.len() < member.topics.len();
         let mut membership = Membership {
             member_epoch: epoch,
             awaits_topic,
             ..Membership::default()
         };
+
         if is_news || is_full_request {
             for topic in &assignment.topics {
                 self.record_assignment(topic, old.topics.binary_search(&topic.name).is_ok());
@@ -187,6 +198,7 @@ impl Context<'_> {
             }
             membership.assignment = Some(assignment);
         }
+
         Ok(membership)
     }
 
@@ -250,12 +262,14 @@ impl Context<'_> {
         if known >= Some(partitions) {
             return;
         }
+
         let added = known.unwrap_or(if was_subscribed { 0 } else { partitions })..partitions;
         for index in added {
             if self.store.head(self.group, id, index).is_none() {
                 self.start_at(id, index, 0);
             }
         }
+
         self.write([(Item::Topic(id), Some(Value::Topic(Topic { partitions })))]);
     }
 }
@@ -290,6 +304,7 @@ fn check(heartbeat: &Heartbeat) -> Result<(), Failure> {
     } else {
         return Ok(());
     };
+
     Err(Failure::new(Code::InvalidRequest, why))
 }
 

@@ -74,18 +74,22 @@ impl Pages {
             {
                 from = *first;
             }
+
             if self.stored.get(&up_to).is_some_and(is_small) {
                 self.changed.remove(&up_to);
                 up_to = self.page_after(up_to);
             }
+
             for (_, (id, _)) in self.stored.extract_if(from..up_to, |_, _| true) {
                 self.free.insert(id);
                 contents.insert(id, Bytes::new());
             }
+
             let records: Vec<_> = slots
                 .range(from..up_to)
                 .map(|(offset, slot)| (*offset, *slot))
                 .collect();
+
             for page in records.chunks(PAGE_RECORDS_MAX) {
                 let id = self.free.pop_first().unwrap_or(self.ids);
                 self.ids = self.ids.max(id + 1);
@@ -93,6 +97,7 @@ impl Pages {
                 contents.insert(id, encode(page));
             }
         }
+
         contents
             .into_iter()
             .map(|(id, content)| StoredPage { id, content })
@@ -125,6 +130,7 @@ fn encode(records: &[(u64, Slot)]) -> Bytes {
             due,
             cause,
         };
+
         match runs.last_mut().filter(|last| {
             Run {
                 gap: 0,
@@ -135,8 +141,10 @@ fn encode(records: &[(u64, Slot)]) -> Bytes {
             Some(last) => last.count += 1,
             None => runs.push(run),
         }
+
         next = offset + 1;
     }
+
     Page { runs }.encode_to_vec().into()
 }
 
@@ -160,15 +168,18 @@ pub(super) fn decode(content: &[u8]) -> Option<Vec<(u64, Slot)>> {
             (None, Some(due)) => Status::Delayed(Timestamp(due)),
             (None, None) => Status::Available,
         };
+
         let first = next.checked_add(gap)?;
         let slot = Slot {
             deliveries: deliveries.try_into().ok()?,
             status,
         };
+
         next = first
             .checked_add(count.into())
             .filter(|_| records.len() + count as usize <= PAGE_RECORDS_MAX)?;
         records.extend((first..next).map(|offset| (offset, slot)));
     }
+
     Some(records)
 }

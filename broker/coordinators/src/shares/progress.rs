@@ -33,11 +33,13 @@ impl Context<'_> {
                 any member. Subscribe to its topic, and wait for the assignment";
             return Err(Failure::new(Code::UnknownTopicOrPartition, why));
         }
+
         let head = match (self.store.head(self.group, topic, index), start) {
             (Some(head), _) => head,
             (None, Some(start)) => self.start_at(topic, index, start),
             (None, None) => return Ok(Response::NeedsStart(Empty {})),
         };
+
         // The previous queue's locks have ended with it.
         let head = Head {
             owner,
@@ -46,6 +48,7 @@ impl Context<'_> {
             ..head
         };
         self.write([(Item::Head(topic, index), Some(Value::Head(head)))]);
+
         let pages = self
             .store
             .pages(self.group, topic, index)
@@ -53,6 +56,7 @@ impl Context<'_> {
                 id,
                 content: content.clone(),
             });
+
         Ok(Response::Progress(Progress {
             head: Some(head),
             pages: pages.collect(),
@@ -102,6 +106,7 @@ impl Context<'_> {
                         "delivery from this partition was restarted, usually by a leader change"
                     }
                 };
+
                 let why = alloc::format!(
                     "the share group's progress was not saved, because {why}. No records are lost, but some \
                      may be delivered again. Keep consuming"
@@ -122,6 +127,7 @@ impl Context<'_> {
                 .get(&topic)
                 .is_some_and(|count| (0..*count).contains(&index))
         };
+
         if !reset
             .starts
             .iter()
@@ -131,11 +137,13 @@ impl Context<'_> {
                 recently created topic or partition: try again";
             return Err(Failure::new(Code::CoordinatorLoadInProgress, why));
         }
+
         if may_create && self.epoch().is_err() {
             self.check_space()?;
             self.write([(Item::Group, Some(Value::Group(Group { epoch: 0 })))]);
         }
         self.check_empty()?;
+
         for start in &reset.starts {
             let (topic, index) = key(start.partition);
             if self.store.assigned_partitions(self.group, topic).is_none() {
@@ -147,8 +155,10 @@ impl Context<'_> {
                     })),
                 )]);
             }
+
             self.start_at(topic, index, start.offset);
         }
+
         Ok(())
     }
 
@@ -168,6 +178,7 @@ impl Context<'_> {
             member: Some(member.clone()),
             assignment: Some(self.assignment(member)),
         };
+
         let partitions = self
             .store
             .items(self.group, Item::Head(TopicId(0), 0))
@@ -180,6 +191,7 @@ impl Context<'_> {
                     head: Some(*head),
                 })
             });
+
         let members = self.store.members(self.group).map(member).collect();
         Ok(Description {
             epoch: self.epoch()?,

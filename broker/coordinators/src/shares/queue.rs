@@ -136,6 +136,7 @@ impl Queue {
         if let Some(letters) = self.next_dead_letters() {
             return Some(Task::DeadLetters(letters));
         }
+
         if self.started == self.committed && self.has_changes() {
             self.started.0 = self.started.0 + 1;
             self.started_at = now.monotonic;
@@ -147,6 +148,7 @@ impl Queue {
                 pages,
             }));
         }
+
         self.wanted_until?;
         self.cache
             .next_read(&self.records, self.end, cache_bytes)
@@ -161,6 +163,7 @@ impl Queue {
         if !self.cache.end_read(read) || self.wanted_until.is_none() {
             return;
         }
+
         match (result, &read.target) {
             (ReadResult::Batches(batches), ReadTarget::Ahead) => self.cache.ahead.extend(batches),
             (ReadResult::Batches(batches), ReadTarget::Records(wanted)) => {
@@ -194,6 +197,7 @@ impl Queue {
         if self.locks_checked_at.is_some_and(|at| at <= now.monotonic) {
             self.expire_locks(now);
         }
+
         while let Some(&(due, offset)) = self
             .records
             .delayed
@@ -207,6 +211,7 @@ impl Queue {
             };
             self.records.set(offset, Some(slot));
         }
+
         if self
             .wanted_until
             .take_if(|until| *until <= now.monotonic)
@@ -231,6 +236,7 @@ impl Queue {
                     CLOCK_CHECK_INTERVAL
                 }
         });
+
         [due, self.locks_checked_at, self.wanted_until]
             .into_iter()
             .flatten()
@@ -299,9 +305,11 @@ impl Queue {
                 self.records.set(offset, None);
             }
         }
+
         if self.is_writing_dead_letters {
             return None;
         }
+
         let letters = self.records.archiving.iter().filter_map(|offset| {
             let Slot {
                 deliveries,
@@ -310,6 +318,7 @@ impl Queue {
             else {
                 return None;
             };
+
             (write <= self.committed.0).then_some(DeadLetter {
                 offset: *offset,
                 deliveries,
@@ -317,6 +326,7 @@ impl Queue {
             })
         });
         let letters: Vec<_> = letters.take(DEAD_LETTERS_AT_ONCE).collect();
+
         self.is_writing_dead_letters = !letters.is_empty();
         self.is_writing_dead_letters.then_some(letters)
     }

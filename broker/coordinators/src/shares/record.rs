@@ -67,6 +67,7 @@ impl ShareStore {
         if items.is_empty() {
             self.groups.remove(&group);
         }
+
         self.bytes -= before.as_ref().map_or(0, Value::bytes);
         ShareRecord {
             group,
@@ -192,9 +193,11 @@ impl ShareRecord {
         };
         put_int16(&mut key, kind);
         put_text(&mut key, &self.group);
+
         if let Some(topic) = self.item.topic() {
             put_uuid(&mut key, topic.0);
         }
+
         match &self.item {
             Item::Group | Item::Topic(_) => {}
             Item::Member(id) => put_text(&mut key, id),
@@ -204,6 +207,7 @@ impl ShareRecord {
                 put_int32(&mut key, id.cast_signed());
             }
         }
+
         (key.into_bytes(), self.value.as_ref().map(Value::encode)).into()
     }
 
@@ -216,6 +220,7 @@ impl ShareRecord {
             Item::Head(..) => Head::decode(bytes).map(Value::Head),
             Item::Page(..) => Ok(Value::Page(Bytes::copy_from_slice(bytes))),
         });
+
         Ok(Self {
             value: value.transpose().map_err(|error| error.to_string())?,
             group,
@@ -240,6 +245,7 @@ fn decode_key(key: &[u8]) -> Read<(String, Item)> {
         ),
         found => return Err(RecordError::Kind { found }),
     };
+
     reader.finish()?;
     Ok((group, item))
 }

@@ -55,6 +55,7 @@ impl Unfinished {
                 records.set(offset, Some(slot));
             }
         }
+
         Some(Self {
             pages: Pages::of(&layout),
             ..records
@@ -71,6 +72,7 @@ impl Unfinished {
             Some(slot) => self.slots.insert(offset, slot),
             None => self.slots.remove(&offset),
         };
+
         match before.map(|slot| slot.status) {
             Some(Status::Available) => _ = self.unread.remove(&offset),
             Some(Status::Delayed(due)) => _ = self.delayed.remove(&(due, offset)),
@@ -78,6 +80,7 @@ impl Unfinished {
             Some(Status::Archiving { .. }) => _ = self.archiving.remove(&offset),
             None => {}
         }
+
         match slot.map(|slot| slot.status) {
             Some(Status::Available) => _ = self.unread.insert(offset),
             Some(Status::Delayed(due)) => _ = self.delayed.insert((due, offset)),
@@ -85,6 +88,7 @@ impl Unfinished {
             Some(Status::Archiving { .. }) => _ = self.archiving.insert(offset),
             None => {}
         }
+
         self.pages.touch(offset);
     }
 

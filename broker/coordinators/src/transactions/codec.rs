@@ -75,13 +75,16 @@ impl Transaction {
             &mut writer,
             u32::try_from(self.timeout.as_millis()).unwrap_or(u32::MAX),
         );
+
         writer.u8((0..)
             .zip(TransactionState::ALL)
             .find(|(_, it)| *it == self.state)
             .map_or(0, |(at, _)| at));
+
         let participants: Vec<&Participant> = self.participants.iter().collect();
         let topics = || participants.chunk_by(|left, right| left.topic == right.topic);
         put_compact_count(&mut writer, topics().count());
+
         for topic in topics() {
             put_compact_text(&mut writer, &topic[0].topic);
             put_compact_count(&mut writer, topic.len());
@@ -90,6 +93,7 @@ impl Transaction {
             }
             put_tagged_fields(&mut writer, &[]);
         }
+
         put_int64(&mut writer, self.updated.get());
         put_int64(&mut writer, self.started.map_or(-1, Timestamp::get));
         put_tagged_fields(&mut writer, &self.tagged_fields());
@@ -105,10 +109,12 @@ impl Transaction {
             self.previous
                 .map_or(0, |previous| previous.epoch.cast_signed()),
         );
+
         own.u8(self.is_forced.into());
         for participant in self.participants.iter() {
             put_int64(&mut own, participant.group.0.cast_signed());
         }
+
         let fields = [
             self.previous
                 .map(|previous| field(PREVIOUS_ID_TAG, &previous.id.0.to_be_bytes())),
@@ -131,6 +137,7 @@ impl Transaction {
             VALUE_VERSION => {}
             found => return Err(RecordError::Version { found }),
         }
+
         let producer = Producer {
             id: producer_id(reader)?,
             epoch: int16(reader)?.cast_unsigned(),
@@ -147,6 +154,7 @@ impl Transaction {
         let mut next_id = None;
         let mut raises_epoch = false;
         let mut own = &[][..];
+
         tagged_fields(reader, |tag, field| {
             match tag {
                 PREVIOUS_ID_TAG => previous_id = Some(producer_id(field)?),
@@ -157,6 +165,7 @@ impl Transaction {
             }
             Ok(true)
         })?;
+
         reader.finish()?;
         let own = &mut Reader::new(own);
         let serial = Serial(int32(own)?.cast_unsigned());
@@ -165,6 +174,7 @@ impl Transaction {
         let partitions = topics
             .iter()
             .flat_map(|(topic, all)| all.iter().map(move |one| (topic, *one)));
+
         let participant = |(topic, partition): (&String, i32)| {
             Ok(Participant {
                 topic: topic.clone(),
@@ -172,6 +182,7 @@ impl Transaction {
                 group: GroupId(int64(own)?.cast_unsigned()),
             })
         };
+
         Ok(Self {
             producer,
             next_id,

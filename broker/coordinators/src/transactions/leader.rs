@@ -137,6 +137,7 @@ impl Leader {
                 }
                 Output::Append { .. } | Output::Call(..) | Output::Notice(_) => None,
             });
+
         let held = core::mem::take(&mut self.held)
             .into_values()
             .flatten()
@@ -145,6 +146,7 @@ impl Leader {
             request,
             answer: Err(error),
         }));
+
         self.held_deadlines.clear();
     }
 }
@@ -189,6 +191,7 @@ impl Coordinator<'_> {
                 ) {
                     self.leader.held_deadlines.push_back((deadline, id));
                 }
+
                 return;
             }
             TransactionRequest::List(states) => Ok(TransactionResponse::Listed(self.list(&states))),
@@ -200,6 +203,7 @@ impl Coordinator<'_> {
                 })
             }
         };
+
         self.outputs.push(Output::Respond { request, answer });
     }
 
@@ -214,12 +218,14 @@ impl Coordinator<'_> {
         {
             leader.planned.remove(id);
         }
+
         while let Some((_, response)) = leader
             .responses
             .pop_front_if(|(at, _)| *at <= leader.applied)
         {
             self.outputs.push(response);
         }
+
         if let Some(
             decided @ Transaction {
                 state: TransactionState::Prepare(outcome),
@@ -244,6 +250,7 @@ impl Coordinator<'_> {
         let Some(left) = self.leader.markers_left.get_mut(&id) else {
             return;
         };
+
         *left -= 1;
         if *left == 0 {
             self.leader.markers_left.remove(&id);
@@ -256,6 +263,7 @@ impl Coordinator<'_> {
         self.leader.applied = self.leader.appended;
         self.leader
             .fail_waiting(TransactionError::Unavailable, self.outputs);
+
         for id in core::mem::take(&mut self.leader.planned).into_keys() {
             let running = self.leader.timers.cancel(&id);
             match self
@@ -287,6 +295,7 @@ impl Coordinator<'_> {
             let Some(current) = self.planned(&id) else {
                 continue;
             };
+
             match (current.state, timer.certain_at) {
                 (TransactionState::Ongoing, Some(at)) if expiry == Expiry::Paused && at > now => {
                     self.leader.timers.set(
@@ -310,6 +319,7 @@ impl Coordinator<'_> {
                 _ => self.complete(&id),
             }
         }
+
         while let Some((_, id)) = self
             .leader
             .held_deadlines
@@ -318,16 +328,19 @@ impl Coordinator<'_> {
             let Some(held) = self.leader.held.get_mut(&id) else {
                 continue;
             };
+
             for Held { request, .. } in held.extract_if(.., |held| held.deadline <= now) {
                 self.outputs.push(Output::Respond {
                     request,
                     answer: Err(TransactionError::Concurrent),
                 });
             }
+
             if held.is_empty() {
                 self.leader.held.remove(&id);
             }
         }
+
         if self.leader.expire_at <= now {
             let has_more = expiry == Expiry::Allowed && self.expire();
             self.leader.expire_at = now
@@ -355,6 +368,7 @@ impl Coordinator<'_> {
             now: self.now.wall,
             spare: held.spare,
         };
+
         let is_full =
             current.is_none() && self.committed.len() + self.leader.planned.len() >= IDS_MAX;
         let response = match transitions::decide(current, &held.operation, inputs) {
@@ -394,6 +408,7 @@ impl Coordinator<'_> {
                 answer: Err(error),
             },
         };
+
         if self.leader.planned.contains_key(id) {
             self.leader
                 .responses
@@ -401,6 +416,7 @@ impl Coordinator<'_> {
         } else {
             self.outputs.push(response);
         }
+
         false
     }
 
@@ -417,6 +433,7 @@ impl Coordinator<'_> {
                 },
             );
         }
+
         self.append(vec![TransactionRecord {
             id: id.into(),
             value: Some(next),
@@ -451,6 +468,7 @@ impl Coordinator<'_> {
         if decided.participants.is_empty() {
             return self.complete(id);
         }
+
         let coordinator_epoch = self.leader.term.leader_epoch().cast_unsigned();
         let marker = Marker {
             outcome,
@@ -462,6 +480,7 @@ impl Coordinator<'_> {
             marker,
             raises_epoch: decided.raises_epoch,
         };
+
         for participant in &decided.participants {
             self.leader.last_call.0 += 1;
             self.leader.markers.insert(self.leader.last_call, id.into());
@@ -470,6 +489,7 @@ impl Coordinator<'_> {
                 participant.marker_call(write),
             ));
         }
+
         self.leader
             .markers_left
             .insert(id.into(), decided.participants.len());
@@ -486,10 +506,12 @@ impl Coordinator<'_> {
         else {
             return;
         };
+
         self.write(id, transitions::complete(prepared, *outcome, self.now.wall));
         for held in self.leader.held.remove(id).into_iter().flatten() {
             self.decide(id, held);
         }
+
         let Leader {
             held,
             held_deadlines,
@@ -513,6 +535,7 @@ impl Coordinator<'_> {
             .iter()
             .filter(is_expired)
             .take(EXPIRED_AT_ONCE);
+
         let records: Vec<_> = expired
             .map(|(id, _)| TransactionRecord {
                 id: id.clone(),
@@ -520,6 +543,7 @@ impl Coordinator<'_> {
             })
             .collect();
         let has_more = records.len() == EXPIRED_AT_ONCE;
+
         if !records.is_empty() {
             self.append(records);
         }
@@ -537,6 +561,7 @@ impl Coordinator<'_> {
             state: it.state,
             started: it.started,
         };
+
         listed.map(listing).collect()
     }
 

@@ -96,11 +96,13 @@ fn init(
     if timeout.is_zero() || timeout > inputs.config.timeout_max {
         return Err(TransactionError::InvalidTimeout);
     }
+
     if let Some(current) = current {
         let is_retry = resumes.is_some() && resumes == current.previous;
         if !is_retry && resumes.is_some_and(|resumes| resumes != current.owner()) {
             return Err(TransactionError::Fenced);
         }
+
         match current.state {
             TransactionState::Prepare(_) => return WAIT,
             TransactionState::Ongoing => {
@@ -115,16 +117,19 @@ fn init(
             }
             TransactionState::Empty | TransactionState::Complete(_) => {}
         }
+
         if is_retry && current.producer.epoch < EPOCH_MAX {
             return answer(TransactionResponse::Owner(current.producer));
         }
     }
+
     let raised = current
         .map(|current| raised(current.producer))
         .filter(|raised| raised.epoch < EPOCH_MAX);
     let Some(producer) = raised.or(inputs.spare.map(|id| Producer { id, epoch: 0 })) else {
         return answer(TransactionResponse::NeedsProducerId);
     };
+
     write(Transaction {
         producer,
         next_id: None,
@@ -176,11 +181,13 @@ fn add(
             ..current.clone()
         },
     };
+
     next.participants.extend(participants.iter().cloned());
     next.updated = now;
     if next.participants.len() > PARTICIPANTS_MAX {
         return Err(TransactionError::OverLimit);
     }
+
     Ok(Decision {
         response: joined(next.serial),
         write: Some(next),
@@ -223,6 +230,7 @@ fn end(
             repeat()
         };
     }
+
     check_owner(current, producer)?;
     if current.state != TransactionState::Ongoing {
         // A client of version 2 may abort without knowing whether a batch of its transaction has arrived.
@@ -233,10 +241,12 @@ fn end(
                 repeat()
             };
         }
+
         if current.state.is_open() {
             return WAIT;
         }
     }
+
     let mut next = Transaction {
         previous: raises_epoch.then_some(producer),
         state: TransactionState::Prepare(outcome),
@@ -245,15 +255,18 @@ fn end(
         updated: inputs.now,
         ..current.clone()
     };
+
     if raises_epoch {
         next.producer = raised(producer);
     }
+
     if next.producer.epoch == EPOCH_MAX {
         let Some(spare) = inputs.spare else {
             return answer(TransactionResponse::NeedsProducerId);
         };
         next.next_id = Some(spare);
     }
+
     write(next)
 }
 
@@ -289,6 +302,7 @@ fn check_owner(current: &Transaction, producer: Producer) -> Result<(), Transact
         Some(current.producer),
         current.previous,
     ];
+
     if producer == current.owner() && producer.epoch < EPOCH_MAX {
         Ok(())
     } else if known

@@ -43,6 +43,7 @@ impl Coordinator {
             millis,
             is_full: false,
         };
+
         for (key, value) in &started.log {
             let mut batch = Builder::new(Codec::None);
             batch
@@ -54,6 +55,7 @@ impl Coordinator {
                 .load(&view.records().next().unwrap().unwrap())
                 .unwrap();
         }
+
         started.set_topic(Some((7, 1)));
         started.with(|machine, now, outputs| machine.lead(now, Term(1), outputs));
         started
@@ -78,6 +80,7 @@ impl Coordinator {
         let mut outputs = Vec::new();
         let mut answer = None;
         call(&mut self.machine, now, &mut outputs);
+
         while !outputs.is_empty() {
             match outputs.remove(0) {
                 Output::Append { .. } if self.is_full => {
@@ -99,6 +102,7 @@ impl Coordinator {
                 other => panic!("{other:?}"),
             }
         }
+
         answer
     }
 
@@ -124,6 +128,7 @@ impl Coordinator {
             session_timeout_ms: 1000,
             ..<_>::default()
         };
+
         let Response::Membership(membership) = self.ask(Operation::Heartbeat(heartbeat))? else {
             panic!()
         };
@@ -164,11 +169,13 @@ impl World {
                 .map(|(name, value)| ((*name).into(), (*value).into()))
                 .collect(),
         ));
+
         let mut coordinator = Coordinator::start(BTreeMap::new(), 1000);
         coordinator.heartbeat(0).unwrap();
         let queue = open(&mut coordinator, 1, &settings);
         let log = (0..records).map(|offset| (offset, None)).collect();
         let (dead_letters, log_start, largest_write) = Default::default();
+
         Self {
             coordinator,
             queue,
@@ -219,10 +226,12 @@ impl World {
                 }
             }
         }
+
         for read in parked.iter() {
             self.queue
                 .read_finished(read, ReadResult::Batches(Vec::new()))
         }
+
         if is_stuck {
             self.queue.dead_letters_written(&[]);
         }
@@ -235,6 +244,7 @@ impl World {
                 end: self.log_end,
             };
         }
+
         let is_wanted = |offset: &u64| !matches!(target, ReadTarget::Records(wanted) if wanted.binary_search(offset).is_err());
         let batches = (from / 10 * 10..self.log_end)
             .step_by(10)
@@ -249,6 +259,7 @@ impl World {
                     timestamp: Timestamp(1000),
                     due: due.map(Timestamp),
                 };
+
                 Batch {
                     from: base,
                     up_to: self.log_end.min(base + 10),
@@ -256,6 +267,7 @@ impl World {
                     records: records.map(info).collect(),
                 }
             });
+
         ReadResult::Batches(batches.collect())
     }
 
@@ -264,12 +276,14 @@ impl World {
         let now = self.coordinator.now();
         self.queue.want(now, now.monotonic);
         self.settle();
+
         let limits = AcquireLimits {
             records_max,
             bytes_max: usize::MAX,
             is_strict: true,
         };
         let ranges = self.queue.acquire(now, Holder(holder), limits).ranges;
+
         self.settle();
         ranges
             .into_iter()
@@ -310,6 +324,7 @@ fn open(coordinator: &mut Coordinator, owner: u64, settings: &Arc<ShareSettings>
     let Ok(Response::Progress(progress)) = opened else {
         panic!("{opened:?}")
     };
+
     let mut queue = Queue::open(
         coordinator.now(),
         PARTITION,
@@ -369,6 +384,7 @@ fn only_the_holder_can_acknowledge_and_a_request_applies_whole() {
         world.acknowledge(1, &[(1..=1, Verdict::Accept), (0..=0, Verdict::Accept)]),
         Err(Code::InvalidRequest)
     );
+
     world.wait(20_000);
     world.acknowledge(1, &[(1..=1, Verdict::Renew)]).unwrap();
     world.wait(10_000);
@@ -377,6 +393,7 @@ fn only_the_holder_can_acknowledge_and_a_request_applies_whole() {
         Err(Code::InvalidRecordState),
         "the lock has expired"
     );
+
     world.acknowledge(1, &[(1..=1, Verdict::Accept)]).unwrap();
     assert_eq!(world.fetch(3, 10), [(0, 2), (2, 2), (3, 2)]);
     world.queue.release_all(world.coordinator.now(), Holder(3));
@@ -425,6 +442,7 @@ fn a_failed_write_can_be_repeated_and_a_late_copy_changes_nothing() {
             }],
         )
         .unwrap();
+
     let write = Operation::Write(next_write(&mut world.queue, now));
     let start = |world: &World| {
         world
@@ -434,11 +452,13 @@ fn a_failed_write_can_be_repeated_and_a_late_copy_changes_nothing() {
             .unwrap()
             .start
     };
+
     world.coordinator.is_full = true;
     assert_eq!(
         (world.coordinator.ask(write.clone()), start(&world)),
         (Err(Code::CoordinatorNotAvailable), 0)
     );
+
     world.coordinator.is_full = false;
     world.coordinator.ask(write.clone()).unwrap();
     world.queue.write_committed();
@@ -451,6 +471,7 @@ fn a_failed_write_can_be_repeated_and_a_late_copy_changes_nothing() {
 fn one_slow_record_does_not_stall_the_queue() {
     let mut world = World::new(5000, &[("share.partition.max.record.locks", "100")]);
     assert_eq!(world.fetch(1, 1), [(0, 1)]);
+
     for first in (1..5000).step_by(99) {
         let last = 4999.min(first + 98);
         assert_eq!(
@@ -462,6 +483,7 @@ fn one_slow_record_does_not_stall_the_queue() {
             .acknowledge(2, &[(first..=last, Verdict::Accept)])
             .unwrap();
     }
+
     assert_eq!(
         (world.queue.head().start, world.queue.head().end),
         (0, 5000)
@@ -477,6 +499,7 @@ fn back_off_grows_survives_a_leader_change_and_ends_in_a_dead_letter() {
     ];
     let mut world = World::new(1, &backoff);
     assert_eq!(world.fetch(1, 1), [(0, 1)]);
+
     for (delay, expected, delivery) in [
         (None, 100, 2),
         (None, 200, 3),
@@ -492,9 +515,11 @@ fn back_off_grows_survives_a_leader_change_and_ends_in_a_dead_letter() {
         world.fail_over();
         world.wait(expected);
         assert_eq!(world.fetch(1, 1), [], "the clock may have been truncated");
+
         world.wait(1);
         assert_eq!(world.fetch(1, 1), [(0, delivery)]);
     }
+
     world
         .acknowledge(1, &[(0..=0, Verdict::Release(None))])
         .unwrap();
@@ -513,10 +538,12 @@ fn due_times_and_the_age_limit_wait_for_a_trusted_clock() {
     let mut world = World::new(3, &[("raftline.record.age.max.ms", "5000"), DEAD_LETTERS]);
     world.log.extend([(0, Some(3000)), (2, Some(9000))]);
     assert_eq!(world.fetch(1, 10), [(1, 1)]);
+
     world.fail_over();
     world.coordinator.millis = 3000;
     world.queue.tick(world.coordinator.now(), Expiry::Paused);
     assert_eq!(world.fetch(1, 10), [(1, 2)]);
+
     world.wait(0);
     assert_eq!(world.fetch(1, 10), [(0, 1)]);
     world.wait(6000);
@@ -547,9 +574,11 @@ fn a_dead_letter_waits_for_its_commit_and_for_its_topic() {
             }],
         )
         .unwrap();
+
     let Some(Task::Write(write)) = world.queue.next_task(now, 0) else {
         panic!("the write comes first")
     };
+
     assert_eq!(world.queue.next_task(now, 0), None);
     world.coordinator.ask(Operation::Write(write)).unwrap();
 
@@ -559,6 +588,7 @@ fn a_dead_letter_waits_for_its_commit_and_for_its_topic() {
         (world.fetch(1, 1), world.queue.head().archiving),
         (Vec::new(), 1)
     );
+
     world.accepts_dead_letters = true;
     world.settle();
     assert_eq!(
@@ -582,10 +612,12 @@ fn retention_and_compaction_finish_the_records_that_they_remove() {
             &[(1..=29, Verdict::Release(Some(Duration::from_secs(1))))],
         )
         .unwrap();
+
     world.log_start = 20;
     world.log.retain(|offset, _| [25, 39].contains(offset));
     world.wait(5000);
     assert_eq!(world.fetch(2, 100), [(25, 2), (39, 1)]);
+
     world.acknowledge(1, &[(0..=0, Verdict::Accept)]).unwrap();
     assert_eq!(
         (world.queue.head().start, world.queue.head().unfinished),
@@ -607,12 +639,15 @@ fn a_late_report_of_retention_does_not_rewind_the_queue() {
             &verdicts.map(|(offsets, verdict)| Acknowledgement { offsets, verdict }),
         )
         .unwrap();
+
     let write = next_write(&mut world.queue, now);
     world.coordinator.ask(Operation::Write(write)).unwrap();
     world.queue.write_committed();
+
     let Some(Task::Read(read)) = world.queue.next_task(now, 1 << 20) else {
         panic!("offset 0 is read again")
     };
+
     world
         .queue
         .read_finished(&read, ReadResult::OutOfRange { start: 5, end: 10 });
@@ -627,6 +662,7 @@ fn writes_stay_small_and_pages_few_among_many_delayed_records() {
     for (offset, time) in world.log.iter_mut() {
         *time = Some(due(*offset).cast_signed());
     }
+
     assert_eq!(world.fetch(1, 1), []);
     while world.queue.head().end < 20_000 {
         world.fetch(1, 1);
@@ -636,6 +672,7 @@ fn writes_stay_small_and_pages_few_among_many_delayed_records() {
     world.wait(1);
     assert_eq!(world.fetch(1, 10), [(0, 1)]);
     assert!(world.largest_write < 4000, "{}", world.largest_write);
+
     world.acknowledge(1, &[(0..=0, Verdict::Accept)]).unwrap();
     for round in 1..=20 {
         world.wait(990);
@@ -653,6 +690,7 @@ fn writes_stay_small_and_pages_few_among_many_delayed_records() {
                 .collect::<Vec<_>>(),
             "round {round}"
         );
+
         world
             .acknowledge(
                 1,
@@ -663,6 +701,7 @@ fn writes_stay_small_and_pages_few_among_many_delayed_records() {
             )
             .unwrap();
     }
+
     assert_eq!(world.queue.head().unfinished, 199);
     assert!(
         world.coordinator.log.len() < 12,
@@ -685,6 +724,7 @@ fn a_reset_needs_an_empty_group_and_fences_the_queue() {
         world.coordinator.ask(reset.clone()),
         Err(Code::NonEmptyGroup)
     );
+
     world.coordinator.millis += 1000;
     world
         .coordinator
@@ -694,6 +734,7 @@ fn a_reset_needs_an_empty_group_and_fences_the_queue() {
         Err(Code::UnknownMemberId),
         "the session has expired"
     );
+
     world.coordinator.ask(reset).unwrap();
     world.queue.check_owner();
     let write = next_write(&mut world.queue, world.coordinator.now());
@@ -701,6 +742,7 @@ fn a_reset_needs_an_empty_group_and_fences_the_queue() {
         world.coordinator.ask(Operation::Write(write)),
         Err(Code::FencedStateEpoch)
     );
+
     world.fail_over();
     assert_eq!(world.fetch(1, 10), [(8, 1), (9, 1)]);
     world.coordinator.ask(Operation::Delete(Empty {})).unwrap();
@@ -717,6 +759,7 @@ fn new_partitions_and_recreated_topics_start_at_their_first_record() {
     );
     assert_eq!(coordinator.heartbeat(1).unwrap().assignment, None);
     assert_eq!(coordinator.heartbeat(2), Err(Code::FencedMemberEpoch));
+
     let start = |coordinator: &Coordinator, id, index| {
         coordinator
             .machine
@@ -733,6 +776,7 @@ fn new_partitions_and_recreated_topics_start_at_their_first_record() {
         [start(&coordinator, 7, 0), start(&coordinator, 7, 1)],
         [None, Some(0)]
     );
+
     coordinator.set_topic(None);
     assert!(coordinator.heartbeat(1).unwrap().awaits_topic);
     coordinator.set_topic(Some((8, 1)));
@@ -761,6 +805,7 @@ fn the_stored_format_is_stable() {
             ],
         )
         .unwrap();
+
     let hex = |bytes: &[u8]| {
         bytes
             .iter()
@@ -773,6 +818,7 @@ fn the_stored_format_is_stable() {
         .iter()
         .map(|(key, value)| format!("{} {}", hex(key), hex(value)))
         .collect();
+
     assert_eq!(
         stored,
         [

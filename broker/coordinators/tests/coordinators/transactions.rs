@@ -54,6 +54,7 @@ impl World {
             answers,
             requests: 0,
         };
+
         world.fail_over();
         world
     }
@@ -129,6 +130,7 @@ impl World {
             monotonic: self.now.monotonic + span,
             wall,
         };
+
         if self
             .machine
             .next_deadline()
@@ -230,11 +232,13 @@ fn nothing_is_revealed_or_sent_before_the_decision_is_committed() {
             && !world.answers.contains_key(&first)
             && !world.answers.contains_key(&other)
     );
+
     world.commit();
     assert_eq!(
         [first, retry, other].map(|request| world.error(request)),
         [None, None, Some(InvalidState)]
     );
+
     let unconfirmed = [first, retry, other].map(|request| world.answers[&request].1);
     assert_eq!(
         unconfirmed,
@@ -262,6 +266,7 @@ fn a_new_coordinator_finishes_the_transaction_from_every_state() {
         for step in all[..steps].iter() {
             step(&mut world);
         }
+
         world.fail_over();
         assert_eq!(
             world.error(ending),
@@ -289,9 +294,11 @@ fn the_next_transaction_waits_for_the_markers_for_a_bounded_time() {
     let producer = world.begin();
     world.send(end_v1(producer, COMMIT));
     world.commit();
+
     let first = world.send(add(producer));
     world.pass(HOLD_MAX, Expiry::Allowed);
     assert_eq!(world.error(first), Some(Concurrent));
+
     let second = world.send(add(producer));
     let earlier = world.deliver()[0].marker.serial;
     assert_eq!(
@@ -299,6 +306,7 @@ fn the_next_transaction_waits_for_the_markers_for_a_bounded_time() {
         2,
         "the completion and the next transaction are appended together"
     );
+
     world.commit();
     assert!(
         matches!(world.answers[&second].0, Ok(TransactionResponse::Joined { serial, .. }) if serial.is_after(earlier))
@@ -311,11 +319,13 @@ fn a_completion_that_the_log_rejects_is_repeated() {
     let producer = world.begin();
     world.send(end_v1(producer, ABORT));
     world.commit();
+
     let next = world.send(add(producer));
     world.deliver();
     world.uncommitted.clear();
     world.act(|machine, now, outputs| machine.roll_back(now, Abort::DiskFull, outputs));
     assert_eq!(world.error(next), Some(Unavailable));
+
     world.pass(ROLLBACK_PAUSE, Expiry::Allowed);
     world.settle();
     world.pass(TIMEOUT, Expiry::Allowed);
@@ -336,10 +346,12 @@ fn delayed_requests_of_version_two_cannot_reach_the_next_transaction() {
         Err(InvalidState),
         "nothing is open"
     );
+
     world.ask(add(new)).expect("added");
     for outcome in [COMMIT, ABORT] {
         assert_eq!(world.owner(end_v2(old, outcome)), Err(Fenced));
     }
+
     let idle = world.owner(end_v2(new, COMMIT)).expect("committed");
     assert_eq!(
         world.owner(end_v2(idle, ABORT)).map(|owner| owner.epoch),
@@ -364,6 +376,7 @@ fn a_saved_identity_can_commit_twice_after_a_restart() {
                     .is_ok()
             );
         }
+
         assert_eq!(world.state(), TransactionState::Complete(COMMIT));
     }
 }
@@ -378,6 +391,7 @@ fn a_new_instance_aborts_and_fences_the_old_one() {
             .as_ref()
             .is_some_and(|it| it.state == TransactionState::Prepare(ABORT))
     }));
+
     world.ask(add(new)).expect("added");
     for operation in [
         add(old),
@@ -387,6 +401,7 @@ fn a_new_instance_aborts_and_fences_the_old_one() {
     ] {
         assert_eq!(world.ask(operation), Err(Fenced));
     }
+
     assert_eq!(
         world.ask(add(Producer {
             id: ProducerId(1),
@@ -395,6 +410,7 @@ fn a_new_instance_aborts_and_fences_the_old_one() {
         Err(WrongProducerId)
     );
     assert_eq!(world.state(), TransactionState::Ongoing);
+
     let resumed = world.owner(init(Some(new))).expect("resumed");
     assert_eq!(
         world.owner(init(Some(new))),
@@ -423,6 +439,7 @@ fn the_last_epoch_is_followed_by_a_new_producer_id() {
         .and_then(|record| record.value.as_mut())
         .expect("ongoing")
         .producer = last;
+
     world.fail_over();
     world.send(end_v2(last, COMMIT));
     world.commit();
@@ -434,6 +451,7 @@ fn the_last_epoch_is_followed_by_a_new_producer_id() {
             ..last
         }
     );
+
     let next = world.owner(end_v2(last, COMMIT)).expect("a retry");
     assert!(next.id != last.id && next.epoch == 0);
     assert_eq!(
@@ -452,9 +470,11 @@ fn a_new_coordinator_grants_the_rest_of_the_timeout() {
         world.fail_over();
         world.pass(left - Duration::from_millis(1), expiry);
         assert!(world.uncommitted.is_empty(), "{expiry:?}");
+
         world.pass(Duration::from_millis(1), expiry);
         world.settle();
         assert_eq!(world.state(), TransactionState::Complete(ABORT));
+
         for operation in [
             end_v2(producer, COMMIT),
             end_v1(producer, ABORT),
@@ -462,6 +482,7 @@ fn a_new_coordinator_grants_the_rest_of_the_timeout() {
         ] {
             assert_eq!(world.ask(operation), Err(Fenced));
         }
+
         let continued = world
             .owner(end_v2(producer, ABORT))
             .expect("version 2 continues after an abort");

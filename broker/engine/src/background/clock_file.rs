@@ -44,6 +44,7 @@ impl ClockVerdict {
             Some(right.parse().ok()?)
         };
         let right = right.filter(|_| start == machine_start && !start.is_empty());
+
         Some(Self {
             right,
             is_doubted: words.next() == Some(DOUBTED),
@@ -77,6 +78,7 @@ impl ClockFile {
         let file = data_dir.join(NAME);
         let text = std::fs::read_to_string(&file).unwrap_or_default();
         let noted = ClockVerdict::decode(&text, &machine_start).unwrap_or_default();
+
         Self {
             file,
             boot_id: machine_start,
@@ -133,6 +135,7 @@ impl ClockFile {
         if !now.is_worth_noting_after(&self.noted) {
             return self;
         }
+
         self.noted = now;
         let file = self.file.clone();
         let text = now.encode(&self.boot_id);
@@ -142,6 +145,7 @@ impl ClockFile {
                 a restart, the broker may not notice that its clock jumped, and retention could delete \
                 records too early. Check the disk if this repeats");
         }
+
         self
     }
 }
@@ -178,6 +182,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let first = ClockFile::read(directory.path());
         assert_eq!(off(&first, 8 * DAY), None, "nothing is known yet");
+
         drop(
             first
                 .write(ClockVerdict {
@@ -186,10 +191,12 @@ mod tests {
                 })
                 .await,
         );
+
         let next = ClockFile::read(directory.path());
         assert!(off(&next, 5000 + 59_000).is_none() && off(&next, -54_000).is_none());
         assert_eq!(off(&next, 5000 + 8 * DAY), Some(Some(8 * DAY)));
         assert_eq!(off(&next, 5000 - 8 * DAY), Some(Some(-8 * DAY)));
+
         let file = directory.path().join(NAME);
         let text = std::fs::read_to_string(&file).unwrap();
         for other in [
@@ -222,15 +229,18 @@ mod tests {
                 .write(doubted(Some(5000)))
                 .await,
         );
+
         let next = ClockFile::read(directory.path());
         assert_eq!(off(&next, 5000 + DAY), Some(Some(DAY)));
         assert_eq!(off(&next, 5100), None, "the clock was corrected");
+
         drop(next.write(doubted(None)).await);
         assert_eq!(
             off(&ClockFile::read(directory.path()), 5000),
             Some(None),
             "the correct time is unknown"
         );
+
         std::fs::write(directory.path().join(NAME), "another-start 5000 doubted\n").unwrap();
         assert_eq!(
             off(&ClockFile::read(directory.path()), 5000),

@@ -55,9 +55,11 @@ impl DiskProbe {
                     }
                     busy.end_probe(clock.monotonic());
                 }
+
                 last = now;
             }
         })?;
+
         Ok(Self { _stop: stop })
     }
 }
@@ -74,6 +76,7 @@ fn probe(path: &PathBuf, file: &mut Option<File>) -> io::Result<()> {
                 .open(path)?,
         ),
     };
+
     file.write_all_at(b"?", 0)?;
     file.sync_data()
 }

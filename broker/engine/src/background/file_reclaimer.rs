@@ -62,6 +62,7 @@ impl FileReclaimer {
             } else {
                 receiver.recv_timeout(next_step.since(self.clock.monotonic()))
             };
+
             let now = self.clock.monotonic();
             match received {
                 Ok(Trash::Named(path)) => queue.paths.push_back(TrashPath::new(path, now)),
@@ -74,6 +75,7 @@ impl FileReclaimer {
                         .free_bytes(&self.data_dir)
                         .unwrap_or(0)
                         .saturating_sub(self.reserve_bytes);
+
                     if let Err(error) = queue.step(&self.disk, now) {
                         // The kernel reports the error only once, so the log's next fsync of that directory would
                         // wrongly succeed.
@@ -81,6 +83,7 @@ impl FileReclaimer {
                             changes may not be on the disk. Check the disk");
                         std::process::abort();
                     }
+
                     let ended = self.clock.monotonic();
                     next_step = ended + queue.pause(ended, ended.since(now), appended(), room);
                 }
@@ -140,6 +143,7 @@ impl TrashQueue {
         let due = self.in_use.partition_point(|(at, _)| *at <= now);
         self.paths
             .extend(self.in_use.drain(..due).map(|(_, trash)| trash));
+
         let Some(mut trash) = self.paths.pop_front() else {
             return Ok(());
         };
@@ -150,6 +154,7 @@ impl TrashQueue {
             self.queue_files(disk, trash);
             return Ok(());
         }
+
         let shrinking =
             if facts.is_file() && facts.nlink() == 1 && facts.len() > limits::FREE_STEP_BYTES {
                 shrink(&mut trash, facts.len() - limits::FREE_STEP_BYTES)?
@@ -162,6 +167,7 @@ impl TrashQueue {
             } else {
                 ShrinkOutcome::Refused
             };
+
         match shrinking {
             ShrinkOutcome::Done => {
                 self.owed_bytes = self.owed_bytes.saturating_sub(limits::FREE_STEP_BYTES);
@@ -177,6 +183,7 @@ impl TrashQueue {
                 Trash::Named(trash.path).free(disk);
             }
         }
+
         Ok(())
     }
 
@@ -200,6 +207,7 @@ impl TrashQueue {
         // Free twice the appended bytes, so that the queue shrinks even if retention deletes as fast as producers
         // write.
         self.owed_bytes += 2 * (appended - std::mem::replace(&mut self.appended, appended));
+
         let Some(next) = self.paths.front() else {
             self.owed_bytes = 0;
             return self
@@ -207,11 +215,13 @@ impl TrashQueue {
                 .front()
                 .map_or(Duration::ZERO, |(at, _)| at.since(now));
         };
+
         let is_behind =
             self.owed_bytes > limits::FREE_STEP_BYTES || now >= next.since + limits::FREE_WAIT_MAX;
         if is_behind || room < limits::FREE_HEADROOM_BYTES_MIN {
             return Duration::ZERO;
         }
+
         (took * limits::FREE_PAUSE_FACTOR).min(limits::FREE_PAUSE_MAX)
     }
 }
@@ -227,6 +237,7 @@ fn shrink(trash: &mut TrashPath, len: u64) -> io::Result<ShrinkOutcome> {
         };
         directory.sync_all()?;
     }
+
     trash.is_prepared = true;
     Ok(match shrink_if_unused(&trash.path, len) {
         Ok(()) => ShrinkOutcome::Done,
@@ -260,10 +271,12 @@ mod tests {
             .unwrap()
             .write_at(&[io::IoSlice::new(b"last")], 2 * STEP)
             .unwrap();
+
         let first = TrashPath::new(
             dir.path().join(name.split('/').next().unwrap()),
             Monotonic::ZERO,
         );
+
         (
             dir,
             disk,
@@ -309,6 +322,7 @@ mod tests {
             .unwrap();
         assert_eq!(lengths(&disk, queue, &file), [2 * STEP + 4]);
         assert_eq!(slice, "last");
+
         let (dir, disk, queue, file) = trash("7.1.deleted");
         fs::hard_link(&file, dir.path().join("backup")).unwrap();
         assert_eq!(lengths(&disk, queue, &file), [2 * STEP + 4]);
@@ -325,6 +339,7 @@ mod tests {
             Duration::ZERO
         );
         assert_eq!(queue.pause(now, took, STEP, u64::MAX), Duration::ZERO);
+
         queue.step(&disk, now).unwrap();
         assert_eq!(
             queue.pause(now, took, STEP, u64::MAX),

@@ -79,6 +79,7 @@ impl<D: Disk> ShardAllocation<D> {
             allocation,
         } = self;
         let result = allocation.run();
+
         PreallocatorEvent::Allocated {
             shard,
             group,
@@ -117,6 +118,7 @@ impl<D: Disk> Preallocator<D> {
             bytes_until_check: Arc::clone(&until_look),
             tell: Arc::clone(&tell),
         };
+
         let builder = |name: &str| {
             Builder::new()
                 .name(name.into())
@@ -126,12 +128,14 @@ impl<D: Disk> Preallocator<D> {
             let _guard = AbortOnPanic;
             worker.run();
         })?;
+
         let taker = builder("room").spawn(move || {
             let _guard = AbortOnPanic;
             for asked in queue_of_awaited {
                 tell(asked.run());
             }
         })?;
+
         Ok(Self {
             allocations: Allocations {
                 jobs,
@@ -165,6 +169,7 @@ impl<D: Disk> Allocations<D> {
             group,
             allocation,
         };
+
         if asked.allocation.can_wait() {
             self.send(PreallocatorJob::Allocate(asked));
         } else {
@@ -275,9 +280,11 @@ impl SpaceWatch {
             Level::Enough | Level::Low if free_bytes < half => Level::Half,
             Level::Enough | Level::Low | Level::Half => Level::Low,
         };
+
         if std::mem::replace(&mut self.level, level) == level {
             return None;
         }
+
         Some(match level {
             Level::Enough => DiskSpace::Enough,
             Level::Low | Level::Half => DiskSpace::Low {
@@ -305,6 +312,7 @@ mod tests {
     fn threshold_crossings_are_reported_once_without_flapping() {
         let mut watch = SpaceWatch::new(800);
         assert_eq!(watch.observe(801), None);
+
         let low = |free_bytes| {
             Some(DiskSpace::Low {
                 free_bytes,
@@ -327,6 +335,7 @@ mod tests {
     #[test]
     fn fast_writer_triggers_an_early_space_check() {
         const MIB: u64 = 1 << 20;
+
         let disk = SimDisk::new();
         disk.set_capacity(Some(100 * MIB));
         let (sender, findings) = mpsc::channel();
@@ -337,14 +346,17 @@ mod tests {
         };
         let preallocator = Preallocator::start(disk.clone(), "/".into(), 10 * MIB, tell).unwrap();
         let allocations = preallocator.allocations();
+
         // Wait for the thread's initial check.
         while allocations.bytes_until_check.load(Ordering::Relaxed) <= 0 {
             std::thread::yield_now();
         }
+
         assert_eq!(
             allocations.bytes_until_check.load(Ordering::Relaxed),
             90 * (1 << 20) / 4
         );
+
         disk.set_capacity(Some(5 * MIB));
         allocations.spent(30 * MIB);
         let low = DiskSpace::Low {
@@ -352,6 +364,7 @@ mod tests {
             reserve_bytes: 10 * MIB,
         };
         assert_eq!(findings.recv().unwrap(), low);
+
         drop(allocations);
         preallocator.stop();
     }

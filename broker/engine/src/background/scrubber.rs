@@ -49,11 +49,13 @@ impl Scrubber {
             let mut until_step = limits::SCRUB_INTERVAL;
             let mut until_listing = limits::LISTING_INTERVAL;
             let mut pass = Pass::first();
+
             loop {
                 let wait = until_step.min(until_listing);
                 if stopped.recv_timeout(wait) != Err(RecvTimeoutError::Timeout) {
                     return;
                 }
+
                 until_step = until_step.saturating_sub(wait);
                 until_listing = until_listing.saturating_sub(wait);
                 if until_listing.is_zero() {
@@ -63,6 +65,7 @@ impl Scrubber {
                         limits::LISTING_INTERVAL.max(limits::LISTING_PAUSE_PER_LOG * groups);
                     tell(ScrubEvent::Files(Arc::new(listing)));
                 }
+
                 if until_step.is_zero() {
                     until_step = match scrub_step(&mut scrub, pass.step_bytes(), &tell) {
                         ControlFlow::Continue(bytes) => pass.stepped(bytes),
@@ -71,6 +74,7 @@ impl Scrubber {
                 }
             }
         })?;
+
         Ok(Self { stop, thread })
     }
 
@@ -105,10 +109,12 @@ fn scrub_step<D: Disk>(
                 return ControlFlow::Break(());
             }
         }
+
         if bytes_left == 0 {
             break;
         }
     }
+
     ControlFlow::Continue(bytes_max - bytes_left)
 }
 
@@ -191,10 +197,12 @@ mod tests {
             period(&mut pass, 20 << 30) < Duration::from_secs(520),
             "the first pass is fast throughout"
         );
+
         for stored in [1 << 20, 100 << 20, 1 << 30, (1 << 30) + (16 << 20)] {
             let seconds = period(&mut pass, stored).as_secs();
             assert!((40..=41).contains(&seconds), "{stored} bytes: {seconds} s");
         }
+
         let rate = (20 << 30) / period(&mut pass, 20 << 30).as_secs();
         assert!(rate < 5 << 19, "{rate} bytes a second");
     }
@@ -204,6 +212,7 @@ mod tests {
         let disk = SimDisk::new();
         let round = rounds(&disk, 0, 20);
         round.run().expect("the simulated disk works");
+
         let (sender, suspects) = mpsc::channel();
         let tell = move |sighting| {
             if let ScrubEvent::Suspect(suspect) = sighting {
@@ -211,6 +220,7 @@ mod tests {
             }
         };
         let scrubber = Scrubber::start(disk, "/data/groups".into(), tell).expect("a thread");
+
         let mut groups: Vec<_> = (0..20)
             .map(|_| {
                 suspects
@@ -221,6 +231,7 @@ mod tests {
             .collect();
         groups.dedup();
         assert_eq!(groups.len(), 20);
+
         scrubber.stop();
         assert!(suspects.recv().is_err(), "the thread has ended");
     }

@@ -41,12 +41,14 @@ impl<D: Disk> SyncPool<D> {
             (self.done)(shard, round, Ok(()));
             return;
         }
+
         let flight = Arc::new(RoundUnderWay {
             shard,
             parts_left: AtomicUsize::new(parts.len()),
             error: Mutex::new(None),
             round: Mutex::new(Some(round)),
         });
+
         self.threads.submit(parts.into_iter().map(|part| SyncJob {
             part,
             flight: Arc::clone(&flight),
@@ -106,16 +108,20 @@ mod tests {
         };
         let pool = SyncPool::start(3, Arc::new(done)).unwrap();
         let disk = raftline_storage::SimDisk::new();
+
         for (shard, groups) in [(0, 1), (1, 5), (2, 20)] {
             pool.submit(shard, rounds(&disk, shard, groups));
         }
+
         let mut back: Vec<_> = (0..3).map(|_| receiver.recv().unwrap()).collect();
         back.sort_unstable();
         assert_eq!(back, [(0, 1, true), (1, 5, true), (2, 20, true)]);
+
         let round = rounds(&disk, 7, 4);
         disk.fail_next_sync();
         pool.submit(7, round);
         assert_eq!(receiver.recv().unwrap(), (7, 4, false));
+
         pool.stop();
         assert!(receiver.recv().is_err(), "the threads have ended");
     }

@@ -49,6 +49,7 @@ impl<J: Send + 'static> ThreadPool<J> {
             state: Mutex::new(state),
             more: Condvar::new(),
         });
+
         shared.start_thread(&mut shared.state.lock())?;
         Ok(Self { shared })
     }
@@ -70,6 +71,7 @@ impl<J: Send + 'static> ThreadPool<J> {
         let mut state = self.shared.state.lock();
         let before = state.jobs.len();
         state.jobs.extend(jobs);
+
         let queued = state.jobs.len() - before;
         while state.idle < state.jobs.len() && state.threads.len() < self.shared.threads_max {
             if let Err(error) = self.shared.start_thread(&mut state) {
@@ -81,6 +83,7 @@ impl<J: Send + 'static> ThreadPool<J> {
                 break;
             }
         }
+
         drop(state);
         for _ in 0..queued {
             self.shared.more.notify_one();
@@ -98,6 +101,7 @@ impl<J: Send + 'static> ThreadPool<J> {
             };
             (std::mem::take(&mut state.threads), dropped)
         };
+
         // Drop the jobs outside the lock, because their destructors may run arbitrary code.
         drop(dropped);
         self.shared.more.notify_all();
@@ -138,6 +142,7 @@ impl<J: Send + 'static> SharedJobs<J> {
                     shared.state.lock().idle += 1;
                 }
             })?;
+
         state.threads.push(thread);
         state.idle += 1;
         Ok(())
@@ -154,6 +159,7 @@ impl<J: Send + 'static> SharedJobs<J> {
             if state.stopping {
                 return None;
             }
+
             // Release the memory from startup, which queues a job for every log.
             state.jobs.shrink_to(self.threads_max * 8);
             self.more.wait(&mut state);
@@ -177,9 +183,11 @@ mod tests {
         };
         let threads = ThreadPool::start("test", 3, run).unwrap();
         assert_eq!(threads.threads(), 1);
+
         threads.submit([1, 2, 3]);
         threads.submit([4, 5, 6]);
         threads.stop(Queued::Finish);
+
         let mut done: Vec<_> = receiver.iter().collect();
         done.sort_unstable();
         assert_eq!(done, [1, 2, 3, 4, 5, 6]);
@@ -198,9 +206,11 @@ mod tests {
         let threads = ThreadPool::start("test", 1, run).unwrap();
         threads.submit([1, 2, 3]);
         assert_eq!(starts.recv().unwrap(), 1);
+
         let stopper = Builder::new()
             .spawn(move || threads.stop(Queued::Drop))
             .unwrap();
+
         // `stop` empties the queue before it waits for the running job. Release that job so that `stop` returns.
         drop(release);
         stopper.join().unwrap();

@@ -96,6 +96,7 @@ impl Distribution {
             .iter()
             .map(|bound| *bound as f64 / 1e6)
             .chain([f64::INFINITY]);
+
         DistributionSnapshot {
             seconds: self.microseconds.load(Ordering::Relaxed) as f64 / 1e6,
             count: counts.iter().sum(),
@@ -115,8 +116,10 @@ mod tests {
         for micros in [0, 100, 101, 2_000_000, 3_600_000_000] {
             distribution.add(Duration::from_micros(micros));
         }
+
         let measured = distribution.snapshot();
         assert_eq!((measured.count, measured.seconds), (5, 3602.000201));
+
         let filled: Vec<_> = measured
             .buckets
             .into_iter()

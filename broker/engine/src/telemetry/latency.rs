@@ -60,6 +60,7 @@ impl UnfetchedBatches {
                 .unwrap_or(0);
             runs[first].batches += runs.remove(first + 1).map_or(0, |second| second.batches);
         }
+
         runs.push_back(BatchRun {
             offset,
             arrived,
@@ -140,6 +141,7 @@ mod tests {
             partition.fetched(Offset(first)..=Offset(last));
             partition.topic.fetched.snapshot().count
         };
+
         (0..3).for_each(commit);
         assert_eq!([fetch(1, 1), fetch(0, 1), fetch(2, 3)], [1, 1, 2]);
         (3..1000).for_each(commit);

@@ -71,6 +71,7 @@ impl EngineMetrics {
             .map(|(group, nodes)| (nodes.iter().map(|(_, entries)| *entries).max(), *group))
             .collect();
         groups.sort_unstable();
+
         groups
             .into_iter()
             .rev()
@@ -92,6 +93,7 @@ impl EngineMetrics {
             }
             is_led
         });
+
         lacking
     }
 }

@@ -15,6 +15,7 @@ pub(crate) fn log_recoveries(before: &MetadataImage, image: &MetadataImage) {
              are still there"
         );
     }
+
     for topic in image
         .topics
         .changed_since(&before.topics)
@@ -25,10 +26,12 @@ pub(crate) fn log_recoveries(before: &MetadataImage, image: &MetadataImage) {
             let Some(UnsafeRecovery { epoch, .. }) = partition.recovery() else {
                 continue;
             };
+
             let known = before
                 .topics
                 .get(topic.id)
                 .and_then(|known| known.partitions.get(index)?.recovery());
+
             if known.is_none_or(|known| known.epoch < epoch) {
                 let partition = format!("{}/{index}", topic.name);
                 tracing::warn!(

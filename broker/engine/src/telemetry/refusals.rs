@@ -98,6 +98,7 @@ mod tests {
         refusals.count(&Reply::Fetched(Err(FetchError::Storage("torn".to_owned()))));
         refusals.count(&Reply::Offset(Err(FetchError::NotYet)));
         refusals.count(&Reply::Offset(Ok(Offset(7))));
+
         let told: Vec<_> = refusals
             .by_reason()
             .filter(|(_, count)| *count > 0)

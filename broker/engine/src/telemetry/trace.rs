@@ -141,12 +141,14 @@ impl Drop for Trace {
                 format!("{name}{node} {took}")
             },
         );
+
         tracing::info!(
             trace_id = format!("{:032x}", self.id),
             api = self.api,
             stages = told.collect::<Vec<_>>().join(", "),
             "request traced"
         );
+
         if let Some(listener) = self.listener.take() {
             drop(listener.send((self.id, stages)));
         }

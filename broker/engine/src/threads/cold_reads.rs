@@ -62,10 +62,12 @@ impl<R> ColdReadPacer<R> {
         {
             return false;
         }
+
         if let Some(left) = self.allowance.checked_sub(bytes) {
             self.allowance = left;
             return false;
         }
+
         let resume_at = self.resume_at.max(began) + took * (limits::COLD_READ_PAUSE_FACTOR + 1);
         self.resume_at = resume_at.min(self.busy_until + limits::COLD_READ_PAUSE_MAX);
         true
@@ -120,12 +122,14 @@ mod tests {
         let mut pacer = ColdReadPacer::new();
         pacer.appended(at(100), 1);
         assert!(pacer.charge(read(100, 110)) && pacer.charge(read(100, 110)));
+
         pacer.delay("first");
         assert_eq!(
             pacer.deadline(),
             Some(at(110) + Duration::from_millis(10) * limits::COLD_READ_PAUSE_FACTOR)
         );
         assert!(pacer.charge(read(200, 900)));
+
         pacer.delay("second");
         assert_eq!(
             [pacer.pop_due(at(900)), pacer.pop_due(at(900))],

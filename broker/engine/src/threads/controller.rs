@@ -75,6 +75,7 @@ impl LocalController {
         {
             self.wait_for_brokers(replication).await;
         }
+
         // Schema changes need no wait, because schema readers confirm the metadata index themselves.
         let changes_topics = !matches!(
             command,
@@ -86,6 +87,7 @@ impl LocalController {
                 | ControllerCommand::ChangeSchemas { .. }
                 | ControllerCommand::ConfirmMetadata
         );
+
         let deadline = self.clock.after(limits::METADATA_COMMIT_TIMEOUT);
         let busy = busy_text(&command);
         let event = |request| Event::ControllerCommand {
@@ -106,12 +108,14 @@ impl LocalController {
                 return Err(Refused::busy(text));
             }
         };
+
         if changes_topics {
             // This broker's image already contains the change.
             self.view
                 .applied_everywhere(self.view.image().applied, limits::APPLIED_WAIT)
                 .await;
         }
+
         Ok(decided)
     }
 
@@ -198,10 +202,12 @@ impl From<ControllerError> for Refused {
                 Reason::LimitExceeded
             }
         };
+
         let leader = match found {
             ControllerError::NotLeader { leader } => leader,
             _ => None,
         };
+
         Self {
             reason,
             text: found.to_string(),

@@ -130,6 +130,7 @@ impl Shards {
         if self.sinks.is_stuck(shard) {
             return Ok(());
         }
+
         let (class, bytes) = weigh(&event);
         tokio::select! {
             pushed = self.senders[shard].push_when_room(Submission { event, trace: None }, bytes, class) => pushed.map_err(|_| Busy),
@@ -146,6 +147,7 @@ impl Shards {
             }
             Route::Group(_) | Route::First | Route::All => return Some(event),
         };
+
         let (class, bytes) = weigh(&event);
         self.senders[shard]
             .push(Submission { event, trace: None }, bytes, class)
@@ -203,6 +205,7 @@ impl Shards {
         if !self.park(shard, request, &event, sink) {
             return Ok(());
         }
+
         let class = Class::Producer;
         let (_, bytes) = weigh(&event);
         let mut unsent = UnsentRequest {
@@ -210,6 +213,7 @@ impl Shards {
             shard,
             request: Some(request),
         };
+
         tokio::select! {
             pushed = self.senders[shard].push_when_room(Submission { event, trace }, bytes, class) => pushed.map_err(|_| Busy)?,
             // The sink has already received an error.
@@ -245,6 +249,7 @@ impl Shards {
             let submitted = self.request(ReplySink::One(sender), |request| make(request, *group));
             receivers.push(submitted.map(|_| receiver));
         }
+
         let mut replies = Vec::with_capacity(receivers.len());
         for receiver in receivers {
             replies.push(async { receiver?.await.map_err(|_| Busy) }.await);
@@ -268,6 +273,7 @@ impl Shards {
             self.push_request(shard, request, make(request), ReplySink::One(sender))?;
             receivers.push(receiver);
         }
+
         let mut replies = Vec::with_capacity(receivers.len());
         for receiver in receivers {
             replies.push(receiver.await.map_err(|_| Busy)?);
@@ -508,11 +514,13 @@ mod tests {
                 }),
                 permits.clone(),
             );
+
             Box::pin(shards.request_when_room(sink, |request| Event::Describe {
                 request,
                 group: GroupId(1),
             }))
         };
+
         ask().await.unwrap();
         let mut waiting = ask();
         assert!(
@@ -522,6 +530,7 @@ mod tests {
                 .is_pending()
         );
         assert_eq!(Arc::strong_count(&permits), 3);
+
         drop(waiting);
         assert_eq!(Arc::strong_count(&permits), 2);
         shards.sinks().set_stuck(&[0]);

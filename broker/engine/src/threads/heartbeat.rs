@@ -201,6 +201,7 @@ impl ShardActivity {
                 has_work,
             }
         };
+
         self.shards.iter().zip(has_work).map(vitals).collect()
     }
 }
@@ -261,6 +262,7 @@ impl<S: PeerSender> HeartbeatThread<S> {
                 Ok(HeartbeatEvent::Stop) | Err(RecvTimeoutError::Disconnected) => return,
                 Err(RecvTimeoutError::Timeout) => {}
             }
+
             let now = self.clock.system_now();
             if self.heartbeat.deadline() <= now.monotonic {
                 let metadata_closed = self.view.failure(GroupId::COORDINATOR).is_some();
@@ -276,12 +278,14 @@ impl<S: PeerSender> HeartbeatThread<S> {
                     metadata_closed,
                     recorded,
                 };
+
                 self.heartbeat.tick(now, vitals, &mut beats);
                 let doubt = self.heartbeat.clock_doubt();
                 self.view.set_clock_doubt(doubt);
                 self.clock
                     .sync_to_system(doubt.and_then(|doubt| doubt.ahead).unwrap_or(0));
             }
+
             for beat in beats.drain(..) {
                 match beat {
                     HeartbeatAction::Send { to, sign } => {
@@ -306,12 +310,15 @@ impl<S: PeerSender> HeartbeatThread<S> {
                             self.shards.sinks().set_stuck(&condition.stuck);
                             self.logged_condition.clone_from(condition);
                         }
+
                         self.view.set_liveness(peer, &change, now.monotonic);
+
                         // Node-level broadcasts are never rejected: see `Shards::submit`.
                         let _ = self.shards.submit(Event::Liveness { peer, change });
                     }
                 }
             }
+
             self.peers.flush();
             self.view.log_new_leaders(self.clock.monotonic());
         }
@@ -362,6 +369,7 @@ impl<S: PeerSender> HeartbeatThread<S> {
                     ),
                 ];
                 let ills: Vec<&str> = ills.into_iter().flatten().collect();
+
                 tracing::warn!(%peer, "broker {peer} is unhealthy: {}. Check broker {peer}'s machine and \
                     its log", ills.join(", and "));
             }
@@ -380,6 +388,7 @@ fn log_own(before: &Condition, now: &Condition) {
              leaders of the affected partitions. Check the disk"
         ),
     }
+
     match (before.clock_off, now.clock_off) {
         (false, true) => tracing::error!(
             "time-based retention is paused: this broker's wall clock jumped, or differs from the other \
@@ -405,6 +414,7 @@ mod tests {
         let idle = ShardVitals::default();
         assert_eq!(see(), [idle, idle], "none has begun");
         assert!(!busy.is_disk_known(Monotonic(0)));
+
         busy.begin_sync(1, Monotonic(0));
         busy.begin_turn(1, Monotonic(7));
         let turn = Some(Monotonic(7));
@@ -422,6 +432,7 @@ mod tests {
             busy.is_disk_known(Monotonic(9)),
             "a running fsync replaces the probe"
         );
+
         busy.end_sync(1, Monotonic(8));
         busy.end_turn(1);
         assert_eq!(
@@ -433,11 +444,13 @@ mod tests {
             }
         );
         assert!(busy.is_disk_known(Monotonic(8)) && !busy.is_disk_known(Monotonic(9)));
+
         busy.begin_probe(Monotonic(10));
         assert_eq!(
             (busy.synced.get(), busy.probe.get()),
             (Some(Monotonic(8)), Some(Monotonic(10)))
         );
+
         busy.end_probe(Monotonic(11));
         assert_eq!(
             (busy.synced.get(), busy.probe.get()),

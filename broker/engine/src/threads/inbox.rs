@@ -92,6 +92,7 @@ pub fn inbox<T: Send + 'static, N: Send + 'static>(
         "there must be fewer permits than slots"
     );
     assert!(bounds.queued_by_clients_max <= bounds.queued_max);
+
     // The wait strategy applies only to the crate's managed threads. A poller never waits.
     let builder = disruptor::build_multi_producer(bounds.slots, || Mutex::new(None), BusySpin);
     let (poller, builder) = builder.new_event_poller();
@@ -109,6 +110,7 @@ pub fn inbox<T: Send + 'static, N: Send + 'static>(
         waiting_for_room: AtomicUsize::new(0),
         wakes: AtomicUsize::new(0),
     });
+
     let sender = Sender {
         producer: Mutex::new(builder.build()),
         shared: Arc::clone(&shared),
@@ -140,6 +142,7 @@ impl<T: Send + 'static, N: Send + 'static> Sender<T, N> {
         if !self.shared.take_permit(bytes, class) {
             return Err(value);
         }
+
         let mut value = Some((value, bytes, class));
         let published = self
             .producer
@@ -148,6 +151,7 @@ impl<T: Send + 'static, N: Send + 'static> Sender<T, N> {
         if published.is_err() {
             self.shared.give_back(1, class.backlog(), bytes);
         }
+
         match value {
             Some((value, ..)) => Err(value),
             None if self.shared.bytes.load(Ordering::Relaxed)
@@ -172,24 +176,30 @@ impl<T: Send + 'static, N: Send + 'static> Sender<T, N> {
         let Err(mut value) = self.push(value, bytes, class) else {
             return Ok(());
         };
+
         let _first = match class {
             Class::Producer => Some(self.shared.first_producer.lock().await),
             Class::Client | Class::Peer | Class::Notice => None,
         };
+
         loop {
             if self.shared.closed.load(Ordering::Acquire) {
                 return Err(value);
             }
+
             let room = self.shared.room.notified();
             tokio::pin!(room);
+
             // Register before retrying, or the consumer could free space in between and wake no one.
             room.as_mut().enable();
             let _waiting = WaiterCount::new(&self.shared.waiting_for_room);
             fence(Ordering::SeqCst);
+
             match self.push(value, bytes, class) {
                 Ok(()) => return Ok(()),
                 Err(refused) => value = refused,
             }
+
             if !self.shared.closed.load(Ordering::Acquire) {
                 room.await;
             }
@@ -248,6 +258,7 @@ impl<T: Send + 'static, N: Send + 'static> Receiver<T, N> {
         if self.shared.has_completions.swap(false, Ordering::AcqRel) {
             completions.append(&mut self.shared.completions.lock());
         }
+
         let mut count = 0;
         let mut backlog = 0;
         let mut bytes = 0;
@@ -261,6 +272,7 @@ impl<T: Send + 'static, N: Send + 'static> Receiver<T, N> {
                 count += 1;
             }
         }
+
         // Return the permits only now, after dropping the guard has freed their slots.
         if count > 0 {
             self.shared.give_back(count, backlog, bytes);
@@ -337,6 +349,7 @@ impl<N> InboxState<N> {
             Class::Producer | Class::Client => self.bounds.queued_by_clients_max,
             Class::Peer | Class::Notice => self.bounds.queued_max,
         };
+
         // A rejected attempt is counted briefly, and may harmlessly cause a concurrent one to be rejected.
         if self.closed.load(Ordering::Acquire) {
             return false;
@@ -345,12 +358,14 @@ impl<N> InboxState<N> {
             self.queued.fetch_sub(1, Ordering::Release);
             return false;
         }
+
         let before = self.bytes.fetch_add(bytes, Ordering::AcqRel);
         if before > 0 && bytes > 0 && before.saturating_add(bytes) > self.bounds.bytes_max {
             self.bytes.fetch_sub(bytes, Ordering::Release);
             self.queued.fetch_sub(1, Ordering::Release);
             return false;
         }
+
         self.backlog.fetch_add(class.backlog(), Ordering::AcqRel);
         true
     }
@@ -416,6 +431,7 @@ mod tests {
     fn many_producers_lose_nothing_and_keep_their_order() {
         const PRODUCERS: u64 = 4;
         const EACH: u64 = 50_000;
+
         let (sender, mut receiver) = inbox::<(u64, u64), u64>(SMALL);
         let threads: Vec<_> = (0..PRODUCERS)
             .map(|producer| {
@@ -436,6 +452,7 @@ mod tests {
                     .expect("threads can be started")
             })
             .collect();
+
         let mut next = vec![0; usize::try_from(PRODUCERS).unwrap()];
         let mut completions = Vec::new();
         let mut values = Vec::new();
@@ -445,12 +462,14 @@ mod tests {
                 // With this timeout, a lost wake-up hangs the test.
                 receiver.park(HOUR);
             }
+
             for (producer, number) in values.drain(..) {
                 let expected = &mut next[usize::try_from(producer).unwrap()];
                 assert_eq!(number, *expected, "producer {producer}");
                 *expected += 1;
             }
         }
+
         for thread in threads {
             thread.join().unwrap();
         }
@@ -464,6 +483,7 @@ mod tests {
     #[test]
     fn an_idle_inbox_sleeps_and_wakes_once_for_each_push() {
         const PUSHES: u64 = 1000;
+
         let (sender, mut receiver) = inbox::<u64, ()>(SMALL);
         let consumer = thread::Builder::new()
             .spawn(move || {
@@ -477,13 +497,16 @@ mod tests {
                         HOUR
                     });
                 }
+
                 receiver.wakes() as u64
             })
             .expect("threads can be started");
+
         for number in 0..PUSHES {
             wait_until_parked(&sender);
             sender.push(number, 0, Class::Client).unwrap();
         }
+
         // The final park of zero length adds one wake-up.
         let wakes = consumer.join().unwrap();
         assert!(wakes <= PUSHES + 1, "{wakes} wake-ups for {PUSHES} pushes");
@@ -496,14 +519,17 @@ mod tests {
             sender.push(number, 0, Class::Client).unwrap();
         }
         assert_eq!(sender.push(7, 0, Class::Client), Err(7));
+
         for number in SMALL.queued_by_clients_max..SMALL.queued_max {
             sender.push(number, 0, Class::Peer).unwrap();
         }
         assert_eq!(sender.push(8, 0, Class::Peer), Err(8));
+
         sender.notify(());
         let (values, completions) = take(&mut receiver);
         assert_eq!(values, (0..SMALL.queued_max).collect::<Vec<_>>());
         assert_eq!(completions.len(), 1);
+
         sender.push(9, 0, Class::Client).unwrap();
         assert_eq!(take(&mut receiver).0, [9]);
     }
@@ -514,11 +540,13 @@ mod tests {
         for class in [Class::Client, Class::Client, Class::Peer, Class::Producer] {
             sender.push(0, 0, class).unwrap();
         }
+
         let mut waiting =
             [1, 2].map(|value| Box::pin(sender.push_when_room(value, 0, Class::Producer)));
         let mut context = std::task::Context::from_waker(std::task::Waker::noop());
         let mut is_in = |number: usize| waiting[number].as_mut().poll(&mut context).is_ready();
         assert_eq!([0, 1].map(&mut is_in), [false, false]);
+
         for class in [Class::Client, Class::Peer] {
             sender.push(0, 0, class).unwrap();
         }
@@ -556,6 +584,7 @@ mod tests {
         drop(receiver);
         assert!(sender.is_closed());
         assert_eq!(sender.push(1, 0, Class::Client), Err(1));
+
         let runtime = tokio::runtime::Builder::new_current_thread()
             .build()
             .unwrap();
@@ -568,6 +597,7 @@ mod tests {
     #[test]
     fn all_senders_that_wait_for_space_eventually_succeed() {
         const WAITERS: u64 = 200;
+
         let (sender, mut receiver) = inbox::<u64, ()>(SMALL);
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(2)
@@ -577,6 +607,7 @@ mod tests {
             let sender = sender.clone();
             runtime.spawn(async move { sender.push_when_room(number, 10, Class::Peer).await });
         }
+
         let mut values = Vec::new();
         let mut completions = Vec::new();
         while (values.len() as u64) < WAITERS {
@@ -585,6 +616,7 @@ mod tests {
                 receiver.park(HOUR);
             }
         }
+
         values.sort_unstable();
         assert_eq!(values, (0..WAITERS).collect::<Vec<_>>());
     }

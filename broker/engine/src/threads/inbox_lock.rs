@@ -103,6 +103,7 @@ mod tests {
         for seat in seats.iter() {
             seat.release(std::thread::current());
         }
+
         let called = || seats.each_ref().map(|seat| !seat.is_vacant());
         let mut reader = Box::pin(with_batched_wakes(async {
             for shard in [0, 1, 0].iter() {
@@ -118,6 +119,7 @@ mod tests {
                 .is_pending()
         );
         assert_eq!(called(), [true, true, false]);
+
         seats[2].wake_soon();
         assert_eq!(called(), [true; 3], "other callers wake at once");
     }

@@ -95,6 +95,7 @@ impl<S: PeerSender> ShardThread<S> {
             let mut shard = Shard::new(config);
             let own = found.into_iter().filter(|group| group.0 % shards == number);
             shard.found(own, executor.followed());
+
             let turn_times = links
                 .view
                 .counts
@@ -103,6 +104,7 @@ impl<S: PeerSender> ShardThread<S> {
                 .entry(links.shard)
                 .or_default()
                 .clone();
+
             let thread = Self {
                 shard,
                 executor,
@@ -118,6 +120,7 @@ impl<S: PeerSender> ShardThread<S> {
                 counted: Counters::default(),
                 tracer: Tracer::default(),
             };
+
             thread.run()
         })
     }
@@ -125,10 +128,12 @@ impl<S: PeerSender> ShardThread<S> {
     fn run(mut self) -> io::Result<()> {
         self.shard.start(&mut self.effects);
         let seat = self.inbox.consumer_lock();
+
         // A broker that continued without one of its shards would hang its clients.
         let mut ended =
             thread_handoff::run(self, &seat).expect("a shard's second thread can be started");
         ended.environment.peers.flush_unhurried(Monotonic(u64::MAX));
+
         // Lower the priority of the final checkpoint. Clients are waiting for the new leaders, which may run on the
         // same machine.
         let _ = rustix::process::nice(limits::STOP_NICENESS);
@@ -145,6 +150,7 @@ impl<S: PeerSender> ShardThread<S> {
             &mut self.submissions,
             &mut self.completions,
         );
+
         // Read the clock after the inbox. In the other order, a pause could let a request use a lease that expired
         // before it arrived.
         let now = self.clock.now();
@@ -153,6 +159,7 @@ impl<S: PeerSender> ShardThread<S> {
         busy.begin_turn(shard, now.monotonic);
         self.turn(now);
         busy.end_turn(shard);
+
         let took = self.clock.monotonic().since(now.monotonic);
         self.turn_times.add(took);
         if took >= limits::SLOW_TURN {
@@ -179,6 +186,7 @@ impl<S: PeerSender> ShardThread<S> {
                         &mut self.environment,
                         &mut self.answers,
                     );
+
                     self.environment
                         .links
                         .recorded
@@ -237,29 +245,35 @@ impl<S: PeerSender> ShardThread<S> {
                 Completion::Stop => self.stopping = true,
             }
         }
+
         if !self.tracer.is_idle() || self.submissions.iter().any(|it| it.trace.is_some()) {
             self.tracer
                 .begin_turn(&mut self.submissions, &self.answers, now.monotonic);
         }
+
         let events = events
             .into_iter()
             .chain(self.submissions.drain(..).map(|it| it.event));
         self.environment.feature_level = self.shard.image().feature_level;
+
         let appends = |produce: &_| self.shard.may_append(produce);
         let events = self
             .executor
             .admit(now.monotonic, events, appends, &mut self.environment);
         self.shard
             .turn(now, self.answers.drain(..), events, &mut self.effects);
+
         if !self.tracer.is_idle() {
             self.tracer.decided(&self.effects, self.clock.monotonic());
         }
+
         self.executor
             .perform(&mut self.effects, &mut self.environment, &mut self.answers);
         let appended = self.executor.take_bytes_appended();
         self.environment.bytes_gathered += appended;
         self.executor
             .end_turn(now, &mut self.environment, &mut self.answers);
+
         if appended > 0 {
             self.environment
                 .links
@@ -271,17 +285,20 @@ impl<S: PeerSender> ShardThread<S> {
                 .cold_reads
                 .appended(now.monotonic, appended);
         }
+
         self.environment.links.allocations.spent(appended);
         let lacks = self.executor.take_missing_resources();
         if lacks.disk_space {
             self.environment.links.allocations.report_no_space();
         }
+
         if lacks.descriptors {
             self.environment
                 .links
                 .view
                 .note_short_of_descriptors(now.monotonic);
         }
+
         let counters = self.shard.counters();
         if counters != self.counted {
             self.environment
@@ -290,6 +307,7 @@ impl<S: PeerSender> ShardThread<S> {
                 .drops
                 .count(std::mem::replace(&mut self.counted, counters), counters);
         }
+
         self.environment.flush(now.monotonic);
         if !self.tracer.is_idle() {
             self.tracer.flushed(self.clock.monotonic());
@@ -301,6 +319,7 @@ impl<S: PeerSender> ShardThread<S> {
         if !self.answers.is_empty() {
             return Duration::ZERO;
         }
+
         let deadlines = [
             self.shard.deadline(),
             self.executor.deadline(),
@@ -312,6 +331,7 @@ impl<S: PeerSender> ShardThread<S> {
             .tracer
             .deadline()
             .map_or(deadline, |own| Some(deadline.unwrap_or(own).min(own)));
+
         deadline.map_or(limits::PARK_MAX, |due| {
             due.since(self.clock.monotonic()).min(limits::PARK_MAX)
         })
@@ -323,11 +343,13 @@ impl<S: PeerSender> Turns for ShardThread<S> {
 
     fn turns(&mut self) -> NextStep<Self::BlockingJob> {
         self.timed_turn();
+
         // Handle the answers here, such as a leader's send results. That is quick, and would otherwise wake the other
         // thread.
         if !self.answers.is_empty() {
             self.timed_turn();
         }
+
         if let Some(round) = self.environment.own_round.take() {
             let shard = self.environment.links.shard;
             let shards = Arc::clone(&self.environment.own_inbox);
@@ -337,15 +359,18 @@ impl<S: PeerSender> Turns for ShardThread<S> {
             };
             return NextStep::BlockingJob(Box::new(sync), self.wait());
         }
+
         if self.stopping && !self.executor.is_syncing() {
             return NextStep::End;
         }
+
         if self.executor.take_became_idle() {
             self.effects.shrink_to_fit();
             self.answers.shrink_to_fit();
             self.completions.shrink_to_fit();
             raftline_common::allocator::trim();
         }
+
         raftline_common::allocator::trim_thread_arena();
         NextStep::Wait(self.wait())
     }

@@ -117,6 +117,7 @@ impl Kind {
             leader: None,
             term: Term::ZERO,
         };
+
         OutReply::Shard(match self {
             Self::Produce => Reply::Produced(Err(ProduceError::LeadershipLost { leader: None })),
             Self::Fetch => Reply::Fetched(Err(not_leader())),
@@ -271,10 +272,12 @@ mod tests {
         assert!(
             matches!(Kind::Produce.refusal(), OutReply::Shard(Reply::Produced(Err(found))) if found == lost)
         );
+
         let lost = DeleteError::LeadershipLost { leader: None };
         assert!(
             matches!(Kind::Delete.refusal(), OutReply::Shard(Reply::RecordsDeleted(Err(found))) if found == lost)
         );
+
         let unknown = ControllerError::OutcomeUnknown;
         let changed = Kind::Coordinate.refusal();
         assert!(
@@ -287,23 +290,28 @@ mod tests {
         let sinks = Sinks::new(2);
         let (sender, receiver) = oneshot::channel();
         assert!(sinks.park(1, FIRST, ReplySink::One(sender), Kind::Produce));
+
         let (sender, other) = oneshot::channel();
         assert!(sinks.park(0, RequestId(2), ReplySink::One(sender), Kind::Produce));
+
         let ((), ()) = tokio::join!(sinks.until_stuck(1), async { sinks.set_stuck(&[1]) });
         assert!(lost(receiver.await.unwrap()));
         assert!(
             sinks.take(1, FIRST).is_none(),
             "the shard's own answer comes too late"
         );
+
         let (sender, receiver) = oneshot::channel();
         assert!(!sinks.park(1, RequestId(3), ReplySink::One(sender), Kind::Produce));
         assert!(lost(receiver.await.unwrap()), "at once");
         assert!(sinks.take(0, RequestId(2)).is_some(), "the other shard's");
+
         drop(other);
 
         sinks.set_stuck(&[]);
         let (sender, receiver) = oneshot::channel();
         assert!(sinks.park(1, RequestId(4), ReplySink::One(sender), Kind::Fetch));
+
         let sink = sinks.take(1, RequestId(4)).expect("it is still available");
         sink.send(OutReply::Shard(Reply::Transferring(7)));
         assert!(matches!(

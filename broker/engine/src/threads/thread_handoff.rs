@@ -47,6 +47,7 @@ pub(crate) fn run<T: Turns>(turns: T, seat: &InboxLock) -> io::Result<T> {
         inbox_lock: seat,
         has_ended: AtomicBool::new(false),
     };
+
     let first = thread::current();
     thread::scope(|scope| {
         let second = Builder::new()
@@ -55,11 +56,13 @@ pub(crate) fn run<T: Turns>(turns: T, seat: &InboxLock) -> io::Result<T> {
                 let _guard = AbortOnPanic;
                 relay.run(1, &first, false);
             })?;
+
         // Unwinding would block until the second thread exits.
         let _guard = AbortOnPanic;
         relay.run(0, second.thread(), true);
         io::Result::Ok(())
     })?;
+
     Ok(relay.state.into_inner().turns)
 }
 
@@ -100,6 +103,7 @@ impl<T: Turns> ThreadHandoff<'_, T> {
             NextStep::Wait(Duration::ZERO) => drop(baton.turns.release(thread::current())),
             NextStep::Wait(wait) => {
                 baton.idle_sleeps = baton.idle_sleeps.saturating_add(1);
+
                 // Blocking jobs come in bursts. Keep sleeps short during one, because a wake-up per job would cancel
                 // the saving.
                 let is_calm = baton.idle_sleeps > limits::STANDBY_SLEEPS;
@@ -109,6 +113,7 @@ impl<T: Turns> ThreadHandoff<'_, T> {
                     wait.min(limits::STANDBY_MAX)
                 };
                 baton.is_asleep_long[own] = wait > limits::STANDBY_MAX;
+
                 let has_work = baton.turns.release(thread::current());
                 drop(baton);
                 if !has_work {
@@ -189,6 +194,7 @@ mod tests {
     #[test]
     fn no_wake_up_is_lost_during_handoffs() {
         const VALUES: u64 = 20_000;
+
         let (took, taken) = mpsc::channel();
         let (sender, threads) = start(|sender| {
             let mut next = 0;
@@ -202,6 +208,7 @@ mod tests {
                     is_owed = is_owed || value % 3 == 0;
                     took.send(()).unwrap();
                 }
+
                 if !is_out && is_owed {
                     is_out = true;
                     is_owed = false;
@@ -211,6 +218,7 @@ mod tests {
                         HOUR,
                     );
                 }
+
                 if next == VALUES && !is_out {
                     NextStep::End
                 } else {
@@ -218,12 +226,14 @@ mod tests {
                 }
             }
         });
+
         for value in 0..VALUES {
             sender.push(value, 0, Class::Peer).unwrap();
             // Only the standby timeout makes up for a lost wake-up, which would take a quarter of an hour for all
             // values.
             taken.recv().unwrap();
         }
+
         threads.join().unwrap();
     }
 
@@ -236,9 +246,11 @@ mod tests {
                     sender.push(7, 0, Class::Peer).unwrap();
                     return NextStep::BlockingJob(errand, HOUR);
                 }
+
                 if values == [7] {
                     release.send(()).unwrap();
                 }
+
                 if ended > 0 {
                     NextStep::End
                 } else {
@@ -246,6 +258,7 @@ mod tests {
                 }
             }
         });
+
         threads.join().unwrap();
         assert!(sender.is_closed());
     }
@@ -283,6 +296,7 @@ mod tests {
                 }
             }
         });
+
         threads.join().unwrap();
     }
 }

@@ -64,6 +64,7 @@ impl Tracer {
                 batch.observe_event(event, now);
             }
         }
+
         for Submission { event, trace } in submissions {
             if let (Some(trace), Event::Produce { produce, payload }) = (trace.take(), event)
                 && self.0.len() < FOLLOWED_MAX
@@ -72,6 +73,7 @@ impl Tracer {
                 let request = produce.request;
                 let group = produce.group;
                 let give_up_at = produce.deadline + STRAGGLER_WAIT;
+
                 self.0.push(FollowedBatch {
                     trace,
                     request,
@@ -129,6 +131,7 @@ impl FollowedBatch {
             } => (group, durable, SYNC_THERE, Some(from)),
             _ => return,
         };
+
         if self.is_among(group, ..=durable) {
             self.trace.close(stage, node, now);
         }

@@ -55,6 +55,7 @@ impl NodeView {
         else {
             return false;
         };
+
         let image = self.image();
         let told = self.applied_elsewhere.read().get(&leader).copied();
         image.term == term && (leader == own || told.is_some_and(|told| image.applied >= told))
@@ -83,6 +84,7 @@ mod tests {
             view.set_image(Arc::new(image));
             view.has_caught_up(own)
         };
+
         let led_by = |leader, term| {
             let leader = GroupLeader {
                 term: Term(term),
@@ -92,17 +94,20 @@ mod tests {
             view.set_leader(GroupId::COORDINATOR, leader);
         };
         assert!(!knows(9, 3));
+
         led_by(None, 4);
         assert!(!knows(9, 4), "nobody leads");
         led_by(Some(own), 4);
         assert!(!knows(9, 3), "earlier entries may not be committed yet");
         assert!(knows(10, 4));
+
         led_by(Some(peer), 5);
         assert!(!knows(11, 5), "the controller has not reported its index");
         view.set_peer_applied(peer, Index(12));
         assert!(!knows(11, 5) && !knows(12, 4));
         assert!(view.may_lack_topics(own));
         assert!(knows(12, 5) && !view.may_lack_topics(own));
+
         led_by(None, 6);
         assert!(!view.may_lack_topics(own), "the broker had caught up once");
     }

@@ -33,6 +33,7 @@ pub async fn broadcast(view: Arc<NodeView>, own: NodeId, mut peers: impl PeerSen
                 .await
                 .unwrap_or(Ok(()))
         };
+
         if changed.is_err() {
             return;
         }
@@ -72,10 +73,12 @@ impl Announced {
                 self.forward_leaderships(view, node, visit);
             }
         }
+
         let mut closed = view.closed();
         closed.sort_unstable();
         let applied = view.image().applied;
         let mut all = true;
+
         for (peer, visit) in &visits {
             let told = self
                 .peers
@@ -86,6 +89,7 @@ impl Announced {
             }
             all &= told.broadcast(view, *peer, (&closed, applied), sender);
         }
+
         self.peer_epochs = visits;
         sender.flush();
         all
@@ -124,6 +128,7 @@ impl AnnouncedPeer {
             .groups()
             .filter(|it| is_out_of_reach(it) || is_its_own(it))
             .collect();
+
         Self {
             epoch: visit,
             through: 0,
@@ -154,6 +159,7 @@ impl AnnouncedPeer {
             }
             self.closed = Some(closed.to_vec());
         }
+
         // Send the index before the leaderships, because a client may be waiting for it.
         if self.applied != Some(applied) {
             if !send(GroupId::COORDINATOR, PeerBody::Applied(applied)) {
@@ -161,6 +167,7 @@ impl AnnouncedPeer {
             }
             self.applied = Some(applied);
         }
+
         let leaderships = view.leaderships();
         let mut left = ANNOUNCEMENTS_MAX;
         for (change, group, news) in leaderships.news(self.through) {
@@ -170,6 +177,7 @@ impl AnnouncedPeer {
             self.through = change;
             left -= 1;
         }
+
         while let Some(group) = self.of_others.pop() {
             let Some(news) = leaderships.news_of(group) else {
                 continue;
@@ -180,6 +188,7 @@ impl AnnouncedPeer {
             }
             left -= 1;
         }
+
         true
     }
 }
@@ -228,6 +237,7 @@ mod tests {
             if self.full {
                 return SendOutcome::Busy;
             }
+
             match message.body {
                 PeerBody::Leads(news) => {
                     let leader = news.leader.map(|node| node.0);
@@ -240,6 +250,7 @@ mod tests {
                 PeerBody::Applied(index) => self.applied.push((to.0, index.0)),
                 other => panic!("{other:?}"),
             }
+
             SendOutcome::Sent
         }
 
@@ -281,20 +292,25 @@ mod tests {
             (all, sent.news)
         };
         assert_eq!(news(false), (true, vec![]), "nothing is led");
+
         leads(&view, 1, 4);
         leads(&view, 2, 5);
         assert_eq!(news(true), (false, vec![]), "a full queue is tried again");
+
         let led = |to| [(to, 1, 4, Some(1)), (to, 2, 5, Some(1))];
         assert_eq!(news(false), (true, [led(2), led(3)].concat()));
         assert_eq!(news(false), (true, vec![]), "once");
+
         leads(&view, 1, 6);
         assert_eq!(
             news(false),
             (true, vec![(2, 1, 6, Some(1)), (3, 1, 6, Some(1))]),
             "a new term"
         );
+
         view.set_in_sync(GroupId(2), Term(5), vec![OWN]);
         assert_eq!(news(false).1.len(), 2, "the in-sync replicas changed");
+
         let deposed = GroupLeader {
             term: Term(6),
             leader: None,
@@ -306,6 +322,7 @@ mod tests {
             [(2, 1, 6, None), (3, 1, 6, None)],
             "the leader resigned"
         );
+
         view.set_liveness(NodeId(3), &LivenessChange::Down, Monotonic::ZERO);
         view.set_liveness(NodeId(3), &LivenessChange::Up, Monotonic::ZERO);
         let again: Vec<u64> = news(false)
@@ -331,6 +348,7 @@ mod tests {
         };
         view.record_announcement(GroupId(5), news(4), NodeId(4));
         view.record_announcement(GroupId(6), news(3), NodeId(3));
+
         let mut all = broadcast(&mut told, &view, false).1.news;
         all.sort_unstable();
         let of_4 = |to| (to, 5, 9, Some(4));
@@ -339,17 +357,20 @@ mod tests {
             [of_4(2), of_4(3), (3, 6, 9, Some(3))],
             "node 3 gets its own leadership so that it can deny it"
         );
+
         view.record_announcement(GroupId(7), news(4), NodeId(4));
         assert_eq!(
             broadcast(&mut told, &view, false).1.news,
             [],
             "only on reconnection"
         );
+
         view.set_liveness(NodeId(2), &LivenessChange::Down, Monotonic::ZERO);
         assert_eq!(broadcast(&mut told, &view, false).1.news, []);
         view.set_liveness(NodeId(2), &LivenessChange::Up, Monotonic::ZERO);
         broadcast(&mut told, &view, false);
         view.set_liveness(NodeId(3), &LivenessChange::Down, Monotonic::ZERO);
+
         let passed_on = broadcast(&mut told, &view, false).1.news;
         assert_eq!(
             passed_on,
@@ -367,6 +388,7 @@ mod tests {
             [(2, vec![]), (3, vec![])],
             "an empty list is announced too"
         );
+
         view.set_closed(GroupId(8), "its log is damaged".to_owned());
         assert_eq!(broadcast(&mut told, &view, true).1.closed, []);
         assert_eq!(
@@ -384,6 +406,7 @@ mod tests {
             broadcast(&mut told, &view, false).1.applied,
             [(2, 0), (3, 0)]
         );
+
         let image = MetadataImage {
             applied: Index(4),
             ..MetadataImage::default()

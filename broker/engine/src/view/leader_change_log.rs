@@ -62,6 +62,7 @@ pub(crate) fn line(
             .unwrap_or_else(|| format!("Raft group {group}"));
         led.entry(*leader).or_default().push(name);
     }
+
     let mut text = String::new();
     for (node, mut places) in led {
         let separator = if text.is_empty() { "" } else { "; " };
@@ -72,6 +73,7 @@ pub(crate) fn line(
             let _ = write!(text, " and {more} more");
         }
     }
+
     text
 }
 
@@ -88,6 +90,7 @@ mod tests {
         }
         lines.note(GroupId(5), NodeId(3), at(70));
         assert_eq!(lines.due(at(900)), None);
+
         let due = lines.due(at(1010)).expect("a second after the first");
         let names = (1..=4)
             .map(|group| (GroupId(group), format!("t/{group}")))

@@ -50,6 +50,7 @@ impl Leaderships {
             leader: news.leader,
             role: Role::Follower,
         });
+
         match (self.own.get(&group).copied(), heard) {
             (Some(own), Some(heard)) if heard.term > own.term => Some(heard),
             // A replica that has lost its term's leader overrides an earlier announcement, because that leader is
@@ -108,6 +109,7 @@ impl Leaderships {
             .announced
             .get(&group)
             .map(|news| (news.term, news.in_sync.as_slice()));
+
         // On equal terms the last element wins, so the leader's own list overrides one that a peer forwarded.
         let known = heard
             .into_iter()
@@ -204,6 +206,7 @@ impl Leaderships {
                 news.in_sync.clone_from(&known.in_sync);
             }
         }
+
         if news.leader.is_some() {
             self.settled.insert(group);
         }
@@ -244,6 +247,7 @@ impl Leaderships {
         {
             self.settled.remove(&group);
         }
+
         if let Some(change) = self.changed_at.remove(&group) {
             self.changes.remove(&change);
         }
@@ -333,6 +337,7 @@ mod tests {
             !known.record_announcement(GROUP, news(4, Some(2), &[2, 3]), NodeId(2)),
             "known already"
         );
+
         known.set_own(GROUP, own(3, None, Role::Follower));
         assert_eq!(told(&known).0, 4, "a replica that is behind");
         known.set_own(GROUP, own(5, None, Role::Follower));
@@ -341,6 +346,7 @@ mod tests {
             (5, None, vec![2, 3]),
             "the in-sync replicas are kept"
         );
+
         known.record_announcement(GROUP, news(6, Some(3), &[3]), NodeId(3));
         assert_eq!(told(&known), (6, Some(3), vec![3]));
     }
@@ -393,6 +399,7 @@ mod tests {
             (1, Some(2), vec![2]),
             "its first append is on the way"
         );
+
         known.set_own(GROUP, own(1, Some(2), Role::Follower));
         known.set_own(GROUP, own(1, None, Role::PreCandidate));
         assert_eq!(told(&known).1, None, "it is silent");
@@ -438,6 +445,7 @@ mod tests {
         known.remove(GROUP);
         assert_eq!(told(&known), (3, Some(3), vec![2, 3]));
         assert!(!known.awaits_first_leader(GROUP));
+
         known.set_own(GROUP, own(5, Some(2), Role::Follower));
         known.remove(GROUP);
         assert_eq!(
@@ -462,15 +470,18 @@ mod tests {
                 .map(|(change, group, news)| (change, group.0, news.leader.map(|node| node.0)))
                 .collect::<Vec<_>>()
         };
+
         known.set_own(GROUP, own(1, Some(2), Role::Follower));
         assert_eq!(
             news_after(&known, 0),
             [],
             "only local leaderships are announced"
         );
+
         known.set_own(GROUP, own(2, Some(1), Role::Leader));
         known.set_own(GroupId(8), own(2, Some(1), Role::Leader));
         assert_eq!(news_after(&known, 0), [(1, 7, Some(1)), (2, 8, Some(1))]);
+
         known.set_in_sync(GROUP, Term(2), vec![NodeId(1)]);
         assert_eq!(news_after(&known, 1), [(2, 8, Some(1)), (3, 7, Some(1))]);
         known.set_own(GROUP, own(2, None, Role::Follower));
@@ -479,6 +490,7 @@ mod tests {
             [(4, 7, None)],
             "the resignation is announced"
         );
+
         known.remove(GROUP);
         assert_eq!(
             news_after(&known, 0),

@@ -42,13 +42,16 @@ async fn only_a_partitions_first_leader_is_awaited() {
         waiting.poll(context) == Poll::Pending
     };
     assert!(waits(&view, &mut context), "no leader is known");
+
     view.set_leader(GROUP, leader(None));
     assert!(waits(&view, &mut context), "the group is new");
+
     let (_, ()) = tokio::join!(view.first_leaders(&topics), async {
         view.set_leader(GROUP, leader(Some(NodeId(2))));
         view.changed()
     });
     assert!(!waits(&view, &mut context), "it has one");
+
     view.set_leader(GROUP, leader(None));
     assert!(!waits(&view, &mut context), "it had one");
     view.remove_group(GROUP);
@@ -56,10 +59,12 @@ async fn only_a_partitions_first_leader_is_awaited() {
         waits(&view, &mut context),
         "the group moved, and no leader is announced"
     );
+
     view.first_leaders(&topics).await;
     assert!(!waits(&view, &mut context), "it was waited for once");
     view.remove_group(GROUP);
     assert!(waits(&view, &mut context));
+
     let news = LeaderAnnouncement {
         term: Term(5),
         leader: Some(NodeId(2)),
@@ -67,8 +72,10 @@ async fn only_a_partitions_first_leader_is_awaited() {
     };
     view.record_announcement(GROUP, news, NodeId(2));
     assert!(!waits(&view, &mut context), "a peer leads it");
+
     view.remove_group(GROUP);
     assert!(!waits(&view, &mut context), "the peer still leads it");
+
     let (view, topic) = with_topic();
     let topics = [topic];
     let waits = |view: &NodeView, context: &mut Context<'_>| {
@@ -76,6 +83,7 @@ async fn only_a_partitions_first_leader_is_awaited() {
         waiting.poll(context) == Poll::Pending
     };
     assert!(waits(&view, &mut context));
+
     view.set_image(Arc::new(MetadataImage::default()));
     assert!(!waits(&view, &mut context), "its topic is gone");
 }
@@ -91,25 +99,30 @@ async fn change_is_applied_everywhere_once_all_reachable_peers_report_it() {
             .is_ready()
     };
     assert!(known(7).await, "there are no peers");
+
     for peer in [2, 3] {
         view.set_liveness(NodeId(peer), &LivenessChange::Up, Monotonic::ZERO);
     }
     view.set_peer_applied(NodeId(2), Index(7));
     assert!(!known(7).await, "node 3 has not reported");
+
     view.set_peer_applied(NodeId(3), Index(6));
     assert!(!known(7).await);
     view.set_peer_applied(NodeId(3), Index(8));
     assert!(known(7).await);
+
     view.set_peer_applied(NodeId(3), Index(5));
     assert!(!known(7).await, "it was restarted");
     view.set_liveness(NodeId(3), &LivenessChange::Down, Monotonic::ZERO);
     assert!(known(7).await, "it does not answer");
+
     view.set_liveness(NodeId(3), &LivenessChange::Up, Monotonic::ZERO);
     view.set_peer_closed(NodeId(3), vec![GroupId::COORDINATOR]);
     assert!(
         !known(7).await,
         "its copy of the metadata is closed, and it hears of changes from others"
     );
+
     view.applied_everywhere(Index(7), Duration::ZERO).await;
 }
 
@@ -123,6 +136,7 @@ async fn broker_is_behind_when_a_peer_reports_a_higher_index() {
             .is_ready()
     };
     assert!(!is_behind().await);
+
     view.set_peer_applied(NodeId(2), Index(7));
     assert!(is_behind().await);
     view.set_image(Arc::new(MetadataImage {
@@ -130,6 +144,7 @@ async fn broker_is_behind_when_a_peer_reports_a_higher_index() {
         ..MetadataImage::default()
     }));
     assert!(!is_behind().await);
+
     view.until_behind(Duration::ZERO).await;
 }
 
@@ -147,6 +162,7 @@ fn peers_latest_list_of_closed_replicas_replaces_the_previous_one() {
 fn conditions_alarms_and_slow_fsyncs_are_recorded() {
     let view = NodeView::default();
     assert_eq!(view.condition(NodeId(2)), Condition::default());
+
     let off = Condition {
         clock_off: true,
         stuck: vec![1],
@@ -162,6 +178,7 @@ fn conditions_alarms_and_slow_fsyncs_are_recorded() {
         !view.is_alive(NodeId(2)),
         "liveness is separate from the condition"
     );
+
     let alarm = |number| ShardAlarm::OffsetGap {
         entry: EntryId::ZERO,
         expected: Offset::ZERO,
@@ -170,13 +187,16 @@ fn conditions_alarms_and_slow_fsyncs_are_recorded() {
     for number in 0..ALARMS_KEPT as u64 + 3 {
         view.note_alarm(GROUP, &alarm(number));
     }
+
     let alarms = view.alarms();
     assert_eq!((alarms.count, alarms.last.len()), (19, ALARMS_KEPT));
     assert_eq!(alarms.last.back(), Some(&(GROUP, alarm(18).to_string())));
+
     let at = |seconds| Monotonic::ZERO + Duration::from_secs(seconds);
     for (took, when) in [(3, 10), (2, 20)] {
         view.note_slow_sync(Duration::from_secs(took), at(when));
     }
+
     let within = |now| {
         view.slow_sync(at(now), Duration::from_secs(60))
             .map(|took| took.as_secs())
@@ -186,6 +206,7 @@ fn conditions_alarms_and_slow_fsyncs_are_recorded() {
         (Some(3), None),
         "the longest, for a minute"
     );
+
     view.note_slow_sync(Duration::from_secs(2), at(75));
     assert_eq!(within(80), Some(2));
 }
@@ -204,6 +225,7 @@ fn silence_counts_from_the_later_of_peer_loss_and_startup() {
     let at = |seconds| Monotonic::ZERO + Duration::from_secs(seconds);
     let silence = |now| view.silence(NodeId(2), at(10), at(now)).as_secs();
     assert_eq!((silence(10), silence(13)), (0, 3), "never heard of");
+
     view.set_liveness(NodeId(2), &LivenessChange::Up, at(14));
     assert_eq!(silence(20), 0);
     view.set_liveness(NodeId(2), &LivenessChange::Down, at(20));
@@ -216,6 +238,7 @@ fn silence_counts_from_the_later_of_peer_loss_and_startup() {
         ),
         (false, 0, 0)
     );
+
     view.set_liveness(NodeId(2), &LivenessChange::Reset, at(26));
     assert_eq!(
         (
@@ -225,6 +248,7 @@ fn silence_counts_from_the_later_of_peer_loss_and_startup() {
         ),
         (0, true, 1)
     );
+
     view.set_liveness(NodeId(3), &LivenessChange::Down, at(2));
     assert_eq!(
         view.silence(NodeId(3), at(10), at(13)).as_secs(),

@@ -54,6 +54,7 @@ impl ProduceWindow {
             window: self,
             rank: self.control.lock().enqueue(bytes, Arc::clone(&bell)),
         };
+
         loop {
             let is_first = {
                 let mut control = self.control.lock();
@@ -64,6 +65,7 @@ impl ProduceWindow {
                 }
                 is_first
             };
+
             if !is_first {
                 bell.notified().await;
             } else if tokio::time::timeout(limits::WINDOW_STALL, bell.notified())
@@ -109,12 +111,14 @@ impl ProduceFlow {
         if self.in_flight.load(Ordering::Relaxed) + bytes > limits::LIGHT_BYTES_MAX {
             self.heavy_until = now + limits::FLOW_MEMORY;
         }
+
         let is_heavy = now < self.heavy_until;
         if is_heavy {
             self.window.take_in_turn(bytes).await;
         } else {
             self.window.control.lock().light_until = now + limits::FLOW_MEMORY;
         }
+
         self.in_flight.fetch_add(bytes, Ordering::Relaxed);
         let window = is_heavy.then(|| Arc::clone(&self.window));
         WindowShare {
@@ -207,6 +211,7 @@ impl WindowControl {
 
     fn round_done(&mut self, now: Monotonic, bytes: u64, took: Duration) {
         self.large_rounds -= usize::from(is_large(bytes));
+
         // Small rounds raise the estimate slowly, because the fastest round so far may have had nothing to write.
         let rise = if is_large(bytes) {
             Duration::ZERO
@@ -216,12 +221,14 @@ impl WindowControl {
         self.round_floor = (self.round_floor + rise)
             .min(took)
             .min(limits::ROUND_TARGET);
+
         let target = if now < self.light_until {
             limits::ROUND_TARGET_LIGHT
         } else {
             limits::ROUND_TARGET
         };
         let is_long = took > target + 2 * self.round_floor;
+
         if is_long && is_large(bytes) {
             self.resize(self.size - self.size / 4);
         } else if std::mem::take(&mut self.was_full) && !is_long {
@@ -270,6 +277,7 @@ mod tests {
             (took, bytes as f64 / MIB as f64 / took.as_secs_f64())
         };
         let rounds: Vec<_> = (0..200).map(|_| round()).collect();
+
         rounds[100..].iter().fold(rounds[100], |worst, round| {
             (worst.0.max(round.0), worst.1.min(round.1))
         })
@@ -325,20 +333,24 @@ mod tests {
         let most = one.take(NOW, limits::WINDOW_BYTES_FIRST - MIB).await;
         let mut large = pin!(other.take(NOW, 2 * MIB));
         assert!(poll(large.as_mut()).is_pending());
+
         for _ in 0..3 {
             assert!(poll(pin!(one.take(NOW, MIB / 2))).is_ready());
         }
+
         let mut small = pin!(one.take(NOW, MIB / 2));
         assert!(
             poll(small.as_mut()).is_pending(),
             "it fits, but its connection has had its share"
         );
+
         let passed = poll(pin!(light.take(NOW, limits::LIGHT_BYTES_MAX)));
         assert!(passed.is_ready());
         assert!(
             poll(pin!(light.take(NOW, MIB))).is_pending(),
             "the connection is no longer light"
         );
+
         drop(most);
         assert!(poll(large).is_ready() && poll(small).is_ready());
         assert_eq!(window.control.lock().taken, 0);

@@ -8,6 +8,7 @@ const LAST: u64 = 100;
 fn filled() -> Machine {
     let mut machine = Machine::new();
     machine.open(GROUP);
+
     // The largest timestamp of a batch equals its number of records.
     machine.append(
         1,
@@ -69,6 +70,7 @@ fn uncached_entries_are_sent_after_a_background_read() {
         ),
         (waiting, waiting, 0)
     );
+
     for (answer, sent) in answers.iter().zip(&machine.world.sent) {
         let Event::Replicated {
             replicated:
@@ -83,9 +85,11 @@ fn uncached_entries_are_sent_after_a_background_read() {
         else {
             panic!("{answer:?}")
         };
+
         let PeerBody::Raft { entries, .. } = &sent.body else {
             panic!("{sent:?}")
         };
+
         assert_eq!((up_to, outcome), (from.next(), ReplicateOutcome::Sent));
         assert_eq!(
             *entries,
@@ -109,6 +113,7 @@ fn pending_reads_send_nothing_after_leadership_ends() {
         leader: Some(PEER),
         role: Role::Follower,
     };
+
     machine.effects.extend([
         deposed,
         Effect::Truncate {
@@ -142,6 +147,7 @@ fn background_searches_match_direct_searches() {
     let times = (0..120)
         .step_by(7)
         .map(|time| FindBy::AtOrAfter(Timestamp(time)));
+
     for by in times
         .chain([FindBy::MaxTimestamp])
         .chain((0..3).map(|term| FindBy::EndOfTerm(Term(term))))
@@ -162,9 +168,11 @@ fn background_searches_match_direct_searches() {
                 from,
                 up_to,
             });
+
             machine.turn();
             assert!(machine.world.replies.is_empty());
             finish_reads(&mut machine);
+
             let search = OffsetSearch {
                 request,
                 by,
@@ -174,6 +182,7 @@ fn background_searches_match_direct_searches() {
             machine
                 .executor
                 .find_offset(GROUP, search, None, &mut machine.world, &mut Vec::new());
+
             let replies: Vec<_> = machine
                 .world
                 .replies

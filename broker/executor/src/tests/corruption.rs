@@ -74,6 +74,7 @@ fn fetch_returns_the_intact_prefix_and_closes_the_replica() {
     let OutReply::Fetched(fetched) = reply else {
         panic!("{reply:?}")
     };
+
     assert_eq!(fetched.batches.len(), 9);
     assert_eq!(
         (failed(&answers), &machine.world.failed[..]),
@@ -91,8 +92,10 @@ fn fetch_of_a_corrupt_entry_fails_and_closes_the_replica() {
     let OutReply::Shard(Reply::Fetched(Err(FetchError::Storage(reason)))) = reply else {
         panic!("{reply:?}")
     };
+
     assert!(reason.contains("damaged at byte"), "{reason}");
     assert_eq!(failed(&answers), [GROUP]);
+
     let (reply, answers) = fetch(&mut machine, 0);
     assert!(
         format!("{reply:?}").contains("the replica is not online"),
@@ -119,6 +122,7 @@ fn fetches_return_one_batch_while_slow_clients_hold_too_much_data() {
     let dir = Path::new("/data/much");
     let file = machine.disk.create(dir).unwrap();
     file.allocate(0, 1 << 20).unwrap();
+
     let held: Vec<_> = (0..limits::READ_BYTES_HELD_MAX >> 20)
         .map(|_| file.read(0, 1 << 20).unwrap())
         .collect();
@@ -126,9 +130,11 @@ fn fetches_return_one_batch_while_slow_clients_hold_too_much_data() {
     let OutReply::Fetched(fetched) = reply else {
         panic!("{reply:?}")
     };
+
     assert_eq!(fetched.batches.len(), 1);
     drop(held);
     drop(fetched);
+
     let (reply, _) = fetch(&mut machine, 0);
     assert!(matches!(reply, OutReply::Fetched(fetched) if fetched.batches.len() == 20));
 }
@@ -139,6 +145,7 @@ fn scrub_finds_corruption_in_unread_data() {
     flip(&machine, 10);
     let mut scrub = raftline_storage::Scrub::new(machine.disk.clone(), "/data/groups".into());
     let mut answers = Vec::new();
+
     loop {
         let seen = scrub.step(500).unwrap();
         if seen.is_end {
@@ -150,6 +157,7 @@ fn scrub_finds_corruption_in_unread_data() {
                 .examine(suspect, &mut machine.world, &mut answers);
         }
     }
+
     assert_eq!(
         (failed(&answers), &machine.world.failed[..]),
         (vec![GROUP], &[GROUP][..])
@@ -167,10 +175,12 @@ fn fsynced_entries_are_not_truncated_after_a_kill() {
     machine.finish_sync();
     machine.append(1, &[1]);
     machine.turn();
+
     for (entry, kept) in [(3, false), (4, true)] {
         let mut after = machine.after_kill();
         flip(&after, entry);
         after.effects.push(world::open_effect(GROUP));
+
         let answers = after.turn();
         let opened = answers
             .iter()
@@ -199,6 +209,7 @@ fn metadata_log_drops_corrupt_parts_that_a_snapshot_covers() {
             records,
         })
     };
+
     let bodies = [
         EntryBody::NoOp,
         part(),
@@ -206,6 +217,7 @@ fn metadata_log_drops_corrupt_parts_that_a_snapshot_covers() {
         part(),
         EntryBody::NoOp,
     ];
+
     for (index, body) in (1..).zip(bodies) {
         let entry = EntryInfo::new(
             GroupId::COORDINATOR,
@@ -213,11 +225,13 @@ fn metadata_log_drops_corrupt_parts_that_a_snapshot_covers() {
             Offset::ZERO,
             body,
         );
+
         machine.effects.push(Effect::Append {
             entry,
             payload: None,
         });
     }
+
     machine.effects.push(Effect::NoteCommit {
         group: GroupId::COORDINATOR,
         commit: Index(5),
@@ -225,10 +239,12 @@ fn metadata_log_drops_corrupt_parts_that_a_snapshot_covers() {
     machine.turn();
     machine.finish_sync();
     machine.executor.shutdown(&mut machine.world).unwrap();
+
     for (segment, first, gaps) in [(1, 2, 0), (2, 1, 1), (3, 4, 0), (4, 1, 1)] {
         let mut after = machine.after_kill();
         let file = format!("/data/groups/0/{segment:016x}.segment");
         after.disk.damage(Path::new(&file), 90, &[0xff; 8]).unwrap();
+
         let (found, opened) = after.open(GroupId::COORDINATOR);
         let is_gap = |entry: &&EntryInfo| entry.body == EntryBody::Gap { offsets: 0 };
         let seen = (
@@ -238,6 +254,7 @@ fn metadata_log_drops_corrupt_parts_that_a_snapshot_covers() {
         );
         assert_eq!(seen, (Index(first), gaps, Index(5)), "segment {segment}");
     }
+
     let mut after = machine.after_kill();
     after
         .disk
@@ -247,6 +264,7 @@ fn metadata_log_drops_corrupt_parts_that_a_snapshot_covers() {
             &[0xff; 8],
         )
         .unwrap();
+
     after.effects.push(world::open_effect(GroupId::COORDINATOR));
     assert_eq!(
         failed(&after.turn()),

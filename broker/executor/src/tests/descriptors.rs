@@ -44,6 +44,7 @@ fn clean_scrub_does_not_activate_idle_logs() {
             .executor
             .examine(end, &mut machine.world, &mut Vec::new());
     }
+
     machine.turn();
     assert_eq!(machine.executor.deadline(), None);
 }
@@ -56,6 +57,7 @@ fn reads_fail_without_closing_the_replica() {
     machine.turn();
     machine.finish_sync();
     run_until_idle(&mut machine);
+
     let mut fetch = |fail: bool| {
         machine.disk.set_descriptors_max(fail.then_some(0));
         machine.effects.push(world::read_effect(0, 20, 1, u64::MAX));
@@ -77,6 +79,7 @@ fn appends_fail_only_for_logs_without_an_open_file() {
     machine.open(OTHER);
     machine.append(1, &[1]);
     machine.turn();
+
     // The round already holds its descriptors, including one for the new directory.
     machine.disk.set_descriptors_max(Some(0));
     let answers = machine.finish_sync();
@@ -84,6 +87,7 @@ fn appends_fail_only_for_logs_without_an_open_file() {
         matches!(answers[..], [Event::LogDurable { group: GROUP, .. }]),
         "{answers:?}"
     );
+
     machine.append_to(OTHER, 1, &[1]);
     machine.append(1, &[1]);
     let answers = machine.turn();
@@ -91,11 +95,13 @@ fn appends_fail_only_for_logs_without_an_open_file() {
         matches!(answers[..], [Event::AppendFailed { group: OTHER, .. }]),
         "{answers:?}"
     );
+
     machine.finish_sync();
     assert_eq!(
         machine.executor.log(GROUP).unwrap().durable().index,
         Index(2)
     );
+
     machine.disk.set_descriptors_max(None);
     machine.append_to(OTHER, 1, &[1]);
     machine.turn();
@@ -119,7 +125,9 @@ fn votes_need_no_descriptor() {
         voted_for: Some(NodeId(2)),
         ..HardState::default()
     };
+
     machine.disk.set_descriptors_max(Some(0));
+
     // Write enough votes to trigger a rewrite of the state file.
     for term in 1..2000 {
         machine.effects.push(Effect::SaveHardState {
@@ -127,12 +135,14 @@ fn votes_need_no_descriptor() {
             hard_state: vote(term),
         });
         machine.turn();
+
         let answers = machine.finish_sync();
         assert!(
             matches!(answers[..], [Event::HardStateDurable { hard_state, .. }] if hard_state == vote(term)),
             "{answers:?}"
         );
     }
+
     assert_eq!(machine.world.syncs_failed, 0);
     let mut after = machine.after_power_cut(1);
     assert_eq!(after.open(GROUP).1.hard_state, vote(1999));
@@ -145,10 +155,12 @@ fn a_log_that_could_not_be_opened_is_opened_later() {
     machine.append(1, &[1; 3]);
     machine.turn();
     machine.finish_sync();
+
     let mut after = machine.after_kill();
     after.disk.set_descriptors_max(Some(0));
     after.effects.push(world::open_effect(GROUP));
     assert!(after.turn().is_empty());
+
     after.disk.set_descriptors_max(None);
     after.wait_for_deadline();
     let answers = after.turn();
@@ -170,12 +182,14 @@ fn replay_is_retried_after_a_descriptor_shortage() {
     machine.append(1, &[1; 3]);
     machine.turn();
     machine.finish_sync();
+
     let mut waited = 0;
     for more in 0..6 {
         let mut after = machine.after_kill();
         let open = after.disk.descriptors();
         after.disk.set_descriptors_max(Some(open + more));
         after.effects.push(world::open_effect(GROUP));
+
         let mut answers = after.turn();
         if answers.is_empty() {
             waited += 1;
@@ -183,6 +197,7 @@ fn replay_is_retried_after_a_descriptor_shortage() {
             after.wait_for_deadline();
             answers = after.turn();
         }
+
         assert!(
             answers
                 .iter()
@@ -191,6 +206,7 @@ fn replay_is_retried_after_a_descriptor_shortage() {
         );
         assert!(after.world.failed.is_empty(), "{more}");
     }
+
     assert!((1..6).contains(&waited), "{waited}");
 }
 
@@ -206,10 +222,12 @@ fn a_deleted_group_waits_for_a_descriptor() {
         group: GROUP,
         followed: Index(5),
     });
+
     machine.turn();
     machine.finish_sync();
     machine.turn();
     assert!(machine.world.deleted.is_empty() && machine.world.syncs_failed == 0);
+
     machine.disk.set_descriptors_max(None);
     machine.turn();
     assert_eq!(machine.world.deleted, [GROUP]);
@@ -223,14 +241,17 @@ fn failed_fsync_of_a_preallocation_stops_the_process() {
     machine.open(GROUP);
     machine.append(1, &[1; 40]);
     machine.turn();
+
     let (group, allocation) = machine
         .world
         .allocations
         .pop()
         .expect("a preallocation was requested");
+
     machine.disk.fail_next_sync();
     let result = allocation.run();
     assert!(result.is_err());
+
     machine
         .executor
         .allocated(group, allocation, result, &mut machine.world);
@@ -254,6 +275,7 @@ fn idle_log_is_truncated_without_a_free_descriptor() {
         group: GROUP,
         from: Index(4),
     });
+
     machine.turn();
     assert_eq!(
         machine
@@ -264,6 +286,7 @@ fn idle_log_is_truncated_without_a_free_descriptor() {
             .index,
         Index(3)
     );
+
     machine.disk.set_descriptors_max(None);
     machine.append_to_at(GROUP, 4, 2);
     machine.wait_for_deadline();
@@ -289,6 +312,7 @@ fn later_truncations_take_descriptors_from_other_logs() {
     machine
         .disk
         .set_descriptors_max(Some(machine.disk.descriptors()));
+
     for group in groups {
         machine.effects.push(Effect::Truncate {
             group,
@@ -305,6 +329,7 @@ fn later_truncations_take_descriptors_from_other_logs() {
             Index(3)
         );
     }
+
     assert!(machine.world.failed.is_empty());
 }
 
@@ -321,12 +346,14 @@ fn several_logs_are_truncated_in_one_turn_without_a_free_descriptor() {
             group,
             from: Index(4),
         }));
+
         machine.turn();
         assert!(
             machine.world.failed.is_empty(),
             "{more} left: {:?}",
             machine.world.failed
         );
+
         for group in groups {
             assert_eq!(
                 machine
@@ -345,6 +372,7 @@ fn several_logs_are_truncated_in_one_turn_without_a_free_descriptor() {
 #[test]
 fn logs_stay_within_the_open_file_limit() {
     const MANY: u64 = 40;
+
     let mut machine = Machine::new();
     for group in (0..MANY).map(GroupId) {
         machine.open(group);
@@ -352,6 +380,7 @@ fn logs_stay_within_the_open_file_limit() {
         machine.turn();
         machine.finish_sync();
     }
+
     let mut after = machine.after_kill();
     after.executor = after.executor.with_files_max(24);
     let before = after.disk.descriptors();
@@ -360,14 +389,17 @@ fn logs_stay_within_the_open_file_limit() {
         after.open(group);
         most = most.max(after.disk.descriptors() - before);
     }
+
     for group in (0..MANY).map(GroupId) {
         after.append_to_at(group, 2, 1);
         after.turn();
         after.finish_sync();
         most = most.max(after.disk.descriptors() - before);
     }
+
     assert!((8..=24).contains(&most), "{most} descriptors for the logs");
     assert!(after.world.failed.is_empty());
+
     for group in (0..MANY).map(GroupId) {
         assert_eq!(
             after.executor.log(group).unwrap().durable().index,

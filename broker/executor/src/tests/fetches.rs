@@ -23,6 +23,7 @@ fn fetch(machine: &mut Machine, request: u64, bytes_min: u64) -> Vec<Event<Paylo
     let Effect::Read(read) = world::read_effect(0, END, bytes_min, 1 << 20) else {
         unreachable!()
     };
+
     let fetch = FetchRequest {
         request: RequestId(request),
         ..read.fetch
@@ -78,10 +79,12 @@ fn large_reads_run_in_the_background_with_bounded_concurrency() {
         (answered(&mut machine), machine.world.reads.len()),
         (vec![], limits::BACKGROUND_READS_MAX)
     );
+
     while !machine.world.reads.is_empty() {
         assert!(machine.world.reads.len() <= limits::BACKGROUND_READS_MAX);
         finish_read(&mut machine);
     }
+
     assert_eq!(
         answered(&mut machine),
         requests
@@ -99,10 +102,12 @@ fn short_read_is_parked_unless_its_client_stopped_waiting() {
         finish_read(&mut machine)[..],
         [Event::ReadShort { .. }]
     ));
+
     // The client stops waiting during the read.
     fetch(&mut machine, 2, 1 << 20);
     complete(&mut machine, 2);
     assert!(finish_read(&mut machine).is_empty());
+
     // The client stops waiting in the turn in which the fetch arrives.
     complete(&mut machine, 3);
     fetch(&mut machine, 3, 1 << 20);
@@ -155,6 +160,7 @@ fn reads_started_before_an_election_return_no_high_watermark() {
     for request in 0..before {
         drop(fetch(&mut machine, request as u64, 1));
     }
+
     machine.effects.push(Effect::LeaderChanged {
         group: GROUP,
         term: Term(3),
@@ -162,9 +168,11 @@ fn reads_started_before_an_election_return_no_high_watermark() {
         role: Role::Leader,
     });
     fetch(&mut machine, 99, 1);
+
     while !machine.world.reads.is_empty() {
         finish_read(&mut machine);
     }
+
     for (_, reply) in machine.world.replies.drain(..before) {
         assert!(
             matches!(
@@ -174,5 +182,6 @@ fn reads_started_before_an_election_return_no_high_watermark() {
             "{reply:?}"
         );
     }
+
     assert_eq!(answered(&mut machine), [(99, BATCHES)]);
 }

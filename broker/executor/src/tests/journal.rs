@@ -15,6 +15,7 @@ fn two_logs(may_journal: bool) -> (Machine, u64) {
     for group in [GROUP, OTHER] {
         drop(machine.open(group));
     }
+
     let hard_state = HardState {
         term: Term(1),
         ..HardState::default()
@@ -22,6 +23,7 @@ fn two_logs(may_journal: bool) -> (Machine, u64) {
     machine
         .effects
         .extend([GROUP, OTHER].map(|group| Effect::SaveHardState { group, hard_state }));
+
     let mut journaled = 0;
     for index in 1..=2 {
         for group in [GROUP, OTHER] {
@@ -31,12 +33,14 @@ fn two_logs(may_journal: bool) -> (Machine, u64) {
         journaled = machine.world.rounds[0].journaled();
         machine.finish_sync();
     }
+
     for (group, allocation) in std::mem::take(&mut machine.world.allocations) {
         let result = allocation.run();
         machine
             .executor
             .allocated(group, allocation, result, &mut machine.world);
     }
+
     (machine, journaled)
 }
 
@@ -99,6 +103,7 @@ fn recreated_replica_gets_no_journal_records_of_its_predecessor() {
     });
     settle(&mut machine);
     assert_eq!(machine.executor.waiting(), 0);
+
     machine.effects.push(Effect::Followed { through: Index(6) });
     machine.open(GROUP);
     machine.append_to_at(GROUP, 1, 1);
@@ -130,6 +135,7 @@ fn shutdown_and_idleness_empty_the_journal() {
     assert_eq!(records_left(&machine), 2);
     machine.executor.shutdown(&mut machine.world).unwrap();
     assert_eq!(records_left(&machine), 0);
+
     let (mut machine, _) = two_logs(true);
     while machine.now.monotonic < Monotonic::ZERO + limits::LAP_AGE {
         settle(&mut machine);

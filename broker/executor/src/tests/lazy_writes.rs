@@ -16,6 +16,7 @@ fn after_a_turn_with(is_allowed: bool, events: Vec<Event<Payload>>) -> Machine {
     machine.executor = machine.executor.with_tails(limits);
     machine.world.may_journal = is_allowed;
     machine.open(GROUP);
+
     let hard_state = HardState {
         term: Term(1),
         ..HardState::default()
@@ -24,6 +25,7 @@ fn after_a_turn_with(is_allowed: bool, events: Vec<Event<Payload>>) -> Machine {
         group: GROUP,
         hard_state,
     });
+
     machine.append(1, &[1]);
     machine.turn();
     machine.finish_sync();
@@ -69,6 +71,7 @@ fn entries_with_memory_durability_survive_a_kill_before_their_fsync() {
     else {
         unreachable!()
     };
+
     produce.durability = Durability::Memory;
     for event in [
         Event::Produce { produce, payload },

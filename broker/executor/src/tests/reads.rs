@@ -13,6 +13,7 @@ fn idle_logs_close_their_files() {
     machine.turn();
     machine.finish_sync();
     machine.turn();
+
     let mut waits = 0;
     while machine.executor.deadline().is_some() {
         machine.wait_for_deadline();
@@ -23,6 +24,7 @@ fn idle_logs_close_their_files() {
         waits += 1;
         assert!(waits < 10, "an idle executor has no timer");
     }
+
     let opens = machine.disk.counters().opens;
     machine.append(1, &[1]);
     machine.turn();
@@ -40,14 +42,17 @@ fn large_log_is_replayed_in_bounded_chunks() {
     for _ in 0..count {
         machine.append(1, &[1]);
     }
+
     machine.turn();
     machine.finish_sync();
     let mut after = machine.after_power_cut(0);
     after.effects.push(world::open_effect(GROUP));
+
     let first = after.turn();
     assert!(
         matches!(&first[..], [Event::Replay { entries, .. }] if entries.len() == limits::REPLAY_ENTRIES_MAX)
     );
+
     let second = after.turn();
     assert!(
         matches!(&second[..], [Event::Replay { entries, .. }, Event::Opened { recovered, .. }]
@@ -61,19 +66,24 @@ fn a_fetch_from_the_middle_of_a_batch_gets_the_whole_batch() {
     machine.open(GROUP);
     machine.append(1, &[3, 3, 3]);
     machine.turn();
+
     let (batches, short) = machine.read(4, 9, 1, u64::MAX);
     assert!(!short);
+
     let offsets: Vec<_> = batches
         .iter()
         .map(|batch| batch::check_crc(batch).unwrap().base_offset.0)
         .collect();
     assert_eq!(offsets, [3, 6]);
+
     // Nothing at or above the high watermark is returned.
     let (batches, _) = machine.read(0, 3, 1, u64::MAX);
     assert_eq!(batches.len(), 1);
+
     // A read below the minimum size waits for more data.
     let (batches, short) = machine.read(6, 9, 1 << 20, u64::MAX);
     assert_eq!((batches.len(), short), (0, true));
+
     // A read below the minimum size returns if the next batch would exceed the maximum.
     let most = world::batch_of(3).len() as u64 + 10;
     let (batches, short) = machine.read(0, 9, most, most);
@@ -85,11 +95,13 @@ fn reads_of_a_closed_group_return_a_descriptive_error() {
     let mut machine = Machine::new();
     machine.effects.push(world::read_effect(0, 9, 1, 1));
     machine.turn();
+
     let (_, reply) = machine.world.replies.pop().unwrap();
     assert!(
         format!("{reply:?}").contains("the replica is not online. Retry in a moment"),
         "{reply:?}"
     );
+
     machine.effects.push(Effect::FindOffset {
         request: RequestId(1),
         group: GROUP,
@@ -130,6 +142,7 @@ fn retention_reports_the_new_log_start() {
             segment_ms: i64::MAX,
         },
     });
+
     machine.turn();
     for _ in 0..60 {
         machine.append(1, &[10]);
@@ -137,6 +150,7 @@ fn retention_reports_the_new_log_start() {
     machine.turn();
     machine.finish_sync();
     machine.effects.push(appraise(8192));
+
     let answers = machine.turn();
     let &[
         Event::ExpiredFound {
@@ -147,6 +161,7 @@ fn retention_reports_the_new_log_start() {
     else {
         panic!("{answers:?}");
     };
+
     assert_eq!(reason, TrimReason::Size);
     machine.effects.push(trim(below, Some(Index(1))));
     let answers = machine.turn();
@@ -159,12 +174,14 @@ fn retention_reports_the_new_log_start() {
     else {
         panic!("{answers:?}");
     };
+
     machine.effects.push(trim(below, Some(first_left)));
     assert_eq!(
         machine.turn().len(),
         0,
         "no trim is held back, and no segment is removed yet"
     );
+
     let answers = machine.finish_sync();
     let Some(&Event::Trimmed {
         group: GROUP,
@@ -175,8 +192,10 @@ fn retention_reports_the_new_log_start() {
     else {
         panic!("{answers:?}");
     };
+
     assert_eq!((offset, offset.0), (below, previous.index.0 * 10));
     assert_eq!(previous.index.next(), first_left);
+
     let (outcome, up_to, _) = machine.replicate(1, 61, u64::MAX, 1);
     assert_eq!((outcome, up_to), (ReplicateOutcome::Trimmed, 1));
 }
@@ -191,30 +210,36 @@ fn fetch_overtaken_by_retention_is_out_of_range_with_the_new_start() {
             segment_ms: i64::MAX,
         },
     });
+
     machine.turn();
     for _ in 0..60 {
         machine.append(1, &[10]);
     }
     machine.turn();
     machine.finish_sync();
+
     // The shard does not yet know the new start when it accepts the fetch.
     machine.effects.push(trim(Offset(300), None));
     machine.turn();
+
     let answers = machine.finish_sync();
     machine
         .effects
         .push(world::read_effect(0, 600, 1, u64::MAX));
     machine.turn();
+
     let trimmed = answers.iter().find_map(|answer| match answer {
         Event::Trimmed { start, .. } => Some(*start),
         _ => None,
     });
     let start = trimmed.unwrap();
     assert!(start.offset > Offset(0));
+
     let (_, reply) = machine.world.replies.pop().unwrap();
     let OutReply::Shard(Reply::Fetched(Err(error))) = reply else {
         panic!("{reply:?}")
     };
+
     let asked = Offset(0);
     let high_watermark = Offset(600);
     assert_eq!(
@@ -225,6 +250,7 @@ fn fetch_overtaken_by_retention_is_out_of_range_with_the_new_start() {
             high_watermark
         }
     );
+
     // A query by timestamp searches the remaining records.
     let by = FindBy::AtOrAfter(Timestamp(0));
     let request = RequestId(2);
@@ -235,6 +261,7 @@ fn fetch_overtaken_by_retention_is_out_of_range_with_the_new_start() {
         from: Offset(0),
         up_to: high_watermark,
     });
+
     machine.turn();
     let (_, reply) = machine.world.replies.pop().unwrap();
     assert!(
@@ -251,6 +278,7 @@ fn a_term_whose_records_are_deleted_ends_where_the_log_begins() {
     machine.open(GROUP);
     machine.append(1, &[5]);
     machine.append(2, &[5]);
+
     for (from, expected) in [
         (0, Some((Term(1), Offset(5)))),
         (5, Some((Term(1), Offset(5)))),
@@ -264,6 +292,7 @@ fn a_term_whose_records_are_deleted_ends_where_the_log_begins() {
             up_to: Offset(10),
         });
         machine.turn();
+
         match machine.world.replies.pop() {
             Some((_, OutReply::EndOfTerm { found, start })) => {
                 assert_eq!((found, start), (expected, Offset(from)));

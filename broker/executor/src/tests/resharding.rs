@@ -39,6 +39,7 @@ impl Directory {
             for group in groups_of(shard, shards) {
                 drop(machine.open(group));
             }
+
             let state = &mut machine.executor.state;
             for group in groups_of(shard, shards) {
                 state.note_commit(group, Index(1));
@@ -49,10 +50,12 @@ impl Directory {
                 };
                 state.set_hard_state(group, vote);
             }
+
             if is_on(VOTELESS, shard, shards) {
                 state.set_hard_state(VOTELESS, GroupState::VOTES_UNKNOWN);
                 state.advance_deletions(Index(9));
             }
+
             for index in 1..=2 {
                 for group in groups_of(shard, shards) {
                     machine.append_to_at(group, index, 1);
@@ -62,6 +65,7 @@ impl Directory {
                 machine.finish_sync();
             }
         }
+
         Self {
             disk: disk.kill(),
             promised: vec![1; shards as usize],
@@ -95,6 +99,7 @@ impl Directory {
             start_on(&stepping, &stepping.promised, wanted).unwrap(),
             wanted
         );
+
         stepping.step();
         std::mem::take(&mut stepping.steps.lock())
     }
@@ -154,6 +159,7 @@ fn start_on(
         *identity.lock() = generations;
         Ok::<_, ShardDirsError>(())
     })?;
+
     shard_dirs::check_promised(disk, data(), &identity.lock(), CopyPolicy::Refused)?;
     shard_dirs::check(disk, data(), shards as usize)?;
     assert_eq!(
@@ -161,6 +167,7 @@ fn start_on(
         1 + shards as usize,
         "nothing is left beside the logs and the shards"
     );
+
     Ok(shards)
 }
 
@@ -172,12 +179,14 @@ fn crash_at_any_step_of_resharding_loses_nothing() {
         let recorded = first.recorded();
         let durable = first.on(first.disk.durable()).states();
         assert_ne!(live, durable, "the last floors are in the page cache alone");
+
         for (seed, step) in (0..).zip(first.steps(wanted)) {
             let synced = if step.promised == first.promised {
                 &durable
             } else {
                 &live
             };
+
             for next in 1..=3 {
                 let cut = step.disk.crash(3 * seed + u64::from(next));
                 for (disk, least) in [
@@ -202,10 +211,12 @@ fn crash_at_any_step_of_resharding_loses_nothing() {
                             "{case}"
                         );
                     }
+
                     assert_eq!(directory.start(next).expect(&case), next);
                     assert_eq!(directory.states(), found, "{case}");
                     directory.disk = directory.disk.durable();
                     directory.start(next).expect(&case);
+
                     let mut machines = directory.machines();
                     assert_eq!(
                         machines
@@ -215,6 +226,7 @@ fn crash_at_any_step_of_resharding_loses_nothing() {
                         recorded,
                         "{case}"
                     );
+
                     for (shard, machine) in (0..).zip(&mut machines) {
                         if is_on(VOTELESS, shard, next) {
                             assert_eq!(machine.executor.followed(), Index(9), "{case}");
@@ -227,6 +239,7 @@ fn crash_at_any_step_of_resharding_loses_nothing() {
                                 "{case}"
                             );
                         }
+
                         for group in groups_of(shard, next) {
                             let OpenedGroup {
                                 hard_state,
@@ -255,6 +268,7 @@ fn torn_journal_marks_its_logs_as_torn_on_their_new_shards() {
         .disk
         .damage(Path::new("/data/shard-2/journal"), 8192 + 400, b"bad")
         .unwrap();
+
     for (seed, step) in (0..).zip(first.steps(2)) {
         for next in 1..=3 {
             let mut directory = step.on(step.disk.crash(seed));
@@ -282,6 +296,7 @@ fn torn_journal_marks_its_logs_as_torn_on_their_new_shards() {
 fn full_disk_starts_with_the_previous_number_of_shards() {
     let first = Directory::of(1);
     let mut started = BTreeSet::new();
+
     // Begin with the space that any start needs.
     for room in (132..400).step_by(4) {
         let mut directory = first.on(first.disk.kill());
@@ -294,6 +309,7 @@ fn full_disk_starts_with_the_previous_number_of_shards() {
             (first.states(), first.recorded())
         );
     }
+
     assert_eq!(started, [1, 3].into());
 }
 
@@ -314,6 +330,7 @@ fn readmission_after_resharding_raises_the_recorded_count() {
     for shard in 0..3 {
         directory.lose_votes(shard, 5, readmitted());
     }
+
     directory.start(1).unwrap();
     let heard = directory.recorded() + 1_000_000;
     directory.lose_votes(0, 7, readmitted());
@@ -329,6 +346,7 @@ fn resharding_rejects_outdated_or_missing_state_files() {
         directory.start(2),
         Err(ShardDirsError::Older { .. })
     ));
+
     directory
         .disk
         .remove_dir_all(&shard_dir(data(), 2))

@@ -19,6 +19,7 @@ pub(super) fn produce(records: u32) -> Event<Payload> {
         deadline: Monotonic::ZERO,
         precondition: Precondition::None,
     };
+
     Event::Produce {
         produce,
         payload: Payload::Batch(batch),
@@ -68,6 +69,7 @@ fn writes_never_allocate_space_under_any_load() {
         let mut random = StdRng::seed_from_u64(seed);
         let mut machine = Machine::new();
         let segment_bytes = [20_000, 100_000, 1 << 20][random.random_range(0..3)];
+
         // The records of a batch are a millisecond apart.
         let segment_ms = if random.random() { i64::MAX } else { 300 };
         machine.effects.push(Effect::Open {
@@ -77,10 +79,12 @@ fn writes_never_allocate_space_under_any_load() {
                 segment_ms,
             },
         });
+
         machine.turn();
         machine.turn();
         let mut sent = Vec::new();
         let mut appended = Vec::new();
+
         for turn in 0..40 {
             let count = random.random_range(0..6);
             let records: Vec<u32> = (0..count).map(|_| random.random_range(1..500)).collect();
@@ -91,6 +95,7 @@ fn writes_never_allocate_space_under_any_load() {
                 rooms,
                 "seed {seed}, turn {turn}: a write took room for {records:?} in {segment_bytes}, {segment_ms}"
             );
+
             sent.extend(records);
             if random.random() {
                 machine.allocate_all();
@@ -99,6 +104,7 @@ fn writes_never_allocate_space_under_any_load() {
                 machine.finish_sync();
             }
         }
+
         while appended.len() < sent.len() {
             machine.allocate_all();
             appended.extend(machine.produce(Vec::new()));
@@ -135,6 +141,7 @@ fn appends_wait_for_space_in_order_and_votes_bypass_them() {
         ),
         "{admitted:?}"
     );
+
     let admitted =
         machine
             .executor
@@ -143,6 +150,7 @@ fn appends_wait_for_space_in_order_and_votes_bypass_them() {
         admitted.is_empty(),
         "a small batch overtook a large one: {admitted:?}"
     );
+
     machine.allocate_all();
     let admitted = machine.executor.admit(
         Monotonic::ZERO,
@@ -150,6 +158,7 @@ fn appends_wait_for_space_in_order_and_votes_bypass_them() {
         |_| true,
         &mut machine.world,
     );
+
     let is_peers = |event: &Event<Payload>| matches!(event, Event::Peer { .. });
     assert_eq!(
         admitted.iter().map(is_peers).collect::<Vec<_>>(),
@@ -180,6 +189,7 @@ fn unused_file_preallocated_for_a_large_batch_is_not_a_torn_tail() {
     machine.turn();
     machine.finish_sync();
     machine.allocate_all();
+
     // The batch belongs in the next segment, which is never written.
     machine.effects.push(Effect::Configure {
         group: GROUP,
@@ -188,6 +198,7 @@ fn unused_file_preallocated_for_a_large_batch_is_not_a_torn_tail() {
             segment_ms: i64::MAX,
         },
     });
+
     machine.turn();
     assert_eq!(machine.produce(vec![produce(60_000)]), [0; 0]);
     machine.allocate_all();
@@ -202,14 +213,17 @@ fn entries_are_admitted_when_preallocation_fails_or_times_out() {
     machine.open(GROUP);
     machine.disk.set_capacity(Some(100_000));
     assert_eq!(machine.produce(vec![produce(5000)]), [0; 0]);
+
     machine.allocate_all();
     let admitted = machine
         .executor
         .admit(Monotonic::ZERO, [], |_| true, &mut machine.world);
     assert_eq!(admitted.len(), 1);
+
     // The wait also ends if the file system hangs. Other checks detect the hang.
     machine.disk.set_capacity(None);
     assert_eq!(machine.produce(vec![produce(4000)]), [0; 0]);
+
     machine.wait_for_deadline();
     assert_eq!(machine.produce(vec![]), [4000]);
 }

@@ -225,6 +225,7 @@ impl Machine {
                 payload: Some(Payload::Batch(batch)),
             });
         }
+
         (index, offset)
     }
 
@@ -235,6 +236,7 @@ impl Machine {
             .sum();
         let entries: Vec<EntryHeader> = run[skip..].iter().map(|entry| entry.header).collect();
         let payload = Payload::Entries(bytes.clone());
+
         self.effects.push(Effect::Accept {
             group: GROUP,
             entries,
@@ -287,14 +289,17 @@ impl Machine {
             bytes_max,
             Term(term),
         ));
+
         let mut answers = Vec::new();
         self.executor
             .perform(&mut self.effects, &mut self.world, &mut answers);
+
         let outcome = answers.iter().find_map(|answer| match answer {
             Event::Replicated { replicated, .. } => Some((replicated.outcome, replicated.up_to)),
             _ => None,
         });
         let (outcome, up_to) = outcome.unwrap_or_else(|| panic!("{answers:?}"));
+
         let mut all = BytesMut::new();
         if let Some(PeerMessage {
             body: PeerBody::Raft { entries, .. },
@@ -305,6 +310,7 @@ impl Machine {
                 all.extend_from_slice(part);
             }
         }
+
         (outcome, up_to.0, all.freeze())
     }
 
@@ -321,6 +327,7 @@ impl Machine {
         let mut answers = Vec::new();
         self.executor
             .perform(&mut self.effects, &mut self.world, &mut answers);
+
         let short = matches!(answers[..], [Event::ReadShort { .. }]);
         match self.world.replies.pop() {
             Some((_, OutReply::Fetched(fetched))) => {
@@ -356,6 +363,7 @@ pub fn replicate_effect(
         ack: AckWanted::Durable,
         round: Round(0),
     };
+
     Effect::Replicate {
         group: GROUP,
         to: PEER,
@@ -383,6 +391,7 @@ pub fn read_effect(from: u64, up_to: u64, bytes_min: u64, bytes_max: u64) -> Eff
         known_term: None,
         isolation: Isolation::ReadUncommitted,
     };
+
     let up_to = Offset(up_to);
     let aborted = Box::default();
     Effect::Read(LogRead {

@@ -135,6 +135,7 @@ impl Encoder {
             self.output.i32(answer.session_id);
         }
         self.output.size(Some(answer.topics.len()));
+
         for topic in answer.topics {
             self.output
                 .topic(self.version, TOPIC_IDS_FROM, &topic.name, topic.id);
@@ -144,6 +145,7 @@ impl Encoder {
             }
             self.output.no_tags();
         }
+
         if self.version >= NODE_ENDPOINTS_FROM && !answer.node_endpoints.is_empty() {
             let endpoints = NodeEndpoint::encode_all(&answer.node_endpoints);
             self.output.tags(&[Some((NODE_ENDPOINTS_TAG, endpoints))]);
@@ -158,26 +160,32 @@ impl Encoder {
             "{} would crash a Java consumer",
             partition.error
         );
+
         let output = &mut self.output;
         output.i32(partition.index);
         output.i16(partition.error.code());
         output.offset(partition.high_watermark);
         output.offset(partition.last_stable_offset);
+
         if self.version >= LOG_START_FROM {
             output.offset(partition.log_start_offset);
         }
         output.size(partition.aborted_transactions.as_ref().map(Vec::len));
+
         for transaction in partition.aborted_transactions.iter().flatten() {
             output.i64(transaction.producer_id);
             output.offset(Some(transaction.first_offset));
             output.no_tags();
         }
+
         if self.version >= RACK_FROM {
             output.i32(partition.preferred_read_replica.unwrap_or(-1));
         }
+
         let records_bytes = partition.records.iter().map(Bytes::len).sum();
         output.size(Some(records_bytes));
         self.records.push((output.len(), partition.records));
+
         if self.version >= DIVERGENCE_FROM {
             output.tags(&[
                 partition

@@ -70,6 +70,7 @@ impl Shape {
             decoded_bytes: size_of::<T>(),
         };
         assert!(shape.nesting() <= NESTING_MAX);
+
         let mut at = 0;
         while at < fields.len() {
             fields[at].assert_factor();
@@ -101,6 +102,7 @@ impl Shape {
             }
             at += 1;
         }
+
         deepest + 1
     }
 
@@ -111,12 +113,14 @@ impl Shape {
             Encoding::Flexible => 1,
         };
         let mut at = 0;
+
         while at < self.fields.len() {
             if self.fields[at].is_in(version) {
                 bytes += self.fields[at].kind.bytes_min(encoding);
             }
             at += 1;
         }
+
         bytes
     }
 }

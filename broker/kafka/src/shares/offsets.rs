@@ -97,6 +97,7 @@ pub fn encode(
     output.no_tags();
     output.i32(throttle_ms);
     output.size(Some(groups.len()));
+
     for group in groups {
         output.text(&group.group_id);
         output.size(Some(group.topics.len()));
@@ -104,6 +105,7 @@ pub fn encode(
             output.text(&topic.name);
             output.uuid(topic.id);
             output.size(Some(topic.partitions.len()));
+
             for partition in &topic.partitions {
                 output.i32(partition.index);
                 output.offset(partition.start_offset);
@@ -115,11 +117,14 @@ pub fn encode(
                 partition.error.encode(&mut output);
                 output.no_tags();
             }
+
             output.no_tags();
         }
+
         group.error.encode(&mut output);
         output.no_tags();
     }
+
     output.no_tags();
     output.finish(0)
 }

@@ -95,10 +95,12 @@ impl ShareResponse {
         output.no_tags();
         output.i32(self.throttle_ms);
         self.error.encode(&mut output);
+
         if is_fetch || version >= RENEWAL_FROM {
             output.i32(self.lock_timeout_ms);
         }
         output.size(Some(self.topics.len()));
+
         for (topic_id, partitions) in self.topics {
             output.uuid(topic_id);
             output.size(Some(partitions.len()));
@@ -112,6 +114,7 @@ impl ShareResponse {
                     .current_leader
                     .unwrap_or(Leader { id: -1, epoch: -1 })
                     .write(&mut output);
+
                 if is_fetch {
                     output.size(Some(partition.records.iter().map(Bytes::len).sum()));
                     records.push((output.len(), partition.records));
@@ -119,8 +122,10 @@ impl ShareResponse {
                 }
                 output.no_tags();
             }
+
             output.no_tags();
         }
+
         NodeEndpoint::write_all(&self.node_endpoints, &mut output);
         output.no_tags();
         output.finish_with_records(records)

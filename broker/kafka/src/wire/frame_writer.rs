@@ -67,6 +67,7 @@ impl FrameWriter {
                 self.bytes.put_i16(size);
             }
         }
+
         self.bytes.put_slice(text.unwrap_or_default().as_bytes());
     }
 
@@ -117,6 +118,7 @@ impl FrameWriter {
             Encoding::Flexible,
             "only flexible versions have tagged fields"
         );
+
         let present = tags.iter().flatten();
         self.varint(u32::try_from(present.clone().count()).expect("a handful"));
         for (tag, value) in present {
@@ -161,6 +163,7 @@ impl FrameWriter {
                 .map(Bytes::len)
                 .sum(),
         );
+
         let mut pieces = Vec::with_capacity(2 * records.len() + 1);
         let mut written = 0;
         for (position, batches) in records
@@ -171,6 +174,7 @@ impl FrameWriter {
             written = position;
             pieces.extend(batches);
         }
+
         pieces.push(rest);
         pieces.retain(|piece| !piece.is_empty());
         pieces

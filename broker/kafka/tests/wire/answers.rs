@@ -10,6 +10,7 @@ use raftline_kafka::messages::{EncodeError, Response, encode};
 fn read<A: Response + Decodable>(mut frame: Bytes, version: i16) -> A {
     let size = usize::try_from(frame.get_i32()).expect("a size");
     assert_eq!(size, frame.len());
+
     let api = m::ApiKey::try_from(A::API.key()).expect("a key of Kafka's");
     let header = m::ResponseHeader::decode(&mut frame, api.response_header_version(version))
         .expect("a header");
@@ -17,6 +18,7 @@ fn read<A: Response + Decodable>(mut frame: Bytes, version: i16) -> A {
         (header.correlation_id, header.unknown_tagged_fields.len()),
         (7, 0)
     );
+
     let answer = A::decode(&mut frame, version).expect("a body");
     assert!(frame.is_empty(), "{} {version}", A::API);
     answer
@@ -30,16 +32,19 @@ fn check<A: Response + Decodable + Default + PartialEq + core::fmt::Debug>() -> 
         let Ok(frame) = encode(version, 7, &answer) else {
             continue;
         };
+
         answer.set_throttle_time(5);
         assert!(
             encode(version, 7, &answer).is_ok(),
             "{} {version} cannot be throttled",
             A::API
         );
+
         let read: A = read(frame.clone(), version);
         assert_eq!(encode(version, 7, &read), Ok(frame), "{} {version}", A::API);
         written += 1;
     }
+
     written
 }
 
@@ -55,6 +60,7 @@ fn every_response_round_trips_in_every_version() {
             })+
         };
     }
+
     check!(
         ListOffsetsResponse MetadataResponse OffsetCommitResponse OffsetFetchResponse FindCoordinatorResponse
         JoinGroupResponse HeartbeatResponse LeaveGroupResponse SyncGroupResponse DescribeGroupsResponse
@@ -76,6 +82,7 @@ fn every_response_round_trips_in_every_version() {
         ShareGroupHeartbeatResponse ShareGroupDescribeResponse
         AlterShareGroupOffsetsResponse DeleteShareGroupOffsetsResponse
     );
+
     let has_shape = |api: &Api| raftline_kafka::messages::shape(*api).is_some();
     let versions =
         |api: Api| usize::try_from(api.last_version() - api.first_version() + 1).expect("some");
@@ -93,6 +100,7 @@ fn unencodable_response_returns_a_typed_error() {
         encode(0, 7, &answer).is_ok(),
         "a throttle time may be left out"
     );
+
     let too_long = "x".repeat(usize::from(u16::MAX));
     let answer = m::FindCoordinatorResponse::default().with_host(StrBytes::from_string(too_long));
     let refused = encode(0, 7, &answer).expect_err("a 64 KiB host does not fit before version 3");

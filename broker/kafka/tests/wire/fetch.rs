@@ -46,9 +46,11 @@ fn assert_same(ours: &FetchRequest, theirs: &m::FetchRequest) {
     );
     assert_eq!(ours.rack_id, theirs.rack_id);
     assert_eq!(ours.topics.len(), theirs.topics.len());
+
     for (ours, theirs) in ours.topics.iter().zip(&theirs.topics) {
         assert_eq!((&ours.name, ours.id), (&theirs.topic.0, theirs.topic_id));
         assert_eq!(ours.partitions.len(), theirs.partitions.len());
+
         for (ours, theirs) in ours.partitions.iter().zip(&theirs.partitions) {
             assert_eq!(
                 (ours.index, ours.bytes_max),
@@ -65,6 +67,7 @@ fn assert_same(ours: &FetchRequest, theirs: &m::FetchRequest) {
             );
         }
     }
+
     assert_eq!(ours.forgotten.len(), theirs.forgotten_topics_data.len());
     for (ours, theirs) in ours.forgotten.iter().zip(&theirs.forgotten_topics_data) {
         assert_eq!(
@@ -97,12 +100,14 @@ fn answer(rng: &mut Random, version: i16) -> FetchResponse {
         },
         partitions: rng.many(|rng| partition(rng, version)),
     });
+
     let endpoint = |rng: &mut Random| NodeEndpoint {
         id: rng.i32(),
         host: rng.str_bytes(),
         port: rng.i32(),
         rack: rng.optional_str_bytes(),
     };
+
     FetchResponse {
         throttle_ms: rng.i32(),
         error: if version >= 7 {
@@ -129,19 +134,23 @@ fn partition(rng: &mut Random, version: i16) -> FetchPartitionResponse {
     let mut answer = FetchPartitionResponse::of_error(rng.i32(), errors[rng.below(errors.len())]);
     answer.high_watermark = optional(rng, offset);
     answer.last_stable_offset = optional(rng, offset);
+
     if version >= 5 {
         answer.log_start_offset = optional(rng, offset);
     }
+
     answer.aborted_transactions = optional(rng, |rng| {
         rng.many(|rng| AbortedTransaction {
             producer_id: rng.i64(),
             first_offset: offset(rng),
         })
     });
+
     if version >= 11 {
         answer.preferred_read_replica = optional(rng, |rng| rng.i32() & 0xffff);
     }
     answer.records = rng.many(|rng| Bytes::from(rng.blob()));
+
     if version >= 12 {
         answer.diverging_epoch = optional(rng, |rng| EpochEnd {
             epoch: rng.i32() & 0xffff,
@@ -152,6 +161,7 @@ fn partition(rng: &mut Random, version: i16) -> FetchPartitionResponse {
             epoch: rng.i32() & 0xffff,
         });
     }
+
     answer
 }
 
@@ -167,6 +177,7 @@ fn as_theirs(answer: &FetchResponse) -> m::FetchResponse {
             .with_topic_id(topic.id)
             .with_partitions(topic.partitions.iter().map(partition_as_theirs).collect())
     });
+
     let endpoints = answer.node_endpoints.iter().map(|endpoint| {
         theirs::NodeEndpoint::default()
             .with_node_id(m::BrokerId(endpoint.id))
@@ -174,6 +185,7 @@ fn as_theirs(answer: &FetchResponse) -> m::FetchResponse {
             .with_port(endpoint.port)
             .with_rack(endpoint.rack.clone())
     });
+
     m::FetchResponse::default()
         .with_throttle_time_ms(answer.throttle_ms)
         .with_error_code(answer.error.code())
@@ -191,6 +203,7 @@ fn partition_as_theirs(partition: &FetchPartitionResponse) -> theirs::PartitionD
         };
         aborted.iter().map(one).collect()
     });
+
     let mut data = theirs::PartitionData::default()
         .with_partition_index(partition.index)
         .with_error_code(partition.error.code())
@@ -200,11 +213,13 @@ fn partition_as_theirs(partition: &FetchPartitionResponse) -> theirs::PartitionD
         .with_aborted_transactions(aborted)
         .with_preferred_read_replica(m::BrokerId(partition.preferred_read_replica.unwrap_or(-1)))
         .with_records(Some(partition.records.concat().into()));
+
     if let Some(end) = partition.diverging_epoch {
         data.diverging_epoch = theirs::EpochEndOffset::default()
             .with_epoch(end.epoch)
             .with_end_offset(wire(Some(end.end_offset)));
     }
+
     if let Some(leader) = partition.current_leader {
         data.current_leader = theirs::LeaderIdAndEpoch::default()
             .with_leader_id(m::BrokerId(leader.id))
@@ -219,15 +234,18 @@ fn body(pieces: &[Bytes], version: i16) -> Bytes {
         pieces.iter().all(|piece| !piece.is_empty()),
         "sockets are not given empty pieces"
     );
+
     let mut frame = Bytes::from(pieces.concat());
     let size = usize::try_from(frame.get_i32()).expect("a size");
     assert_eq!(size, frame.len());
+
     let header_version = if version >= 12 { 1 } else { 0 };
     let header = m::ResponseHeader::decode(&mut frame, header_version).expect("a header");
     assert_eq!(
         (header.correlation_id, header.unknown_tagged_fields.len()),
         (7, 0)
     );
+
     frame
 }
 
@@ -307,6 +325,7 @@ fn fetch_with_too_many_topics_is_rejected() {
         FetchRequest::decode(4, &[before.concat(), vec![0; 6 * topics]].concat().into())
     };
     assert!(request(REQUEST_ELEMENTS_MAX).is_ok());
+
     let max = REQUEST_ELEMENTS_MAX as u64;
     assert_eq!(
         request(REQUEST_ELEMENTS_MAX + 1),
@@ -322,6 +341,7 @@ fn fetched_records_are_not_copied() {
     let records = [Bytes::from_static(b"first"), Bytes::from_static(b"second")];
     let mut partition = FetchPartitionResponse::of_error(0, ErrorCode::None);
     partition.records = records.to_vec();
+
     let empty = FetchPartitionResponse::of_error(1, ErrorCode::None);
     let topic = FetchTopicResponse {
         partitions: vec![partition, empty],
@@ -335,6 +355,7 @@ fn fetched_records_are_not_copied() {
         node_endpoints: Vec::new(),
     };
     let pieces = answer.encode(12, 7);
+
     assert_eq!(pieces.len(), 4, "a prefix, two record buffers and a suffix");
     for (piece, slice) in pieces[1..3].iter().zip(&records) {
         assert_eq!(piece.as_ptr(), slice.as_ptr(), "not copied");

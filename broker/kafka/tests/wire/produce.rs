@@ -48,6 +48,7 @@ fn assert_same(ours: &ProduceRequest, theirs: &m::ProduceRequest) {
         (theirs.acks, theirs.timeout_ms)
     );
     assert_eq!(ours.topics.len(), theirs.topic_data.len());
+
     for (ours, theirs) in ours.topics.iter().zip(&theirs.topic_data) {
         assert_eq!((&ours.name, ours.id), (&theirs.name.0, theirs.topic_id));
         let ours: Vec<_> = ours
@@ -55,6 +56,7 @@ fn assert_same(ours: &ProduceRequest, theirs: &m::ProduceRequest) {
             .iter()
             .map(|partition| (partition.index, &partition.records))
             .collect();
+
         let theirs: Vec<_> = theirs
             .partition_data
             .iter()
@@ -79,6 +81,7 @@ fn answer(rng: &mut Random, version: i16) -> ProduceResponse {
         },
         partitions: rng.many(|rng| partition(rng, version)),
     });
+
     let node_endpoints = if version < 10 {
         Vec::new()
     } else {
@@ -89,6 +92,7 @@ fn answer(rng: &mut Random, version: i16) -> ProduceResponse {
             rack: rng.optional_str_bytes(),
         })
     };
+
     ProduceResponse {
         topics,
         throttle_ms: rng.i32(),
@@ -102,9 +106,11 @@ fn partition(rng: &mut Random, version: i16) -> ProducePartitionResponse {
     let offset = |rng: &mut Random| (!rng.one_in(3)).then(|| Offset(rng.next() >> 1));
     answer.base_offset = offset(rng);
     answer.log_append_time = (!rng.one_in(2)).then(|| Timestamp(rng.i64()));
+
     if version >= 5 {
         answer.log_start_offset = offset(rng);
     }
+
     if version >= 8 {
         answer.record_errors = rng.many(|rng| RecordError {
             at: rng.i32(),
@@ -112,12 +118,14 @@ fn partition(rng: &mut Random, version: i16) -> ProducePartitionResponse {
         });
         answer.message = rng.optional_str_bytes();
     }
+
     if version >= 10 && rng.one_in(2) {
         answer.current_leader = Some(Leader {
             id: rng.i32() >> 1 & 0xffff,
             epoch: rng.i32(),
         });
     }
+
     answer
 }
 
@@ -132,6 +140,7 @@ fn as_theirs(answer: &ProduceResponse) -> m::ProduceResponse {
                 .with_batch_index(error.at)
                 .with_batch_index_error_message(error.message.clone())
         });
+
         let leader =
             partition
                 .current_leader
@@ -140,6 +149,7 @@ fn as_theirs(answer: &ProduceResponse) -> m::ProduceResponse {
                         .with_leader_id(m::BrokerId(leader.id))
                         .with_leader_epoch(leader.epoch)
                 });
+
         theirs::PartitionProduceResponse::default()
             .with_index(partition.index)
             .with_error_code(partition.error.code())
@@ -150,12 +160,14 @@ fn as_theirs(answer: &ProduceResponse) -> m::ProduceResponse {
             .with_error_message(partition.message.clone())
             .with_current_leader(leader)
     };
+
     let topics = answer.topics.iter().map(|topic| {
         theirs::TopicProduceResponse::default()
             .with_name(m::TopicName(topic.name.clone()))
             .with_topic_id(topic.id)
             .with_partition_responses(topic.partitions.iter().map(partition).collect())
     });
+
     let endpoints = answer.node_endpoints.iter().map(|endpoint| {
         theirs::NodeEndpoint::default()
             .with_node_id(m::BrokerId(endpoint.id))
@@ -163,6 +175,7 @@ fn as_theirs(answer: &ProduceResponse) -> m::ProduceResponse {
             .with_port(endpoint.port)
             .with_rack(endpoint.rack.clone())
     });
+
     m::ProduceResponse::default()
         .with_responses(topics.collect())
         .with_throttle_time_ms(answer.throttle_ms)
@@ -250,6 +263,7 @@ fn produce_with_too_many_topics_and_partitions_is_rejected() {
         ProduceRequest::decode(3, &[before.concat(), topic.repeat(topics)].concat().into())
     };
     assert!(request(REQUEST_ELEMENTS_MAX / 2).is_ok());
+
     let max = REQUEST_ELEMENTS_MAX as u64;
     assert_eq!(
         request(REQUEST_ELEMENTS_MAX / 2 + 1),
@@ -270,6 +284,7 @@ fn produced_records_are_not_copied() {
                 .with_records(Some(Bytes::from_static(b"batch"))),
         ]),
     ];
+
     let body = encode(&request, 9);
     let decoded = ProduceRequest::decode(9, &body).expect("a request");
     let records = decoded.topics[0].partitions[0]

@@ -30,6 +30,7 @@ fn encode(body: &Body, version: i16) -> Bytes {
             }
         };
     }
+
     let encoded = encode!(
         ListOffsets Metadata OffsetCommit OffsetFetch FindCoordinator JoinGroup Heartbeat LeaveGroup SyncGroup
         DescribeGroups ListGroups
@@ -46,6 +47,7 @@ fn encode(body: &Body, version: i16) -> Bytes {
         DescribeQuorum ListConfigResources DescribeTopicPartitions
         ShareGroupHeartbeat ShareGroupDescribe AlterShareGroupOffsets DeleteShareGroupOffsets
     );
+
     encoded.expect("what was decoded can be encoded");
     output.freeze()
 }
@@ -119,6 +121,7 @@ proptest! {
 fn undecodable(api: Api, version: i16, body: &Bytes) -> bool {
     use kafka_protocol::messages as m;
     use kafka_protocol::protocol::Decodable;
+
     let mut body = body.clone();
     macro_rules! decode {
         ($($api:ident: $request:ident)+) => {
@@ -129,6 +132,7 @@ fn undecodable(api: Api, version: i16, body: &Bytes) -> bool {
             }
         };
     }
+
     decode! {
         ListOffsets: ListOffsetsRequest Metadata: MetadataRequest OffsetCommit: OffsetCommitRequest
         OffsetFetch: OffsetFetchRequest FindCoordinator: FindCoordinatorRequest JoinGroup: JoinGroupRequest
@@ -208,6 +212,7 @@ fn limit_errors_report_the_value_and_the_limit() {
         refused.contains("1048576 exceeds the limit of 262144"),
         "{refused}"
     );
+
     // Fewer elements than the limit, but each three-byte member decodes to more than 100 bytes.
     let refused = refusal(
         Api::LeaveGroup,
@@ -218,6 +223,7 @@ fn limit_errors_report_the_value_and_the_limit() {
         refused.contains(&format!("exceeds the limit of {DECODED_BYTES_MAX}")),
         "{refused}"
     );
+
     let refused = refusal(Api::Metadata, 0, vec![0; BODY_BYTES_MAX + 1]);
     assert!(
         refused.contains("16777217 exceeds the limit of 16777216"),
@@ -236,6 +242,7 @@ fn strings_are_limited_to_32767_bytes_in_flexible_versions() {
         [&[2][..], &size, &vec![b'g'; bytes], &[0, 0]].concat()
     };
     assert!(cost(Api::ConsumerGroupDescribe, 0, &group(32_767).into()).is_ok());
+
     let refused = refusal(Api::ConsumerGroupDescribe, 0, group(32_768));
     assert!(
         refused.contains("32768 exceeds the limit of 32767"),
@@ -259,11 +266,13 @@ fn tagged_fields_are_limited_per_structure_and_per_request() {
             .tags,
         REQUEST_TAGS_MAX
     );
+
     let refused = refusal(Api::DescribeCluster, 0, tagged(REQUEST_TAGS_MAX + 1));
     assert!(
         refused.contains("257 exceeds the limit of 256"),
         "{refused}"
     );
+
     // Two members with 200 tagged fields each.
     let member = [&[1, 0, 0xc8, 1][..], &[5, 0].repeat(200)].concat();
     let refused = refusal(
@@ -286,6 +295,7 @@ fn varint_over_32_bits_is_rejected() {
         vec![0x81, 0x80, 0x80, 0x80, 0x10, 0, 0],
     );
     assert!(refused.contains("does not fit in 32 bits"), "{refused}");
+
     let longer = refusal(
         Api::ConsumerGroupDescribe,
         0,

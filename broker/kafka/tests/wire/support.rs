@@ -160,6 +160,7 @@ impl<'a> Sampler<'a> {
             Null::Refused if matches!(field.kind(), Kind::Fixed(_)) => false,
             Null::Refused => self.wrongly_null(),
         };
+
         match field.kind() {
             Kind::Fixed(1) => self.output.put_u8(self.rng.byte() & 1),
             Kind::Fixed(bytes) => self.integer(bytes),
@@ -244,6 +245,7 @@ impl<'a> Sampler<'a> {
             0
         };
         self.varint(count);
+
         for tag in 0..count {
             self.varint(tag * 100);
             let blob = self.rng.blob();
@@ -268,6 +270,7 @@ pub fn mutate(body: &[u8], rng: &mut Random) -> Bytes {
             body.push(rng.byte());
             continue;
         }
+
         let at = rng.below(body.len());
         match rng.below(6) {
             0 => body[at] = rng.byte(),
@@ -278,6 +281,7 @@ pub fn mutate(body: &[u8], rng: &mut Random) -> Bytes {
             _ => splice(&mut body, at, &[0xff, 0xff, 0xff, 0xff, 0x0f]),
         }
     }
+
     body.into()
 }
 
@@ -294,6 +298,7 @@ pub fn frame(api: Api, version: i16, body: &[u8]) -> Bytes {
     frame.put_i32(7);
     frame.put_i16(4);
     frame.put_slice(b"test");
+
     if api.encoding(version) == Encoding::Flexible {
         frame.put_u8(0);
     }

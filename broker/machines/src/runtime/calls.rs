@@ -65,9 +65,11 @@ impl<M: Machine> Runtime<M> {
         else {
             return;
         };
+
         let Some(pending) = calls.take(ticket) else {
             return;
         };
+
         if succeeded {
             self.with_machine(now, actions, |machine, outputs| {
                 machine.call_completed(now, pending.id, outputs)

@@ -118,6 +118,7 @@ impl<M: Machine> Runtime<M> {
                 Ok(())
             }
         };
+
         if let Err(why) = loaded {
             self.clear(now, actions);
             self.feed.step = FeedStep::Failed(now.monotonic + FAILURE_PAUSE);
@@ -138,6 +139,7 @@ impl<M: Machine> Runtime<M> {
             )));
             self.clear(now, actions);
         }
+
         self.feed.term = state.term;
         self.feed.start = state.start;
         let is_elected = state.is_leader && self.elected == Some(state.term);
@@ -187,6 +189,7 @@ impl<M: Machine> Runtime<M> {
             None if part > 0 => self.clear(now, actions),
             None => {}
         }
+
         self.describe(actions);
         Ok(())
     }
@@ -200,6 +203,7 @@ impl<M: Machine> Runtime<M> {
                 self.feed.records += 1;
             }
         }
+
         self.skip_to(next);
         self.feed.pause = Duration::ZERO;
         Ok(())
@@ -220,6 +224,7 @@ impl<M: Machine> Runtime<M> {
             .feed
             .lead_at
             .is_some_and(|end| self.feed.position >= end);
+
         if self.feed.position >= end || is_due_to_lead {
             match self.machine.caught_up() {
                 Integrity::Exact => self.became_exact(actions),
@@ -227,6 +232,7 @@ impl<M: Machine> Runtime<M> {
                 Integrity::Incomplete | Integrity::Broken => return self.reload(now, actions),
             }
         }
+
         self.with_machine(now, actions, M::state_changed);
         if is_due_to_lead {
             self.feed.step = FeedStep::Idle;
@@ -238,6 +244,7 @@ impl<M: Machine> Runtime<M> {
             };
             self.feed.step = FeedStep::Reading(self.ask(read, actions));
         }
+
         self.serve_applied_reads(now, actions);
     }
 
@@ -260,6 +267,7 @@ impl<M: Machine> Runtime<M> {
             Some(_) => SETTLE_PAUSE,
             None => (took * 2).clamp(RETRY_PAUSE_MAX, RETRY_PAUSE_MAX * 5),
         };
+
         actions.push(Action::Report(RuntimeEvent::Reloads(
             OVERTAKEN_BY_COMPACTION,
         )));

@@ -31,6 +31,7 @@ impl<M: Machine> Runtime<M> {
             restored,
             took,
         }));
+
         let mut snapshots = Snapshots::new(self.config.snapshot_after);
         snapshots.set_baseline(restored, records);
         let rewrites = self.machine.take_rewrites();
@@ -39,6 +40,7 @@ impl<M: Machine> Runtime<M> {
                 batches: rewrites.len(),
             }));
         }
+
         let writer = Writer::new(self.config.append_timeout, rewrites);
         self.leadership = Some(Leadership {
             term,
@@ -47,6 +49,7 @@ impl<M: Machine> Runtime<M> {
             calls: Calls::default(),
             snapshots,
         });
+
         self.reads.note_contact();
         self.with_machine(now, actions, |machine, outputs| {
             machine.lead(now, term, outputs)
@@ -58,6 +61,7 @@ impl<M: Machine> Runtime<M> {
         let Some(Leadership { writer, reads, .. }) = self.leadership.take() else {
             return;
         };
+
         self.with_machine(now, actions, |machine, outputs| {
             machine.resign(abort, outputs)
         });
@@ -65,6 +69,7 @@ impl<M: Machine> Runtime<M> {
             request,
             answer: M::loading_answer(),
         }));
+
         // The machine has forgotten which legacy records remain, so it must find them in the log again.
         if writer.has_rewrites() {
             self.clear(now, actions);
@@ -91,6 +96,7 @@ impl<M: Machine> Runtime<M> {
         let LogReply::Appended(outcome) = reply else {
             return self.step_down(now, Abort::Unknown, actions);
         };
+
         let (abort, why) = match outcome {
             Ok(base_offset) => return self.committed(now, base_offset, actions),
             Err(ProduceError::DiskFull { free_bytes, reserve_bytes }) => (
@@ -124,15 +130,18 @@ impl<M: Machine> Runtime<M> {
                 | ProduceError::TransactionState,
             ) => return self.step_down(now, Abort::Unknown, actions),
         };
+
         let Some(leadership) = &mut self.leadership else {
             return;
         };
+
         match leadership.writer.reject() {
             Some(Appended::Snapshot) => leadership.snapshots.refused(),
             Some(Appended::Records(_) | Appended::Rewritten) | None => {
                 self.roll_back(now, abort, &why, actions)
             }
         }
+
         self.write_next(now, actions);
     }
 
@@ -140,6 +149,7 @@ impl<M: Machine> Runtime<M> {
         let Some(leadership) = &mut self.leadership else {
             return;
         };
+
         // Either the log holds a record that the machine has not seen, or the machine has rolled this batch back.
         let completed = (base_offset == self.feed.position)
             .then(|| leadership.writer.complete())
@@ -147,10 +157,12 @@ impl<M: Machine> Runtime<M> {
         let Some((batch, count)) = completed else {
             return self.step_down(now, Abort::Unknown, actions);
         };
+
         self.feed.position = Offset(base_offset.0 + count);
         if leadership.writer.mark_writable() {
             actions.push(Action::Report(RuntimeEvent::WritesAgain));
         }
+
         let mut outputs = Vec::new();
         match batch {
             Appended::Records(records) => {
@@ -163,6 +175,7 @@ impl<M: Machine> Runtime<M> {
             Appended::Rewritten => {}
             Appended::Snapshot => leadership.snapshots.written(),
         }
+
         self.perform(now, outputs, actions);
         self.serve_applied_reads(now, actions);
         self.write_next(now, actions);
@@ -177,6 +190,7 @@ impl<M: Machine> Runtime<M> {
         {
             self.roll_back(now, Abort::Rejected, NO_MAJORITY, actions);
         }
+
         let Some(Leadership {
             term,
             writer,
@@ -186,13 +200,16 @@ impl<M: Machine> Runtime<M> {
         else {
             return;
         };
+
         if writer.is_busy() {
             return;
         }
+
         let term = *term;
         if self.elected != Some(term) {
             return self.step_down(now, Abort::Rejected, actions);
         }
+
         let part = writer
             .may_snapshot()
             .then(|| snapshots.next(&self.machine, writer.has_queued()))
@@ -224,6 +241,7 @@ impl<M: Machine> Runtime<M> {
             }
         };
         let ticket = self.ask(request, actions);
+
         if let Some(leadership) = &mut self.leadership {
             leadership
                 .writer
@@ -243,6 +261,7 @@ impl<M: Machine> Runtime<M> {
                 why: why.into(),
             }));
         }
+
         let mut outputs = Vec::new();
         self.machine.roll_back(now, abort, &mut outputs);
         self.perform(now, outputs, actions);

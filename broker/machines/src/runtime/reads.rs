@@ -162,6 +162,7 @@ impl<M: Machine> Runtime<M> {
         let Some(leadership) = &mut self.leadership else {
             return;
         };
+
         // If an append committed after it was rolled back, followers may already show records that this state lacks.
         let is_current =
             end.is_some_and(|end| end <= self.feed.position || !leadership.writer.has_given_up());
@@ -177,6 +178,7 @@ impl<M: Machine> Runtime<M> {
                 }),
             }
         }
+
         self.confirm(actions);
     }
 
@@ -188,6 +190,7 @@ impl<M: Machine> Runtime<M> {
         let Some(term) = due.map(|leadership| leadership.term) else {
             return;
         };
+
         let ticket = self.ask(LogRequest::Confirm(term), actions);
         if let Some(leadership) = &mut self.leadership {
             leadership.reads.begin(ticket);
@@ -257,6 +260,7 @@ impl<M: Machine> Runtime<M> {
                 actions.extend(reads.into_iter().map(|(id, _)| refuse::<M>(id)));
             }
         }
+
         if self.reads.rounds.is_due() {
             self.ask_barrier(actions);
         }
@@ -286,6 +290,7 @@ impl<M: Machine> Runtime<M> {
             let Some(ConfirmedReads { reads, .. }) = self.reads.confirmed.pop_front() else {
                 return;
             };
+
             if is_applied {
                 self.reads.note_contact();
                 // A read can append records too: a leader deletes the expired keys that it meets.

@@ -72,6 +72,7 @@ impl<P> Snapshots<P> {
         if !is_due || others_wait && self.wrote_part_last {
             return None;
         }
+
         let cursor = self
             .in_progress
             .as_ref()
@@ -81,6 +82,7 @@ impl<P> Snapshots<P> {
             records,
             next,
         } = machine.snapshot(cursor, SNAPSHOT_PART_BYTES)?;
+
         let under_way = self.in_progress.get_or_insert(SnapshotInProgress {
             parts: 0,
             cursor: None,
@@ -89,6 +91,7 @@ impl<P> Snapshots<P> {
         });
         let number = under_way.parts;
         let is_last = next.is_none();
+
         under_way.parts += 1;
         under_way.size += records;
         under_way.cursor = next;

@@ -124,10 +124,12 @@ impl<R: PartialEq> Writer<R> {
             is_given_up,
             ..
         } = self.in_flight.take()?;
+
         // A late snapshot part is harmless, because it contains no rolled-back changes.
         if is_given_up && batch != Appended::Snapshot {
             return None;
         }
+
         if batch == Appended::Rewritten {
             self.rewrites.pop_front();
         }
@@ -172,6 +174,7 @@ impl<R: PartialEq> Writer<R> {
                 batch.iter().cloned().map(Into::into).collect(),
             ));
         }
+
         let mut records = Vec::new();
         let mut encoded = Vec::new();
         let mut bytes = 0;
@@ -183,12 +186,15 @@ impl<R: PartialEq> Writer<R> {
                     .map(|it| machine.encode(it)),
             );
             bytes += encoded[before..].iter().map(content_bytes).sum::<usize>();
+
             if !records.is_empty() && bytes > APPEND_BYTES {
                 encoded.truncate(before);
                 break;
             }
+
             records.extend(self.queued.pop_front().into_iter().flatten());
         }
+
         encoded.extend(
             records
                 .last()

@@ -7,25 +7,30 @@ fn a_new_leader_reads_only_the_rest_of_its_log_once_that_is_committed() {
     let mut world = World::following(&[A, A]);
     world.ask(1);
     assert_eq!(world.take(), [Respond(1, Reply::NotLeader)]);
+
     world.elect(Some(TERM));
     world.ask(1);
     assert_eq!(
         world.take(),
         [Ask(LogRequest::State), Respond(2, Reply::Loading)]
     );
+
     world.describe(LogState {
         is_committed: false,
         ..world.log_state(true)
     });
     assert_eq!(world.take(), []);
+
     world.pass(SETTLE_PAUSE, 0);
     assert_eq!(world.take(), [Ask(LogRequest::State)]);
     world.pass(SETTLE_PAUSE, 0);
     assert_eq!(world.take(), [], "only one query is in flight");
+
     world.end = 4;
     world.state(true);
     world.records(2, &[A]);
     assert_eq!(world.take(), [read(2), read(3)]);
+
     world.records(3, &[A]);
     assert_eq!(
         world.take(),
@@ -72,18 +77,21 @@ fn loading_starts_from_the_last_snapshot() {
             is_last,
         })
     };
+
     let snapshot = |part| Ask(LogRequest::Snapshot { part });
     let mut world = World::begin(71);
     world.state(false);
     world.snapshot(found(&[5], 70, false));
     world.snapshot(found(&[3], 90, true));
     world.state(false);
+
     let expected = [snapshot(0), snapshot(1), Ask(LogRequest::State), read(70)];
     assert_eq!(
         world.take(),
         expected,
         "records between the parts are read too"
     );
+
     world.records(70, &[A]);
     assert_eq!(world.runtime.machine().committed, 9);
 
@@ -98,6 +106,7 @@ fn loading_starts_from_the_last_snapshot() {
         "an incomplete snapshot is unusable"
     );
     assert_eq!(world.runtime.machine().committed, 0);
+
     world.snapshot(found(&[], 70, true));
     assert!(matches!(
         world.take()[..],
@@ -115,6 +124,7 @@ fn an_unreadable_record_is_reported_once_and_retried_later() {
             "a question mark".to_owned()
         ))]
     );
+
     world.elect(None);
     assert_eq!((world.take(), world.runtime.applied()), (vec![], None));
     world.pass(FAILURE_PAUSE, 0);
@@ -134,11 +144,13 @@ fn a_follower_that_compaction_overtook_starts_again_from_empty() {
         world.take()[..],
         [Report(RuntimeEvent::Reloads(_))]
     ));
+
     world.pass(RETRY_PAUSE_MAX, 0);
     world.state(false);
     world.snapshot(None);
     world.state(false);
     assert_eq!(world.take().last(), Some(&read(0)));
+
     world.records(5, &[A]);
     assert_eq!(
         (world.runtime.machine().committed, world.runtime.applied()),
@@ -156,6 +168,7 @@ fn a_log_that_was_replaced_is_loaded_again() {
         end: Offset(1),
         ..state
     };
+
     for replaced in [recovered, shorter] {
         let mut world = World::following(&[A, A]);
         world.reply(
@@ -193,6 +206,7 @@ fn a_read_at_a_former_leader_waits_until_the_machine_has_applied_the_commit_inde
         world.take(),
         [Ask(LogRequest::Barrier), Respond(2, Reply::Committed(1))]
     );
+
     world.records(1, &[A]);
     assert_eq!(world.take(), [read(2), Respond(1, Reply::Committed(2))]);
     world.ask_with(READ, Freshness::ReplicaLinearizable);

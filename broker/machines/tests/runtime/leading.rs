@@ -11,11 +11,13 @@ fn records_queued_during_an_append_form_the_next_batch() {
         world.ask(request);
     }
     assert_eq!(world.take(), [append(&[1])]);
+
     world.appended(Ok(()));
     assert_eq!(
         world.take(),
         [Respond(1, Reply::Committed(1)), append(&[2, 3])]
     );
+
     world.ask(4);
     world.appended(Err(ProduceError::LeadershipLost { leader: None }));
     assert_eq!(
@@ -33,6 +35,7 @@ fn a_deposed_leader_waits_for_the_append_in_flight_and_keeps_its_state() {
     world.elect(None);
     world.ask(3);
     assert_eq!(world.take(), [append(&[1]), Respond(3, Reply::NotLeader)]);
+
     world.appended(Ok(()));
     world.state(false);
     let resigned = Respond(2, Reply::Resigned(Abort::Rejected));
@@ -55,12 +58,14 @@ fn rejected_append_also_drops_the_queued_records() {
     }
     world.take();
     world.appended(Err(ProduceError::Busy));
+
     let told = world.take();
     assert!(
         matches!(&told[0], Report(RuntimeEvent::CannotWrite { .. })),
         "{told:?}"
     );
     assert_eq!(told[1..], [1, 2].map(|request| Respond(request, REJECTED)));
+
     world.ask(3);
     world.appended(Err(ProduceError::Busy));
     assert_eq!(
@@ -68,6 +73,7 @@ fn rejected_append_also_drops_the_queued_records() {
         [append(&[3]), Respond(3, REJECTED)],
         "the failure is reported once"
     );
+
     world.ask(4);
     world.appended(Ok(()));
     assert_eq!(
@@ -88,6 +94,7 @@ fn timed_out_append_is_rolled_back_and_a_late_commit_is_read_from_the_log() {
     }
     world.take();
     world.pass(PATIENCE, 0);
+
     let told = world.take();
     assert!(
         matches!(&told[0], Report(RuntimeEvent::CannotWrite { .. })),
@@ -97,12 +104,14 @@ fn timed_out_append_is_rolled_back_and_a_late_commit_is_read_from_the_log() {
         told[1..],
         [1, 2].map(|request| Respond(request, Reply::Refused(Abort::Unknown)))
     );
+
     world.ask(3);
     assert_eq!(
         world.take(),
         [Respond(3, REJECTED)],
         "the first append is still in flight"
     );
+
     world.ask_with(READ, Freshness::Linearizable);
     world.confirm(Some(1));
     assert_eq!(
@@ -110,9 +119,11 @@ fn timed_out_append_is_rolled_back_and_a_late_commit_is_read_from_the_log() {
         [Respond(4, Reply::Loading)],
         "the state lacks a committed record"
     );
+
     world.appended(Ok(()));
     world.state(true);
     assert_eq!(world.take(), [Ask(LogRequest::State), read(0)]);
+
     world.records(0, &[A]);
     assert_eq!(
         (world.runtime.leads_in(), world.runtime.machine().committed),
@@ -133,12 +144,14 @@ fn legacy_records_are_rewritten_before_other_appends() {
         world.take(),
         [Report(RuntimeEvent::Rewrites { batches: 2 }), rewrite(b"1")]
     );
+
     world.ask(7);
     world.appended(Err(ProduceError::Busy));
     assert!(
         !world.take().contains(&rewrite(b"1")),
         "the retry waits for new records"
     );
+
     world.ask(8);
     assert_eq!(world.take(), [rewrite(b"1")]);
     world.appended(Ok(()));
@@ -164,6 +177,7 @@ fn expiry_pauses_while_the_clock_is_untrusted() {
     world.pass(second, 8 * 86_400_000);
     world.pass(second, 0);
     world.pass(CLOCK_JUMP_PAUSE, 0);
+
     let held = Expiry::Paused;
     let allowed = Expiry::Allowed;
     assert_eq!(
@@ -171,6 +185,7 @@ fn expiry_pauses_while_the_clock_is_untrusted() {
         [allowed, held, held, allowed],
         "expiry resumes after the pause"
     );
+
     world.now.monotonic = world.now.monotonic + second;
     world.runtime.tick(world.now, true, &mut world.actions);
     assert_eq!(world.runtime.machine().looks.last(), Some(&held));
@@ -181,12 +196,14 @@ fn snapshots_are_written_between_appends() {
     let mut world = World::leading(&[A; 11]);
     world.ask(1);
     assert_eq!(world.take(), [append(&[1])]);
+
     world.ask(2);
     world.appended(Ok(()));
     assert_eq!(
         world.take(),
         [Respond(1, Reply::Committed(12)), part(0, 10, false)]
     );
+
     world.ask(3);
     world.appended(Ok(()));
     assert_eq!(
@@ -194,6 +211,7 @@ fn snapshots_are_written_between_appends() {
         [append(&[2, 3])],
         "queued records go before the next part"
     );
+
     world.appended(Ok(()));
     assert_eq!(
         world.take(),
@@ -203,16 +221,20 @@ fn snapshots_are_written_between_appends() {
             part(1, 4, true)
         ]
     );
+
     world.appended(Ok(()));
+
     // The snapshot represents 14 records, and two were appended since it started.
     for request in 4..=14 {
         world.ask(request);
         world.appended(Ok(()));
         assert_eq!(world.take().len(), 2, "request {request}");
     }
+
     world.ask(15);
     world.appended(Ok(()));
     assert_eq!(world.take().last(), Some(&part(0, 10, false)));
+
     world.ask(16);
     world.appended(Err(ProduceError::Busy));
     assert_eq!(world.take(), [append(&[16])], "no failure is reported");
@@ -240,12 +262,14 @@ fn read_waits_for_a_confirmation_requested_after_it_arrived() {
         world.ask_with(READ, Freshness::Linearizable);
     }
     assert_eq!(world.take(), [confirm()]);
+
     world.confirm(Some(0));
     assert_eq!(
         world.take(),
         [Respond(1, Reply::Committed(0)), confirm()],
         "only the first read reaches the machine"
     );
+
     world.ask_with(READ, Freshness::Linearizable);
     world.confirm(None);
     assert_eq!(
@@ -256,6 +280,7 @@ fn read_waits_for_a_confirmation_requested_after_it_arrived() {
             confirm()
         ]
     );
+
     world.elect(None);
     assert_eq!(
         world.take(),

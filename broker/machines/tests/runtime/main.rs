@@ -219,6 +219,7 @@ impl World {
             end,
             asked: 0,
         };
+
         assert_eq!(world.take(), [Ask(LogRequest::State)]);
         world
     }
@@ -240,6 +241,7 @@ impl World {
         let mut world = Self::following(records);
         world.elect(Some(TERM));
         world.state(true);
+
         let told = world.take();
         assert!(
             matches!(
@@ -248,6 +250,7 @@ impl World {
             ),
             "{told:?}"
         );
+
         world.seen = told[2..].to_vec();
         world
     }
@@ -335,12 +338,14 @@ impl World {
             })
             .collect();
         let next = from + records.len() as u64;
+
         self.end = self.end.max(next);
         let reply = LogReply::Records {
             records: &records,
             next: Some(Offset(next)),
             high_watermark: Offset(self.end),
         };
+
         let (ticket, _) = self.take_open(|request| matches!(request, LogRequest::Read { .. }));
         self.runtime
             .answered(self.now, ticket, reply, &mut self.actions);
@@ -373,10 +378,12 @@ impl World {
                 LogRequest::Append { .. } | LogRequest::WriteSnapshot { .. }
             )
         });
+
         let outcome = outcome.map(|()| Offset(self.end));
         if let (Ok(_), LogRequest::Append { records, .. }) = (&outcome, request) {
             self.end += records.len() as u64;
         }
+
         self.runtime.answered(
             self.now,
             ticket,

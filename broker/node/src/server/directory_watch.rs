@@ -16,6 +16,7 @@ pub(super) async fn keep_updated(identity: Arc<Identity>) {
         if noted == Some(recorded) {
             continue;
         }
+
         let own = Arc::clone(&identity);
         let written = tokio::task::spawn_blocking(move || own.write_rollback_marker()).await;
         match written {

@@ -44,6 +44,7 @@ pub(super) async fn learn_members(
         true => find_former_cluster(config, identity, peers).await?,
         false => Some(fetch_members(config, identity, peers).await?),
     };
+
     match known {
         Some(known) => {
             identity.join(known.founders, known.joined)?;
@@ -84,8 +85,10 @@ async fn find_former_cluster(
                 .await
                 .ok()
         };
+
         asking.spawn(tokio::time::timeout(PROBE_TIMEOUT, members));
     }
+
     while let Some(asked) = asking.join_next().await {
         if let Ok(Ok(Some(members))) = asked {
             check_node_id_is_free(identity, &members.brokers)?;
@@ -98,6 +101,7 @@ async fn find_former_cluster(
             }
         }
     }
+
     Ok(None)
 }
 
@@ -122,6 +126,7 @@ impl Registrant<'_> {
             // The directory belongs to the cluster, but has no addresses of the other brokers.
             fetch_members(self.config, self.identity, self.peers).await?;
         }
+
         loop {
             match read_metadata(self.announce(|_| true).await?, self.view).await {
                 Ok(()) => return Ok(()),
@@ -144,6 +149,7 @@ impl Registrant<'_> {
             // An initial broker of a new cluster is at the address that the others have in --peer.
             return Ok(());
         }
+
         let is_here = |known: &BrokerRecord| known.grpc_address == self.addresses.grpc;
         // Without --join, ask only peers that have accepted this broker. Otherwise it could register with the wrong
         // cluster.
@@ -169,6 +175,7 @@ impl Registrant<'_> {
             ..
         } = self;
         let record = addresses.record(identity);
+
         let mut leader = None;
         loop {
             let known = peers.states();
@@ -178,11 +185,13 @@ impl Registrant<'_> {
             let others = others
                 .filter(|(_, state)| may_ask(state))
                 .map(|(address, _)| address);
+
             // Also try the --join addresses, since the known brokers may have moved.
             for address in others.chain(&config.join) {
                 let Ok(broker) = peers.connect(address).await else {
                     continue;
                 };
+
                 match broker
                     .clone()
                     .send_command(ControllerCommand::RegisterBroker(record.clone()))
@@ -191,6 +200,7 @@ impl Registrant<'_> {
                     Ok(Ok(_)) => return Ok(broker),
                     Ok(Err(refused)) if refused.is_retriable() => {
                         leader = refused.leader;
+
                         // The controller may be unknown here, or may have a new address.
                         if leader.is_some()
                             && let Ok(members) = broker.describe_members(identity.node()).await
@@ -199,6 +209,7 @@ impl Registrant<'_> {
                                 peers.add_peer(broker.node, &broker.grpc_address)
                             }
                         }
+
                         if leader.is_some() {
                             break;
                         }
@@ -214,6 +225,7 @@ impl Registrant<'_> {
                     }
                 }
             }
+
             tokio::time::sleep(RETRY_INTERVAL).await;
         }
     }
@@ -253,6 +265,7 @@ async fn fetch_members(
                 Ok(broker) => broker.describe_members(config.node).await,
                 Err(error) => Err(Status::unavailable(raftline_peer::error_chain(&error))),
             };
+
             // A broker that answered gives its own advice.
             let advice = match &asked {
                 Err(status) if !is_connected || std::error::Error::source(status).is_some() => {
@@ -261,6 +274,7 @@ async fn fetch_members(
                 }
                 _ => "",
             };
+
             let why = match asked {
                 Ok(members) => {
                     check_node_id_is_free(identity, &members.brokers)?;
@@ -273,11 +287,13 @@ async fn fetch_members(
                         );
                         return Err(ServeError::Rejected(text));
                     }
+
                     tracing::info!(
                         address,
                         brokers = members.brokers.len(),
                         "joining the cluster"
                     );
+
                     for broker in members.brokers.iter() {
                         peers.add_peer(broker.node, &broker.grpc_address);
                     }
@@ -294,6 +310,7 @@ async fn fetch_members(
                 }
                 Err(status) => describe(&status),
             };
+
             // Log each reason only once.
             if told.insert(address, why.clone()).as_ref() != Some(&why) {
                 tracing::warn!(
@@ -303,6 +320,7 @@ async fn fetch_members(
                 );
             }
         }
+
         tokio::time::sleep(RETRY_INTERVAL).await;
     }
 }

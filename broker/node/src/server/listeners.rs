@@ -40,6 +40,7 @@ impl Listeners {
             .redis
             .as_ref()
             .map(|(_, advertised)| advertised.clone());
+
         Ready {
             grpc: self.advertised.clone(),
             kafka,
@@ -63,6 +64,7 @@ pub(super) async fn check_exposure(config: &Config) -> Result<(), ServeError> {
         .tables
         .listeners()
         .map(|(key, listener)| (key, &listener.bind, listener.security));
+
     let binds_strangers = security.acls == AclMode::Enforce
         && !security.allows_without_acl
         && !security
@@ -74,6 +76,7 @@ pub(super) async fn check_exposure(config: &Config) -> Result<(), ServeError> {
     };
     let mut local = Vec::new();
     let mut exposed = Vec::new();
+
     for (key, address, _) in [("grpc", &config.grpc, security.grpc)]
         .into_iter()
         .chain(kafka)
@@ -87,6 +90,7 @@ pub(super) async fn check_exposure(config: &Config) -> Result<(), ServeError> {
             .await
             .into_iter()
             .flatten();
+
         match found.all(|found| found.ip().to_canonical().is_loopback()) {
             true => local.push(key),
             false if security.insecure_listen => exposed.push((key, address.as_str())),
@@ -98,6 +102,7 @@ pub(super) async fn check_exposure(config: &Config) -> Result<(), ServeError> {
             }
         }
     }
+
     local.dedup();
     if !exposed.is_empty() {
         tracing::warn!("{}", exposure_warning(&exposed, security));
@@ -108,6 +113,7 @@ pub(super) async fn check_exposure(config: &Config) -> Result<(), ServeError> {
             local.join(", ")
         );
     }
+
     Ok(())
 }
 
@@ -119,6 +125,7 @@ fn exposure_warning(exposed: &[(&str, &str)], security: &SecurityConfig) -> Stri
         "--insecure-listen: anyone who can reach {} is accepted without a login",
         addresses.join(", ")
     );
+
     if let Some((_, grpc)) = exposed.iter().find(|(key, _)| *key == "grpc") {
         let extent = match security.acls {
             AclMode::Enforce => "with the permissions that the ACLs give to User:ANONYMOUS",
@@ -127,6 +134,7 @@ fn exposure_warning(exposed: &[(&str, &str)], security: &SecurityConfig) -> Stri
         warning +=
             &format!(". Through the gRPC port {grpc}, anyone can administer the cluster, {extent}");
     }
+
     warning
 }
 
@@ -146,6 +154,7 @@ pub(super) async fn listen(config: &Config) -> Result<Listeners, ServeError> {
         address: config.grpc.clone(),
         error,
     })?;
+
     let advertised = config
         .advertise_grpc
         .clone()
@@ -154,6 +163,7 @@ pub(super) async fn listen(config: &Config) -> Result<Listeners, ServeError> {
     let http = listen_for_http(config).await?;
     let etcd = listen_for_etcd(config).await?;
     let redis = listen_for_redis(config).await?;
+
     Ok(Listeners {
         grpc,
         bound,
@@ -169,11 +179,13 @@ async fn listen_for_etcd(config: &Config) -> Result<Option<(TcpListener, String)
     let Some(listener @ TableListener { security, .. }) = &config.tables.etcd else {
         return Ok(None);
     };
+
     let failed = |address, error| ServeError::ListenForEtcd { address, error };
     let (socket, bound, advertised) =
         bind_for_table(listener, &config.data_dir.join(ETCD_ADDRESS_FILE), failed).await?;
     let table = &config.tables.etcd_table;
     tracing::info!(etcd = %bound, advertised, %security, table, "listening for etcd's clients");
+
     let scheme = if security.needs_tls() {
         "https"
     } else {
@@ -213,6 +225,7 @@ async fn bind_for_table(
         .and_then(|it| Ok((it.local_addr()?, it)))
         .map_err(|error| failed(bind.clone(), error))?;
     write_address(address_file, bound)?;
+
     Ok((
         socket,
         bound,
@@ -224,6 +237,7 @@ async fn listen_for_http(config: &Config) -> Result<Option<(TcpListener, String)
     let Some(bind) = &config.http else {
         return Ok(None);
     };
+
     let socket = bind_socket(bind)
         .await
         .map_err(|error| ServeError::ListenForHttp {
@@ -236,6 +250,7 @@ async fn listen_for_http(config: &Config) -> Result<Option<(TcpListener, String)
             address: bind.clone(),
             error,
         })?;
+
     let advertised = config
         .advertise_http
         .clone()
@@ -275,10 +290,12 @@ async fn listen_for_kafka(config: &Config) -> Result<Vec<kafka::Listener>, Serve
                 error,
             })?;
         let advertised = advertise.clone().unwrap_or_else(|| with_port(bind, bound));
+
         for file in kafka_address_files(config, name) {
             write_address(&file, bound)?;
         }
         tracing::info!(listener = name, kafka = %bound, advertised, %security, "listening for Kafka clients");
+
         listeners.push(kafka::Listener {
             name: name.clone(),
             socket,
@@ -286,6 +303,7 @@ async fn listen_for_kafka(config: &Config) -> Result<Vec<kafka::Listener>, Serve
             security: *security,
         });
     }
+
     Ok(listeners)
 }
 
@@ -296,6 +314,7 @@ fn kafka_address_files(config: &Config, name: &str) -> Vec<PathBuf> {
     if config.kafka.first().is_some_and(|first| first.name == name) {
         files.push(config.data_dir.join(KAFKA_ADDRESS_FILE));
     }
+
     if config.kafka.len() > 1 {
         files.push(
             config
@@ -303,6 +322,7 @@ fn kafka_address_files(config: &Config, name: &str) -> Vec<PathBuf> {
                 .join(format!("kafka-{}.addr", name.to_ascii_lowercase())),
         );
     }
+
     files
 }
 
@@ -317,6 +337,7 @@ pub(super) fn remove_addresses(config: &Config) {
     drop(std::fs::remove_file(
         config.data_dir.join(REDIS_ADDRESS_FILE),
     ));
+
     for listener in &config.kafka {
         for file in kafka_address_files(config, &listener.name) {
             drop(std::fs::remove_file(file));

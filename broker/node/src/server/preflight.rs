@@ -20,6 +20,7 @@ pub(super) async fn refuse_old_peers(config: &Config) -> Result<(), ServeError> 
     if let Some(&node) = known.iter().find(|node| !config.peers.contains_key(node)) {
         return Err(ServeError::UnnamedOldPeer { node });
     }
+
     let mut probes = JoinSet::new();
     for (node, address) in config
         .peers
@@ -34,6 +35,7 @@ pub(super) async fn refuse_old_peers(config: &Config) -> Result<(), ServeError> 
                 .then(|| format!("broker {node} at {address}"))
         });
     }
+
     let mut old: Vec<String> = probes.join_all().await.into_iter().flatten().collect();
     old.sort();
     if old.is_empty() {
@@ -55,6 +57,7 @@ pub(super) fn copy_policy(config: &Config) -> CopyPolicy {
         );
         return CopyPolicy::Adopted;
     }
+
     match &config.copy_token {
         Some(token) if *token == identity::copy_token(&config.data_dir) => CopyPolicy::Adopted,
         Some(_) => {

@@ -49,13 +49,16 @@ pub(super) async fn replace_states(
     let data_dir = &config.data_dir;
     let shards = u32::try_from(generations.len()).unwrap_or(u32::MAX);
     let may_ask = !peers.states().is_empty() && identity.feature_level() >= RECOVERY_LEVEL;
+
     for (shard, generation) in (0..).zip(generations) {
         if let Some(file) = lost_file(disk, config, shard).filter(|_| may_ask) {
             tracing::warn!(file = %file.display(), "a file with this broker's Raft state is missing or \
                 damaged. Rebuilding the file with information from the other brokers. Check the disk");
+
             // A torn tail does not matter here: no replica counts until it is known to hold all committed entries.
             open_journal(disk, data_dir, shard, identity.incarnation())
                 .map_err(EngineError::from)?;
+
             let readmitted = if shard > 0 {
                 Readmitted::nothing()
             } else if let Ok((image, survey)) =
@@ -78,11 +81,13 @@ pub(super) async fn replace_states(
                 );
                 break;
             };
+
             readmitted
                 .replace_state(disk, data_dir, shard, (generation, identity.starts()))
                 .map_err(EngineError::from)?;
         }
     }
+
     Ok(())
 }
 
@@ -114,6 +119,7 @@ pub(super) async fn readmit_the_rest(
         view,
     } = arrival;
     let shards = u32::try_from(identity.shards().len()).unwrap_or(u32::MAX);
+
     while !pending.is_empty() {
         // Ask this broker too, since it may be the controller.
         let mut asking = pin!(ask_all(identity, peers, Some(&addresses.grpc)));
@@ -121,6 +127,7 @@ pub(super) async fn readmit_the_rest(
             answers = &mut asking => answers,
             () = show_waiting_logs(&pending, shards, view, disk, &config.data_dir) => asking.await,
         };
+
         let node = config.node;
         let asked = pending.clone();
         let logs = disk.clone();
@@ -138,8 +145,10 @@ pub(super) async fn readmit_the_rest(
                     readmission.of_shard(shard, &unknown, &logs, &data_dir),
                 )
             };
+
             asked.into_iter().map(of_shard).collect::<Vec<_>>()
         });
+
         for (shard, readmitted) in reading.await.unwrap_or_default() {
             let unknown = Unknown::after(&readmitted);
             if pending.remove(&shard) != unknown {
@@ -150,8 +159,10 @@ pub(super) async fn readmit_the_rest(
                 });
                 to.readmit(shard, readmitted);
             }
+
             pending.extend(unknown.map(|unknown| (shard, unknown)));
         }
+
         show_waiting_logs(&pending, shards, view, disk, &config.data_dir).await;
         tokio::time::sleep(SURVEY_INTERVAL).await;
     }
@@ -174,6 +185,7 @@ async fn show_waiting_logs(
                 groups_on(disk, data_dir)
             }
         };
+
         let floors = floors_of(disk, data_dir, shard);
         for group in groups
             .into_iter()
@@ -182,6 +194,7 @@ async fn show_waiting_logs(
             if view.waiting_logs.read().contains_key(&group) {
                 continue;
             }
+
             let disk = disk.clone();
             let data_dir = data_dir.to_owned();
             let floor = floors.get(&group).copied();
@@ -249,6 +262,7 @@ fn lost_file(disk: &RealDisk, config: &Config, shard: u32) -> Option<PathBuf> {
         (Ok(Some(_)), Ok(FloorsFile::Damaged | FloorsFile::Missing)) => "floors",
         _ => return None,
     };
+
     (!groups_on(disk, data_dir).is_empty()).then(|| dir.join(name))
 }
 
@@ -263,6 +277,7 @@ async fn ask_all(
         .states()
         .into_iter()
         .map(|(node, (address, _))| (node, address));
+
     let mut brokers: BTreeMap<NodeId, String> = others
         .chain(own.map(|own| (identity.node(), own.clone())))
         .collect();
@@ -273,6 +288,7 @@ async fn ask_all(
             else {
                 continue;
             };
+
             // The controller may have joined since this broker last ran.
             for other in image
                 .brokers
@@ -283,10 +299,12 @@ async fn ask_all(
                     .entry(other.node)
                     .or_insert_with(|| other.grpc_address.clone());
             }
+
             if is_confirmed && let Some(survey) = survey(peers, &brokers, &image, node).await {
                 return (image, survey);
             }
         }
+
         tokio::time::sleep(RETRY_INTERVAL).await;
     }
 }
@@ -305,6 +323,7 @@ async fn metadata(
         .await
         .ok()?
         .is_ok();
+
     let (applied, parts) = broker.read_metadata().await.ok()?;
     let image = MetadataImage {
         applied,
@@ -329,12 +348,14 @@ async fn survey(
         let terms = read_terms(address.clone(), peers.clone(), image.applied);
         asked.spawn(async move { Some((node, timeout(ANSWER_WAIT, terms).await.ok()??)) });
     }
+
     let mut survey = Survey::default();
     let mut has_leader = false;
     for (node, terms) in asked.join_all().await.into_iter().flatten() {
         has_leader |= node == leader;
         survey.add(node, terms);
     }
+
     has_leader.then_some(survey)
 }
 

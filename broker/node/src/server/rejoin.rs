@@ -21,10 +21,12 @@ pub(super) fn claim_or_replace(config: &mut Config) -> Result<Identity, ServeErr
         .filter(|(node, _)| **node != config.node)
         .map(|(_, address)| address);
     let join: Vec<String> = others.chain(&config.join).cloned().collect();
+
     // With no broker to join, an empty directory would start a second cluster.
     if !(config.rejoins_after_removal && is_removed) || join.is_empty() {
         return Ok(claimed?);
     }
+
     rename(&config.data_dir).map_err(|error| {
         let advice = match error.kind() {
             ErrorKind::PermissionDenied => "Make its parent directory writable",
@@ -41,15 +43,18 @@ pub(super) fn claim_or_replace(config: &mut Config) -> Result<Identity, ServeErr
                  running broker's address, and without --peer"
             }
         };
+
         let cause = format!(
             "failed to rename the old data directory {}: {error}. {advice}",
             config.data_dir.display()
         );
+
         io(
             "this broker was removed from the cluster, and needs an empty data directory to rejoin",
             std::io::Error::new(error.kind(), cause),
         )
     })?;
+
     config.join = join;
     Ok(claim(config)?)
 }
@@ -100,6 +105,7 @@ fn rename(directory: &Path) -> std::io::Result<()> {
     let disk = Identity::incarnation_of(&directory).ok_or(std::io::ErrorKind::NotFound)?;
     let renamed = directory.with_added_extension(format!("removed-{disk}"));
     let permissions = directory.metadata()?.permissions();
+
     std::fs::rename(&directory, &renamed)?;
     std::fs::create_dir(&directory)?;
     std::fs::set_permissions(&directory, permissions)?;
@@ -109,5 +115,6 @@ fn rename(directory: &Path) -> std::io::Result<()> {
         "this broker was removed from the cluster, and joins again with an empty data directory. Its old \
          directory was renamed: delete it when you no longer need it"
     );
+
     Ok(())
 }

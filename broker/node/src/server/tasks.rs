@@ -79,6 +79,7 @@ impl ServerTasks {
         {
             self.grpc.abort();
         }
+
         for door in [&mut self.kafka, &mut self.http] {
             if !door.is_finished() && timeout(limits::CLOSE_TIMEOUT, &mut *door).await.is_err() {
                 door.abort();
@@ -130,6 +131,7 @@ pub(super) fn start(
     )
     .for_grpc_only(Arc::clone(&signposts));
     let native = grpc(incoming, broker, peers, engine, clock, stop);
+
     let etcd = listeners
         .etcd
         .zip(config.tables.etcd.as_ref())
@@ -142,12 +144,14 @@ pub(super) fn start(
                 .add_routes(routes)
                 .serve_with_incoming_shutdown(connections, stop.clone().cancelled_owned())
         });
+
     let grpc_server = tokio::spawn(async {
         match etcd {
             Some(etcd) => tokio::try_join!(native, etcd).map(drop),
             None => native.await,
         }
     });
+
     let kafka_server = tokio::spawn(kafka::serve(
         (listeners.kafka, Arc::clone(&broker.slots.kafka)),
         Arc::clone(broker),
@@ -155,6 +159,7 @@ pub(super) fn start(
         Arc::clone(&signposts),
         stop.clone(),
     ));
+
     let http_closes = stop.child_token();
     let http_server = match listeners.http {
         Some((socket, _)) => {
@@ -169,6 +174,7 @@ pub(super) fn start(
         }
         None => tokio::spawn(http_closes.clone().cancelled_owned()),
     };
+
     let mut tasks = JoinSet::new();
     if let Some(((socket, _), listener)) = listeners.redis.zip(config.tables.redis.as_ref()) {
         let incoming = Incoming::new(socket, Arc::clone(&broker.slots.kafka), listener.security);
@@ -178,17 +184,20 @@ pub(super) fn start(
             listener.security,
         ));
     }
+
     broker.spawn_tasks(&mut tasks);
     tasks.spawn(leader_broadcast::broadcast(
         Arc::clone(view),
         node,
         peers.outbox(),
     ));
+
     // Reserve the ballast before peers rely on this node, so that it can restart even if the disk fills up.
     if let Err(error) = ballast::reserve(&config.data_dir) {
         tracing::warn!(%error, "failed to reserve disk space for the next start, so this broker will be \
             unable to restart if the disk fills up. Free some disk space");
     }
+
     // Dial last, because a peer that sees this node connects back immediately.
     peers.dial(engine.heartbeat(), view, clock, stop, &mut tasks);
     ServerTasks {
@@ -216,6 +225,7 @@ fn grpc(
         .max_decoding_message_size(of_strangers);
     let logins = AuthenticationServer::new(LoginService(Arc::clone(broker)))
         .max_decoding_message_size(of_strangers);
+
     let reflection = tonic_reflection::server::Builder::configure()
         .register_encoded_file_descriptor_set(raftline_proto::api::FILE_DESCRIPTOR_SET)
         .register_encoded_file_descriptor_set(raftline_proto::queues::FILE_DESCRIPTOR_SET)
@@ -223,6 +233,7 @@ fn grpc(
         .build_v1()
         .expect("the descriptors are a compiler's")
         .max_decoding_message_size(of_strangers);
+
     let forwarding = ForwardingServer::new(ForwardingService(Arc::clone(broker)))
         .max_decoding_message_size(MESSAGE_BYTES_MAX)
         .max_encoding_message_size(raftline_peer::limits::MACHINE_REPLY_BYTES_MAX);
@@ -235,6 +246,7 @@ fn grpc(
     );
     let incoming = GrpcConnections::new(incoming, Arc::clone(broker), peers.clone());
     let peers = PeerServer::new(peers).max_decoding_message_size(MESSAGE_BYTES_MAX);
+
     http2_server()
         .add_routes(etcd::routes(broker))
         .add_service(raftline_api_grpc::queues::service(broker))
@@ -273,6 +285,7 @@ mod tests {
         };
         let error = serving.failed().await;
         assert!(error.to_string().contains("serve Kafka clients"), "{error}");
+
         serving.grpc.abort();
         serving.http.abort();
     }

@@ -70,6 +70,7 @@ async fn records_are_fetched_in_order_and_survive_a_restart() {
     let directory = tempfile::tempdir().unwrap();
     let mut broker = start_single_broker(directory.path(), &[]).await;
     create(&mut broker.client, "t", 1, &[]).await;
+
     let mut producing = ProduceStream::open(&mut broker.client).await;
     for number in 0..200_u64 {
         let first = format!("{number}a");
@@ -83,6 +84,7 @@ async fn records_are_fetched_in_order_and_survive_a_restart() {
             )
             .await;
     }
+
     for number in 0..200_u64 {
         let reply = producing.reply().await;
         let Some(ReplyResult::Produced(produced)) = reply.result else {
@@ -94,6 +96,7 @@ async fn records_are_fetched_in_order_and_survive_a_restart() {
         );
         assert_eq!((produced.durable_on, produced.duplicate), (vec![1], false));
     }
+
     let client = &mut broker.client;
     assert_eq!(list_offset(client, "t", At::Start(true)).await, 0);
     assert_eq!(list_offset(client, "t", At::End(true)).await, 400);
@@ -106,6 +109,7 @@ async fn records_are_fetched_in_order_and_survive_a_restart() {
     let reply = fetch(client, "t", From::Offset(397)).await;
     assert_eq!((reply.from_offset, reply.high_watermark), (397, 400));
     assert_eq!(values(&reply), ["198b", "199a", "199b"]);
+
     let reply = fetch(client, "t", From::TimestampMs(1_020)).await;
     assert_eq!(values(&reply)[0], "2a");
     drop(producing);
@@ -119,6 +123,7 @@ async fn records_are_fetched_in_order_and_survive_a_restart() {
     };
     let reply = broker.client.fetch(all).await.unwrap().into_inner();
     assert_eq!(values(&reply).len(), 400);
+
     broker.stop().await.unwrap();
 }
 
@@ -127,12 +132,14 @@ async fn subscription_replies_shrink_as_subscriptions_multiply() {
     let directory = tempfile::tempdir().unwrap();
     let mut broker = start_single_broker(directory.path(), &[]).await;
     create(&mut broker.client, "t", 1, &[]).await;
+
     let client = &mut broker.client;
     let mut producing = ProduceStream::open(client).await;
     let value = "x".repeat(100_000);
     for _ in 0..8 {
         producing.produce("t", 0, batch(0, &[&value])).await;
     }
+
     let mut held = Vec::new();
     let mut batches = Vec::new();
     for others in [0, 126] {
@@ -145,6 +152,7 @@ async fn subscription_replies_shrink_as_subscriptions_multiply() {
             idle.message().await.unwrap().unwrap();
             held.push(idle);
         }
+
         let mut reading = client
             .subscribe(fetch_from("t", From::Start(true)))
             .await
@@ -154,14 +162,17 @@ async fn subscription_replies_shrink_as_subscriptions_multiply() {
         while counts.iter().sum::<usize>() < 8 {
             counts.push(values(&reading.message().await.unwrap().unwrap()).len());
         }
+
         batches.push(counts);
         held.push(reading);
     }
+
     assert_eq!(
         batches,
         [vec![8], vec![2; 4]],
         "128 of them have 256 KiB each"
     );
+
     drop((held, producing));
     broker.stop().await.unwrap();
 }
@@ -171,6 +182,7 @@ async fn long_poll_and_subscription_receive_new_records() {
     let directory = tempfile::tempdir().unwrap();
     let mut broker = start_single_broker(directory.path(), &[]).await;
     create(&mut broker.client, "t", 1, &[]).await;
+
     let client = &mut broker.client;
 
     let waiting = FetchRequest {
@@ -185,6 +197,7 @@ async fn long_poll_and_subscription_receive_new_records() {
         .unwrap()
         .into_inner();
     let first = subscription.message().await.unwrap().unwrap();
+
     assert_eq!(
         (
             first.error.as_ref(),
@@ -199,7 +212,9 @@ async fn long_poll_and_subscription_receive_new_records() {
     producing.produce("t", 0, batch(0, &["one", "two"])).await;
     let reply = subscription.message().await.unwrap().unwrap();
     assert_eq!(values(&reply), ["one", "two"]);
+
     producing.produce("t", 0, batch(0, &["three"])).await;
+
     // The poll may have started after the first produce. It then resolved to a later end offset, and waited for the
     // next record.
     let reply = tokio::time::timeout(TEST_TIMEOUT, waiting)
@@ -208,6 +223,7 @@ async fn long_poll_and_subscription_receive_new_records() {
         .unwrap();
     let got = values(&reply);
     assert!(got == ["one", "two"] || got == ["three"], "{got:?}");
+
     let reply = subscription.message().await.unwrap().unwrap();
     assert_eq!(
         (reply.from_offset, values(&reply)),
@@ -223,6 +239,7 @@ async fn long_poll_and_subscription_receive_new_records() {
         (reply.error, reply.high_watermark, reply.batches.len()),
         (None, 3, 0)
     );
+
     broker.stop().await.unwrap();
     let last = subscription.message().await;
     let stopping = matches!(&last, Ok(Some(reply)) if reply.error.as_ref().unwrap().code() == ErrorCode::Stopping);
@@ -235,6 +252,7 @@ async fn topics_are_created_altered_described_and_deleted() {
     let mut broker = start_single_broker(directory.path(), &[]).await;
     let client = &mut broker.client;
     create(client, "orders", 2, &[("retention.ms", "60000")]).await;
+
     let describe = || DescribeTopicRequest {
         name: "orders".to_owned(),
     };
@@ -248,6 +266,7 @@ async fn topics_are_created_altered_described_and_deleted() {
         .iter()
         .find(|config| config.name == "retention.ms")
         .unwrap();
+
     assert_eq!(
         (retention.value.as_str(), retention.is_default),
         ("60000", false)
@@ -264,6 +283,7 @@ async fn topics_are_created_altered_described_and_deleted() {
         client.alter_topic(alter).await.unwrap().into_inner().error,
         None
     );
+
     let more = AddPartitionsRequest {
         name: "orders".to_owned(),
         total: 4,
@@ -279,6 +299,7 @@ async fn topics_are_created_altered_described_and_deleted() {
         None
     );
     assert_eq!(crate::common::leaders(client, "orders").await, [1, 1, 1, 1]);
+
     let described = client
         .describe_topic(describe())
         .await
@@ -292,6 +313,7 @@ async fn topics_are_created_altered_described_and_deleted() {
             .unwrap()
             .value
     };
+
     assert_eq!(
         (
             value("max.message.bytes").as_str(),
@@ -325,6 +347,7 @@ async fn topics_are_created_altered_described_and_deleted() {
                 .producer_id,
         );
     }
+
     ids.sort_unstable();
     ids.dedup();
     assert_eq!(ids.len(), 3, "ids are unique");
@@ -342,6 +365,7 @@ async fn topics_are_created_altered_described_and_deleted() {
             .error,
         None
     );
+
     let again = client
         .delete_topic(delete())
         .await
@@ -369,6 +393,7 @@ async fn topics_are_created_altered_described_and_deleted() {
         (metadata.coordinator_node, metadata.cluster_id.len()),
         (Some(1), 32)
     );
+
     broker.stop().await.unwrap();
 }
 
@@ -377,6 +402,7 @@ async fn invalid_batches_get_a_specific_error() {
     let directory = tempfile::tempdir().unwrap();
     let mut broker = start_single_broker(directory.path(), &[]).await;
     create(&mut broker.client, "t", 1, &[("max.message.bytes", "4000")]).await;
+
     let mut producing = ProduceStream::open(&mut broker.client).await;
     let good = || batch(0, &["value"]).to_vec();
     let changed = |at: usize, byte: u8| {
@@ -421,6 +447,7 @@ async fn invalid_batches_get_a_specific_error() {
             ErrorCode::BatchTooLarge,
         ),
     ];
+
     for (what, bytes, code) in cases {
         let topic = "t".to_owned();
         let refusal = producing
@@ -431,6 +458,7 @@ async fn invalid_batches_get_a_specific_error() {
                 ..ProduceRequest::default()
             })
             .await;
+
         let range = [ErrorCode::InvalidBatch, ErrorCode::BatchTooLarge];
         let alike =
             refusal.code() == code || (range.contains(&code) && range.contains(&refusal.code()));
@@ -441,6 +469,7 @@ async fn invalid_batches_get_a_specific_error() {
             refusal.message
         );
     }
+
     assert_alive(&mut broker.client).await;
     broker.stop().await.unwrap();
 }
@@ -451,6 +480,7 @@ async fn invalid_requests_get_a_specific_error() {
     let mut broker = start_single_broker(directory.path(), &[]).await;
     let client = &mut broker.client;
     create(client, "t", 1, &[]).await;
+
     let mut producing = ProduceStream::open(client).await;
     let request = |topic: &str, partition, durability| ProduceRequest {
         topic: topic.to_owned(),
@@ -462,6 +492,7 @@ async fn invalid_requests_get_a_specific_error() {
     let refusal = producing.produce_error(request("nowhere", 0, 0)).await;
     assert_eq!(refusal.code(), ErrorCode::UnknownTopicOrPartition);
     assert!(refusal.message.contains("`nowhere`"), "{}", refusal.message);
+
     let refusal = producing
         .produce_error(request("__consumer_offsets", 0, 0))
         .await;
@@ -470,6 +501,7 @@ async fn invalid_requests_get_a_specific_error() {
         ErrorCode::InternalTopic,
         "whether or not the topic exists"
     );
+
     let refusal = producing.produce_error(request("t", 9, 0)).await;
     assert_eq!(refusal.code(), ErrorCode::UnknownTopicOrPartition);
     assert!(
@@ -477,6 +509,7 @@ async fn invalid_requests_get_a_specific_error() {
         "{}",
         refusal.message
     );
+
     let refusal = producing.produce_error(request("t", 0, 17)).await;
     assert_eq!(refusal.code(), ErrorCode::InvalidRequest);
     assert!(
@@ -514,6 +547,7 @@ async fn invalid_requests_get_a_specific_error() {
             "{name:?}: {}",
             error.message
         );
+
         let wanted = MetadataRequest {
             topics: vec![name.to_owned()],
             auto_create: true,
@@ -527,17 +561,20 @@ async fn invalid_requests_get_a_specific_error() {
             .topics
             .pop()
             .unwrap();
+
         assert_eq!(
             topic.error.unwrap().code(),
             ErrorCode::InvalidTopicName,
             "{name:?}"
         );
     }
+
     let config = |name: &str, value: &str| CreateTopicRequest {
         name: "c".to_owned(),
         configs: BTreeMap::from([(name.to_owned(), value.to_owned())]),
         ..CreateTopicRequest::default()
     };
+
     for (name, value) in [
         ("retention.ms", "-5"),
         ("segment.bytes", "many"),
@@ -558,6 +595,7 @@ async fn invalid_requests_get_a_specific_error() {
             error.message
         );
     }
+
     let sized = |partitions, replication| CreateTopicRequest {
         name: "c".to_owned(),
         partitions,
@@ -572,6 +610,7 @@ async fn invalid_requests_get_a_specific_error() {
         .into_inner()
         .error
         .unwrap();
+
     assert_eq!(error.code(), ErrorCode::InvalidPartitions);
     let error = client
         .create_topic(sized(1, 3))
@@ -581,6 +620,7 @@ async fn invalid_requests_get_a_specific_error() {
         .error
         .unwrap();
     assert_eq!(error.code(), ErrorCode::InvalidReplication);
+
     let error = client
         .create_topic(CreateTopicRequest {
             name: "t".into(),
@@ -598,8 +638,10 @@ async fn invalid_requests_get_a_specific_error() {
         (error.code(), error.high_watermark),
         (ErrorCode::OffsetOutOfRange, Some(0))
     );
+
     let reply = fetch(client, "t", From::Offset(u64::MAX)).await;
     assert_eq!(reply.error.unwrap().code(), ErrorCode::OffsetOutOfRange);
+
     let no_from = FetchRequest {
         topic: "t".to_owned(),
         ..FetchRequest::default()
@@ -612,6 +654,7 @@ async fn invalid_requests_get_a_specific_error() {
         .error
         .unwrap();
     assert!(error.code() == ErrorCode::InvalidRequest && error.message.contains("`from`"));
+
     let transfer = TransferRequest {
         topic: "t".to_owned(),
         partition: 0,
@@ -624,6 +667,7 @@ async fn invalid_requests_get_a_specific_error() {
         .into_inner()
         .error
         .unwrap();
+
     assert!(
         error.message.contains("broker 9 has no replica"),
         "{}",
@@ -635,9 +679,11 @@ async fn invalid_requests_get_a_specific_error() {
         ..request("t", 0, 0)
     };
     producing.requests.send(huge).await.unwrap();
+
     let status = producing.replies.message().await.unwrap_err();
     assert_eq!(status.code(), tonic::Code::OutOfRange, "{status}");
     assert_alive(&mut broker.client).await;
+
     broker.stop().await.unwrap();
 }
 
@@ -646,6 +692,7 @@ async fn garbage_closes_only_its_own_connection() {
     let directory = tempfile::tempdir().unwrap();
     let mut broker = start_single_broker(directory.path(), &[]).await;
     create(&mut broker.client, "t", 1, &[]).await;
+
     let preface = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
     let huge_frame = [preface.as_slice(), &[0xff, 0xff, 0xff, 0, 0, 0, 0, 0, 1]].concat();
     let garbage = [
@@ -653,6 +700,7 @@ async fn garbage_closes_only_its_own_connection() {
         vec![0xff; 4096],
         huge_frame,
     ];
+
     for bytes in garbage {
         let mut socket = tokio::net::TcpStream::connect(&broker.address)
             .await
@@ -664,6 +712,7 @@ async fn garbage_closes_only_its_own_connection() {
         let ended = tokio::time::timeout(TEST_TIMEOUT, socket.read_to_end(&mut answer)).await;
         drop(ended.expect("the broker ends the connection"));
     }
+
     assert_alive(&mut broker.client).await;
     broker.stop().await.unwrap();
 }
@@ -673,6 +722,7 @@ async fn produce_accepts_every_durability_level() {
     let directory = tempfile::tempdir().unwrap();
     let mut broker = start_single_broker(directory.path(), &[]).await;
     create(&mut broker.client, "t", 1, &[]).await;
+
     let mut producing = ProduceStream::open(&mut broker.client).await;
     let levels = [
         Durability::Quorum,
@@ -680,6 +730,7 @@ async fn produce_accepts_every_durability_level() {
         Durability::Leader,
         Durability::None,
     ];
+
     for (durability, offset) in levels.into_iter().zip(0..) {
         let request = ProduceRequest {
             correlation_id: offset,
@@ -689,15 +740,18 @@ async fn produce_accepts_every_durability_level() {
             ..ProduceRequest::default()
         };
         producing.requests.send(request).await.unwrap();
+
         let reply = producing.reply().await;
         let Some(ReplyResult::Produced(produced)) = reply.result else {
             panic!("{reply:?}")
         };
+
         assert_eq!(
             (reply.correlation_id, produced.base_offset),
             (offset, offset)
         );
     }
+
     broker.stop().await.unwrap();
 }
 
@@ -710,6 +764,7 @@ async fn data_directory_may_be_a_relative_path() {
         .unwrap();
     let relative = std::path::Path::new(directory.path().file_name().unwrap());
     assert!(relative.is_relative() && relative.is_dir());
+
     for run in 0..2 {
         let mut broker = start_single_broker(relative, &[]).await;
         match run {
@@ -735,6 +790,7 @@ async fn startup_failures_name_their_cause() {
             raftline_broker::shutdown::Stop::default(),
         )
     };
+
     let args = |data_dir: &str, grpc: &str| {
         [
             "--dev",
@@ -751,6 +807,7 @@ async fn startup_failures_name_their_cause() {
         .to_vec()
     };
     let error = serve(args(data_dir, "127.0.0.1:0")).await.unwrap_err();
+
     assert!(
         error.to_string().contains("is in use by process"),
         "{error}"
@@ -765,6 +822,7 @@ async fn startup_failures_name_their_cause() {
         assert!(matches!(error, ServeError::Listen { .. }), "{error}");
         assert!(error.to_string().contains(&broker.address), "{error}");
     }
+
     broker.stop().await.unwrap();
 
     let mut other = args(data_dir, "127.0.0.1:0");
@@ -781,6 +839,7 @@ async fn idempotent_retry_is_detected_as_a_duplicate() {
     let directory = tempfile::tempdir().unwrap();
     let mut broker = start_single_broker(directory.path(), &[]).await;
     create(&mut broker.client, "t", 1, &[]).await;
+
     let id = broker
         .client
         .init_producer(InitProducerRequest::default())
@@ -796,12 +855,14 @@ async fn idempotent_retry_is_detected_as_a_duplicate() {
             base_sequence,
         });
         builder.push(Timestamp(0), None, Some(b"v"), &[]).unwrap();
+
         ProduceRequest {
             topic: "t".to_owned(),
             batch: builder.build(),
             ..ProduceRequest::default()
         }
     };
+
     let mut producing = ProduceStream::open(&mut broker.client).await;
     for (sequence, duplicate, offset) in [
         (0, false, 0),
@@ -815,12 +876,14 @@ async fn idempotent_retry_is_detected_as_a_duplicate() {
         let Some(ReplyResult::Produced(produced)) = reply.result else {
             panic!("{reply:?}")
         };
+
         assert_eq!(
             (produced.base_offset, produced.duplicate),
             (offset, duplicate),
             "sequence {sequence}"
         );
     }
+
     let refusal = producing.produce_error(stamped(1, 9)).await;
     assert_eq!(refusal.code(), ErrorCode::OutOfOrderSequence);
     assert!(
@@ -828,6 +891,7 @@ async fn idempotent_retry_is_detected_as_a_duplicate() {
         "{}",
         refusal.message
     );
+
     let refusal = producing.produce_error(stamped(0, 3)).await;
     assert_eq!(refusal.code(), ErrorCode::ProducerFenced);
     broker.stop().await.unwrap();
@@ -846,6 +910,7 @@ async fn clock_jump_while_stopped_is_flagged_until_the_operator_trusts_the_clock
             .into_inner();
         status.condition.unwrap_or_default().clock_off
     };
+
     let mut broker = start_single_broker(directory.path(), &[]).await;
     let noted = async {
         while !note.exists() {
@@ -856,6 +921,7 @@ async fn clock_jump_while_stopped_is_flagged_until_the_operator_trusts_the_clock
         .await
         .expect("the broker writes its clock file");
     assert!(!doubted(&mut broker).await);
+
     broker.stop().await.unwrap();
 
     // Simulate a clock that was set eight days ahead while the broker was stopped.
@@ -863,6 +929,7 @@ async fn clock_jump_while_stopped_is_flagged_until_the_operator_trusts_the_clock
     let [start, ahead, ..] = text.split_whitespace().collect::<Vec<_>>()[..] else {
         panic!("{text}")
     };
+
     let then = ahead.parse::<i64>().unwrap() - 8 * 24 * 3_600_000;
     std::fs::write(&note, format!("{start} {then}\n")).unwrap();
     for _ in 0..2 {
@@ -873,12 +940,14 @@ async fn clock_jump_while_stopped_is_flagged_until_the_operator_trusts_the_clock
         );
         broker.stop().await.unwrap();
     }
+
     let mut broker = start_single_broker(directory.path(), &[]).await;
     broker
         .client
         .trust_clock(TrustClockRequest::default())
         .await
         .unwrap();
+
     let trusted = async { while doubted(&mut broker).await {} };
     tokio::time::timeout(TEST_TIMEOUT, trusted)
         .await
@@ -891,6 +960,7 @@ async fn forwarding_service_rejects_brokers_of_other_clusters() {
     let directory = tempfile::tempdir().unwrap();
     let mut broker = start_single_broker(directory.path(), &["--cluster", "ours"]).await;
     create(&mut broker.client, "t", 1, &[]).await;
+
     let endpoint = Endpoint::from_shared(format!("http://{}", broker.address)).unwrap();
     let mut asked = ForwardingClient::new(endpoint.connect().await.unwrap());
     let mut ask = async |cluster: &str| {
@@ -901,6 +971,7 @@ async fn forwarding_service_rejects_brokers_of_other_clusters() {
                 "g".to_owned(),
             )),
         };
+
         let list = peer::ListConsumerGroupsRequest {
             cluster_name: cluster_name.clone(),
             ..Default::default()
@@ -910,6 +981,7 @@ async fn forwarding_service_rejects_brokers_of_other_clusters() {
             group: 1,
             to: None,
         };
+
         [
             asked.ask_consumer_group(group).await.map(drop),
             asked.list_consumer_groups(list).await.map(drop),
@@ -920,6 +992,7 @@ async fn forwarding_service_rejects_brokers_of_other_clusters() {
                 .map(drop),
         ]
     };
+
     for refused in ask("theirs").await {
         let refused = refused.unwrap_err();
         assert_eq!(refused.code(), tonic::Code::FailedPrecondition, "{refused}");
@@ -930,6 +1003,7 @@ async fn forwarding_service_rejects_brokers_of_other_clusters() {
             "{refused}"
         );
     }
+
     for answered in ask("ours").await {
         answered.unwrap();
     }

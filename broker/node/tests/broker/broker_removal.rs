@@ -20,6 +20,7 @@ async fn remove(client: &mut Client, node: u32, is_lost: bool) -> Result<(), Str
         .unwrap()
         .incarnation
         .clone();
+
     let request = RemoveBrokerRequest {
         node,
         is_lost,
@@ -46,12 +47,15 @@ async fn until(client: &mut Client, topic: &str, is_so: impl Fn(&PartitionInfo) 
                 .into_inner()
                 .topics
                 .remove(0);
+
             if is_so(&found.partitions[0]) {
                 return;
             }
+
             tokio::task::yield_now().await;
         }
     };
+
     tokio::time::timeout(TEST_TIMEOUT, looking)
         .await
         .expect("the replicas are there");
@@ -70,9 +74,11 @@ async fn brokers(client: &mut Client, count: usize) -> Vec<u32> {
             if found.len() == count {
                 return found.iter().map(|broker| broker.node).collect();
             }
+
             tokio::task::yield_now().await;
         }
     };
+
     tokio::time::timeout(TEST_TIMEOUT, looking)
         .await
         .expect("as many brokers")
@@ -93,14 +99,17 @@ async fn broker_that_lost_its_data_directory_rejoins_with_an_empty_one() {
     let directory = tempfile::tempdir().unwrap();
     let mut cluster = Cluster::start(directory.path()).await;
     create(&mut cluster.client(1), "t", 1, &[]).await;
+
     let led = leaders(&mut cluster.client(1), "t").await[0] as usize;
     ProduceStream::open(&mut cluster.client(led))
         .await
         .produce("t", 0, batch(0, &["before"]))
         .await;
+
     let refused = remove(&mut cluster.client(1), 3, true).await.unwrap_err();
     assert!(refused.contains("the broker is up"), "{refused}");
     cluster.stop_node(3).await;
+
     let lost = directory.path().join("lost");
     std::fs::rename(&cluster.directories[2], &lost).unwrap();
     let told = startup_error(&cluster, 3).await;
@@ -118,6 +127,7 @@ async fn broker_that_lost_its_data_directory_rejoins_with_an_empty_one() {
         found.in_sync.len() == 3 && found.adding.is_empty()
     })
     .await;
+
     cluster.stop_node(1).await;
     let led = leaders(&mut cluster.client(3), "t").await[0] as usize;
     let offset = ProduceStream::open(&mut cluster.client(led))
@@ -125,6 +135,7 @@ async fn broker_that_lost_its_data_directory_rejoins_with_an_empty_one() {
         .produce("t", 0, batch(0, &["after"]))
         .await;
     assert_eq!(offset, 1);
+
     let request = FetchRequest {
         topic: "t".to_owned(),
         from: Some(From::Start(true)),
@@ -141,11 +152,14 @@ async fn broker_that_lost_its_data_directory_rejoins_with_an_empty_one() {
         ),
         ["before", "after"]
     );
+
     cluster.start_node(1).await;
+
     // By now the cluster knows node 3 only by its new disk, so the old disk must be rejected.
     cluster.stop_node(3).await;
     std::fs::rename(&cluster.directories[2], directory.path().join("new")).unwrap();
     std::fs::rename(&lost, &cluster.directories[2]).unwrap();
+
     for _ in 0..2 {
         let told = startup_error(&cluster, 3).await;
         assert!(told.contains("removed from the cluster"), "{told}");
@@ -158,6 +172,7 @@ async fn removed_broker_exits_with_the_reason() {
     let directory = tempfile::tempdir().unwrap();
     let mut cluster = Cluster::start(directory.path()).await;
     assert_eq!(brokers(&mut cluster.client(1), 3).await, [1, 2, 3]);
+
     remove(&mut cluster.client(1), 2, false).await.unwrap();
     let removed = cluster.nodes[1].take().unwrap();
     let why = removed.ended().await.unwrap_err().to_string();
@@ -166,6 +181,7 @@ async fn removed_broker_exits_with_the_reason() {
         "{why}"
     );
     assert_eq!(brokers(&mut cluster.client(3), 2).await, [1, 3]);
+
     create(&mut cluster.client(3), "t", 1, &[]).await;
     cluster.stop().await;
 }

@@ -21,8 +21,10 @@ async fn three_brokers_form_a_cluster_and_each_serves_admin_requests() {
     let cluster = Cluster::start(directory.path()).await;
     let mut clients = [cluster.client(1), cluster.client(2), cluster.client(3)];
     let mut ids = BTreeSet::new();
+
     for (client, number) in clients.iter_mut().zip(1..) {
         create(client, &format!("topic-{number}"), 3, &[]).await;
+
         // More ids than a broker reserves in one block.
         for _ in 0..1100 {
             let given = client
@@ -35,6 +37,7 @@ async fn three_brokers_form_a_cluster_and_each_serves_admin_requests() {
                 "{given:?}"
             );
         }
+
         let again = CreateTopicRequest {
             name: "topic-1".to_owned(),
             ..CreateTopicRequest::default()
@@ -61,6 +64,7 @@ async fn three_brokers_form_a_cluster_and_each_serves_admin_requests() {
             3,
             "leaders are spread: {led:?}"
         );
+
         let metadata = client
             .metadata(MetadataRequest::default())
             .await
@@ -74,8 +78,10 @@ async fn three_brokers_form_a_cluster_and_each_serves_admin_requests() {
                 .flat_map(|topic| &topic.partitions)
                 .all(|p| p.replicas.len() == 3)
         );
+
         cluster_ids.insert(metadata.cluster_id);
     }
+
     assert_eq!(cluster_ids.len(), 1);
 
     let led = leaders(&mut clients[0], "topic-1").await;
@@ -83,6 +89,7 @@ async fn three_brokers_form_a_cluster_and_each_serves_admin_requests() {
     let other = led[1] as usize;
     let mut producing = ProduceStream::open(&mut clients[leader - 1]).await;
     producing.send(1, "topic-1", 0, batch(0, &["a", "b"])).await;
+
     match producing.reply().await.result.unwrap() {
         ProduceResult::Produced(produced) => {
             assert_eq!(produced.base_offset, 0);
@@ -93,6 +100,7 @@ async fn three_brokers_form_a_cluster_and_each_serves_admin_requests() {
         }
         ProduceResult::Error(error) => panic!("{}", error.message),
     }
+
     let mut refused = ProduceStream::open(&mut clients[other - 1]).await;
     let request = raftline_proto::api::ProduceRequest {
         topic: "topic-1".to_owned(),
@@ -116,7 +124,9 @@ async fn three_brokers_form_a_cluster_and_each_serves_admin_requests() {
         .unwrap()
         .into_inner();
     assert_eq!(reply.error, None, "any broker forwards the transfer");
+
     while leaders(&mut clients[other - 1], "topic-1").await[0] != led[1] {}
+
     let mut producing = ProduceStream::open(&mut clients[other - 1]).await;
     assert_eq!(producing.produce("topic-1", 0, batch(0, &["c"])).await, 2);
     drop((producing, refused));
@@ -129,6 +139,7 @@ async fn restarted_broker_catches_up() {
     let mut cluster = Cluster::start(directory.path()).await;
     let mut first = cluster.client(1);
     create(&mut first, "t", 1, &[]).await;
+
     let leader = leaders(&mut first, "t").await[0] as usize;
     let mut producing = ProduceStream::open(&mut cluster.client(leader)).await;
     producing.produce("t", 0, batch(0, &["before"])).await;
@@ -141,6 +152,7 @@ async fn restarted_broker_catches_up() {
     while led == leader {
         led = leaders(&mut client, "t").await[0] as usize;
     }
+
     let mut producing = ProduceStream::open(&mut cluster.client(led)).await;
     assert_eq!(producing.produce("t", 0, batch(0, &["meanwhile"])).await, 1);
     cluster.start_node(leader).await;
@@ -156,6 +168,7 @@ async fn restarted_broker_catches_up() {
         .topics[0]
         .partitions[0]
         .group;
+
     let caught_up = async {
         loop {
             let request = NodeStatusRequest {
@@ -172,9 +185,11 @@ async fn restarted_broker_catches_up() {
             }
         }
     };
+
     tokio::time::timeout(crate::common::TEST_TIMEOUT, caught_up)
         .await
         .expect("it catches up");
+
     let request = FetchRequest {
         topic: "t".to_owned(),
         from: Some(From::Start(true)),
@@ -187,6 +202,7 @@ async fn restarted_broker_catches_up() {
         .await
         .unwrap()
         .into_inner();
+
     assert_eq!(values(&reply), ["before", "meanwhile", "after"]);
     drop(producing);
     cluster.stop().await;
@@ -220,6 +236,7 @@ async fn records(cluster: &Cluster, topic: &str) -> Vec<(u64, String, bool)> {
     let mut client = cluster.client(leader);
     let mut found = Vec::new();
     let mut from = From::Start(true);
+
     loop {
         let request = FetchRequest {
             topic: topic.to_owned(),
@@ -228,10 +245,12 @@ async fn records(cluster: &Cluster, topic: &str) -> Vec<(u64, String, bool)> {
         };
         let reply = client.fetch(request).await.unwrap().into_inner();
         assert_eq!(reply.error, None);
+
         let mut rest = reply.batches.clone();
         if rest.is_empty() {
             return found;
         }
+
         let mut next = 0;
         while !rest.is_empty() {
             let header = BatchHeader::decode(&rest).unwrap();
@@ -243,6 +262,7 @@ async fn records(cluster: &Cluster, topic: &str) -> Vec<(u64, String, bool)> {
             }
             next = header.next_offset().0;
         }
+
         from = From::Offset(next);
     }
 }
@@ -253,6 +273,7 @@ async fn compacted_topic_keeps_the_last_record_of_each_key() {
     let mut cluster =
         Cluster::start_with(directory.path(), &["--cleanup-interval-ms", "200"]).await;
     let mut first = cluster.client(1);
+
     let configs = [
         ("cleanup.policy", "compact"),
         ("segment.bytes", "4096"),
@@ -263,6 +284,7 @@ async fn compacted_topic_keeps_the_last_record_of_each_key() {
         ("min.compaction.lag.ms", "3600000"),
     ];
     create(&mut first, "state", 1, &configs).await;
+
     let leader = leaders(&mut first, "state").await[0] as usize;
     let mut producing = ProduceStream::open(&mut cluster.client(leader)).await;
     let refused = producing
@@ -278,12 +300,14 @@ async fn compacted_topic_keeps_the_last_record_of_each_key() {
         "{}",
         refused.message
     );
+
     let value = "x".repeat(300);
     for nth in 0..60 {
         producing
             .produce("state", 0, keyed(["a", "b", "c"][nth % 3], Some(&value)))
             .await;
     }
+
     producing.produce("state", 0, keyed("b", None)).await;
     let reset = vec!["min.compaction.lag.ms".to_owned()];
     let at_once = AlterTopicRequest {
@@ -295,12 +319,14 @@ async fn compacted_topic_keeps_the_last_record_of_each_key() {
         first.alter_topic(at_once).await.unwrap().into_inner().error,
         None
     );
+
     let compacted = |kept: Vec<(u64, &str, bool)>| {
         let kept: Vec<(u64, String, bool)> = kept
             .into_iter()
             .map(|(offset, key, value)| (offset, key.to_owned(), value))
             .collect();
         let cluster = &cluster;
+
         async move {
             let read = async { while records(cluster, "state").await != kept {} };
             if tokio::time::timeout(crate::common::TEST_TIMEOUT, read)
@@ -311,6 +337,7 @@ async fn compacted_topic_keeps_the_last_record_of_each_key() {
             }
         }
     };
+
     // The tombstone itself is removed by the next compaction.
     compacted(vec![(57, "a", true), (59, "c", true)]).await;
     drop(producing);
@@ -319,10 +346,12 @@ async fn compacted_topic_keeps_the_last_record_of_each_key() {
     cluster.stop_node(leader).await;
     let mut other = cluster.client(leader % 3 + 1);
     while leaders(&mut other, "state").await[0] as usize == leader {}
+
     assert_eq!(
         records(&cluster, "state").await,
         [(57, "a".to_owned(), true), (59, "c".to_owned(), true)]
     );
+
     let led = leaders(&mut other, "state").await[0] as usize;
     let mut producing = ProduceStream::open(&mut cluster.client(led)).await;
     assert_eq!(
@@ -330,6 +359,7 @@ async fn compacted_topic_keeps_the_last_record_of_each_key() {
         61,
         "offsets continue"
     );
+
     drop(producing);
     cluster.start_node(leader).await;
     let last = [
@@ -338,6 +368,7 @@ async fn compacted_topic_keeps_the_last_record_of_each_key() {
         (61, "a".to_owned(), true),
     ];
     assert_eq!(records(&cluster, "state").await, last);
+
     let back = async {
         loop {
             let mut client = cluster.client(led);
@@ -348,15 +379,18 @@ async fn compacted_topic_keeps_the_last_record_of_each_key() {
                 to_node,
             };
             client.transfer(transfer).await.unwrap();
+
             if leaders(&mut client, "state").await[0] as usize == leader {
                 return;
             }
         }
     };
+
     tokio::time::timeout(crate::common::TEST_TIMEOUT, back)
         .await
         .expect("it takes the lead again");
     assert_eq!(records(&cluster, "state").await, last);
+
     cluster.stop().await;
 }
 
@@ -366,6 +400,7 @@ async fn any_broker_serves_every_consumer_group() {
     let cluster = Cluster::start(directory.path()).await;
     let mut clients = [cluster.client(1), cluster.client(2), cluster.client(3)];
     create(&mut clients[0], "t", 1, &[]).await;
+
     let groups: Vec<String> = (0..12).map(|number| format!("group-{number:02}")).collect();
     for (group, number) in groups.iter().zip(0_u64..) {
         let offset = CommittedOffset {
@@ -378,6 +413,7 @@ async fn any_broker_serves_every_consumer_group() {
             offsets: vec![offset],
             ..CommitOffsetsRequest::default()
         };
+
         let client = &mut clients[usize::try_from(number).unwrap() % 3];
         let committed = async {
             loop {
@@ -386,6 +422,7 @@ async fn any_broker_serves_every_consumer_group() {
                     .await
                     .unwrap()
                     .into_inner();
+
                 match reply.error.map(|error| error.code()) {
                     None => return,
                     // The group's coordinator is still starting.
@@ -398,10 +435,12 @@ async fn any_broker_serves_every_consumer_group() {
                 }
             }
         };
+
         tokio::time::timeout(crate::common::TEST_TIMEOUT, committed)
             .await
             .expect("it is committed");
     }
+
     let mut coordinators = BTreeSet::new();
     for client in &mut clients {
         let listed = client
@@ -418,6 +457,7 @@ async fn any_broker_serves_every_consumer_group() {
                 .collect::<Vec<_>>(),
             groups
         );
+
         coordinators.extend(listed.groups.iter().map(|group| group.coordinator_node));
         for (group, number) in groups.iter().zip(0..) {
             let request = FetchOffsetsRequest {
@@ -429,6 +469,7 @@ async fn any_broker_serves_every_consumer_group() {
                 (fetched.error, fetched.offsets[0].offset),
                 (None, Some(number))
             );
+
             let request = DescribeConsumerGroupRequest {
                 group: group.clone(),
             };
@@ -440,6 +481,7 @@ async fn any_broker_serves_every_consumer_group() {
             assert_eq!(described.error, None);
         }
     }
+
     assert_eq!(coordinators.len(), 3, "groups are spread: {coordinators:?}");
     cluster.stop().await;
 }

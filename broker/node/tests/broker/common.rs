@@ -68,6 +68,7 @@ pub async fn start_single_broker(directory: &Path, more: &[&str]) -> RunningBrok
         ANY,
     ];
     let args = [&own, more].concat();
+
     RunningBroker::start(configured(&args)).await
 }
 
@@ -83,6 +84,7 @@ impl RunningBroker {
         let http_file = config.data_dir.join(HTTP_ADDRESS_FILE);
         let stop = Stop::default();
         let mut serving = tokio::spawn(server::serve_behind(gate, config, stop.clone(), |_| {}));
+
         let listening = async {
             loop {
                 match std::fs::read_to_string(&address_file) {
@@ -91,6 +93,7 @@ impl RunningBroker {
                 }
             }
         };
+
         let address = tokio::select! {
             address = tokio::time::timeout(TEST_TIMEOUT, listening) => address.expect("the broker starts"),
             ended = &mut serving => panic!("the broker ended: {ended:?}"),
@@ -99,6 +102,7 @@ impl RunningBroker {
         let http = std::fs::read_to_string(http_file)
             .ok()
             .map(|address| http::HttpClient(address.trim().to_owned()));
+
         Self {
             address,
             client,
@@ -148,6 +152,7 @@ pub async fn create(client: &mut Client, name: &str, partitions: u32, configs: &
         assignment: Vec::new(),
     };
     let reply = client.create_topic(request).await.unwrap().into_inner();
+
     assert_eq!(reply.error, None);
     assert_eq!(reply.partitions, partitions);
     leaders(client, name).await;
@@ -169,12 +174,14 @@ pub async fn leaders(client: &mut Client, topic: &str) -> Vec<u32> {
                 .iter()
                 .map(|found| found.leader_node)
                 .collect();
+
             match leaders {
                 Some(leaders) if topic.error.is_none() => return leaders,
                 _ => tokio::task::yield_now().await,
             }
         }
     };
+
     tokio::time::timeout(TEST_TIMEOUT, known)
         .await
         .expect("every partition gets a leader")
@@ -199,6 +206,7 @@ pub fn values(reply: &api::FetchReply) -> Vec<String> {
         let header = raftline_proto::batch::BatchHeader::decode(&rest).unwrap();
         let whole = rest.split_to(header.batch_bytes as usize);
         raftline_proto::batch::check_crc(&whole).unwrap();
+
         let records = &whole[raftline_proto::batch::HEADER_BYTES..];
         for record in raftline_proto::batch::record::Records::new(&header, records) {
             let record = record.unwrap();
@@ -207,6 +215,7 @@ pub fn values(reply: &api::FetchReply) -> Vec<String> {
             }
         }
     }
+
     values
 }
 

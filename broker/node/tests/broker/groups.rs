@@ -37,6 +37,7 @@ async fn heartbeat(
         client_id: "test".to_owned(),
         ..ConsumerGroupHeartbeatRequest::default()
     };
+
     let answered = async {
         loop {
             let reply = client
@@ -49,6 +50,7 @@ async fn heartbeat(
             }
         }
     };
+
     tokio::time::timeout(TEST_TIMEOUT, answered)
         .await
         .expect("the coordinator answers")
@@ -74,6 +76,7 @@ async fn commit(
         member_epoch,
         offsets: vec![offset],
     };
+
     let answered = async {
         loop {
             let reply = client
@@ -82,12 +85,14 @@ async fn commit(
                 .unwrap()
                 .into_inner();
             assert_eq!(reply.failures, []);
+
             let code = reply.error.map(|error| error.code());
             if !is_starting(code) {
                 return code;
             }
         }
     };
+
     tokio::time::timeout(TEST_TIMEOUT, answered)
         .await
         .expect("the coordinator answers")
@@ -104,6 +109,7 @@ async fn committed(
     };
     let reply = client.fetch_offsets(request).await.unwrap().into_inner();
     assert_eq!(reply.error, None);
+
     reply
         .offsets
         .into_iter()
@@ -128,9 +134,11 @@ async fn members_share_partitions_and_commit() {
     let broker = start_single_broker(directory.path(), &[]).await;
     let mut client = broker.client.clone();
     create(&mut client, "t", 2, &[]).await;
+
     let first = heartbeat(&mut client, "one", 0, vec![]).await;
     assert_eq!((first.error, first.assignment), (None, of("t", &[0, 1])));
     assert!(first.heartbeat_interval_ms < first.session_timeout_ms);
+
     let epoch = first.member_epoch;
     let settled = heartbeat(&mut client, "one", epoch, of("t", &[0, 1])).await;
     assert_eq!(settled.member_epoch, epoch);
@@ -155,17 +163,21 @@ async fn members_share_partitions_and_commit() {
     // The second member gets a partition only after the first has released it.
     let second = heartbeat(&mut client, "two", 0, vec![]).await;
     assert_eq!((second.error, second.assignment), (None, vec![]));
+
     let asked = heartbeat(&mut client, "one", epoch, of("t", &[0, 1])).await;
     assert_eq!(
         (asked.member_epoch, asked.assignment.len()),
         (epoch, 1),
         "one partition is to be given up"
     );
+
     let kept = asked.assignment;
     let waits = heartbeat(&mut client, "two", second.member_epoch, vec![]).await;
     assert_eq!(waits.assignment, vec![]);
+
     let given_up = heartbeat(&mut client, "one", epoch, kept.clone()).await;
     assert!(given_up.member_epoch > epoch);
+
     let got = heartbeat(&mut client, "two", waits.member_epoch, vec![]).await;
     let other = 1 - kept[0].partitions[0];
     assert_eq!(got.assignment, of("t", &[other]));
@@ -180,6 +192,7 @@ async fn members_share_partitions_and_commit() {
         ("two", &got.assignment)
     );
     assert_eq!(described.members[0].client_host, "/127.0.0.1");
+
     for (member, epoch) in [("one", given_up.member_epoch), ("two", got.member_epoch)] {
         assert_eq!(
             heartbeat(&mut client, member, -1, vec![]).await.error,
@@ -187,12 +200,14 @@ async fn members_share_partitions_and_commit() {
             "left in epoch {epoch}"
         );
     }
+
     assert_eq!(describe(&mut client).await.group.unwrap().state, "Empty");
     let fenced = heartbeat(&mut client, "one", given_up.member_epoch, vec![])
         .await
         .error
         .unwrap();
     assert_eq!(fenced.code(), ErrorCode::UnknownMember);
+
     broker.stop().await.unwrap();
 }
 
@@ -202,6 +217,7 @@ async fn empty_group_accepts_admin_commits_and_deletion() {
     let broker = start_single_broker(directory.path(), &[]).await;
     let mut client = broker.client.clone();
     create(&mut client, "t", 2, &[]).await;
+
     let unknown = describe(&mut client).await.error.unwrap();
     assert_eq!(unknown.code(), ErrorCode::GroupNotFound);
     assert!(
@@ -209,6 +225,7 @@ async fn empty_group_accepts_admin_commits_and_deletion() {
         "{}",
         unknown.message
     );
+
     let groups = client
         .list_consumer_groups(ListConsumerGroupsRequest::default())
         .await
@@ -216,6 +233,7 @@ async fn empty_group_accepts_admin_commits_and_deletion() {
     assert_eq!(groups.into_inner().groups, []);
 
     assert_eq!(commit(&mut client, None, 0, 3).await, None);
+
     // Offsets of partitions that do not exist are not stored.
     let two = |(topic, partition): (&str, u32)| {
         let topic = topic.to_owned();
@@ -235,6 +253,7 @@ async fn empty_group_accepts_admin_commits_and_deletion() {
         ..CommitOffsetsRequest::default()
     };
     let reply = client.commit_offsets(request).await.unwrap().into_inner();
+
     assert_eq!(reply.error, None);
     let refused = reply.failures.iter().map(|failure| {
         (
@@ -243,6 +262,7 @@ async fn empty_group_accepts_admin_commits_and_deletion() {
             failure.error.as_ref().map(Error::code),
         )
     });
+
     let unknown = Some(ErrorCode::UnknownTopicOrPartition);
     assert_eq!(
         refused.collect::<Vec<_>>(),
@@ -260,11 +280,13 @@ async fn empty_group_accepts_admin_commits_and_deletion() {
         .unwrap();
     let groups = groups.into_inner();
     assert_eq!(groups.error, None);
+
     let shown = groups
         .groups
         .iter()
         .map(|group| (group.group.as_str(), group.state.as_str()));
     assert_eq!(shown.collect::<Vec<_>>(), [("g", "Empty")]);
+
     let active = ListConsumerGroupsRequest {
         states: vec!["stable".to_owned()],
         types: vec![],
@@ -286,6 +308,7 @@ async fn empty_group_accepts_admin_commits_and_deletion() {
     let reply = client.delete_offsets(delete).await.unwrap().into_inner();
     assert_eq!((reply.failures, reply.error), (vec![], None));
     assert_eq!(committed(&mut client, vec![]).await, [(1, Some(4))]);
+
     let delete = DeleteConsumerGroupRequest {
         group: "g".to_owned(),
     };
@@ -298,6 +321,7 @@ async fn empty_group_accepts_admin_commits_and_deletion() {
             .error,
         None
     );
+
     let again = client
         .delete_consumer_group(delete)
         .await
@@ -307,6 +331,7 @@ async fn empty_group_accepts_admin_commits_and_deletion() {
         .unwrap();
     assert_eq!(again.code(), ErrorCode::GroupNotFound);
     assert_eq!(committed(&mut client, vec![]).await, []);
+
     for name in [String::new(), "x".repeat(2_000)] {
         let reply = client
             .describe_consumer_group(DescribeConsumerGroupRequest { group: name })
@@ -317,5 +342,6 @@ async fn empty_group_accepts_admin_commits_and_deletion() {
             ErrorCode::InvalidRequest
         );
     }
+
     broker.stop().await.unwrap();
 }

@@ -37,6 +37,7 @@ async fn until_body_contains(
         }
     };
     let said = tokio::time::timeout(TEST_TIMEOUT, said).await;
+
     said.unwrap_or_else(|_| panic!("{path} never has status {status} with {words:?}: {last:?}"))
 }
 
@@ -46,6 +47,7 @@ async fn health_checks_follow_brokers_that_stop_and_restart() {
     let mut cluster = Cluster::start_with(directory.path(), &["--http", ANY]).await;
     let mut client = cluster.client(1);
     create(&mut client, "t", 2, &[]).await;
+
     let well = json!({ "ok": true, "reasons": [] });
     for node in &cluster.nodes {
         let door = node.as_ref().unwrap().http.clone().unwrap();
@@ -53,8 +55,10 @@ async fn health_checks_follow_brokers_that_stop_and_restart() {
             assert_eq!(until(&door, path, 200).await, well);
         }
     }
+
     let door = cluster.nodes[0].as_ref().unwrap().http.clone().unwrap();
     cluster.stop_node(3).await;
+
     // One leader may report the missing replica before this broker notices that the node is down.
     let told = until_body_contains(
         &door,
@@ -69,6 +73,7 @@ async fn health_checks_follow_brokers_that_stop_and_restart() {
         well,
         "it serves all the same"
     );
+
     // `raftline cluster health` gets the same reasons.
     let status = client
         .node_status(NodeStatusRequest::default())
@@ -78,9 +83,11 @@ async fn health_checks_follow_brokers_that_stop_and_restart() {
     let health = status.health.unwrap();
     assert!(health.not_live.is_empty() && health.not_ready.is_empty());
     assert_eq!(json!(health.not_safe_to_stop), told["reasons"]);
+
     // With two of three brokers down, there is no controller.
     cluster.stop_node(2).await;
     until_body_contains(&door, "/health/ready", 503, "no contact with a controller").await;
+
     // Each group detects separately that it has lost its majority.
     until_body_contains(
         &door,
@@ -89,6 +96,7 @@ async fn health_checks_follow_brokers_that_stop_and_restart() {
         "\nraftline_partitions_leaderless 2\n",
     )
     .await;
+
     cluster.start_node(2).await;
     cluster.start_node(3).await;
     let back = cluster.nodes[2].as_ref().unwrap().http.clone().unwrap();
@@ -105,6 +113,7 @@ async fn failed_health_checks_give_their_reasons() {
     let broker = start_single_broker(directory.path(), &[]).await;
     let door = broker.http.clone().unwrap();
     until(&door, "/health/ready", 200).await;
+
     let told = door.get("/health/safe-to-stop").await;
     assert_eq!(told.status, 503);
     assert!(
@@ -112,6 +121,7 @@ async fn failed_health_checks_give_their_reasons() {
             .contains("no other broker has an online, in-sync voting replica"),
         "{told:?}"
     );
+
     broker.stop().await.unwrap();
 
     let directory = tempfile::tempdir().unwrap();
@@ -135,6 +145,7 @@ async fn failed_health_checks_give_their_reasons() {
     let alone = RunningBroker::start(configured(&args)).await;
     let door = alone.http.clone().unwrap();
     let told = door.get("/health/ready").await;
+
     assert_eq!(told.status, 503);
     assert!(
         told.body
@@ -146,6 +157,7 @@ async fn failed_health_checks_give_their_reasons() {
         200,
         "starting it again would not help"
     );
+
     alone.stop().await.unwrap();
 }
 
@@ -178,10 +190,12 @@ async fn stopping_broker_is_not_ready() {
         ANY,
     ]);
     let broker = RunningBroker::start_with_gate(Arc::clone(&gate) as Arc<dyn Gate>, config).await;
+
     gate.0.set(broker.stop.clone()).unwrap();
     let told = broker.http.as_ref().unwrap().get("/health/ready").await;
     assert_eq!(told.status, 503, "{told:?}");
     assert!(told.body.contains("is stopping"), "{told:?}");
+
     broker.stop().await.unwrap();
 }
 
@@ -190,6 +204,7 @@ async fn grpc_health_service_reports_serving_and_unknown_services() {
     let directory = tempfile::tempdir().unwrap();
     let broker = start_single_broker(directory.path(), &[]).await;
     until(broker.http.as_ref().unwrap(), "/health/ready", 200).await;
+
     let channel = Endpoint::from_shared(format!("http://{}", broker.address))
         .unwrap()
         .connect()
@@ -199,6 +214,7 @@ async fn grpc_health_service_reports_serving_and_unknown_services() {
     let of = |service: &str| HealthCheckRequest {
         service: service.to_owned(),
     };
+
     for service in ["", "raftline.api.v1.Broker"] {
         let status = client
             .check(of(service))
@@ -208,18 +224,22 @@ async fn grpc_health_service_reports_serving_and_unknown_services() {
             .status();
         assert_eq!(status, ServingStatus::Serving, "{service}");
     }
+
     let unknown = client.check(of("none")).await.unwrap_err();
     assert_eq!(unknown.code(), tonic::Code::NotFound);
+
     let mut watched = client.watch(of("none")).await.unwrap().into_inner();
     assert_eq!(
         watched.message().await.unwrap().unwrap().status(),
         ServingStatus::ServiceUnknown
     );
+
     let mut watched = client.watch(of("")).await.unwrap().into_inner();
     assert_eq!(
         watched.message().await.unwrap().unwrap().status(),
         ServingStatus::Serving
     );
+
     broker.stop().await.unwrap();
 }
 
@@ -230,6 +250,7 @@ async fn idle_connections_do_not_block_health_probes() {
     let broker = start_single_broker(directory.path(), &[]).await;
     let door = broker.http.clone().unwrap();
     until(&door, "/health/live", 200).await;
+
     let mut silent = Vec::new();
     let metric = |text: &str, name: &str| -> usize {
         let value = text
@@ -242,9 +263,11 @@ async fn idle_connections_do_not_block_health_probes() {
         &door.get("/metrics").await.body,
         "raftline_connections_max{door=\"http\"}",
     );
+
     for _ in 0..places {
         silent.push(TcpStream::connect(&door.0).await.unwrap());
     }
+
     let asked = async {
         while !door
             .raw(b"GET /health/live HTTP/1.1\r\nConnection: close\r\nHost: x\r\n\r\n")
@@ -260,6 +283,7 @@ async fn idle_connections_do_not_block_health_probes() {
         200,
         "the next probe succeeds too"
     );
+
     drop(silent);
     broker.stop().await.unwrap();
 }
@@ -272,6 +296,7 @@ async fn reassignment_does_not_keep_a_restarted_broker_from_being_ready() {
     let mut cluster = Cluster::start_with(directory.path(), &["--http", ANY]).await;
     let mut client = cluster.client(1);
     create(&mut client, "on-all", 1, &[]).await;
+
     let assignment = vec![raftline_proto::api::Replicas { nodes: vec![1, 3] }];
     let request = CreateTopicRequest {
         name: "t".into(),
@@ -287,6 +312,7 @@ async fn reassignment_does_not_keep_a_restarted_broker_from_being_ready() {
             .error,
         None
     );
+
     cluster.stop_node(3).await;
     let request = MovePartitionRequest {
         topic: "t".into(),
@@ -303,6 +329,7 @@ async fn reassignment_does_not_keep_a_restarted_broker_from_being_ready() {
             .error,
         None
     );
+
     cluster.stop_node(2).await;
     for node in [2, 3] {
         cluster.start_node(node).await;
@@ -318,5 +345,6 @@ async fn reassignment_does_not_keep_a_restarted_broker_from_being_ready() {
         )
         .await;
     }
+
     cluster.stop().await;
 }

@@ -32,6 +32,7 @@ fn joining(directory: &Path, node: u32, grpc: &str, cluster: &str, by: &[&str]) 
         "--workers",
         "1",
     ];
+
     let by = by.iter().flat_map(|address| ["--join", address]);
     configured(&own.into_iter().chain(by).collect::<Vec<_>>())
 }
@@ -45,6 +46,7 @@ async fn move_to(client: &mut Client, topic: &str, replicas: &[u32]) {
     };
     let reply = client.move_partition(request).await.unwrap().into_inner();
     assert_eq!(reply.error, None);
+
     let moved = async {
         loop {
             let request = MetadataRequest {
@@ -59,12 +61,15 @@ async fn move_to(client: &mut Client, topic: &str, replicas: &[u32]) {
                 .into_inner()
                 .topics
                 .remove(0);
+
             if found.partitions[0].replicas == replicas {
                 return;
             }
+
             tokio::task::yield_now().await;
         }
     };
+
     tokio::time::timeout(TEST_TIMEOUT, moved)
         .await
         .expect("the replicas move");
@@ -75,6 +80,7 @@ async fn fourth_broker_joins_and_takes_over_partitions() {
     let directory = tempfile::tempdir().unwrap();
     let mut cluster = Cluster::start(directory.path()).await;
     create(&mut cluster.client(1), "t", 1, &[]).await;
+
     let led = leaders(&mut cluster.client(1), "t").await[0] as usize;
     let mut producing = ProduceStream::open(&mut cluster.client(led)).await;
     producing.produce("t", 0, batch(0, &["before"])).await;
@@ -84,6 +90,7 @@ async fn fourth_broker_joins_and_takes_over_partitions() {
     let by = [nobody.as_str(), &cluster.addresses[1]];
     let fourth = RunningBroker::start(joining(directory.path(), 4, &own, "test", &by)).await;
     move_to(&mut fourth.client.clone(), "t", &[4]).await;
+
     let mut producing = ProduceStream::open(&mut fourth.client.clone()).await;
     assert_eq!(producing.produce("t", 0, batch(0, &["after"])).await, 1);
     drop(producing);
@@ -93,6 +100,7 @@ async fn fourth_broker_joins_and_takes_over_partitions() {
     for node in 1..=3 {
         cluster.stop_node(node).await;
     }
+
     let fourth = tokio::spawn(RunningBroker::start(joining(
         directory.path(),
         4,
@@ -100,11 +108,14 @@ async fn fourth_broker_joins_and_takes_over_partitions() {
         "test",
         &[&nobody],
     )));
+
     for node in 1..=3 {
         cluster.start_node(node).await;
     }
+
     let fourth = fourth.await.unwrap();
     assert_eq!(leaders(&mut cluster.client(1), "t").await, [4]);
+
     let request = FetchRequest {
         topic: "t".to_owned(),
         from: Some(From::Start(true)),
@@ -117,10 +128,13 @@ async fn fourth_broker_joins_and_takes_over_partitions() {
         .await
         .unwrap()
         .into_inner();
+
     assert_eq!(values(&reply), ["before", "after"]);
+
     // New topics also get replicas on the new broker.
     create(&mut cluster.client(2), "wide", 8, &[]).await;
     assert!(leaders(&mut cluster.client(2), "wide").await.contains(&4));
+
     fourth.stop().await.unwrap();
     cluster.stop().await;
 }
@@ -134,6 +148,7 @@ async fn single_broker_grows_to_three() {
     let second = RunningBroker::start(second).await;
     let third = RunningBroker::start(third).await;
     create(&mut third.client.clone(), "t", 3, &[]).await;
+
     let found = second
         .client
         .clone()
@@ -148,6 +163,7 @@ async fn single_broker_grows_to_three() {
             .all(|partition| partition.replicas.len() == 3),
         "{found:?}"
     );
+
     for broker in [second, third, first] {
         broker.stop().await.unwrap();
     }
@@ -168,14 +184,17 @@ async fn single_broker_is_safe_to_stop_only_once_the_new_brokers_are_voters() {
             .into_inner()
     };
     let safe = async { while !status().await.health.unwrap().not_safe_to_stop.is_empty() {} };
+
     tokio::time::timeout(TEST_TIMEOUT, safe)
         .await
         .expect("the new brokers become voters");
+
     let coordinator = status().await.replicas.remove(0);
     assert_eq!(
         (coordinator.voters, coordinator.voters_before),
         (vec![1, 2, 3], vec![])
     );
+
     for broker in more {
         broker.await.unwrap().stop().await.unwrap();
     }
@@ -188,6 +207,7 @@ async fn metadata_replica(broker: &RunningBroker) -> ReplicaStatus {
         groups: vec![0],
         without_safe_to_stop: true,
     };
+
     broker
         .client
         .clone()
@@ -225,6 +245,7 @@ async fn returning_broker_learns_of_brokers_that_joined_while_it_was_down() {
         ),
     };
     let first = RunningBroker::start(config(1)).await;
+
     // Broker 2's own log must contain its registration. Otherwise it would register again at its next start, and learn
     // of all brokers that way.
     let second = RunningBroker::start(config(2)).await;
@@ -234,9 +255,11 @@ async fn returning_broker_learns_of_brokers_that_joined_while_it_was_down() {
         .await
         .expect("it has a copy of the metadata");
     second.stop().await.unwrap();
+
     let third = RunningBroker::start(config(3)).await;
     let fourth = RunningBroker::start(config(4)).await;
     create(&mut fourth.client.clone(), "t", 1, &[]).await;
+
     let decide = async {
         loop {
             let replica = metadata_replica(&first).await;
@@ -248,9 +271,11 @@ async fn returning_broker_learns_of_brokers_that_joined_while_it_was_down() {
     tokio::time::timeout(TEST_TIMEOUT, decide)
         .await
         .expect("the metadata group has three voters");
+
     // Make one of the new brokers the controller.
     first.stop().await.unwrap();
     create(&mut fourth.client.clone(), "u", 1, &[]).await;
+
     let first = RunningBroker::start(config(1)).await;
     // With `--join`, broker 2 would ask for the member list at startup.
     let peers = [1, 2]
@@ -262,6 +287,7 @@ async fn returning_broker_learns_of_brokers_that_joined_while_it_was_down() {
         ..config(2)
     })
     .await;
+
     leaders(&mut second.client.clone(), "u").await;
     for broker in [second, first, third, fourth] {
         broker.stop().await.unwrap();
@@ -293,5 +319,6 @@ async fn join_with_the_wrong_cluster_name_or_a_used_node_id_is_rejected() {
         let refused = ended.unwrap_err().to_string();
         assert!(refused.contains(told), "{refused}");
     }
+
     first.stop().await.unwrap();
 }

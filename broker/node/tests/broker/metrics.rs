@@ -19,6 +19,7 @@ fn read(text: &str) -> (BTreeMap<&str, f64>, Vec<&str>) {
             let (name, value) = line.rsplit_once(' ').unwrap();
             (name, value.parse().unwrap())
         });
+
     let described = text
         .lines()
         .filter_map(|line| line.strip_prefix("# TYPE ")?.split(' ').next());
@@ -32,12 +33,14 @@ async fn documented_metrics_are_exported_and_count_activity() {
     let door = broker.http.clone().unwrap();
     create(&mut broker.client, "busy", 2, &[]).await;
     create(&mut broker.client, "quiet", 1, &[]).await;
+
     let mut producing = ProduceStream::open(&mut broker.client).await;
     producing
         .produce("busy", 0, batch(0, &["one", "two", "three"]))
         .await;
     producing.produce("busy", 1, batch(0, &["four"])).await;
     producing.produce("quiet", 0, batch(0, &["x"])).await;
+
     // With a limit of one series, only the group that commits more often gets its own label.
     for (group, times) in [("often", 2), ("once", 1)] {
         for _ in 0..times {
@@ -51,6 +54,7 @@ async fn documented_metrics_are_exported_and_count_activity() {
                 offsets: vec![offset],
                 ..CommitOffsetsRequest::default()
             };
+
             let client = &mut broker.client;
             let committed = async {
                 while client
@@ -62,11 +66,13 @@ async fn documented_metrics_are_exported_and_count_activity() {
                     .is_some()
                 {}
             };
+
             tokio::time::timeout(TEST_TIMEOUT, committed)
                 .await
                 .expect("the coordinator starts");
         }
     }
+
     let from = Some(api::fetch_request::From::Start(true));
     for topic in ["busy", "busy", "none"] {
         broker
@@ -79,6 +85,7 @@ async fn documented_metrics_are_exported_and_count_activity() {
             .await
             .unwrap();
     }
+
     broker
         .client
         .create_topic(CreateTopicRequest {
@@ -87,6 +94,7 @@ async fn documented_metrics_are_exported_and_count_activity() {
         })
         .await
         .unwrap();
+
     door.get("/schemas/ids/7").await;
     let answer = door.get("/metrics").await;
     assert!(
@@ -96,6 +104,7 @@ async fn documented_metrics_are_exported_and_count_activity() {
         "{}",
         answer.headers
     );
+
     let (samples, described) = read(&answer.body);
     let page = include_str!("../../../../docs/metrics.md");
     let listed = page
@@ -104,6 +113,7 @@ async fn documented_metrics_are_exported_and_count_activity() {
     let mut missing: Vec<&str> = listed.filter(|name| !described.contains(name)).collect();
     missing.retain(|name| !name.contains(['/', '(']));
     assert_eq!(missing, Vec::<&str>::new(), "{}", answer.body);
+
     for (name, value) in [
         (r#"raftline_received_records_total{topic="busy"}"#, 4.0),
         (r#"raftline_received_records_total{topic="(others)"}"#, 1.0),
@@ -147,6 +157,7 @@ async fn documented_metrics_are_exported_and_count_activity() {
     ] {
         assert_eq!(samples.get(name), Some(&value), "{name}: {}", answer.body);
     }
+
     for name in [
         "raftline_log_appended_bytes_total",
         "raftline_synced_files_total",
@@ -164,6 +175,7 @@ async fn documented_metrics_are_exported_and_count_activity() {
             answer.body
         );
     }
+
     broker.stop().await.unwrap();
 }
 
@@ -172,6 +184,7 @@ async fn a_traced_record_is_the_exemplar_of_its_bucket() {
     let directory = tempfile::tempdir().unwrap();
     let mut broker = start_single_broker(directory.path(), &[]).await;
     create(&mut broker.client, "t", 1, &[]).await;
+
     let request = api::ProduceRequest {
         topic: "t".into(),
         batch: batch(0, &["one"]),
@@ -183,6 +196,7 @@ async fn a_traced_record_is_the_exemplar_of_its_bucket() {
         .await
         .unwrap()
         .into_inner();
+
     let ended: Vec<&str> = trace
         .stages
         .iter()
@@ -218,6 +232,7 @@ async fn a_traced_record_is_the_exemplar_of_its_bucket() {
             && text.ends_with("# EOF\n"),
         "{text}"
     );
+
     broker.stop().await.unwrap();
 }
 
@@ -240,12 +255,14 @@ async fn until(
                     .unwrap();
                 bodies.push(door.get("/metrics").await.body);
             }
+
             let told: Vec<_> = bodies.iter().map(|body| read(body).0).collect();
             if is_so(&told) {
                 return;
             }
         }
     };
+
     tokio::time::timeout(TEST_TIMEOUT, asked)
         .await
         .unwrap_or_else(|_| panic!("{what}"));
@@ -256,6 +273,7 @@ async fn group_and_replica_lag_are_reported_across_brokers() {
     let directory = tempfile::tempdir().unwrap();
     let mut cluster = Cluster::start_with(directory.path(), &["--http", ANY]).await;
     let mut client = cluster.client(1);
+
     // Each partition is on a different broker, so the group coordinator cannot have all of them locally.
     let assignment = [1, 2, 3]
         .map(|node| Replicas { nodes: vec![node] })
@@ -274,6 +292,7 @@ async fn group_and_replica_lag_are_reported_across_brokers() {
             .error,
         None
     );
+
     leaders(&mut client, "t").await;
     for node in 1..=3_u32 {
         let mut producing = ProduceStream::open(&mut cluster.client(node as usize)).await;
@@ -281,6 +300,7 @@ async fn group_and_replica_lag_are_reported_across_brokers() {
             .produce("t", node - 1, batch(0, &["one", "two"]))
             .await;
     }
+
     let offsets = (0..3).map(|partition| CommittedOffset {
         topic: "t".to_owned(),
         partition,
@@ -292,6 +312,7 @@ async fn group_and_replica_lag_are_reported_across_brokers() {
         offsets: offsets.collect(),
         ..CommitOffsetsRequest::default()
     };
+
     let committed = async {
         while client
             .commit_offsets(commit.clone())
@@ -302,9 +323,11 @@ async fn group_and_replica_lag_are_reported_across_brokers() {
             .is_some()
         {}
     };
+
     tokio::time::timeout(TEST_TIMEOUT, committed)
         .await
         .expect("the coordinator starts");
+
     let lag = r#"raftline_group_lag_records{group="g"}"#;
     until(&cluster, &[1, 2, 3], "one broker reports the lag", |told| {
         told.iter().filter_map(|of_one| of_one.get(lag)).eq([&4.0])
@@ -330,6 +353,7 @@ async fn group_and_replica_lag_are_reported_across_brokers() {
     let leader = leaders(&mut client, "r").await[0] as usize;
     let away = leader % 3 + 1;
     cluster.stop_node(away).await;
+
     let still_up: Vec<usize> = (1..=3).filter(|node| *node != away).collect();
     // Leaders may have changed when the broker stopped.
     let mut client = cluster.client(still_up[0]);
@@ -348,9 +372,11 @@ async fn group_and_replica_lag_are_reported_across_brokers() {
             }
         }
     };
+
     tokio::time::timeout(TEST_TIMEOUT, produced)
         .await
         .expect("two of three are enough");
+
     let lacks = format!(r#"raftline_peer_lag_entries{{peer="{away}"}}"#);
     let lacks = |told: &[BTreeMap<&str, f64>]| {
         told.iter()
@@ -361,6 +387,7 @@ async fn group_and_replica_lag_are_reported_across_brokers() {
         lacks(told) >= 3.0
     })
     .await;
+
     let in_r = format!(r#"raftline_follower_lag_entries{{partition="r/0",peer="{away}"}}"#);
     until(&cluster, &still_up, "the partition is named", |told| {
         told.iter().any(|of_one| of_one.get(&*in_r) >= Some(&3.0))
@@ -371,5 +398,6 @@ async fn group_and_replica_lag_are_reported_across_brokers() {
         lacks(told) == 0.0
     })
     .await;
+
     cluster.stop().await;
 }

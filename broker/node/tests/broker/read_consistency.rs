@@ -45,6 +45,7 @@ async fn every_replica_serves_linearizable_reads_and_reports_the_level_reached()
     for node in 1..=3 {
         until_fresh(&mut cluster.client(node), Consistency::Linearizable).await;
     }
+
     let leader = leaders(&mut cluster.client(1), "t").await[0] as usize;
     let mut follower = cluster.client(leader % 3 + 1);
     let mut producing = ProduceStream::open(&mut cluster.client(leader)).await;
@@ -56,6 +57,7 @@ async fn every_replica_serves_linearizable_reads_and_reports_the_level_reached()
             (count, Consistency::Linearizable)
         );
     }
+
     drop(producing);
     assert!(
         fetch(&mut follower, Consistency::Default)
@@ -68,6 +70,7 @@ async fn every_replica_serves_linearizable_reads_and_reports_the_level_reached()
         end(&mut follower, Consistency::Lease).await.freshness(),
         Consistency::Linearizable
     );
+
     until_fresh(&mut cluster.client(leader), Consistency::Lease).await;
     let metadata = |consistency: Consistency| MetadataRequest {
         consistency: consistency.into(),
@@ -98,6 +101,7 @@ async fn every_replica_serves_linearizable_reads_and_reports_the_level_reached()
             .await
             .is_err()
     );
+
     let local = end(&mut follower, Consistency::Local).await;
     assert_eq!((local.offset, local.freshness()), (20, Consistency::Local));
     cluster.stop().await;

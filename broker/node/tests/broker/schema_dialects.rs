@@ -31,6 +31,7 @@ async fn every_spelling_of_a_schema_has_one_id() {
         .await
         .json()["id"]
         .clone();
+
     for spelling in [
         written.replace("Item item", ".shop.Item item"),
         descriptor(&written),
@@ -47,6 +48,7 @@ async fn every_spelling_of_a_schema_has_one_id() {
             );
         }
     }
+
     assert_eq!(http.get("/subjects/a/versions").await.json(), json!([1]));
     assert_eq!(
         http.send("/subjects/a", &protobuf(&written.replace("sku", "name")))
@@ -60,6 +62,7 @@ async fn every_spelling_of_a_schema_has_one_id() {
     let id = http.send("/subjects/c/versions", &verbose).await.json()["id"].clone();
     let plain = json!({ "schema": r#"{"type":"record","name":"R","fields":[]}"# });
     assert_eq!(http.send("/subjects/c", &plain).await.json()["id"], id);
+
     broker.stop().await.unwrap();
 }
 
@@ -74,6 +77,7 @@ async fn descriptors_keep_custom_options_and_match_schemas_stored_without_them()
         ))
     };
     let tagged = file("[(confluent.field_meta).tags = 'PII']");
+
     for (text, id) in [(file(""), 1), (tagged.clone(), 2)] {
         assert_eq!(
             http.send("/subjects/a/versions", &protobuf(&descriptor(&text)))
@@ -86,6 +90,7 @@ async fn descriptors_keep_custom_options_and_match_schemas_stored_without_them()
             id
         );
     }
+
     assert!(http.get("/schemas/ids/2/schema").await.body.contains("PII"));
 
     // This is the text that release 0.1 stored for the tagged descriptor.
@@ -104,6 +109,7 @@ async fn descriptors_keep_custom_options_and_match_schemas_stored_without_them()
         .json()["id"],
         id
     );
+
     broker.stop().await.unwrap();
 }
 
@@ -128,6 +134,7 @@ async fn imported_schemas_are_not_validated_and_stay_usable() {
             proto3("enum E { Z = 0; } message M { E e = 1; }"),
         ),
     ];
+
     for (id, (language, invalid, corrected)) in (100..).step_by(10).zip(cases) {
         let mode = format!("/mode/{language}");
         let versions = format!("/subjects/{language}/versions");
@@ -141,6 +148,7 @@ async fn imported_schemas_are_not_validated_and_stay_usable() {
             http.ask("PUT", &mode, r#"{"mode":"IMPORT"}"#).await.status,
             200
         );
+
         let copy =
             |text: &str| json!({ "schemaType": language, "schema": text, "id": id, "version": 1 });
         assert_eq!(
@@ -167,6 +175,7 @@ async fn imported_schemas_are_not_validated_and_stay_usable() {
             id
         );
         assert_eq!(http.send(&versions, &schema).await.json()["id"], id);
+
         let next = http
             .send(
                 &versions,
@@ -195,6 +204,7 @@ async fn imported_schemas_are_not_validated_and_stay_usable() {
         http.send("/subjects/strict/versions", &schema).await.code(),
         (422, 42201)
     );
+
     broker.stop().await.unwrap();
 }
 
@@ -208,6 +218,7 @@ async fn the_registry_reports_its_cluster_version_and_limits() {
         http.ask("PUT", "/config/a", &too_long).await.code(),
         (422, 42205)
     );
+
     let id = http.get("/v1/metadata/id").await.json();
     assert_ne!(
         id["scope"]["clusters"]["kafka-cluster"].as_str().unwrap(),
@@ -217,5 +228,6 @@ async fn the_registry_reports_its_cluster_version_and_limits() {
         http.get("/v1/metadata/version").await.json()["version"],
         env!("CARGO_PKG_VERSION")
     );
+
     broker.stop().await.unwrap();
 }

@@ -53,6 +53,7 @@ async fn schema_lifecycle_matches_confluents_registry() {
             .contains("content-type: application/vnd.schemaregistry.v1+json"),
         "{registered:?}"
     );
+
     // The same schema keeps its id when it is formatted differently, or registered under another subject.
     let spaced = json!({ "schema": serde_json::to_string_pretty(&first).unwrap() });
     assert_eq!(
@@ -65,6 +66,7 @@ async fn schema_lifecycle_matches_confluents_registry() {
             .json()["id"],
         1
     );
+
     let unfit = door
         .send("/subjects/a/versions", &avro(&record(&["a", "b"], &[])))
         .await;
@@ -89,13 +91,16 @@ async fn schema_lifecycle_matches_confluents_registry() {
         door.get("/schemas/ids/1/subjects").await.json(),
         json!(["a", "b"])
     );
+
     let versions = json!([{ "subject": "a", "version": 1 }, { "subject": "b", "version": 1 }]);
     assert_eq!(door.get("/schemas/ids/1/versions").await.json(), versions);
+
     let latest = door.get("/subjects/a/versions/latest").await.json();
     assert_eq!(
         (&latest["subject"], &latest["version"], &latest["id"]),
         (&json!("a"), &json!(2), &json!(2))
     );
+
     let found = door.send("/subjects/a", &avro(&first)).await.json();
     let guid = found["guid"].as_str().unwrap();
     assert_eq!(registered.json()["guid"], guid);
@@ -103,6 +108,7 @@ async fn schema_lifecycle_matches_confluents_registry() {
         door.get(format!("/schemas/guids/{guid}")).await.json(),
         avro(&first)
     );
+
     let places = json!([{ "context": ".", "id": 1 }]);
     assert_eq!(
         door.get(format!("/schemas/guids/{guid}/ids/?x=1"))
@@ -122,6 +128,7 @@ async fn schema_lifecycle_matches_confluents_registry() {
         door.send("/subjects/c", &avro(&first)).await.code(),
         (404, 40401)
     );
+
     for (path, code) in [
         ("/subjects/a/versions/9", (404, 40402)),
         ("/subjects/a/versions/0", (422, 42202)),
@@ -136,6 +143,7 @@ async fn schema_lifecycle_matches_confluents_registry() {
     ] {
         assert_eq!(door.get(path).await.code(), code, "{path}");
     }
+
     assert_eq!(door.ask("PATCH", "/subjects", "").await.code(), (405, 405));
     assert_eq!(
         door.send("/subjects/a/versions", &json!({ "schema": "{" }))
@@ -241,6 +249,7 @@ async fn schema_lifecycle_matches_confluents_registry() {
             .json()["id"],
         3
     );
+
     broker.stop().await.unwrap();
 }
 
@@ -266,6 +275,7 @@ async fn subject_compatibility_and_mode_are_enforced() {
             .code(),
         (422, 42203)
     );
+
     door.send("/subjects/a/versions", &one).await;
     let check = |path: &'static str| {
         let door = door.clone();
@@ -280,6 +290,7 @@ async fn subject_compatibility_and_mode_are_enforced() {
         check("/compatibility/subjects/none/versions/latest").await,
         json!({ "is_compatible": true })
     );
+
     let verbose = check("/compatibility/subjects/a/versions?verbose=true").await;
     assert!(
         verbose["messages"][0]
@@ -288,6 +299,7 @@ async fn subject_compatibility_and_mode_are_enforced() {
             .contains("/fields/1"),
         "{verbose}"
     );
+
     let forward = r#"{"compatibility":"FORWARD"}"#;
     assert_eq!(
         door.ask("PUT", "/config/a", forward).await.json(),
@@ -306,6 +318,7 @@ async fn subject_compatibility_and_mode_are_enforced() {
         json!({ "compatibilityLevel": "FORWARD" })
     );
     assert_eq!(door.get("/config/a").await.code(), (404, 40408));
+
     door.ask("PUT", "/config", r#"{"compatibility":"none"}"#)
         .await;
     let text = json!({ "schema": "\"string\"" });
@@ -354,6 +367,7 @@ async fn subject_compatibility_and_mode_are_enforced() {
         "it has versions"
     );
     assert_eq!(door.ask("PUT", "/mode/:.copy:", import).await.status, 200);
+
     let copied = json!({ "schema": "\"long\"", "id": 77, "version": 5 });
     assert_eq!(
         door.send("/subjects/:.copy:x/versions", &copied)
@@ -375,6 +389,7 @@ async fn subject_compatibility_and_mode_are_enforced() {
         json!({ "schema": "\"long\"" })
     );
     assert_eq!(door.get("/contexts").await.json(), json!([".", ".copy"]));
+
     let other = json!({ "schema": "\"int\"", "id": 77 });
     assert_eq!(
         door.send("/subjects/:.copy:y/versions", &other)
@@ -382,6 +397,7 @@ async fn subject_compatibility_and_mode_are_enforced() {
             .code(),
         (422, 42205)
     );
+
     broker.stop().await.unwrap();
 }
 
@@ -394,12 +410,14 @@ async fn base_url_may_include_a_context() {
         let metadata = json!({ "properties": { "major": major, "by": "me" } });
         json!({ "schema": "\"string\"", "metadata": metadata })
     };
+
     for major in ["1", "2", "3"] {
         let registered = door
             .send("/contexts/.shop/subjects/s/versions", &sent(major))
             .await;
         assert_eq!(registered.json()["id"].to_string(), major, "{registered:?}");
     }
+
     assert_eq!(
         door.get("/contexts/.shop/subjects").await.json(),
         json!([":.shop:s"])
@@ -409,6 +427,7 @@ async fn base_url_may_include_a_context() {
         "\"string\""
     );
     assert_eq!(door.get("/schemas/ids/1").await.code(), (404, 40403));
+
     let found = door
         .get("/subjects/:.shop:s/metadata?key=major&value=2&key=by&value=me")
         .await
@@ -433,6 +452,7 @@ async fn base_url_may_include_a_context() {
     // The default context's settings do not apply to other contexts, but the global settings do.
     let none = json!({ "compatibility": "NONE" });
     door.ask("PUT", "/config", &none.to_string()).await;
+
     let of = async |path: &str| {
         door.get(format!("{path}?defaultToGlobal=true"))
             .await
@@ -443,6 +463,7 @@ async fn base_url_may_include_a_context() {
         (of("/config/x").await, of("/config/:.shop:x").await),
         (json!("NONE"), json!("BACKWARD"))
     );
+
     for (path, told) in [
         (
             "/config/__GLOBAL",
@@ -457,6 +478,7 @@ async fn base_url_may_include_a_context() {
         );
         assert_eq!(door.ask("DELETE", path, "").await.json(), told);
     }
+
     door.ask(
         "PUT",
         "/config/__GLOBAL",
@@ -467,9 +489,11 @@ async fn base_url_may_include_a_context() {
         (of("/config/x").await, of("/config/:.shop:x").await),
         (json!("NONE"), json!("FULL"))
     );
+
     door.ask("PUT", "/contexts/.shop/config", &none.to_string())
         .await;
     assert_eq!(of("/config/:.shop:x").await, json!("NONE"));
+
     // Import mode needs an empty scope. The default context is empty, but the registry as a whole is not.
     let import = json!({ "mode": "IMPORT" }).to_string();
     assert_eq!(
@@ -478,17 +502,20 @@ async fn base_url_may_include_a_context() {
     );
     assert_eq!(door.ask("PUT", "/mode", &import).await.status, 200);
     assert_eq!(door.ask("DELETE", "/mode", "").await.status, 200);
+
     let alias = json!({ "alias": "t" }).to_string();
     assert_eq!(
         door.ask("PUT", "/config/s", &alias).await.code(),
         (422, 42205)
     );
+
     let same = json!({ "name": "a", "subject": "s", "version": 1 });
     let many = json!({ "schema": "\"int\"", "references": vec![same; 300] });
     assert_eq!(
         door.send("/subjects/t/versions", &many).await.code(),
         (422, 42201)
     );
+
     broker.stop().await.unwrap();
 }
 
@@ -514,6 +541,7 @@ async fn references_work_in_every_schema_language() {
             "user.proto",
         ),
     ];
+
     for (nth, (user, order, name)) in cases.into_iter().enumerate() {
         let users = format!("users-{nth}");
         let orders = format!("orders-{nth}");
@@ -530,6 +558,7 @@ async fn references_work_in_every_schema_language() {
                 .status,
             200
         );
+
         let mut named = order.clone();
         named["references"] = json!([{ "name": name, "subject": users, "version": 1 }]);
         let id = door
@@ -543,6 +572,7 @@ async fn references_work_in_every_schema_language() {
             (&told["references"], &told["schemaType"]),
             (&named["references"], &named["schemaType"])
         );
+
         let referrers = door
             .get(format!("/subjects/{users}/versions/1/referencedby"))
             .await
@@ -555,6 +585,7 @@ async fn references_work_in_every_schema_language() {
             (422, 42206)
         );
     }
+
     // The serialised descriptor, which some clients use instead of a `.proto` file, is the same schema.
     let text = door.get("/subjects/users-2/versions/1").await.json();
     let described = door
@@ -563,6 +594,7 @@ async fn references_work_in_every_schema_language() {
         .json()["schema"]
         .clone();
     assert_ne!(described, text["schema"]);
+
     let sent = json!({ "schemaType": "PROTOBUF", "schema": described });
     assert_eq!(
         door.send("/subjects/described/versions", &sent)
@@ -570,6 +602,7 @@ async fn references_work_in_every_schema_language() {
             .json()["id"],
         text["id"]
     );
+
     broker.stop().await.unwrap();
 }
 
@@ -585,6 +618,7 @@ async fn imports_keep_their_ids_and_versions_within_limits() {
             .status,
         200
     );
+
     let copy = |schema: &str, id: i64, version: i64| json!({ "schema": schema, "id": id, "version": version });
     for (id, version) in [
         (i64::from(u32::MAX), 1),
@@ -599,12 +633,14 @@ async fn imports_keep_their_ids_and_versions_within_limits() {
             "{id} {version}"
         );
     }
+
     for _ in 0..2 {
         assert_eq!(
             door.send(versions, &copy("\"int\"", 500, 1)).await.json()["id"],
             500
         );
     }
+
     // These conflicts can never succeed, so they are rejected at once.
     assert_eq!(
         door.send(versions, &copy("\"int\"", 501, 1)).await.code(),
@@ -632,12 +668,14 @@ async fn imports_keep_their_ids_and_versions_within_limits() {
             "{prefix}"
         );
     }
+
     let using = json!({ "schema": r#"{"type":"array","items":"R"}"#, "references": [{ "name": "R", "subject": "b", "version": -1 }] });
     let id = door.send("/subjects/c/versions", &using).await.json()["id"].clone();
     assert_eq!(
         door.get(format!("/schemas/ids/{id}")).await.json()["references"][0]["version"],
         1
     );
+
     let none = json!({ "schema": "{" });
     let verbose = door
         .send(
@@ -650,6 +688,7 @@ async fn imports_keep_their_ids_and_versions_within_limits() {
         (200, &json!(false))
     );
     assert_eq!(door.get("/subjects/%ff/versions").await.code(), (400, 400));
+
     broker.stop().await.unwrap();
 }
 
@@ -686,6 +725,7 @@ async fn gate_denial_returns_403_on_every_route() {
     ]);
     let broker = RunningBroker::start_with_gate(Arc::clone(&gate) as Arc<dyn Gate>, config).await;
     let door = broker.http.clone().unwrap();
+
     let paths: [(&str, &[&str]); 27] = [
         ("/metrics", &["GET"]),
         ("/health/live", &["GET"]),
@@ -715,12 +755,14 @@ async fn gate_denial_returns_403_on_every_route() {
         ("/mode", &["GET", "PUT", "DELETE"]),
         ("/mode/s", &["GET", "PUT", "DELETE"]),
     ];
+
     for (path, methods) in paths {
         for method in methods {
             let answer = door.ask(method, path, "").await;
             assert_eq!(answer.code(), (403, 40301), "{method} {path}: {answer:?}");
         }
     }
+
     assert_eq!(gate.0.lock().unwrap().len(), 25);
     broker.stop().await.unwrap();
 }
@@ -742,10 +784,12 @@ async fn wrong_protocols_and_oversized_bodies_are_rejected() {
             .await
             .starts_with("HTTP/1.1 400")
     );
+
     let large = door
         .ask("POST", "/subjects/a/versions", &"x".repeat(5 << 20))
         .await;
     assert_eq!(large.code(), (413, 413));
+
     broker.stop().await.unwrap();
 }
 
@@ -758,6 +802,7 @@ async fn concurrent_registrations_on_all_brokers_agree() {
         .iter()
         .map(|node| node.as_ref().unwrap().http.clone().unwrap())
         .collect();
+
     let mut ids = BTreeSet::new();
     for round in 0..30 {
         // All three brokers register the same schema concurrently.
@@ -778,6 +823,7 @@ async fn concurrent_registrations_on_all_brokers_agree() {
             ids.insert(one.json()["id"].as_u64().unwrap()),
             "round {round}: {one:?}"
         );
+
         for door in &doors {
             assert_eq!(door.get(&path).await.json(), json!([1]), "round {round}");
             assert_eq!(
@@ -788,6 +834,7 @@ async fn concurrent_registrations_on_all_brokers_agree() {
             );
         }
     }
+
     // The schemas are available while one broker is down, and on that broker after it restarts.
     cluster.stop_node(1).await;
     assert_eq!(
@@ -800,12 +847,14 @@ async fn concurrent_registrations_on_all_brokers_agree() {
             .len(),
         30
     );
+
     cluster.start_node(1).await;
     let door = cluster.nodes[0].as_ref().unwrap().http.clone().unwrap();
     assert_eq!(
         door.get("/subjects").await.json().as_array().unwrap().len(),
         30
     );
+
     cluster.stop().await;
 }
 
@@ -824,25 +873,30 @@ async fn stopping_broker_finishes_requests_in_progress() {
         "POST /subjects/s/versions HTTP/1.1\r\nHost: x\r\nExpect: 100-continue\r\nContent-Length: {}\r\n\r\n",
         schema.len()
     );
+
     asking
         .write_all(format!("{head}{first}").as_bytes())
         .await
         .unwrap();
+
     let heard = b"HTTP/1.1 100 Continue\r\n\r\n";
     let mut said = [0; 25];
     asking.read_exact(&mut said).await.unwrap();
     assert_eq!(&said, heard);
+
     stopping.stop.graceful.cancel();
     while TcpStream::connect(&door.0).await.is_ok() {
         tokio::task::yield_now().await;
     }
     asking.write_all(rest.as_bytes()).await.unwrap();
+
     let mut answer = String::new();
     asking.read_to_string(&mut answer).await.unwrap();
     assert!(
         answer.starts_with("HTTP/1.1 200") && answer.contains("\"id\":1"),
         "{answer}"
     );
+
     stopping.stop().await.unwrap();
     cluster.stop().await;
 }
@@ -895,6 +949,7 @@ async fn lookups_match_other_contexts_inlined_references_and_read_only_subjects(
     let address = record(&["street"], &[]);
     door.send("/subjects/address/versions", &avro(&address))
         .await;
+
     let person = |home: Value| json!({ "type": "record", "name": "Person", "fields": [{ "name": "home", "type": home }] });
     let reference = json!([{ "name": "R", "subject": "address", "version": 1 }]);
     let named = json!({ "schema": person(json!("R")).to_string(), "references": reference });
@@ -903,6 +958,7 @@ async fn lookups_match_other_contexts_inlined_references_and_read_only_subjects(
     for path in ["/subjects/person", "/subjects/person/versions"] {
         assert_eq!(door.send(path, &whole).await.json()["id"], id, "{path}");
     }
+
     assert_eq!(
         door.get("/subjects/person/versions").await.json(),
         json!([1])
@@ -930,6 +986,7 @@ async fn lookups_match_other_contexts_inlined_references_and_read_only_subjects(
             (422, 42205)
         );
     }
+
     broker.stop().await.unwrap();
 }
 
@@ -945,8 +1002,10 @@ async fn compatibility_is_checked_within_a_compatibility_group() {
         door.ask("PUT", "/config/s", &set.to_string()).await.json(),
         set
     );
+
     let told = json!({ "compatibilityLevel": "BACKWARD", "compatibilityGroup": "major" });
     assert_eq!(door.get("/config/s").await.json(), told);
+
     let of = |major: &str, schema: Value| json!({ "schema": schema.to_string(), "metadata": { "properties": { "major": major } } });
     assert_eq!(
         door.send("/subjects/s/versions", &of("1", record(&["a"], &[])))
@@ -972,6 +1031,7 @@ async fn compatibility_is_checked_within_a_compatibility_group() {
             .status,
         200
     );
+
     let refused = door
         .ask(
             "PUT",
@@ -981,6 +1041,7 @@ async fn compatibility_is_checked_within_a_compatibility_group() {
         .await;
     assert_eq!(refused.code(), (422, 42205));
     assert!(refused.body.contains("overrideMetadata"), "{refused:?}");
+
     broker.stop().await.unwrap();
 }
 
@@ -1005,6 +1066,7 @@ async fn only_registry_media_types_are_accepted_and_returned() {
             .await
             .to_lowercase()
     };
+
     let schema = r#"{"schema":"\"int\""}"#;
     for (headers, status) in [
         ("Content-Type: text/plain\r\n", "415"),
@@ -1018,6 +1080,7 @@ async fn only_registry_media_types_are_accepted_and_returned() {
             "{headers}: {answer}"
         );
     }
+
     for (wanted, told) in [
         ("*/*", "application/vnd.schemaregistry.v1+json"),
         ("text/html, application/json;q=0.5", "application/json"),
@@ -1032,12 +1095,14 @@ async fn only_registry_media_types_are_accepted_and_returned() {
             "{wanted}: {answer}"
         );
     }
+
     assert!(
         ask("GET", "Accept: text/html\r\n", "")
             .await
             .starts_with("http/1.1 406")
     );
     assert!(ask("POST", "", "[]").await.starts_with("http/1.1 400"));
+
     broker.stop().await.unwrap();
 }
 
@@ -1047,6 +1112,7 @@ async fn registrations_wait_for_the_next_controller() {
     let directory = tempfile::tempdir().unwrap();
     let mut cluster = Cluster::start_with(directory.path(), &["--http", ANY]).await;
     create(&mut cluster.client(1), "t", 1, &[]).await;
+
     let told = cluster
         .client(1)
         .metadata(MetadataRequest::default())
@@ -1060,6 +1126,7 @@ async fn registrations_wait_for_the_next_controller() {
         .http
         .clone()
         .unwrap();
+
     let stopped = CancellationToken::new();
     let registering = (0..6).map(|client| {
         let door = door.clone();
@@ -1067,6 +1134,7 @@ async fn registrations_wait_for_the_next_controller() {
         tokio::spawn(async move {
             let mut nth = 0;
             let mut refused = Vec::new();
+
             // Make at least five registrations, so that some reach the new controller.
             while !stopped.is_cancelled() || nth < 5 {
                 nth += 1;
@@ -1080,10 +1148,12 @@ async fn registrations_wait_for_the_next_controller() {
                     .await;
                 refused.extend(Some(answer).filter(|answer| answer.status != 200));
             }
+
             refused
         })
     });
     let registering: Vec<_> = registering.collect();
+
     cluster.stop_node(leader).await;
     stopped.cancel();
     for client in registering {

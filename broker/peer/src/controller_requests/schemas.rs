@@ -27,6 +27,7 @@ pub(super) fn request(
                 details,
                 digest,
             } = Arc::unwrap_or_clone(schema);
+
             Change::Register(pb::RegisterSchema {
                 subject,
                 version,
@@ -55,6 +56,7 @@ pub(super) fn request(
             configs,
         }),
     };
+
     let version = |(number, version): (u32, SubjectVersion)| pb::SubjectVersion {
         number,
         schema_id: version.id.0,
@@ -65,6 +67,7 @@ pub(super) fn request(
         versions: image.versions.into_iter().map(version).collect(),
         configs: image.configs,
     };
+
     pb::ChangeSchemas {
         judged: judged.into_iter().map(subject).collect(),
         change: Some(change),
@@ -99,6 +102,7 @@ pub(super) fn command(asked: pb::ChangeSchemas) -> Option<ControllerCommand> {
             configs: subject.configs,
         },
     };
+
     let version = |version: pb::SubjectVersion| {
         let id = SchemaId(version.schema_id);
         (
@@ -109,6 +113,7 @@ pub(super) fn command(asked: pb::ChangeSchemas) -> Option<ControllerCommand> {
             },
         )
     };
+
     let subject = |subject: pb::Subject| {
         let versions = subject.versions.into_iter().map(version).collect();
         (
@@ -120,6 +125,7 @@ pub(super) fn command(asked: pb::ChangeSchemas) -> Option<ControllerCommand> {
         )
     };
     let judged = asked.judged.into_iter().map(subject).collect();
+
     Some(ControllerCommand::ChangeSchemas {
         expected_subjects: judged,
         change,
@@ -171,6 +177,7 @@ pub(super) mod tests {
             details: "{}".into(),
             digest: [7; 32],
         };
+
         let configs = BTreeMap::from([("compatibility".to_owned(), "FULL".to_owned())]);
         let version = SubjectVersion {
             id: SchemaId(4),
@@ -181,6 +188,7 @@ pub(super) mod tests {
             configs: configs.clone(),
         };
         let judged = BTreeMap::from([(subject(), image), (String::new(), SubjectImage::default())]);
+
         [
             SchemaChange::Register {
                 subject: subject(),

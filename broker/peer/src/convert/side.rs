@@ -34,6 +34,7 @@ pub(super) fn encode(message: SideMessage, entries: Vec<Bytes>) -> pb::Side {
             })
         }
     };
+
     pb::Side {
         message: Some(body),
         entries: joined(entries),
@@ -72,6 +73,7 @@ pub(super) fn decode(fields: &Fields, side: pb::Side) -> Result<Inbound, Malform
             commit: fields.index("commit", reply.commit)?,
         },
     };
+
     Ok(Inbound::Side {
         group,
         message,

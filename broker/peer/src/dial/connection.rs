@@ -61,11 +61,13 @@ pub(super) async fn diagnose(
             // The status's own `Display` would add the debug form of its cause.
             with_causes(status.message().to_owned(), status.source())
         };
+
         Some(LinkFailure::NotReached {
             error,
             found: AddressState::Listener,
         })
     };
+
     timeout(limits::PEER_HANDSHAKE_TIMEOUT, asking).await.ok()?
 }
 
@@ -101,6 +103,7 @@ impl OutboundConnection {
             SendBuffer::with_preface(class),
             to,
         );
+
         let mut reader = FrameReader::new(from);
         let answered = tokio::select! {
             biased;
@@ -111,6 +114,7 @@ impl OutboundConnection {
             error: error.to_string(),
             found: AddressState::NoFrames,
         })?;
+
         let mut line = Self {
             watch: reader.keep_alive_timer(class),
             reader,
@@ -123,6 +127,7 @@ impl OutboundConnection {
                 error,
                 found: AddressState::Listener,
             })?;
+
         Ok((line, verdict))
     }
 
@@ -141,6 +146,7 @@ impl OutboundConnection {
                 }
             }
         };
+
         // Read first: a refusal is more informative than the broken pipe that follows it.
         let verdict = tokio::select! {
             biased;

@@ -20,6 +20,7 @@ fn batch(bytes: usize) -> PeerFrame {
             entries,
         }),
     ];
+
     let messages = bodies
         .into_iter()
         .map(|body| GroupMessage {
@@ -27,6 +28,7 @@ fn batch(bytes: usize) -> PeerFrame {
             message: Some(body),
         })
         .collect();
+
     PeerFrame {
         frame: Some(Frame::Batch(Batch {
             messages,
@@ -64,6 +66,7 @@ async fn frames_are_reassembled_from_pieces_of_any_size() {
         BUFFER_BYTES * 2,
         0,
     ];
+
     for piece_bytes in [1, 7, 4096, 1 << 20] {
         let (mut writing, reading) = duplex(piece_bytes);
         let mut outgoing = SendBuffer::with_preface(ConnectionClass::Bulk);
@@ -72,18 +75,22 @@ async fn frames_are_reassembled_from_pieces_of_any_size() {
             outgoing.push_keep_alive();
             outgoing.push_frame(batch(size));
         }
+
         tokio::spawn(
             async move { poll_fn(|context| outgoing.poll_write(&mut writing, context)).await },
         );
+
         let mut reader = FrameReader::new(reading);
         assert_eq!(reader.preface().await.unwrap(), ConnectionClass::Bulk);
         assert_eq!(reader.frame().await.unwrap(), hello());
+
         for size in sizes {
             assert!(
                 reader.frame().await.unwrap() == batch(size),
                 "{size} in pieces of {piece_bytes}"
             );
         }
+
         assert_eq!(
             reader.frame().await.unwrap_err().kind(),
             io::ErrorKind::UnexpectedEof
@@ -140,6 +147,7 @@ async fn silence_counts_only_while_the_reader_waits() {
     for _ in 0..10 {
         watch.count_tick().expect("nobody reads");
     }
+
     let mut reading = std::pin::pin!(reader.frame());
     for _ in 0..10 {
         writing.write_all(&[0; SIZE_BYTES]).await.unwrap();
@@ -151,6 +159,7 @@ async fn silence_counts_only_while_the_reader_waits() {
         );
         watch.count_tick().expect("the other side is there");
     }
+
     watch.count_tick().expect("one keep-alive may be late");
     assert_eq!(
         watch.count_tick().unwrap_err().kind(),

@@ -44,9 +44,11 @@ fn object(attributes: &mut Map<String, Value>, defined: &mut HashSet<String>) ->
             return Some(of);
         }
     };
+
     attributes.retain(|name, _| {
         !RESERVED.contains(&name.as_str()) || own_attributes.contains(&name.as_str())
     });
+
     if kind == "enum"
         && attributes
             .get("default")
@@ -54,6 +56,7 @@ fn object(attributes: &mut Map<String, Value>, defined: &mut HashSet<String>) ->
     {
         attributes.remove("default");
     }
+
     annotations(attributes);
     defined.extend(
         attributes
@@ -61,16 +64,19 @@ fn object(attributes: &mut Map<String, Value>, defined: &mut HashSet<String>) ->
             .and_then(Value::as_str)
             .map(str::to_owned),
     );
+
     for part in ["items", "values"] {
         for part in attributes.get_mut(part) {
             canonicalize(part, defined);
         }
     }
+
     let fields = attributes
         .get_mut("fields")
         .and_then(Value::as_array_mut)
         .into_iter()
         .flatten();
+
     for field in fields.filter_map(Value::as_object_mut) {
         annotations(field);
         let order = field
@@ -81,9 +87,11 @@ fn object(attributes: &mut Map<String, Value>, defined: &mut HashSet<String>) ->
                 .filter(|order| order != "ascending")
                 .map(|order| ("order".to_owned(), order.into())),
         );
+
         for of in field.get_mut("type") {
             canonicalize(of, defined);
         }
+
         let is_float = field
             .get("type")
             .is_some_and(|of| of == "float" || of == "double");
@@ -98,6 +106,7 @@ fn object(attributes: &mut Map<String, Value>, defined: &mut HashSet<String>) ->
             numbers(default);
         }
     }
+
     (attributes.len() == 1).then(|| kind.into())
 }
 
@@ -119,6 +128,7 @@ fn annotations(attributes: &mut Map<String, Value>) {
     if attributes.get("doc").is_some_and(|doc| !doc.is_string()) {
         attributes.remove("doc");
     }
+
     if let Some(Value::Array(mut aliases)) = attributes
         .remove("aliases")
         .filter(|aliases| aliases[0] != Value::Null)

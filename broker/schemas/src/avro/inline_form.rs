@@ -21,12 +21,15 @@ pub fn inline_references(text: &str, references: &[Reference<'_>]) -> Result<Str
         canonicalize(&mut schema, &mut names);
         Ok::<_, SchemaError>(schema)
     };
+
     for reference in references {
         collect(&read(reference.text)?, &mut known);
     }
+
     let schema = read(text)?;
     // A type that is used before its definition moves to its first use.
     collect(&schema, &mut known);
+
     let mut writer = Writer {
         known,
         defined: BTreeSet::new(),
@@ -121,11 +124,13 @@ impl Writer {
         } else if let Some(of) = attributes.get_mut("type") {
             *of = self.write(of.take(), depth);
         }
+
         for part in ["items", "values"] {
             if let Some(part) = attributes.get_mut(part) {
                 *part = self.write(part.take(), depth);
             }
         }
+
         if let Some(Value::Array(fields)) = attributes.get_mut("fields") {
             for of in fields.iter_mut().filter_map(|field| field.get_mut("type")) {
                 *of = self.write(of.take(), depth);
@@ -165,6 +170,7 @@ mod tests {
         assert!(same(&named, &[ADDRESS], &whole));
         assert!(!same(&named, &[&ADDRESS.replace("street", "road")], &whole));
         assert!(!same(&named, &[], &whole));
+
         // Indirect references are inlined too.
         let city = r#"{"type":"record","name":"City","fields":[{"name":"main","type":"Address"}]}"#;
         let map = r#"{"type":"map","values":"City"}"#;
@@ -192,6 +198,7 @@ mod tests {
             .iter()
             .map(|text| Reference { name: "", text })
             .collect();
+
         assert!(
             inline_references("\"L1999\"", &others)
                 .unwrap()

@@ -30,6 +30,7 @@ fn object(attributes: &Map<String, Value>, within: &str) -> Value {
         |attributes: &Map<String, Value>, name| attributes.get(name)?.as_str().map(str::to_owned);
     let mut inner = within.to_owned();
     let kind = text(&attributes, "type").unwrap_or_default();
+
     if ["record", "error", "enum", "fixed"].contains(&kind.as_str())
         && let Some(name) = text(&attributes, "name")
     {
@@ -39,22 +40,26 @@ fn object(attributes: &Map<String, Value>, within: &str) -> Value {
         };
         let full = full_name(&name, &namespace);
         inner = namespace_of(&full).to_owned();
+
         if inner.is_empty() && !within.is_empty() {
             // Without this, the type would inherit the enclosing namespace.
             attributes.insert("namespace".to_owned(), Value::from(""));
         }
         attributes.insert("name".to_owned(), Value::String(full));
+
         if let Some(Value::Array(aliases)) = attributes.get_mut("aliases") {
             for alias in aliases {
                 *alias = normal(alias, &inner);
             }
         }
     }
+
     for part in ["items", "values"] {
         if let Some(part) = attributes.get_mut(part) {
             *part = normal(part, &inner);
         }
     }
+
     if let Some(Value::Array(fields)) = attributes.get_mut("fields") {
         for field in fields.iter_mut().filter_map(Value::as_object_mut) {
             if let Some(of) = field.get_mut("type") {
@@ -65,6 +70,7 @@ fn object(attributes: &Map<String, Value>, within: &str) -> Value {
             }
         }
     }
+
     match attributes.get("type") {
         Some(of) if attributes.len() == 1 => normal(of, within),
         Some(of @ (Value::Array(_) | Value::Object(_))) => {

@@ -48,10 +48,12 @@ impl AvroReader {
         if let Some((name, _)) = self.named.iter().find(|(_, id)| self.types[id.0].is_none()) {
             return Err(SchemaError::Unknown(name.clone()));
         }
+
         let graph = AvroGraph {
             types: self.types.into_iter().flatten().collect(),
             root,
         };
+
         let mut steps = DEFAULT_STEPS_MAX;
         for (field, of, default) in &self.defaults {
             if !is_valid_default(&graph, *of, default, &mut steps) {
@@ -60,6 +62,7 @@ impl AvroReader {
                 )));
             }
         }
+
         Ok(graph)
     }
 
@@ -91,6 +94,7 @@ impl AvroReader {
                 return self.id_of(if is_fallback { name } else { &full });
             }
         };
+
         let id = self.id_of(name)?;
         self.types[id.0] = Some(primitive);
         Ok(id)
@@ -107,6 +111,7 @@ impl AvroReader {
             }
             None => return Err(invalid("an object that defines a schema has no `type`")),
         };
+
         match of {
             "array" | "map" => {
                 let part = if of == "array" { "items" } else { "values" };
@@ -114,6 +119,7 @@ impl AvroReader {
                     .get(part)
                     .ok_or_else(|| invalid(format!("the {of} schema has no `{part}`")))?;
                 let inner = self.schema(inner, within)?;
+
                 Ok(self.add(if of == "array" {
                     Type::Array(inner)
                 } else {
@@ -132,6 +138,7 @@ impl AvroReader {
             if variant.is_array() {
                 return Err(invalid("a union directly contains another union"));
             }
+
             let id = self.schema(variant, within)?;
             // A union may contain several named types of one kind, but only one unnamed type of each kind.
             let kind = self.types[id.0].as_ref().map(super::resolution::kind_name);
@@ -145,8 +152,10 @@ impl AvroReader {
                     "a union contains the type {variant} twice"
                 )));
             }
+
             ids.push(id);
         }
+
         Ok(self.add(Type::Union(ids)))
     }
 
@@ -160,11 +169,13 @@ impl AvroReader {
             .ok_or_else(|| invalid(format!("the {of} schema has no `name`")))?;
         let full = full_name(name, text(attributes, "namespace").unwrap_or(within));
         check_name(&full, self.validation)?;
+
         if PRIMITIVES.contains(&full.as_str()) {
             return Err(invalid(format!(
                 "`{full}` is a built-in Avro type and cannot be redefined"
             )));
         }
+
         let id = self.id_of(&full)?;
         let earlier = self.types[id.0].take();
         let inner = namespace_of(&full).to_owned();
@@ -177,6 +188,7 @@ impl AvroReader {
             full: full.clone(),
             aliases,
         };
+
         let found = match of {
             "enum" => enumeration(name, attributes, self.validation)?,
             "fixed" => {
@@ -199,12 +211,14 @@ impl AvroReader {
                 Type::Record { name, fields }
             }
         };
+
         // Java's parser allows a definition to be repeated.
         if earlier.is_some_and(|earlier| !self.is_same_definition(&earlier, &found)) {
             return Err(invalid(format!(
                 "the type `{full}` is defined twice, in different ways"
             )));
         }
+
         self.types[id.0] = Some(found);
         Ok(id)
     }
@@ -249,6 +263,7 @@ impl AvroReader {
                 "the record `{record}` has no list of `fields`"
             )));
         };
+
         let mut names = HashSet::new();
         let mut read = Vec::with_capacity(fields.len());
         for (field, nth) in fields.iter().zip(1_usize..) {
@@ -262,6 +277,7 @@ impl AvroReader {
                 .ok_or_else(|| faulty("must be a JSON object with a `name` and a `type`"))?;
             let name = text(field, "name").ok_or_else(|| faulty("has no `name`"))?;
             check_name(name, self.validation)?;
+
             let is_strict = self.validation == Validation::Strict;
             if (is_strict && name.contains('.')) || !names.insert(name) {
                 let problem = if is_strict && name.contains('.') {
@@ -273,6 +289,7 @@ impl AvroReader {
                     "the field `{name}` of `{record}` {problem}"
                 )));
             }
+
             let order = text(field, "order")
                 .map(str::to_ascii_lowercase)
                 .filter(|_| is_strict);
@@ -284,6 +301,7 @@ impl AvroReader {
                     "the `order` of the field `{name}` of `{record}` must be ascending, descending or ignore"
                 )));
             }
+
             let of = field.get("type");
             let of = of.ok_or_else(|| {
                 invalid(format!("the field `{name}` of `{record}` has no `type`"))
@@ -295,6 +313,7 @@ impl AvroReader {
                     .filter(|_| is_strict)
                     .map(|value| (format!("`{name}` of `{record}`"), of, value.clone())),
             );
+
             read.push(RecordField {
                 name: name.to_owned(),
                 aliases: texts(field, "aliases", name)?
@@ -305,6 +324,7 @@ impl AvroReader {
                 of,
             });
         }
+
         Ok(read)
     }
 
@@ -337,6 +357,7 @@ fn is_valid_default(graph: &AvroGraph, of: TypeId, value: &Value, steps: &mut u3
     let Some(left) = steps.checked_sub(1) else {
         return true;
     };
+
     *steps = left;
     match graph.get(of) {
         Type::Null => value.is_null(),
@@ -395,6 +416,7 @@ fn enumeration(
             )));
         }
     }
+
     let default = text(attributes, "default");
     if let Some(default) =
         default.filter(|default| validation == Validation::Strict && !seen.contains(default))
@@ -404,6 +426,7 @@ fn enumeration(
             name.full
         )));
     }
+
     let symbols = symbols.into_iter().map(str::to_owned).collect();
     Ok(Type::Enum {
         name,
@@ -438,6 +461,7 @@ fn check_name(full: &str, validation: Validation) -> Result<(), SchemaError> {
             "the name that begins with `{full:.40}` has more than {NAME_BYTES_MAX} bytes"
         )));
     }
+
     let is_sound = |part: &str| {
         part.starts_with(|first: char| first.is_alphabetic() || first == '_')
             && part.chars().all(|one| one.is_alphanumeric() || one == '_')
@@ -445,6 +469,7 @@ fn check_name(full: &str, validation: Validation) -> Result<(), SchemaError> {
     if validation == Validation::Lenient || full.split('.').all(is_sound) {
         return Ok(());
     }
+
     Err(invalid(format!(
         "`{full}` is not a valid name: use letters, digits and underscores, and do not start with a digit"
     )))

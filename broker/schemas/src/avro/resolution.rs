@@ -49,6 +49,7 @@ impl Rules for Resolution<'_> {
                         ));
                     }
                 }
+
                 Ok(missing)
             }
             // The writer may use any variant, so the reader must accept all of them.
@@ -111,6 +112,7 @@ impl Rules for Resolution<'_> {
                     .filter(|symbol| !known.contains(symbol))
                     .map(String::as_str)
                     .collect();
+
                 if !unknown.is_empty() && !has_default {
                     found.push(comparison.incompatibility_at(
                         "symbols",
@@ -118,6 +120,7 @@ impl Rules for Resolution<'_> {
                         unknown.join(", "),
                     ));
                 }
+
                 Ok(found)
             }
             (
@@ -133,12 +136,14 @@ impl Rules for Resolution<'_> {
                     .iter()
                     .map(|field| (field.name.as_str(), field.of))
                     .collect();
+
                 for (nth, field) in fields.iter().enumerate() {
                     let judge = |comparison: &mut AvroComparison<'_, '_>| {
                         read_field(field, &written, comparison)
                     };
                     found.extend(comparison.below(format!("fields/{nth}"), judge)?);
                 }
+
                 Ok(found)
             }
             (read, written) if read == written || is_promoted(read, written) => Ok(Vec::new()),

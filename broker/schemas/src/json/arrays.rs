@@ -17,6 +17,7 @@ pub(super) fn compare(
     let (was, old) = before;
     let (is, new) = now;
     comparison.work(old.first.len() + new.first.len())?;
+
     let mut found = match (old.items, new.items) {
         (Some(old), Some(new)) => comparison.below("items", |comparison| {
             comparison.check((was.to(old), is.to(new)))
@@ -30,12 +31,14 @@ pub(super) fn compare(
         }
         (_, None) => Vec::new(),
     };
+
     for nth in 0..old.first.len().max(new.first.len()) {
         let judge = |comparison: &mut JsonComparison<'_, '_>| {
             item(difference, nth, before, now, comparison)
         };
         found.extend(comparison.below(format!("items/{nth}"), judge)?);
     }
+
     let codes = ["ADDITIONAL_ITEMS_REMOVED", "ADDITIONAL_ITEMS_NARROWED"];
     found.extend(additional(
         "additionalItems",
@@ -44,6 +47,7 @@ pub(super) fn compare(
         codes,
         comparison,
     )?);
+
     found.extend(unevaluated(
         difference,
         "unevaluatedItems",
@@ -54,6 +58,7 @@ pub(super) fn compare(
         ["UNEVALUATED_ITEMS_REMOVED", "UNEVALUATED_ITEMS_NARROWED"],
         comparison,
     )?);
+
     found.extend(bound(
         &MAX,
         Bound::Upper,
@@ -66,6 +71,7 @@ pub(super) fn compare(
         (old.count_min, new.count_min),
         comparison,
     ));
+
     found.extend(bound(
         &CONTAINED_MAX,
         Bound::Upper,
@@ -78,6 +84,7 @@ pub(super) fn compare(
         (old.contained_min, new.contained_min),
         comparison,
     ));
+
     if new.is_unique && !old.is_unique {
         found.push(comparison.incompatibility_at(
             "uniqueItems",
@@ -85,6 +92,7 @@ pub(super) fn compare(
             "the reader requires unique items, but the writer does not",
         ));
     }
+
     Ok(found)
 }
 

@@ -89,6 +89,7 @@ impl Rules for JsonDifference<'_> {
                 return Ok(Vec::new());
             }
         }
+
         match (&old.shape, &new.shape) {
             (Shape::String(old), Shape::String(new)) => Ok(strings(old, new, comparison)),
             (Shape::Number(old), Shape::Number(new)) => Ok(numbers(old, new, comparison)),
@@ -190,11 +191,13 @@ pub(super) fn bound(
             ),
         ));
     };
+
     let is_tighter = if which == Bound::Upper {
         new < old
     } else {
         new > old
     };
+
     is_tighter.then(|| {
         comparison.incompatibility_at(
             codes.keyword,
@@ -217,11 +220,13 @@ fn strings(
         added: "MAX_LENGTH_ADDED",
         tightened: "MAX_LENGTH_DECREASED",
     };
+
     const MIN: BoundCodes = BoundCodes {
         keyword: "minLength",
         added: "MIN_LENGTH_ADDED",
         tightened: "MIN_LENGTH_INCREASED",
     };
+
     let mut found: Vec<Incompatibility> = Vec::new();
     found.extend(bound(
         &MAX,
@@ -235,6 +240,7 @@ fn strings(
         (old.length_min, new.length_min),
         comparison,
     ));
+
     match (&old.pattern, &new.pattern) {
         (None, Some(new)) => {
             found.push(comparison.incompatibility_at("pattern", "PATTERN_ADDED", new.as_str()))
@@ -244,6 +250,7 @@ fn strings(
         }
         _ => {}
     }
+
     found
 }
 
@@ -257,21 +264,25 @@ fn numbers(
         added: "MAXIMUM_ADDED",
         tightened: "MAXIMUM_DECREASED",
     };
+
     const MIN: BoundCodes = BoundCodes {
         keyword: "minimum",
         added: "MINIMUM_ADDED",
         tightened: "MINIMUM_INCREASED",
     };
+
     const BELOW: BoundCodes = BoundCodes {
         keyword: "exclusiveMaximum",
         added: "EXCLUSIVE_MAXIMUM_ADDED",
         tightened: "EXCLUSIVE_MAXIMUM_DECREASED",
     };
+
     const ABOVE: BoundCodes = BoundCodes {
         keyword: "exclusiveMinimum",
         added: "EXCLUSIVE_MINIMUM_ADDED",
         tightened: "EXCLUSIVE_MINIMUM_INCREASED",
     };
+
     let mut found: Vec<Incompatibility> = Vec::new();
     found.extend(bound(&MAX, Bound::Upper, (old.max, new.max), comparison));
     found.extend(bound(&MIN, Bound::Lower, (old.min, new.min), comparison));
@@ -281,12 +292,14 @@ fn numbers(
         (old.below, new.below),
         comparison,
     ));
+
     found.extend(bound(
         &ABOVE,
         Bound::Lower,
         (old.above, new.above),
         comparison,
     ));
+
     let code = match (old.multiple_of, new.multiple_of) {
         (None, Some(_)) => Some("MULTIPLE_OF_ADDED"),
         (Some(old), Some(new)) if is_multiple(old, new) => None,
@@ -294,6 +307,7 @@ fn numbers(
         (Some(_), Some(_)) => Some("MULTIPLE_OF_CHANGED"),
         (_, None) => None,
     };
+
     if let (Some(code), Some(new)) = (code, new.multiple_of) {
         found.push(comparison.incompatibility_at(
             "multipleOf",
@@ -303,12 +317,14 @@ fn numbers(
             ),
         ));
     }
+
     if new.is_integer && !old.is_integer {
         found.push(comparison.incompatibility(
             "TYPE_NARROWED",
             "the reader accepts only integers, but the writer allows fractions",
         ));
     }
+
     found
 }
 
@@ -329,6 +345,7 @@ fn values(
     let Some(first) = missing.first() else {
         return Ok(Vec::new());
     };
+
     let was: std::collections::HashSet<&Value> = old.iter().collect();
     let is_narrowed = new.iter().all(|value| was.contains(value));
     let code = if is_narrowed {
@@ -336,6 +353,7 @@ fn values(
     } else {
         "ENUM_ARRAY_CHANGED"
     };
+
     let first: String = first.to_string().chars().take(100).collect();
     let about = match missing.len() {
         1 => format!("the reader's enum lacks the value {first}"),
@@ -366,6 +384,7 @@ fn combined(
             comparison.incompatibility("COMBINED_TYPE_CHANGED", about),
         ]);
     }
+
     let mut found = Vec::new();
     if parts.len() < now_parts.len() && new == Criterion::All {
         found.push(comparison.incompatibility(
@@ -378,6 +397,7 @@ fn combined(
             "the reader accepts fewer alternatives (anyOf or oneOf) than the writer allows",
         ));
     }
+
     let mut fits = Vec::with_capacity(parts.len());
     for part in parts {
         let mut with = Vec::new();
@@ -388,6 +408,7 @@ fn combined(
         }
         fits.push(with);
     }
+
     if maximum_matching(&fits, now_parts.len(), comparison)? < parts.len().min(now_parts.len()) {
         let about = format!(
             "a subschema in the writer's {} has no compatible counterpart in the reader",
@@ -395,6 +416,7 @@ fn combined(
         );
         found.push(comparison.incompatibility("COMBINED_TYPE_SUBSCHEMAS_CHANGED", about));
     }
+
     Ok(found)
 }
 
@@ -412,6 +434,7 @@ fn maximum_matching(
         let mut come_from: Vec<Option<usize>> = vec![None; count];
         let mut looking = vec![first];
         let mut free = None;
+
         while let Some(part) = looking.pop() {
             comparison.work(1)?;
             for to in &fits[part] {
@@ -423,11 +446,14 @@ fn maximum_matching(
                     }
                 }
             }
+
             if free.is_some() {
                 break;
             }
         }
+
         pairs += usize::from(free.is_some());
+
         // Walks the augmenting path backwards, and reassigns each old subschema on it.
         while let Some(to) = free {
             let part = come_from[to];
@@ -437,6 +463,7 @@ fn maximum_matching(
             taken_by[to] = part;
         }
     }
+
     Ok(pairs)
 }
 

@@ -18,6 +18,7 @@ pub(super) fn compare(
     let old = before.1;
     let new = now.1;
     comparison.work(old.properties.len() + new.properties.len() + old.required.len())?;
+
     let mut found = Vec::new();
     for (name, property) in &new.properties {
         let is_new_need = old.properties.contains_key(name)
@@ -30,6 +31,7 @@ pub(super) fn compare(
             found.push(comparison.below("required", misfit));
         }
     }
+
     let names: BTreeSet<&String> = old.properties.keys().chain(new.properties.keys()).collect();
     for name in names {
         let judge = |comparison: &mut JsonComparison<'_, '_>| {
@@ -37,6 +39,7 @@ pub(super) fn compare(
         };
         found.extend(comparison.below(format!("properties/{}", pointer_segment(name)), judge)?);
     }
+
     found.extend(comparison.below("dependencies", |comparison| {
         dependencies(before, now, comparison)
     })?);
@@ -54,6 +57,7 @@ pub(super) fn compare(
         ],
         comparison,
     )?);
+
     found.extend(bound(
         &MAX,
         Bound::Upper,
@@ -66,6 +70,7 @@ pub(super) fn compare(
         (old.count_min, new.count_min),
         comparison,
     ));
+
     Ok(found)
 }
 
@@ -95,6 +100,7 @@ fn property(
             if is_open(difference, now) {
                 return Ok(Vec::new());
             }
+
             match covering(difference, now, name, comparison) {
                 Some(covering) => {
                     let code = "PROPERTY_REMOVED_NOT_COVERED_BY_PARTIALLY_OPEN_CONTENT_MODEL";
@@ -119,17 +125,20 @@ fn property(
                 };
                 return Ok(vec![comparison.incompatibility(code, name)]);
             }
+
             let mut found = Vec::new();
             if let Some(covering) = covering(difference, before, name, comparison) {
                 let code = "PROPERTY_ADDED_NOT_COVERED_BY_PARTIALLY_OPEN_CONTENT_MODEL";
                 found = covered((covering, new), code, name, comparison)?;
             }
+
             if is_required && !has_default {
                 found.push(
                     comparison
                         .incompatibility("REQUIRED_PROPERTY_ADDED_TO_UNOPEN_CONTENT_MODEL", name),
                 );
             }
+
             Ok(found)
         }
         (None, None) => Ok(Vec::new()),
@@ -174,6 +183,7 @@ fn covering(
             .build();
         pattern.is_ok_and(|pattern| pattern.is_match(name))
     };
+
     for (pattern, node) in &rules.patterns {
         // Compiling a pattern costs as much as many comparisons.
         comparison.work(PATTERN_WORK).ok()?;
@@ -181,6 +191,7 @@ fn covering(
             return Some(place.to(*node));
         }
     }
+
     match (rules.additional, rules.unevaluated) {
         (Additional::Of(node), _) => Some(place.to(node)),
         (Additional::Open, Some(node)) => {
@@ -212,6 +223,7 @@ fn dependencies(
         };
         found.push(comparison.incompatibility_at(&pointer_segment(name), code, name.as_str()));
     }
+
     for (name, node) in &new.dependent_schemas {
         let judge = |comparison: &mut JsonComparison<'_, '_>| match old.dependent_schemas.get(name)
         {
@@ -222,6 +234,7 @@ fn dependencies(
         };
         found.extend(comparison.below(pointer_segment(name), judge)?);
     }
+
     Ok(found)
 }
 
@@ -234,6 +247,7 @@ fn rest(
         "ADDITIONAL_PROPERTIES_REMOVED",
         "ADDITIONAL_PROPERTIES_NARROWED",
     ];
+
     additional(
         "additionalProperties",
         (was, old.additional),
@@ -282,6 +296,7 @@ pub(super) fn unevaluated(
     let Some(new) = new else {
         return Ok(Vec::new());
     };
+
     let values = governed_values(keyword);
     let misfit = |code, verb: &'static str| {
         move |comparison: &mut JsonComparison<'_, '_>| -> Vec<Incompatibility> {
@@ -291,6 +306,7 @@ pub(super) fn unevaluated(
             vec![comparison.incompatibility(code, about)]
         }
     };
+
     let is_closed = difference.is_nothing(new);
     match old {
         Some(old) if difference.is_nothing(old) || difference.is_anything(new) => Ok(Vec::new()),

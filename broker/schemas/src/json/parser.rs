@@ -53,6 +53,7 @@ pub(super) fn read<'r>(
         waiting: VecDeque::new(),
     };
     reader.id_of(schema, resolver, draft);
+
     // A work queue avoids recursion, because reference chains can be arbitrarily long.
     while let Some(PendingSchema {
         at,
@@ -70,6 +71,7 @@ pub(super) fn read<'r>(
         )?;
         reader.nodes[at.0] = Some(node);
     }
+
     Ok(JsonGraph {
         nodes: reader.nodes.into_iter().flatten().collect(),
     })
@@ -82,6 +84,7 @@ impl<'r> JsonReader<'r> {
             .places
             .entry(std::ptr::from_ref(schema))
             .or_insert(next);
+
         if at == next {
             self.nodes.push(None);
             self.waiting.push_back(PendingSchema {
@@ -91,6 +94,7 @@ impl<'r> JsonReader<'r> {
                 draft,
             });
         }
+
         at
     }
 
@@ -110,12 +114,14 @@ impl<'r> JsonReader<'r> {
             } else {
                 Shape::Anything
             };
+
             return Ok(Node {
                 shape,
                 has_default: false,
                 is_bytes: false,
             });
         };
+
         let mut parts = self.parts(members, scope)?;
         let shape = match parts.len() {
             0 => Shape::Anything,
@@ -125,6 +131,7 @@ impl<'r> JsonReader<'r> {
                 Shape::Combined(Criterion::All, parts)
             }
         };
+
         let is_bytes = text(members, "connect.type") == Some("bytes");
         Ok(Node {
             shape,
@@ -142,12 +149,15 @@ impl<'r> JsonReader<'r> {
                 parts.push(Shape::Ref(self.id_of(schema, resolver, draft)));
             }
         }
+
         if !parts.is_empty() && !scope.is_modern() {
             return Ok(parts);
         }
+
         if let Some(Value::Array(values)) = members.get("enum") {
             parts.push(Shape::Enum(values.clone()));
         }
+
         for (name, criterion) in [
             ("allOf", Criterion::All),
             ("anyOf", Criterion::Any),
@@ -163,20 +173,24 @@ impl<'r> JsonReader<'r> {
                 parts.push(Shape::Combined(criterion, schemas));
             }
         }
+
         if let Some(schema) = members.get("not") {
             parts.push(Shape::Not(self.child(schema, scope)?));
         }
+
         if let Some(value) = members
             .get("const")
             .filter(|_| scope.draft != Draft::Draft4)
         {
             parts.push(Shape::Const(value.clone()));
         }
+
         let types: Vec<&str> = match members.get("type") {
             Some(Value::String(name)) => vec![name],
             Some(Value::Array(names)) => names.iter().filter_map(Value::as_str).collect(),
             _ => Vec::new(),
         };
+
         match members.get("type") {
             Some(Value::String(name)) => parts.push(self.typed(name, members, scope)?),
             Some(Value::Array(_)) => {
@@ -189,6 +203,7 @@ impl<'r> JsonReader<'r> {
             }
             _ => {}
         }
+
         // Keywords of a type that `type` does not list still constrain values of that type.
         for (name, keywords) in [
             ("array", ARRAY),
@@ -205,12 +220,14 @@ impl<'r> JsonReader<'r> {
                 parts.push(self.typed(name, members, scope)?);
             }
         }
+
         let is_conditional = ["if", "then", "else"]
             .iter()
             .any(|name| members.contains_key(*name));
         if is_conditional && !matches!(scope.draft, Draft::Draft4 | Draft::Draft6) {
             parts.push(Shape::Conditional);
         }
+
         Ok(parts)
     }
 
@@ -252,6 +269,7 @@ impl<'r> JsonReader<'r> {
             count_max: number(members, "maxProperties"),
             count_min: number(members, "minProperties"),
         };
+
         for keyword in ["dependencies", "dependentRequired"] {
             for (name, dependency) in members
                 .get(keyword)
@@ -270,6 +288,7 @@ impl<'r> JsonReader<'r> {
                 }
             }
         }
+
         Ok(rules)
     }
 
@@ -282,6 +301,7 @@ impl<'r> JsonReader<'r> {
         };
         let items = members.get("items").filter(|_| first.is_none());
         let first = first.and_then(Value::as_array).into_iter().flatten();
+
         Ok(ArrayRules {
             items: items.map(|items| self.child(items, scope)).transpose()?,
             first: first
@@ -349,11 +369,13 @@ impl<'r> JsonReader<'r> {
 fn numbers(members: &Members, is_integer: bool) -> NumberRules {
     let max = number(members, "maximum");
     let min = number(members, "minimum");
+
     // In draft 4, the exclusive keywords are booleans that modify `maximum` and `minimum`.
     let strict = |keyword: &str, bound: Option<f64>| match members.get(keyword) {
         Some(Value::Bool(true)) => bound,
         _ => number(members, keyword),
     };
+
     NumberRules {
         max,
         min,

@@ -18,6 +18,7 @@ pub(super) fn repair(schema: &mut Value, draft: Draft) -> bool {
         faults: Vec::new(),
     };
     repairer.schema(schema);
+
     let is_used = |name: &String| repairer.targets.contains(name);
     repairer
         .faults
@@ -40,6 +41,7 @@ pub(super) fn encoded_uri(uri: &str) -> String {
             b'[' | b']' => at < fragment && uri.contains("//["),
             _ => byte.is_ascii_alphanumeric() || b"-._~:/?@!$&'()*+,;=".contains(byte),
         };
+
         if is_allowed {
             encoded.push(char::from(*byte));
         } else {
@@ -47,6 +49,7 @@ pub(super) fn encoded_uri(uri: &str) -> String {
             let _ = write!(encoded, "%{byte:02X}");
         }
     }
+
     encoded
 }
 
@@ -109,6 +112,7 @@ impl Repairer {
                 false
             }
         });
+
         // Draft 4's meta-schema allows these flags only beside their bounds.
         for (flag, bound) in [
             ("exclusiveMinimum", "minimum"),
@@ -232,6 +236,7 @@ impl Repairer {
             }
             (_, other) => self.references_in(other),
         }
+
         Verdict::Keep
     }
 

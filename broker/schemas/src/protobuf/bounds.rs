@@ -37,11 +37,13 @@ pub(super) fn check_file(file: &FileDescriptorProto, sent_as: SentAs) -> Result<
         package.within(service.name())?;
         options.extend(unread!(service.method));
     }
+
     check_scope(
         package,
         (&file.message_type, &file.enum_type, &file.extension),
         &mut options,
     )?;
+
     for option in options {
         if sent_as == SentAs::Descriptor {
             return Err(SchemaError::Invalid(
@@ -49,6 +51,7 @@ pub(super) fn check_file(file: &FileDescriptorProto, sent_as: SentAs) -> Result<
                  of the .proto file instead".into(),
             ));
         }
+
         if option.name.len() > NAME_PARTS_MAX {
             return Err(SchemaError::Invalid(format!(
                 "the name of the Protobuf option that starts with `{:.40}` has more than {NAME_PARTS_MAX} \
@@ -56,8 +59,10 @@ pub(super) fn check_file(file: &FileDescriptorProto, sent_as: SentAs) -> Result<
                 option.name[0].name_part
             )));
         }
+
         check_nesting(option.aggregate_value())?;
     }
+
     Ok(())
 }
 
@@ -76,10 +81,12 @@ fn check_scope<'f>(
             .chain(unread!(enums))
             .chain(unread!(extensions)),
     );
+
     for of in enums {
         scope.within(of.name())?;
         options.extend(unread!(of.value));
     }
+
     for message in messages {
         options.extend(unread!(message.field).chain(unread!(message.oneof_decl)));
         options.extend(unread!(message.extension_range));
@@ -90,6 +97,7 @@ fn check_scope<'f>(
         );
         check_scope(scope.within(message.name())?, inner, options)?;
     }
+
     Ok(())
 }
 
@@ -103,12 +111,14 @@ pub(super) fn check_nesting(source: &str) -> Result<(), SchemaError> {
             "<" => awaited.push(">"),
             _ => drop(awaited.pop_if(|closing| *closing == token)),
         }
+
         if awaited.len() > NESTING_MAX {
             return Err(SchemaError::Invalid(format!(
                 "the schema is nested more than {NESTING_MAX} levels deep"
             )));
         }
     }
+
     Ok(())
 }
 
@@ -134,6 +144,7 @@ impl NameSize {
                  {max} {unit}. Use shorter names or less nesting"
             )));
         }
+
         Ok(Self { bytes, parts })
     }
 }

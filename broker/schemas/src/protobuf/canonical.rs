@@ -16,6 +16,7 @@ pub(super) fn canonical_form(mut file: FileDescriptorProto, edition: Option<&str
         &mut file.extension,
     );
     file.service.sort_by(|one, other| one.name.cmp(&other.name));
+
     for service in &mut file.service {
         service
             .method
@@ -33,6 +34,7 @@ fn scope(
         .sort_by(|one, other| (&one.extendee, one.number).cmp(&(&other.extendee, other.number)));
     extensions.iter_mut().for_each(default_value);
     enums.sort_by(|one, other| one.name.cmp(&other.name));
+
     for of in enums {
         if let Some((_, rest)) = of.value.split_first_mut() {
             rest.sort_by_key(|value| value.number);
@@ -43,6 +45,7 @@ fn scope(
             (&mut range.start, &mut range.end)
         });
     }
+
     for message in messages {
         message.field.sort_by_key(|field| field.number);
         message.field.iter_mut().for_each(default_value);
@@ -53,6 +56,7 @@ fn scope(
         merge_ranges(&mut message.extension_range, 0, |range| {
             (&mut range.start, &mut range.end)
         });
+
         scope(
             &mut message.nested_type,
             &mut message.enum_type,
@@ -73,6 +77,7 @@ fn merge_ranges<T>(
         .collect();
     keyed.sort_by_key(|(start, _)| *start);
     ranges.extend(keyed.into_iter().map(|(_, range)| range));
+
     ranges.dedup_by(|next, previous| {
         let (start, next_end) = bounds(next);
         let (_, end) = bounds(previous);

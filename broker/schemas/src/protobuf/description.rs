@@ -32,6 +32,7 @@ impl Description {
             let Some(written) = take_options(element) else {
                 return;
             };
+
             let mut options = DynamicMessage::new(written.descriptor());
             // Building the pool takes longer than reading most files, and only custom options need it.
             let pool = match has_custom_options(&written) {
@@ -39,6 +40,7 @@ impl Description {
                 false => options.descriptor().parent_pool().clone(),
             };
             let interpreted = ElementOptions::new(written, name, &pool);
+
             // A reference may redefine `descriptor.proto`. Options that no longer match the built-in one are left out.
             if options.transcode_from(&interpreted.defined).is_err() {
                 options.clear();
@@ -47,12 +49,14 @@ impl Description {
             assignments.push(interpreted.assignments());
             element.set_field_by_name("options", Value::Message(options));
         });
+
         let encoded = file.encode_to_vec();
         let mut assignments = assignments.into_iter();
         walk(&mut file, &mut |element, _| {
             let Some(mut options) = take_options(element) else {
                 return;
             };
+
             let carrier = |text| UninterpretedOption {
                 identifier_value: Some(text),
                 ..Default::default()
@@ -64,6 +68,7 @@ impl Description {
             options.set_field_by_name("uninterpreted_option", Value::List(carriers));
             element.set_field_by_name("options", Value::Message(options));
         });
+
         Ok(Self {
             encoded,
             printable: file.transcode_to()?,
@@ -99,6 +104,7 @@ fn copy_resolved_names(
             resolved_names.push(TYPE_NAMES.map(|field| present(element, field)));
         },
     );
+
     let mut resolved_names = resolved_names.into_iter();
     walk(file, &mut |element, _| {
         for (field, name) in TYPE_NAMES
@@ -109,15 +115,18 @@ fn copy_resolved_names(
                 element.set_field_by_name(field, name);
             }
         }
+
         if element.descriptor().name() != "FieldDescriptorProto" {
             return;
         }
+
         if !element.has_field_by_name("json_name") {
             element.set_field_by_name(
                 "json_name",
                 Value::String(json_name(&string(element, "name"))),
             );
         }
+
         let type_name = string(element, "type_name");
         if !type_name.is_empty()
             && present(element, "type") != Some(Value::EnumNumber(Type::Group.into()))
@@ -130,5 +139,6 @@ fn copy_resolved_names(
             element.set_field_by_name("type", Value::EnumNumber(of.into()));
         }
     });
+
     Ok(())
 }

@@ -30,6 +30,7 @@ pub(super) fn rewrite(source: &str) -> Rewritten<'_> {
             edition: None,
         };
     }
+
     let output = tokens.iter().map(|token| Cow::Borrowed(*token)).collect();
     let mut rewriter = Rewriter {
         tokens: &tokens,
@@ -38,6 +39,7 @@ pub(super) fn rewrite(source: &str) -> Rewritten<'_> {
         is_proto3: false,
     };
     rewriter.statements();
+
     let mut text = String::with_capacity(source.len());
     let mut position = 0;
     for (token, replacement) in tokens.iter().zip(&rewriter.output) {
@@ -51,6 +53,7 @@ pub(super) fn rewrite(source: &str) -> Rewritten<'_> {
         text.push_str(replacement);
         position = start + token.len();
     }
+
     Rewritten {
         source: text.into(),
         edition: rewriter.edition,
@@ -80,12 +83,14 @@ impl<'s> Rewriter<'_, 's> {
                 at += 1;
                 continue;
             }
+
             let is_visibility = matches!(self.token(at), "export" | "local")
                 && matches!(self.token(at + 1), "message" | "enum");
             if self.edition.is_some() && is_visibility && self.token(at + 3) == "{" {
                 self.output[at] = "".into();
                 at += 1;
             }
+
             let end = self.statement_end(at);
             let type_at = at
                 + usize::from(matches!(
@@ -95,6 +100,7 @@ impl<'s> Rewriter<'_, 's> {
             if self.token(type_at) == "map" && self.token(type_at + 2) == "=" {
                 self.output[type_at] = TYPE_NAMED_MAP.into();
             }
+
             match (self.token(at), blocks.last()) {
                 ("syntax", None) => self.is_proto3 = self.token(at + 2).contains("proto3"),
                 ("edition", None) => self.edition_statement(at),
@@ -103,6 +109,7 @@ impl<'s> Rewriter<'_, 's> {
                 }
                 _ => {}
             }
+
             if self.token(end) == "{" {
                 blocks.push(self.token(at));
             }
@@ -125,6 +132,7 @@ impl<'s> Rewriter<'_, 's> {
             }
             at += 1;
         }
+
         at
     }
 
@@ -138,6 +146,7 @@ impl<'s> Rewriter<'_, 's> {
         } else if is_default {
             return equals;
         }
+
         let is_name = |token: &str| token.starts_with(|first: char| first.is_ascii_alphabetic());
         let first = equals + 1;
         let last = match self.token(first) {
@@ -147,6 +156,7 @@ impl<'s> Rewriter<'_, 's> {
             name if is_name(name) && name.contains('.') => first,
             _ => return equals,
         };
+
         self.output[first] = format!("{{{WRAPPED_VALUE}:{}", self.output[first]).into();
         self.output[last].to_mut().push('}');
         last

@@ -22,6 +22,7 @@ pub(crate) fn incompatibilities(
             "the writer's package is `{}`, but the reader's is `{}`",
             old.package, new.package
         );
+
         found.insert(
             0,
             Incompatibility {
@@ -31,6 +32,7 @@ pub(crate) fn incompatibilities(
             },
         );
     }
+
     Ok(found)
 }
 
@@ -52,6 +54,7 @@ impl Rules for ProtobufDifference<'_> {
         let old = self.old.get(old);
         let new = self.new.get(new);
         comparison.work(old.fields.len() + new.fields.len())?;
+
         let mut found = exclusions(old, new, comparison);
         let gone = removed_oneofs(old, new);
         let numbers: BTreeSet<u32> = old
@@ -60,12 +63,14 @@ impl Rules for ProtobufDifference<'_> {
             .chain(new.fields.keys())
             .copied()
             .collect();
+
         for number in numbers {
             let fields = (old.fields.get(&number), new.fields.get(&number));
             let judge =
                 |comparison: &mut ProtobufComparison<'_, '_>| self.field(fields, &gone, comparison);
             found.extend(comparison.below(number.to_string(), judge)?);
         }
+
         for (name, message) in &old.messages {
             let judge = |comparison: &mut ProtobufComparison<'_, '_>| match new.messages.get(name) {
                 Some(now) => comparison.check((*message, *now)),
@@ -75,6 +80,7 @@ impl Rules for ProtobufDifference<'_> {
             };
             found.extend(comparison.below(name.as_str(), judge)?);
         }
+
         Ok(found)
     }
 }
@@ -113,6 +119,7 @@ impl ProtobufDifference<'_> {
             (None, Some(new)) if new.label == Some(Cardinality::Required) => "REQUIRED_FIELD_ADDED",
             _ => return Ok(Vec::new()),
         };
+
         let name = fields
             .0
             .or(fields.1)
@@ -152,6 +159,7 @@ impl ProtobufDifference<'_> {
                         ),
                     )]);
                 }
+
                 Ok(Vec::new())
             }
             (FieldType::Message(old), FieldType::Message(new)) => {
@@ -166,10 +174,12 @@ impl ProtobufDifference<'_> {
                         comparison.incompatibility("FIELD_NAMED_TYPE_CHANGED", about),
                     ]);
                 }
+
                 // The file's own messages are compared where they are defined.
                 if !before.is_imported && !now.is_imported {
                     return Ok(Vec::new());
                 }
+
                 let mut found = comparison.check((*old, *new))?;
                 if !found.is_empty() {
                     let about = format!(
@@ -178,6 +188,7 @@ impl ProtobufDifference<'_> {
                     );
                     found.push(comparison.incompatibility("FIELD_NAMED_TYPE_CHANGED", about));
                 }
+
                 Ok(found)
             }
             (FieldType::Map(old_key, old), FieldType::Map(new_key, new)) => {
@@ -213,6 +224,7 @@ fn exclusions(
             one_ofs.entry(one_of).or_default().push(*number);
         }
     }
+
     let mut found = Vec::new();
     for (name, numbers) in one_ofs {
         // Counts the fields that were outside any `oneof`, and the old `oneof`s that are now merged.
@@ -221,6 +233,7 @@ fn exclusions(
             .clone()
             .filter(|field| field.one_of.is_none())
             .count();
+
         let together: BTreeSet<&String> =
             before.filter_map(|field| field.one_of.as_ref()).collect();
         if single + together.len() > 1 {
@@ -232,6 +245,7 @@ fn exclusions(
             found.push(comparison.incompatibility_at(name, code, name));
         }
     }
+
     found
 }
 
@@ -244,6 +258,7 @@ fn removed_oneofs<'m>(old: &'m Message, new: &Message) -> BTreeSet<&'m str> {
             .values()
             .filter_map(|field| field.one_of.as_deref())
     };
+
     let left = new
         .fields
         .values()
@@ -255,6 +270,7 @@ fn removed_oneofs<'m>(old: &'m Message, new: &Message) -> BTreeSet<&'m str> {
         .filter(|(number, _)| new.fields.contains_key(number))
         .filter_map(|(_, field)| field.one_of.as_deref())
         .collect();
+
     one_ofs(old)
         .filter(|name| !left.contains(name) && !survivors.contains(name))
         .collect()

@@ -33,6 +33,7 @@ fn walk_element(
         if !element.has_field_by_name(field) {
             continue;
         }
+
         let children = element
             .get_field_by_name_mut(field)
             .and_then(Value::as_list_mut);

@@ -74,10 +74,12 @@ impl ProtobufGraph {
         };
         let inner = builder.inner(file.messages());
         builder.messages[0].messages = inner;
+
         // A work list avoids recursion, because chains of message fields can be arbitrarily long.
         while let Some((at, message)) = builder.waiting.pop() {
             builder.messages[at.0] = builder.message(&message);
         }
+
         Self {
             package: file.package_name().to_owned(),
             messages: builder.messages,
@@ -137,6 +139,7 @@ impl Builder<'_> {
         let name = full
             .strip_prefix(package)
             .map_or(full, |name| name.trim_start_matches('.'));
+
         Message {
             name: name.to_owned(),
             is_imported: message.parent_file() != *self.own,
@@ -154,6 +157,7 @@ impl Builder<'_> {
             && field.cardinality() == Cardinality::Optional
             && !is_optional;
         let one_of = field.containing_oneof().filter(|_| !is_optional);
+
         MessageField {
             name: field.name().to_owned(),
             label: (!is_plain).then(|| field.cardinality()),

@@ -62,6 +62,7 @@ impl<'r> Linker<'r> {
         file.source_code_info.clone_from(&source.positions);
         let name = file.name().to_owned();
         self.importing.push(name.clone());
+
         let imported = file
             .dependency
             .iter()
@@ -69,12 +70,14 @@ impl<'r> Linker<'r> {
         self.importing.pop();
         imported?;
         self.add_public_imports(&mut file);
+
         if let Err(error) = self.pool.add_file_descriptor_proto(file.clone()) {
             self.add_implicit_imports(&mut file);
             self.pool
                 .add_file_descriptor_proto(file)
                 .map_err(|_| located(&error))?;
         }
+
         self.pool
             .get_file_by_name(&name)
             .ok_or(SchemaError::Unknown(name))
@@ -87,9 +90,11 @@ impl<'r> Linker<'r> {
                 self.importing.join(" -> ")
             )));
         }
+
         if self.pool.get_file_by_name(name).is_some() {
             return Ok(());
         }
+
         let reference = self
             .references
             .iter()
@@ -103,11 +108,13 @@ impl<'r> Linker<'r> {
                 .ok_or_else(|| SchemaError::Unknown(name.to_owned()))?
                 .file_descriptor_proto()
                 .clone();
+
             self.importing.push(name.to_owned());
             let imported = file
                 .dependency
                 .iter()
                 .try_for_each(|import| self.import(import));
+
             self.importing.pop();
             imported?;
             return self
@@ -115,6 +122,7 @@ impl<'r> Linker<'r> {
                 .add_file_descriptor_proto(file)
                 .map_err(|error| located(&error));
         };
+
         let added = SourceFile::parse(name, &text)
             .and_then(|source| self.add(&source, Validation::Lenient));
         added.map(drop).map_err(|error| match error {
@@ -132,6 +140,7 @@ impl<'r> Linker<'r> {
             .iter()
             .filter_map(|name| self.pool.get_file_by_name(name))
             .collect();
+
         while let Some(import) = waiting.pop() {
             for public in import
                 .public_dependencies()

@@ -27,12 +27,14 @@ impl ElementOptions {
             .filter_map(Value::as_list)
             .flatten()
             .filter_map(Value::as_message);
+
         let of = pool
             .get_message_by_name(options.descriptor().full_name())
             .unwrap_or_else(|| options.descriptor());
         let decoded = DynamicMessage::decode(of.clone(), options.encode_to_vec().as_slice());
         let mut defined = decoded.unwrap_or(options);
         let mut undefined = Vec::new();
+
         for option in written.filter_map(|option| option.transcode_to::<UninterpretedOption>().ok())
         {
             let value = written_value(&option);
@@ -44,6 +46,7 @@ impl ElementOptions {
                 undefined.push((written_name(&option), join(tokens)));
             }
         }
+
         undefined.sort_by(|(one, _), (other, _)| one.cmp(other));
         Self { defined, undefined }
     }
@@ -60,6 +63,7 @@ impl ElementOptions {
         let extensions = self.defined.extensions();
         let extensions = extensions
             .map(|(field, value)| (format!("({})", field.full_name()), field.kind(), value));
+
         let mut assignments = Vec::new();
         for (name, kind, value) in fields.chain(extensions) {
             // Java's serialiser omits `confluent.field_meta` and the related options if they are empty.
@@ -69,6 +73,7 @@ impl ElementOptions {
                 .filter(|value| value != "{}" || !is_omitted_if_empty);
             assignments.extend(values.map(|value| format!("{name} = {value}")));
         }
+
         // The features of code generators have no built-in definition, so they cannot be read from a descriptor.
         let undefined = self
             .undefined
@@ -96,6 +101,7 @@ fn interpret(
             false => part.name_part.clone(),
         });
     }
+
     let text = format!(
         "{}: {value}{}",
         names.join(" { "),
@@ -132,6 +138,7 @@ fn written_value(option: &UninterpretedOption) -> String {
             .map(|value| value.trim_start_matches([' ', ':']));
         return wrapped.map_or_else(|| format!("{{{aggregate}}}"), str::to_owned);
     }
+
     let number = (option.positive_int_value.map(|number| number.to_string()))
         .or_else(|| option.negative_int_value.map(|number| number.to_string()))
         .or_else(|| option.double_value.map(|number| format!("{number:?}")));
@@ -157,6 +164,7 @@ fn rendered(value: &Value, kind: &Kind) -> Vec<String> {
                 )
             };
             let mut entries: Vec<String> = entries.iter().map(entry).collect();
+
             entries.sort_unstable();
             return entries;
         }
@@ -175,6 +183,7 @@ fn rendered(value: &Value, kind: &Kind) -> Vec<String> {
         Value::F32(number) => format!("{number:?}").to_lowercase(),
         Value::F64(number) => format!("{number:?}").to_lowercase(),
     };
+
     vec![single]
 }
 
@@ -186,12 +195,14 @@ fn rendered_message(message: &DynamicMessage) -> String {
             .as_message()
             .filter(|_| field.is_group())
             .map(|group| group.name().to_owned());
+
         (
             group.unwrap_or_else(|| field.name().to_owned()),
             kind,
             value,
         )
     });
+
     let extensions = message
         .extensions()
         .map(|(field, value)| (format!("[{}]", field.full_name()), field.kind(), value));
@@ -202,6 +213,7 @@ fn rendered_message(message: &DynamicMessage) -> String {
             _ => format!("{name}: {items}"),
         }
     });
+
     format!("{{{}}}", members.collect::<Vec<_>>().join(", "))
 }
 

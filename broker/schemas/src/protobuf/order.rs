@@ -23,6 +23,7 @@ fn arrange<'s>(tokens: &[&'s str], text: &mut Vec<&'s str>) {
     let mut statements = statements(tokens);
     // The sort is stable, so statements with equal keys keep their order.
     statements.sort_by_cached_key(Statement::place);
+
     for statement in statements {
         let Some(body) = statement.body.filter(|_| statement.tokens[0] != "enum") else {
             text.extend_from_slice(statement.tokens);
@@ -44,6 +45,7 @@ fn statements<'t, 's>(tokens: &'t [&'s str]) -> Vec<Statement<'t, 's>> {
         let mut depth = 0_usize;
         let mut body = None;
         let mut end = rest.len();
+
         for (at, token) in rest.iter().enumerate() {
             match *token {
                 "{" if depth == 0 && has_block => {
@@ -54,11 +56,13 @@ fn statements<'t, 's>(tokens: &'t [&'s str]) -> Vec<Statement<'t, 's>> {
                 "}" | "]" | ")" | ">" => depth = depth.saturating_sub(1),
                 _ => {}
             }
+
             if depth == 0 && (*token == ";" || (*token == "}" && body.is_some())) {
                 end = at + 1;
                 break;
             }
         }
+
         let (tokens, after) = rest.split_at(end);
         let body = body.and_then(|from| tokens.get(from..tokens.len() - 1));
         if tokens != [";"] {
@@ -66,6 +70,7 @@ fn statements<'t, 's>(tokens: &'t [&'s str]) -> Vec<Statement<'t, 's>> {
         }
         rest = after;
     }
+
     found
 }
 
@@ -79,6 +84,7 @@ impl Statement<'_, '_> {
                 .map(|token| (*token).to_owned())
                 .collect()
         };
+
         match (
             self.tokens[0],
             self.tokens.get(1).copied().unwrap_or_default(),

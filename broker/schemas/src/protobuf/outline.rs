@@ -17,6 +17,7 @@ pub fn outline(file: &FileDescriptor) -> Value {
         let nested: Value = message.child_messages().map(name).collect();
         (name(message), json!({ "fields": fields, "nested": nested }))
     });
+
     let enums = pool.all_enums().map(|known| {
         (
             known.full_name().to_owned(),
@@ -43,5 +44,6 @@ fn field(field: &FieldDescriptor) -> Value {
             None,
         ),
     };
+
     json!({ "name": field.name(), "type": kind, "of": of, "repeated": field.is_list() || field.is_map() })
 }

@@ -35,6 +35,7 @@ pub(super) fn is_printed(of: &str, option: &str) -> bool {
         "EnumValueOptions" => "deprecated",
         _ => "",
     };
+
     printed.split(' ').any(|name| name == option)
 }
 
@@ -44,6 +45,7 @@ pub(super) fn text(file: &FileDescriptorProto, edition: Option<&str>) -> String 
         is_edition: edition.is_some(),
         ..Text::default()
     };
+
     match edition {
         Some(year) => text.line(&format!("edition = \"{year}\";")),
         None => text.line(&format!(
@@ -51,9 +53,11 @@ pub(super) fn text(file: &FileDescriptorProto, edition: Option<&str>) -> String 
             if text.is_proto3 { "proto3" } else { "proto2" }
         )),
     }
+
     if !file.package().is_empty() {
         text.line(&format!("package {};", file.package()));
     }
+
     for (nth, import) in (0..).zip(&file.dependency) {
         let kind = if file.public_dependency.contains(&nth) {
             "public "
@@ -64,11 +68,13 @@ pub(super) fn text(file: &FileDescriptorProto, edition: Option<&str>) -> String 
         };
         text.line(&format!("import {kind}{};", quoted(import)));
     }
+
     if let Some(options) = &file.options {
         text.file_options(options);
     }
     text.options(assignments!(file));
     text.extensions(&file.extension, &[]);
+
     for message in file.message_type.iter() {
         text.message(message);
     }
@@ -78,6 +84,7 @@ pub(super) fn text(file: &FileDescriptorProto, edition: Option<&str>) -> String 
     for service in file.service.iter() {
         text.service(service);
     }
+
     text.written
 }
 
@@ -125,22 +132,26 @@ impl Text {
             ("php_metadata_namespace", &options.php_metadata_namespace),
             ("ruby_package", &options.ruby_package),
         ];
+
         for (name, value) in texts {
             if let Some(value) = value {
                 self.line(&format!("option {name} = {};", quoted(value)));
             }
         }
+
         let switches = [
             ("java_multiple_files", options.java_multiple_files),
             ("java_string_check_utf8", options.java_string_check_utf8),
             ("cc_enable_arenas", options.cc_enable_arenas),
             ("deprecated", options.deprecated),
         ];
+
         for (name, value) in switches {
             if let Some(value) = value {
                 self.line(&format!("option {name} = {value};"));
             }
         }
+
         if options.optimize_for.is_some() {
             self.line(&format!(
                 "option optimize_for = {};",
@@ -163,11 +174,13 @@ impl Text {
         if let Some(is_set) = options.and_then(|options| options.message_set_wire_format) {
             self.line(&format!("option message_set_wire_format = {is_set};"));
         }
+
         self.options(assignments!(message));
         self.reserved(
             message.reserved_range.iter().map(message_range),
             &message.reserved_name,
         );
+
         for range in &message.extension_range {
             let ExtensionRange { start, end, .. } = range;
             self.line(&format!(
@@ -178,17 +191,20 @@ impl Text {
                 )
             ));
         }
+
         let one_of =
             |field: &&FieldDescriptorProto| field.oneof_index.filter(|_| !field.proto3_optional());
         for field in message.field.iter().filter(|field| one_of(field).is_none()) {
             self.field(field, &message.nested_type);
         }
+
         for (nth, declared) in (0..).zip(&message.oneof_decl) {
             let members: Vec<_> = message
                 .field
                 .iter()
                 .filter(|field| one_of(field) == Some(nth))
                 .collect();
+
             // The synthetic `oneof` of a proto3 `optional` field has no members here.
             if !members.is_empty() {
                 self.block(&format!("oneof {}", declared.name()), |text| {
@@ -199,11 +215,13 @@ impl Text {
                 });
             }
         }
+
         self.extensions(&message.extension, &message.nested_type);
         let is_group = |name: &str| {
             let mut fields = message.field.iter().chain(&message.extension);
             fields.any(|field| field.r#type() == Type::Group && last(field.type_name()) == name)
         };
+
         for inner in &message.nested_type {
             let is_entry = inner
                 .options
@@ -213,6 +231,7 @@ impl Text {
                 self.message(inner);
             }
         }
+
         for one in message.enum_type.iter() {
             self.enumeration(one);
         }
@@ -236,10 +255,12 @@ impl Text {
             Label::Optional if self.is_proto3 && !field.proto3_optional() => "",
             Label::Optional => "optional ",
         };
+
         let of = match entry.map(|entry| entry.field.as_slice()) {
             Some([key, value]) => format!("map<{}, {}>", type_name(key), type_name(value)),
             _ => type_name(field),
         };
+
         if let (Type::Group, Some(group)) = (field.r#type(), inner) {
             let head = format!(
                 "{label}group {} = {}{}",
@@ -250,6 +271,7 @@ impl Text {
             self.block(&head, |text| text.members(group));
             return;
         }
+
         let name = field.name();
         let number = field.number();
         let options = field_options(field);
@@ -270,15 +292,18 @@ impl Text {
             {
                 text.line(&format!("option allow_alias = {allow_alias};"));
             }
+
             if let Some(deprecated) = one.options.as_ref().and_then(|options| options.deprecated) {
                 text.line(&format!("option deprecated = {deprecated};"));
             }
             text.options(assignments!(one));
+
             let ranges = one
                 .reserved_range
                 .iter()
                 .map(|range| span((range.start(), range.end()), i32::MAX));
             text.reserved(ranges, &one.reserved_name);
+
             for value in &one.value {
                 let is_deprecated = value
                     .options
@@ -290,6 +315,7 @@ impl Text {
                         .into_iter()
                         .chain(assignments!(value)),
                 );
+
                 text.line(&format!("{} = {}{options};", value.name(), value.number()));
             }
         });
@@ -300,6 +326,7 @@ impl Text {
         if !ranges.is_empty() {
             self.line(&format!("reserved {};", ranges.join(", ")));
         }
+
         if !names.is_empty() {
             let names: Vec<String> = names
                 .iter()
@@ -311,6 +338,7 @@ impl Text {
                     }
                 })
                 .collect();
+
             self.line(&format!("reserved {};", names.join(", ")));
         }
     }
@@ -328,6 +356,7 @@ impl Text {
                     stream(method.server_streaming()),
                     method.output_type()
                 );
+
                 match assignments!(method).next() {
                     Some(_) => text.block(&head, |text| text.options(assignments!(method))),
                     None => text.line(&format!("{head};")),
@@ -367,11 +396,13 @@ fn field_options(field: &FieldDescriptorProto) -> String {
         };
         all.push(format!("default = {shown}"));
     }
+
     if let Some(name) = &field.json_name
         && *name != json_name(field.name())
     {
         all.push(format!("json_name = {}", quoted(name)));
     }
+
     if let Some(options) = &field.options {
         let switches = [
             ("packed", options.packed),
@@ -383,6 +414,7 @@ fn field_options(field: &FieldDescriptorProto) -> String {
                 .iter()
                 .filter_map(|(name, value)| value.map(|value| format!("{name} = {value}"))),
         );
+
         if options.jstype.is_some() {
             all.push(format!("jstype = {}", options.jstype().as_str_name()));
         }
@@ -390,6 +422,7 @@ fn field_options(field: &FieldDescriptorProto) -> String {
             all.push(format!("ctype = {}", options.ctype().as_str_name()));
         }
     }
+
     brackets(all.iter().map(String::as_str).chain(assignments!(field)))
 }
 
@@ -416,6 +449,7 @@ pub(super) fn json_name(name: &str) -> String {
             one => json.push(one),
         }
     }
+
     json
 }
 
@@ -450,6 +484,7 @@ pub(super) fn quoted(text: &str) -> String {
             one => quoted.push(one),
         }
     }
+
     quoted.push('"');
     quoted
 }

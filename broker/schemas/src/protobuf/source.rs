@@ -32,6 +32,7 @@ impl SourceFile {
         if text.len() > SCHEMA_BYTES_MAX {
             return Err(SchemaError::TooLong { bytes: text.len() });
         }
+
         let mut parsed = match decode_base64(text) {
             Some(bytes) => Self::decode(&bytes)?,
             None => Self::parse_text(without_byte_order_mark(text))?,
@@ -56,26 +57,31 @@ impl SourceFile {
         check_file(&FileDescriptorProto::decode(bytes)?, SentAs::Descriptor)?;
         let mut file = DynamicMessage::decode(file_type(), bytes)?;
         file.clear_field_by_name("source_code_info");
+
         // `import option` is treated as `import`. Serialisers register no reference for it, so only built-in files are kept.
         let built_in = take_option_imports(&mut file)
             .into_iter()
             .filter(|name| built_in::source(name).is_some());
+
         if let Some(imports) = file
             .get_field_by_name_mut("dependency")
             .and_then(Value::as_list_mut)
         {
             imports.extend(built_in.map(Value::String));
         }
+
         let parsed = Self {
             file,
             positions: None,
         };
+
         // The descriptor library panics on a syntax that it does not know.
         if !["", "proto2", "proto3"].contains(&string(&parsed.file, "syntax").as_str())
             && parsed.edition().is_none()
         {
             return Err(unsupported_edition());
         }
+
         Ok(parsed)
     }
 
@@ -86,6 +92,7 @@ impl SourceFile {
             File::from_source("", &rewritten.source).map_err(syntax_error)?,
         );
         check_file(&typed, SentAs::Text)?;
+
         let positions = typed.source_code_info.take();
         let mut file = DynamicMessage::decode(file_type(), typed.encode_to_vec().as_slice())?;
         if rewritten.source.contains(TYPE_NAMED_MAP) {
@@ -95,6 +102,7 @@ impl SourceFile {
                 }
             });
         }
+
         if let Some(year) = rewritten.edition {
             let (_, number) = EDITIONS
                 .iter()
@@ -103,6 +111,7 @@ impl SourceFile {
             file.set_field_by_name("syntax", Value::String("editions".to_owned()));
             file.set_field_by_name("edition", Value::EnumNumber(*number));
         }
+
         Ok(Self { file, positions })
     }
 }
@@ -132,6 +141,7 @@ fn take_option_imports(file: &mut DynamicMessage) -> Vec<String> {
         decode_length_delimiter(&mut value).ok()?;
         String::from_utf8(value.to_vec()).ok()
     };
+
     imports.filter_map(name).collect()
 }
 

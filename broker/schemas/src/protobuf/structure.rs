@@ -40,6 +40,7 @@ pub(super) fn reduce(
         let feature = |name| {
             present(present(options.as_ref()?, "features")?.as_message()?, name)?.as_enum_number()
         };
+
         if element.descriptor().name() == "FileDescriptorProto" {
             file_encoding = feature("message_encoding");
         } else if element.descriptor().name() == "FieldDescriptorProto" {
@@ -52,21 +53,26 @@ pub(super) fn reduce(
                 element.set_field_by_name("type", Value::EnumNumber(Type::Group.into()));
             }
         }
+
         let Some(options) = options else { return };
+
         let mut kept = DynamicMessage::new(options.descriptor());
         for name in STRUCTURAL_OPTIONS {
             if let Some(value) = present(&options, name) {
                 kept.set_field_by_name(name, value);
             }
         }
+
         element.set_field_by_name("options", Value::Message(kept));
     });
+
     let mut reduced: FileDescriptorProto = reduced.transcode_to()?;
     let mut relaxer = Relaxer {
         validation,
         needs_proto2: reduced.syntax() == "editions",
     };
     relaxer.scope(&mut reduced.message_type, &mut reduced.enum_type);
+
     if relaxer.needs_proto2 {
         reduced.syntax = None;
     }
@@ -93,6 +99,7 @@ impl Relaxer {
                 }
             }
         }
+
         for of in enums
             .iter_mut()
             .filter(|_| self.validation == Validation::Lenient)
@@ -120,6 +127,7 @@ impl Relaxer {
                 field.name().to_owned(),
                 format!("{}#{}", field.name(), field.number()),
             ];
+
             field.json_name = candidates
                 .into_iter()
                 .find(|name| json_names.insert(name.clone()));
@@ -136,6 +144,7 @@ fn maps(message: &mut DescriptorProto) {
             .as_ref()
             .is_some_and(|options| options.map_entry())
     };
+
     let mut numbers: Vec<i32> = message.field.iter().map(|field| field.number()).collect();
     numbers.sort_unstable();
     let is_pair = numbers == [1, 2]
@@ -143,9 +152,11 @@ fn maps(message: &mut DescriptorProto) {
             .field
             .iter()
             .all(|field| field.label() != Label::Repeated);
+
     if let Some(options) = message.options.as_mut().filter(|_| !is_pair) {
         options.map_entry = None;
     }
+
     let is_own_entry = is_entry(message);
     let entries: HashSet<&str> = message
         .nested_type
@@ -153,6 +164,7 @@ fn maps(message: &mut DescriptorProto) {
         .filter(|inner| is_entry(inner))
         .map(|inner| inner.name())
         .collect();
+
     for field in message
         .field
         .iter_mut()

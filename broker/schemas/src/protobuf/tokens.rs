@@ -40,10 +40,12 @@ fn token_bytes(rest: &str) -> usize {
     if let Some(comment) = rest.strip_prefix("/*") {
         return comment.find("*/").map_or(rest.len(), |end| end + 4);
     }
+
     let mut characters = rest.char_indices();
     let Some((_, first)) = characters.next() else {
         return 0;
     };
+
     if matches!(first, '"' | '\'') {
         let mut is_escaped = false;
         for (at, one) in characters {
@@ -54,11 +56,14 @@ fn token_bytes(rest: &str) -> usize {
                 _ => {}
             }
         }
+
         return rest.len();
     }
+
     let is_word = |one: char| one.is_alphanumeric() || matches!(one, '_' | '.');
     if !is_word(first) {
         return first.len_utf8();
     }
+
     rest.find(|one| !is_word(one)).unwrap_or(rest.len())
 }

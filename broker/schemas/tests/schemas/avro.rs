@@ -50,6 +50,7 @@ fn primitives_are_compatible_with_themselves_and_their_promotions() {
     const KINDS: [&str; 8] = [
         "null", "boolean", "int", "long", "float", "double", "bytes", "string",
     ];
+
     // The other types that each reader type accepts.
     let wider = |reader: &str| match reader {
         "long" => &["int"][..],
@@ -59,6 +60,7 @@ fn primitives_are_compatible_with_themselves_and_their_promotions() {
         "string" => &["bytes"],
         _ => &[],
     };
+
     for reader in KINDS {
         for writer in KINDS {
             let quoted = |kind: &str| schema(&format!("\"{kind}\""));
@@ -87,6 +89,7 @@ fn incompatibilities_are_reported_with_code_and_path() {
         ("a", INT, ""),
         ("b", r#"["null","int"]"#, r#","default":null"#),
     ]);
+
     let renamed = record(&[("new", INT, r#","aliases":["a"]"#)]);
     let none = record(&[]);
     let of_enum = |of: &str| record(&[("e", of, "")]);
@@ -187,6 +190,7 @@ fn incompatibilities_are_reported_with_code_and_path() {
         ),
         (r#"{"type":"string","logicalType":"uuid"}"#, STRING, &[]),
     ];
+
     for (reader, writer, expected) in cases {
         let found = misfits(&schema(reader), &schema(writer));
         let short: Vec<_> = found
@@ -234,15 +238,18 @@ fn invalid_and_oversized_avro_schemas_are_rejected() {
             "{text}"
         );
     }
+
     assert!(matches!(parse("{", &[]), Err(SchemaError::NotJson(_))));
     assert!(
         matches!(parse(r#""nosuch""#, &[]), Err(SchemaError::Unknown(name)) if name == "nosuch")
     );
+
     let long = format!("\"{}\"", "x".repeat(1 << 20));
     assert!(matches!(
         parse(&long, &[]),
         Err(SchemaError::TooLong { .. })
     ));
+
     let deep = |levels| {
         format!(
             "{}\"int\"{}",
@@ -255,9 +262,11 @@ fn invalid_and_oversized_avro_schemas_are_rejected() {
         Err(SchemaError::NotJson(_))
     ));
     assert!(parse(&deep(100), &[]).is_ok());
+
     // Each record refers to the next by name, so the types are deeply nested although the text is not.
     let longest = chain(DEPTH_MAX / 2 - 1);
     assert_eq!(misfits(&longest, &longest), []);
+
     let longer = chain(DEPTH_MAX * 2);
     assert!(longer.incompatibilities(&longer).is_err());
 }
@@ -276,6 +285,7 @@ fn defaults_and_aliases_are_not_expanded() {
             let default = if nth == 0 { "0" } else { "{}" };
             let field =
                 |name: &str| format!(r#"{{"name":"{name}","type":"{of}","default":{default}}}"#);
+
             format!(
                 r#"{{"type":"record","name":"T{nth}","fields":[{},{}]}}"#,
                 field("a"),
@@ -285,6 +295,7 @@ fn defaults_and_aliases_are_not_expanded() {
         .collect();
     let others: Vec<&str> = doubling.iter().map(String::as_str).collect();
     let last = parse(r#""T39""#, &others).unwrap();
+
     assert_eq!(misfits(&last, &last), []);
     let aliases: Vec<String> = (0..50_000).map(|nth| format!("\"A{nth}\"")).collect();
     let named = schema(&format!(
@@ -322,6 +333,7 @@ fn wrong_assumption_about_a_recursive_type_is_rechecked() {
             r#"{{"type":"record","name":"Root","fields":[{{"name":"one","type":{one}}},{{"name":"two","type":"B"}}]}}"#
         ))
     };
+
     let z = r#"{"type":"record","name":"Z","aliases":["A"],"fields":[]}"#;
     let found = misfits(&root(&format!("[{},{z}]", a("int"))), &root(&a("string")));
     let places: Vec<(&str, &str)> = found
@@ -387,9 +399,11 @@ fn reported_incompatibilities_are_limited() {
                 },
             );
         }
+
         schema(&inner)
     };
     let found = misfits(&doubling("int"), &doubling("long"));
+
     assert_eq!(found.len(), INCOMPATIBILITIES_MAX);
 }
 
@@ -404,18 +418,21 @@ fn equivalent_texts_have_the_same_normal_form() {
             r#"{"doc":"d","fields":[{"order":"ascending","type":{"symbols":["A","B"],"name":"a.b.E","type":"enum"},"name":"f"}],"name":"a.b.R","type":"record"}"#,
         ],
     ];
+
     for texts in alike {
         let forms: Vec<String> = texts
             .iter()
             .map(|text| parse(text, &[]).unwrap().normal_form().to_owned())
             .collect();
         assert!(forms.windows(2).all(|two| two[0] == two[1]), "{forms:#?}");
+
         // The normal form is a valid schema, and normalising it again changes nothing.
         assert_eq!(
             parse(&forms[0], &[]).unwrap().normal_form().to_owned(),
             forms[0]
         );
     }
+
     let documented = record(&[("a", INT, r#","doc":"x""#)]);
     let forms = [
         record(&[("a", INT, "")]),
@@ -455,6 +472,7 @@ impl Shape {
                         format!(r#"{{"name":"f{nth}","type":{of}}}"#)
                     })
                     .collect();
+
                 format!(
                     r#"{{"type":"record","name":"R{place}","fields":[{}]}}"#,
                     fields.join(",")
@@ -470,6 +488,7 @@ fn shapes() -> impl Strategy<Value = Shape> {
             "boolean", "int", "long", "float", "double", "bytes", "string",
         ][..],
     );
+
     plain
         .prop_map(Shape::Plain)
         .prop_recursive(4, 24, 4, |inner| {

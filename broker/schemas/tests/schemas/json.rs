@@ -195,19 +195,24 @@ fn property_changes_depend_on_the_content_model() {
     const OPEN: &str = r#"{"type":"object","properties":{"a":{"type":"string"}}}"#;
     const OPEN_AND_B: &str =
         r#"{"type":"object","properties":{"a":{"type":"string"},"b":{"type":"string"}}}"#;
+
     const CLOSED: &str =
         r#"{"type":"object","properties":{"a":{"type":"string"}},"additionalProperties":false}"#;
+
     const CLOSED_AND_B: &str = r#"{"type":"object","properties":{"a":{"type":"string"},"b":{"type":"string"}},"additionalProperties":false}"#;
     const TEXTS: &str = r#"{"type":"object","properties":{"a":{"type":"string"}},"additionalProperties":{"type":"string"}}"#;
     const TEXTS_AND_NUMBER: &str = r#"{"type":"object","properties":{"a":{"type":"string"},"b":{"type":"number"}},"additionalProperties":{"type":"string"}}"#;
     const TEXTS_AND_B: &str = r#"{"type":"object","properties":{"a":{"type":"string"},"b":{"type":"string"}},"additionalProperties":{"type":"string"}}"#;
     const NEEDS_A: &str =
         r#"{"type":"object","properties":{"a":{"type":"string"}},"required":["a"]}"#;
+
     const NEEDS_A_OR_X: &str =
         r#"{"type":"object","properties":{"a":{"type":"string","default":"x"}},"required":["a"]}"#;
+
     const CLOSED_NEEDS_B: &str = r#"{"type":"object","properties":{"a":{"type":"string"},"b":{"type":"string"}},"required":["b"],"additionalProperties":false}"#;
     const MODERN_CLOSED: &str = r#"{"$schema":"https://json-schema.org/draft/2020-12/schema","type":"object","properties":{"a":{"type":"string"}},"unevaluatedProperties":false}"#;
     const MODERN_OPEN: &str = r#"{"$schema":"https://json-schema.org/draft/2020-12/schema","type":"object","properties":{"a":{"type":"string"}}}"#;
+
     check(&[
         (OPEN_AND_B, OPEN, &[]),
         (
@@ -298,8 +303,10 @@ fn property_changes_depend_on_the_content_model() {
 fn array_items_and_combinators_are_compared() {
     const PAIR: &str =
         r#"{"type":"array","items":[{"type":"string"},{"type":"number"}],"additionalItems":false}"#;
+
     const ONE: &str = r#"{"type":"array","items":[{"type":"string"}],"additionalItems":false}"#;
     const ONE_AND_MORE: &str = r#"{"type":"array","items":[{"type":"string"}]}"#;
+
     check(&[
         (
             r#"{"type":"array","items":{"type":"integer"}}"#,
@@ -387,9 +394,11 @@ fn recursive_and_circular_references_are_followed() {
         )
     };
     assert_eq!(misfits(&list("integer"), &list("number")), []);
+
     let found = misfits(&list("string"), &list("number"));
     assert_eq!(found[0].code, "TYPE_CHANGED", "{found:?}");
     assert_eq!(found[0].path, "/properties/head");
+
     // The references form a cycle with no actual schema in it.
     let circle = r##"{"definitions":{"a":{"$ref":"#/definitions/b"},"b":{"$ref":"#/definitions/a"}},"$ref":"#/definitions/a"}"##;
     assert_eq!(misfits(circle, circle), []);
@@ -415,6 +424,7 @@ fn references_are_supplied_and_never_fetched() {
         };
         let old = order_of(&user("integer")).unwrap();
         let new = order_of(&user("string")).unwrap();
+
         assert_eq!(
             new.incompatibilities(&old).unwrap()[0].path,
             "/properties/by/properties/id",
@@ -424,6 +434,7 @@ fn references_are_supplied_and_never_fetched() {
             matches!(parse(Language::Json, order, &[]), Err(SchemaError::Unknown(name)) if name.ends_with("user.json"))
         );
     }
+
     for place in ["file:///etc/hostname", "http://127.0.0.1:1/x.json"] {
         let text = json!({ "$ref": place }).to_string();
         assert!(
@@ -448,16 +459,19 @@ fn invalid_and_oversized_json_schemas_are_rejected() {
     ] {
         assert!(parse(Language::Json, text, &[]).is_err(), "{text}");
     }
+
     let deep = format!("{}true{}", r#"{"not":"#.repeat(1000), "}".repeat(1000));
     assert!(matches!(
         parse(Language::Json, &deep, &[]),
         Err(SchemaError::NotJson(_))
     ));
+
     let long = format!(r#"{{"title":"{}"}}"#, "x".repeat(1 << 20));
     assert!(matches!(
         parse(Language::Json, &long, &[]),
         Err(SchemaError::TooLong { .. })
     ));
+
     // A thousand subschemas would each be compared with a thousand others.
     let each = |from: usize| {
         let parts: Vec<Value> = (from..from + 1000)
@@ -466,6 +480,7 @@ fn invalid_and_oversized_json_schemas_are_rejected() {
         schema(&json!({ "anyOf": parts }).to_string())
     };
     assert!(each(0).incompatibilities(&each(1000)).is_err());
+
     // A chain of references that is too long for any stack.
     let names: serde_json::Map<String, Value> = (0..20_000)
         .map(|nth| {
@@ -524,6 +539,7 @@ fn schemas() -> impl Strategy<Value = Value> {
         }),
         prop::collection::btree_set(0..5_u8, 1..4).prop_map(|values| json!({ "enum": values })),
     ];
+
     leaf.prop_recursive(4, 32, 4, |inner| {
         prop_oneof![
             inner.clone().prop_map(|items| json!({ "type": "array", "items": items })),
@@ -577,6 +593,7 @@ fn values() -> impl Strategy<Value = Value> {
         (0..9_u8).prop_map(|halves| json!(f64::from(halves) / 2.0)),
         "[a-c]{0,9}".prop_map(Value::from),
     ];
+
     leaf.prop_recursive(3, 12, 3, |inner| {
         prop_oneof![
             prop::collection::vec(inner.clone(), 0..3).prop_map(Value::from),

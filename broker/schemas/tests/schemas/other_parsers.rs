@@ -26,11 +26,14 @@ fn check_case(language: Language, line: &str) -> Result<(), String> {
             lenient.err()
         ));
     }
+
     let Ok(parsed) = strict else { return Ok(()) };
+
     let form = |text: &str| {
         canonical_form(language, text, &[]).map_err(|error| format!("{text}: {error}"))
     };
     let mut spellings = vec![stored_text(language, text), parsed.normal_form().to_owned()];
+
     if let Some(sent) = columns.get(2) {
         let sent_parsed =
             parse(language, sent, &[]).map_err(|error| format!("as sent: {error}"))?;
@@ -39,12 +42,14 @@ fn check_case(language: Language, line: &str) -> Result<(), String> {
             [],
             "{text}"
         );
+
         spellings.push((*sent).to_owned());
         spellings.extend(sent_parsed.printed().map(str::to_owned));
         if let ParsedSchema::Protobuf(parsed) = &parsed {
             spellings.push(parsed.descriptor_base64());
         }
     }
+
     let expected = form(text)?;
     for spelling in spellings {
         if form(&spelling)? != expected {
@@ -54,6 +59,7 @@ fn check_case(language: Language, line: &str) -> Result<(), String> {
             ));
         }
     }
+
     Ok(())
 }
 
@@ -137,6 +143,7 @@ fn different_files_have_different_canonical_forms() {
         "message A { .shop.B n = 1; message B {} } message B {}",
     ];
     let forms: std::collections::BTreeSet<String> = bodies.into_iter().map(proto3_form).collect();
+
     assert_eq!(forms.len(), bodies.len());
 }
 
@@ -147,6 +154,7 @@ fn public_imports_are_followed_through_several_files() {
     let c = proto3("message C {}");
     let references = [("c.proto", &c), ("b.proto", &b), ("a.proto", &a)]
         .map(|(name, text)| Reference { name, text });
+
     parse(
         Language::Protobuf,
         &proto3("import 'a.proto'; message M { C c = 1; }"),
@@ -168,6 +176,7 @@ fn protobuf_errors_have_a_line_and_a_column() {
         error(missing_semicolon),
         "line 5, column 3: expected ';' or '[', but found 'string'"
     );
+
     let unknown_type = error("syntax = \"proto3\";\nmessage M {\n  Nosuch a = 1;\n}\n");
     assert!(
         unknown_type.starts_with("line 3, column 3: ") && unknown_type.contains("Nosuch"),
@@ -214,6 +223,7 @@ fn repaired_json_schemas_still_validate_records() {
         [r#"{"p":1}"#, r#"{"p":"1"}"#, "{}"].map(is_valid),
         [true, false, false]
     );
+
     let other = parse(Language::Json, &text.replace("integer", "string"), &[]).unwrap();
     assert_ne!(
         other

@@ -171,6 +171,7 @@ fn oneof_and_required_changes_are_checked() {
             ),
         ],
     );
+
     check(
         "proto2",
         &[
@@ -199,6 +200,7 @@ fn packages_and_imported_messages_are_compared() {
         misfits(&packed("a"), &packed("b"))[0].code,
         "PACKAGE_CHANGED"
     );
+
     let order = "syntax = \"proto3\"; import \"user.proto\"; message Order { shop.User by = 1; }";
     let user =
         |of: &str| format!("syntax = \"proto3\"; package shop; message User {{ {of} id = 1; }}");
@@ -220,6 +222,7 @@ fn packages_and_imported_messages_are_compared() {
         .iter()
         .map(|found| found.code)
         .collect();
+
     assert_eq!(
         codes,
         ["FIELD_SCALAR_KIND_CHANGED", "FIELD_NAMED_TYPE_CHANGED"]
@@ -228,6 +231,7 @@ fn packages_and_imported_messages_are_compared() {
     assert!(
         matches!(parse(Language::Protobuf, order, &[]), Err(SchemaError::Unknown(name)) if name == "user.proto")
     );
+
     // Protoc's well-known types need no reference.
     schema(
         "syntax = \"proto3\"; import \"google/protobuf/timestamp.proto\"; message M { google.protobuf.Timestamp at = 1; }",
@@ -267,11 +271,13 @@ enum Kind { NONE = 0; TEA = 2; COFFEE = 1; }
 extend google.protobuf.FileOptions { Own own = 50000; }
 message Own { string b = 1; }
 "#;
+
     let one = one.replacen(
         "import public",
         "import \"google/protobuf/descriptor.proto\";\nimport public",
         1,
     );
+
     let other = r#"syntax = "proto3";
 option (own) = { b: "}" };
 import public "google/protobuf/any.proto";
@@ -289,10 +295,12 @@ enum Kind { NONE = 0; TEA = 2; COFFEE = 1; }
 extend google.protobuf.FileOptions { Own own = 50000; }
 message Own { string b = 1; }
 "#;
+
     let form = schema(&one).normal_form().to_owned();
     assert_eq!(schema(other).normal_form(), form);
     assert_eq!(schema(&form).normal_form(), form);
     assert_eq!(schema(&form).incompatibilities(&schema(&one)).unwrap(), []);
+
     // Records identify messages by index, and an enum's first value is its default.
     let swapped = [
         one.replace("message Own { string b = 1; }", "").replace(
@@ -301,6 +309,7 @@ message Own { string b = 1; }
         ),
         one.replace("TEA = 2; COFFEE = 1;", "COFFEE = 1; TEA = 2;"),
     ];
+
     for other in swapped {
         assert_ne!(schema(&other).normal_form(), form, "{other}");
     }
@@ -338,17 +347,21 @@ service Shop {
   rpc Buy (Order) returns (stream Order);
 }
 "#;
+
     let ParsedSchema::Protobuf(read) = schema(text) else {
         panic!("it is Protobuf")
     };
+
     let sent = STANDARD.encode(&read.descriptor);
     let described = schema(&sent);
     assert_eq!(described.incompatibilities(&schema(text)).unwrap(), []);
     assert_eq!(schema(text).incompatibilities(&described).unwrap(), []);
+
     let written = protobuf::text(&sent);
     let ParsedSchema::Protobuf(again) = schema(&written) else {
         panic!("it is Protobuf")
     };
+
     assert_eq!(protobuf::text(&STANDARD.encode(&again.descriptor)), written);
     assert_eq!(again.normal_form, described.normal_form());
     assert_eq!(protobuf::text(text), text);
@@ -369,6 +382,7 @@ fn invalid_and_oversized_protobuf_schemas_are_rejected() {
             "{text}"
         );
     }
+
     let deep = format!(
         "syntax = \"proto3\"; {}{}",
         "message M {".repeat(10_000),
@@ -378,6 +392,7 @@ fn invalid_and_oversized_protobuf_schemas_are_rejected() {
         parse(Language::Protobuf, &deep, &[]),
         Err(SchemaError::Invalid(_))
     ));
+
     let deepest = format!(
         "syntax = \"proto3\"; {}{}",
         "message M {".repeat(190),
@@ -389,6 +404,7 @@ fn invalid_and_oversized_protobuf_schemas_are_rejected() {
         parse(Language::Protobuf, &long, &[]),
         Err(SchemaError::TooLong { .. })
     ));
+
     let each_other = [
         Reference {
             name: "a.proto",
@@ -399,6 +415,7 @@ fn invalid_and_oversized_protobuf_schemas_are_rejected() {
             text: "syntax = \"proto3\"; import \"a.proto\";",
         },
     ];
+
     let text = "syntax = \"proto3\"; import \"a.proto\";";
     assert!(matches!(
         parse(Language::Protobuf, text, &each_other),
@@ -418,6 +435,7 @@ fn nesting_is_limited_in_every_syntax() {
             "}".repeat(depth)
         )
     };
+
     let read = |rest: &str| parse(Language::Protobuf, &format!("{head} {rest}"), &[]).map(drop);
     for (rest, told) in [
         (nested("a{/*}*/", 100_000), "nested more than"),
@@ -438,6 +456,7 @@ fn nesting_is_limited_in_every_syntax() {
         let error = read(&rest).unwrap_err().to_string();
         assert!(error.contains(told), "{rest:.40}: {error:.200}");
     }
+
     read(&nested("a{", 20)).unwrap();
     let flat: String = (1..300)
         .map(|nth| format!("int32 f{nth} = {nth}; // must be < 10\n"))

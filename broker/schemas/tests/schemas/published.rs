@@ -10,6 +10,7 @@ use serde_json::Value;
 fn check(language: Language, cases: &str, at_least: usize) {
     let cases: Vec<Value> = serde_json::from_str(cases).unwrap();
     assert!(cases.len() >= at_least, "{}", cases.len());
+
     let mut wrong = Vec::new();
     for (case, nth) in cases.iter().zip(1..) {
         let read = |schema: &Value, others: &Value| {
@@ -18,6 +19,7 @@ fn check(language: Language, cases: &str, at_least: usize) {
             } else {
                 schema.to_string()
             };
+
             let others: Vec<Reference<'_>> = others
                 .as_array()
                 .into_iter()
@@ -29,6 +31,7 @@ fn check(language: Language, cases: &str, at_least: usize) {
                 .collect();
             parse(language, &text, &others)
         };
+
         match (read(&case[0], &case[3]), read(&case[1], &case[4])) {
             (Ok(reader), Ok(writer)) => {
                 let found = reader.incompatibilities(&writer).unwrap();
@@ -41,6 +44,7 @@ fn check(language: Language, cases: &str, at_least: usize) {
             }
         }
     }
+
     assert!(
         wrong.is_empty(),
         "{} of {} cases have the wrong verdict:\n{}",

@@ -36,16 +36,19 @@ impl LoginQueues {
         if let Some(before) = before {
             sleep_until(before.last + LOGIN_PAUSE).await;
         }
+
         let count = before.map_or(0, |before| before.count);
         // Count a failure in advance: a client may disconnect as soon as it notices that success is overdue.
         *failures = Some(LoginFailures {
             count: count.saturating_add(1),
             last: Instant::now(),
         });
+
         let judged = judging.await;
         if judged.is_ok() {
             *failures = before;
         }
+
         judged.map_err(|error| {
             (
                 error,
@@ -89,11 +92,13 @@ mod tests {
                     .1
                     .as_millis(),
             );
+
             queues
                 .run_serialized(address, async { Ok::<_, ()>(()) })
                 .await
                 .unwrap();
         }
+
         assert_eq!(delays, [100, 200, 400, 800, 1000, 1000]);
         assert!(began.elapsed() >= LOGIN_PAUSE * 6);
     }

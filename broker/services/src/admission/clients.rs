@@ -81,6 +81,7 @@ impl Admission {
             activity: Arc::clone(activity),
         };
         self.clients.0.lock().insert(key, listed);
+
         ClientListing {
             list: Arc::clone(&self.clients),
             key,
@@ -112,6 +113,7 @@ impl ListedConnection {
                 client_id,
             } => (principal, client_id),
         };
+
         Some(ConnectedClient {
             address: client.address,
             listener: Arc::clone(&client.listener),

@@ -61,10 +61,12 @@ impl Admission {
     /// Counts an unauthenticated connection, from a client or a broker. Returns `None` if it must be closed.
     pub fn admit_unauthenticated(&self, client: &RequestContext) -> Option<ConnectionPermit> {
         const LIMIT: &str = "this IP address has too many connections that have not logged in yet";
+
         let max = of_listener(&self.security.config.connections.count_per_address, client)
             .unwrap_or(UNPROVEN_CONNECTIONS_MAX)
             .max(UNPROVEN_CONNECTIONS_MIN);
         let mut permit = ConnectionPermit::new(&self.connections);
+
         if permit.count((Arc::clone(&client.listener), LIMIT, client.ip()), max) {
             Some(permit)
         } else {
@@ -93,6 +95,7 @@ impl Admission {
         let quotas = &self.quotas;
         let here = |limits: &BTreeMap<String, u32>| of_listener(limits, client);
         let mut permit = ConnectionPermit::new(&self.connections);
+
         for (name, max, address, counting) in [
             (
                 "max-connections-per-address",
@@ -112,17 +115,20 @@ impl Admission {
                 return Err(name);
             }
         }
+
         let of_listener = here(&limits.rate).map(|rate| {
             (
                 quotas.allowance(&client.listener, rate.into()),
                 "max-connection-rate",
             )
         });
+
         let of_address = client
             .ip()
             .and_then(|ip| self.connection_allowance(ip))
             .zip(Some(QuotaKind::Connections.name()));
         let now = self.clock.monotonic();
+
         let mut wait = Duration::ZERO;
         for (allowance, name) in of_address.into_iter().chain(of_listener) {
             wait = wait.max(quotas.take(allowance, 0.0, now));
@@ -130,6 +136,7 @@ impl Admission {
                 return Err(name);
             }
         }
+
         for (allowance, _) in of_address.into_iter().chain(of_listener) {
             quotas.take(allowance, 1.0, now);
         }
@@ -152,6 +159,7 @@ impl Admission {
                 QuotaKind::Connections,
             ))
         });
+
         Some(self.quotas.allowance(ip, rate?.get()))
     }
 }
@@ -187,6 +195,7 @@ impl ConnectionPermit {
                 "the listener has reached its max-connections limit",
             ));
         }
+
         self.deferred = None;
         Ok(())
     }

@@ -113,11 +113,14 @@ impl Drop for LoginAttempt<'_> {
         let Some(why) = failure else {
             return admission.logins.accepted.add(1);
         };
+
         admission.logins.failed.add(1);
+
         // An unknown user name is not logged: it may be a password typed in the wrong field.
         let named = admission
             .known_credential(user, ScramMechanism::ALL)
             .map(|_| format!("user:{user}"));
+
         admission.audit.record_refusal(
             request,
             ("login", &named.unwrap_or_default()),
@@ -166,6 +169,7 @@ impl Admission {
                 return self.attempt(request, user, judging).await;
             }
         };
+
         Ok((String::new(), Some(self.log_in(request, evidence).await?)))
     }
 
@@ -254,6 +258,7 @@ impl Admission {
                 "the client disconnected while the broker was checking its credentials".into(),
             ),
         };
+
         let judged = timeout(
             LOGIN_WAIT_MAX,
             self.logins.queues.run_serialized(request.ip(), judging),
@@ -262,6 +267,7 @@ impl Admission {
         let judged = judged.unwrap_or(Err((LoginError::Unavailable, Duration::ZERO)));
         attempt.failure = judged.as_ref().err().map(|(error, _)| error.to_string());
         drop(attempt);
+
         if let Some(delay) = judged.as_ref().err().map(|(_, delay)| *delay) {
             sleep(delay).await;
         }
@@ -277,6 +283,7 @@ impl Admission {
             &known.credential.stored_key,
             password.expose().as_bytes(),
         ]);
+
         if !logins.verified.lock().contains(&digest) {
             let lane = Arc::clone(&logins.hash_permits).acquire_owned().await;
             logins.passwords_hashed.add(1);
@@ -288,12 +295,14 @@ impl Admission {
             if !hashed.await.or(Err(LoginError::Unavailable))? {
                 return Err(SaslError::WrongPassword.into());
             }
+
             let mut verified = logins.verified.lock();
             if verified.len() >= PASSWORDS_CACHED_MAX {
                 verified.clear();
             }
             verified.insert(digest);
         }
+
         self.login_by(known)
     }
 
@@ -310,13 +319,16 @@ impl Admission {
             self.clock.now().wall,
         );
         let (user, left) = verified.map_err(|error| LoginError::Refused(error.to_string()))?;
+
         if claimed.is_some_and(|claimed| claimed != user) {
             return Err(SaslError::OtherIdentity.into());
         }
+
         let expires = Some(
             self.clock
                 .after(left.min(self.security.config.session_max.unwrap_or(left))),
         );
+
         Ok(Login {
             principal: format!("User:{user}").into(),
             expires,
@@ -338,6 +350,7 @@ impl Admission {
         {
             return None;
         }
+
         Some(Login {
             expires: self.security.config.session_max.map(|max| given + max),
             ..self.login_by(known).ok()?
@@ -361,6 +374,7 @@ impl Admission {
             user.as_bytes(),
         ]
         .concat();
+
         Secret::new(
             STANDARD.encode(
                 [
@@ -388,6 +402,7 @@ impl Admission {
                 mechanism.name()
             ))
         };
+
         self.security
             .config
             .mechanisms
@@ -408,6 +423,7 @@ impl Admission {
             .config
             .session_max
             .map(|max| self.clock.after(max));
+
         if self.is_login_valid(&login) {
             Ok(Login { expires, ..login })
         } else {
@@ -421,6 +437,7 @@ impl Admission {
         self.known_credential(user, mechanisms).unwrap_or_else(|| {
             let mechanism = mechanisms[0];
             let iterations = *SCRAM_ITERATIONS.start();
+
             // Like a real salt, this one is the same on every broker. Unauthenticated clients cannot learn the cluster
             // id.
             let key = hmac::Key::new(
@@ -432,6 +449,7 @@ impl Admission {
                     .to_le_bytes(),
             );
             let salt = hmac::sign(&key, format!("{mechanism}{user}").as_bytes());
+
             UserCredential {
                 key: (user.into(), mechanism),
                 credential: scram::credential(

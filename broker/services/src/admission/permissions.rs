@@ -132,6 +132,7 @@ impl Admission {
         if self.security.config.acls != AclMode::Enforce {
             return None;
         }
+
         let acls = self.view.with_image(|image| Arc::clone(&image.access.acls));
         // The filter keeps `acls` allocated, so no other set of ACLs can have the same address.
         let inputs = (
@@ -152,6 +153,7 @@ impl Admission {
             )
             .allows()
         };
+
         Some(TopicFilter {
             principal: Arc::clone(principal),
             address,
@@ -218,6 +220,7 @@ impl Admission {
         {
             return Ok(());
         }
+
         self.record_denial(
             request,
             ("set-credential", &format!("user:{user}")),
@@ -261,11 +264,13 @@ impl Admission {
         if self.security.config.acls == AclMode::Off {
             return true;
         }
+
         self.view.with_image(|image| {
             if image.cluster.is_none() {
                 // The metadata is not loaded yet, so there may be ACLs that this broker does not know.
                 return self.is_super_user(&request.principal);
             }
+
             let acls = &image.access.acls;
             let client = (&*request.principal, request.ip());
             self.decisions
@@ -302,6 +307,7 @@ impl Admission {
                  it with `raftline acl create`"
             )
         };
+
         self.record_denial(request, (operation.name(), &resource.to_string()), why)
     }
 
@@ -319,6 +325,7 @@ impl Admission {
             Outcome::WouldBeDenied
         };
         self.audit.record_refusal(request, asked, outcome, "");
+
         if is_enforced {
             Err(Denial(why))
         } else {
@@ -337,6 +344,7 @@ fn evaluate_acls<'a>(
     if is_super_user(config, principal) {
         return AclDecision::SuperUser;
     }
+
     if can_erase_audit(operation, resource) {
         let on_cluster = evaluate_acls(
             config,
@@ -349,6 +357,7 @@ fn evaluate_acls<'a>(
             return on_cluster;
         }
     }
+
     match acls.evaluate(principal, address, operation, resource) {
         Ruling::By(acl) => AclDecision::Acl(acl),
         Ruling::NoAcl if config.allows_without_acl && resource != Resource::topic(AUDIT.name) => {
@@ -398,6 +407,7 @@ impl DecisionCache {
         {
             return known.is_allowed;
         }
+
         drop(remembered);
         let is_allowed = decide();
         if resource.is_none_or(|resource| resource.name.len() <= TOPIC_NAME_BYTES_MAX) {
@@ -406,6 +416,7 @@ impl DecisionCache {
                 remembered.acls = Arc::clone(acls);
                 remembered.known.clear();
             }
+
             let resource = resource.map(|resource| (resource.resource_type, resource.name.into()));
             remembered.known.insert(
                 hash,
@@ -418,6 +429,7 @@ impl DecisionCache {
                 },
             );
         }
+
         is_allowed
     }
 }

@@ -75,9 +75,11 @@ impl Quotas {
             all.retain(|_, bucket| bucket.debt(now) > 0.0);
             *swept = now;
         }
+
         if all.len() >= QUOTA_BUCKETS_MAX && !all.contains_key(&bucket) {
             bucket = rate.to_bits();
         }
+
         let bucket = all.entry(bucket).or_insert(TokenBucket {
             debt: 0.0,
             rate,
@@ -89,6 +91,7 @@ impl Quotas {
             rate,
             at: now.max(bucket.at),
         };
+
         Duration::try_from_secs_f64((debt / rate).max(0.0))
             .unwrap_or(THROTTLE_MAX)
             .min(THROTTLE_MAX)
@@ -117,6 +120,7 @@ impl Quotas {
             ]
         };
         let of_clients = levels(client_id);
+
         levels(user).into_iter().find_map(|of_user| {
             of_clients.iter().find_map(|of_client| {
                 let entity = QuotaEntity {
@@ -125,6 +129,7 @@ impl Quotas {
                     ip: None,
                 };
                 let rate = access.quotas.get(&(entity, kind))?.get();
+
                 Some(self.allowance(
                     (
                         kind,
@@ -177,6 +182,7 @@ impl Admission {
         let Some(allowance) = self.allowance(request, QuotaKind::RequestTime) else {
             return work.await;
         };
+
         poll_fn(|context| {
             let began = self.clock.monotonic();
             let polled = std::pin::Pin::new(&mut work).poll(context);
@@ -249,6 +255,7 @@ mod tests {
             &[user, clients],
             &[user, client],
         ];
+
         for (parts, rate) in rising.into_iter().zip(1_u8..) {
             let entity = QuotaEntity::from_parts(parts.iter().copied()).unwrap();
             access.apply(&AccessRecord::Quota {
@@ -256,6 +263,7 @@ mod tests {
                 kind: QuotaKind::Fetch,
                 rate: QuotaRate::new(rate.into()).ok(),
             });
+
             let find = |user, client| {
                 quotas
                     .find(&access, QuotaKind::Fetch, user, client)

@@ -53,6 +53,7 @@ impl RequestMetrics {
         {
             return None;
         }
+
         self.next_trace
             .store((now + TRACE_PAUSE).0, Ordering::Relaxed);
         Some(Trace::begin(
@@ -120,6 +121,7 @@ impl ApiTable {
                 errors: Count::default(),
             })
         };
+
         let mut places =
             (hash..hash + TABLE_SLOTS).map(|place| self.0[place % TABLE_SLOTS].get_or_init(new));
         places

@@ -40,6 +40,7 @@ impl Admission {
         if self.security.config.acls == AclMode::Off {
             return Ok(());
         }
+
         let image = self.view.image();
         let mut resource = Resource::CLUSTER;
         for (subject, _) in ids
@@ -51,6 +52,7 @@ impl Admission {
                 break;
             }
         }
+
         let unnamed = |_| {
             Denial(format!(
                 "{} lacks the permission `describe`, which is needed on at least one subject that uses this \
@@ -96,6 +98,7 @@ mod tests {
         ] {
             assert_eq!(subject_resource(subject), Resource::topic("t"), "{subject}");
         }
+
         for subject in ["", ":.:", ":.shop:", "__GLOBAL", ":.__GLOBAL:"] {
             assert_eq!(subject_resource(subject), Resource::CLUSTER, "{subject}");
         }

@@ -29,6 +29,7 @@ pub fn one(
 
 pub(crate) fn of_command(command: &ControllerCommand) -> Vec<AuditedChange> {
     use ControllerCommand as Command;
+
     let topic = |name| format!("topic:{name}");
     let broker = |node| format!("broker:{node}");
     match command {
@@ -121,6 +122,7 @@ pub fn of_group(request: &GroupRequest) -> Vec<AuditedChange> {
                 .iter()
                 .map(|it| format!("{}/{}", it.topic, it.partition))
                 .collect();
+
             one(
                 "delete-offsets",
                 format!("group:{}", deletion.group),
@@ -164,6 +166,7 @@ fn of_schemas(change: &SchemaChange) -> Vec<AuditedChange> {
         }
         SchemaChange::Configure { subject, configs } => ("alter-configs", subject, json!(configs)),
     };
+
     one(action, format!("subject:{subject}"), details)
 }
 
@@ -175,6 +178,7 @@ fn of_access(change: &AccessRecord) -> Vec<AuditedChange> {
             json!({ "acl": acl.to_string() }),
         )
     };
+
     match change {
         AccessRecord::AclCreated(acl) => of_acl("create-acl", acl),
         AccessRecord::AclDeleted(acl) => of_acl("delete-acl", acl),
@@ -188,6 +192,7 @@ fn of_access(change: &AccessRecord) -> Vec<AuditedChange> {
             } else {
                 "delete-credential"
             };
+
             one(
                 action,
                 format!("user:{user}"),
@@ -212,6 +217,7 @@ fn redacted(configs: &BTreeMap<String, impl Serialize>) -> Value {
                 .chain(&GROUP_CONFIG_KEYS)
                 .any(|key| key.name == name)
     };
+
     configs
         .iter()
         .map(|(name, value)| {

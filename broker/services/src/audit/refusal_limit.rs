@@ -38,6 +38,7 @@ impl RefusalLimit {
         let recent = within(Duration::from_mins(1));
         let remembered = within(SAME_REFUSAL_EVERY);
         self.written.truncate(remembered);
+
         if recent >= REFUSAL_SHARES * self.per_client_max
             || self
                 .written
@@ -53,6 +54,7 @@ impl RefusalLimit {
             self.left_out += 1;
             return None;
         }
+
         self.written.push_front((now, who, what));
         Some(std::mem::take(&mut self.left_out))
     }

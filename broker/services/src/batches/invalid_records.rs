@@ -21,18 +21,21 @@ impl BatchValidator {
         let BatchError::Record { at, reason } = found else {
             return Vec::new();
         };
+
         if !matches!(
             reason,
             RecordError::NoKey | RecordError::NoSchemaId { .. } | RecordError::SchemaRefused { .. }
         ) {
             return vec![at];
         }
+
         let search = InvalidRecords {
             first: at,
             reason,
             message: None,
             indexes: Vec::new(),
         };
+
         // A malformed record ends the search, and the records found before it still count.
         self.scan(budget, batch, search)
             .await
@@ -64,12 +67,14 @@ impl InvalidRecords {
                 let Some((found, rest)) = part_of(record, part).and_then(framing::split) else {
                     return false;
                 };
+
                 let message = framing::message(rest)
                     .filter(|_| of_message)
                     .map(|(message, _)| message);
                 if at == self.first {
                     self.message.clone_from(&message);
                 }
+
                 found == id && message == self.message
             }
             _ => at == self.first,

@@ -63,6 +63,7 @@ impl<'a> ScanBudget<'a> {
         if batch.len() > INLINE_BATCH_BYTES_MAX || self.inline_bytes_left < INLINE_SETUP_BYTES {
             return None;
         }
+
         // The ratio keeps a socket thread's work proportional to the bytes that it has received.
         let bytes_max = self
             .inline_bytes_left
@@ -102,9 +103,11 @@ impl BatchValidator {
             };
             let finished = self.pool.run(&queue_name(budget.client), job).await;
             let (done, took) = finished.ok_or(BatchRefusal::OverBudget)?;
+
             self.admission.charge_time(budget.client, took);
             done
         };
+
         budget.used_bytes += scanned.decompressed_bytes;
         Ok((visitor, scanned.result))
     }
@@ -156,6 +159,7 @@ impl ValidationPool {
     ) -> Option<T> {
         let slot = self.slots.reserve(Some(principal), 1).await;
         let (sender, result) = oneshot::channel();
+
         // The job owns the slot, so a client that disconnects cannot queue more work than there are threads.
         self.submit(Box::new(move || {
             let done = work();
@@ -167,6 +171,7 @@ impl ValidationPool {
                 its record batches. Check the limits on threads and memory")
         })
         .ok()?;
+
         result.await.ok()
     }
 
@@ -221,6 +226,7 @@ mod tests {
                 .scan_inline(&zeros(32 << 10), &AcceptAll)
                 .is_none()
         );
+
         let mut budget = ScanBudget::new(&client);
         let small = zeros(500);
         let inline = (0..100)
@@ -242,6 +248,7 @@ mod tests {
                     .flatten()
             });
         }
+
         let names: std::collections::BTreeSet<_> = jobs
             .join_all()
             .await

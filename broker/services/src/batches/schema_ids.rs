@@ -33,9 +33,11 @@ impl BatchValidator {
             };
             let (used, outcome) = self.scan(budget, bytes, used).await?;
             outcome.map_err(BatchRefusal::Invalid)?;
+
             let Some(((id, message), at)) = self.first_unaccepted(topic, used).await? else {
                 return Ok(());
             };
+
             if is_latest {
                 let of_message = !message.is_empty();
                 let reason = RecordError::SchemaRefused {
@@ -45,6 +47,7 @@ impl BatchValidator {
                 };
                 return Err(BatchRefusal::Invalid(BatchError::Record { at, reason }));
             }
+
             // The schema may have been registered a moment ago through another broker.
             image = self
                 .schemas
@@ -110,6 +113,7 @@ impl RecordVisitor for UsedSchemas {
         let Some(data) = part_of(record, self.part) else {
             return Ok(());
         };
+
         let (id, rest) = framing::split(data).ok_or(RecordError::NoSchemaId { part: self.part })?;
         let id = SchemaId(id);
         match self.last {
@@ -117,6 +121,7 @@ impl RecordVisitor for UsedSchemas {
             Some((known, true)) if known == id => {}
             _ => self.last = Some((id, self.has_messages(id))),
         }
+
         let message = match self.last {
             Some((_, true)) => framing::message(rest).map_or_else(Vec::new, |(message, _)| message),
             _ => Vec::new(),

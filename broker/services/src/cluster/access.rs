@@ -33,6 +33,7 @@ impl Cluster {
             text,
             leader: None,
         })?;
+
         for part in changes.chunks(ACCESS_CHANGES_MAX) {
             let command = ControllerCommand::ChangeAccess(part.to_vec());
             if (1..ACCESS_LEVEL).contains(&self.view.image().feature_level) {
@@ -41,6 +42,7 @@ impl Cluster {
             }
             self.execute(command, request.deadline).await?;
         }
+
         Ok(())
     }
 }

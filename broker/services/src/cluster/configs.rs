@@ -55,6 +55,7 @@ impl Cluster {
                 return Err(refused(Reason::InvalidRequest, text));
             }
         }
+
         self.change_configs(owner, configs, validate_only).await
     }
 
@@ -100,6 +101,7 @@ impl Cluster {
                 ControllerCommand::AlterBroker { node, configs }
             }
         };
+
         // An older controller does not know this command, so the local validation produces the error.
         let level = self.view.image().feature_level;
         let is_too_new = match owner {
@@ -111,6 +113,7 @@ impl Cluster {
             true => self.validate(&change),
             false => self.execute(change, None).await.map(drop),
         };
+
         done.map_err(TopicError::Refused)
     }
 
@@ -132,6 +135,7 @@ impl Cluster {
         if is_own || matches!(directories.trim(), "" | "*") {
             return Ok(());
         }
+
         let text = if node == self.identity.node() {
             format!("cordoned.log.dirs must be *, empty, or the log.dirs path of broker {node}")
         } else {
@@ -161,6 +165,7 @@ impl Cluster {
             // The controller rejects the unknown config.
             return Ok(words);
         };
+
         let value = effective(key, &self.configs_set(owner), replicas);
         changed_list(key, &value, &words, change).ok_or_else(|| {
             let operation = match change {

@@ -58,6 +58,7 @@ impl ProducerIds {
             if let Some(id) = self.take() {
                 return Ok(id);
             }
+
             // Without a controller, each caller ahead in the queue takes the full timeout, so bound the wait for the
             // lock.
             let turn = tokio::time::timeout(patience, self.asking.lock());
@@ -109,6 +110,7 @@ mod tests {
     #[tokio::test]
     async fn without_a_controller_only_a_few_callers_request_a_block() {
         const PATIENCE: Duration = Duration::from_millis(50);
+
         let ids = Arc::new(ProducerIds::default());
         let asked = Arc::new(AtomicU32::new(0));
         let mut clients = tokio::task::JoinSet::new();
@@ -124,9 +126,11 @@ mod tests {
                 ids.next_id(PATIENCE, in_vain).await
             });
         }
+
         while let Some(given) = clients.join_next().await {
             assert!(given.expect("no panic").is_err());
         }
+
         assert!(
             (1..20).contains(&asked.load(Ordering::Relaxed)),
             "{asked:?} of 100 asked"

@@ -42,8 +42,10 @@ impl Commits {
                 .map(|group| (commits(&group.group), group))
                 .collect()
         };
+
         // The sort is stable, so ties stay in name order.
         ranked.sort_by_key(|(commits, _)| Reverse(*commits));
+
         // A client can name its group like the aggregate series, and a duplicate series would invalidate the whole
         // scrape.
         let (mut others, mut busiest): (Vec<_>, Vec<_>) = ranked
@@ -73,15 +75,18 @@ mod tests {
             group_type: GroupType::Classic,
             members: 1,
         };
+
         for name in ["c", "b", "c", "gone"] {
             commits.count(name);
         }
+
         let names = |groups: Vec<GroupListing>| {
             groups
                 .into_iter()
                 .map(|group| group.group)
                 .collect::<Vec<_>>()
         };
+
         let all = || ["a", "b", "c"].map(group).to_vec();
         let (busiest, others) = commits.busiest(all(), 2, OTHERS);
         assert_eq!(

@@ -112,6 +112,7 @@ impl GroupRouter {
         if answer != Err(GroupError::NotCoordinator) {
             return answer;
         }
+
         let asked = Box::pin(self.ask_group_coordinator(request, Some(deadline)));
         match tokio::time::timeout(deadline.since(self.clock.monotonic()), asked).await {
             Ok(Ok(found)) => found.answer,
@@ -140,6 +141,7 @@ impl GroupRouter {
             if self.view.may_lack_topics(own) {
                 return elsewhere(no_group_coordinator(group, None));
             }
+
             if needs_a_group(&request) {
                 let answer = Err(GroupError::GroupIdNotFound);
                 return Attempt::Decided(Ok(CoordinatorAnswer {
@@ -147,10 +149,12 @@ impl GroupRouter {
                     coordinator: own,
                 }));
             }
+
             // A failure is already logged, and leaves the group without a coordinator.
             drop(self.cluster.create_internal_topic(&GROUPS).await);
             partition = self.groups.partition_of(group);
         }
+
         let leader =
             hint.or_else(|| partition.and_then(|partition| self.groups.leader_of(&partition)));
         match leader {
@@ -171,6 +175,7 @@ impl GroupRouter {
             Ok(other) => other,
             Err(refused) => return elsewhere(refused),
         };
+
         match self
             .forwarder
             .unless_down(node, other.ask_group(request))
@@ -206,6 +211,7 @@ impl GroupRouter {
                 let status = status
                     .as_ref()
                     .map_or("no response", |status| status.message());
+
                 tracing::debug!(
                     broker = %node,
                     group = %DisplayName(group),
@@ -213,11 +219,13 @@ impl GroupRouter {
                     "no valid response came from the group's coordinator, so a request may or may not have \
                      taken effect"
                 );
+
                 let text = format!(
                     "broker {node}, the coordinator of group `{}`, did not answer, so the request may or \
                      may not have taken effect: check the group's state, then try again",
                     DisplayName(group)
                 );
+
                 Attempt::Decided(Err(Refused {
                     reason: Reason::OutcomeUnknown,
                     text,
@@ -237,13 +245,16 @@ impl GroupRouter {
             found.missing = (0..self.groups.partitions())
                 .filter(|one| !found.partitions.contains(one))
                 .count();
+
             if self.groups.partitions() == 0 && self.view.may_lack_topics(self.identity.node()) {
                 found.missing = 1;
             }
+
             if found.missing == 0 || self.clock.monotonic() >= deadline || self.stop.is_cancelled()
             {
                 return found;
             }
+
             self.forwarder.wait_for_change().await;
         }
     }
@@ -264,6 +275,7 @@ impl GroupRouter {
             .brokers
             .keys()
             .filter(|node| **node != self.identity.node() && alive.contains(node));
+
         for node in others.copied() {
             if (0..self.groups.partitions()).all(|partition| found.partitions.contains(&partition))
             {
@@ -272,6 +284,7 @@ impl GroupRouter {
             let Ok(other) = self.forwarder.connection(node).await else {
                 continue;
             };
+
             match self
                 .forwarder
                 .unless_down(node, other.list_groups(list.clone()))
@@ -284,6 +297,7 @@ impl GroupRouter {
                     let status = status
                         .as_ref()
                         .map_or("no response", |status| status.message());
+
                     tracing::debug!(
                         broker = %node,
                         status,
@@ -332,6 +346,7 @@ pub fn no_group_coordinator(group: &str, coordinator: Option<NodeId>) -> Refused
              replicas is up): try again in a moment"
         ),
     };
+
     Refused {
         reason: Reason::NotLeader,
         text,

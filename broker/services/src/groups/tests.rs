@@ -69,6 +69,7 @@ impl Log {
         let mut bytes = batch.to_vec();
         // Assign the base offset, the batch's first field, as a leader does.
         bytes[..8].copy_from_slice(&self.end.to_be_bytes());
+
         let bytes = Bytes::from(bytes);
         self.end = BatchView::open(&bytes)
             .expect("a batch")
@@ -91,6 +92,7 @@ impl Log {
                 ));
             }
         }
+
         records
     }
 
@@ -102,12 +104,14 @@ impl Log {
             .enumerate()
             .map(|(at, (key, _))| (key, at))
             .collect();
+
         let mut log = Self::default();
         for (at, (key, value)) in records.iter().enumerate() {
             if last[key] == at && value.is_some() {
                 log.append(&batch(&[(key.clone(), value.clone())]));
             }
         }
+
         *self = log;
     }
 }
@@ -146,6 +150,7 @@ impl FakeShard {
             .name("test-shard".to_owned())
             .spawn(serve)
             .expect("a thread");
+
         let commit_timeout = GroupsConfig::default().commit_timeout;
         Self {
             shards,
@@ -168,6 +173,7 @@ impl FakeShard {
                 role: Role::Leader,
             },
         );
+
         let config = GroupsConfig {
             initial_rebalance_delay: Duration::ZERO,
             commit_timeout: self.commit_timeout,
@@ -179,6 +185,7 @@ impl FakeShard {
             clock: Clock::start(),
             own: NodeId(1),
         };
+
         let driver = MachineDriver::new(
             (TopicId(1), GROUP),
             links,
@@ -186,6 +193,7 @@ impl FakeShard {
             Groups::new(config.clone()),
             inbox,
         );
+
         Coordinator {
             requests,
             ended: tokio::spawn(driver.run()),
@@ -231,6 +239,7 @@ fn serve(
             receiver.park(Duration::from_millis(1));
             continue;
         }
+
         receiver.take(100, &mut submissions, &mut completions);
         let mut replies = Vec::new();
         {
@@ -240,6 +249,7 @@ fn serve(
                     replies.push((request, produced(log, &batch)));
                 }
             }
+
             let parked = std::mem::take(&mut log.parked).into_iter();
             replies.extend(parked.filter_map(|fetch| decide(Event::Fetch(fetch), log)));
             replies.extend(
@@ -248,6 +258,7 @@ fn serve(
                     .filter_map(|submission| decide(submission.event, log)),
             );
         }
+
         for (request, reply) in replies {
             if let Some(sink) = shards.sinks().take(0, request) {
                 sink.send(reply);
@@ -286,6 +297,7 @@ fn decide(event: Event<Payload>, log: &mut Log) -> Option<(RequestId, OutReply)>
             } else {
                 Role::Leader
             };
+
             Some((
                 request,
                 OutReply::Described {
@@ -321,6 +333,7 @@ fn decide(event: Event<Payload>, log: &mut Log) -> Option<(RequestId, OutReply)>
                 high_watermark: end,
                 last_stable_offset: end,
             };
+
             Some((request, OutReply::Fetched(found)))
         }
         Event::Produce {
@@ -343,6 +356,7 @@ fn decide(event: Event<Payload>, log: &mut Log) -> Option<(RequestId, OutReply)>
                 Durability::Quorum,
                 "a coordinator waits for a majority"
             );
+
             let reply = match log.refusal.clone() {
                 Some(refusal) => OutReply::Shard(Reply::Produced(Err(refusal))),
                 None if log.is_stuck => {
@@ -425,6 +439,7 @@ impl Coordinator {
             }]),
             require_stable: false,
         };
+
         match self.ask_when_ready(GroupRequest::OffsetFetch(fetch)).await {
             Ok(GroupResponse::Offsets(offsets)) => offsets[0].offset,
             other => panic!("{other:?}"),
@@ -478,11 +493,14 @@ async fn legacy_records_are_read_and_rewritten_once() {
         .log
         .lock()
         .append(&batch(&[one.clone(), other.clone()]));
+
     let coordinator = shard.coordinator();
     assert_eq!(coordinator.committed("one").await, 7);
     assert_eq!(coordinator.committed("other").await, 8);
+
     let records = shard.until(|log| log.records().len() == 6).await;
     coordinator.end().await;
+
     // The two legacy records are followed by a tombstone and a Kafka-format record for each.
     assert_eq!(
         (&records[2], &records[4]),
@@ -497,11 +515,13 @@ async fn legacy_records_are_read_and_rewritten_once() {
     let coordinator = shard.coordinator();
     assert_eq!(coordinator.committed("one").await, 7);
     assert_eq!(shard.log.lock().records().len(), 6);
+
     // A deleted group stays deleted after compaction has removed its tombstones.
     let gone = GroupRequest::DeleteGroup {
         group: "one".to_owned(),
     };
     assert_eq!(coordinator.ask(gone).await, Ok(GroupResponse::Done));
+
     coordinator.end().await;
     shard.log.lock().compact();
     let coordinator = shard.coordinator();
@@ -514,6 +534,7 @@ async fn legacy_records_are_read_and_rewritten_once() {
     );
     assert!(coordinator.ask(commit("one", 3)).await.is_ok());
     assert_eq!(coordinator.committed("one").await, 3);
+
     coordinator.end().await;
 }
 
@@ -530,8 +551,10 @@ async fn legacy_records_are_served_on_a_full_disk_and_rewritten_first() {
             reserve_bytes: 2,
         });
     }
+
     let coordinator = shard.coordinator();
     assert_eq!(coordinator.committed("one").await, 7);
+
     for offset in 8..12 {
         let refused = coordinator.ask(commit("one", offset)).await;
         assert_eq!(refused, Err(GroupError::CoordinatorLoadInProgress));
@@ -539,6 +562,7 @@ async fn legacy_records_are_served_on_a_full_disk_and_rewritten_first() {
     }
     shard.log.lock().refusal = None;
     assert!(coordinator.ask(commit("one", 20)).await.is_ok());
+
     coordinator.end().await;
     let records = shard.log.lock().records();
     assert_eq!(records.len(), 4, "{records:?}");
@@ -560,10 +584,12 @@ async fn a_rejected_append_does_not_stop_the_coordinator() {
     let shard = FakeShard::start();
     let coordinator = shard.coordinator();
     assert!(coordinator.ask_when_ready(commit("group", 5)).await.is_ok());
+
     let full = ProduceError::DiskFull {
         free_bytes: 1,
         reserve_bytes: 2,
     };
+
     for refusal in [full, ProduceError::Busy] {
         shard.log.lock().refusal = Some(refusal);
         for offset in 6..20 {
@@ -571,6 +597,7 @@ async fn a_rejected_append_does_not_stop_the_coordinator() {
             assert_eq!(refused, Err(GroupError::CoordinatorLoadInProgress));
             assert_eq!(coordinator.committed("group").await, 5);
         }
+
         // Send many commits at once, so that some queue behind others.
         let mut answers = Vec::new();
         for offset in 0..50 {
@@ -585,8 +612,10 @@ async fn a_rejected_append_does_not_stop_the_coordinator() {
                 .send(asked)
                 .await
                 .expect("the coordinator is running");
+
             answers.push(answered);
         }
+
         for answered in answers {
             assert_eq!(
                 answered.await.expect("an answer"),
@@ -594,10 +623,12 @@ async fn a_rejected_append_does_not_stop_the_coordinator() {
             );
         }
     }
+
     assert!(!coordinator.ended.is_finished());
     shard.log.lock().refusal = None;
     assert!(coordinator.ask(commit("group", 9)).await.is_ok());
     assert_eq!(coordinator.committed("group").await, 9);
+
     coordinator.end().await;
     let log = shard.log.lock();
     assert_eq!(
@@ -615,6 +646,7 @@ async fn a_stuck_append_fails_commits_but_keeps_the_coordinator_running() {
     shard.commit_timeout = Duration::from_millis(50);
     let coordinator = shard.coordinator();
     assert_eq!(coordinator.committed("group").await, -1);
+
     shard.log.lock().is_stuck = true;
     for offset in 6..20 {
         let refused = coordinator.ask(commit("group", offset)).await;
@@ -625,6 +657,7 @@ async fn a_stuck_append_fails_commits_but_keeps_the_coordinator_running() {
         );
         assert_eq!(coordinator.committed("group").await, -1);
     }
+
     assert!(!coordinator.ended.is_finished());
     shard.log.lock().is_stuck = false;
     shard.until(|log| log.reads > 0).await;
@@ -658,6 +691,7 @@ async fn the_log_is_loaded_only_when_fully_committed() {
     let shard = FakeShard::start();
     shard.log.lock().is_uncommitted = true;
     shard.log.lock().append(&batch(&[earlier_offset("one", 7)]));
+
     let coordinator = shard.coordinator();
     shard.until(|log| log.descriptions >= 3).await;
     {
@@ -665,6 +699,7 @@ async fn the_log_is_loaded_only_when_fully_committed() {
         assert_eq!(log.reads, 0, "uncommitted entries may still be replaced");
         log.is_uncommitted = false;
     }
+
     shard.until(|log| log.reads > 0).await;
     coordinator.end().await;
 }
@@ -696,6 +731,7 @@ fn view() -> Arc<NodeView> {
         topics: [Arc::new(topic)].into_iter().collect(),
         ..MetadataImage::default()
     };
+
     let view = Arc::new(NodeView::default());
     view.set_image(Arc::new(image));
     view
@@ -706,10 +742,12 @@ async fn a_follower_that_is_elected_serves_without_reloading() {
     let shard = FakeShard::start();
     let earlier = shard.coordinator();
     assert!(earlier.ask_when_ready(commit("group", 5)).await.is_ok());
+
     earlier.end().await;
     shard.log.lock().follows = true;
     let view = view();
     let stop = CancellationToken::new();
+
     let set_role = |role| {
         view.set_leader(
             GROUP,
@@ -721,6 +759,7 @@ async fn a_follower_that_is_elected_serves_without_reloading() {
         );
         view.changed();
     };
+
     set_role(Role::Follower);
     let links = EngineHandles {
         shards: shard.shards.clone(),
@@ -728,6 +767,7 @@ async fn a_follower_that_is_elected_serves_without_reloading() {
         clock: Clock::start(),
         own: NodeId(1),
     };
+
     let threads = Arc::new(MachineThreads::new(stop.clone()));
     let coordinators = GroupCoordinators::new(links, GroupsConfig::default(), &threads);
     coordinators.machines.reconcile();
@@ -738,10 +778,12 @@ async fn a_follower_that_is_elected_serves_without_reloading() {
         coordinators.ask(commit("group", 6)).await,
         Err(GroupError::NotCoordinator)
     );
+
     shard.log.lock().follows = false;
     set_role(Role::Leader);
     while coordinators.ask(commit("group", 6)).await == Err(GroupError::CoordinatorLoadInProgress) {
     }
+
     assert_eq!(
         (
             shard.until(|log| log.end == 2).await.len(),
@@ -749,5 +791,6 @@ async fn a_follower_that_is_elected_serves_without_reloading() {
         ),
         (2, 1)
     );
+
     stop.cancel();
 }

@@ -45,12 +45,14 @@ impl<Question: Ord, Answer> RecentAnswers<Question, Answer> {
             Some(_) => now.since(it.asked) < SHARED_AGE_MAX,
             None => Arc::strong_count(it) > 1,
         });
+
         let new = || {
             Arc::new(RecentAnswer {
                 asked: now,
                 answer: OnceCell::new(),
             })
         };
+
         if all.len() < STREAMS_MAX || all.contains_key(&question) {
             Arc::clone(all.entry(question).or_insert_with(new))
         } else {
@@ -76,6 +78,7 @@ mod tests {
                 "first"
             );
         }
+
         assert_eq!(
             *answers.get(Monotonic(800_000), 0, ready("second")).await,
             "first"

@@ -46,6 +46,7 @@ impl Inspection {
         let (starts, ends) = tokio::join!(peek(OffsetQuery::Earliest), peek(end));
         let mut excerpts = Vec::new();
         let mut all = Vec::new();
+
         for ((&(group, from), start), end) in places.iter().zip(starts).zip(ends) {
             let read = async {
                 let offsets = self
@@ -58,9 +59,11 @@ impl Inspection {
                     offsets,
                     batches: batches.len(),
                 };
+
                 all.extend(batches);
                 Ok(excerpt)
             };
+
             excerpts.push(read.await.map_err(|why| {
                 match why {
                     FetchError::Storage(why) => why,
@@ -69,10 +72,12 @@ impl Inspection {
                         .to_owned(),
                 }
             }));
+
             if size(&all) >= BROWSED_BYTES {
                 break;
             }
         }
+
         (excerpts, all)
     }
 
@@ -90,6 +95,7 @@ impl Inspection {
                 .peek_offsets(&groups, OffsetQuery::Earliest)
                 .await;
             let ends = self.partitions.peek_offsets(&groups, end).await;
+
             for ((&(group, from), start), end) in some.iter().zip(starts).zip(ends) {
                 let offsets = async {
                     self.narrowed(GroupId(group), number(start?)..number(end?), from)
@@ -98,6 +104,7 @@ impl Inspection {
                 found.push(offsets.await.ok());
             }
         }
+
         found
     }
 
@@ -142,29 +149,36 @@ impl Inspection {
                 known_term: None,
                 isolation,
             };
+
             let found = match self.partitions.peek(fetch).await {
                 Ok(found) => found.batches,
                 Err(why) if batches.is_empty() => return Err(why),
                 // The next page starts at this offset and reports the error.
                 Err(_) => break,
             };
+
             for batch in found {
                 let header = BatchHeader::decode(&batch)
                     .map_err(|why| FetchError::Storage(why.to_string()))?;
+
                 // The batch may start before the wanted offset, and compaction may have removed some of its records.
                 let ahead = header.next_offset().0.saturating_sub(offsets.start);
                 wanted = wanted.saturating_sub(ahead.min(header.record_count.into()));
                 offsets.start += ahead;
                 batches.push(batch);
+
                 if wanted == 0 {
                     return Ok(batches);
                 }
             }
+
             if offsets.start == from.0 {
                 break;
             }
+
             guess = guess.saturating_mul(2);
         }
+
         Ok(batches)
     }
 }

@@ -57,6 +57,7 @@ impl Inspection {
         loop {
             let wall = self.clock.now().wall.0;
             let wait = INTERVAL_MS - wall.rem_euclid(INTERVAL_MS);
+
             // A timer that fires a little early must not cause a second sample for the same interval.
             let wait = if wait < INTERVAL_MS / 10 {
                 wait + INTERVAL_MS
@@ -64,6 +65,7 @@ impl Inspection {
                 wait
             };
             tokio::time::sleep(Duration::from_millis(wait.unsigned_abs())).await;
+
             let now = self.read_counters();
             let rates = now.rates_since(&before);
             #[expect(clippy::cast_possible_truncation, reason = "it saturates")]
@@ -74,6 +76,7 @@ impl Inspection {
                     types: Vec::new(),
                 })
                 .await;
+
             here.groups.truncate(GROUPS_MAX);
             let lags = lags(&self.view, &groups, &replicas, &here.groups).await;
             let sizes = self.shards.sizes().await;
@@ -92,6 +95,7 @@ impl Inspection {
                     .map(|(_, bytes)| bytes)
                     .sum(),
             };
+
             let mut history = self.history.lock();
             if history.samples.len() >= SAMPLES_MAX {
                 history.samples.pop_front();
@@ -112,6 +116,7 @@ impl Inspection {
                 sum.merge(&more);
                 sum
             });
+
         CounterReading {
             at: self.clock.monotonic(),
             traffic,
@@ -149,6 +154,7 @@ fn p99_ms(now: &DistributionSnapshot, before: Option<&DistributionSnapshot>) -> 
     let total: u64 = added.clone().map(|(_, count)| count).sum();
     let mut seen = 0;
     let mut seconds = 0.0;
+
     for (bound, count) in added {
         seen += count;
         // The last bucket has no upper bound.
@@ -157,6 +163,7 @@ fn p99_ms(now: &DistributionSnapshot, before: Option<&DistributionSnapshot>) -> 
             break;
         }
     }
+
     (total > 0).then_some(seconds * 1000.0)
 }
 

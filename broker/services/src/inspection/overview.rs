@@ -67,11 +67,13 @@ impl Inspection {
                     counts.led.entry(leader).or_default()
                 }) += 1;
                 *seen += 1;
+
                 if seen.is_multiple_of(PARTITIONS_AT_ONCE) {
                     tokio::task::yield_now().await;
                 }
             }
         }
+
         counts
     }
 
@@ -90,6 +92,7 @@ impl Inspection {
         } else {
             Vec::new()
         };
+
         for (node, report) in reports {
             match &report {
                 _ if !outlook.is_up(node) => problems.insert(0, format!("broker {node} is down")),
@@ -110,6 +113,7 @@ impl Inspection {
                     }
                 }
             }
+
             brokers.push(json!({
                 "node": node.0, "address": image.brokers[&node].grpc_address, "up": outlook.is_up(node), "report": report.ok(),
                 "leads": counts.led.get(&node).unwrap_or(&0), "replicas": image.topics.replicas_on(node),
@@ -117,6 +121,7 @@ impl Inspection {
                 "leader_priority": leader_priority(&image, node),
             }));
         }
+
         let partitions = image.topics.partition_count();
         for (count, what) in [
             (counts.leaderless, "have no leader"),
@@ -125,6 +130,7 @@ impl Inspection {
             problems
                 .extend((count > 0).then(|| format!("{count} of {partitions} partitions {what}")));
         }
+
         let sentence = match problems.len() {
             0 => "Healthy: every broker is up, and every partition has a leader and all its replicas."
                 .to_owned(),
@@ -135,6 +141,7 @@ impl Inspection {
             .leader(GroupId::COORDINATOR)
             .and_then(|known| known.leader)
             .map(NodeId::get);
+
         json!({
             "healthy": problems.is_empty(), "sentence": sentence, "problems": problems, "warnings": warnings, "brokers": brokers,
             "coordinator": coordinator, "topics": image.topics.len(), "partitions": partitions,
@@ -179,6 +186,7 @@ impl Inspection {
                 "it refused connections because it reached its connection limit (--max-connections)",
             ),
         ];
+
         let mut problems = self.health.not_ready();
         problems.extend(
             troubles
@@ -186,12 +194,14 @@ impl Inspection {
                 .filter(|(is_so, _)| *is_so)
                 .map(|(_, what)| what.to_owned()),
         );
+
         let mut warnings = self.health.warnings();
         warnings.extend(
             self.view
                 .slow_sync(now, TROUBLE_KEPT)
                 .map(|_| "an fsync in the last minute took over a second".to_owned()),
         );
+
         let [_, received_bytes, _, sent_bytes] = self.partitions.traffic.total();
         json!({
             "version": env!("CARGO_PKG_VERSION"), "uptime_ms": now.0 / 1000, "disk_free_bytes": disk.free_bytes,
@@ -209,10 +219,12 @@ impl Inspection {
             .found
             .clone()
             .filter(|(_, by, at)| *by == changes && now.since(*at) < VERDICT_AGE_MAX);
+
         // A reason can disappear without a change of the view, so a negative result is refreshed sooner.
         let is_fresh = found.as_ref().is_some_and(|(reasons, _, at)| {
             now.since(*at) < VERDICT_AGE_MAX.mul_f64(if reasons.is_empty() { 0.9 } else { 0.2 })
         });
+
         if !is_fresh && !std::mem::replace(&mut verdict.is_being_renewed, true) {
             let inspection = Arc::clone(self);
             tokio::spawn(async move {
@@ -223,6 +235,7 @@ impl Inspection {
                 };
             });
         }
+
         found.map(|(reasons, ..)| reasons)
     }
 }

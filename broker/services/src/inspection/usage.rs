@@ -26,6 +26,7 @@ impl Inspection {
         let mut usage = BTreeMap::<&str, TopicUsage>::new();
         let mut led = Vec::new();
         let rates = self.history.lock().rates.clone();
+
         for topic in image.topics.iter() {
             let groups = topic.partitions.iter().map(|partition| partition.group);
             let is_led =
@@ -35,12 +36,14 @@ impl Inspection {
                 usage.entry(&topic.name).or_default().rate = *records;
             }
         }
+
         for some in led.chunks(PARTITIONS_AT_ONCE) {
             let groups: Vec<_> = some.iter().map(|(_, group)| *group).collect();
             let replies = self
                 .shards
                 .ask_each(&groups, |request, group| Event::Describe { request, group })
                 .await;
+
             for ((name, _), reply) in some.iter().zip(replies) {
                 if let Ok(OutReply::Described {
                     description,
@@ -56,6 +59,7 @@ impl Inspection {
                 }
             }
         }
+
         usage
             .into_iter()
             .map(|(name, total)| (name.to_owned(), total))

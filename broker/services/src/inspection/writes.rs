@@ -51,11 +51,13 @@ impl Inspection {
             },
             deadline: self.clock.after(FORWARD_TIMEOUT / 2),
         };
+
         let (sender, reply) = oneshot::channel();
         self.partitions
             .append(writable, append, ReplySink::One(sender))
             .await
             .map_err(|_| rejected(BUSY))?;
+
         match produced(reply.await.map_err(|_| WriteFailure::Unknown)?) {
             Ok(done) => Ok(done.base_offset.0),
             Err(ProduceError::UnknownGroup | ProduceError::NotLeader { .. }) => {
@@ -90,6 +92,7 @@ impl Inspection {
             })
         };
         let tasks: Vec<_> = ends.into_iter().map(spawn).collect();
+
         let mut outcomes = Vec::new();
         for task in tasks {
             outcomes.push(task.await.unwrap_or(Err(WriteFailure::Unknown)));
@@ -105,6 +108,7 @@ impl Inspection {
             .partitions
             .delete_records(writable, group, DeleteUpTo::Offset(up_to), deadline)
             .await;
+
         deleted.unwrap_or(Err(DeleteError::Busy)).map(|start| start.0).map_err(|why| match why {
             DeleteError::UnknownGroup | DeleteError::NotLeader { .. } => rejected(MOVED),
             DeleteError::OffsetOutOfRange { high_watermark, .. } => {

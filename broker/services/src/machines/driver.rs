@@ -75,6 +75,7 @@ impl<M: Machine> MachineDriver<M> {
         let runtime = Runtime::new(machine, kind.pace, links.clock.now(), &mut actions);
         let (reply_sender, replies) = mpsc::unbounded_channel();
         let (call_sender, call_results) = mpsc::unbounded_channel();
+
         Self {
             topic,
             group,
@@ -113,12 +114,14 @@ impl<M: Machine> MachineDriver<M> {
                 self.runtime
                     .tick(now, self.links.view.is_clock_doubted(), &mut self.actions);
             }
+
             self.status.lock().is_nearly_full = self.runtime.machine().is_nearly_full();
             self.perform_actions();
             let wait = self
                 .runtime
                 .next_deadline()
                 .map(|at| at.since(now.monotonic));
+
             tokio::select! {
                 count = self.inbox.recv_many(&mut requests, MACHINE_REQUESTS_AT_ONCE) => match count {
                     0 => return,
@@ -143,9 +146,11 @@ impl<M: Machine> MachineDriver<M> {
             self.refresh_view();
         }
         self.refresh_topics();
+
         let now = self.links.clock.now();
         self.runtime
             .check_clock(now, self.links.view.is_clock_doubted());
+
         for QueuedRequest {
             request,
             freshness,
@@ -197,6 +202,7 @@ impl<M: Machine> MachineDriver<M> {
             tag: ticket.0,
         };
         let event = machine_log::event(question, self.group, now);
+
         if let Err(error) = event.and_then(|event| {
             self.links
                 .shards
@@ -219,6 +225,7 @@ impl<M: Machine> MachineDriver<M> {
         let term = self
             .leadership
             .map(|known| tracing::field::display(known.term));
+
         match event {
             RuntimeEvent::Leads {
                 records,
@@ -282,6 +289,7 @@ impl<M: Machine> MachineDriver<M> {
         }
         self.are_topics_stale = true;
         self.refresh_topics();
+
         let leadership = self.links.view.leader(self.group);
         if std::mem::replace(&mut self.leadership, leadership) != leadership {
             let elected = leadership
@@ -300,9 +308,11 @@ impl<M: Machine> MachineDriver<M> {
         if self.links.view.may_lack_topics(self.links.own) {
             return;
         }
+
         self.are_topics_stale = false;
         let before = std::mem::replace(reported, self.links.view.image().topics.clone());
         let changed = machine_log::changed_topics(&before, reported);
+
         // Other metadata changes, such as new brokers or producer ids, do not concern the machine.
         if !changed.is_empty() {
             self.runtime

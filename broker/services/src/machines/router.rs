@@ -63,12 +63,14 @@ impl MachineRouter {
                 Attempt::Decided(decided) => return decided,
                 Attempt::Elsewhere { refusal, leader } => (refusal, leader),
             };
+
             // A broker without a replica may name a stale leader. Follow one hint and then wait, so that two brokers
             // that name each other are not asked in a tight loop.
             hint = leader.filter(|_| hint.is_none());
             if hint.is_none() {
                 self.forwarder.wait_for_change().await;
             }
+
             if self.clock.monotonic() >= deadline || self.stop.is_cancelled() {
                 return refusal;
             }
@@ -103,6 +105,7 @@ impl MachineRouter {
             }
             slot.clone()
         };
+
         // The future is polled before the timer starts, so an open stream costs no timer.
         tokio::time::timeout(FORWARD_LEADER_WAIT, opening)
             .await
@@ -124,6 +127,7 @@ impl MachineRouter {
             self.forwarder.forget(node);
             return None;
         };
+
         let forwarder = Arc::clone(&self.forwarder);
         let stop = self.stop.clone();
         tokio::spawn(async move {

@@ -40,12 +40,14 @@ impl MachineThreads {
             };
             runtimes[at] = self.start().inspect_err(failed).ok();
         }
+
         Some(runtimes[at].as_ref()?.spawn(task).abort_handle())
     }
 
     fn start(&self) -> io::Result<Handle> {
         let stopped = self.stop.clone().cancelled_owned();
         let (sender, started) = std::sync::mpsc::channel();
+
         // The runtime is built on its own thread, because dropping one inside another runtime panics.
         let run = move || match Builder::new_current_thread().enable_time().build() {
             Ok(runtime) => {

@@ -31,6 +31,7 @@ impl SampleSet {
                 .any(|key| key.name == name && key.labels.len() == labels.len()),
             "{name} is missing from the table, or has other labels"
         );
+
         let labels = labels.iter().map(|label| (*label).to_owned()).collect();
         self.0
             .entry(name)
@@ -67,17 +68,20 @@ impl Metrics {
         self.gather_requests(&mut found);
         self.gather_security(&mut found);
         self.gather_engine(&mut found);
+
         // Use a timeout here, because metrics are needed most when a shard hangs.
         let of_shards = async {
             self.gather_sizes(&mut found).await;
             self.gather_followers(&mut found).await;
         };
         let _ = tokio::time::timeout(limits::ENDS_WAIT, of_shards).await;
+
         self.gather_host(&mut found);
         self.gather_groups(&mut found).await;
         self.gather_tables(&mut found).await;
         self.gather_transactions(&mut found).await;
         Box::pin(self.gather_shares(&mut found)).await;
+
         METRICS
             .iter()
             .map(|key| (key, found.0.remove(key.name).unwrap_or_default()))
@@ -88,6 +92,7 @@ impl Metrics {
         let image = self.view.image();
         let outlook = self.sources.liveness.snapshot();
         found.by("raftline_build_info", env!("CARGO_PKG_VERSION"), 1);
+
         let up = image
             .brokers
             .keys()
@@ -99,6 +104,7 @@ impl Metrics {
             "down",
             (image.brokers.len() - up) as u64,
         );
+
         let leads = self
             .view
             .leader(GroupId::COORDINATOR)
@@ -108,9 +114,11 @@ impl Metrics {
             "raftline_ready",
             self.sources.health.not_ready().is_empty().into(),
         );
+
         found.set("raftline_feature_level", image.feature_level.into());
         let schemas = &image.schemas;
         found.count("raftline_schemas", schemas.len());
+
         let is_live = |versions: &BTreeMap<_, raftline_shard::image::schemas::SubjectVersion>| {
             versions.values().any(|version| !version.is_deleted)
         };
@@ -127,6 +135,7 @@ impl Metrics {
             let ReplicaReport::Open(led) = self.sources.replicas.report(group).await else {
                 continue;
             };
+
             let partition = self.view.name_of(group);
             let now = self.clock.monotonic();
             for follower in &led.followers {
@@ -141,11 +150,13 @@ impl Metrics {
                     &labels,
                     SampleValue::Whole(follower.in_flight_bytes),
                 );
+
                 found.put(
                     "raftline_follower_probed",
                     &labels,
                     SampleValue::Whole(follower.is_probed.into()),
                 );
+
                 let silent = follower
                     .asked_since
                     .map_or(0.0, |since| now.since(since).as_secs_f64());
@@ -154,6 +165,7 @@ impl Metrics {
                     &labels,
                     SampleValue::Fraction(silent),
                 );
+
                 found.put(
                     "raftline_follower_consecutive_errors",
                     &labels,
@@ -177,11 +189,13 @@ impl Metrics {
                 at.0.unsigned_abs() / 1000,
             );
         }
+
         let logins = &self.sources.admission.logins;
         let quotas = &self.sources.admission.quotas;
         found.by("raftline_logins", "accepted", logins.accepted.get());
         found.by("raftline_logins", "failed", logins.failed.get());
         found.set("raftline_passwords_hashed", logins.passwords_hashed.get());
+
         let seconds = |micros: u64| SampleValue::Fraction(micros as f64 / 1e6);
         found.put(
             "raftline_quota_throttled_seconds",
@@ -193,6 +207,7 @@ impl Metrics {
             &[],
             seconds(quotas.request_time.get()),
         );
+
         found.set(
             "raftline_quota_connections_closed",
             self.sources.admission.connections.refused.get(),
@@ -201,6 +216,7 @@ impl Metrics {
             "raftline_audit_events_waiting",
             self.sources.audit.waiting(),
         );
+
         found.set(
             "raftline_audit_events_dropped",
             self.sources.audit.dropped.get(),
@@ -220,17 +236,20 @@ impl Metrics {
                 .entry([door, work])
                 .and_modify(|sum| sum.merge(&times))
                 .or_insert_with(|| times.clone());
+
             found.put(
                 "raftline_api_duration_seconds",
                 &[door, counts.api],
                 SampleValue::Times(times),
             );
+
             found.put(
                 "raftline_api_errors",
                 &[door, counts.api],
                 SampleValue::Whole(counts.errors.get()),
             );
         }
+
         for (labels, times) in by_work {
             found.put(
                 "raftline_request_duration_seconds",
@@ -238,12 +257,14 @@ impl Metrics {
                 SampleValue::Times(times),
             );
         }
+
         for (door, denied) in API_LABELS
             .iter()
             .zip(&self.sources.admission.metrics.denied)
         {
             found.by("raftline_requests_denied", door, denied.get());
         }
+
         for (door, places) in self.sources.slots.by_api() {
             found.by("raftline_connections", door, places.taken() as u64);
             found.by("raftline_connections_max", door, places.count() as u64);
@@ -276,6 +297,7 @@ impl Metrics {
             let used = bytes_max.saturating_sub(permits.available_permits() * permit_bytes);
             found.budget(name, used as u64, bytes_max as u64);
         }
+
         for (name, budget) in [
             ("kafka_frames", &budgets.kafka_frames),
             ("grpc_messages", &budgets.grpc_messages),
@@ -284,17 +306,20 @@ impl Metrics {
         ] {
             found.budget(name, budget.used() as u64, budget.capacity() as u64);
         }
+
         found.budget(
             "inboxes",
             self.shards.queued_bytes() as u64,
             (self.shards.count() * limits::INBOX_BYTES_MAX) as u64,
         );
+
         let queued: Vec<u64> = self
             .peers
             .queued_bytes()
             .into_iter()
             .map(|(_, bytes)| bytes)
             .collect();
+
         found.budget(
             "peers",
             queued.iter().sum(),
@@ -314,6 +339,7 @@ impl Metrics {
             );
             turns.merge(&own);
         }
+
         found.put(
             "raftline_shard_turn_duration_seconds",
             &[],
@@ -324,6 +350,7 @@ impl Metrics {
             &[],
             SampleValue::Times(counts.syncs.snapshot()),
         );
+
         for (shard, queued) in self.shards.queued().enumerate() {
             found.by(
                 "raftline_shard_inbox_events",
@@ -331,6 +358,7 @@ impl Metrics {
                 queued as u64,
             );
         }
+
         found.set("raftline_synced_files", counts.synced_files.get());
         found.set("raftline_journaled_appends", counts.journaled_appends.get());
         found.set("raftline_produce_window_bytes", self.view.window.size());
@@ -341,6 +369,7 @@ impl Metrics {
         found.set("raftline_elections", counts.elections.get());
         found.set("raftline_leaderships_won", counts.leaderships_won.get());
         found.set("raftline_leadership_transfers", counts.transfers.get());
+
         let alarms = self.view.alarms().kinds;
         // Report zeros too, or an alert on the counter's increase would miss the first alarm.
         for kind in ShardAlarm::KINDS {
@@ -350,6 +379,7 @@ impl Metrics {
                 alarms.get(kind).copied().unwrap_or_default(),
             );
         }
+
         let drops = &self.view.drops;
         for (reason, count) in [
             ("unknown_group", drops.to_unknown_groups()),
@@ -359,9 +389,11 @@ impl Metrics {
         ] {
             found.by("raftline_messages_dropped", reason, count);
         }
+
         for (reason, count) in counts.refusals.by_reason() {
             found.by("raftline_partition_refusals", reason, count);
         }
+
         let alive = self.view.alive();
         let mut round_trips = counts.round_trips();
         let leads = |group| {
@@ -370,10 +402,12 @@ impl Metrics {
                 .is_some_and(|known| known.role == Role::Leader)
         };
         let lacking = counts.lag_by_peer(leads);
+
         for (peer, bytes) in self.peers.queued_bytes() {
             let name = peer.to_string();
             found.by("raftline_peer_up", &name, alive.contains(&peer).into());
             found.by("raftline_peer_queued_bytes", &name, bytes);
+
             let entries = lacking.get(&peer).copied().unwrap_or_default();
             found.by("raftline_peer_lag_entries", &name, entries);
             if let Some(times) = round_trips.remove(&peer) {
@@ -384,6 +418,7 @@ impl Metrics {
                 );
             }
         }
+
         found.set(
             "raftline_clock_doubted",
             self.view.is_clock_doubted().into(),
@@ -398,6 +433,7 @@ impl Metrics {
         found.set("raftline_disk_reserve_bytes", self.reserve_bytes);
         found.set("raftline_disk_files_free", disk.files_free);
         found.set("raftline_memory_limit_bytes", host::memory_limit());
+
         let process = host::process();
         found.set("process_resident_memory_bytes", process.resident_bytes);
         found.set("process_virtual_memory_bytes", process.virtual_bytes);
@@ -411,6 +447,7 @@ impl Metrics {
             &[],
             SampleValue::Fraction(process.cpu_seconds),
         );
+
         // Computed once, so that the value does not change when the wall clock is set.
         let began = self.began.get_or_init(|| {
             let now = self.clock.now();
@@ -421,6 +458,7 @@ impl Metrics {
             &[],
             SampleValue::Fraction(*began),
         );
+
         let (open, max) = host::descriptors();
         found.set("process_open_fds", open);
         found.set("process_max_fds", max);

@@ -27,6 +27,7 @@ impl Metrics {
         let mut registry = Registry::default();
         let mut written = String::new();
         registry.register_collector(Box::new(gathered));
+
         let written = match format {
             ExpositionFormat::Prometheus => {
                 prometheus_text::encode(&mut written, &registry).map(|()| written)
@@ -51,6 +52,7 @@ fn with_exemplars(
             .split(['{', ' '])
             .next()
             .is_some_and(|name| name.ends_with("_bucket"));
+
         match is_bucket.then(|| exemplars.next().flatten()).flatten() {
             Some((id, took)) => writeln!(
                 whole,
@@ -60,6 +62,7 @@ fn with_exemplars(
             None => writeln!(whole, "{line}")?,
         }
     }
+
     Ok(whole)
 }
 
@@ -89,6 +92,7 @@ impl Collector for Scrape {
                 MetricKind::Gauge => MetricType::Gauge,
                 MetricKind::Histogram => MetricType::Histogram,
             };
+
             let mut metric = encoder.encode_descriptor(key.name, key.help, None, kind)?;
             for Sample { labels, value } in samples {
                 let labels: Vec<(&str, &str)> = key
@@ -100,6 +104,7 @@ impl Collector for Scrape {
                 write(metric.encode_family(&labels)?, key.kind, value)?;
             }
         }
+
         Ok(())
     }
 }

@@ -24,6 +24,7 @@ impl Metrics {
             })
             .await;
         found.count("raftline_groups", here.groups.len());
+
         let (busiest, others) =
             self.sources
                 .groups
@@ -32,11 +33,13 @@ impl Metrics {
         for group in &busiest {
             found.by("raftline_group_members", &group.group, group.members.into());
         }
+
         let members = others.iter().map(|group| u64::from(group.members)).sum();
         found.by("raftline_group_members", OTHERS, members);
         for (group, lag) in self.lags(&busiest).await {
             found.by("raftline_group_lag_records", group, lag);
         }
+
         if others.len() <= limits::OTHER_LAGS_MAX {
             let lags = self.lags(&others).await;
             found.by(
@@ -80,9 +83,11 @@ pub(crate) async fn lags<'g>(
         let answer = coordinators
             .ask_with(Freshness::Local, GroupRequest::OffsetFetch(fetch))
             .await;
+
         let Ok(GroupResponse::Offsets(offsets)) = answer else {
             continue;
         };
+
         let offsets = offsets.into_iter().filter_map(|offset| {
             // Skip the offsets of deleted topics.
             let topic = image.topics.named(&offset.topic_partition.topic)?;
@@ -96,11 +101,13 @@ pub(crate) async fn lags<'g>(
             .iter()
             .filter(|(partition, _)| !asked.contains(partition))
             .count();
+
         if !offsets.is_empty() && asked.len() + more <= limits::ENDS_MAX {
             asked.extend(offsets.iter().map(|(partition, _)| *partition));
             committed.push((&*group.group, offsets));
         }
     }
+
     let ends = replicas.ends(asked).await;
     let lag = |offsets: Vec<(GroupId, u64)>| -> Option<u64> {
         let behind = offsets.iter().map(|(partition, offset)| {
@@ -108,6 +115,7 @@ pub(crate) async fn lags<'g>(
         });
         behind.sum()
     };
+
     committed
         .into_iter()
         .filter_map(|(group, offsets)| Some((group, lag(offsets)?)))

@@ -34,9 +34,11 @@ impl Metrics {
         ] {
             found.by("raftline_share_records", event, count.load(Relaxed));
         }
+
         let Ok(Ok(listed)) = timeout(SHARE_METRICS_WAIT, shares.list_here()).await else {
             return;
         };
+
         found.count("raftline_share_groups", listed.len());
         let measured = stream::iter(listed)
             .map(|listing| self.share_gauges(listing.group))
@@ -47,6 +49,7 @@ impl Metrics {
             .await;
         let mut groups: Vec<_> = measured.into_iter().flatten().collect();
         groups.sort_by_key(|(_, values)| Reverse(*values));
+
         let others = groups.split_off(self.series_max.min(groups.len()));
         let others = others
             .into_iter()
@@ -58,6 +61,7 @@ impl Metrics {
                 }
                 total
             });
+
         for (group, values) in groups
             .into_iter()
             .chain(others.map(|values| (OTHERS.to_owned(), values)))
@@ -91,6 +95,7 @@ impl Metrics {
             sum(|status| status.head.archiving),
             description.members.len() as u64,
         ];
+
         Some((group, values))
     }
 }

@@ -759,6 +759,7 @@ mod tests {
             .lines()
             .filter(|line| line.starts_with("| `") && line.matches('|').count() == 5)
             .collect();
+
         let row = |key: &MetricKey| {
             let (suffix, kind) = match key.kind {
                 Counter => ("_total", "counter"),
@@ -770,17 +771,20 @@ mod tests {
                 .iter()
                 .map(|label| format!("`{label}`"))
                 .collect();
+
             let labels = if labels.is_empty() {
                 "–".to_owned()
             } else {
                 labels.join(", ")
             };
+
             format!(
                 "| `{}{suffix}` | {kind} | {labels} | {} |",
                 key.name, key.help
             )
         };
         let expected: Vec<String> = METRICS.iter().map(row).collect();
+
         assert!(
             found == expected,
             "update docs/metrics.md to:\n{}",

@@ -15,11 +15,13 @@ impl Metrics {
             "raftline_tables_memory_max_bytes",
             tables.memory.limit_bytes(),
         );
+
         found.set("raftline_redis_commands", tables.redis_steps.get());
         found.set("raftline_region_splits", tables.splits.get());
         let usages = tokio::time::timeout(limits::ENDS_WAIT, tables.usages())
             .await
             .unwrap_or_default();
+
         for (table, usage) in usages.iter().take(self.series_max) {
             found.by("raftline_table_bytes", table, usage.bytes);
             found.by("raftline_table_quota_bytes", table, usage.quota_bytes);
@@ -30,6 +32,7 @@ impl Metrics {
                 table,
                 usage.revision.unsigned_abs(),
             );
+
             found.by("raftline_table_waiting_watches", table, usage.watches);
         }
     }

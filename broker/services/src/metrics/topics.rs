@@ -14,6 +14,7 @@ impl Metrics {
         let own = self.identity.node();
         let mut topics = Vec::with_capacity(image.topics.len());
         let mut partitions = 0;
+
         for topic in image.topics.iter() {
             let mut leaderless = 0;
             let mut led = 0;
@@ -23,12 +24,14 @@ impl Metrics {
                 if partitions % PARTITIONS_AT_ONCE == 0 {
                     tokio::task::yield_now().await;
                 }
+
                 let leader = self
                     .view
                     .leader(record.group)
                     .and_then(|known| known.leader);
                 let leader = leader.filter(|leader| outlook.is_up(*leader));
                 leaderless += u64::from(leader.is_none());
+
                 if leader == Some(own) {
                     led += 1;
                     let in_sync = outlook.replicas(&self.view, record, leader).in_sync.len();
@@ -36,8 +39,10 @@ impl Metrics {
                         u64::from(in_sync < record.replicas.len() + record.awaited().count());
                 }
             }
+
             topics.push((&*topic.name, [leaderless, led, lacking]));
         }
+
         let names = [
             (
                 "raftline_partitions_leaderless",
@@ -49,6 +54,7 @@ impl Metrics {
                 "raftline_topic_partitions_under_replicated",
             ),
         ];
+
         for (nth, (total, by_topic)) in names.into_iter().enumerate() {
             found.set(total, topics.iter().map(|(_, counts)| counts[nth]).sum());
             self.report_largest(
@@ -60,6 +66,7 @@ impl Metrics {
                     .collect(),
             );
         }
+
         found.count("raftline_topics", topics.len());
         found.count("raftline_partitions", partitions);
         let held = image
@@ -79,10 +86,12 @@ impl Metrics {
             self.sources.partitions.traffic.by_topic(&image),
             self.series_max,
         );
+
         drop(shares);
         let names = busiest
             .iter()
             .filter_map(|(id, volume)| Some((&*image.topics.get(*id)?.name, *volume)));
+
         for (topic, volume) in names.chain([(OTHERS, others)]) {
             let names = [
                 "raftline_received_records",
@@ -94,6 +103,7 @@ impl Metrics {
                 found.by(name, topic, value);
             }
         }
+
         let latencies = self.sources.partitions.traffic.latencies.read();
         for (topic, latency) in busiest
             .iter()
@@ -104,6 +114,7 @@ impl Metrics {
                 &[&topic.name],
                 SampleValue::Times(latency.committed.snapshot()),
             );
+
             found.put(
                 "raftline_topic_end_to_end_latency_seconds",
                 &[&topic.name],
@@ -129,12 +140,14 @@ impl Metrics {
                     .sum(),
             )
         });
+
         self.report_largest(found, "raftline_topic_size_bytes", sizes.collect());
         let since = shards
             .iter()
             .flat_map(|it| it.oldest_transactions.iter().copied())
             .collect();
         self.report_oldest_transactions(found, &image, &since);
+
         for peer in image
             .brokers
             .keys()
@@ -146,6 +159,7 @@ impl Metrics {
                 shards.iter().filter_map(|it| it.in_flight.get(peer)).sum(),
             );
         }
+
         found.budget(
             "reads",
             shards.iter().map(|it| it.read_and_held).max().unwrap_or(0),

@@ -29,6 +29,7 @@ impl TrafficShares {
         });
         busiest.truncate(count);
         busiest.sort_unstable();
+
         for (topic, volume) in &now {
             let seen = self.seen.get(topic).copied().unwrap_or_default();
             let told = match busiest.binary_search(topic) {
@@ -39,6 +40,7 @@ impl TrafficShares {
                 *told += volume.saturating_sub(seen);
             }
         }
+
         self.reported.retain(|topic, _| now.contains_key(topic));
         self.seen = now;
         (
@@ -62,8 +64,10 @@ mod tests {
         let now = |one, two| BTreeMap::from([(TopicId(1), volume(one)), (TopicId(2), volume(two))]);
         let told = shares.of(now(100, 10), 1);
         assert_eq!(told, (vec![(TopicId(1), volume(100))], volume(10)));
+
         let told = shares.of(now(110, 500), 1);
         assert_eq!(told, (vec![(TopicId(2), volume(490))], volume(20)));
+
         let told = shares.of(now(1000, 500), 1);
         assert_eq!(
             told,

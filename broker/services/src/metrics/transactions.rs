@@ -20,11 +20,13 @@ impl Metrics {
         ] {
             found.by("raftline_transactions", outcome, count.load(Relaxed));
         }
+
         let (ids, open) = tokio::time::timeout(limits::ENDS_WAIT, transactions.count())
             .await
             .unwrap_or_default();
         found.count("raftline_transactional_ids", ids);
         found.count("raftline_transactions_open", open);
+
         found.set(
             "raftline_transaction_timeout_max_seconds",
             transactions.config.timeout_max.as_secs(),
@@ -52,11 +54,13 @@ impl Metrics {
                 Some((&*topic.name, now.since(*oldest).as_secs()))
             });
         let mut ages: Vec<(&str, u64)> = ages.collect();
+
         ages.sort_by_key(|(_, age)| Reverse(*age));
         found.set(
             "raftline_oldest_transaction_age_seconds",
             ages.first().map_or(0, |(_, age)| *age),
         );
+
         for (topic, age) in ages.into_iter().take(self.series_max) {
             found.by("raftline_topic_oldest_transaction_age_seconds", topic, age);
         }

@@ -66,9 +66,11 @@ impl PartitionFetch {
         if let (Some(up_to), Some(Ok(before))) = (self.found_up_to(), &mut self.found) {
             // Return the batches that were already read. The next request reports the error.
             let Ok(more) = &mut more else { return };
+
             // Compaction may have rewritten the batches in between, so the new ones could overlap.
             let follows =
                 |first: &Bytes| BatchHeader::decode(first).is_ok_and(|it| it.base_offset >= up_to);
+
             // It may also have removed the marker of an aborted transaction that the first read has returned.
             if more.batches.first().is_some_and(follows)
                 && before.aborted.is_empty()
@@ -77,9 +79,11 @@ impl PartitionFetch {
                 before.batches.append(&mut more.batches);
                 before.aborted.append(&mut more.aborted);
             }
+
             more.batches = std::mem::take(&mut before.batches);
             more.aborted = std::mem::take(&mut before.aborted);
         }
+
         self.found = Some(more);
     }
 
@@ -107,6 +111,7 @@ impl Partitions {
             left: enough.bytes_max,
             first: true,
         };
+
         for read in reads {
             if let Some(Ok(found)) = &mut read.found {
                 if matches!(read.route, ReadRoute::Follower(_)) {
@@ -125,6 +130,7 @@ impl Partitions {
             may_overflow.then(|| FetchBudget::new(enough.bytes_max)),
         );
         let deadline = enough.deadline.filter(|_| !is_enough(reads, enough));
+
         let mut all_wait = deadline.is_some();
         for (nth, read) in reads.iter_mut().enumerate() {
             if !asking.ask(nth, read, deadline) {
@@ -132,6 +138,7 @@ impl Partitions {
                 all_wait = false;
             }
         }
+
         while all_wait && let Some((nth, reply)) = asking.next().await {
             let before = reads[nth].bytes();
             reads[nth].extend(fetched(reply));
@@ -141,9 +148,11 @@ impl Partitions {
             }
             all_wait = asking.ask(nth, reads[nth], deadline);
         }
+
         while let Some((nth, reply)) = asking.try_next() {
             reads[nth].extend(fetched(reply));
         }
+
         // End the fetches that are still parked, so that none stays behind in a shard. This also happens when an inbox
         // was full: the response then has whatever was read.
         let mut cut_short = BTreeSet::<u64>::new();
@@ -153,6 +162,7 @@ impl Partitions {
             }
             cut_short.extend(asking.pending.keys());
         }
+
         while let Some((nth, reply)) = asking.next().await {
             reads[nth].extend(fetched(reply));
             // The leader was confirming with a majority that the offset is out of range. Ask again, or a busy partition
@@ -192,6 +202,7 @@ impl AnswerBytes {
             self.left = self.left.saturating_sub(bytes);
             keep += 1;
         }
+
         batches.truncate(keep);
     }
 }
@@ -226,6 +237,7 @@ impl<'a> OutstandingFetches<'a> {
             None => (0, self.partitions.clock.monotonic()),
             Some(deadline) => (1, deadline),
         };
+
         let mut sink = ReplySink::Stream {
             replies: self.replies.clone(),
             tag,
@@ -233,6 +245,7 @@ impl<'a> OutstandingFetches<'a> {
         if let (Some(budget), ReadRoute::Here(_)) = (&self.budget, read.route) {
             sink = ReplySink::Sharing(Box::new(sink), budget.share(nth));
         }
+
         let (served_by, bytes_max) = match read.route {
             ReadRoute::Here(served_by) => (served_by, read.bytes_max - read.bytes()),
             ReadRoute::Follower(_) => (ServedBy::Leader, 1),
@@ -249,6 +262,7 @@ impl<'a> OutstandingFetches<'a> {
             isolation: read.isolation,
             known_term: read.known_term,
         };
+
         match self.partitions.begin_fetch(fetch, sink) {
             Ok(request) => {
                 self.pending.insert(tag, (group, request));

@@ -70,12 +70,14 @@ impl Traffic {
         else {
             return;
         };
+
         let mut records = 0;
         let mut bytes = 0;
         for batch in batches {
             records += u64::from(batch::record_count(batch));
             bytes += batch.len() as u64;
         }
+
         self.with(group, |flow| {
             flow.add([0, 0, records, bytes]);
             if let Some(latency) = flow.latency.get() {
@@ -113,6 +115,7 @@ impl Traffic {
                 }
             }
         }
+
         found
     }
 

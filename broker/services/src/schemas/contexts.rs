@@ -59,6 +59,7 @@ pub fn context_of_id<'s>(
     if !within.is_empty() || subject.is_empty() || is_of(subject) {
         return (within, true);
     }
+
     let found = in_other_contexts(schemas, subject).find(|name| is_of(name));
     let context = found.and_then(|name| {
         schemas
@@ -90,6 +91,7 @@ impl SchemaRegistry {
         if let Some(found) = look(&self.view.image().schemas, false) {
             return Ok(found);
         }
+
         let image = self.current(deadline).await?;
         look(&image.schemas, true).ok_or(SchemaRefusal::SchemaNotFound(Some(id)))
     }

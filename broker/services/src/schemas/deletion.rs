@@ -42,6 +42,7 @@ impl SchemaRegistry {
                     versions: numbers,
                 },
             };
+
             match self
                 .change(&image.schemas, &subject, change, deadline)
                 .await
@@ -76,6 +77,7 @@ fn versions_to_delete(
             (Deletion::Permanent, false) => Ok(all.into_keys().collect()),
         };
     };
+
     let number = match which {
         WhichVersion::Latest => find(schemas, subject, which, Deleted::Excluded)?.version,
         WhichVersion::Number(number) => number,
@@ -83,6 +85,7 @@ fn versions_to_delete(
     let found = all
         .get(&number)
         .ok_or(SchemaRefusal::VersionNotFound(which))?;
+
     match deletion {
         Deletion::Soft if found.is_deleted => Err(SchemaRefusal::VersionDeleted(name(), number)),
         Deletion::Permanent if !found.is_deleted => {

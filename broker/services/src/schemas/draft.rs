@@ -71,6 +71,7 @@ impl Details {
         if *self == Self::default() {
             return Ok(String::new());
         }
+
         let text = serde_json::to_string(self)
             .map_err(|error| SchemaRefusal::Failed(error.to_string()))?;
         if text.len() > SCHEMA_DETAILS_BYTES_MAX {
@@ -79,6 +80,7 @@ impl Details {
                 text.len()
             )));
         }
+
         Ok(text)
     }
 }
@@ -101,10 +103,12 @@ impl SchemaDraft {
                 Ok(self)
             };
         };
+
         let details = self.details.or(Details::of(last));
         if !self.text.trim().is_empty() {
             return Ok(Self { details, ..self });
         }
+
         let language = Language::named(&last.language).unwrap_or(self.language);
         Ok(Self {
             language,
@@ -130,6 +134,7 @@ impl SchemaDraft {
             }
             .into());
         }
+
         let references = self
             .references
             .iter()
@@ -139,6 +144,7 @@ impl SchemaDraft {
         let parsed = parse(self.language, &self.text, &others, validation)?;
         let details = self.details.written()?;
         let mut hashed = Vec::new();
+
         // Prefix each part with its length, so that different parts cannot concatenate to the same bytes.
         let mut add = |part: &str| {
             hashed.extend((part.len() as u64).to_be_bytes());
@@ -147,20 +153,24 @@ impl SchemaDraft {
         [self.language.name(), parsed.normal_form(), &details]
             .into_iter()
             .for_each(&mut add);
+
         for reference in &references {
             add(&reference.name);
             add(&qualified(context, &reference.subject));
             add(&reference.version.to_string());
         }
+
         let text = match parsed.printed() {
             Some(printed) => printed.to_owned(),
             None if is_normalizing => parsed.normal_form().to_owned(),
             None => stored_text(self.language, &self.text),
         };
+
         // A printed or normalised text can be longer than the one that was sent.
         if text.len() > SCHEMA_BYTES_MAX {
             return Err(SchemaError::TooLong { bytes: text.len() }.into());
         }
+
         let schema = Schema {
             language: self.language.name().to_owned(),
             text,
@@ -168,6 +178,7 @@ impl SchemaDraft {
             details,
             digest: sha256([hashed]),
         };
+
         Ok(ParsedDraft {
             parsed,
             schema: Arc::new(schema),
@@ -184,6 +195,7 @@ fn numbered(
     if reference.version > 0 {
         return Ok(reference.clone());
     }
+
     let subject = qualified(context, &reference.subject);
     let latest = find(schemas, &subject, WhichVersion::Latest, Deleted::Excluded).map_err(|_| {
         let subject = &reference.subject;
@@ -193,6 +205,7 @@ fn numbered(
              Register a schema under that subject first"
         ))
     })?;
+
     Ok(SchemaReference {
         version: latest.version,
         ..reference.clone()

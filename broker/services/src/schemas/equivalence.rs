@@ -44,12 +44,14 @@ impl CanonicalForms {
         if let Some(form) = self.0.lock().get(&key) {
             return *form;
         }
+
         let form = canonical_form(
             Language::named(&schema.language)?,
             &schema.text,
             &as_references(&others),
         );
         let form = form.ok().map(|form| sha256([form]));
+
         let mut forms = self.0.lock();
         if forms.len() >= CACHED_FORMS_MAX {
             forms.clear();
@@ -84,12 +86,14 @@ impl Matcher<'_> {
                 .iter()
                 .rev()
                 .take_while(|_| !self.cancelled.is_cancelled());
+
             versions.find_map(|(number, SubjectVersion { id, .. })| {
                 let schema = Arc::clone(
                     self.schemas
                         .schema(context, *id)
                         .filter(|schema| is_match(schema))?,
                 );
+
                 Some(RegisteredSchema {
                     subject: subject.to_owned(),
                     version: *number,
@@ -98,6 +102,7 @@ impl Matcher<'_> {
                 })
             })
         };
+
         // An Avro schema without references may contain the definitions that the stored one refers to.
         let is_written_out =
             wanted.language == Language::Avro.name() && wanted.references.is_empty();
@@ -105,6 +110,7 @@ impl Matcher<'_> {
             has_same_details(stored, wanted)
                 && (is_written_out || has_same_references(context, stored, wanted))
         };
+
         newest(&|stored| stored.digest == wanted.digest)
             .or_else(|| {
                 newest(&|stored| {
@@ -125,6 +131,7 @@ impl Matcher<'_> {
         if self.schemas.id_of(context, &wanted.digest).is_some() {
             return None;
         }
+
         let others = referenced(self.schemas, context, &wanted.references).ok()?;
         let name = record_name(language, &wanted.text, &as_references(&others), &[])
             .ok()?
@@ -136,6 +143,7 @@ impl Matcher<'_> {
             .rev()
             .take(SEARCHED_SCHEMAS_MAX)
             .map(|(_, stored)| stored);
+
         let candidates = newest.filter(|stored| {
             has_same_details(stored, wanted)
                 && stored.text.contains(name)

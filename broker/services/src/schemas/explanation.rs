@@ -19,12 +19,14 @@ pub(super) fn explain(found: &Incompatibility, reader: Reader, language: Languag
         } else {
             "old"
         };
+
         return format!(
             "{{errorType:'{code}', description:'Compatibility cannot be checked, so the schema counts as \
              incompatible: the {side} schema uses types that cannot be resolved. To register the new \
              version anyway, set the compatibility level to NONE', additionalInfo:'{side} schema'}}"
         );
     }
+
     let outcome = match reader {
         Reader::NewSchema => {
             "The new schema (reader) cannot read data written with the old schema (writer)"
@@ -33,6 +35,7 @@ pub(super) fn explain(found: &Incompatibility, reader: Reader, language: Languag
             "The old schema (reader) cannot read data written with the new schema (writer)"
         }
     };
+
     let place = match language {
         _ if path == "/" => String::new(),
         // The cause names the message already.
@@ -44,6 +47,7 @@ pub(super) fn explain(found: &Incompatibility, reader: Reader, language: Languag
         Language::Protobuf => format!(" at {}", protobuf_place(path)),
         Language::Avro | Language::Json => format!(" at {path}"),
     };
+
     let cause = cause(code, detail);
     format!(
         "{{errorType:'{code}', description:'{outcome}{place}: {cause}', additionalInfo:'{detail}'}}"
@@ -56,6 +60,7 @@ fn protobuf_place(path: &str) -> String {
     let Some(at) = parts.iter().position(|part| part.parse::<u32>().is_ok()) else {
         return parts.join(".");
     };
+
     let field = format!(
         "field number {} of message {}",
         parts[at],

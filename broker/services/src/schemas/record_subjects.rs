@@ -47,6 +47,7 @@ impl SchemaRegistry {
                 }
             }
         };
+
         let versions = image
             .schemas
             .subject(&subject)
@@ -66,10 +67,12 @@ impl SchemaRegistry {
         let Some(schema) = image.schemas.schema("", written.0).cloned() else {
             return Ok(None);
         };
+
         let named = (schema.digest, written.1.clone());
         if let Some(known) = self.names.0.lock().get(&named) {
             return Ok(known.clone());
         }
+
         let image = Arc::clone(image);
         let (_, message) = written.clone();
         let read = move |_: &CancellationToken| {
@@ -85,6 +88,7 @@ impl SchemaRegistry {
             record_name(language, &schema.text, &others, &message).ok()?
         };
         let name: Option<Arc<str>> = self.run_blocking(read).await?.map(Arc::from);
+
         let mut names = self.names.0.lock();
         if names.len() >= NAMES_MAX {
             names.clear();

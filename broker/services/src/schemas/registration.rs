@@ -77,6 +77,7 @@ impl SchemaRegistry {
                 }
                 Err(refusal) => permitted.and(Err(refusal)),
             }?;
+
             let subject = subject.to_owned();
             let kept = Arc::clone(&schema);
             let change = SchemaChange::Register {
@@ -85,6 +86,7 @@ impl SchemaRegistry {
                 id,
                 schema,
             };
+
             match self
                 .change(&image.schemas, &subject, change, deadline)
                 .await
@@ -140,6 +142,7 @@ impl SchemaRegistry {
                 forms: &forms,
                 cancelled: left,
             };
+
             look_up(matcher, &name, &wanted, deleted).or_else(|refusal| {
                 let mut others =
                     in_other_contexts(schemas, &name).take_while(|_| !left.is_cancelled());
@@ -148,6 +151,7 @@ impl SchemaRegistry {
                     .ok_or(refusal)
             })
         };
+
         self.run_blocking(look).await?
     }
 
@@ -182,10 +186,12 @@ impl SchemaRegistry {
                     Err(_) => return Err(SchemaRefusal::VersionNotFound(which)),
                 },
             };
+
             let ParsedDraft { parsed, .. } =
                 wanted.read(schemas, &name, false, validation(schemas, &name))?;
             incompatibilities((schemas, left), &name, (&parsed, &wanted.details), &before)
         };
+
         self.run_blocking(check).await?
     }
 }
@@ -198,11 +204,13 @@ fn look_up(
 ) -> Result<RegisteredSchema, SchemaRefusal> {
     let schemas = matcher.schemas;
     let versions = versions(schemas, subject, deleted)?;
+
     // The subject may hold an imported schema that would not be valid as a new one.
     let as_said = wanted.read(schemas, subject, false, Validation::Lenient)?;
     if let Some(found) = matcher.version(subject, &versions, &as_said.schema, &wanted.text) {
         return Ok(found);
     }
+
     // The schema may have inherited its metadata and rules from the previous version.
     let last = find(schemas, subject, WhichVersion::Latest, deleted)?;
     let wanted = wanted.clone().completed(Some(&last.schema))?;
@@ -221,6 +229,7 @@ fn check_mode(schemas: &Schemas, subject: &str, is_copied: bool) -> Result<(), S
     } else {
         Mode::ReadWrite
     };
+
     match mode(schemas, subject) {
         mode if mode == needed => Ok(()),
         mode => Err(SchemaRefusal::NotPermitted(format!(
@@ -246,6 +255,7 @@ fn plan_registration(
     let live = live(schemas, subject);
     let last = find(schemas, subject, WhichVersion::Latest, Deleted::Excluded).ok();
     let is_copied = wanted.id.is_some();
+
     for (what, number) in [
         ("id", wanted.id.map(|id| id.0)),
         ("version", wanted.version),
@@ -258,12 +268,15 @@ fn plan_registration(
         );
         return Err(SchemaRefusal::InvalidSchema(why));
     }
+
     let mut wanted = wanted.clone();
     if !is_copied {
         wanted = wanted.completed(last.as_ref().map(|last| &*last.schema))?;
     }
+
     let is_normalizing = wants_normal_form || is_normalizing(schemas, subject);
     let read = |validation| wanted.read(schemas, subject, is_normalizing, validation);
+
     // A serialiser registers its schema to learn the id, which must work for an imported schema that is invalid as a new one.
     let (ParsedDraft { parsed, schema }, invalid) = match read(validation(schemas, subject)) {
         Ok(read) => (read, None),
@@ -278,9 +291,11 @@ fn plan_registration(
     {
         return Ok(RegistrationPlan::Existing(found));
     }
+
     if let Some(refusal) = invalid {
         return Err(refusal);
     }
+
     let all = versions(schemas, subject, Deleted::Included).unwrap_or_default();
     if let (Some(id), Some(version)) = (wanted.id, wanted.version)
         && let Some(there) = all.get(&version)
@@ -294,6 +309,7 @@ fn plan_registration(
         if there.id == id && !there.is_deleted && found.schema.digest == schema.digest {
             return Ok(RegistrationPlan::Existing(found));
         }
+
         let why = format!(
             "Version {version} of subject {subject} already exists, with schema id {}. To replace that \
              version, first delete it permanently",
@@ -301,6 +317,7 @@ fn plan_registration(
         );
         return Err(SchemaRefusal::NotPermitted(why));
     }
+
     let next = all.last_key_value().map_or(1, |(last, _)| last + 1);
     let version = match wanted.version {
         Some(version) if is_copied || version == next => version,
@@ -312,6 +329,7 @@ fn plan_registration(
         }
         None => next,
     };
+
     if !is_copied {
         let why = incompatibilities((schemas, left), subject, (&parsed, &wanted.details), &live)?;
         if !why.is_empty() {
@@ -321,6 +339,7 @@ fn plan_registration(
             });
         }
     }
+
     let shared =
         (is_normalizing && !is_copied).then(|| matcher.shared(context_of(subject), &schema));
     Ok(RegistrationPlan::New {
@@ -350,20 +369,24 @@ fn incompatibilities(
         .iter()
         .filter(|(_, version)| is_of_group(version))
         .collect();
+
     let count = match compatibility {
         Compatibility::None => 0,
         _ if compatibility.is_transitive() => before.len(),
         _ => 1,
     };
+
     for (number, version) in before.into_iter().rev().take(count) {
         if left.is_cancelled() {
             return Err(SchemaRefusal::Failed(
                 "the request was cancelled".to_owned(),
             ));
         }
+
         let Some(schema) = schemas.schema(context, version.id) else {
             continue;
         };
+
         let others = referenced(schemas, context, &schema.references)?;
         let language = Language::named(&schema.language).unwrap_or(Language::Avro);
         let old = parse(language, &schema.text, &others, Validation::Lenient)?;
@@ -377,6 +400,7 @@ fn incompatibilities(
             return Ok(why);
         }
     }
+
     Ok(Vec::new())
 }
 
@@ -391,6 +415,7 @@ fn compared(
         Compatibility::Forward | Compatibility::ForwardTransitive => (false, true),
         Compatibility::Full | Compatibility::FullTransitive => (true, true),
     };
+
     let mut why = Vec::new();
     for (is_checked, side, reader, writer) in [
         (reads, Reader::NewSchema, new, old),
@@ -405,5 +430,6 @@ fn compared(
             );
         }
     }
+
     Ok(why)
 }

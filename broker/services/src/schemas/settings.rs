@@ -210,6 +210,7 @@ pub fn mode(schemas: &Schemas, subject: &str) -> Mode {
     {
         return Mode::ReadOnlyOverride;
     }
+
     in_scope(schemas, subject, MODE)
         .and_then(Mode::named)
         .unwrap_or(Mode::ReadWrite)
@@ -268,6 +269,7 @@ impl SchemaRegistry {
             if let Some(compatibility) = compatibility {
                 configs.insert(COMPATIBILITY.to_owned(), compatibility.name().to_owned());
             }
+
             match compatibility_group.as_deref() {
                 Some("") => drop(configs.remove(COMPATIBILITY_GROUP)),
                 Some(group) => {
@@ -275,14 +277,17 @@ impl SchemaRegistry {
                 }
                 None => {}
             }
+
             if let Some(is_normalizing) = is_normalizing {
                 configs.insert(NORMALIZE.to_owned(), is_normalizing.to_string());
             }
             if let Some(validates) = validates_new_schemas {
                 configs.insert(VALIDATE_NEW_SCHEMAS.to_owned(), validates.to_string());
             }
+
             Ok(())
         };
+
         self.set(scope, set, deadline).await
     }
 
@@ -307,6 +312,7 @@ impl SchemaRegistry {
                 return Err(SchemaRefusal::NotPermitted(why.to_owned()));
             }
         }
+
         let set = |_: &Schemas, configs: &mut BTreeMap<String, String>| {
             configs.insert(MODE.to_owned(), mode.name().to_owned());
             Ok(())
@@ -332,12 +338,14 @@ impl SchemaRegistry {
                 .filter(|key| configs.remove(**key).is_some())
                 .count()
                 > 0;
+
             if is_set || is_for_all(scope) {
                 Ok(())
             } else {
                 Err(SchemaRefusal::SubjectNotFound(scope.to_owned()))
             }
         };
+
         self.set(scope, reset, deadline).await
     }
 
@@ -352,13 +360,16 @@ impl SchemaRegistry {
             let before = subject_of(&image.schemas, scope).configs;
             let mut configs = before.clone();
             set(&image.schemas, &mut configs)?;
+
             if configs == before {
                 return Ok(());
             }
+
             let change = SchemaChange::Configure {
                 subject: scope.to_owned(),
                 configs,
             };
+
             match self.change(&image.schemas, scope, change, deadline).await {
                 Ok(_) => return Ok(()),
                 // The scope changed concurrently. Apply this change on top of the new settings.

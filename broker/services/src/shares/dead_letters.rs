@@ -36,6 +36,7 @@ impl ShareGroups {
             );
             tokio::time::sleep(DEAD_LETTER_PAUSE).await;
         }
+
         letters.truncate(written.unwrap_or(0));
         letters
     }
@@ -54,6 +55,7 @@ impl ShareGroups {
             )
         })?;
         check_dead_letter_topic(&topic)?;
+
         let mut source = Vec::new();
         if settings.copies_records {
             let limits = (SHARE_READ_BYTES, Duration::ZERO);
@@ -81,6 +83,7 @@ impl ShareGroups {
                 }
             }
         }
+
         let origin = Origin {
             group: &handle.group,
             topic: &handle.topic,
@@ -93,6 +96,7 @@ impl ShareGroups {
             &source,
             (self.links.clock.now().wall, bytes_max),
         );
+
         let index =
             handle.partition.index % i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
         let partition = Partition::new(topic.id, index);
@@ -120,6 +124,7 @@ impl ShareGroups {
         let writable = check_dead_letter_topic(&topic)
             .and_then(|()| Writable::of(&topic))
             .map_err(invalid)?;
+
         let append = Append {
             group,
             info: batch::validate(&bytes).map_err(|error| invalid(error.to_string()))?,
@@ -132,11 +137,13 @@ impl ShareGroups {
             },
             deadline: self.links.clock.after(SHARE_REQUEST_TIMEOUT),
         };
+
         let (sender, reply) = oneshot::channel();
         self.partitions
             .append(writable, append, ReplySink::One(sender))
             .await
             .map_err(|_| not_leader())?;
+
         match reply.await.map(produced) {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(ProduceError::DiskFull { .. })) => Err(invalid(format!(

@@ -53,9 +53,11 @@ impl ShareGroups {
                 }
                 Err(_) => {}
             }
+
             handle.failure().map_or(Ok(()), Err)?;
             sleep(SHARE_RETRY_PAUSE).await;
         };
+
         let mut state = handle.state.lock();
         handle.failure().map_or(Ok(()), Err)?;
         let now = self.links.clock.now();
@@ -72,6 +74,7 @@ impl ShareGroups {
             self.warn(&handle.group, why);
             return Err(Failure::new(Code::UnknownTopicOrPartition, why));
         };
+
         queue.tick(now, self.expiry());
         handle.phase.send_replace(Phase::Open(queue.committed()));
         state.queue = Some(queue);
@@ -88,6 +91,7 @@ impl ShareGroups {
                 owner: rand::random_range(1..=u64::MAX),
                 start,
             };
+
             match self.ask_once(&handle.group, Operation::Open(open)).await? {
                 Response::Progress(progress) => return Ok(progress),
                 Response::NeedsStart(_) if start.is_none() => {
@@ -109,6 +113,7 @@ impl ShareGroups {
                 ))
             }
         };
+
         let (FoundOffset::End(offset)
         | FoundOffset::Record(offset, _)
         | FoundOffset::None { next: offset }) = self
@@ -125,6 +130,7 @@ impl ShareGroups {
         let mut completion = None;
         let mut busy_at = Instant::now();
         let mut timer = Box::pin(sleep(SHARE_IDLE_TIME));
+
         loop {
             let read_bytes = self.queues.read_bytes();
             let wait = {
@@ -133,6 +139,7 @@ impl ShareGroups {
                 let Some(queue) = &mut state.queue else {
                     return not_leader();
                 };
+
                 match completion.take() {
                     Some(Completion::Read(read, result)) => queue.read_finished(&read, result),
                     Some(Completion::Write(Err(failure))) => return failure,
@@ -143,6 +150,7 @@ impl ShareGroups {
                     Some(Completion::DeadLetters(written)) => queue.dead_letters_written(&written),
                     None => {}
                 }
+
                 queue.tick(now, self.expiry());
                 while let Some(task) = queue.next_task(now, read_bytes) {
                     tasks.push(self.perform(
@@ -152,24 +160,29 @@ impl ShareGroups {
                         read_bytes,
                     ));
                 }
+
                 if !queue.is_idle() {
                     busy_at = Instant::now();
                 } else if busy_at.elapsed() >= SHARE_IDLE_TIME {
                     return not_leader();
                 }
+
                 let wait = queue
                     .next_deadline(now)
                     .map_or(SHARE_IDLE_TIME, |at| at.since(now.monotonic));
                 if queue.is_ready() {
                     state.wake_waiters();
                 }
+
                 wait
             };
+
             // A timer that fires too early costs less than moving it after every request.
             let due = Instant::now() + wait;
             if timer.is_elapsed() || due < timer.deadline() {
                 timer.as_mut().reset(due);
             }
+
             tokio::select! {
                 Some(done) = tasks.next() => completion = Some(done),
                 () = handle.changed.notified() => {}
@@ -211,6 +224,7 @@ impl ShareGroups {
         };
         let began = Instant::now();
         let lost_before = pages_lost();
+
         let mut batches = match self
             .fetch(
                 handle.raft_group,
@@ -233,10 +247,12 @@ impl ShareGroups {
             }
             Err(_) => Vec::new(),
         };
+
         if pages_lost() != lost_before {
             // A mapped page became unreadable, so zeros may have been copied.
             batches.clear();
         }
+
         if batches.is_empty() {
             tokio::time::sleep_until(began + SHARE_RETRY_PAUSE).await;
         }
@@ -261,6 +277,7 @@ impl ShareGroups {
             isolation,
             known_term: None,
         };
+
         self.partitions.peek(fetch).await
     }
 
@@ -280,6 +297,7 @@ impl ShareGroups {
                     return Err(Failure::new(Code::NotLeaderOrFollower, failure.message));
                 }
             }
+
             sleep(SHARE_RETRY_PAUSE).await;
         }
     }

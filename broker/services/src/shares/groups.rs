@@ -99,6 +99,7 @@ impl ShareGroups {
             .as_millis()
             .try_into()
             .unwrap_or(u32::MAX);
+
         let joins = heartbeat.member_epoch == 0;
         let operation = Operation::Heartbeat(heartbeat);
         let answer = if joins {
@@ -109,6 +110,7 @@ impl ShareGroups {
         let Response::Membership(membership) = answer? else {
             return Err(unexpected());
         };
+
         let preparing = stream::iter(membership.unprepared).for_each_concurrent(
             SHARE_CALLS_AT_ONCE,
             |partition| async move {
@@ -122,6 +124,7 @@ impl ShareGroups {
                 }
             },
         );
+
         drop(timeout(SHARE_PREPARE_WAIT, preparing).await);
         let interval_max = if membership.awaits_topic {
             SHARE_TOPIC_POLL_INTERVAL
@@ -129,6 +132,7 @@ impl ShareGroups {
             Duration::MAX
         };
         let heartbeat_interval = settings.heartbeat_interval.min(interval_max);
+
         Ok(ShareMembership {
             member_epoch: membership.member_epoch,
             heartbeat_interval,
@@ -174,6 +178,7 @@ impl ShareGroups {
                 Ok(Ok(Response::Position(position))) => Some(position),
                 _ => None,
             };
+
             Some(PartitionStatus {
                 topic: topic.name.clone(),
                 partition,
@@ -181,6 +186,7 @@ impl ShareGroups {
                 log,
             })
         };
+
         let heads: Vec<_> = description
             .partitions
             .iter()
@@ -192,6 +198,7 @@ impl ShareGroups {
             .collect()
             .await;
         let mut statuses: Vec<_> = found.into_iter().flatten().collect();
+
         statuses.sort_by(|one, other| {
             (&one.topic, one.partition.index).cmp(&(&other.topic, other.partition.index))
         });
@@ -236,12 +243,14 @@ impl ShareGroups {
                     json!(offset),
                 )
             });
+
             changes::one(
                 "reset-offsets",
                 format!("group:{group}"),
                 json!({ "offsets": offsets.collect::<serde_json::Map<_, _>>() }),
             )
         };
+
         let starts = starts
             .iter()
             .map(|&(partition, offset)| Start {
@@ -249,6 +258,7 @@ impl ShareGroups {
                 offset,
             })
             .collect();
+
         audit::recorded(
             change,
             self.ask_creating(group, Operation::Reset(Reset { starts })),
@@ -274,6 +284,7 @@ impl ShareGroups {
                 json!({ "topics": topics }),
             )
         };
+
         let deleting = self.ask(
             group,
             Operation::Forget(Forget {
@@ -335,6 +346,7 @@ impl ShareGroups {
                 .flat_map(BatchView::records)
                 .map_while(Result::ok)
                 .find(|record| record.offset.0 >= offset);
+
             // A marker or an emptied batch has no record, but its timestamp is close to that of the next one.
             let nearby = found
                 .batches
@@ -345,6 +357,7 @@ impl ShareGroups {
                 .map(|record| record.timestamp)
                 .or(nearby)
                 .map(|timestamp| timestamp.0);
+
             return Ok(LogPosition {
                 log_start: found.start_offset.0,
                 high_watermark: found.high_watermark.0,
@@ -364,6 +377,7 @@ impl ShareGroups {
             Err(failure) if failure.code() == Code::GroupIdNotFound => {}
             answer => return answer,
         }
+
         for request in [
             GroupRequest::Describe {
                 group: group.into(),
@@ -387,6 +401,7 @@ impl ShareGroups {
                 Ok(Err(_)) | Err(_) => return Err(unavailable()),
             }
         }
+
         self.ask(group, operation, true).await
     }
 
@@ -404,6 +419,7 @@ impl ShareGroups {
             .iter()
             .flat_map(|topic| &topic.partitions)
             .map(|partition| partition.group);
+
         let coordinators: Vec<_> = coordinators
             .filter(|coordinator| is_asked(*coordinator))
             .collect();
@@ -419,6 +435,7 @@ impl ShareGroups {
             };
             groups.extend(listings.groups);
         }
+
         groups.sort_by(|one, other| one.group.cmp(&other.group));
         Ok(groups)
     }

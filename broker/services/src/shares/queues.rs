@@ -76,6 +76,7 @@ impl QueueHandle {
             Phase::Open(committed) => *committed >= write,
             Phase::Closed(..) => true,
         };
+
         match phases.wait_for(is_decided).await.as_deref() {
             Ok(Phase::Closed(failure, committed)) if *committed < write => Err(failure.clone()),
             Ok(_) => Ok(()),
@@ -109,6 +110,7 @@ impl Queues {
         {
             return;
         }
+
         queues.remove(&key);
         drop(queues);
         let mut state = handle.state.lock();
@@ -134,8 +136,10 @@ impl ShareGroups {
         if let Some(running) = self.queues.0.read().get(&key) {
             return Ok(Arc::clone(running));
         }
+
         let (topic, raft_group) = self.locate(partition)?;
         let mut queues = self.queues.0.write();
+
         // This is checked under the lock, so that the supervisor sees the queue after any later change.
         let term = self.leads_in(raft_group).ok_or_else(not_leader)?;
         if queues.len() >= SHARE_QUEUES_MAX {
@@ -148,6 +152,7 @@ impl ShareGroups {
             self.warn(group, &why);
             return Err(Failure::new(Code::NotLeaderOrFollower, why));
         }
+
         let handle = queues.entry(key).or_insert_with(|| {
             let handle = Arc::new(QueueHandle {
                 group: group.into(),
@@ -159,9 +164,11 @@ impl ShareGroups {
                 changed: Notify::new(),
                 phase: watch::Sender::new(Phase::Opening),
             });
+
             tokio::spawn(Arc::clone(self).drive(Arc::clone(&handle)));
             handle
         });
+
         Ok(Arc::clone(handle))
     }
 
@@ -173,6 +180,7 @@ impl ShareGroups {
             let image = self.links.view.image();
             let is_reconfigured = !Arc::ptr_eq(&configs, &image.group_configs);
             configs = Arc::clone(&image.group_configs);
+
             let running: Vec<_> = self.queues.0.read().values().cloned().collect();
             for handle in &running {
                 if image.topics.get(handle.partition.topic()).is_none()
@@ -184,8 +192,10 @@ impl ShareGroups {
                     handle.changed.notify_one();
                 }
             }
+
             tokio::time::sleep(SHARE_SUPERVISION_PAUSE).await;
         }
+
         let running: Vec<_> = self.queues.0.read().values().cloned().collect();
         for handle in running.iter() {
             self.queues.close(handle, not_leader());

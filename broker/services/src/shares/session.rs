@@ -82,6 +82,7 @@ impl ShareSession {
             handle.changed.notify_one();
             Ok((Arc::clone(&handle), queue.pending_write(), Instant::now() + SHARE_COMMIT_WAIT))
         });
+
         PendingAcknowledgement(applied)
     }
 
@@ -101,6 +102,7 @@ impl ShareSession {
                 // The short wait keeps a client that ignores the error from spinning.
                 deadline = deadline.min(clock.after(SHARE_RETRY_PAUSE));
             }
+
             let time_left = deadline.since(clock.monotonic());
             if !unsent.is_empty()
                 || time_left.is_zero()
@@ -109,6 +111,7 @@ impl ShareSession {
                 break (unsent, failures);
             }
         };
+
         let deadline = Instant::now() + SHARE_COMMIT_WAIT;
         let mut durable = Vec::new();
         for records in unsent {
@@ -116,6 +119,7 @@ impl ShareSession {
                 durable.push(records);
             }
         }
+
         for mut records in durable {
             self.shares
                 .partitions
@@ -126,6 +130,7 @@ impl ShareSession {
                 Ok(std::mem::take(&mut records.acquisition)),
             ));
         }
+
         results
     }
 
@@ -153,6 +158,7 @@ impl ShareSession {
         let mut failures = Vec::new();
         let now = self.shares.links.clock.now();
         let first = self.state.lock().turn;
+
         for position in
             (first..first + partitions.len()).map(|position| position % partitions.len())
         {
@@ -163,17 +169,20 @@ impl ShareSession {
                     continue;
                 }
             };
+
             let mut state = handle.state.lock();
             if let Some(queue) = &mut state.queue {
                 if is_new {
                     queue.check_owner();
                 }
+
                 let had_records = queue.is_ready();
                 let needs_driver = queue.want(now, deadline);
                 let acquisition = queue.acquire(now, self.holder, limits);
                 if needs_driver || had_records {
                     handle.changed.notify_one();
                 }
+
                 if acquisition.records > 0 {
                     limits.records_max = limits.records_max.saturating_sub(acquisition.records);
                     limits.bytes_max = limits.bytes_max.saturating_sub(acquisition.bytes);
@@ -188,15 +197,18 @@ impl ShareSession {
             } else if handle.failure().is_some() {
                 self.ready.notify_one();
             }
+
             if unsent.is_empty() && limits.records_max > 0 {
                 state.waiters.insert(self.holder, Arc::clone(&self.ready));
             }
             drop(state);
+
             if !unsent.is_empty() && (limits.records_max == 0 || limits.bytes_max == 0) {
                 self.state.lock().turn = position + 1;
                 break;
             }
         }
+
         (unsent, failures)
     }
 
@@ -213,6 +225,7 @@ impl ShareSession {
                 return Err(failure);
             }
         }
+
         let queue = self.shares.queue(&self.group, partition)?;
         queues.insert(partition, Arc::clone(&queue));
         Ok((queue, true))

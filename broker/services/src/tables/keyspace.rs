@@ -32,6 +32,7 @@ impl Tables {
         let mut replies = Vec::new();
         let mut bytes = 0;
         let mut deadline = None;
+
         while slot < SLOTS {
             let region = table.map.owner(slot).clone();
             if scope(table.partition(region.partition)) {
@@ -44,6 +45,7 @@ impl Tables {
                         )
                     },
                 );
+
                 let needs_leader = route.needs_leader;
                 let slots = Some(slots_message(&region.slots));
                 let commands = Commands {
@@ -56,20 +58,25 @@ impl Tables {
                     .ask_region(table, region.partition, commands)
                     .await?
                     .replies;
+
                 if reply.is_empty() {
                     self.wait_for_owner(table, &mut deadline).await?;
                     continue;
                 }
+
                 bytes += reply.len();
                 if cursor.is_some() || reply.starts_with(b"-") {
                     return Ok(reply);
                 } else if bytes > REPLY_BYTES_MAX {
                     return Err("ERR the reply would exceed 64 MiB. Use SCAN instead".into());
                 }
+
                 replies.extend(decode_replies(&reply).into_iter().flatten());
             }
+
             slot = region.slots.end;
         }
+
         Ok(combine(&name, replies, protocol))
     }
 }
@@ -92,6 +99,7 @@ fn combine(name: &[u8], replies: Vec<RedisReply>, protocol: Protocol) -> Bytes {
             _ => {}
         }
     }
+
     match name {
         b"dbsize" => out.integer(sum),
         b"keys" => out.strings(keys.iter()),
@@ -103,5 +111,6 @@ fn combine(name: &[u8], replies: Vec<RedisReply>, protocol: Protocol) -> Bytes {
         }
         _ => out.ok(),
     }
+
     out.into_bytes().into()
 }

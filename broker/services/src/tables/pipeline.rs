@@ -127,6 +127,7 @@ impl Pipeline {
         else {
             return None;
         };
+
         if self.steps.is_empty() {
             self.encoded.clear();
             self.encoded.shrink_to(ENCODED_BYTES_KEPT);
@@ -178,6 +179,7 @@ impl Pipeline {
                 }
             }
         }
+
         let is_resp3 = self.protocol == Protocol::Resp3;
         let request = |(region, steps, needs_leader, indexes): (&RegionSlots, Vec<u8>, _, _)| {
             (
@@ -190,6 +192,7 @@ impl Pipeline {
                 indexes,
             )
         };
+
         batches
             .into_iter()
             .map(|(partition, batch)| (partition, request(batch)))
@@ -208,6 +211,7 @@ impl Pipeline {
                 return indexes.len();
             }
         };
+
         let mut start = 0;
         let mut answered = 0;
         for (index, end) in indexes.iter().zip(ends) {
@@ -217,6 +221,7 @@ impl Pipeline {
                 answered = answered + 1;
             }
         }
+
         answered
     }
 }
@@ -268,12 +273,14 @@ impl Tables {
                     },
                 );
                 let answers = join_all(asked).await;
+
                 answers
                     .into_iter()
                     .map(|(indexes, answer)| pipeline.accept(&indexes, answer))
                     .sum()
             }
         };
+
         self.redis_steps.add(answered as u64);
         if answered > 0 {
             pipeline.stalled_until = None;
@@ -340,11 +347,13 @@ impl Tables {
         if !Arc::ptr_eq(&std::mem::replace(table, found), table) {
             return Ok(());
         }
+
         if clock.monotonic() >= *deadline.get_or_insert(clock.after(TABLE_REQUEST_TIMEOUT))
             || self.stop.is_cancelled()
         {
             return Err(SPLIT_STALLED);
         }
+
         self.regions.router.wait_for_change().await;
         Ok(())
     }

@@ -142,6 +142,7 @@ impl<M: TableMachine> TableReplicas<M> {
                 outcomes.push((name, outcome));
             }
         }
+
         outcomes
     }
 
@@ -159,6 +160,7 @@ impl<M: TableMachine> TableReplicas<M> {
             deadline.since(self.clock.monotonic()),
             self.ask_once(group, request),
         );
+
         match asking.await.unwrap_or(Err(TableError::OutcomeUnknown)) {
             refusal @ Err(TableError::Unavailable) => Attempt::Elsewhere {
                 refusal,
@@ -187,6 +189,7 @@ impl<M: TableMachine> TableReplicas<M> {
                 return answer;
             }
         }
+
         let leader = self
             .leader(group)
             .filter(|leader| *leader != self.own)
@@ -197,6 +200,7 @@ impl<M: TableMachine> TableReplicas<M> {
             .forward(leader, group, (M::CALL, encoded))
             .await
             .map_err(unanswered)?;
+
         M::decode_answer(answer).unwrap_or(Err(TableError::OutcomeUnknown))
     }
 }

@@ -42,6 +42,7 @@ impl Tables {
         let mut changes = self.regions.view.changes();
         let mut checks = interval(REGION_CHECK_INTERVAL);
         checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+
         let mut tasks = JoinSet::new();
         let mut busy = BTreeSet::new();
         let warnings = Arc::new(LogLimit::once_in(REPEATED_LOG_INTERVAL));
@@ -55,6 +56,7 @@ impl Tables {
                     false
                 }
             };
+
             for (table, partition) in self.led_regions() {
                 let group = table.partition(partition).group;
                 let split = table.map.split_of(partition).cloned();
@@ -83,6 +85,7 @@ impl Tables {
         let mut last = None;
         running.retain(|(_, group)| self.leader(*group) == Some(self.regions.own));
         running.sort();
+
         let region = |(name, group): (String, GroupId)| {
             last = self.redis_table(&name, last.as_ref()).ok();
             let table = last.clone().filter(|table| table.is_sharded)?;
@@ -94,6 +97,7 @@ impl Tables {
                 .partition;
             Some((table, found))
         };
+
         running.into_iter().filter_map(region).collect()
     }
 
@@ -109,6 +113,7 @@ impl Tables {
         if usage.has_garbage || usage.bytes <= region_bytes(&topic.configs) {
             return;
         }
+
         let begun = match usage.middle_slot.and_then(|slot| u16::try_from(slot).ok()) {
             Some(slot) => self.begin_split(topic, slot, None).await.map_err(|refused| refused.text),
             None => {
@@ -117,6 +122,7 @@ impl Tables {
                     .to_owned())
             }
         };
+
         if let Err(why) = begun
             && warnings.admit(self.regions.clock.monotonic()).is_some()
         {
@@ -147,12 +153,14 @@ impl Tables {
             "splitting a partition with Redis keys: moving its hash slots {slot} and higher to the new \
              partition {target_index}"
         );
+
         let is_running = || {
             let current = self.redis_table(&table.topic.name, Some(&table)).ok();
             current.is_some_and(|it| {
                 it.topic.id == table.topic.id && it.map.split_of(split.source) == Some(split)
             })
         };
+
         let began = clock.monotonic();
         let mut step = SplitStep::probe();
         while self.leader(source) == Some(self.regions.own) && is_running() {
@@ -166,6 +174,7 @@ impl Tables {
                         format!("a request to partition {asked} failed ({cause})")
                     })
             };
+
             let next = match step {
                 SplitStep::AskSource(request) => ask(source, request).await,
                 SplitStep::AskTarget(request) => ask(target, request).await,
@@ -178,6 +187,7 @@ impl Tables {
                         .cluster
                         .execute(split_command(&table.topic, slot, SplitPhase::Commit), None)
                         .await;
+
                     if committed.is_ok() {
                         self.splits.add(1);
                         let took = clock.monotonic().since(began);
@@ -188,11 +198,13 @@ impl Tables {
                             "finished splitting a partition with Redis keys"
                         );
                     }
+
                     committed
                         .map(|_| SplitStep::Wait)
                         .map_err(|refused| refused.text)
                 }
             };
+
             step = next.unwrap_or_else(|why| {
                 if warnings.admit(clock.monotonic()).is_some() {
                     tracing::warn!(
@@ -203,6 +215,7 @@ impl Tables {
                          retries automatically. If this persists, run `raftline cluster health`"
                     );
                 }
+
                 SplitStep::Wait
             });
         }

@@ -64,11 +64,13 @@ impl TransactionCoordinators {
         if self.topic().is_none() && self.links.view.may_lack_topics(self.links.own) {
             return Err(TransactionError::Loading);
         }
+
         for group in self.coordinator_groups() {
             let answer = match reach {
                 Reach::Local => self.ask_here(group, request.clone()).await,
                 Reach::Anywhere => self.deliver(group, &request, deadline).await,
             };
+
             match answer {
                 Ok(TransactionResponse::Listed(listed)) => found.extend(listed),
                 Err(TransactionError::NotCoordinator) if reach == Reach::Local => {}
@@ -76,6 +78,7 @@ impl TransactionCoordinators {
                 Err(error) => return Err(error),
             }
         }
+
         found.sort_unstable_by(|left, right| left.id.cmp(&right.id));
         Ok(found)
     }
@@ -93,6 +96,7 @@ impl TransactionCoordinators {
                 json!({}),
             )
         };
+
         let aborting = async {
             self.ask(id, Operation::Abort, Reach::Anywhere)
                 .await
@@ -116,6 +120,7 @@ impl TransactionCoordinators {
         if is_internal(&partition.topic) && partition.topic != GROUPS.name {
             return Err(TransactionError::InvalidState);
         }
+
         let marker = Marker {
             outcome: Outcome::Abort,
             serial: Serial::NONE,
@@ -126,6 +131,7 @@ impl TransactionCoordinators {
             marker,
             raises_epoch: false,
         });
+
         let attempt = |_| async {
             match self.markers.send(call).await {
                 Err(error) if error.is_retriable() => Attempt::Elsewhere {
@@ -135,6 +141,7 @@ impl TransactionCoordinators {
                 answer => Attempt::Decided(answer),
             }
         };
+
         let aborting = self
             .router
             .deliver(self.links.clock.after(TRANSACTION_REQUEST_TIMEOUT), attempt);
@@ -146,6 +153,7 @@ impl TransactionCoordinators {
                 details(),
             )
         };
+
         audit::recorded(change, aborting, audited_outcome).await
     }
 
@@ -189,6 +197,7 @@ impl TransactionCoordinators {
             Ok(OutReply::Shard(Reply::Producers(described))) => described?,
             Ok(_) | Err(_) => return Err(FetchError::Busy),
         };
+
         if topic != GROUPS.name {
             let summary = |it: ProducerDescription| ProducerSummary {
                 producer: it.producer,
@@ -201,11 +210,13 @@ impl TransactionCoordinators {
             };
             return Ok(described.into_iter().map(summary).collect());
         }
+
         let summary = |PendingProducer { producer, since }| {
             let age = Duration::from_millis(
                 u64::try_from(now.wall.get().saturating_sub(since.get())).unwrap_or(0),
             );
             let open = Some((Offset::ZERO, age));
+
             ProducerSummary {
                 producer,
                 last_sequence: None,
@@ -214,6 +225,7 @@ impl TransactionCoordinators {
                 open,
             }
         };
+
         match self
             .groups
             .ask_one(group, GroupRequest::PendingProducers, Freshness::Local)

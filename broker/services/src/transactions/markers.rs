@@ -67,6 +67,7 @@ impl Markers {
             if leader == self.links.own {
                 return self.write(target, request).await;
             }
+
             let encoded = (
                 CallKind::Transaction,
                 TransactionCall::Participant(request).encode(),
@@ -74,6 +75,7 @@ impl Markers {
             let answer = self.router.forward(leader, target, encoded).await;
             decode_marker_answer(answer.or(Err(TransactionError::Unavailable))?)
         };
+
         let answer = tokio::time::timeout(CALL_TIMEOUT, sending)
             .await
             .unwrap_or(Err(TransactionError::Unavailable));
@@ -95,6 +97,7 @@ impl Markers {
                     .shards
                     .ask(marker_event(write, group, self.links.clock.now()))
                     .await;
+
                 match reply.map(produced) {
                     Ok(Ok(_)) => Ok(()),
                     Ok(Err(ProduceError::TransactionState)) => Err(TransactionError::InvalidState),

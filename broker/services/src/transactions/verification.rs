@@ -81,6 +81,7 @@ impl TransactionCoordinators {
                 .await
                 .map(|(_, missing)| missing),
         };
+
         let starts_at_zero = sender.version == TransactionVersion::Two;
         let admit = |(group, checked): (&GroupId, Result<_, _>)| match (checked, &missing) {
             (Err(error), _) => Err(Refusal::Participant(error)),
@@ -94,6 +95,7 @@ impl TransactionCoordinators {
                 starts_at_zero,
             }),
         };
+
         groups.iter().zip(checked).map(admit).collect()
     }
 
@@ -117,11 +119,13 @@ impl TransactionCoordinators {
         if !missing.is_empty() {
             return Err(Refusal::Coordinator(TransactionError::InvalidState));
         }
+
         let verified = VerifiedTransaction {
             producer: sender.producer,
             serial,
             asked_at,
         };
+
         self.groups
             .ask(GroupRequest::TransactionalCommit(commit, verified))
             .await
@@ -163,6 +167,7 @@ impl TransactionCoordinators {
                 participants,
             },
         };
+
         match self.ask(id, operation, Reach::Anywhere).await {
             Ok(TransactionResponse::Joined { serial, missing }) => Ok((serial, missing)),
             // Without the topic, no coordinator can have issued the producer's id.
@@ -180,6 +185,7 @@ impl TransactionCoordinators {
                     .topics
                     .named(super::TRANSACTIONS.name)
                     .is_some_and(|it| super::is_state_topic(it));
+
                 Err(if exists {
                     TransactionError::Unavailable
                 } else {

@@ -23,23 +23,27 @@ pub(super) fn plan(image: &MetadataImage, changes: &[AccessRecord]) -> Plan {
         );
         return Err(ControllerError::InvalidFeatureLevel { why });
     }
+
     at_most(
         "number of users, ACLs and quotas changed in one request",
         changes.len(),
         ACCESS_CHANGES_MAX,
         "Split the request",
     )?;
+
     let mut after = image.access.clone();
     for change in changes {
         check(change).map_err(|why| ControllerError::InvalidAccess { why })?;
         after.apply(change);
     }
+
     at_most(
         "number of users, ACLs and quotas in the cluster",
         after.count(),
         ACCESS_RECORDS_MAX,
         "Delete unused ones first",
     )?;
+
     let records: Vec<_> = changes
         .iter()
         .cloned()
@@ -64,6 +68,7 @@ pub fn check(change: &AccessRecord) -> Result<(), String> {
         | AccessRecord::AclDeleted(_)
         | AccessRecord::Credential { .. } => {}
     }
+
     encode_metadata(&[MetadataRecord::Access(change.clone())])
         .map(drop)
         .map_err(|error| error.to_string())
@@ -80,6 +85,7 @@ fn check_credential(
             "a user's name cannot be empty, * or ANONYMOUS, or contain control characters".into(),
         );
     }
+
     if !SCRAM_ITERATIONS.contains(iterations) {
         return Err(format!(
             "the SCRAM credential has {iterations} iterations: the number must be from {} to {}",
@@ -87,12 +93,14 @@ fn check_credential(
             SCRAM_ITERATIONS.end()
         ));
     }
+
     if !(1..=255).contains(&salt.len()) {
         return Err(format!(
             "the SCRAM credential has a salt of {} bytes: the length must be from 1 to 255",
             salt.len()
         ));
     }
+
     Ok(())
 }
 
@@ -103,6 +111,7 @@ fn check_quota(entity: &QuotaEntity, kind: QuotaKind) -> Result<(), String> {
             combined, but an ip address must stand alone"
             .into());
     }
+
     match (kind, is_client) {
         (QuotaKind::Connections, true) => Err(format!(
             "the quota {kind} is for an ip, not for a user or a client id"

@@ -41,11 +41,13 @@ pub fn apply(image: &mut MetadataImage, record: &MetadataRecord) -> Result<(), &
                     "the change registers a broker that already has a different data directory",
                 );
             }
+
             if image.removed.contains(&(broker.node, broker.incarnation)) {
                 return Err(
                     "the change registers a removed broker again with its old data directory",
                 );
             }
+
             Arc::make_mut(&mut image.brokers).insert(broker.node, broker.clone());
         }
         MetadataRecord::BrokerRemoved { node, incarnation } => {
@@ -54,6 +56,7 @@ pub fn apply(image: &mut MetadataImage, record: &MetadataRecord) -> Result<(), &
                     "the change removes a broker that was already removed from the cluster",
                 );
             }
+
             if image
                 .brokers
                 .get(node)
@@ -152,12 +155,14 @@ pub fn apply(image: &mut MetadataImage, record: &MetadataRecord) -> Result<(), &
                 TopicImage::clone(image.topics.get(*id).ok_or(
                     "the change sets the preferred leaders of a topic that does not exist",
                 )?);
+
             match is_pinned {
                 true => topic.pinned.extend(partitions),
                 false => topic
                     .pinned
                     .retain(|index| partitions.binary_search(index).is_err()),
             }
+
             image.topics.insert(Arc::new(topic));
         }
         MetadataRecord::FeatureLevel { level } => {
@@ -205,6 +210,7 @@ pub fn apply(image: &mut MetadataImage, record: &MetadataRecord) -> Result<(), &
             return Err("this type of change is valid only inside a metadata snapshot");
         }
     }
+
     Ok(())
 }
 
@@ -238,12 +244,14 @@ pub(super) fn place_partition(
     if wanted.is_empty() {
         return Err("the change would leave a partition with no replicas");
     }
+
     if wanted.len() > VOTERS_MAX {
         return Err("the change would give a partition more replicas than Raftline supports");
     }
     if has_repeats(&partition.replicas) {
         return Err("the change would put two replicas of a partition on one broker");
     }
+
     *known = partition.clone();
     Ok(())
 }
@@ -268,6 +276,7 @@ fn take_groups(
         if partition.replicas.is_empty() {
             return Err("a partition has no replicas");
         }
+
         // Every replica votes, and Raft panics if there are more than `VOTERS_MAX` voters.
         if partition.replicas.len() > VOTERS_MAX {
             return Err("a partition has more replicas than the maximum that Raftline supports");
@@ -275,8 +284,10 @@ fn take_groups(
         if has_repeats(&partition.replicas) {
             return Err("a partition has two replicas on one broker");
         }
+
         next = GroupId(partition.group.get().saturating_add(1));
     }
+
     image.next_group = next;
     Ok(())
 }
@@ -298,6 +309,7 @@ mod tests {
             changes: None,
         };
         let partitions: Vec<PartitionRecord> = groups.iter().map(partition).collect();
+
         MetadataRecord::TopicCreated {
             id: TopicId(id),
             name: name.into(),
@@ -388,6 +400,7 @@ mod tests {
                 partitions: placed((1..=10).collect()),
             },
         ];
+
         let before = image();
         for record in poison {
             let mut image = before.clone();

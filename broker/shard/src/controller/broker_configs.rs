@@ -112,6 +112,7 @@ pub(super) fn alter(
     if !image.brokers.contains_key(&node) {
         return Err(ControllerError::UnknownBroker { node });
     }
+
     let before = image.broker_configs.get(&node).cloned().unwrap_or_default();
     let mut configs = before.clone();
     for (name, value) in changes {
@@ -119,6 +120,7 @@ pub(super) fn alter(
             configs.remove(name);
             continue;
         };
+
         check_value_length(name, value, TEXT_BYTES_MAX)?;
         let is_dynamic = BROKER_CONFIG_KEYS.iter().any(|key| key.name == name);
         let fault = if is_dynamic {
@@ -129,6 +131,7 @@ pub(super) fn alter(
         check(name, value, image.feature_level).map_err(|why| invalid(name, value, fault(why)))?;
         configs.insert(name.clone(), value.clone());
     }
+
     let record = (configs != before).then_some(MetadataRecord::BrokerConfigured { node, configs });
     Ok((record.into_iter().collect(), ControllerReply::Done))
 }
@@ -142,6 +145,7 @@ fn check(name: &str, value: &str, feature_level: u32) -> Result<(), String> {
     if feature_level < needed {
         return Err(upgrade_hint(needed, feature_level));
     }
+
     let Some(key) = BROKER_CONFIG_KEYS.iter().find(|key| key.name == name) else {
         let names = BROKER_CONFIG_KEYS.map(|key| key.name).join(", ");
         return Err(format!(

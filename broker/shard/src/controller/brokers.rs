@@ -28,10 +28,12 @@ pub(super) fn register(situation: Situation<'_>, broker: &BrokerRecord) -> Plan 
         rack,
         ..broker.clone()
     };
+
     let listeners = broker
         .kafka
         .iter()
         .flat_map(|(name, address)| [name, address]);
+
     for text in core::iter::once(&broker.grpc_address)
         .chain(listeners)
         .chain(&broker.rack)
@@ -43,18 +45,21 @@ pub(super) fn register(situation: Situation<'_>, broker: &BrokerRecord) -> Plan 
             "Shorten the overlong --advertise-grpc, --advertise-kafka or --rack",
         )?;
     }
+
     at_most(
         "number of Kafka listeners of one broker",
         broker.kafka.len(),
         limits::KAFKA_LISTENERS_MAX,
         "Remove some --kafka listeners",
     )?;
+
     let BrokerRecord {
         node, incarnation, ..
     } = *broker;
     if image.removed.contains(&(node, incarnation)) {
         return Err(ControllerError::DiskRemoved { node, incarnation });
     }
+
     let mut records = vec![MetadataRecord::Broker(broker.clone())];
     match image.brokers.get(&node) {
         Some(known) if known.incarnation != incarnation => {
@@ -76,6 +81,7 @@ pub(super) fn register(situation: Situation<'_>, broker: &BrokerRecord) -> Plan 
             check_left_metadata_group(situation, node)?;
         }
     }
+
     Ok((records, ControllerReply::Done))
 }
 
@@ -118,6 +124,7 @@ pub(super) fn remove(
         quorum,
         ..
     } = situation;
+
     let refuse = |why: String| Err(ControllerError::InvalidRemoval { node, why });
     if image.feature_level < MOVES_LEVEL {
         return refuse(upgrade_hint(MOVES_LEVEL, image.feature_level));
@@ -125,6 +132,7 @@ pub(super) fn remove(
     if image.removed.contains(&(node, incarnation)) {
         return Ok((Vec::new(), ControllerReply::Done));
     }
+
     match image.brokers.get(&node) {
         Some(broker) if broker.incarnation == incarnation => {}
         Some(broker) => {
@@ -140,6 +148,7 @@ pub(super) fn remove(
             );
         }
     }
+
     let held = image.topics.replicas_on(node);
     if is_lost && alive.contains(&node) {
         return refuse(format!(
@@ -148,11 +157,13 @@ pub(super) fn remove(
              you remove it"
         ));
     }
+
     if !is_lost && held > 0 {
         return refuse(format!(
             "the broker still has {held} replicas. Run `raftline cluster drain {node}` first"
         ));
     }
+
     let change = voters(situation, VoterChange::Remove(node));
     let voting = target_voters(situation);
     let is_voter = voting.contains(&node);
@@ -162,6 +173,7 @@ pub(super) fn remove(
                 .to_string(),
         );
     }
+
     if is_lost {
         if is_voter && voting.len() == 2 {
             return refuse(format!(
@@ -170,6 +182,7 @@ pub(super) fn remove(
                  recover`"
             ));
         }
+
         if let Some(why) = rebuilds::why_needed(image, node, removal) {
             return refuse(why);
         }
@@ -190,10 +203,12 @@ pub(super) fn remove(
                 down.join(", ")
             ));
         }
+
         if is_voter || quorum.settled.is_none_or(|members| members.is_voter(node)) {
             return Err(ControllerError::Busy);
         }
     }
+
     let removed = MetadataRecord::BrokerRemoved { node, incarnation };
     Ok((
         change.into_iter().chain([removed]).collect(),
@@ -233,6 +248,7 @@ pub(super) fn set_voter_count(situation: Situation<'_>, wanted: u32) -> Plan {
         };
         return Err(ControllerError::InvalidVoters { asked: wanted, why });
     }
+
     Ok((
         voters(situation, VoterChange::Resize(wanted))
             .into_iter()
@@ -256,6 +272,7 @@ pub(super) fn more_voters(situation: Situation<'_>) -> Option<MetadataRecord> {
         || wanted_now
             .copied()
             .any(|node| is_down_before_promotion(situation, node));
+
     if is_due {
         voters(situation, VoterChange::None)
     } else {
@@ -327,6 +344,7 @@ fn voters(situation: Situation<'_>, change: VoterChange) -> Option<MetadataRecor
     {
         return None;
     }
+
     let founders = || MetadataVoters {
         voters: quorum.founders.to_vec(),
         wanted: 0,
@@ -337,6 +355,7 @@ fn voters(situation: Situation<'_>, change: VoterChange) -> Option<MetadataRecor
     } else {
         before.wanted
     };
+
     let stays = |node: &NodeId| change != VoterChange::Remove(*node);
     let brokers: Vec<NodeId> = image.brokers.keys().copied().filter(stays).collect();
     let count = voters_possible(quorum, wanted, brokers.len().max(1));
@@ -346,16 +365,19 @@ fn voters(situation: Situation<'_>, change: VoterChange) -> Option<MetadataRecor
         !voters.contains(node) && alive.contains(node) && !is_cordoned(image, *node)
     };
     let others = brokers.iter().copied().filter(may_come);
+
     let mut others: Vec<NodeId> = others.take(count.saturating_sub(voters.len())).collect();
     if (voters.len() + others.len()).is_multiple_of(2) {
         others.pop();
     }
     voters.extend(others);
+
     if matches!(change, VoterChange::Resize(_)) {
         voters.sort_by_key(|node| (!alive.contains(node), *node));
         voters.truncate(count);
     }
     voters.sort_unstable();
+
     let after = MetadataVoters { voters, wanted };
     (after != before && !after.voters.is_empty()).then_some(MetadataRecord::CoordinatorVoters {
         voters: after.voters,

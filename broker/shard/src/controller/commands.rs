@@ -44,6 +44,7 @@ impl Controller {
                 .unwrap_or(ControllerError::Busy);
             return context.effect(answer(request, Err(refusal)));
         }
+
         self.propose_first_records(context);
         self.prepare_removal(command, context);
         match self.plan(command, context) {
@@ -70,6 +71,7 @@ impl Controller {
                         }
                     },
                 };
+
                 match entry {
                     Some(entry) => self.parked.park(request, entry, deadline, reply),
                     None => self.answer_once_confirmed(request, Ok(reply), deadline, context),
@@ -104,12 +106,14 @@ impl Controller {
                 leader: context.leader(),
             });
         };
+
         let waiting = self.parked.len() + self.unconfirmed.len();
         let is_full =
             waiting >= PARKED_COMMANDS_MAX || context.tail().pending().len() >= PENDING_ENTRIES_MAX;
         if is_full || self.unrecorded_recovery(context).is_some() {
             return Err(ControllerError::Busy);
         }
+
         let (records, reply) = plan(situation(image, context), command)?;
         // Reject records that cannot be encoded before proposing them: an unreadable entry would stop every replica.
         encode_metadata(&records).map_err(|error| {
@@ -121,6 +125,7 @@ impl Controller {
                 let what = "number of metadata changes in the request".into();
                 (what, records.len() as u64, METADATA_RECORDS_MAX as u64)
             };
+
             ControllerError::LimitExceeded {
                 what,
                 asked,
@@ -128,6 +133,7 @@ impl Controller {
                 advice: "Reduce it and try again",
             }
         })?;
+
         Ok((records, reply))
     }
 
@@ -142,19 +148,23 @@ impl Controller {
         let alive = context.peers().alive();
         let status = context.status().ok_or(ControllerError::Busy)?;
         let is_alone = status.is_majority(|node| node == own);
+
         // A power loss can keep the recovery's entry but lose the hard state that lets this replica vote again.
         if is_alone && !status.is_joining() {
             return Ok(());
         }
+
         if status.leader().is_some()
             || (!is_alone && status.is_majority(|node| alive.contains(&node)))
         {
             return Err(recovery::has_majority());
         }
+
         // Use the uncommitted records too: no majority is left to confirm that the feature level in the log is
         // committed.
         let image = self.with_pending(context.tail());
         recovery::check_lost(situation(&self.image, context), &image, lost)?;
+
         let term = recovery::next_epoch(&image, status.term())?;
         let members =
             recovery::recovered_membership(situation(&image, context), own, status.members());
@@ -175,7 +185,9 @@ impl Controller {
         else {
             return;
         };
+
         let Some(image) = self.planned() else { return };
+
         let records = retire_voter(situation(image, context), (node, incarnation));
         if !records.is_empty() {
             // The command fails as busy either way, and its sender retries.
@@ -187,6 +199,7 @@ impl Controller {
     /// available.
     pub fn maintain_voters<P>(&mut self, context: &mut Context<'_, '_, P>) {
         let Some(image) = &self.planned else { return };
+
         let situation = situation(image, context);
         let now = context.now().monotonic;
         if let Some(after) = context.config().timings.voter_replaced_after {
@@ -200,8 +213,10 @@ impl Controller {
                     .unwrap_or(Some(now + after))
                     .filter(|due| *due > now)
             };
+
             self.down_voters = down.map(|node| (*node, due(node))).collect();
         }
+
         let overdue = self.down_voters.iter().find(|(_, due)| due.is_none());
         if let Some(record) =
             more_voters(situation).or_else(|| replace_voter(situation, *overdue?.0))
@@ -221,6 +236,7 @@ impl Controller {
         else {
             return;
         };
+
         let now = context.now().monotonic;
         let alive = context.peers().alive();
         let mut long_down = match self.rebuild_check.take_if(|(due, _)| *due <= now) {
@@ -228,6 +244,7 @@ impl Controller {
             None if self.rebuild_check.is_some() => return,
             None => BTreeSet::new(),
         };
+
         let down: BTreeSet<NodeId> = image
             .brokers
             .keys()
@@ -235,12 +252,14 @@ impl Controller {
             .filter(|node| !alive.contains(node))
             .collect();
         long_down.retain(|node| down.contains(node));
+
         let records = if long_down.is_empty() {
             Vec::new()
         } else {
             rebuilds::remove_blocking_replicas(image, &long_down)
         };
         let next_look = now + context.config().timings.election_max * ADDING_REPLICA_WAIT_TIMEOUTS;
+
         self.rebuild_check =
             if !records.is_empty() && self.propose_records(records, context).is_ok() {
                 // One entry holds a limited number of changes, so check again at once.
@@ -257,13 +276,16 @@ impl Controller {
         else {
             return;
         };
+
         let now = context.now().monotonic;
         if core::mem::replace(&mut self.balanced, image.applied) != image.applied {
             self.balance_due.get_or_insert(now + after);
         }
+
         if self.balance_due.take_if(|due| *due <= now).is_none() {
             return;
         }
+
         let situation = situation(image, context);
         let records =
             leader_balance::rebalance(image, |node| situation.fitness(node) == Fitness::Healthy);
@@ -289,6 +311,7 @@ impl Controller {
             // If the proposal fails as busy, it is retried at the end of the next turn.
             let _proposed = self.append(records, context);
         }
+
         if self.planned().is_some_and(|image| image.cluster.is_none()) {
             let config = context.config();
             let id = ClusterId(config.cluster_id_seed);
@@ -302,6 +325,7 @@ impl Controller {
                 name,
                 feature_level,
             };
+
             // If the proposal fails as busy, the next command retries it.
             let _proposed = self.propose_records(vec![record], context);
         }

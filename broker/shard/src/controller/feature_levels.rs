@@ -52,10 +52,12 @@ pub(super) fn raise(situation: Situation<'_>, asked: u32) -> Plan {
         .filter(|node| !is_heard(node))
         .map(|node| format!("{node}"))
         .collect();
+
     let now = image.feature_level;
     if asked == now && asked != 0 {
         return Ok((Vec::new(), ControllerReply::FeatureLevel(now)));
     }
+
     if !silent.is_empty() {
         let why = format!(
             "broker {} does not answer, so its supported feature level is unknown. Start it, then try again",
@@ -63,6 +65,7 @@ pub(super) fn raise(situation: Situation<'_>, asked: u32) -> Plan {
         );
         return Err(cannot_change(&why));
     }
+
     let known = |node: &NodeId| conditions.get(node).map_or(1, level_of);
     let newest = image
         .brokers
@@ -79,6 +82,7 @@ pub(super) fn raise(situation: Situation<'_>, asked: u32) -> Plan {
         );
         return Err(cannot_change(&why));
     }
+
     if level > newest {
         let behind = image.brokers.keys().filter(|node| known(node) < level);
         let behind: Vec<String> = behind.map(|node| format!("{node}")).collect();
@@ -91,8 +95,10 @@ pub(super) fn raise(situation: Situation<'_>, asked: u32) -> Plan {
             "the highest feature level supported by {who} is {newest}. Upgrade raftlined there, then try \
              again"
         );
+
         return Err(cannot_change(&why));
     }
+
     let records = if level == now {
         Vec::new()
     } else {
@@ -131,6 +137,7 @@ mod tests {
             feature_level: now,
         };
         apply(&mut image, &cluster).expect("applies");
+
         let mut alive = BTreeSet::new();
         let mut conditions = BTreeMap::new();
         for (node, known) in (1..).map(NodeId).zip(known) {
@@ -142,6 +149,7 @@ mod tests {
                 kafka: BTreeMap::new(),
             };
             apply(&mut image, &MetadataRecord::Broker(broker)).expect("applies");
+
             if let Some(feature_level_max) = *known {
                 alive.insert(node);
                 conditions.insert(
@@ -153,6 +161,7 @@ mod tests {
                 );
             }
         }
+
         let defaults = TopicDefaults::default();
         let quorum = Quorum::default();
         let situation = Situation {
@@ -162,6 +171,7 @@ mod tests {
             defaults,
             quorum,
         };
+
         match raise(situation, level) {
             Ok((records, ControllerReply::FeatureLevel(level))) => {
                 for record in &records {
@@ -184,21 +194,25 @@ mod tests {
                 Ok((false, 2))
             );
         }
+
         assert_eq!(
             asked(1, &[Some(2), Some(0), Some(2)], 0),
             Ok((false, 1)),
             "an older broker reports no level"
         );
+
         let refused = asked(1, &[Some(2), Some(0), Some(1)], 2).unwrap_err();
         assert!(
             refused.contains("supported by broker 2, 3 is 1"),
             "{refused}"
         );
+
         let refused = asked(1, &[Some(2), None], 0).unwrap_err();
         assert!(
             refused.contains("broker 2 does not answer, so its supported feature level is unknown"),
             "{refused}"
         );
+
         let refused = asked(1, &[Some(FEATURE_LEVEL_MAX + 1)], FEATURE_LEVEL_MAX + 1).unwrap_err();
         let newest = format!("supported by the controller is {FEATURE_LEVEL_MAX}");
         assert!(refused.contains(&newest), "{refused}");
@@ -221,11 +235,13 @@ mod tests {
                     },
                 )
             };
+
             initial_level(
                 &BTreeSet::from([NodeId(1), NodeId(2)]),
                 &known.iter().map(of).collect(),
             )
         };
+
         assert_eq!(level(&[]), FEATURE_LEVEL_MAX);
         assert_eq!(
             level(&[(1, 2), (2, 9), (3, 0)]),

@@ -66,6 +66,7 @@ impl ShareSettings {
         let is = |key: &ConfigKey, word: &str| {
             text(key).is_some_and(|text| text.eq_ignore_ascii_case(word))
         };
+
         Self {
             session_timeout: millis(&SESSION_TIMEOUT).unwrap_or_default(),
             heartbeat_interval: millis(&HEARTBEAT_INTERVAL).unwrap_or_default(),
@@ -137,6 +138,7 @@ pub(super) fn alter(
         SHARE_GROUP_ID_BYTES_MAX,
         "Use a shorter id",
     )?;
+
     let before = image.group_configs.get(group).cloned().unwrap_or_default();
     let mut configs = before.clone();
     for (name, value) in changes {
@@ -144,11 +146,13 @@ pub(super) fn alter(
             configs.remove(name);
             continue;
         };
+
         check_value_length(name, value, VALUE_BYTES_MAX)?;
         let Some(key) = GROUP_CONFIG_KEYS.iter().find(|key| key.name == name) else {
             let names = GROUP_CONFIG_KEYS.map(|key| key.name).join(", ");
             return Err(invalid(name, value, ConfigFault::UnknownForGroup { names }));
         };
+
         let fault = if group.is_empty() {
             ConfigFault::NotSettable
         } else {
@@ -157,6 +161,7 @@ pub(super) fn alter(
         check(image, group, key, value.trim()).map_err(|why| invalid(name, value, fault(why)))?;
         configs.insert(name.clone(), value.clone());
     }
+
     let settings = ShareSettings::of(&configs);
     if settings.heartbeat_interval >= settings.session_timeout {
         let interval = settings.heartbeat_interval.as_millis();
@@ -180,8 +185,10 @@ pub(super) fn alter(
                 ),
             )
         };
+
         return Err(invalid(name, &format!("{value}"), ConfigFault::Value(why)));
     }
+
     if before.is_empty() && !configs.is_empty() {
         at_most(
             "number of groups in the cluster that have their own configs",
@@ -190,6 +197,7 @@ pub(super) fn alter(
             "Reset the configs of unused groups first",
         )?;
     }
+
     let record = (configs != before).then(|| MetadataRecord::GroupConfigured {
         group: group.into(),
         configs,
@@ -204,10 +212,12 @@ fn check(image: &MetadataImage, group: &str, key: &ConfigKey, value: &str) -> Re
     if group.is_empty() {
         return Err("the group id is empty. Name the group to configure".into());
     }
+
     key.check(value)?;
     if *key == OFFSET_RESET && start_position(value).is_none() {
         return Err(format!("it must be {}", key.values.text()));
     }
+
     if *key == DEAD_LETTER_TOPIC && !value.is_empty() {
         check_topic_name(value)?;
         if !value.starts_with(DEAD_LETTER_PREFIX) {
@@ -215,11 +225,13 @@ fn check(image: &MetadataImage, group: &str, key: &ConfigKey, value: &str) -> Re
                 "the name of a dead-letter topic must start with `{DEAD_LETTER_PREFIX}`"
             ));
         }
+
         image
             .topics
             .named(value)
             .map_or(Ok(()), |topic| check_dead_letter_topic(topic))?;
     }
+
     Ok(())
 }
 
@@ -238,6 +250,7 @@ fn iso_duration(text: &str) -> Option<Duration> {
         .strip_prefix('P')
         .filter(|parts| parts.ends_with(['D', 'H', 'M', 'S']))?;
     let (days, time) = parts.split_once('T').unwrap_or((parts, ""));
+
     let mut seconds = 0.0;
     for (mut rest, units) in [
         (days, &[('D', 86_400.0)][..]),
@@ -251,6 +264,7 @@ fn iso_duration(text: &str) -> Option<Duration> {
         }
         rest.is_empty().then_some(())?;
     }
+
     Duration::try_from_secs_f64(seconds).ok()
 }
 
@@ -420,6 +434,7 @@ mod tests {
         let ago = |millis| Some(StartPosition::Ago(Duration::from_millis(millis)));
         assert_eq!(start_position("by_duration:P1DT2H3M4.5S"), ago(93_784_500));
         assert_eq!(start_position("by_duration:pt10m"), ago(600_000));
+
         for wrong in [
             "",
             "none",

@@ -166,11 +166,13 @@ pub fn check_altered(
     let Some((key, needed)) = topic.first_difference(configs) else {
         return Ok(());
     };
+
     let why = format!(
         "the topic {name} stores {}, so this config must have the value {needed}",
         topic.contents
     );
     let value = configs.get(&key).cloned().unwrap_or_default();
+
     Err(ControllerError::InvalidConfig {
         name: key,
         value,

@@ -23,18 +23,22 @@ pub fn rebalance(image: &MetadataImage, can_lead: impl Fn(NodeId) -> bool) -> Ve
     if image.feature_level < BALANCING_LEVEL {
         return records;
     }
+
     let mut of_all = LeaderCounts::count(
         image,
         image.topics.iter().flat_map(|topic| &topic.partitions),
     );
+
     for topic in image.topics.iter() {
         let mut of_topic = LeaderCounts::count(image, &topic.partitions);
         for (index, partition) in balanceable(topic) {
             let Some(from) = preferred_leader(image, partition) else {
                 continue;
             };
+
             let load = |node: NodeId| of_all.on(node) + of_topic.on(node);
             let others = alternatives(image, partition, from).filter(|node| can_lead(*node));
+
             // A move lowers the source's load by 2 and raises the target's by 2, so a smaller difference gains nothing.
             let Some(to) = others
                 .min_by_key(|node| load(*node))
@@ -42,6 +46,7 @@ pub fn rebalance(image: &MetadataImage, can_lead: impl Fn(NodeId) -> bool) -> Ve
             else {
                 continue;
             };
+
             of_all.shift(from, to);
             of_topic.shift(from, to);
             let mut order: Vec<NodeId> = partition.wanted().collect();
@@ -51,11 +56,13 @@ pub fn rebalance(image: &MetadataImage, can_lead: impl Fn(NodeId) -> bool) -> Ve
                 index,
                 partition: with_target_replicas(partition, &order),
             });
+
             if records.len() == PREFERRED_AT_ONCE {
                 return records;
             }
         }
     }
+
     records
 }
 
@@ -77,6 +84,7 @@ pub(super) fn pin(
         topic.is_some_and(|topic| topic.pinned.contains(index)) != is_pinned
     };
     let partitions: Vec<PartitionIndex> = partitions.filter(is_news).collect();
+
     (image.feature_level >= BALANCING_LEVEL && !partitions.is_empty()).then_some(
         MetadataRecord::LeadersPinned {
             id,

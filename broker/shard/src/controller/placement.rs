@@ -58,6 +58,7 @@ pub(crate) fn place(
             .filter(|node| fitness(*node) == wanted)
             .collect()
     };
+
     let ranks: [Vec<NodeId>; 4] = [
         Fitness::Healthy,
         Fitness::Unhealthy,
@@ -67,6 +68,7 @@ pub(crate) fn place(
     .map(of);
     let ranks = ranks.map(|brokers| across_racks(image, brokers));
     let [takers @ .., cordoned] = &ranks;
+
     (0..u64::from(count))
         .map(|ordinal| {
             let group = GroupId(image.next_group.get().max(1) + ordinal);
@@ -79,6 +81,7 @@ pub(crate) fn place(
                 .chain(rotated(cordoned, group))
                 .take(replication)
                 .collect();
+
             PartitionRecord {
                 group,
                 replicas,
@@ -143,18 +146,21 @@ fn check_replicas(
         if replicas.is_empty() {
             return Err("a partition has no replicas".to_owned());
         }
+
         if replicas.len() > VOTERS_MAX {
             let count = replicas.len();
             return Err(format!(
                 "a partition has {count} replicas, but the limit is {VOTERS_MAX}"
             ));
         }
+
         if distinct.len() < replicas.len() {
             return Err("a partition has two replicas on one broker".to_owned());
         }
         if replicas.len() != replication {
             return Err("all partitions must have the same number of replicas".to_owned());
         }
+
         if let Some(missing) = replicas.iter().find(|node| !is_there(**node)) {
             return Err(format!(
                 "a replica is assigned to broker {missing}, which {absence}: `raftline cluster nodes` \
@@ -162,6 +168,7 @@ fn check_replicas(
             ));
         }
     }
+
     Ok(())
 }
 
@@ -206,18 +213,21 @@ pub(super) fn check_capacity(
     for node in more.iter().flat_map(|partition| &partition.replicas) {
         *asked.entry(*node).or_default() += 1;
     }
+
     if let Some(node) = asked.keys().find(|node| is_cordoned(image, **node)) {
         let why = format!(
             "broker {node} is cordoned: choose another, or run `raftline cluster uncordon {node}`"
         );
         return Err(ControllerError::InvalidAssignment { why });
     }
+
     let max_of = |node: NodeId| {
         conditions
             .get(&node)
             .map_or(0, |condition| condition.replicas_max)
     };
     asked.retain(|node, _| max_of(*node) > 0);
+
     let missing = [&internal_topics::GROUPS]
         .into_iter()
         .filter(|topic| image.topics.named(topic.name).is_none());
@@ -238,6 +248,7 @@ pub(super) fn check_capacity(
             });
         }
     }
+
     Ok(())
 }
 
@@ -258,6 +269,7 @@ mod tests {
         let brokers: BTreeMap<_, _> = (1..=brokers)
             .map(|node| (NodeId(node), record(node)))
             .collect();
+
         MetadataImage {
             brokers: brokers.into(),
             next_group: GroupId(1),
@@ -278,8 +290,10 @@ mod tests {
                 *copies.entry(*replica).or_default() += 1;
             }
         }
+
         assert!(leaders.values().all(|count| *count == 2), "{leaders:?}");
         assert!(copies.values().all(|count| *count == 6), "{copies:?}");
+
         let groups: Vec<u64> = partitions
             .iter()
             .map(|partition| partition.group.get())
@@ -297,12 +311,14 @@ mod tests {
             {
                 broker.rack = Some(rack.into());
             }
+
             let partitions = place(&image, |_| Fitness::Healthy, 6, 3);
             let leaders: BTreeSet<NodeId> = partitions
                 .iter()
                 .map(|partition| partition.replicas[0])
                 .collect();
             assert_eq!(leaders.len(), 6, "{racks}");
+
             let with_one_down = place(
                 &image,
                 |node| {
@@ -315,6 +331,7 @@ mod tests {
                 6,
                 3,
             );
+
             for partition in partitions.iter().chain(&with_one_down) {
                 let used: BTreeSet<_> = partition
                     .replicas
@@ -334,6 +351,7 @@ mod tests {
                 .map(|nodes| nodes.iter().copied().map(NodeId).collect())
                 .collect()
         };
+
         let image = image(3);
         let placed = assign(&image, &wanted(&[&[3, 1], &[2, 3]])).expect("the assignment is valid");
         let groups: Vec<u64> = placed
@@ -344,6 +362,7 @@ mod tests {
             (groups, &placed[0].replicas),
             (alloc::vec![1, 2], &wanted(&[&[3, 1]])[0])
         );
+
         for wrong in [&[&[1, 1][..]][..], &[&[1, 4]], &[&[]], &[&[1, 2], &[3]]] {
             assert!(assign(&image, &wanted(wrong)).is_err(), "{wrong:?}");
         }
@@ -359,6 +378,7 @@ mod tests {
         for partition in place(&image(4), fitness, 6, 4) {
             assert_eq!(partition.replicas[2..], [NodeId(2), NodeId(1)]);
         }
+
         for partition in place(&image(4), fitness, 6, 2) {
             assert!(
                 !partition.replicas.contains(&NodeId(1))

@@ -86,6 +86,7 @@ pub fn plan(situation: Situation<'_>, command: &ControllerCommand) -> Plan {
                 .topics
                 .get(*id)
                 .ok_or_else(|| ControllerError::UnknownTopic { name: name.clone() })?;
+
             splits::plan(topic, (*slot, *phase), || {
                 check_total(image, 1)?;
                 let replication = check_replication(
@@ -106,6 +107,7 @@ pub fn plan(situation: Situation<'_>, command: &ControllerCommand) -> Plan {
         } => {
             let (mut records, reply) =
                 reassignment::place(situation, name, *index, replicas, *witness)?;
+
             // Cancelling a reassignment does not choose a preferred leader, so it pins nothing.
             let chosen = (!replicas.is_empty()).then_some(*index);
             records.extend(leader_balance::pin(
@@ -114,6 +116,7 @@ pub fn plan(situation: Situation<'_>, command: &ControllerCommand) -> Plan {
                 chosen.into_iter(),
                 *pinning,
             ));
+
             Ok((records, reply))
         }
         ControllerCommand::ReportReplica(report) => rebuilds::rebuild(situation, *report),
@@ -172,6 +175,7 @@ fn create_topic(
         name: name.to_owned(),
         reason,
     })?;
+
     if let Some(topic) = image.topics.named(name) {
         if topic.id == id {
             // This is a retry of the request that created the topic, whose reply was lost.
@@ -181,11 +185,13 @@ fn create_topic(
             name: name.to_owned(),
         });
     }
+
     if image.topics.get(id).is_some() {
         return Err(ControllerError::TopicExists {
             name: name.to_owned(),
         });
     }
+
     let assigned = assign(image, assignment)?;
     let (partitions, replication) = match assigned.first() {
         Some(first) => (
@@ -199,6 +205,7 @@ fn create_topic(
     } else {
         defaults.partitions
     });
+
     if count == 0 || count > limits::PARTITIONS_MAX {
         return Err(ControllerError::InvalidPartitions {
             asked: count,
@@ -206,36 +213,43 @@ fn create_topic(
             max: limits::PARTITIONS_MAX,
         });
     }
+
     check_total(image, count)?;
     let replication = check_replication(image, name, replication.unwrap_or(defaults.replication))?;
     for (name, value) in configs {
         check_config(name, value)?;
         check_config_level(name, value, image.feature_level)?;
     }
+
     let configs = tables::completed(configs, count, image.feature_level)?;
     check_config_combination(&configs, replication)?;
     internal_topics::check_created(name, &configs)?;
+
     let partitions = if assigned.is_empty() {
         place(image, |node| situation.fitness(node), count, replication)
     } else {
         assigned
     };
+
     // Internal topics are exempt, because consumer groups cannot work without theirs.
     if !internal_topics::is_internal(name) {
         check_capacity(situation, &partitions)?;
     }
+
     let record = MetadataRecord::TopicCreated {
         id,
         name: name.to_owned(),
         partitions,
         configs,
     };
+
     let pinned = leader_balance::pin(
         image,
         id,
         (0..).map(PartitionIndex).take(assignment.len()),
         Pinning::Pinned,
     );
+
     Ok((
         [record].into_iter().chain(pinned).collect(),
         ControllerReply::TopicCreated {
@@ -264,6 +278,7 @@ fn alter_topic(
             None => {}
         }
     }
+
     check_config_combination(&configs, topic.replication())?;
     internal_topics::check_altered(name, &configs)?;
     tables::check_altered(&topic.configs, &configs)?;
@@ -273,9 +288,11 @@ fn alter_topic(
         limits::TOPIC_CONFIGS_MAX,
         "Reset some of them to their defaults",
     )?;
+
     if configs == topic.configs {
         return Ok((Vec::new(), ControllerReply::Done));
     }
+
     Ok((
         vec![MetadataRecord::TopicConfigured {
             id: topic.id,
@@ -297,6 +314,7 @@ fn add_partitions(
     if total == now {
         return Ok((Vec::new(), ControllerReply::Done));
     }
+
     if total < now || total > limits::PARTITIONS_MAX {
         let min = now;
         let max = limits::PARTITIONS_MAX;
@@ -306,9 +324,11 @@ fn add_partitions(
             max,
         });
     }
+
     internal_topics::check_partitions_added(name)?;
     tables::check_partitions(&topic.configs, total)?;
     check_total(image, total - now)?;
+
     let replication = check_replication(
         image,
         name,
@@ -335,6 +355,7 @@ fn add_partitions(
         }
         Some(_) => assigned,
     };
+
     check_capacity(situation, &partitions)?;
     let added = MetadataRecord::PartitionsAdded {
         id: topic.id,
@@ -342,6 +363,7 @@ fn add_partitions(
     };
     let chosen = (now..).map(PartitionIndex).take(assignment.len());
     let pinned = leader_balance::pin(image, topic.id, chosen, Pinning::Pinned);
+
     Ok((
         [added].into_iter().chain(pinned).collect(),
         ControllerReply::Done,
@@ -361,6 +383,7 @@ fn check_replication(
         limits::VOTERS_MAX,
         "Ask for fewer replicas",
     )?;
+
     // Consumer groups cannot work without their internal topic, so it may use cordoned brokers.
     let takes = |node: &&NodeId| internal_topics::is_internal(topic) || !is_cordoned(image, **node);
     let takers = image.brokers.keys().filter(takes).count();
@@ -368,6 +391,7 @@ fn check_replication(
         let brokers = u32::try_from(takers).unwrap_or(u32::MAX);
         return Err(ControllerError::InvalidReplication { asked, brokers });
     }
+
     Ok(replication)
 }
 

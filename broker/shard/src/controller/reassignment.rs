@@ -38,6 +38,7 @@ pub(super) fn place(
         );
         return Err(ControllerError::InvalidFeatureLevel { why });
     }
+
     if let Some(UnsafeRecovery {
         survivor: Some(node),
         ..
@@ -49,6 +50,7 @@ pub(super) fn place(
         );
         return Err(ControllerError::InvalidAssignment { why });
     }
+
     let wanted = match wanted {
         [] => match partition.changes.as_deref() {
             Some(_) if is_paused(partition) => partition.replicas.clone(),
@@ -70,9 +72,11 @@ pub(super) fn place(
         },
         wanted => wanted.to_vec(),
     };
+
     let is_there = |node| image.brokers.contains_key(&node);
     let refused = invalid_assignment;
     check_registered(slice::from_ref(&wanted), is_there).map_err(refused)?;
+
     let changes = changes_of(partition);
     if let Some(node) = wanted.iter().find(|node| changes.lost.contains(node)) {
         let why = format!(
@@ -81,23 +85,27 @@ pub(super) fn place(
         );
         return Err(ControllerError::InvalidAssignment { why });
     }
+
     let mut placed = with_target_replicas(partition, &wanted);
     if let Some(changes) = &mut placed.changes {
         changes.returning.clear();
         changes.witnesses =
             witnesses(partition, &wanted, witness, image.feature_level).map_err(refused)?;
     }
+
     if placed != *partition
         && let Some(changes) = &mut placed.changes
     {
         changes.wish += 1;
     }
+
     let more = |node: &&NodeId| !partition.replicas.contains(node);
     let more = PartitionRecord {
         replicas: wanted.iter().filter(more).copied().collect(),
         ..placed.clone()
     };
     check_capacity(situation, &[more])?;
+
     Ok((
         placement_records(topic, index, placed),
         ControllerReply::Done,
@@ -125,24 +133,29 @@ fn witnesses(
         former,
         ..
     } = changes_of(partition);
+
     if let Some(node) = new.filter(|node| !witnesses.contains(node)) {
         if feature_level < RECOVERY_LEVEL {
             return Err(upgrade_hint(RECOVERY_LEVEL, feature_level));
         }
+
         if !wanted.contains(&node) {
             return Err(format!(
                 "broker {node} cannot be a witness, because it is not in the new replica list. Add it there"
             ));
         }
+
         if partition.replicas.contains(&node) || former.contains(&node) {
             return Err(format!(
                 "broker {node} cannot be a witness (a replica that votes but stores no records), because \
                  it has or once had a full replica of this partition. Choose another broker"
             ));
         }
+
         witnesses.push(node);
         witnesses.sort_unstable();
     }
+
     let is_unasked = |node: &&NodeId| {
         witnesses.contains(node)
             && !partition.replicas.contains(node)
@@ -156,10 +169,12 @@ fn witnesses(
              as a witness again"
         ));
     }
+
     let of_wanted: Vec<&NodeId> = wanted
         .iter()
         .filter(|node| witnesses.contains(node))
         .collect();
+
     match of_wanted[..] {
         [] => Ok(witnesses),
         [node] if wanted.len() >= 3 && wanted.first() != Some(node) => Ok(witnesses),
@@ -193,6 +208,7 @@ pub(super) fn settle(
     let Some(topic) = situation.image.topics.get(id) else {
         return done(Vec::new());
     };
+
     let partition = find_partition(topic, index)?;
     let wanted: BTreeSet<NodeId> = partition.wanted().collect();
     let Some(changes) = partition
@@ -202,6 +218,7 @@ pub(super) fn settle(
     else {
         return done(Vec::new());
     };
+
     let is_of_old_epoch = changes
         .recovery
         .is_some_and(|recovery| term < recovery.term);
@@ -211,6 +228,7 @@ pub(super) fn settle(
     if changes.wish != wish || !wanted.iter().eq(voters) {
         return done(Vec::new());
     }
+
     let is_whole = changes.returning.iter().all(|node| wanted.contains(node));
     let former = changes
         .former
@@ -237,6 +255,7 @@ pub(super) fn settle(
         }),
         wish,
     };
+
     let replicas = partition.wanted().collect();
     let settled = PartitionRecord {
         group: partition.group,
@@ -289,15 +308,18 @@ pub(super) fn with_target_replicas(
         .copied()
         .filter(|node| !wanted.contains(node))
         .collect();
+
     let only_another_order = changes.leaving.is_empty() && wanted.len() == held.len();
     if !partition.is_moving() && !only_another_order {
         changes.before = held.clone();
     }
+
     let replicas = wanted
         .iter()
         .copied()
         .chain(changes.leaving.iter().copied())
         .collect();
+
     PartitionRecord {
         group: partition.group,
         replicas,
@@ -342,6 +364,7 @@ mod tests {
             name: "c".into(),
             feature_level,
         };
+
         let broker = |node| {
             MetadataRecord::Broker(BrokerRecord {
                 node: NodeId(node),
@@ -351,6 +374,7 @@ mod tests {
                 kafka: BTreeMap::new(),
             })
         };
+
         let partition = PartitionRecord {
             group: GroupId(1),
             replicas: nodes(&[1, 2, 3]),
@@ -362,6 +386,7 @@ mod tests {
             partitions: vec![partition],
             configs: BTreeMap::new(),
         };
+
         for record in [cluster]
             .into_iter()
             .chain((1..=5).map(broker))
@@ -369,6 +394,7 @@ mod tests {
         {
             apply(&mut image, &record).expect("applies");
         }
+
         image
     }
 
@@ -388,6 +414,7 @@ mod tests {
             quorum,
         });
         let (records, _) = planned?;
+
         for record in records.iter() {
             apply(image, record).expect("applies");
         }
@@ -435,6 +462,7 @@ mod tests {
         assert_eq!(settles(&mut image, &[1, 2, 3], 7), 0, "an old report");
         assert_eq!(settles(&mut image, &[1, 2, 4], 7), 1);
         assert_eq!(told(&image), [nodes(&[4, 1, 2]), nodes(&[]), nodes(&[])]);
+
         let partition = image.topics.get(TOPIC).expect("there").partitions[0].clone();
         let changes = partition.changes.as_deref().expect("changed");
         assert_eq!(
@@ -457,6 +485,7 @@ mod tests {
                 nodes(&[4, 2, 3])
             ]
         );
+
         wants(&mut image, &[]).expect("back");
         let [replicas, _, leaving] = told(&image);
         assert_eq!(
@@ -470,6 +499,7 @@ mod tests {
         );
         assert_eq!(settles(&mut image, &[1, 2, 3], 9), 1);
         assert_eq!(told(&image)[0], nodes(&[1, 2, 3]));
+
         let refused = wants(&mut image, &[]).expect_err("nothing moves");
         assert!(alloc::format!("{refused}").contains("t/0"), "{refused}");
         wants(&mut image, &[2, 3, 1]).expect("another preferred leader");

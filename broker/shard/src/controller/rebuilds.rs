@@ -31,6 +31,7 @@ pub(super) fn rebuild(Situation { image, alive, .. }: Situation<'_>, report: Reb
         if changes_of(partition).wish != wish || !image.brokers.contains_key(&node) {
             return None;
         }
+
         let mut next = match fate {
             ReplicaFate::Damaged if does_move_block_rebuild(partition, node, alive) => {
                 with_replica_leaving(
@@ -44,9 +45,11 @@ pub(super) fn rebuild(Situation { image, alive, .. }: Situation<'_>, report: Reb
             ReplicaFate::Damaged | ReplicaFate::Outdated => with_replica_leaving(partition, node)?,
             ReplicaFate::Gone => with_replica_restored(partition, node)?,
         };
+
         next.changes.as_mut()?.wish += 1;
         Some(placement_records(topic, index, next))
     });
+
     Ok((records.unwrap_or_default(), ControllerReply::Done))
 }
 
@@ -85,6 +88,7 @@ pub(super) fn remove_blocking_replicas(
         if is_recovered || !changes.returning.iter().filter(is_given_up).any(waits) {
             return None;
         }
+
         let mut next = with_replica_leaving(
             partition,
             partition.adding().find(|node| down.contains(node))?,
@@ -92,6 +96,7 @@ pub(super) fn remove_blocking_replicas(
         next.changes.as_mut()?.wish += 1;
         Some(next)
     };
+
     let records = image.topics.iter().flat_map(|topic| {
         let partitions = (0..).map(PartitionIndex).zip(&topic.partitions);
         partitions
@@ -112,6 +117,7 @@ fn with_replica_leaving(partition: &PartitionRecord, node: NodeId) -> Option<Par
     if !wanted.contains(&node) || sound.is_empty() {
         return None;
     }
+
     let mut next = with_target_replicas(partition, &sound);
     let changes = next.changes.as_mut()?;
     if changes.returning.is_empty() {
@@ -151,6 +157,7 @@ pub(super) fn without_lost_replica(
     if replicas.len() == partition.replicas.len() {
         return None;
     }
+
     let mut changes = changes_of(partition);
     if replicas.is_empty() {
         // The broker's next replica waits for an unsafe recovery, which starts a new epoch in which the lost offsets
@@ -163,23 +170,28 @@ pub(super) fn without_lost_replica(
             ..partition.clone()
         });
     }
+
     if changes.returning.is_empty() && partition.wanted().any(|wanted| wanted == node) {
         changes.returning = partition.wanted().collect();
     }
+
     let stays = stand_in(partition, node).filter(|_| feature_level >= ADDING_REPLICAS_LEVEL);
     changes
         .leaving
         .retain(|leaves| *leaves != node && Some(*leaves) != stays);
+
     if changes.leaving.len() == replicas.len() {
         // Only the leaving replicas remain, so they must stay.
         changes.leaving.clear();
     }
     changes.before.retain(|was| *was != node);
+
     if changes.before.is_empty() {
         changes.before.clone_from(&replicas);
     }
     changes.lost.push(node);
     changes.wish += 1;
+
     Some(PartitionRecord {
         group: partition.group,
         replicas,
@@ -193,6 +205,7 @@ fn with_replica_restored(partition: &PartitionRecord, node: NodeId) -> Option<Pa
     if !partition.may_rebuild_on(node) {
         return None;
     }
+
     let returning = changes_of(partition).returning;
     let is_there = |other: &NodeId| *other == node || partition.replicas.contains(other);
     let stand_ins = partition
@@ -207,6 +220,7 @@ fn with_replica_restored(partition: &PartitionRecord, node: NodeId) -> Option<Pa
         .chain(stand_ins)
         .take(returning.len())
         .collect();
+
     Some(with_target_replicas(partition, &wanted))
 }
 
@@ -219,10 +233,12 @@ pub(super) fn changed(
     if changed.iter().all(Option::is_none) {
         return None;
     }
+
     let both = changed.into_iter().zip(&topic.partitions);
     let partitions = both
         .map(|(changed, before)| changed.unwrap_or_else(|| before.clone()))
         .collect();
+
     Some(Arc::new(TopicImage {
         partitions,
         ..topic.clone()
@@ -236,6 +252,7 @@ fn needs_for_majority(partition: &PartitionRecord, node: NodeId) -> bool {
     let lost = changes.map_or(&[][..], |changes| &changes.lost);
     let wanted: Vec<NodeId> = partition.wanted().chain(lost.iter().copied()).collect();
     let before: Vec<NodeId> = before.iter().chain(lost).copied().collect();
+
     // During a reassignment, either set may be the current voters.
     partition.replicas.contains(&node)
         && [wanted, before].iter().any(|voters| {
@@ -260,6 +277,7 @@ pub(super) fn why_needed(image: &MetadataImage, node: NodeId, removal: Removal) 
              refuses to cancel a move, wait for that move to finish"
         ));
     }
+
     let stuck = partition_names(image, |partition| {
         partition.replicas != [node] && needs_for_majority(partition, node)
     });
@@ -270,6 +288,7 @@ pub(super) fn why_needed(image: &MetadataImage, node: NodeId, removal: Removal) 
              recover`, and then try again"
         ));
     }
+
     let alone = partition_names(image, |partition| partition.replicas == [node]);
     (!alone.is_empty() && removal != Removal::LostWithRecords).then(|| {
         format!(
@@ -312,6 +331,7 @@ fn partition_names(image: &MetadataImage, is_so: impl Fn(&PartitionRecord) -> bo
     let found = partitions
         .filter(|(_, (_, partition))| is_so(partition))
         .take(NAMED_MAX);
+
     found
         .map(|(topic, (index, _))| format!("{}/{index}", topic.name))
         .collect::<Vec<_>>()

@@ -32,6 +32,7 @@ pub(super) fn recover_partition(
              longer be needed. Check `raftline cluster health` before you try again"
         )));
     }
+
     // The replica that the operator saw may have been removed since, which means that the others have a leader.
     let is_new = !partition.replicas.contains(&survivor);
     if (is_new && (term != Term::ZERO || !situation.image.brokers.contains_key(&survivor)))
@@ -47,6 +48,7 @@ pub(super) fn recover_partition(
              another broker whose copy to keep"
         )));
     }
+
     let (epoch, last) = before
         .recovery
         .map_or((0, Term::ZERO), |last| (last.epoch, last.term));
@@ -56,6 +58,7 @@ pub(super) fn recover_partition(
     if changes.returning.is_empty() {
         changes.returning = partition.wanted().collect();
     }
+
     if !changes.returning.contains(&survivor) {
         // A broker that had no replica replaces one that had, preferably one that is down.
         let with_records = changes
@@ -67,12 +70,14 @@ pub(super) fn recover_partition(
             None => changes.returning.push(survivor),
         }
     }
+
     if changes.lost.contains(&survivor) {
         changes.lost.retain(|node| *node != survivor);
         if let Err(place) = changes.former.binary_search(&survivor) {
             changes.former.insert(place, survivor);
         }
     }
+
     changes.before = vec![survivor];
     changes.wish = wish + 1;
     changes.recovery = Some(UnsafeRecovery {
@@ -89,6 +94,7 @@ pub(super) fn next_epoch(image: &MetadataImage, term: Term) -> Result<Term, Cont
     if image.feature_level < RECOVERY_LEVEL {
         return Err(refused(upgrade_hint(RECOVERY_LEVEL, image.feature_level)));
     }
+
     if term.0 > TERM_MAX - 2 * RECOVERY_TERMS {
         return Err(refused(
             "no further recovery is possible, because each one raises the Raft term, which has reached its \
@@ -96,6 +102,7 @@ pub(super) fn next_epoch(image: &MetadataImage, term: Term) -> Result<Term, Cont
                 .into(),
         ));
     }
+
     Ok(Term(term.0 + RECOVERY_TERMS))
 }
 
@@ -126,6 +133,7 @@ pub(super) fn check_lost(
             )));
         }
     }
+
     for broker in situation.image.brokers.values() {
         let answers = situation.alive.contains(&broker.node);
         if answers == lost.contains(&(broker.node, broker.incarnation)) {
@@ -137,6 +145,7 @@ pub(super) fn check_lost(
             )));
         }
     }
+
     Ok(())
 }
 
@@ -156,6 +165,7 @@ pub(super) fn recovered_membership(
         .copied()
         .filter(|node| *node != own && alive.contains(node))
         .collect();
+
     let wish = image.recoveries.max(before.wish) + 1;
     Membership {
         learners,
@@ -182,6 +192,7 @@ pub(super) fn completion_records(
         node: broker.node,
         incarnation: broker.incarnation,
     });
+
     let wanted = image.metadata_voters.as_ref().map_or(0, |now| now.wanted);
     let rest = [
         MetadataRecord::CoordinatorVoters {
@@ -195,6 +206,7 @@ pub(super) fn completion_records(
             epoch: members.wish,
         },
     ];
+
     removed.chain(rest).collect()
 }
 

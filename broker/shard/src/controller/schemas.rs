@@ -34,6 +34,7 @@ pub(super) fn plan(
         );
         return Err(ControllerError::InvalidFeatureLevel { why });
     }
+
     let schemas = &image.schemas;
     let nothing = SubjectImage::default();
     let is_same = |(subject, judged): (&String, &SubjectImage)| {
@@ -45,6 +46,7 @@ pub(super) fn plan(
     if !judged.iter().all(is_same) {
         return Err(ControllerError::SchemasChanged);
     }
+
     match change {
         SchemaChange::Register {
             subject,
@@ -61,6 +63,7 @@ pub(super) fn plan(
                 id,
                 is_deleted: true,
             };
+
             Ok((
                 versions.into_iter().map(record).collect(),
                 ControllerReply::Done,
@@ -74,6 +77,7 @@ pub(super) fn plan(
             let is_left = schemas
                 .subject(subject)
                 .is_some_and(|subject| subject.versions.len() > gone.len());
+
             if !is_left {
                 let configs = BTreeMap::new();
                 records.push(MetadataRecord::SubjectConfigured {
@@ -81,6 +85,7 @@ pub(super) fn plan(
                     configs,
                 });
             }
+
             Ok((records, ControllerReply::Done))
         }
         SchemaChange::Configure { subject, configs } => {
@@ -115,6 +120,7 @@ fn register(
             });
         }
     }
+
     let id = wanted
         .or_else(|| schemas.id_of(context, &schema.digest))
         .unwrap_or(schemas.next_id(context));
@@ -122,6 +128,7 @@ fn register(
     if taken.is_some_and(|taken| taken.digest != schema.digest) {
         return Err(ControllerError::SchemaIdTaken { id });
     }
+
     if !context.is_empty() && !schemas.has_context(context) {
         at_most(
             "number of schema contexts",
@@ -130,15 +137,18 @@ fn register(
             "Use an existing context",
         )?;
     }
+
     let mut added_bytes = VERSION_BYTES;
     if schemas.subject(subject).is_none() {
         check_subject_count(schemas)?;
         added_bytes += subject_bytes(subject, &BTreeMap::new());
     }
+
     if taken.is_none() {
         added_bytes += schema_bytes(context, schema);
     }
     check_memory(schemas, added_bytes)?;
+
     let mut records = Vec::new();
     if taken.is_none() {
         let context = context.to_owned();
@@ -149,10 +159,12 @@ fn register(
             schema,
         });
     }
+
     let versions = schemas.subject(subject).map(|subject| &subject.versions);
     if versions.is_some_and(|versions| versions.get(&version).is_some_and(|known| known.id != id)) {
         return Err(ControllerError::SchemasChanged);
     }
+
     at_most(
         "number of versions of a subject",
         versions.map_or(0, BTreeMap::len) + 1,
@@ -165,6 +177,7 @@ fn register(
         id,
         is_deleted: false,
     });
+
     // The new version replaces earlier soft-deleted, unreferenced versions of the same schema.
     let replaced = versions.into_iter().flatten().filter(|(number, known)| {
         known.id == id
@@ -186,6 +199,7 @@ fn check_settings(
     if let Some((name, value)) = configs.iter().max_by_key(|(_, value)| value.len()) {
         check_value_length(name, value, TEXT_BYTES_MAX)?;
     }
+
     if subject.is_empty() || configs.is_empty() {
         return Ok(());
     }
@@ -193,11 +207,13 @@ fn check_settings(
         check_subject_count(schemas)?;
         return check_memory(schemas, subject_bytes(subject, configs));
     };
+
     let counted = |configs: &BTreeMap<String, String>| {
         let mut configs = configs.clone();
         configs.remove("mode");
         subject_bytes(subject, &configs)
     };
+
     check_memory(
         schemas,
         counted(configs).saturating_sub(counted(&before.configs)),
@@ -228,6 +244,7 @@ fn check_memory(schemas: &Schemas, added_bytes: u64) -> Result<(), ControllerErr
             advice,
         });
     }
+
     Ok(())
 }
 
@@ -280,6 +297,7 @@ fn check_unreferenced(
         let counts = which == Referrers::All || version.is_some_and(|version| !version.is_deleted);
         counts && !(**of == *subject && going.contains(&number))
     };
+
     for version in &going {
         let mut referrers = schemas.referrers(subject, *version);
         if referrers.any(|(context, id)| schemas.versions_of(context, id).any(stays)) {
@@ -289,6 +307,7 @@ fn check_unreferenced(
             });
         }
     }
+
     Ok(())
 }
 

@@ -41,16 +41,19 @@ impl Snapshots {
             Some((first, parts)) if part.part > 0 => (first, parts),
             _ => (id, Vec::new()),
         };
+
         // Parts from different terms never combine: a new leader starts its own snapshot.
         let follows = first.term == id.term && id.index.since(first.index) == parts.len() as u64;
         if !follows || part.part as usize != parts.len() {
             return None;
         }
+
         parts.push(part.clone());
         if !part.is_last {
             self.reading = Some((first, parts));
             return None;
         }
+
         self.kept = self.last.replace(first.index);
         self.changes = 0;
         Some(parts)
@@ -98,6 +101,7 @@ pub(super) fn apply_entry(
         }
         TailBody::Metadata(_) | TailBody::Plain | TailBody::Data(_) | TailBody::Command(_) => {}
     }
+
     if follows {
         image.applied = entry.id.index;
         image.term = entry.id.term;
@@ -126,6 +130,7 @@ impl Controller {
         {
             return None;
         }
+
         let mut last = None;
         for part in parts(self.planned()?) {
             last = context.propose(EntryBody::Snapshot(part), None).ok();
@@ -136,6 +141,7 @@ impl Controller {
                 break;
             }
         }
+
         last
     }
 
@@ -151,6 +157,7 @@ impl Controller {
                 up_to,
                 kept_from: None,
             };
+
             context.effect(Effect::Trim {
                 group: context.id(),
                 trim,
@@ -207,6 +214,7 @@ pub fn parts(image: &MetadataImage) -> Vec<SnapshotPart> {
     let Some((id, name)) = image.cluster.clone() else {
         return Vec::new();
     };
+
     let cluster = MetadataRecord::Cluster {
         id,
         name,
@@ -216,6 +224,7 @@ pub fn parts(image: &MetadataImage) -> Vec<SnapshotPart> {
         next: image.next_group,
         deleted: image.deleted_groups.iter().collect(),
     };
+
     let ids = MetadataRecord::ProducerIds {
         next: image.next_producer,
     };
@@ -224,6 +233,7 @@ pub fn parts(image: &MetadataImage) -> Vec<SnapshotPart> {
         node: *node,
         incarnation: *incarnation,
     });
+
     let voters = image
         .metadata_voters
         .iter()
@@ -234,6 +244,7 @@ pub fn parts(image: &MetadataImage) -> Vec<SnapshotPart> {
     let brokers = removed
         .chain(voters)
         .chain(image.brokers.values().cloned().map(MetadataRecord::Broker));
+
     let configured =
         image
             .broker_configs
@@ -242,6 +253,7 @@ pub fn parts(image: &MetadataImage) -> Vec<SnapshotPart> {
                 node: *node,
                 configs: configs.clone(),
             });
+
     let recovered = (image.recoveries > 0).then_some(MetadataRecord::CoordinatorRecovered {
         epoch: image.recoveries,
     });
@@ -254,12 +266,14 @@ pub fn parts(image: &MetadataImage) -> Vec<SnapshotPart> {
         .chain(configured)
         .chain(recovered)
         .chain(share_groups);
+
     let topics = image.topics.iter().flat_map(|topic| topic_records(topic));
     let schemas = schema_records(&image.schemas);
     let access = image.access.records().map(MetadataRecord::Access);
     let mut parts = Vec::new();
     let mut records = Vec::new();
     let mut bytes = 0;
+
     let mut close = |records: &mut Vec<MetadataRecord>, is_last| {
         let part = u32::try_from(parts.len()).unwrap_or(u32::MAX);
         parts.push(SnapshotPart {
@@ -268,6 +282,7 @@ pub fn parts(image: &MetadataImage) -> Vec<SnapshotPart> {
             records: core::mem::take(records).into(),
         });
     };
+
     for record in [cluster, groups, ids]
         .into_iter()
         .chain(brokers)
@@ -283,6 +298,7 @@ pub fn parts(image: &MetadataImage) -> Vec<SnapshotPart> {
         bytes += record_bytes;
         records.push(record);
     }
+
     close(&mut records, true);
     parts
 }
@@ -301,6 +317,7 @@ fn topic_records(topic: &TopicImage) -> impl Iterator<Item = MetadataRecord> + '
         partitions: topic.partitions.iter().map(made).collect(),
         configs: topic.configs.clone(),
     };
+
     let changed = (0..)
         .map(PartitionIndex)
         .zip(&topic.partitions)
@@ -310,6 +327,7 @@ fn topic_records(topic: &TopicImage) -> impl Iterator<Item = MetadataRecord> + '
         index,
         partition: partition.clone(),
     });
+
     let pinned = (!topic.pinned.is_empty()).then(|| MetadataRecord::LeadersPinned {
         id: topic.id,
         partitions: topic.pinned.iter().copied().collect(),
@@ -324,6 +342,7 @@ fn schema_records(schemas: &Schemas) -> impl Iterator<Item = MetadataRecord> + '
         context: context.to_string(),
         next: schemas.next_id(context),
     });
+
     let texts = schemas.contexts().flat_map(|context| {
         let record = |(id, schema): (SchemaId, &Arc<Schema>)| MetadataRecord::Schema {
             context: context.to_string(),
@@ -332,6 +351,7 @@ fn schema_records(schemas: &Schemas) -> impl Iterator<Item = MetadataRecord> + '
         };
         schemas.schemas(context).map(record)
     });
+
     let subjects = schemas.subjects("").flat_map(|(subject, image)| {
         let configs = (!image.configs.is_empty()).then(|| MetadataRecord::SubjectConfigured {
             subject: subject.to_string(),
@@ -343,8 +363,10 @@ fn schema_records(schemas: &Schemas) -> impl Iterator<Item = MetadataRecord> + '
             id: version.id,
             is_deleted: version.is_deleted,
         };
+
         image.versions.iter().map(version).chain(configs)
     });
+
     ids.chain(texts).chain(subjects)
 }
 
@@ -364,17 +386,20 @@ fn record_bytes(record: &MetadataRecord) -> usize {
             + schema.details.len()
             + references.sum::<usize>();
     }
+
     if let MetadataRecord::SubjectVersion { subject: name, .. }
     | MetadataRecord::SchemaIds { context: name, .. } = record
     {
         return 16 + name.len();
     }
+
     if let MetadataRecord::SubjectConfigured { subject, configs } = record {
         let configs = configs
             .iter()
             .map(|(name, value)| 4 + name.len() + value.len());
         return 16 + subject.len() + configs.sum::<usize>();
     }
+
     if let MetadataRecord::Access(_) = record {
         // An access record has at most two long names and some short fields.
         return 3 * TEXT_BYTES_MAX;
@@ -382,6 +407,7 @@ fn record_bytes(record: &MetadataRecord) -> usize {
     if let MetadataRecord::LeadersPinned { partitions, .. } = record {
         return 32 + 4 * partitions.len();
     }
+
     let MetadataRecord::TopicCreated {
         name,
         partitions,
@@ -391,6 +417,7 @@ fn record_bytes(record: &MetadataRecord) -> usize {
     else {
         return 0;
     };
+
     let replicas: usize = partitions
         .iter()
         .map(|partition| 9 + 4 * partition.replicas.len())
@@ -417,6 +444,7 @@ pub fn restored(
     };
     image.applied = before.applied;
     image.term = before.term;
+
     let mut topics = Vec::new();
     for record in parts.iter().flat_map(|part| part.records.iter()) {
         match record {
@@ -506,6 +534,7 @@ pub fn restored(
             }
         }
     }
+
     image.topics.replace(topics);
     Ok(image)
 }
@@ -528,6 +557,7 @@ mod tests {
             replicas: vec![NodeId(1), NodeId(2)],
             changes: None,
         };
+
         MetadataRecord::TopicCreated {
             id: TopicId(nth.into()),
             name: format!("topic-{nth}"),
@@ -549,12 +579,14 @@ mod tests {
                 kafka: BTreeMap::new(),
             })
         };
+
         let id = |nth: u64| TopicId(nth.into());
         let added = vec![PartitionRecord {
             group: GroupId(topics * 10 + 5),
             replicas: vec![NodeId(2)],
             changes: None,
         }];
+
         let changes = ReplicaChanges {
             lost: vec![NodeId(3)],
             returning: vec![NodeId(3), NodeId(1)],
@@ -567,11 +599,13 @@ mod tests {
             recovery: None,
             witnesses: Vec::new(),
         };
+
         let moving = PartitionRecord {
             group: GroupId(21),
             replicas: vec![NodeId(2), NodeId(1)],
             changes: Some(changes.into()),
         };
+
         let mut records = vec![
             MetadataRecord::Cluster {
                 id: ClusterId(9),
@@ -620,6 +654,7 @@ mod tests {
             },
             MetadataRecord::FeatureLevel { level: 3 },
         ]);
+
         records
     }
 
@@ -648,14 +683,17 @@ mod tests {
                 &mut snapshots,
                 &[entry(1, 1, TailBody::Metadata(history(topics)))],
             );
+
             let parts = parts(&image);
             assert_eq!(parts.len() > 1, topics > 4, "{}", parts.len());
+
             for part in &parts {
                 assert_eq!(
                     SnapshotPart::decode(&part.encode().expect("fits")).as_ref(),
                     Ok(part)
                 );
             }
+
             let mut entries: Vec<TailEntry> = (2..)
                 .zip(&parts)
                 .map(|(at, part)| entry(1, at, TailBody::Snapshot(part.clone())))
@@ -666,6 +704,7 @@ mod tests {
                 next,
                 TailBody::Metadata(vec![topic(topics + 1, 2)]),
             ));
+
             folded(&mut image, &mut snapshots, &entries);
             let mut late = MetadataImage::default();
             let mut its = Snapshots::default();
@@ -690,6 +729,7 @@ mod tests {
             &mut Snapshots::default(),
             &[entry(1, 1, TailBody::Metadata(history(5)))],
         );
+
         let record = |record: &MetadataRecord| [record.clone()].into();
         let whole = &parts(&image)[0].records;
         let count = whole.len();
@@ -701,6 +741,7 @@ mod tests {
                 records: record(one),
             })
             .collect();
+
         let read = |entries: &[(u64, u64, usize)]| {
             let mut late = MetadataImage::default();
             let mut snapshots = Snapshots::default();
@@ -710,6 +751,7 @@ mod tests {
             }
             (late.applied > Index::ZERO).then_some(late)
         };
+
         let all: Vec<(u64, u64, usize)> = (0..count).map(|nth| (1, 50 + nth as u64, nth)).collect();
         let late = read(&all).expect("whole");
         assert_eq!(
@@ -718,17 +760,20 @@ mod tests {
         );
         assert!(read(&all[1..]).is_none(), "without its beginning");
         assert!(read(&all[..count - 1]).is_none(), "without its end");
+
         let lacks_one: Vec<_> = all
             .iter()
             .copied()
             .filter(|(_, _, nth)| *nth != 2)
             .collect();
         assert!(read(&lacks_one).is_none());
+
         let two_leaders: Vec<_> = all
             .iter()
             .map(|&(_, index, nth)| (1 + u64::from(nth > 2), index, nth))
             .collect();
         assert!(read(&two_leaders).is_none());
+
         let mut again = all[..3].to_vec();
         again.extend(all.iter().map(|&(_, index, nth)| (2, index + 3, nth)));
         assert!(read(&again).is_some(), "the second snapshot is complete");

@@ -27,6 +27,7 @@ pub(super) fn plan(
              create one, use `raftline table create --sharded`"
         ));
     }
+
     let owner = map.owner(slot).clone();
     let mut records = Vec::new();
     match (
@@ -64,12 +65,14 @@ pub(super) fn plan(
                 "This table cannot be split further: put new keys in another table",
             )?;
             map.begin_split(slot);
+
             records.push(MetadataRecord::PartitionsAdded {
                 id,
                 partitions: place()?,
             });
         }
     }
+
     let mut configs = topic.configs.clone();
     map.store(&mut configs);
     records.push(MetadataRecord::TopicConfigured { id, configs });

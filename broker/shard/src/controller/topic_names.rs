@@ -10,19 +10,23 @@ pub fn check_topic_name(name: &str) -> Result<(), &'static str> {
     if name.is_empty() {
         return Err("a topic name must have at least one character");
     }
+
     if name == "." || name == ".." {
         return Err(
             "Kafka reserves `.` and `..`, because they refer to directories in file paths. Choose another \
             name",
         );
     }
+
     if name.len() > TOPIC_NAME_BYTES_MAX {
         return Err("a topic name has at most 249 characters");
     }
+
     let legal = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_' | b'-');
     if !name.bytes().all(legal) {
         return Err("a topic name may contain only the characters a-z, A-Z, 0-9, '.', '_' and '-'");
     }
+
     Ok(())
 }
 

@@ -92,18 +92,21 @@ impl ProduceRate {
     /// Counts a batch, and returns the number of batches in this second or the last one, whichever is higher.
     pub fn count(&mut self, now: Monotonic) -> u32 {
         const SECOND: Duration = Duration::from_secs(1);
+
         if now >= self.second_began + SECOND {
             let last_second = if now < self.second_began + SECOND * 2 {
                 self.this_second
             } else {
                 0
             };
+
             *self = Self {
                 second_began: now,
                 this_second: 0,
                 last_second,
             };
         }
+
         self.this_second = self.this_second.saturating_add(1);
         self.this_second.max(self.last_second)
     }

@@ -34,6 +34,7 @@ impl PendingCopyCheck {
         let remaining: Vec<NodeId> = partition.wanted().filter(holds_records).collect();
         let only_removes = remaining.iter().all(|node| changes.before.contains(node))
             && changes.before.iter().copied().filter(holds_records).count() > remaining.len();
+
         (only_removes && !is_repair).then(|| {
             Box::new(Self {
                 remaining,

@@ -74,9 +74,11 @@ impl Group {
         else {
             return None;
         };
+
         if self.copy_check.is_some() {
             return None;
         }
+
         let is_there = raft.pursue(turn.now.monotonic, wanted, turn.outputs) == Pursuit::Settled;
         let wish = self.pending_assignment.filter(|_| is_there)?;
         (self.reported.replace(term) != Some(term)).then(|| (wanted.voters.clone(), term, wish))
@@ -120,17 +122,21 @@ impl Group {
         if self.failure.is_some() {
             return Err(nobody);
         }
+
         let entry_bytes =
             raftline_proto::entry::HEADER_BYTES as u64 + u64::from(body.payload_bytes());
         let id = raft.propose(turn.now.monotonic, entry_bytes, None, turn.outputs)?;
+
         // Raft's only output for an entry without a membership is the order to append it.
         let said = turn.outputs.pop();
         debug_assert!(matches!(said, Some(Output::Append(_))), "{said:?}");
+
         let entry = EntryInfo::new(self.id, id, self.tail.end_offset(), body);
         if let Err(error) = self.tail.push(&entry) {
             self.failure = Some(Box::new(error.into()));
             return Err(nobody);
         }
+
         turn.effects.push(Effect::Append { entry, payload });
         Ok(id)
     }
@@ -151,12 +157,14 @@ impl Group {
                 "another broker sent log entries without their payload",
             ));
         }
+
         if entries.iter().any(|entry| entry.header.group != self.id) {
             return Err(ShardAlarm::Unexpected(
                 "another broker sent this replica a log entry that belongs to \
                 a different partition",
             ));
         }
+
         for pair in entries.windows(2) {
             let expected = pair[0].header.next_offset();
             let found = pair[1].header.base_offset;
@@ -168,6 +176,7 @@ impl Group {
                 });
             }
         }
+
         Ok(())
     }
 
@@ -229,6 +238,7 @@ impl Group {
                     ack,
                     round,
                 };
+
                 turn.effects.push(Effect::Replicate {
                     group,
                     to,
@@ -271,6 +281,7 @@ impl Group {
                     leader,
                     role,
                 });
+
                 let leads = (role == Role::Leader).then_some(term);
                 if self.leading != leads {
                     return KindNotice::Leadership { leader, leads };
@@ -294,6 +305,7 @@ impl Group {
                 }
             },
         }
+
         KindNotice::None
     }
 
@@ -303,6 +315,7 @@ impl Group {
             .membership
             .map_or(EntryBody::NoOp, EntryBody::Membership);
         let entry = EntryInfo::new(self.id, entry.id, self.tail.end_offset(), body);
+
         match self.tail.push(&entry) {
             Ok(()) => turn.effects.push(Effect::Append {
                 entry,
@@ -310,6 +323,7 @@ impl Group {
             }),
             Err(error) => return KindNotice::Failed(error.into()),
         }
+
         KindNotice::None
     }
 
@@ -325,6 +339,7 @@ impl Group {
                  from memory",
             ));
         };
+
         let (skipped, taken) = entries.split_at(skip.min(entries.len()));
         let skip_bytes = skipped.iter().map(|entry| entry.header.entry_bytes()).sum();
         for entry in taken {
@@ -332,10 +347,12 @@ impl Group {
                 return KindNotice::Failed(error.into());
             }
         }
+
         let entries: Vec<EntryHeader> = taken.iter().map(|entry| entry.header).collect();
         if entries.iter().any(|entry| entry.kind == EntryKind::Data) && self.must_spare_disk(turn) {
             turn.effects.push(Effect::RefuseAppends { group: self.id });
         }
+
         turn.effects.push(Effect::Accept {
             group: self.id,
             entries,
@@ -418,6 +435,7 @@ fn plain_entry(entry: &EntryInfo) -> Entry {
         | EntryBody::Gap { .. }
         | EntryBody::Snapshot(_) => None,
     };
+
     Entry {
         id: entry.header.id,
         entry_bytes: entry.header.entry_bytes(),

@@ -47,6 +47,7 @@ impl<T> Parking<T> {
             })
         });
         all.deadlines.insert((deadline, entry.index, request));
+
         all.waiting.insert(
             (entry.index, request),
             Parked {

@@ -67,6 +67,7 @@ impl Group {
             Stage::Open(_) => return self.wait(Reader::Client(request), turn),
         };
         let outcome = outcome.map(|assurance| (assurance, self.tail.high_watermark()));
+
         turn.effects.push(Effect::Reply {
             request,
             reply: Reply::Assured(outcome),
@@ -111,6 +112,7 @@ impl Group {
         let Stage::Open(raft) = &mut self.stage else {
             return;
         };
+
         let term = raft.term();
         let mut asked = None;
         for barrier in self
@@ -133,6 +135,7 @@ impl Group {
                 barrier.awaits = Awaited::Answer(term, asked.get_or_insert((leader, fresh)).1);
             }
         }
+
         if let Some((to, ticket)) = asked {
             turn.effects.push(Effect::SendSide {
                 group: self.id,
@@ -148,6 +151,7 @@ impl Group {
         let Stage::Open(raft) = &self.stage else {
             return;
         };
+
         let group = self.id;
         let applied = self.tail.applied();
         let high_watermark = self.tail.high_watermark();
@@ -160,6 +164,7 @@ impl Group {
                     term: raft.term(),
                 }),
             };
+
             match barrier.reader {
                 Reader::Client(request) => turn.effects.push(Effect::Reply {
                     request,
@@ -177,6 +182,7 @@ impl Group {
                     }));
                 }
             }
+
             false
         });
     }

@@ -20,9 +20,11 @@ impl Group {
         else {
             return;
         };
+
         let (Stage::Open(raft), Some(wanted)) = (&mut self.stage, self.wanted.as_deref()) else {
             return;
         };
+
         if survivor != self.node {
             raft.resign(turn.now.monotonic, turn.outputs);
         } else if raft.last().term < term || raft.hard_state().joining {

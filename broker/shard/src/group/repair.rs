@@ -39,6 +39,7 @@ impl RepairProgress {
             group,
             order: RepairOrder::Locate,
         });
+
         // The tickets of reads count up from the boot id, so count down to avoid them.
         let ticket = turn.config.boot.0.wrapping_sub(turn.now.monotonic.0);
         Self {
@@ -73,6 +74,7 @@ impl Group {
         let Some(healing) = self.repair_progress() else {
             return;
         };
+
         match outcome {
             RepairOutcome::Lacks(range) if healing.range != Some(range) => {
                 *healing = RepairProgress {
@@ -130,6 +132,7 @@ impl Group {
         else {
             return;
         };
+
         healing.has_majority = healing.due.take().is_none();
         if !healing.has_majority {
             turn.effects.push(Effect::Repair {
@@ -158,6 +161,7 @@ impl Group {
             self.reopened = Some(now + wait);
             send(self.id, &self.others_up(turn), SideMessage::Reopened, turn);
         }
+
         if self
             .repair_progress()
             .and_then(|healing| healing.due)
@@ -165,6 +169,7 @@ impl Group {
         {
             return;
         }
+
         let group = self.id;
         let others = self.others_up(turn);
         let Some(healing) = self.repair_progress() else {
@@ -174,6 +179,7 @@ impl Group {
             let ticket = healing.ticket;
             return self.on_majority_confirmed(ticket, turn);
         }
+
         if group == GroupId::COORDINATOR && healing.is_exhausted() {
             send(
                 group,
@@ -184,6 +190,7 @@ impl Group {
                 turn,
             );
         }
+
         if let Some(range) = healing.range.filter(|_| !others.is_empty()) {
             send(
                 group,
@@ -193,6 +200,7 @@ impl Group {
             );
             healing.asked += 1;
         }
+
         healing.due = Some(
             now + wait
                 * healing

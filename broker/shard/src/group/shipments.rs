@@ -74,18 +74,22 @@ impl Shipment {
         let is_overdue = self.resend_at.take_if(|at| *at <= now).is_some();
         self.timeouts += u32::from(is_overdue);
         self.paced_until = None;
+
         if self.failures.max(self.timeouts) > SHIPPING_FAILURES_MAX {
             self.phase = ShipmentPhase::GivenUp;
             self.resend_at = None;
         }
+
         let mut give = |order| turn.effects.push(Effect::Ship { group, peer, order });
         if matches!(self.phase, ShipmentPhase::Unlisted) {
             self.phase = ShipmentPhase::Listing;
             give(ShipOrder::List { committed });
         }
+
         let (ShipmentPhase::Sending(range), all) = (&self.phase, &mut self.segments) else {
             return 0;
         };
+
         let resend_at = now + turn.config.timings.election_max * (self.timeouts + 1);
         if self.resend_at.is_none() && all.iter().all(|it| it.stored == it.segment.bytes) {
             give(ShipOrder::Conclude {
@@ -95,6 +99,7 @@ impl Shipment {
             });
             self.resend_at = Some(resend_at);
         }
+
         let mut sent = 0;
         for progress in all
             .iter_mut()
@@ -108,6 +113,7 @@ impl Shipment {
                     .in_flight_bytes_max
                     .clamp(CHUNK_BYTES_MIN, MESSAGE_BYTES_MAX)
                     .min(progress.segment.bytes - progress.stored);
+
                 if paced.contains(&peer) {
                     if turn.pacer.grant(now).is_none() {
                         self.paced_until = Some(now + PACED_WAIT);
@@ -115,6 +121,7 @@ impl Shipment {
                     }
                     turn.pacer.spend(bytes_max);
                 }
+
                 give(ShipOrder::Send {
                     chunk: SegmentChunk {
                         previous: self.previous,
@@ -123,11 +130,14 @@ impl Shipment {
                     },
                     bytes_max,
                 });
+
                 progress.is_in_flight = true;
                 sent += bytes_max;
             }
+
             self.resend_at.get_or_insert(resend_at);
         }
+
         sent
     }
 }
@@ -140,6 +150,7 @@ impl Group {
         let Stage::Open(raft) = &self.stage else {
             return false;
         };
+
         let term = raft.term();
         let previous = raft.start().previous.index;
         if from != previous.next()
@@ -149,9 +160,11 @@ impl Group {
         {
             return false;
         }
+
         if let Some(shipment) = self.shipment(to) {
             return !matches!(shipment.phase, ShipmentPhase::GivenUp);
         }
+
         self.shipments.push(Shipment {
             to,
             term,
@@ -163,6 +176,7 @@ impl Group {
             paced_until: None,
             segments: Vec::new(),
         });
+
         true
     }
 
@@ -177,6 +191,7 @@ impl Group {
         let Stage::Open(raft) = &self.stage else {
             return Vec::new();
         };
+
         let previous = raft.start().previous.index;
         self.shipments.retain_mut(|shipment| {
             if core::mem::replace(&mut shipment.previous, previous) != previous
@@ -185,11 +200,13 @@ impl Group {
                 // Retention deleted the first segments, so list again. Progress on the remaining ones is kept.
                 shipment.phase = ShipmentPhase::Unlisted;
             }
+
             shipment.term == raft.term()
                 && raft
                     .peers()
                     .any(|peer| peer.node == shipment.to && peer.alive && peer.received <= previous)
         });
+
         self.shipments.shrink_to_fit();
         let sent = self.shipments.iter_mut().map(|shipment| {
             (
@@ -206,6 +223,7 @@ impl Group {
         let Some(shipment) = self.shipment(to) else {
             return;
         };
+
         shipment.resend_at = None;
         shipment.phase = match (&shipment.phase, found) {
             (ShipmentPhase::Listing, Some((range, segments))) => {
@@ -220,6 +238,7 @@ impl Group {
                         is_in_flight: false,
                     }
                 };
+
                 shipment.segments = segments.into_iter().map(progress).collect();
                 ShipmentPhase::Sending(range)
             }
@@ -248,6 +267,7 @@ impl Group {
         else {
             return;
         };
+
         progress.stored = bytes.min(chunk.segment.bytes);
         progress.is_in_flight = false;
         shipment.failures += u32::from(bytes <= chunk.at);
@@ -286,6 +306,7 @@ impl Group {
         let (group, Stage::Open(raft)) = (self.id, &self.stage) else {
             return;
         };
+
         let is_wanted =
             raft.last().index <= chunk.previous && turn.admission.disk == DiskSpace::Enough;
         turn.effects.push(match bytes.filter(|_| is_wanted) {

@@ -104,6 +104,7 @@ impl Tail {
                 found: header.id.index,
             });
         }
+
         if header.base_offset != self.end_offset {
             return Err(TailError::Offset {
                 entry: header.id,
@@ -111,12 +112,14 @@ impl Tail {
                 found: header.base_offset,
             });
         }
+
         self.last = header.id;
         self.end_offset = header.next_offset();
         if header.id.index <= self.applied {
             // The entry was applied, then rejected by the disk, and is now arriving again.
             return Ok(());
         }
+
         let body = match &entry.body {
             EntryBody::NoOp | EntryBody::Membership(_) | EntryBody::Gap { .. } => TailBody::Plain,
             EntryBody::Data(batch) => TailBody::Data(*batch),
@@ -124,6 +127,7 @@ impl Tail {
             EntryBody::Command(command) => TailBody::Command(command.clone()),
             EntryBody::Snapshot(part) => TailBody::Snapshot(part.clone()),
         };
+
         self.pending.push_back(TailEntry {
             id: header.id,
             base_offset: header.base_offset,
@@ -175,6 +179,7 @@ impl Tail {
                 dropped.push(entry);
             }
         }
+
         self.last = match (self.pending.back(), from.previous()) {
             (Some(entry), _) => entry.id,
             // Only the index is used. The tail does not keep the terms of applied entries.
@@ -301,6 +306,7 @@ mod tests {
             (tail.high_watermark(), tail.applied()),
             (Offset(3), Index(2))
         );
+
         tail.pop_committed(Index(3));
         assert_eq!(tail.high_watermark(), Offset(5));
     }
@@ -324,6 +330,7 @@ mod tests {
                 found: Offset(6)
             })
         );
+
         let skipped = TailError::Index {
             expected: Index(4),
             found: Index(5),
@@ -350,6 +357,7 @@ mod tests {
             (tail.last_index(), tail.end_offset()),
             (Index(1), Offset(0))
         );
+
         tail.push(&data(2, 2, 0, 9))
             .expect("another entry in its place");
         assert_eq!(tail.end_offset(), Offset(9));
@@ -359,15 +367,18 @@ mod tests {
     fn an_applied_entry_that_the_disk_rejected_is_not_applied_twice() {
         let mut tail = three();
         while tail.pop_committed(Index(3)).is_some() {}
+
         let last = EntryId::new(Term(1), Index(2));
         assert_eq!(tail.roll_back(last, Offset(3)), []);
         assert_eq!((tail.end_offset(), tail.applied()), (Offset(3), Index(3)));
+
         tail.take_unseen().for_each(drop);
         tail.push(&data(1, 3, 3, 2)).expect("follows");
         assert_eq!(
             (tail.end_offset(), tail.take_unseen().count()),
             (Offset(5), 0)
         );
+
         tail.push(&data(1, 4, 5, 1)).expect("follows");
         assert_eq!(tail.take_unseen().count(), 1);
     }
@@ -384,6 +395,7 @@ mod tests {
             (tail.applied(), tail.high_watermark(), tail.end_offset()),
             (Index(90), Offset(700), Offset(700))
         );
+
         tail.push(&data(3, 91, 700, 1)).expect("follows");
         tail.trimmed(LogStart::default());
         assert_eq!(
@@ -402,11 +414,13 @@ mod tests {
             (tail.start_offset(), tail.start().offset),
             (Offset(3), Offset(0))
         );
+
         tail.reset(LogStart {
             previous: EntryId::new(Term(3), Index(9)),
             offset: Offset(2),
         });
         assert_eq!(tail.start_offset(), Offset(3));
+
         tail.trimmed(LogStart {
             previous: EntryId::new(Term(3), Index(10)),
             offset: Offset(4),

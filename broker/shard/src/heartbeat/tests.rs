@@ -75,6 +75,7 @@ impl Tested {
             }
             HeartbeatAction::Send { .. } | HeartbeatAction::RoundTrip { .. } => None,
         };
+
         core::mem::take(&mut self.beats)
             .into_iter()
             .filter_map(told)
@@ -137,12 +138,15 @@ fn a_broken_connection_has_a_grace_period_but_a_refused_one_does_not() {
     assert_eq!(tested.pulse.deadline(), at(100));
     assert_eq!(tested.alive(1, 50), [], "heard within the grace period");
     assert_eq!(tested.tick(100), []);
+
     tested.pulse.disconnected(PEER, at(110));
     assert_eq!(tested.ticks_until(309), []);
     assert_eq!(tested.ticks_until(310), [LivenessChange::Down]);
+
     tested.connected(320);
     tested.pulse.refused(PEER, &mut tested.beats);
     assert_eq!(tested.told(), [LivenessChange::Down]);
+
     tested.pulse.refused(PEER, &mut tested.beats);
     assert_eq!(tested.told(), []);
 }
@@ -152,6 +156,7 @@ fn a_broken_connection_has_a_grace_period_but_a_refused_one_does_not() {
 fn a_clock_that_jumps_before_the_first_heartbeat_is_distrusted() {
     let mut tested = Tested::new();
     assert_eq!(tested.pulse.clock_doubt(), None);
+
     let ahead = 8 * 24 * 3_600_000;
     let jumped = Now {
         wall: Timestamp(ahead + 1000),
@@ -181,6 +186,7 @@ fn a_local_pause_does_not_count_toward_a_peers_timeout() {
     let mut tested = Tested::new();
     tested.alive(1, 0);
     tested.ticks_until(400);
+
     // The process is stopped for a minute.
     assert_eq!(tested.tick(60_000), []);
     assert_eq!(
@@ -208,6 +214,7 @@ fn a_shard_whose_turn_hangs_is_reported_as_stuck() {
             metadata_closed: true,
             ..WELL
         };
+
         tested.pulse.tick(now(ms), vitals, &mut tested.beats);
         let last = tested.beats.pop();
         let own = core::mem::take(&mut tested.beats).pop();
@@ -218,6 +225,7 @@ fn a_shard_whose_turn_hangs_is_reported_as_stuck() {
         else {
             panic!("{last:?}")
         };
+
         assert_eq!((condition.shards, condition.full), (2, true));
         if let Some(own) = own {
             let change = LivenessChange::Condition(condition.clone());
@@ -230,18 +238,23 @@ fn a_shard_whose_turn_hangs_is_reported_as_stuck() {
                 "the local shards are notified"
             );
         }
+
         condition.stuck
     };
+
     for ms in (0..2000).step_by(100) {
         assert_eq!(said(ms, &[Some(at(ms)), Some(at(0))]), NONE);
     }
     assert_eq!(said(2000, &[Some(at(1950)), Some(at(0))]), [1]);
     assert_eq!(said(2100, &[None, None]), NONE);
+
     // The process is paused for a minute during a turn, which does not count as a hang.
     assert_eq!(said(62_100, &[Some(at(2050)), None]), NONE);
+
     for ms in (62_200..64_100).step_by(100) {
         assert_eq!(said(ms, &[Some(at(2050)), None]), NONE);
     }
+
     assert_eq!(
         said(64_100, &[Some(at(2050)), None]),
         [0],
@@ -267,6 +280,7 @@ fn stuck_after(vitals: impl Fn(u64) -> ([ShardVitals; 2], Option<u64>, Option<u6
             &mut tested.beats,
         );
     }
+
     tested.pulse.condition.stuck.clone()
 }
 
@@ -327,6 +341,7 @@ fn a_hung_disk_makes_all_shards_stuck() {
         [0, 1],
         "no fsync has completed since"
     );
+
     let short = |ms| {
         (
             [
@@ -340,6 +355,7 @@ fn a_hung_disk_makes_all_shards_stuck() {
             None,
         )
     };
+
     assert_eq!(stuck_after(short), NONE, "slow, but making progress");
 }
 
@@ -350,14 +366,17 @@ fn a_peer_that_does_not_hear_this_node_is_down() {
     let deaf = |deaf| HeartbeatPayload { deaf, ..sign(&[]) };
     let mut tested = Tested::new();
     assert_eq!(tested.alive(1, 0), [LivenessChange::Up]);
+
     tested
         .pulse
         .heard(PEER, BootId(1), deaf(true), now(10), &mut tested.beats);
     assert_eq!(tested.told(), [LivenessChange::Down]);
+
     tested
         .pulse
         .heard(PEER, BootId(2), deaf(true), now(20), &mut tested.beats);
     assert_eq!(tested.told(), []);
+
     tested
         .pulse
         .heard(PEER, BootId(2), deaf(false), now(30), &mut tested.beats);
@@ -375,10 +394,12 @@ fn an_unheard_peer_is_notified_only_after_a_full_timeout() {
         });
         said.expect("a heartbeat is sent")
     };
+
     for ms in (0..1000).step_by(100) {
         assert!(!is_told(ms), "the peer may still be starting, at {ms}");
     }
     assert!(is_told(1000));
+
     tested.alive(1, 1050);
     let mut is_told = |ms| {
         tested.pulse.tick(now(ms), WELL, &mut tested.beats);
@@ -387,6 +408,7 @@ fn an_unheard_peer_is_notified_only_after_a_full_timeout() {
             .drain(..)
             .any(|beat| matches!(beat, HeartbeatAction::Send { sign, .. } if sign.deaf))
     };
+
     for ms in (1100..2050).step_by(100) {
         assert!(!is_told(ms), "at {ms}");
     }
@@ -399,6 +421,7 @@ fn health_is_reported_on_change_and_before_the_peer_is_up() {
     tested
         .pulse
         .heard(PEER, BootId(1), sign(&[3]), now(0), &mut tested.beats);
+
     let stuck = LivenessChange::Condition(sign(&[3]).condition);
     let told = vec![
         HeartbeatAction::Notify {
@@ -411,10 +434,12 @@ fn health_is_reported_on_change_and_before_the_peer_is_up() {
         },
     ];
     assert_eq!(core::mem::take(&mut tested.beats), told);
+
     tested
         .pulse
         .heard(PEER, BootId(1), sign(&[3]), now(1), &mut tested.beats);
     assert_eq!(tested.beats, []);
+
     tested
         .pulse
         .heard(PEER, BootId(1), sign(&[]), now(2), &mut tested.beats);
@@ -434,12 +459,14 @@ fn the_round_trip_time_excludes_the_time_that_the_peer_held_the_echo() {
         tested
             .pulse
             .heard(PEER, BootId(1), sign, now(at_ms), &mut tested.beats);
+
         let took = tested.beats.drain(..).filter_map(|beat| match beat {
             HeartbeatAction::RoundTrip { took, .. } => Some(took),
             HeartbeatAction::Send { .. } | HeartbeatAction::Notify { .. } => None,
         });
         took.collect::<Vec<_>>()
     };
+
     let goes = |tested: &mut Tested, at_ms| {
         tested.pulse.tick(now(at_ms), WELL, &mut tested.beats);
         let signs = tested.beats.drain(..).filter_map(|beat| match beat {
@@ -476,6 +503,7 @@ fn the_round_trip_time_excludes_the_time_that_the_peer_held_the_echo() {
         [(at(300), None)],
         "the echo is sent only once"
     );
+
     let from_before = Some(Echo {
         sent: at(9000),
         held: ms(1),
@@ -512,6 +540,7 @@ fn a_disk_becomes_slow_after_seconds_of_overdue_fsyncs_and_recovers_as_slowly() 
             },
             IDLE,
         ];
+
         tested.pulse.tick(
             now(*ms),
             Vitals {
@@ -520,9 +549,11 @@ fn a_disk_becomes_slow_after_seconds_of_overdue_fsyncs_and_recovers_as_slowly() 
             },
             &mut tested.beats,
         );
+
         tested.pulse.condition.slow
     };
     let slow: Vec<u64> = (0..30_000).step_by(100).filter(is_slow).collect();
+
     assert!(
         slow.iter().copied().eq((6_200..24_900).step_by(100)),
         "{slow:?}"

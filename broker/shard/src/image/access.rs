@@ -73,6 +73,7 @@ impl Access {
                 mechanism: *mechanism,
                 credential: Some(credential.clone()),
             });
+
         let quotas = self
             .quotas
             .iter()
@@ -81,6 +82,7 @@ impl Access {
                 kind: *kind,
                 rate: Some(*rate),
             });
+
         self.acls
             .iter()
             .cloned()
@@ -158,6 +160,7 @@ impl Acls {
                     // This name represents the longer names under the prefix, which a literal denial does not affect.
                     name.push('\0');
                 }
+
                 let ruling = self.evaluate(
                     principal,
                     address,
@@ -185,6 +188,7 @@ impl Acls {
         };
         let literal = |name| self.by_pattern.get(&pattern(PatternType::Literal, name));
         let mut found: Vec<_> = [name, WILDCARD].into_iter().filter_map(literal).collect();
+
         // A name's prefixes sort before it. After a pattern that is not a prefix, continue at the prefix that the two
         // share.
         let mut below = Included(pattern(PatternType::Prefixed, name));
@@ -206,6 +210,7 @@ impl Acls {
                 ))
             };
         }
+
         found
     }
 
@@ -216,11 +221,13 @@ impl Acls {
             .cloned()
             .unwrap_or_default();
         let before = acls.count();
+
         change(&mut acls, acl);
         self.count = self.count + acls.count() - before;
         if acl.hosts.range().is_some() {
             self.host_specific = self.host_specific + acls.count() - before;
         }
+
         put(
             &mut self.by_pattern,
             acl.pattern.clone(),

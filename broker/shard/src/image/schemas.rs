@@ -255,6 +255,7 @@ impl Schemas {
         if changed.schemas.contains_key(&id) {
             return Err("the schema id is already in use");
         }
+
         for reference in &schema.references {
             let subject = Arc::from(qualified(context, &reference.subject));
             self.referrers
@@ -283,6 +284,7 @@ impl Schemas {
         if !changed.schemas.contains_key(&version.id) {
             return Err("a subject version refers to an unknown schema id");
         }
+
         let (name, mut image) = self.named(subject);
         if image
             .versions
@@ -291,6 +293,7 @@ impl Schemas {
         {
             return Err("an existing version of a subject cannot be given a different schema");
         }
+
         Arc::make_mut(&mut image).versions.insert(number, version);
         changed
             .versions
@@ -320,6 +323,7 @@ impl Schemas {
             .remove_mut(&(id, Arc::clone(&name), number));
         self.contexts.insert_mut(Arc::clone(&context), changed);
         self.put(name, image);
+
         if self.versions_of(&context, id).next().is_none() {
             self.forget(&context, id);
         }
@@ -356,6 +360,7 @@ impl Schemas {
         let Some(schema) = changed.schemas.get(&id).cloned() else {
             return;
         };
+
         changed.schemas.remove_mut(&id);
         changed.ids.remove_mut(&(schema.digest, id));
         for reference in &schema.references {
@@ -363,6 +368,7 @@ impl Schemas {
             self.referrers
                 .remove_mut(&(subject, reference.version, Arc::clone(&name), id));
         }
+
         self.schema_count -= 1;
         self.bytes -= schema_bytes(context, &schema);
         self.contexts.insert_mut(name, changed);

@@ -116,10 +116,12 @@ impl Topics {
                 .copied()
                 .collect()
         };
+
         debug_assert!(
             self.differs_only_in(before, &changed),
             "the topics must be a later state of `before`"
         );
+
         changed
     }
 
@@ -144,6 +146,7 @@ impl Topics {
         let partitions = topic.partitions.len() as u64;
         self.partitions =
             usize::try_from(change(self.partitions as u64, partitions)).unwrap_or(usize::MAX);
+
         for node in topic
             .partitions
             .iter()
@@ -222,6 +225,7 @@ mod tests {
         let mut topics: Topics = (1..=5).map(|id| topic(id, &[&[1]])).collect();
         let before = topics.clone();
         assert_eq!(topics.changed_since(&before), ids(&[]));
+
         topics.insert(topic(3, &[&[1], &[2]]));
         topics.remove(TopicId(5));
         topics.insert(topic(6, &[&[2]]));
@@ -252,11 +256,13 @@ mod tests {
         for nth in 0..CHANGES_KEPT {
             change(&mut topics, nth);
         }
+
         assert_eq!(
             topics.changed_since(&first),
             ids(&[1]),
             "the history covers every change"
         );
+
         change(&mut topics, 0);
         assert_eq!(topics.changed_since(&first), ids(&[1, 2]));
         assert_eq!(topics.changes.size() as u64, CHANGES_KEPT);
@@ -275,6 +281,7 @@ mod tests {
             (topics.partition_count(), on)
         };
         assert_eq!(counts(&topics), (3, [1, 3, 1, 0].into()));
+
         topics.insert(topic(1, &[&[4]]));
         assert_eq!(counts(&topics), (2, [0, 1, 0, 1].into()));
         topics.remove(TopicId(2));
@@ -303,6 +310,7 @@ mod tests {
                 ..TopicImage::clone(&topic(id, &[&[1]]))
             })
         };
+
         for (old, new) in [(1, 2), (2, 1)] {
             let mut topics: Topics = [made(old)].into_iter().collect();
             topics.replace([made(new)]);

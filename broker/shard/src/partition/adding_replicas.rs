@@ -42,6 +42,7 @@ impl Partition {
             .as_deref()
             .filter(|_| feature_level >= ADDING_REPLICAS_LEVEL);
         let Some(changes) = changes else { return };
+
         let before = |node| self.adding_replicas.iter().find(|known| known.node == node);
         let with_records = partition
             .adding()
@@ -52,7 +53,9 @@ impl Partition {
             begun_with: before(node).and_then(|known| known.begun_with),
             assignment_epoch: Some(changes.wish),
         };
+
         self.adding_replicas = with_records.map(newcomer).collect();
+
         // Tombstone removal may have been waiting for a reassignment to end.
         self.compaction.check_soon();
     }
@@ -73,9 +76,11 @@ impl Partition {
         else {
             return true;
         };
+
         if context.status().is_none_or(|status| status.is_voter(to)) {
             return true;
         }
+
         let rule = self.compaction.rule();
         let tail = context.tail();
         let lets_more_go = |body: &TailBody| matches!(body, TailBody::Command(Command::Compact { tombstones_before, .. }) if *tombstones_before > rule.tombstones_before);
@@ -84,9 +89,11 @@ impl Partition {
         {
             return false;
         }
+
         if from == tail.start().previous.index.next() {
             newcomer.begun_with = Some(rule.tombstones_before);
         }
+
         let lacks_tombstones = from <= rule.through && rule.tombstones_before > Offset::ZERO;
         let is_old = newcomer
             .begun_with
@@ -94,6 +101,7 @@ impl Partition {
         if !(lacks_tombstones && is_old) {
             return true;
         }
+
         if let Some(wish) = newcomer.assignment_epoch.take() {
             let report = RebuildStep {
                 id: self.topic,
@@ -106,6 +114,7 @@ impl Partition {
                 report,
             ))));
         }
+
         false
     }
 }

@@ -36,6 +36,7 @@ impl CatchUp {
             bytes_per_second: 0,
         });
         copy.bytes += bytes;
+
         if now >= copy.since + RATE_SPAN {
             *copy = CopyRate {
                 since: now,
@@ -74,11 +75,13 @@ impl Partition {
         if status.last() > status.commit {
             timed.get_or_insert((status.last(), now));
         }
+
         copies.retain(|node, copy| !self.in_sync.has(*node) && now < copy.since + RATE_SPAN * 5);
         if copies.is_empty() {
             // Free the root node that an empty `BTreeMap` keeps, since most groups are idle.
             copies.clear();
         }
+
         if let Some(before) = committed_bytes.replace(self.committed_bytes) {
             pacer.credit((self.committed_bytes - before) * copies.len() as u64);
         }

@@ -74,6 +74,7 @@ impl Compaction {
             rule.through = rule.through.max(before.rule.through);
             rule.tombstones_before = rule.tombstones_before.max(before.rule.tombstones_before);
         }
+
         self.ordered = Some(CompactionOrder { rule, end_offset });
         self.points.note(
             Mark {
@@ -83,6 +84,7 @@ impl Compaction {
             },
             tombstones_age,
         );
+
         self.points
             .forget(|point| point.end_offset <= rule.tombstones_before);
     }
@@ -161,11 +163,13 @@ impl Partition {
                     ignored_command(context);
                     return;
                 }
+
                 let rule = CompactionRule {
                     through,
                     tombstones_before,
                 };
                 let age = millis(self.settings.delete_retention_ms);
+
                 self.machine_snapshots.compacted(through);
                 self.compaction.ordered(
                     CompactionOrder { rule, end_offset },
@@ -202,6 +206,7 @@ impl Partition {
         let Some(status) = context.status() else {
             return;
         };
+
         let durable = status.durable;
         let compaction = &mut self.compaction;
         if context.admission().draining {
@@ -210,6 +215,7 @@ impl Partition {
             }
             return;
         }
+
         if let Some(rule) = compaction.next_job(context.now().monotonic, durable) {
             let end_offset = compaction.ordered.unwrap_or_default().end_offset;
             compaction.work = JobState::Running { end_offset };
@@ -278,6 +284,7 @@ impl Partition {
         if context.admission().draining || !self.settings.cleanup.compacts() {
             return;
         }
+
         let now = context.now();
         let tail = context.tail();
         let soon = now.monotonic + context.config().timings.retention_interval;
@@ -289,6 +296,7 @@ impl Partition {
             self.compaction.again = Some(soon);
             return;
         }
+
         // Compaction stays below the last stable offset, because an open transaction's records may still be aborted.
         let (index, end_offset) = match self.transactions.oldest_open() {
             Some(open) => (
@@ -302,6 +310,7 @@ impl Partition {
             end_offset,
             at: now.monotonic,
         };
+
         // Keep tombstones during a reassignment: a replica that left may be added back with its old log.
         let held = status
             .held_by_all()
@@ -316,11 +325,14 @@ impl Partition {
             self.compaction.again = next_check(self, facts, here.index, now).map(|at| at.max(soon));
             return;
         };
+
         self.compaction.again = Some(soon);
+
         // If the proposal fails as busy or during a leadership transfer, the next check retries it.
         let Ok(()) = self.producer_snapshot_above(through, context) else {
             return;
         };
+
         let _ = context.propose(EntryBody::Command(command), None);
     }
 }
@@ -348,6 +360,7 @@ fn next_compaction(
     let last = compaction.ordered.unwrap_or_default();
     let lag = millis(settings.compaction_lag_ms_min);
     compaction.ages.note(here, lag);
+
     let ripe = if lag.is_zero() {
         Some(here)
     } else {
@@ -360,9 +373,11 @@ fn next_compaction(
     let age_ms = facts
         .dirty_since
         .map(|since| now.wall.get().saturating_sub(since.get()));
+
     let overdue = settings
         .compaction_lag_ms_max
         .is_some_and(|max| age_ms >= Some(max));
+
     // Without a new record above the last point, the log has gained only commands and snapshots.
     let grown = |mark: &Mark| mark.index > last.rule.through && mark.end_offset > last.end_offset;
     let forward = ripe.filter(|mark| grown(mark) && (dirty || overdue));
@@ -371,6 +386,7 @@ fn next_compaction(
     let tombstones_before = old
         .map_or(Offset::ZERO, |mark| mark.end_offset)
         .max(last.rule.tombstones_before);
+
     // The latest mark that is old enough supersedes all earlier ones.
     compaction
         .points
@@ -378,9 +394,11 @@ fn next_compaction(
     compaction
         .ages
         .forget(|mark| ripe.is_some_and(|ripe| mark.index < ripe.index));
+
     if forward.is_none() && tombstones_before == last.rule.tombstones_before {
         return None;
     }
+
     let (through, end_offset) = forward.map_or((last.rule.through, last.end_offset), |mark| {
         (mark.index, mark.end_offset)
     });
@@ -412,6 +430,7 @@ fn next_check(
     let ripens = (!lag.is_zero() && here > through)
         .then(|| compaction.ages.next(lag, through))
         .flatten();
+
     let overdue = facts
         .dirty_since
         .zip(settings.compaction_lag_ms_max)
@@ -424,6 +443,7 @@ fn next_check(
                         .saturating_sub(now.wall.get()),
                 )
         });
+
     let age = millis(settings.delete_retention_ms);
     let tombstones = compaction.points.first().map(|point| match point.at + age {
         at if at > now.monotonic => at,
@@ -433,6 +453,7 @@ fn next_check(
             .next_step(point.index)
             .unwrap_or(now.monotonic + LAGGING_REPLICA_WAIT),
     });
+
     // Records that are already old enough are waiting for the dirty ratio, not for a time.
     let ripens = ripens.filter(|at| *at > now.monotonic);
     ripens.into_iter().chain(overdue).chain(tombstones).min()

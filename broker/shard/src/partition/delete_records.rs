@@ -36,6 +36,7 @@ impl Partition {
                 return;
             }
         };
+
         let trim = EntryBody::Command(Command::TrimTo {
             offset,
             reason: TrimReason::Asked,
@@ -43,6 +44,7 @@ impl Partition {
         let proposed = self
             .producer_snapshot_above_offset(offset, context)
             .and_then(|()| context.propose(trim, None));
+
         match proposed {
             Ok(entry) => self.deletions.park(request, entry, deadline, ()),
             Err(ProposeError::NotLeader { leader }) => {
@@ -83,9 +85,11 @@ impl Partition {
                 });
             }
         }
+
         if !self.settings.cleanup.deletes() {
             return Err(DeleteError::CompactedOnly);
         }
+
         let high_watermark = context.tail().high_watermark();
         let offset = match up_to {
             DeleteUpTo::Offset(offset) => offset,
@@ -97,14 +101,17 @@ impl Partition {
                 high_watermark,
             });
         }
+
         if context.admission().draining {
             return Err(DeleteError::Stopping);
         }
+
         if self.deletions.len() >= PARKED_DELETIONS_MAX
             || context.tail().pending().len() >= PENDING_ENTRIES_MAX
         {
             return Err(DeleteError::Busy);
         }
+
         Ok(offset)
     }
 

@@ -134,6 +134,7 @@ impl Partition {
             self.park_query(LeaderQuery::Fetch(want), context);
             return;
         }
+
         let policy = WaitPolicy::now(context)(want.deadline);
         match context.read_access() {
             Ok((status, tail, effects)) => {
@@ -169,8 +170,10 @@ impl Partition {
             effects.push(reply(Err(status.not_leader_fetch())));
             return;
         }
+
         let start_offset = tail.start_offset();
         let high_watermark = tail.high_watermark();
+
         // An offset between the high watermark and the log's end waits instead of failing. The previous leader may have
         // served the consumer that far, and a new leader's high watermark can lag.
         if want.from < start_offset || want.from > tail.end_offset() {
@@ -182,6 +185,7 @@ impl Partition {
             })));
             return;
         }
+
         let want = FetchRequest {
             bytes_max: want.bytes_max.min(FETCH_BYTES_MAX),
             bytes_min: want.bytes_min.min(want.bytes_max).min(FETCH_BYTES_MAX),
@@ -189,6 +193,7 @@ impl Partition {
         };
         let last_stable_offset = self.last_stable_offset(tail);
         let end = self.readable_end(want.isolation, tail);
+
         if want.from < end {
             let (up_to, aborted) = match want.isolation {
                 Isolation::ReadUncommitted => (end, Box::default()),
@@ -204,6 +209,7 @@ impl Partition {
                 last_stable_offset,
                 aborted,
             };
+
             effects.push(Effect::Read(read));
         } else if policy == WaitPolicy::Answer || want.bytes_min == 0 {
             effects.push(reply(Ok(EmptyFetch {
@@ -230,6 +236,7 @@ impl Partition {
             });
             return;
         }
+
         // One small marker can make any number of bytes readable.
         let is_held_back =
             want.isolation == Isolation::ReadCommitted && self.transactions.open_count() > 0;

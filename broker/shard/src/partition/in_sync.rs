@@ -66,6 +66,7 @@ impl InSync {
                 now
             }
         };
+
         let known = |node| {
             self.followers
                 .iter()
@@ -76,6 +77,7 @@ impl InSync {
             .iter()
             .map(|seen| known(seen.node).unwrap_or((seen.node, Follower::default())))
             .collect();
+
         let lacks = |seen: &FollowerDescription| last.0.saturating_sub(seen.matched.0);
         let behind = followers
             .iter()
@@ -86,6 +88,7 @@ impl InSync {
             (self.behind.as_ref() != Some(&behind)).then(|| self.behind.insert(behind).clone());
         let mut in_sync = BTreeSet::from([own]);
         let mut settled = true;
+
         for (seen, (_, follower)) in followers.iter().zip(&mut self.followers) {
             settled &= seen.matched >= last;
             if !seen.alive {
@@ -96,6 +99,7 @@ impl InSync {
                 };
                 continue;
             }
+
             let (at, end) = *follower.mark.get_or_insert((now, last));
             if seen.matched >= last {
                 *follower = Follower {
@@ -108,6 +112,7 @@ impl InSync {
                     caught_up: Some(at),
                 };
             }
+
             if follower
                 .caught_up
                 .is_some_and(|at| now.since(at) <= IN_SYNC_LAG_MAX)
@@ -115,6 +120,7 @@ impl InSync {
                 in_sync.insert(seen.node);
             }
         }
+
         let complete = in_sync.len() > followers.len();
         // Up-to-date followers acknowledge shortly after an election. Until then, the cluster keeps the previous term's
         // set.
@@ -122,9 +128,11 @@ impl InSync {
             complete || self.reported.is_some() || now.since(since) >= IN_SYNC_CHECK_INTERVAL;
         let in_sync: Vec<NodeId> = in_sync.into_iter().collect();
         let news = (may_tell && self.reported.as_ref() != Some(&in_sync)).then_some(in_sync);
+
         if let Some(news) = &news {
             self.reported = Some(news.clone());
         }
+
         InSyncCheck {
             changed: news,
             behind,
@@ -175,6 +183,7 @@ impl Partition {
             self.in_sync.forget();
             return false;
         };
+
         let group = context.id();
         let end = (context.node(), term, status.last());
         let found = self
@@ -186,6 +195,7 @@ impl Partition {
         if let Some(nodes) = found.behind {
             context.effect(Effect::Behind { group, nodes });
         }
+
         !found.settled
     }
 }
@@ -222,6 +232,7 @@ mod tests {
         };
         let followers: Vec<FollowerDescription> = (2..).zip(followers).map(seen).collect();
         let found = state.check(at(ms), (NodeId(1), Term(term), Index(last)), &followers);
+
         (
             found
                 .changed
@@ -288,6 +299,7 @@ mod tests {
     fn a_steadily_lagging_follower_stays_in_sync_and_a_stalled_one_drops_out() {
         let mut state = InSync::default();
         check(&mut state, 0, 1, 0, [(0, true), (0, true)]);
+
         // Both are always three seconds behind.
         for second in 1..60 {
             let behind = u64::saturating_sub(second, 3) * 100;
@@ -300,6 +312,7 @@ mod tests {
             );
             assert_eq!((news, settled), (None, false), "second {second}");
         }
+
         // Node 2 stops making progress.
         let mut gone = None;
         for second in 60..90 {
@@ -315,6 +328,7 @@ mod tests {
                 gone = Some(second);
             }
         }
+
         let gone = gone.expect("the follower drops out");
         assert!(
             gone - 56 <= 2 + IN_SYNC_LAG_MAX.as_secs(),
@@ -330,12 +344,14 @@ mod tests {
             check(&mut state, 100, 1, 9, [(9, true), (9, false)]).0,
             Some(alloc::vec![1, 2])
         );
+
         for (ms, matched) in [(2000, 9), (3000, 500), (4000, 699)] {
             assert_eq!(
                 check(&mut state, ms, 1, 700, [(700, true), (matched, true)]),
                 (None, false)
             );
         }
+
         assert_eq!(
             check(&mut state, 5000, 1, 700, [(700, true), (700, true)]).0,
             Some(alloc::vec![1, 2, 3])
@@ -354,6 +370,7 @@ mod tests {
             check(&mut state, 1100, 3, 9, [(0, true), (0, true)]).0,
             Some(alloc::vec![1])
         );
+
         state.forget();
         assert_eq!(
             check(&mut state, 1200, 3, 9, [(9, true), (9, true)]).0,

@@ -34,6 +34,7 @@ impl MachineSnapshots {
         {
             self.reading.clear();
         }
+
         if part as usize == self.reading.len() {
             self.reading.push(id);
             if is_last {
@@ -83,6 +84,7 @@ impl Partition {
             deadline,
             ..
         } = write;
+
         let admission = context.admission();
         let refused = match context.status() {
             Some(status) if status.leads() && status.term() == in_term => {
@@ -107,10 +109,12 @@ impl Partition {
                 term: in_term,
             }),
         };
+
         if let Some(why) = refused {
             context.effect(refuse(request, why));
             return;
         }
+
         let base_offset = context.tail().end_offset();
         let start_offset = context.tail().start_offset();
         let command = Command::MachineSnapshot {
@@ -118,6 +122,7 @@ impl Partition {
             is_last,
             state,
         };
+
         match context.propose(EntryBody::Command(command), None) {
             Ok(entry) => {
                 let receipt = Receipt {
@@ -183,6 +188,7 @@ mod tests {
             "one is missing"
         );
         assert_eq!(commit(&[(2, 32, 1, true)]), [Index(30), Index(32)]);
+
         snapshots.compacted(Index(29));
         assert_eq!(snapshots.footprint(), 2);
         snapshots.compacted(Index(30));

@@ -34,6 +34,7 @@ impl Marks {
         {
             return;
         }
+
         let close = count >= 2 && mark.at.since(self.marks[count - 2].at) < age / 8;
         if close || count == MARKS_MAX {
             self.marks.pop_back();
@@ -90,6 +91,7 @@ mod tests {
         for at in 1..5000 {
             marks.note(mark(at, at), age);
             assert!(marks.marks.len() <= MARKS_MAX);
+
             let found = marks.older(age, Monotonic(at), Index(u64::MAX));
             // Never younger than asked for, and not by much older.
             match found {
@@ -109,6 +111,7 @@ mod tests {
         for index in 1..100 {
             marks.note(mark(index, index * 1000), Duration::from_micros(1));
         }
+
         let old = Duration::from_micros(50_000);
         assert_eq!(
             marks.older(old, Monotonic(99_000), Index(5)),

@@ -73,6 +73,7 @@ impl ParkedQueries {
         let (question, deadline) = self.waiting.remove(&key)?;
         self.by_request.remove(&key.1);
         self.by_deadline.remove(&(deadline, key.0, key.1));
+
         if self.waiting.is_empty() {
             // Free the root nodes that empty B-trees keep, since most groups are idle.
             *self = Self {
@@ -80,6 +81,7 @@ impl ParkedQueries {
                 ..Self::default()
             };
         }
+
         Some(question)
     }
 
@@ -166,12 +168,14 @@ impl Partition {
             context.effect(question.refuse(why));
             return;
         }
+
         if context.has_lease() {
             self.queries
                 .park(question, self.queries.confirmed, context.now().monotonic);
             self.answer_queries(context);
             return;
         }
+
         let Some(round) = context.confirm() else {
             let why = FetchError::NotLeader {
                 leader: context.leader(),
@@ -180,6 +184,7 @@ impl Partition {
             context.effect(question.refuse(why));
             return;
         };
+
         let now = context.now().monotonic;
         let waits = context.config().timings.election_max * 2;
         let deadline = match question {
@@ -208,6 +213,7 @@ impl Partition {
         if !is_commit_applied(&status, tail) {
             return;
         }
+
         while let Some(question) = self.queries.take_confirmed() {
             match question {
                 LeaderQuery::Fetch(want) => {
@@ -256,6 +262,7 @@ impl Partition {
             request,
             reply: Reply::Offset(Ok(offset)),
         };
+
         let find = |by| {
             let from = tail.start_offset();
             let up_to = tail.high_watermark();
@@ -267,6 +274,7 @@ impl Partition {
                 up_to,
             }
         };
+
         match query {
             OffsetQuery::Earliest => reply(tail.start_offset()),
             OffsetQuery::LastStable => reply(self.last_stable_offset(tail)),

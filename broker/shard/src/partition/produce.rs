@@ -98,6 +98,7 @@ impl Partition {
                     max_timestamp,
                     duplicate: false,
                 };
+
                 match context.propose(EntryBody::Data(request.batch), Some(payload)) {
                     Ok(entry) => (entry, receipt),
                     Err(error) => {
@@ -108,10 +109,12 @@ impl Partition {
                 }
             }
         };
+
         // The group was open when the batch was admitted, and cannot close before this method returns.
         let Ok((status, _, effects)) = context.read_access() else {
             return;
         };
+
         self.answer_or_park(&request, entry, receipt, &status, effects);
         if !self.memory.is_empty() {
             // While a produce waits for memory durability, followers also acknowledge before their fsync.
@@ -130,6 +133,7 @@ impl Partition {
                     (status.term(), admission),
                     context.tail().pending().len(),
                 );
+
                 // A duplicate is recognised first, because its earlier copy has moved the next offset.
                 match (judged, request.precondition, context.tail().end_offset()) {
                     (Admission::Append, Precondition::NextOffset(expected), next)
@@ -163,12 +167,14 @@ impl Partition {
             }
             decided @ (Admission::Known { .. } | Admission::Refused(_)) => return decided,
         }
+
         if let Err(why) = self.check_writable(batch, admission) {
             return Admission::Refused(why);
         }
         if self.parked_produces() >= PARKED_PRODUCES_MAX || pending_entries >= PENDING_ENTRIES_MAX {
             return Admission::Refused(ProduceError::Busy);
         }
+
         Admission::Append
     }
 
@@ -182,6 +188,7 @@ impl Partition {
         if let BatchRole::Marker(marker) = batch.role {
             return self.judge_marker(stamp, marker, precondition);
         }
+
         let checked = match self.producers.check_sequence(batch) {
             Verdict::Append => self.check_batch_role((stamp, batch.role), precondition, term),
             Verdict::Known(RememberedBatch {
@@ -203,6 +210,7 @@ impl Partition {
                 Err(ProduceError::ProducerFenced { current, found })
             }
         };
+
         checked.map_or_else(Admission::Refused, |()| Admission::Append)
     }
 
@@ -215,6 +223,7 @@ impl Partition {
         if admission.draining {
             return Err(ProduceError::Stopping);
         }
+
         if batch.batch_bytes > self.settings.message_bytes_max && !is_marker(batch) {
             let bytes_max = self.settings.message_bytes_max;
             return Err(ProduceError::TooLarge {
@@ -222,6 +231,7 @@ impl Partition {
                 bytes_max,
             });
         }
+
         if let DiskSpace::Low {
             free_bytes,
             reserve_bytes,
@@ -232,6 +242,7 @@ impl Partition {
                 reserve_bytes,
             });
         }
+
         Ok(())
     }
 
@@ -257,12 +268,14 @@ impl Partition {
             batch,
             ..
         } = *request;
+
         // A committed transaction must not lose one of its batches.
         let durability = if batch.role == BatchRole::Plain {
             durability
         } else {
             Durability::Quorum
         };
+
         // Replicas may hold the earlier copy of a retried batch only in their process's memory, which `kill -9` loses.
         let is_retry = receipt.duplicate && durability == Durability::Memory;
         let durability = if is_retry {
@@ -276,10 +289,12 @@ impl Partition {
             Durability::Leader => entry.index <= status.commit.max(status.durable),
             Durability::None => true,
         };
+
         if reached {
             effects.push(acknowledge(request, entry, receipt, status));
             return;
         }
+
         match durability {
             Durability::Quorum | Durability::None => {
                 self.quorum.park(request, entry, deadline, receipt)
@@ -341,6 +356,7 @@ impl Partition {
                 }
             }
         }
+
         if self.memory.is_empty() {
             context.want_acks(AckWanted::Durable);
         }
@@ -412,6 +428,7 @@ fn acknowledge<P>(
         durable_on,
         duplicate: receipt.duplicate,
     };
+
     Effect::Reply {
         request,
         reply: Reply::Produced(Ok(produced)),

@@ -65,6 +65,7 @@ impl Partition {
         if !context.is_open() {
             return;
         }
+
         let producers = &self.producers;
         if producers
             .committed_snapshot()
@@ -74,10 +75,12 @@ impl Partition {
             self.resume_retention(context);
             return;
         }
+
         let under_way = producers
             .last_snapshot()
             .is_some_and(|place| place.index >= up_to);
         self.retention.held = PendingTrim::ForSnapshot;
+
         if context.leads() && !context.admission().draining && !under_way {
             // If the proposal fails as busy or during a leadership transfer, the next check retries it.
             let _ = self.propose_producer_snapshot(context);
@@ -125,6 +128,7 @@ impl Partition {
             },
             EXPIRATION,
         );
+
         self.expired_through(now);
     }
 
@@ -145,6 +149,7 @@ impl Partition {
             index: entry.id.index,
             offset: entry.base_offset,
         };
+
         match command {
             Command::Producers { producers }
                 if refers_only_to_earlier_entries(producers, place.index) =>

@@ -91,16 +91,19 @@ impl Producers {
         let Some(stamp) = info.producer else {
             return Verdict::Append;
         };
+
         // KIP-360: an unknown or forgotten producer may start at any sequence.
         let Some(head) = self.head(stamp.id) else {
             return Verdict::Append;
         };
+
         if stamp.epoch < head.epoch {
             return Verdict::Fenced {
                 current: head.epoch,
                 found: stamp.epoch,
             };
         }
+
         let expected = if stamp.epoch == head.epoch {
             head.next_sequence
         } else {
@@ -109,6 +112,7 @@ impl Producers {
         if stamp.base_sequence == expected {
             return Verdict::Append;
         }
+
         let asked = Write::new(EntryId::ZERO, Offset::ZERO, &stamp, info).batch;
         let pending = self.pending.get(&stamp.id).into_iter().flatten();
         let pending = pending.filter(|write| write.epoch == stamp.epoch && !write.is_marker());
@@ -119,6 +123,7 @@ impl Producers {
             .map(|write| &write.batch)
             .chain(settled.into_iter().flat_map(|it| &it.batches));
         let sequences = |batch: &RememberedBatch| (batch.base_sequence, batch.last_sequence);
+
         match known.find(|batch| sequences(batch) == sequences(&asked)) {
             Some(batch) => Verdict::Known(*batch),
             None => Verdict::OutOfOrder {
@@ -155,12 +160,14 @@ impl Producers {
         let Some(writes) = self.pending.get_mut(&stamp.id) else {
             return;
         };
+
         while writes
             .back()
             .is_some_and(|write| write.index() >= entry.index)
         {
             writes.pop_back();
         }
+
         if writes.is_empty() {
             self.pending.remove(&stamp.id);
         }
@@ -198,6 +205,7 @@ impl Producers {
                 self.pending.remove(&stamp.id);
             }
         }
+
         self.committed
             .fold(stamp.id, &Write::new(entry, base_offset, &stamp, info))
     }
@@ -241,15 +249,18 @@ impl Producers {
                 .back()
                 .map_or(self.committed.producers(), |it| &it.producers),
         );
+
         let pending = self
             .pending
             .keys()
             .flat_map(|id| self.unsettled(*id).map(|write| (*id, write)));
         let mut pending: Vec<(ProducerId, &Write)> = pending.collect();
         pending.sort_unstable_by_key(|(_, write)| write.index());
+
         for (id, write) in pending {
             folded.fold(id, write);
         }
+
         let is_kept = |producer: &&ProducerState| {
             producer.open().is_some() || Some(producer.last_write().0.index) > expired
         };
@@ -301,18 +312,21 @@ impl Producers {
             .map(|it| it.id)
             .chain(self.pending.keys().copied())
             .collect();
+
         let next = |id| {
             let Head {
                 epoch,
                 next_sequence,
                 ..
             } = self.head(id)?;
+
             Some(ProducerBatch {
                 id,
                 epoch,
                 base_sequence: next_sequence,
             })
         };
+
         ids.into_iter().filter_map(next).collect()
     }
 

@@ -96,6 +96,7 @@ impl Partition {
         if retain {
             self.retain(context);
         }
+
         if survey {
             self.survey(context);
         }
@@ -108,6 +109,7 @@ impl Partition {
         let empty = tail.start().offset == tail.high_watermark();
         let grown = self.retention.bytes_seen != Some(self.committed_bytes);
         let by_age = leads && self.settings.retention_ms.is_some();
+
         // Deleted records leave the disk only after growth seals their segment.
         let by_growth =
             leads && self.settings.retention_bytes.is_some() || deleted_below(tail).is_some();
@@ -140,6 +142,7 @@ impl Partition {
         let Some(status) = context.status() else {
             return;
         };
+
         let leads = status.leads();
         let commit = status.commit;
         let group = context.id();
@@ -149,10 +152,12 @@ impl Partition {
             (None, None) => settings.retention_ms.map_or(Duration::ZERO, age_interval),
             (Some(_), _) | (_, Some(_)) => Duration::ZERO,
         };
+
         let retention = &mut self.retention;
         retention.due = now.monotonic + slowest.max(context.config().timings.retention_interval);
         retention.bytes_seen = Some(self.committed_bytes);
         retention.held = PendingTrim::No;
+
         if leads {
             // A clock that is days ahead would delete everything.
             let timings = &context.config().timings;
@@ -164,6 +169,7 @@ impl Partition {
             let older_than = by_age.map(|ms| Timestamp(now.wall.get().saturating_sub(ms)));
             let bytes_max = settings.retention_bytes;
             let up_to = commit.next();
+
             if older_than.is_some() || bytes_max.is_some() {
                 context.effect(Effect::FindExpired {
                     group,
@@ -173,6 +179,7 @@ impl Partition {
                 });
             }
         }
+
         self.trim_files(commit, context);
     }
 
@@ -185,6 +192,7 @@ impl Partition {
         let Some(ExpiredPrefix { below, reason }) = outlived else {
             return;
         };
+
         let trims = |entry: &TailEntry| match entry.body {
             TailBody::Command(Command::TrimTo { offset, .. }) => offset >= below,
             TailBody::Command(_)
@@ -193,12 +201,14 @@ impl Partition {
             | TailBody::Metadata(_)
             | TailBody::Snapshot(_) => false,
         };
+
         let tail = context.tail();
         let is_news = below > tail.start_offset() && below <= tail.high_watermark();
         let may = context.leads()
             && !context.admission().draining
             && tail.pending().len() < PENDING_ENTRIES_MAX
             && !tail.pending().any(trims);
+
         if is_news && may {
             // If the proposal fails as busy or during a leadership transfer, the next check retries it.
             let trim = EntryBody::Command(Command::TrimTo {

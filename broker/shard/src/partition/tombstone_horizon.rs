@@ -32,6 +32,7 @@ impl TombstoneHorizon {
             self.sample = None;
             return Index::ZERO;
         };
+
         self.latest = held;
         match self.sample {
             Some((_, recorded)) if now < recorded => Index::ZERO,
@@ -71,6 +72,7 @@ mod tests {
             horizon.advance(Some(Index(9)), start + Duration::from_secs(1), &timings),
             Index::ZERO
         );
+
         for reached in [Index(3), Index(9)] {
             let at = horizon
                 .next_step(Index(9))

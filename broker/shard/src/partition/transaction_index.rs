@@ -63,6 +63,7 @@ impl TransactionIndex {
                         marker: offset,
                     };
                     let stable_after = open.keys().next().copied().unwrap_or(offset + 1);
+
                     aborted.push_back(Aborted {
                         range,
                         stable_after,
@@ -79,6 +80,7 @@ impl TransactionIndex {
             .as_mut()
             .map(|known| core::mem::take(&mut known.open))
             .unwrap_or_default();
+
         for (producer, start) in producers
             .iter()
             .filter_map(|state| Some((state.id, state.open()?)))

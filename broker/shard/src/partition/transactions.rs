@@ -51,6 +51,7 @@ impl Partition {
             Some(head) if head.is_open && head.epoch == producer.epoch => Ok(None),
             Some(_) | None => Ok(Some(end)),
         };
+
         context.effect(Effect::Reply {
             request,
             reply: Reply::TransactionChecked(checked),
@@ -71,6 +72,7 @@ impl Partition {
                 .open()
                 .and_then(|start| self.transactions.open_at(start.offset)),
         };
+
         let described = context.read_access().map(|_| {
             self.producers
                 .committed_states()
@@ -78,6 +80,7 @@ impl Partition {
                 .map(describe)
                 .collect()
         });
+
         context.effect(Effect::Reply {
             request,
             reply: Reply::Producers(described),
@@ -102,6 +105,7 @@ impl Partition {
         if open_in == Some(stamp.epoch) {
             return Ok(());
         }
+
         let Precondition::Verified {
             since,
             starts_at_zero,
@@ -109,6 +113,7 @@ impl Partition {
         else {
             return Err(ProduceError::Unverified);
         };
+
         let state = self.producers.current(stamp.id);
         let last_marker = match &state {
             Some(state) => state.marker().map(|marker| marker.entry.index),
@@ -117,17 +122,20 @@ impl Partition {
         if since.term != term || last_marker > Some(since.index) {
             return Err(ProduceError::Unverified);
         }
+
         if starts_at_zero && state.is_none() && stamp.base_sequence != 0 {
             return Err(ProduceError::OutOfOrderSequence {
                 expected: 0,
                 found: stamp.base_sequence,
             });
         }
+
         if self.transactions.open_count() + self.producers.pending_transactions()
             >= OPEN_TRANSACTIONS_MAX
         {
             return Err(ProduceError::Busy);
         }
+
         Ok(())
     }
 
@@ -150,9 +158,11 @@ impl Partition {
                 None => Admission::Refused(ProduceError::TransactionState),
             };
         }
+
         let Some(state) = state else {
             return Admission::Append;
         };
+
         let is_new = match stamp.epoch.cmp(&state.epoch) {
             Ordering::Less => false,
             Ordering::Greater => true,
@@ -163,6 +173,7 @@ impl Partition {
                         .is_none_or(|last| marker.serial.is_after(last.serial))
             }
         };
+
         let (entry, max_timestamp) = state.last_write();
         match is_new {
             true => Admission::Append,

@@ -63,6 +63,7 @@ impl Shard {
         if self.drain.is_some() {
             return;
         }
+
         let limit = now.monotonic + self.config.timings.drain_limit;
         let next = now.monotonic;
         let untouched = Some(GroupId::COORDINATOR);
@@ -72,6 +73,7 @@ impl Shard {
             under_way: Vec::new(),
             untouched,
         }));
+
         self.tick_drain(now, effects);
     }
 
@@ -96,10 +98,12 @@ impl Shard {
         let Some(Drain::Waiting(window)) = &mut self.drain else {
             return;
         };
+
         if !window.has_capacity() {
             // The successors of these groups are slow, which need not delay the other groups.
             window.under_way.clear();
         }
+
         let rest = self
             .groups
             .range(window.untouched.unwrap_or(GroupId::COORDINATOR)..);
@@ -107,6 +111,7 @@ impl Shard {
             .clone()
             .filter(|(_, replica)| replica.group.leading.is_some())
             .map(|(id, _)| *id);
+
         let is_late = now.monotonic + self.config.timings.election_max >= window.limit;
         let room = if is_late {
             usize::MAX
@@ -114,15 +119,18 @@ impl Shard {
             DRAIN_WINDOW - window.under_way.len()
         };
         window.under_way.extend(led.by_ref().take(room));
+
         let untouched = window.untouched.and(led.next());
         drop(led);
         let ids: Vec<GroupId> = rest
             .map(|(id, _)| *id)
             .take_while(|id| Some(*id) != untouched)
             .collect();
+
         window.untouched = untouched;
         window.next = now.monotonic
             + untouched.map_or(self.config.timings.election_max, |_| DRAIN_WINDOW_WAIT);
+
         for id in ids {
             self.touch(now, id, effects, |replica, turn| {
                 replica.with_kind(turn, GroupKind::answer_readers);
@@ -139,6 +147,7 @@ impl Shard {
         let Some(Drain::Waiting(window)) = &mut self.drain else {
             return;
         };
+
         let alive = self.peers.alive();
         if window.untouched.is_some() {
             window.under_way.retain(|id| {

@@ -26,6 +26,7 @@ impl Shard {
             Event::Produce { produce, payload } => {
                 let is_busy = self.produce_rate.count(now.monotonic)
                     >= self.config.timings.busy_batches_per_second;
+
                 // The followers of a state machine apply every commit.
                 let holds = is_busy
                     && produce.in_term.is_none()
@@ -36,6 +37,7 @@ impl Shard {
                         context.hold_commit_notices();
                     }
                 };
+
                 if !self.with_partition(now, produce.group, effects, ask) {
                     effects.push(refuse(produce.request, ProduceError::UnknownGroup));
                 }
@@ -161,6 +163,7 @@ impl Shard {
                 self.touch(now, GroupId::COORDINATOR, effects, |replica, turn| {
                     is_here = replica.with_controller(turn, handle);
                 });
+
                 if !is_here {
                     let error = ControllerError::NotLeader { leader: None };
                     effects.push(crate::controller::answer(request, Err(error)));

@@ -32,6 +32,7 @@ impl Shard {
                 *bytes.entry(follower.node).or_default() += follower.in_flight_bytes;
             }
         }
+
         bytes
     }
 

@@ -40,6 +40,7 @@ impl Shard {
         if self.shedding_due.is_none_or(|at| at > now.monotonic) {
             return;
         }
+
         self.shedding_due = Some(now.monotonic + self.config.timings.election_max);
         let led = self
             .groups
@@ -47,6 +48,7 @@ impl Shard {
             .filter(|(_, replica)| replica.group.leading.is_some());
         let led: Vec<GroupId> = led.map(|(id, _)| *id).collect();
         let image = Arc::clone(&self.image);
+
         for id in led {
             self.touch(now, id, effects, |replica, turn| {
                 if let Some(to) = successor(replica, &image, turn) {
@@ -74,6 +76,7 @@ fn successor<P>(
                 .is_some_and(|it| it.stopping)
             && !group.is_witness(node)
     };
+
     let status = group.status()?;
     // A leader that has disk space keeps accepting records rather than wait for a lagging follower.
     let is_worth_it = |follower: &FollowerDescription| {
@@ -85,6 +88,7 @@ fn successor<P>(
         .voting_followers()
         .into_iter()
         .filter(|follower| suits(follower.node) && is_worth_it(follower));
+
     heirs
         .max_by_key(|follower| (leader_priority(image, follower.node), follower.matched))
         .map(|follower| follower.node)

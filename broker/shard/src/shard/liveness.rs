@@ -25,15 +25,18 @@ impl Shard {
             })
             .map(|(id, _)| *id)
             .collect();
+
         let was = self.peers.clone();
         self.peers.follow(now.monotonic, node, change.clone());
         if node == self.config.node {
             self.update_shedding(now, effects);
         }
+
         let well_since = self.peers.healthy_since(node);
         if well_since.is_some() && well_since != was.healthy_since(node) {
             self.on_broker_healthy(now);
         }
+
         for id in shared {
             let before = was.reaches(node, id);
             let after = self.peers.reaches(node, id);
@@ -45,6 +48,7 @@ impl Shard {
                 }
                 continue;
             }
+
             let input = match (before, after, &change) {
                 (false, true, _) => Input::PeerUp { node },
                 (true, false, _) => Input::PeerDown { node },
@@ -61,6 +65,7 @@ impl Shard {
                     continue;
                 }
             };
+
             self.touch(now, id, effects, |replica, turn| replica.step(input, turn));
         }
     }

@@ -47,6 +47,7 @@ impl Shard {
         let Some(after) = self.config.timings.preferred_after else {
             return;
         };
+
         let at = now.monotonic + after;
         // A later deadline belongs to other groups that are backing off, and must not delay this one.
         if self.preferred_transfers.due.is_none_or(|due| due > at)
@@ -72,6 +73,7 @@ impl Shard {
         let Some(after) = self.config.timings.preferred_after else {
             return;
         };
+
         if self
             .preferred_transfers
             .due
@@ -81,6 +83,7 @@ impl Shard {
         {
             return;
         }
+
         let stand_ins = self
             .groups
             .iter()
@@ -89,6 +92,7 @@ impl Shard {
         self.preferred_transfers
             .tried
             .retain(|id, _| stand_ins.contains_key(id));
+
         let again = now.monotonic + after / PREFERRED_CHECKS_PER_WAIT;
         let mut begun = 0;
         for (id, preferred) in stand_ins {
@@ -96,17 +100,20 @@ impl Shard {
             let Some(since) = self.peers.healthy_since(preferred) else {
                 continue;
             };
+
             let tried = self.preferred_transfers.tried.get(&id).copied();
             let ready = tried.map_or(since + after, |(at, _)| at.max(since + after));
             if ready > now.monotonic {
                 self.preferred_transfers.check_by(ready);
                 continue;
             }
+
             self.preferred_transfers.check_by(again);
             let can_take_over = self
                 .groups
                 .get(&id)
                 .is_some_and(|replica| replica.kind.is_in_sync(preferred));
+
             if begun < PREFERRED_AT_ONCE && can_take_over {
                 self.touch(now, id, effects, |replica, turn| {
                     begun += usize::from(replica.hand_over(Some(preferred), turn));

@@ -24,6 +24,7 @@ impl Shard {
         let Some(replica) = self.groups.get(&GroupId::COORDINATOR) else {
             return;
         };
+
         let (Some(image), Stage::Open(_) | Stage::Closed(_)) =
             (replica.kind.image(), &replica.group.stage)
         else {
@@ -31,9 +32,11 @@ impl Shard {
             // ago.
             return;
         };
+
         if image.applied <= self.image.applied || image.applied < self.followed {
             return;
         }
+
         let image = image.clone();
         effects.push(Effect::PublishImage(image.clone()));
         self.follow_image(now, image, effects);
@@ -56,10 +59,12 @@ impl Shard {
             self.ignored_image = Some(image);
             return;
         }
+
         self.ignored_image = None;
         if image.applied <= self.image.applied {
             return;
         }
+
         let before = core::mem::replace(&mut self.image, image.clone());
         if !Arc::ptr_eq(&before.brokers, &image.brokers)
             || before.metadata_voters != image.metadata_voters
@@ -67,6 +72,7 @@ impl Shard {
         {
             self.follow_brokers(&image);
         }
+
         if before.feature_level != image.feature_level {
             // Corrupt replicas may have been waiting for this level to request a rebuild.
             self.dirty.extend(
@@ -76,12 +82,14 @@ impl Shard {
                     .map(|(id, _)| *id),
             );
         }
+
         let changed = image.topics.changed_since(&before.topics);
         for topic in changed.iter().filter_map(|id| before.topics.get(*id)) {
             // Between two images, a late or duplicate request may recreate a deleted topic with the same id. The new
             // topic has different groups, because group ids are never reused.
             let first =
                 |topic: &TopicImage| topic.partitions.first().map(|partition| partition.group);
+
             if image
                 .topics
                 .get(topic.id)
@@ -90,12 +98,14 @@ impl Shard {
                 self.delete_topic(now, topic, effects);
             }
         }
+
         let own = |image: &MetadataImage| {
             image
                 .brokers
                 .get(&self.config.node)
                 .map(|own| own.incarnation)
         };
+
         if own(&before) == own(&image) && before.broker_configs == image.broker_configs {
             for topic in changed.iter().filter_map(|id| image.topics.get(*id)) {
                 if !before
@@ -114,6 +124,7 @@ impl Shard {
                 self.follow_topic(now, topic, effects);
             }
         }
+
         self.delete_leftovers(&image, effects);
     }
 
@@ -123,6 +134,7 @@ impl Shard {
         let Some(closed) = self.groups.remove(&id) else {
             return;
         };
+
         self.timers.rearm(id, closed.group.armed, None);
         let image = Arc::clone(&self.image);
         match &closed.kind {
@@ -136,6 +148,7 @@ impl Shard {
                 }
             }
         }
+
         if let Some(replica) = self.groups.get_mut(&id) {
             replica.group.reopened = Some(now.monotonic);
         }
@@ -186,10 +199,12 @@ impl Shard {
         if !known {
             return;
         }
+
         self.dirty.remove(&group);
         if let Some(removed) = self.groups.remove(&group) {
             self.timers.rearm(group, removed.group.armed, None);
         }
+
         effects.push(Effect::Delete {
             group,
             followed: self.image.applied,
@@ -223,8 +238,10 @@ impl Shard {
         if !partition.changes.as_deref().is_some_and(had_one) {
             return;
         }
+
         let group = partition.group;
         self.delete_group(now, group, effects);
+
         // The previous process stopped before it deleted the files.
         if self.found.remove(&group) {
             effects.push(Effect::Delete {
@@ -266,11 +283,13 @@ impl Shard {
             if !here {
                 continue;
             }
+
             if !partition.replicas.contains(&self.config.node) {
                 self.delete_former_replica(now, partition, effects);
                 effects.extend(self.request_new_replica(topic, index, partition));
                 continue;
             }
+
             let preferred = preferred_leader(&self.image, partition);
             let Some(replica) = self.groups.get_mut(&id) else {
                 self.found.remove(&id);
@@ -287,6 +306,7 @@ impl Shard {
                         through: self.image.applied,
                     });
                 }
+
                 let mut new = Partition::new(topic.id, index, settings);
                 new.place(partition, self.image.feature_level);
                 let kind = GroupKind::Partition(Box::new(new));
@@ -297,10 +317,12 @@ impl Shard {
                 effects.push(Effect::Open { group: id, config });
                 continue;
             };
+
             if replica.kind.configure(settings) {
                 self.timers
                     .schedule_retention(now.monotonic + self.config.timings.retention_interval);
             }
+
             let group = &mut replica.group;
             if group.place(partition, preferred) {
                 if let Some(placed) = replica.kind.partition_mut() {
@@ -308,6 +330,7 @@ impl Shard {
                 }
                 self.dirty.insert(id);
             }
+
             if group.log_config != config {
                 group.log_config = config;
                 effects.push(Effect::Configure { group: id, config });
@@ -332,6 +355,7 @@ mod tests {
             former,
             ..ReplicaChanges::default()
         };
+
         for (former, is_let_go) in [(vec![NodeId(1)], true), (vec![NodeId(3)], false)] {
             let mut shard = Shard::new(ShardConfig::alone(NodeId(1)));
             shard.found([GroupId(7)], Index::ZERO);
@@ -345,9 +369,11 @@ mod tests {
                 applied: Index(5),
                 ..MetadataImage::default()
             };
+
             image.topics.insert(Arc::new(topic));
             let mut effects: Vec<Effect<()>> = Vec::new();
             shard.follow_image(Now::default(), Arc::new(image), &mut effects);
+
             let deleted = |effect: &Effect<()>| {
                 matches!(
                     effect,

@@ -80,6 +80,7 @@ impl Timers {
         if now >= self.stagger.0 {
             self.stagger = (now + STAGGER_INTERVAL, 0);
         }
+
         while self.stagger.1 < STAGGERED_AT_ONCE {
             let (since, group) = self.queued.pop_first()?;
             if is_due(group, since) {
@@ -87,6 +88,7 @@ impl Timers {
                 return Some(group);
             }
         }
+
         None
     }
 

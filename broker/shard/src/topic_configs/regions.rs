@@ -45,6 +45,7 @@ impl RegionMap {
                 text.ends_with('+'),
             ))
         };
+
         let text = configs.get(RAFTLINE_TABLE_REGIONS.name);
         let starts: Option<Vec<_>> = text.and_then(|text| text.split(',').map(start).collect());
         starts
@@ -78,6 +79,7 @@ impl RegionMap {
             .collect::<BTreeMap<_, _>>()
             .into_values()
             .collect();
+
         configs.insert(RAFTLINE_TABLE_REGIONS.name.to_owned(), starts.join(","));
     }
 
@@ -130,11 +132,13 @@ impl RegionMap {
         else {
             return;
         };
+
         let Split { target, slots, .. } = self.splits.remove(at);
         let next = self
             .regions
             .partition_point(|region| region.slots.start < slot);
         self.regions[next - 1].slots.end = slot;
+
         self.regions.insert(
             next,
             RegionSlots {
@@ -172,6 +176,7 @@ impl RegionMap {
                 partition: *it,
                 slots: *from..end,
             });
+
         let mut map = Self {
             regions: regions.collect(),
             splits: Vec::new(),
@@ -179,6 +184,7 @@ impl RegionMap {
         for (target, (slot, _)) in numbered(true) {
             map.add_split(target, *slot);
         }
+
         map
     }
 }
@@ -209,6 +215,7 @@ mod tests {
                 .map(|split| split.slots.clone()),
             Some(4096..8192)
         );
+
         map.commit_split(4096);
         assert_eq!(
             (&*stored(&map), map.owner(5000).partition),

@@ -97,6 +97,7 @@ pub(crate) fn completed(
     let Some(kind) = TableKind::of(&configs) else {
         return Ok(configs);
     };
+
     let level = if kind.is_redis() {
         REDIS_LEVEL
     } else {
@@ -109,6 +110,7 @@ pub(crate) fn completed(
             upgrade_hint(level, feature_level),
         ));
     }
+
     if kind == TableKind::ShardedRedis {
         let too_many = ControllerError::InvalidPartitions {
             asked: partitions,
@@ -123,12 +125,14 @@ pub(crate) fn completed(
     } else {
         check_partitions(&configs, partitions)?;
     }
+
     for (key, value) in required()
         .into_iter()
         .chain([(MIN_COMPACTION_LAG_MS, "300000".to_owned())])
     {
         configs.entry(key.name.to_owned()).or_insert(value);
     }
+
     check_altered(&configs, &configs)?;
     Ok(configs)
 }
@@ -144,6 +148,7 @@ pub(crate) fn check_altered(before: &Configs, after: &Configs) -> Result<(), Con
             instead";
         return Err(refusal(&RAFTLINE_TABLE, after, why.to_owned()));
     }
+
     let differs =
         |(key, value): &(ConfigKey, String)| after.get(key.name).map(|it| it.trim()) != Some(value);
     match required()
@@ -170,6 +175,7 @@ pub(crate) fn check_partitions(configs: &Configs, partitions: u32) -> Result<(),
     if partitions == 1 || !is_table(configs) {
         return Ok(());
     }
+
     let why = if TableKind::of(configs) == Some(TableKind::ShardedRedis) {
         "partitions cannot be added directly, because this topic stores a sharded Redis table. To add one, \
          run `raftline table split`"
@@ -189,6 +195,7 @@ fn check_regions_unchanged(before: &Configs, after: &Configs) -> Result<(), Cont
     });
     let why = "the controller maintains this config. To add a region (a range of hash slots) to a Redis \
         table, use `raftline table split`";
+
     if old == new {
         Ok(())
     } else {
@@ -233,12 +240,14 @@ mod tests {
         assert!(
             refused(TableKind::Etcd.configs(), 2, TABLES_LEVEL).contains("exactly one partition")
         );
+
         let deleting = with(
             TableKind::Etcd.configs(),
             "cleanup.policy",
             "compact,delete",
         );
         assert!(refused(deleting, 1, TABLES_LEVEL).contains("a table needs the value compact"));
+
         let plain = with(Configs::new(), "raftline.table", "none");
         assert_eq!(completed(&plain, 6, 1), Ok(plain));
     }
@@ -253,6 +262,7 @@ mod tests {
             ),
             Ok(())
         );
+
         for (name, value) in [
             ("raftline.table", "none"),
             ("cleanup.policy", "delete"),
@@ -263,6 +273,7 @@ mod tests {
                 "{name}"
             );
         }
+
         assert!(
             check_altered(&Configs::new(), &table).is_err(),
             "an existing topic cannot become a table"

@@ -47,6 +47,7 @@ fn described_configs_can_be_written_back() {
             for (name, value) in &described {
                 assert_eq!(check_config(name, value), Ok(()), "{name}={value}");
             }
+
             assert_eq!(
                 check_config_combination(&described, replicas),
                 Ok(()),
@@ -64,6 +65,7 @@ fn the_table_is_sorted_and_its_ranges_fit_their_types() {
             .windows(2)
             .all(|pair| pair[0].name < pair[1].name)
     );
+
     for key in CONFIG_KEYS {
         if let (ConfigKind::Int, ValidValues::Integer { min, max }) = (key.kind, key.values) {
             assert!(
@@ -170,6 +172,7 @@ fn invalid_values_are_rejected_with_the_reason() {
             "there is no remote storage; it must be false",
         ),
     ];
+
     for (name, value, why) in cases {
         assert_eq!(refused(name, value).as_deref(), Some(why), "{name}={value}");
     }
@@ -204,6 +207,7 @@ fn values_are_parsed_as_leniently_as_in_kafka() {
     ] {
         assert_eq!(check_config(name, value), Ok(()), "{name}={value}");
     }
+
     let set = configs(&[
         ("retention.ms", " 1000 "),
         ("message.timestamp.type", " LogAppendTime "),
@@ -224,6 +228,7 @@ fn min_insync_replicas_cannot_exceed_a_majority() {
                 "{wanted} of {replicas}"
             );
         }
+
         let key = ConfigKey::find("min.insync.replicas").expect("a key");
         assert_eq!(
             effective(key, &BTreeMap::new(), replicas),
@@ -238,6 +243,7 @@ fn min_insync_replicas_cannot_exceed_a_majority() {
             "1"
         );
     }
+
     assert_eq!(
         refused_together(&[("min.insync.replicas", "3")], 3),
         "min.insync.replicas: acks=all waits for a majority, which is 2 of the topic's 3 \
@@ -254,6 +260,7 @@ fn min_insync_replicas_cannot_exceed_a_majority() {
         "min.insync.replicas: with raftline.durability=leader, acks=all waits for the leader only. To \
          require more replicas, first set raftline.durability=quorum"
     );
+
     let memory = configs(&[
         ("min.insync.replicas", "2"),
         ("raftline.durability", "memory"),
@@ -285,6 +292,7 @@ fn settings_are_parsed_from_configs_with_defaults() {
         (64 << 20, 604_800_000)
     );
     assert_eq!(settings.message_bytes_max, (1 << 20) + 12);
+
     let set = [
         ("retention.ms", "-1"),
         ("retention.bytes", "0"),
@@ -294,6 +302,7 @@ fn settings_are_parsed_from_configs_with_defaults() {
     assert_eq!(settings.retention_ms, None);
     assert_eq!(settings.retention_bytes, Some(0));
     assert_eq!(settings.segment_bytes, 64 << 20);
+
     let durabilities = [
         ("quorum", Durability::Quorum),
         ("memory", Durability::Memory),
@@ -301,12 +310,14 @@ fn settings_are_parsed_from_configs_with_defaults() {
         ("none", Durability::None),
         ("of a later version", Durability::Quorum),
     ];
+
     for (word, expected) in durabilities {
         assert_eq!(
             durability(&configs(&[("raftline.durability", word)])),
             expected
         );
     }
+
     assert_eq!(durability(&BTreeMap::new()), Durability::Quorum);
     assert_eq!(timestamp_type(&BTreeMap::new()), TimestampType::CreateTime);
 }
@@ -325,6 +336,7 @@ fn list_configs_support_append_and_subtract() {
         "delete"
     );
     assert_eq!(changed("delete", "delete", ListChange::Subtract), "");
+
     let number = ConfigKey::find("retention.ms").expect("a key");
     assert_eq!(changed_list(number, "1", "2", ListChange::Append), None);
 }
@@ -342,6 +354,7 @@ fn retention_applies_only_if_the_cleanup_policy_deletes() {
             &[&limits[..], &[("cleanup.policy", policy)]].concat(),
         ))
     };
+
     for (policy, cleanup) in [
         ("delete", Cleanup::Delete),
         ("compact", Cleanup::Compact),
@@ -350,6 +363,7 @@ fn retention_applies_only_if_the_cleanup_policy_deletes() {
     ] {
         let settings = settings(policy);
         assert_eq!(settings.cleanup, cleanup, "{policy}");
+
         let kept = (settings.retention_ms, settings.retention_bytes);
         let expected = if cleanup == Cleanup::Compact {
             (None, None)
@@ -359,6 +373,7 @@ fn retention_applies_only_if_the_cleanup_policy_deletes() {
         assert_eq!(kept, expected, "{policy}");
         assert_eq!(settings.dirty_ratio_millionths, 250_000);
     }
+
     assert_eq!(Settings::of(&BTreeMap::new()).cleanup, Cleanup::Delete);
 }
 

@@ -252,6 +252,7 @@ mod tests {
                 entry: entry(9),
             },
         ];
+
         let own = [
             ShardAlarm::OffsetGap {
                 entry: entry(9),
@@ -264,6 +265,7 @@ mod tests {
             },
             ShardAlarm::Unexpected("an entry of another group"),
         ];
+
         for alarm in raft.map(ShardAlarm::Raft).into_iter().chain(own) {
             let text = alarm.to_string();
             assert!(
@@ -277,6 +279,7 @@ mod tests {
                 "{text}"
             );
         }
+
         let lost = ShardAlarm::Raft(Alarm::Lost {
             leader: NodeId(2),
             vouched: entry(9),

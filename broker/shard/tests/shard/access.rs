@@ -28,6 +28,7 @@ fn acl(line: &str) -> AccessRecord {
         operation.parse::<Operation>().unwrap().code(),
         permission.parse::<Permission>().unwrap().code(),
     ];
+
     AccessRecord::AclCreated(
         Acl::from_parts(
             codes.map(i32::from),
@@ -152,6 +153,7 @@ fn change(image: &mut MetadataImage, changes: &[AccessRecord]) -> Result<(), Str
         defaults,
         quorum,
     };
+
     let (records, _) = plan(
         situation,
         &ControllerCommand::ChangeAccess(changes.to_vec()),
@@ -160,6 +162,7 @@ fn change(image: &mut MetadataImage, changes: &[AccessRecord]) -> Result<(), Str
     for record in records.iter() {
         apply(image, record).unwrap();
     }
+
     Ok(())
 }
 
@@ -175,6 +178,7 @@ fn access_changes_need_their_feature_level_are_validated_and_survive_snapshots()
             server_key: vec![3; 32],
         }),
     };
+
     let quota = |of, kind| AccessRecord::Quota {
         entity: QuotaEntity::from_parts([(of, None)]).unwrap(),
         kind,
@@ -186,6 +190,7 @@ fn access_changes_need_their_feature_level_are_validated_and_survive_snapshots()
         user("b", 16_384),
         quota("user", QuotaKind::Fetch),
     ];
+
     let cluster = Some((ClusterId(1), "c".to_owned()));
     let mut image = MetadataImage {
         cluster,
@@ -197,6 +202,7 @@ fn access_changes_need_their_feature_level_are_validated_and_survive_snapshots()
             .unwrap_err()
             .contains("upgrade finalize")
     );
+
     image.feature_level = ACCESS_LEVEL;
     for (bad, why) in [
         (user("a", 4095), "iterations"),
@@ -213,6 +219,7 @@ fn access_changes_need_their_feature_level_are_validated_and_survive_snapshots()
             "{why}"
         );
     }
+
     change(&mut image, &good).unwrap();
     let restored = restored(&MetadataImage::default(), &parts(&image)).unwrap();
     assert_eq!(restored.access.records().collect::<Vec<_>>(), good);

@@ -34,6 +34,7 @@ impl World {
             feature_level,
         };
         apply(&mut image, &cluster).unwrap();
+
         Self {
             image,
             given: BTreeMap::new(),
@@ -64,6 +65,7 @@ impl World {
         let alive = BTreeSet::new();
         let conditions = BTreeMap::new();
         let defaults = TopicDefaults::default();
+
         // An import from another registry specifies the schemas' ids.
         let is_copied = matches!(change, SchemaChange::Register { id: Some(_), .. });
         let image = &self.image;
@@ -75,6 +77,7 @@ impl World {
             defaults,
             quorum,
         };
+
         let (records, reply) = plan(
             situation,
             &ControllerCommand::ChangeSchemas {
@@ -82,6 +85,7 @@ impl World {
                 change,
             },
         )?;
+
         for record in &records {
             apply(&mut self.image, record).unwrap_or_else(|error| panic!("{record:?}: {error}"));
             if let MetadataRecord::Schema {
@@ -95,6 +99,7 @@ impl World {
                 assert!(is_free, "{id} was another schema's");
             }
         }
+
         self.check();
         Ok(reply)
     }
@@ -114,9 +119,11 @@ impl World {
                         .versions_of(context, version.id)
                         .any(|found| found == (name, *number))
                 );
+
                 used.insert((context, version.id));
             }
         }
+
         assert_eq!(
             schemas.len(),
             used.len(),
@@ -135,6 +142,7 @@ impl World {
             .keys()
             .next_back()
             .map_or(1, |last| last + 1);
+
         self.change(SchemaChange::Register {
             subject: subject.into(),
             version,
@@ -159,6 +167,7 @@ fn schema(number: u8, references: &[(&str, u32)]) -> Arc<Schema> {
         subject: (*subject).into(),
         version: *version,
     };
+
     Arc::new(Schema {
         language: "AVRO".into(),
         text: format!("schema {number}"),
@@ -220,6 +229,7 @@ fn a_change_validated_against_stale_subjects_is_rejected() {
         Err(ControllerError::SchemasChanged)
     );
     assert_eq!(world.versions("a"), [(1, 1, false)]);
+
     // A change of the global settings counts too.
     let configs = BTreeMap::from([("compatibility".to_owned(), "NONE".to_owned())]);
     world
@@ -228,6 +238,7 @@ fn a_change_validated_against_stale_subjects_is_rejected() {
             configs,
         })
         .unwrap();
+
     let judged = BTreeMap::from([(String::new(), SubjectImage::default())]);
     assert_eq!(
         world.decide(judged, first(1)),
@@ -246,6 +257,7 @@ fn referenced_schemas_cannot_be_deleted() {
         world.register("order", &schema(2, &[("user", 1)])),
         Err(unknown)
     );
+
     world.register("user", &schema(1, &[])).unwrap();
     world.register("order", &schema(2, &[("user", 1)])).unwrap();
     let named = Err(ControllerError::SchemaReferenced {
@@ -253,6 +265,7 @@ fn referenced_schemas_cannot_be_deleted() {
         version: 1,
     });
     assert_eq!(world.change(delete("user", &[1])), named);
+
     world.change(delete("order", &[1])).unwrap();
     world.change(delete("user", &[1])).unwrap();
     assert_eq!(
@@ -260,6 +273,7 @@ fn referenced_schemas_cannot_be_deleted() {
         named,
         "a soft-deleted schema references it"
     );
+
     world.change(remove("order", &[1])).unwrap();
     world.change(remove("user", &[1])).unwrap();
     assert!(world.image.schemas.is_empty() && world.image.schemas.bytes() == 0);
@@ -280,6 +294,7 @@ fn schema_ids_are_never_reused() {
         [(2, 1, false)],
         "the soft-deleted version is replaced"
     );
+
     world.change(delete("a", &[2])).unwrap();
     world.change(remove("a", &[2])).unwrap();
     assert_eq!(world.register("a", &schema(3, &[])), registered(2));
@@ -309,6 +324,7 @@ fn subject_names_resolve_to_their_context() {
     ] {
         assert_eq!(context_of(name), context, "{name}");
     }
+
     assert_eq!(qualified(":.c:", "a"), ":.c:a");
     assert_eq!(qualified(":.c:", ":.:a"), "a");
     assert_eq!(qualified(":.c:", ":.d:a"), ":.d:a");
@@ -332,6 +348,7 @@ impl World {
                 is_deleted: false,
             },
         ];
+
         for record in &records {
             apply(&mut self.image, record).unwrap();
         }
@@ -366,6 +383,7 @@ fn metadata_counts_toward_the_memory_limit_and_a_full_registry_can_shrink() {
     for nth in 0..5_200 {
         world.load(&format!("s{nth}"), &large);
     }
+
     assert_eq!(
         exceeded_limit(world.register("new", &schema(2, &[]))),
         SCHEMAS_BYTES_MAX
@@ -383,6 +401,7 @@ fn metadata_counts_toward_the_memory_limit_and_a_full_registry_can_shrink() {
         exceeded_limit(world.configure("s0", &[("normalize", "true")])),
         SCHEMAS_BYTES_MAX
     );
+
     world.configure("", &[("compatibility", "NONE")]).unwrap();
     world.configure("s0", &[("mode", "READWRITE")]).unwrap();
     let before = world.image.schemas.bytes();
@@ -402,6 +421,7 @@ fn names_and_references_count_toward_memory_and_snapshot_parts() {
     for nth in 0..5_000 {
         world.load(&format!("{long}{nth}"), &schema(2, &[]));
     }
+
     let stored_bytes = 40 * 250 * 2_000 + 5_000 * 1_000;
     assert!(world.image.schemas.bytes() > stored_bytes as u64);
     assert!(parts(&world.image).len() > stored_bytes / SNAPSHOT_PART_BYTES);
@@ -418,6 +438,7 @@ fn the_number_of_contexts_is_limited() {
         exceeded_limit(world.register(":.extra:s", &schema(1, &[]))),
         SCHEMA_CONTEXTS_MAX as u64
     );
+
     world.register(":.last:other", &schema(1, &[])).unwrap();
     world.register("default", &schema(1, &[])).unwrap();
 }
@@ -433,6 +454,7 @@ fn the_number_of_subjects_is_limited() {
         };
         apply(&mut world.image, &record).unwrap();
     }
+
     assert_eq!(
         exceeded_limit(world.register("extra", &schema(1, &[]))),
         SUBJECTS_MAX as u64

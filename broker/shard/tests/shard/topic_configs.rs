@@ -24,6 +24,7 @@ fn the_docs_page_matches_the_config_table() {
             ConfigKind::Double => "double",
             ConfigKind::List => "list",
         };
+
         let default = match key.default {
             ConfigDefault::Value("") => "empty".to_owned(),
             ConfigDefault::Value(value) => value.to_owned(),
@@ -33,10 +34,12 @@ fn the_docs_page_matches_the_config_table() {
         let cells = cells.map(str::to_owned);
         expected.push([vec![format!("`{}`", key.name)], cells.to_vec()].concat());
     }
+
     let found: Vec<_> = rows()
         .into_iter()
         .filter(|cells| cells.len() == 6)
         .collect();
+
     for (found, expected) in found.iter().zip(&expected) {
         assert_eq!(
             found[..5],
@@ -50,6 +53,7 @@ fn the_docs_page_matches_the_config_table() {
             found[0]
         );
     }
+
     assert_eq!(
         found.len(),
         expected.len(),

@@ -69,6 +69,7 @@ impl Cell {
             expires_at.unwrap_or(0).cast_unsigned(),
             epoch,
         ];
+
         Self::new(
             key_position(name),
             name,
@@ -86,6 +87,7 @@ impl Cell {
         let position = collection
             .position_of(name)
             .filter(|_| payload.is_none_or(is_valid))?;
+
         Some(Self::new(
             position,
             name,
@@ -255,6 +257,7 @@ pub(super) fn hash(seed: u64, bytes: &[u8]) -> u64 {
     let (words, rest) = bytes.as_chunks();
     let mut last = [0; 8];
     last[..rest.len()].copy_from_slice(rest);
+
     let ending = [last, (bytes.len() as u64).to_le_bytes(), [0x55; 8]];
     words
         .iter()

@@ -115,6 +115,7 @@ impl ChangeList {
             cell,
             bytes_before,
         });
+
         let total = self.total_bytes;
         while let Some(old) = self
             .changes

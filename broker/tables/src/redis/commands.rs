@@ -171,6 +171,7 @@ impl CommandSpec {
             KeySpec::Counted => (&[], counted(1), 1),
             KeySpec::OneAndCounted => (&args[1..2], counted(2), 1),
         };
+
         first.iter().chain(rest.iter().step_by(step)).copied()
     }
 

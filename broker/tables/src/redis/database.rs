@@ -96,6 +96,7 @@ impl Database {
             .key(name)
             .map(|key| with_id(key).ok_or(WRONG_TYPE))
             .transpose()?;
+
         Ok(OpenCollection { name, kind, key })
     }
 
@@ -137,6 +138,7 @@ impl Database {
             name,
             [payload, &[]],
         );
+
         Ok(!self.change_within_limit(CellChange::write(id, cell, Cause::ElementOf(key)))?)
     }
 
@@ -145,6 +147,7 @@ impl Database {
         let Some((key, id)) = open.key.clone() else {
             return Ok(false);
         };
+
         let cells = self.store.cells(id);
         let Some(cell) = id
             .position_of(name)
@@ -152,12 +155,14 @@ impl Database {
         else {
             return Ok(false);
         };
+
         let is_last = cells.len() == 1;
         self.change_within_limit(CellChange::deletion(
             id,
             cell.clone(),
             Cause::ElementOf(key),
         ))?;
+
         if is_last {
             open.key = None;
             self.delete(open.name)?;
@@ -216,6 +221,7 @@ impl Database {
         if info.expires_at.is_some_and(|at| at <= self.now.max(0)) && is_new_time() {
             return self.delete(name).map(drop);
         }
+
         self.change_within_limit(CellChange::write(
             CollectionId::KEYS,
             Cell::key(name, info, value),
@@ -312,11 +318,13 @@ impl Database {
         if self.pending.changes.is_empty() && *summary == self.sealed {
             return None;
         }
+
         summary.sequence += self.pending.changes.len() as u64;
         summary.digest = digest;
         let before = mem::replace(&mut self.sealed, summary.clone());
         let affects_all_keys = before.epoch != summary.epoch || before.slots != summary.slots;
         self.step_start = 0;
+
         Some(ChangeSet {
             summary: summary.clone(),
             affects_all_keys,
@@ -353,6 +361,7 @@ impl Database {
             },
             &[],
         );
+
         self.change_within_limit(CellChange::write(
             CollectionId::KEYS,
             key.clone(),

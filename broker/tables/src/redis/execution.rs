@@ -47,6 +47,7 @@ impl Region {
         if request.needs_leader && self.delays_writes_for_copy(now) {
             return Err(TableError::Unavailable);
         }
+
         self.db.now = now.wall.get();
         let protocol = if request.is_resp3 {
             Protocol::Resp3
@@ -57,6 +58,7 @@ impl Region {
         let mut rest = &request.steps[..];
         let mut arguments = Vec::new();
         let mut ends = Vec::new();
+
         while out.position() < REQUEST_OUTPUT_BYTES
             && self.db.pending_cost() < REQUEST_OUTPUT_BYTES as u64
             && let Some(after) = split_command(rest, &mut arguments)
@@ -78,8 +80,10 @@ impl Region {
                 Some(command) => self.run_step(request, &[command], &mut out)?,
                 None => out.error(OTHER_VERSION),
             }
+
             ends.push(u32::try_from(out.position()).unwrap_or(u32::MAX));
         }
+
         Ok(Replies {
             replies: out.into_bytes().into(),
             ends,
@@ -95,10 +99,12 @@ impl Region {
         if !self.prepare(request, step)? {
             return Ok(());
         }
+
         let savepoint = self.db.savepoint();
         let bytes_before = self.db.store.bytes();
         let start = out.position();
         self.db.begin_step();
+
         let done = match step {
             [(first, watched), queued @ ..] if first.name == commands::EXEC.name => {
                 self.run_transaction(&watched[1..], queued, out)
@@ -107,6 +113,7 @@ impl Region {
                 .iter()
                 .try_for_each(|command| self.run_command(*command, out)),
         };
+
         match done.and_then(|()| self.check_size(bytes_before, out)) {
             Ok(()) => self.db.notify_watches(&savepoint),
             Err(failure) => {
@@ -115,6 +122,7 @@ impl Region {
                 out.error(&failure);
             }
         }
+
         Ok(())
     }
 
@@ -126,6 +134,7 @@ impl Region {
             step.iter()
                 .flat_map(|(command, arguments)| command.keys(arguments))
         };
+
         for position in keys().map(key_position) {
             if !slot_of_cursor(position).is_some_and(|slot| owned.contains(&slot)) {
                 return Ok(false);
@@ -134,6 +143,7 @@ impl Region {
                 leader.note_read(Some(position));
             }
         }
+
         let reads_all_keys = step
             .iter()
             .any(|(command, _)| command.key_spec == KeySpec::All);
@@ -145,6 +155,7 @@ impl Region {
                 leader.note_read(None);
             }
         }
+
         let mut expired = Vec::new();
         if self.has_expired_keys() {
             let named = keys()
@@ -156,11 +167,13 @@ impl Region {
                     .cloned(),
             );
         }
+
         // A key may appear absent only once its deletion commits. Otherwise a leader with a slower clock could revive it.
         let needs_leader = |(command, _): &Invocation<'_>| command.access != Access::Read;
         if self.leader.is_none() && (!expired.is_empty() || step.iter().any(needs_leader)) {
             return Err(TableError::Unavailable);
         }
+
         Ok(self.expire(expired))
     }
 
@@ -193,6 +206,7 @@ impl Region {
             out.null_array();
             return Ok(());
         }
+
         out.array(queued.len());
         for command in queued {
             let savepoint = self.db.savepoint();
@@ -208,6 +222,7 @@ impl Region {
                 }
             }
         }
+
         Ok(())
     }
 

@@ -100,12 +100,14 @@ impl RegionLeader {
             summary,
             affects_all_keys,
         } = set;
+
         self.planned.push_back(PlannedSet {
             inverses,
             cost,
             held: Vec::new(),
         });
         self.planned_bytes += cost;
+
         let number = self.last_planned();
         for key in changes.iter().filter_map(CellChange::key) {
             self.last_changes[key_hash(key.position)] = number;
@@ -113,6 +115,7 @@ impl RegionLeader {
         if affects_all_keys {
             self.last_global_change = number;
         }
+
         changes
             .into_iter()
             .map(RegionUpdate::Change)
@@ -138,6 +141,7 @@ impl RegionLeader {
         let index = awaited
             .checked_sub(self.settled + 1)
             .and_then(|index| usize::try_from(index).ok());
+
         match index.and_then(|index| self.planned.get_mut(index)) {
             Some(set) => {
                 set.held.push((request, answer, proof));
@@ -164,10 +168,12 @@ impl RegionLeader {
         self.settled = self.last_planned();
         self.planned_bytes = 0;
         self.held_answers = 0;
+
         for PlannedSet { inverses, held, .. } in self.planned.drain(..).rev() {
             for inverse in inverses.iter().rev() {
                 drop(db.store.apply(inverse));
             }
+
             outputs.extend(held.into_iter().map(|(request, _, proof)| {
                 let error = match (abort, proof) {
                     (Abort::Unknown, Proof::OwnCommit) => TableError::OutcomeUnknown,
@@ -180,6 +186,7 @@ impl RegionLeader {
                 }
             }));
         }
+
         db.set_summary(self.committed.clone());
         db.watches.touch_all();
     }

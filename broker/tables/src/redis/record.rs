@@ -99,6 +99,7 @@ impl CellChange {
         } else {
             self.cell.cost()
         };
+
         of_cell
             + if let Cause::ElementOf(key) = &self.cause {
                 key.name().len() as u64
@@ -141,6 +142,7 @@ impl RegionRecord {
                     cursor.position,
                 ];
                 let headers = number_headers(SUMMARY_HEADERS, values);
+
                 EncodedRecord {
                     key: SUMMARY.to_vec(),
                     value: Some(Vec::new()),
@@ -198,22 +200,26 @@ fn encode_change(
             );
             headers.extend(info.collection.map(|_| ("type", info.type_name().into())));
         }
+
         let prefix = if name.starts_with(RESERVED) {
             ESCAPED
         } else {
             &[]
         };
+
         (
             [prefix, name].concat(),
             (!is_deletion).then(|| cell.value()),
         )
     };
+
     headers.extend(match cause {
         Cause::Key => None,
         Cause::ElementOf(key) => Some(("key", key.name().to_vec())),
         Cause::Garbage => Some(("cause", b"cleanup".to_vec())),
         Cause::Split => Some(("cause", b"split".to_vec())),
     });
+
     EncodedRecord {
         key,
         value: value.map(<[u8]>::to_vec),
@@ -226,6 +232,7 @@ fn decode(record: &Record<'_>) -> Option<RegionUpdate> {
     if key == SUMMARY {
         return decode_summary(record).map(RegionUpdate::Summary);
     }
+
     let (collection, name) = match (key.strip_prefix(ESCAPED), key.strip_prefix(RESERVED)) {
         (Some(name), _) => (CollectionId::KEYS, name),
         (None, None) => (CollectionId::KEYS, key),
@@ -241,6 +248,7 @@ fn decode(record: &Record<'_>) -> Option<RegionUpdate> {
             )
         }
     };
+
     let cell = match record.value {
         Some(value) if collection == CollectionId::KEYS => {
             let [id, at, epoch] = numbers(record, KEY_HEADERS)?;
@@ -258,6 +266,7 @@ fn decode(record: &Record<'_>) -> Option<RegionUpdate> {
         }
         payload => Cell::checked(collection, name, payload)?,
     };
+
     Some(RegionUpdate::Change(CellChange {
         collection,
         cell,
@@ -279,6 +288,7 @@ fn decode_summary(record: &Record<'_>) -> Option<RegionSummary> {
         position,
     ] = numbers(record, SUMMARY_HEADERS)?;
     let slots = u16::try_from(from).ok()?..u16::try_from(up_to).ok().filter(|end| *end <= SLOTS)?;
+
     // A copy never starts at slot 0, so its cursor is never all zeros.
     let cursor = Some(Cursor {
         sequence: copied,
@@ -286,6 +296,7 @@ fn decode_summary(record: &Record<'_>) -> Option<RegionSummary> {
         position,
     })
     .filter(|it| *it != Cursor::default());
+
     Some(RegionSummary {
         slots: (!slots.is_empty()).then_some(slots),
         cursor,

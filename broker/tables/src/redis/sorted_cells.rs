@@ -52,17 +52,20 @@ impl SortedCells {
             }
             Err(place) => place,
         };
+
         self.len += 1;
         let Some(cells) = self.chunks.get_mut(chunk) else {
             self.chunks = alloc::vec![alloc::vec![cell]];
             return None;
         };
+
         cells.insert(index, cell);
         if cells.len() == CHUNK_CELLS_MAX {
             let upper = cells.split_off(CHUNK_CELLS_MAX / 2);
             cells.shrink_to_fit();
             self.chunks.insert(chunk + 1, upper);
         }
+
         None
     }
 
@@ -70,6 +73,7 @@ impl SortedCells {
         let (chunk, index) = self.find(position, name).ok()?;
         let removed = self.chunks[chunk].remove(index);
         self.len -= 1;
+
         let left = self.chunks[chunk].len();
         if left == 0 {
             self.chunks.remove(chunk);
@@ -81,6 +85,7 @@ impl SortedCells {
             let next = self.chunks.remove(chunk + 1);
             self.chunks[chunk].extend(next);
         }
+
         Some(removed)
     }
 
@@ -162,10 +167,12 @@ impl SortedCells {
             (self.chunks.len(), self.len)
         };
         let rank = rank.min(self.len);
+
         while start > rank {
             chunk -= 1;
             start -= self.chunks[chunk].len();
         }
+
         while let Some(cells) = self
             .chunks
             .get(chunk)
@@ -174,6 +181,7 @@ impl SortedCells {
             chunk = chunk + 1;
             start = start + cells.len();
         }
+
         (chunk, rank - start)
     }
 }
@@ -203,9 +211,11 @@ mod tests {
                     model.remove(&(position, name))
                 );
             }
+
             if step % 97 == 0 {
                 let rank = cells.rank(|cell| cell.position < position);
                 assert_eq!(rank, model.range(..(position, [0])).count());
+
                 let expected = || {
                     model
                         .iter()

@@ -112,6 +112,7 @@ impl RegionStore {
                 u64::MAX
             },
         );
+
         let end = CollectionId::first_of(slots.end);
         let collections = self
             .collections
@@ -125,6 +126,7 @@ impl RegionStore {
                         .starting_at(if *id == first { position } else { 0 })
                         .map(|cell| (*id, cell))
                 });
+
         keys.map(|key| (CollectionId::KEYS, key)).chain(elements)
     }
 
@@ -211,6 +213,7 @@ impl RegionStore {
         } else {
             cells.insert(cell.clone())
         };
+
         if let Some(old) = &old {
             self.index(id, old, Indexing::Remove);
         }
@@ -220,6 +223,7 @@ impl RegionStore {
         if id != CollectionId::KEYS {
             self.classify(id);
         }
+
         old
     }
 
@@ -230,11 +234,13 @@ impl RegionStore {
             digest: cell.digest(id),
         };
         indexing.count(&mut self.totals, totals);
+
         let of_slot = self.slots.entry(slot).or_default();
         indexing.count(of_slot, totals);
         if of_slot.bytes == 0 {
             self.slots.remove(&slot);
         }
+
         match id.kind() {
             None => self.index_key(cell, indexing),
             Some(Kind::SortedSet) => {
@@ -256,6 +262,7 @@ impl RegionStore {
         if let Some(at) = info.expires_at {
             indexing.sort(&mut self.expiries, at.unsigned_abs(), key);
         }
+
         if let Some(id) = info.collection {
             let keys = &mut self.collections.entry(id).or_default().keys;
             *keys = if is_added { *keys + 1 } else { *keys - 1 };
@@ -273,6 +280,7 @@ impl RegionStore {
         } else {
             self.orphans.insert(id);
         }
+
         if !has_key && is_empty {
             self.collections.remove(&id);
         }

@@ -43,6 +43,7 @@ impl Region {
             collections,
             ..Page::default()
         };
+
         let start = Cursor {
             sequence: self.changes.sequence(),
             collection: 0,
@@ -52,21 +53,26 @@ impl Region {
         if !self.changes.covers(cursor.sequence) {
             return Ok(page);
         }
+
         if self.add_changes(&mut page, &mut cursor) {
             self.add_scan(&slots, &mut page, &mut cursor);
         }
+
         let leader = self.leader.as_mut().ok_or(TableError::Unavailable)?;
         leader.exported = Some((now.monotonic, cursor.sequence));
+
         // The target must have accepted a page before the fence, and little must be left to copy after it.
         let had_scan = request
             .after
             .is_some_and(|after| after.collection == SCAN_ENDED);
+
         if had_scan && cursor.sequence == self.changes.sequence() {
             if leader.committed().slots == Some(owned.start..slots.start) {
                 page.digest = Some(self.db.store.digest_of(slots.clone()));
             }
             self.db.store.summary.slots = Some(owned.start..slots.start);
         }
+
         Ok(Page {
             next: Some(cursor),
             ..page
@@ -88,6 +94,7 @@ impl Region {
             }
             self.apply_page(page).ok_or(TableError::Unavailable)?;
         }
+
         Ok(self.progress())
     }
 
@@ -114,11 +121,13 @@ impl Region {
                 bytes += current.unwrap_or(&change.cell).cost();
                 page.cells.push(message(id, name, current));
             }
+
             if bytes >= 4 * self.page_bytes {
                 cursor.sequence = change.sequence;
                 return false;
             }
         }
+
         cursor.sequence = self.changes.sequence();
         true
     }
@@ -129,6 +138,7 @@ impl Region {
         let mut bytes = 0;
         cursor.collection = SCAN_ENDED;
         cursor.position = 0;
+
         for (id, cell) in self.db.store.cells_of(slots, place) {
             if bytes >= self.page_bytes && (id, cell.position) != place {
                 cursor.collection = id.0;
@@ -155,15 +165,18 @@ impl Region {
                 cause: Cause::Split,
             })
         };
+
         for change in page.cells.iter().map(change).collect::<Option<Vec<_>>>()? {
             self.db.change(change);
         }
+
         let is_verified = page.digest.map(|digest| digest == self.digest());
         let summary = &mut self.db.store.summary;
         summary.epoch = page.epoch;
         summary.collections = page.collections;
         summary.cursor = page.next.filter(|_| is_verified.is_none());
         summary.slots = Some(slots).filter(|_| is_verified == Some(true));
+
         if summary.cursor.is_none() && summary.slots.is_none() {
             let cause = match is_verified {
                 Some(_) => COPY_MISMATCH,
@@ -174,6 +187,7 @@ impl Region {
                  lost, and no action is needed unless this repeats"
             ));
         }
+
         Some(())
     }
 
@@ -185,6 +199,7 @@ impl Region {
             None if cursor.is_none() && store.bytes() > 0 => Phase::Clearing,
             None => Phase::Copying,
         };
+
         Progress {
             phase: phase.into(),
             cursor,

@@ -26,6 +26,7 @@ impl Region {
         let (Some(routed), summary) = (self.routed.clone(), &mut self.db.store.summary) else {
             return;
         };
+
         if summary
             .slots
             .as_ref()
@@ -40,10 +41,13 @@ impl Region {
         let Some(leader) = &mut self.leader else {
             return;
         };
+
         leader.upkeep_at = None;
+
         // Clients' writes have priority.
         let is_busy = leader.planned_bytes() > REQUEST_OUTPUT_BYTES as u64;
         self.adopt_routed_slots();
+
         match self.cleanup() {
             Cleanup::ForeignCells if !is_busy => {
                 let store = &self.db.store;
@@ -75,6 +79,7 @@ impl Region {
             }
             Cleanup::Regular => store.expiries().first().map(until_expiry),
         };
+
         if let Some((leader, wait)) = self.leader.as_mut().zip(wait) {
             let at = now.monotonic + wait.clamp(UPKEEP_PAUSE, UPKEEP_RETRY);
             leader.upkeep_at = Some(leader.upkeep_at.map_or(at, |earlier| earlier.min(at)));
@@ -112,12 +117,15 @@ impl Region {
         if keys.is_empty() {
             return true;
         }
+
         let savepoint = self.db.savepoint();
         let deletions = keys
             .into_iter()
             .map(|key| CellChange::deletion(CollectionId::KEYS, key, Cause::Key));
         let is_complete = self.delete_some(deletions.collect());
+
         self.db.notify_watches(&savepoint);
+
         // A very long key leaves no space in the batch for a command.
         is_complete && self.db.pending_cost() < 2 * REQUEST_OUTPUT_BYTES as u64
     }
@@ -141,6 +149,7 @@ impl Region {
         if !store.has_flushed_keys() {
             return;
         }
+
         let mut keys = store
             .cells(CollectionId::KEYS)
             .starting_at(leader.flush_cursor);
@@ -152,6 +161,7 @@ impl Region {
             flushed.map(|key| (CollectionId::KEYS, key)),
             &Cause::Garbage,
         );
+
         leader.flush_cursor = keys
             .next()
             .map_or(0, |next| next.position.max(leader.flush_cursor + 1));

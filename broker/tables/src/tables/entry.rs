@@ -42,6 +42,7 @@ impl Entry {
         ] {
             bytes.extend_from_slice(&number.to_ne_bytes());
         }
+
         bytes.extend_from_slice(
             &u32::try_from(key.len())
                 .expect("a key fits a batch")
@@ -108,6 +109,7 @@ impl Entry {
             version,
             lease,
         } = self.stamps();
+
         let mut key = Bytes::from_owner(Arc::clone(&self.0));
         let value = key.split_off(self.value_at());
         let key = key.split_off(KEY_AT);

@@ -141,6 +141,7 @@ impl<'a> Execution<'a> {
         if old.is_none() && (put.ignore_value || put.ignore_lease) {
             return Err(TableError::KeyNotFound);
         }
+
         let before = old.map_or(
             Stamps {
                 created: revision,
@@ -153,6 +154,7 @@ impl<'a> Execution<'a> {
         } else {
             put.lease
         };
+
         let value = old
             .filter(|_| put.ignore_value)
             .map_or(&*put.value, Entry::value);
@@ -166,14 +168,17 @@ impl<'a> Execution<'a> {
                 ..before
             },
         );
+
         let prev_kv = old
             .filter(|_| put.prev_kv)
             .map(|old| self.budget.take(old))
             .transpose()?;
         self.change(entry)?;
+
         if lease != 0 && self.store.lease_key_bytes(lease) > LEASE_KEY_BYTES_MAX {
             return Err(TableError::LeaseFull);
         }
+
         Ok(PutResponse {
             header: header(revision),
             prev_kv,
@@ -190,6 +195,7 @@ impl<'a> Execution<'a> {
         };
         let mut doomed = Vec::new();
         let mut bytes = self.bytes;
+
         for entry in self.store.entries(range, self.revision()) {
             bytes += entry.key_cost();
             if bytes > CHANGE_BYTES_MAX {
@@ -197,6 +203,7 @@ impl<'a> Execution<'a> {
             }
             doomed.push(entry.clone());
         }
+
         let returned = doomed.iter().filter(|_| delete.prev_kv);
         let prev_kvs = returned
             .map(|entry| self.budget.take(entry))
@@ -204,6 +211,7 @@ impl<'a> Execution<'a> {
         doomed
             .iter()
             .try_for_each(|entry| self.delete(entry.key()))?;
+
         let deleted = i64::try_from(doomed.len()).unwrap_or(i64::MAX);
         Ok(DeleteRangeResponse {
             header: header(self.revision()),
@@ -246,6 +254,7 @@ impl<'a> Execution<'a> {
                 response: Some(response),
             })
         };
+
         let responses = branch(txn, succeeded)
             .map(run)
             .collect::<Result<_, TableError>>()?;
@@ -305,6 +314,7 @@ fn satisfies(compare: &Compare, stamps: Stamps, value: &[u8]) -> bool {
         (Ok(CompareTarget::Lease), _) => stamps.lease.cmp(&0),
         (Err(_), _) => Ordering::Equal,
     };
+
     match CompareResult::try_from(compare.result) {
         Ok(CompareResult::Equal) => ordering.is_eq(),
         Ok(CompareResult::NotEqual) => ordering.is_ne(),

@@ -67,6 +67,7 @@ impl TableLeader {
                 },
             );
         }
+
         let recoveries = term.0 / RECOVERY_TERMS;
         Self {
             lineage: hash(&cluster.to_le_bytes(), recoveries.cast_signed()) | 1,
@@ -106,6 +107,7 @@ impl TableLeader {
         {
             self.leases.remove(id);
         }
+
         if record.is_summary() {
             self.planned_bytes -= self.planned.pop_front().unwrap_or_default();
             self.committed += 1;
@@ -130,6 +132,7 @@ impl TableLeader {
                 answer: Err(error),
             });
         }
+
         self.has_unknown_append |= matches!(abort, Abort::Unknown);
         self.planned.clear();
         self.planned_bytes = 0;
@@ -143,6 +146,7 @@ impl TableLeader {
                 is_change,
                 ..
             } = held;
+
             outputs.push(match is_change {
                 true => Output::Respond { request, answer },
                 false => Output::RespondIfLeader { request, answer },
@@ -172,6 +176,7 @@ impl Planner<'_> {
             });
             return;
         }
+
         self.claim_lineage();
         let before = self.leader.planned.len();
         let answer = self.answer(request);
@@ -184,6 +189,7 @@ impl Planner<'_> {
             answer,
             is_change,
         });
+
         self.leader.release(self.outputs);
     }
 
@@ -195,6 +201,7 @@ impl Planner<'_> {
         if head.lineage == self.leader.lineage {
             return;
         }
+
         if head.lineage != 0 || self.leader.was_recovered {
             head.revision =
                 (head.revision + (1 << 32)).max(self.now.wall.get().saturating_mul(1000));
@@ -216,6 +223,7 @@ impl Planner<'_> {
             else {
                 break;
             };
+
             self.claim_lineage();
             self.leader.leases.set(lease, now + EXPIRY_RETRY);
             if self.revoke(lease).is_err() && self.leader.planned.is_empty() {
@@ -223,6 +231,7 @@ impl Planner<'_> {
                 self.leader.leases.remove(lease);
             }
         }
+
         if self.leader.checkpoint_at.is_some_and(|at| at <= now) {
             self.checkpoint();
         }
@@ -267,6 +276,7 @@ impl Planner<'_> {
                     .keys()
                     .map(|id| LeaseStatus { id: *id })
                     .collect();
+
                 Ok(Outcome::Leases(LeaseLeasesResponse {
                     header: header(revision),
                     leases,
@@ -310,12 +320,14 @@ impl Planner<'_> {
                 Ok(outcome)
             }
         });
+
         if answer.is_err() {
             self.store.undo_keys(before.revision);
         } else if !records.is_empty() {
             self.store.head.revision = revision;
             self.append(records, cost);
         }
+
         answer
     }
 
@@ -338,15 +350,18 @@ impl Planner<'_> {
         if self.store.leases().contains_key(&id) {
             return Err(TableError::LeaseExists);
         }
+
         self.check_space(ENTRY_OVERHEAD_BYTES)?;
         let terms = LeaseTerms { ttl, remaining: 0 };
         self.set_terms(id, terms);
         self.leader.leases.start(id, self.now.monotonic, ttl);
+
         if is_long(&terms) {
             self.leader
                 .checkpoint_at
                 .get_or_insert(self.now.monotonic + CHECKPOINT_INTERVAL);
         }
+
         let header = header(self.store.head.revision);
         Ok(Outcome::Grant(LeaseGrantResponse {
             header,
@@ -361,6 +376,7 @@ impl Planner<'_> {
         let Some(LeaseTerms { ttl, remaining }) = self.store.leases().get(&id).copied() else {
             return 0;
         };
+
         self.leader.leases.start(id, self.now.monotonic, ttl);
         if remaining != 0 {
             // Otherwise the next leader would continue from the checkpoint, and end the lease early.
@@ -369,6 +385,7 @@ impl Planner<'_> {
             // The answer waits for this change. If the earlier append commits first, the leader resigns instead.
             self.append(Vec::new(), 0);
         }
+
         ttl
     }
 
@@ -377,12 +394,14 @@ impl Planner<'_> {
         if !self.store.leases().contains_key(&id) {
             return Err(TableError::LeaseNotFound);
         }
+
         let keys: Vec<_> = self.store.lease_keys(id).cloned().collect();
         let before = self.store.head;
         let mut execution = Execution::new(self.store, before);
         keys.iter()
             .try_for_each(|entry| execution.delete(entry.key()))
             .expect("a lease's keys fit one change");
+
         let revision = execution.revision();
         let mut records = execution.records;
         let cost = execution.bytes;
@@ -402,6 +421,7 @@ impl Planner<'_> {
             .filter(|(_, terms)| is_long(terms));
         let long: Vec<(i64, i64)> = long.map(|(id, terms)| (*id, terms.ttl)).collect();
         self.leader.checkpoint_at = (!long.is_empty()).then(|| now + CHECKPOINT_INTERVAL);
+
         for (id, ttl) in long {
             let remaining = self.leader.leases.seconds_left(id, now) + 1;
             // A lease that was renewed recently would only be reset again by its next renewal.

@@ -56,6 +56,7 @@ impl Polls {
         let is_idle = found.events.is_empty()
             && found.compact_revision == 0
             && found.through == found.revision;
+
         if !is_idle || poll.wait_ms == 0 {
             outputs.push(Output::Respond {
                 request: id,
@@ -77,6 +78,7 @@ impl Polls {
                     .or_default()
                     .insert(id),
             };
+
             self.waiting.insert(id, (poll, deadline));
         }
     }
@@ -90,6 +92,7 @@ impl Polls {
         } else {
             self.waiting.keys().copied().collect()
         };
+
         for id in woken {
             self.finish(id, is_usable.then_some(store), outputs);
         }
@@ -112,6 +115,7 @@ impl Polls {
         if self.waiting.is_empty() {
             return BTreeSet::new();
         }
+
         let changed: BTreeSet<&[u8]> = store
             .changes_from(self.seen + 1)
             .map(|change| change.new.key())
@@ -123,6 +127,7 @@ impl Polls {
                 .next()
                 .is_some()
         });
+
         let is_due = |id: &RequestId| self.waiting[id].0.from <= store.committed.revision;
         of_keys
             .chain(of_ranges.map(|(_, ids)| ids))
@@ -137,6 +142,7 @@ impl Polls {
         let Some((poll, deadline)) = self.waiting.remove(&id) else {
             return;
         };
+
         self.by_deadline.remove(&(deadline, id));
         match poll.range_end.is_empty() {
             true => unlist(&mut self.by_key, &poll.key, id),
@@ -146,6 +152,7 @@ impl Polls {
                 id,
             ),
         }
+
         let found = store.map(|store| events(store, &poll, poll.from.max(self.seen + 1)));
         let answer: TableAnswer = found.map(Outcome::Poll).ok_or(TableError::Unavailable);
         outputs.push(Output::Respond {
@@ -176,6 +183,7 @@ fn events(store: &TableStore, poll: &WatchPoll, from: i64) -> WatchEvents {
     if from < store.history_from() {
         return compacted(store.history_from());
     }
+
     let range = KeyRange {
         key: &poll.key,
         end: &poll.range_end,
@@ -185,6 +193,7 @@ fn events(store: &TableStore, poll: &WatchPoll, from: i64) -> WatchEvents {
     } else {
         revision
     };
+
     let mut events = Vec::new();
     let mut bytes = 0;
     let mut replaced = BTreeMap::new();
@@ -192,10 +201,12 @@ fn events(store: &TableStore, poll: &WatchPoll, from: i64) -> WatchEvents {
         if new.revision() > through {
             break;
         }
+
         if range.contains(new.key()) {
             // As in etcd, the version before the compacted revision is no longer returned.
             let has_old = poll.prev_kv
                 && new.revision() > store.history_from().min(store.committed.compacted);
+
             // A transaction can change a key twice. Its events carry the version from before the transaction,
             // unless they create the key.
             let first_old = || {
@@ -207,10 +218,12 @@ fn events(store: &TableStore, poll: &WatchPoll, from: i64) -> WatchEvents {
                 .then(first_old)
                 .flatten()
                 .filter(|_| new.stamps().version != 1);
+
             bytes += new.cost() + old.map_or(0, |old| old.cost());
             if bytes > RESPONSE_BYTES_MAX {
                 return compacted(new.revision() + 1);
             }
+
             let kind = if new.is_deletion() {
                 EventType::Delete
             } else {
@@ -218,16 +231,19 @@ fn events(store: &TableStore, poll: &WatchPoll, from: i64) -> WatchEvents {
             };
             let kv = Some(new.to_message());
             let prev_kv = old.map(|old| old.to_message());
+
             events.push(Event {
                 r#type: kind.into(),
                 kv,
                 prev_kv,
             });
         }
+
         if bytes >= POLL_BYTES || scanned >= POLL_CHANGES_MAX {
             through = new.revision();
         }
     }
+
     WatchEvents {
         events,
         through,

@@ -71,6 +71,7 @@ pub(super) fn read(
         },
         revision,
     );
+
     let limit = usize::try_from(request.limit)
         .ok()
         .filter(|limit| *limit > 0)
@@ -78,6 +79,7 @@ pub(super) fn read(
     let target = request.sort_target();
     let order = request.sort_order();
     let has_filters = filters(request) != [0; 4];
+
     // Like etcd, a request without a sort order sorts only the first keys, even if it names another sort target.
     let is_in_key_order = target == SortTarget::Key || (order == SortOrder::None && !has_filters);
     let wanted = match (request.count_only, is_in_key_order) {
@@ -85,6 +87,7 @@ pub(super) fn read(
         (false, true) => limit.saturating_add(1),
         (false, false) => usize::MAX,
     };
+
     let is_reversed = target == SortTarget::Key && order == SortOrder::Descend;
     let mut found = Vec::new();
     let mut count = 0;
@@ -100,6 +103,7 @@ pub(super) fn read(
             found.push(entry);
         }
     }
+
     count += entries.count();
     if target != SortTarget::Key {
         found.sort_by(|left, right| match order {
@@ -107,29 +111,35 @@ pub(super) fn read(
             SortOrder::None | SortOrder::Ascend => compare(target, left, right),
         });
     }
+
     let more = found.len() > limit;
     let convert = |entry: &Entry| {
         if !request.keys_only {
             return budget.take(entry);
         }
+
         budget.spend(entry.key_cost())?;
+
         // etcd answers from its key index, which has no leases, unless it must sort by value.
         let lease = if target == SortTarget::Value {
             entry.stamps().lease
         } else {
             0
         };
+
         Ok(KeyValue {
             value: Bytes::new(),
             lease,
             ..entry.to_message()
         })
     };
+
     let kvs = found
         .into_iter()
         .take(limit)
         .map(convert)
         .collect::<Result<_, _>>()?;
+
     Ok(RangeResponse {
         header: None,
         kvs,

@@ -78,6 +78,7 @@ impl TableRecord {
                 headers,
             }
         };
+
         match &self.0 {
             Update::Key(entry) => {
                 let Stamps {
@@ -86,11 +87,13 @@ impl TableRecord {
                     version,
                     lease,
                 } = entry.stamps();
+
                 let prefix = if entry.key().starts_with(RESERVED) {
                     ESCAPED
                 } else {
                     &[]
                 };
+
                 record(
                     [prefix, entry.key()].concat(),
                     (!entry.is_deletion()).then(|| entry.value().to_vec()),
@@ -151,6 +154,7 @@ fn decode(record: &Record<'_>) -> Option<Update> {
             digest,
         }));
     }
+
     if let Some(id) = key.strip_prefix(LEASE) {
         let id = u64::from_str_radix(str::from_utf8(id).ok()?, 16)
             .ok()?
@@ -161,6 +165,7 @@ fn decode(record: &Record<'_>) -> Option<Update> {
             record.value.map(|_| LeaseTerms { ttl, remaining }),
         ));
     }
+
     let key = if key.starts_with(RESERVED) {
         key.strip_prefix(ESCAPED)?
     } else {
@@ -178,6 +183,7 @@ fn decode(record: &Record<'_>) -> Option<Update> {
             lease,
         },
     );
+
     (revision > 0 && record.value.is_some() == (version > 0)).then_some(Update::Key(entry))
 }
 

@@ -129,6 +129,7 @@ impl TableStore {
         if replaced.is_empty() {
             return Box::new(current);
         }
+
         let versions = current.chain(
             replaced
                 .into_iter()
@@ -260,6 +261,7 @@ impl TableStore {
             self.history_bytes -= oldest.cost();
             self.history.pop_front();
         }
+
         if self.history.capacity() > self.history.len().max(1024) * 4 {
             self.history.shrink_to(self.history.len() * 2);
         }
@@ -280,6 +282,7 @@ impl TableStore {
         } else {
             self.keys.replace(new.clone())
         };
+
         if let Some(old) = &old {
             self.bytes -= old.cost();
             self.digest = self.digest.wrapping_sub(hash(old.key(), old.revision()));
@@ -292,6 +295,7 @@ impl TableStore {
                 }
             }
         }
+
         if !new.is_deletion() {
             self.bytes += new.cost();
             self.digest = self.digest.wrapping_add(hash(new.key(), new.revision()));
@@ -301,6 +305,7 @@ impl TableStore {
                 attached.bytes += new.key_cost();
             }
         }
+
         old
     }
 
@@ -311,6 +316,7 @@ impl TableStore {
                 -terms.ttl ^ terms.remaining.rotate_left(32),
             )
         };
+
         let old = match terms {
             Some(terms) => self.leases.insert(id, terms),
             None => self.leases.remove(&id),
@@ -321,6 +327,7 @@ impl TableStore {
             .digest
             .wrapping_add(terms.map_or(0, hash))
             .wrapping_sub(old.map_or(0, hash));
+
         old
     }
 }

@@ -18,6 +18,7 @@ pub fn freshness(request: &Operation) -> Freshness {
         true => Freshness::ReplicaLocal,
         false => Freshness::ReplicaLinearizable,
     };
+
     match request {
         Operation::Range(range) => at_replica(range.serializable),
         Operation::Txn(txn) if is_read_only(txn) => {
@@ -132,10 +133,12 @@ fn check_txn(txn: &TxnRequest, allowed: usize, total: &mut usize) -> Result<(), 
         .len()
         .max(txn.success.len())
         .max(txn.failure.len());
+
     *total += txn.compare.len() + txn.success.len() + txn.failure.len();
     if longest > allowed || *total > TXN_TOTAL_MAX {
         return Err(TableError::TooManyOperations);
     }
+
     txn.compare
         .iter()
         .try_for_each(|compare| check_key(&compare.key))?;
@@ -186,6 +189,7 @@ fn written(branch: &[RequestOp]) -> Result<WriteSet<'_>, TableError> {
             Request::RequestTxn(txn) => nested.push(txn),
         }
     }
+
     for txn in nested {
         // Only one of the two branches runs, so both may put the same key.
         let success = written(&txn.success)?;
@@ -197,6 +201,7 @@ fn written(branch: &[RequestOp]) -> Result<WriteSet<'_>, TableError> {
         set.deletes
             .extend(success.deletes.into_iter().chain(failure.deletes));
     }
+
     puts.into_iter().try_for_each(|key| set.put(key))?;
     Ok(set)
 }

@@ -55,6 +55,7 @@ fn feed(table: &mut Table, log: &[Option<EncodedRecord>]) -> Result<Outputs<Tabl
             table.note_gap();
             continue;
         };
+
         let headers: Vec<_> = headers
             .iter()
             .map(|(name, value)| Header {
@@ -62,10 +63,12 @@ fn feed(table: &mut Table, log: &[Option<EncodedRecord>]) -> Result<Outputs<Tabl
                 value: Some(value),
             })
             .collect();
+
         let mut batch = Builder::new(Codec::None);
         batch
             .push(Timestamp(0), Some(key), value.as_deref(), &headers)
             .expect("a record");
+
         let view = BatchView::open(&batch.build()).expect("a batch");
         table.load(
             &view
@@ -75,6 +78,7 @@ fn feed(table: &mut Table, log: &[Option<EncodedRecord>]) -> Result<Outputs<Tabl
                 .expect("it is valid"),
         )?;
     }
+
     let mut outputs = Vec::new();
     table.state_changed(&mut outputs);
     Ok(outputs)
@@ -96,6 +100,7 @@ impl World {
             unconfirmed,
             requests: 0,
         };
+
         world.take_over(CLUSTER, Term(1));
         world
     }
@@ -247,6 +252,7 @@ fn put_if_created(key: &str, created: i64, written: PutRequest) -> Operation {
         target_union,
         ..Compare::default()
     }];
+
     let success = vec![RequestOp {
         request: Some(request_op::Request::RequestPut(written)),
     }];

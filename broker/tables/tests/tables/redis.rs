@@ -57,6 +57,7 @@ impl Leader {
             planned,
             answers,
         };
+
         leader.fail_over(false);
         leader
     }
@@ -69,6 +70,7 @@ impl Leader {
         self.planned.clear();
         self.region = empty_region(self.partition);
         self.region.configure(&self.configs);
+
         for (
             offset,
             EncodedRecord {
@@ -82,6 +84,7 @@ impl Leader {
                 self.region.note_gap();
                 continue;
             }
+
             let headers: Vec<_> = headers
                 .iter()
                 .map(|(name, it)| Header {
@@ -89,19 +92,23 @@ impl Leader {
                     value: Some(it),
                 })
                 .collect();
+
             let mut batch = Builder::new(Codec::None);
             batch
                 .push(Timestamp(0), Some(key), value.as_deref(), &headers)
                 .unwrap();
+
             let view = BatchView::open(&batch.build()).unwrap();
             self.region
                 .load(&view.records().next().unwrap().unwrap())
                 .unwrap();
         }
+
         assert_eq!(
             (self.region.caught_up(), self.region.digest()),
             (Integrity::Exact, digest)
         );
+
         self.now.monotonic = self.now.monotonic + Duration::from_micros(1);
         self.call(|region, now, outputs| region.lead(now, Term(1), outputs));
         self.commit();
@@ -116,6 +123,7 @@ impl Leader {
         let mut outputs = Vec::new();
         self.region.note_clock(self.now, self.expiry);
         call(&mut self.region, self.now, &mut outputs);
+
         for output in outputs {
             match output {
                 Output::Respond { answer, .. } => self.answers.push((answer, false)),
@@ -204,6 +212,7 @@ fn command(line: &str) -> Operation {
         commands::find(words[0].as_bytes()).is_none_or(|command| command.access != Access::Read);
     let steps = encode_command(&words).into();
     let slots = Some(slots_message(&(0..SLOTS)));
+
     Operation::Commands(Commands {
         steps,
         is_resp3: false,
@@ -247,6 +256,7 @@ fn a_change_of_a_large_collection_writes_one_record() {
             "{line}, and the summary"
         );
     }
+
     leader.settle();
     assert_eq!(leader.region.usage().bytes, 0);
 }
@@ -256,11 +266,13 @@ fn the_stored_format_does_not_change() {
     let mut leader = Leader::new(0, "0");
     leader.run("SET __raftline/x 1 PXAT 2000000000000");
     leader.run("ZADD board 1.5 ann");
+
     let show = |record: &EncodedRecord| {
         let headers = record
             .headers
             .iter()
             .map(|(name, value)| format!(" {name}={}", value.escape_ascii()));
+
         format!(
             "{}={}{}",
             record.key.escape_ascii(),
@@ -268,6 +280,7 @@ fn the_stored_format_does_not_change() {
             headers.collect::<String>()
         )
     };
+
     assert_eq!(
         [1, 3, 4, 5].map(|offset| show(&leader.log[offset])),
         [
@@ -293,6 +306,7 @@ fn a_compacted_log_restores_every_type_and_a_flush() {
     ] {
         leader.run(line);
     }
+
     for _ in 0..2 {
         leader.fail_over(true);
         let replies = [
@@ -305,8 +319,10 @@ fn a_compacted_log_restores_every_type_and_a_flush() {
         ]
         .map(|it| leader.run(it));
         assert_eq!(replies, ["nil", "a b", "x y", "a b", "99", "3"]);
+
         leader.settle();
     }
+
     assert!(!leader.region.usage().has_garbage && !leader.region.has_orphans());
 }
 
@@ -316,11 +332,13 @@ fn only_answers_that_show_a_planned_change_wait_for_it() {
     for line in ["SET a 1", "GET a", "SETNX a 2", "DBSIZE", "GET b"] {
         leader.send(command(line));
     }
+
     assert_eq!(
         leader.answers.drain(..).count(),
         1,
         "only the read of another key is answered"
     );
+
     leader.planned.clear();
     leader.call(|region, now, outputs| region.roll_back(now, Abort::Unknown, outputs));
     let errors: Vec<_> = leader
@@ -338,6 +356,7 @@ fn only_answers_that_show_a_planned_change_wait_for_it() {
         ]
     );
     assert_eq!(leader.run("GET a"), "nil");
+
     leader.send(command("DEL a"));
     assert!(
         leader.answers[0].1,
@@ -360,9 +379,11 @@ fn an_expired_key_is_absent_only_after_its_deletion_commits_and_never_by_a_doubt
         ],
         ["1", "2", "12"]
     );
+
     leader.expiry = Expiry::Allowed;
     leader.send(command("GET a"));
     assert!(leader.answers.is_empty());
+
     leader.commit();
     leader.now.wall.0 -= 1000;
     leader.fail_over(false);
@@ -378,6 +399,7 @@ fn a_watch_notices_expiry_a_brief_existence_and_a_new_leader() {
         |leader| drop([leader.run("SET key 1"), leader.run("FLUSHALL")]),
         |leader| leader.fail_over(false),
     ];
+
     leader.run("SET key 1 PX 100");
     for change in changes {
         let watched = leader.watch("key");
@@ -395,6 +417,7 @@ fn a_scan_returns_each_lasting_key_once_across_writes_and_leaders() {
     let mut cursor = "0".to_owned();
     let mut seen = BTreeSet::new();
     leader.run(&format!("MSET {}", numbered("stays# 1 goes# 1", 200)));
+
     for round in 0.. {
         let reply = leader.run(&format!("SCAN {cursor} MATCH stays* COUNT 20"));
         let mut words = reply.split_whitespace().map(str::to_owned);
@@ -402,12 +425,15 @@ fn a_scan_returns_each_lasting_key_once_across_writes_and_leaders() {
         for key in words {
             assert!(seen.insert(key));
         }
+
         if cursor == "0" {
             break;
         }
+
         leader.run(&format!("RENAME goes{round} new{round}"));
         leader.fail_over(round % 2 == 0);
     }
+
     assert_eq!(seen.len(), 200);
 }
 
@@ -419,6 +445,7 @@ fn a_command_over_a_limit_changes_nothing() {
         drop(leader.run(&format!("HSET hash {number} {mebibyte}")));
     }
     leader.run("SET copy old");
+
     let digest = leader.region.digest();
     assert!(leader.run("COPY hash copy REPLACE").contains("10 MiB"));
     assert!(
@@ -427,6 +454,7 @@ fn a_command_over_a_limit_changes_nothing() {
             .contains("64 MiB")
     );
     assert!(leader.run("SETRANGE copy 8388608 x").contains("8 MiB"));
+
     leader.configure("raftline.table.quota.bytes", "1000");
     assert!(leader.run("MSET copy new more 1").starts_with("OOM"));
     assert_eq!(
@@ -456,6 +484,7 @@ fn a_split_survives_new_leaders_at_every_step_and_never_has_two_owners() {
         target: PartitionIndex(1),
         slots: 8192..SLOTS,
     };
+
     // A source that loads a compacted log has forgotten its recent changes, so the copy starts again.
     for compacts_at in [3, 30, usize::MAX] {
         let mut source = Leader::new(0, "0");
@@ -463,6 +492,7 @@ fn a_split_survives_new_leaders_at_every_step_and_never_has_two_owners() {
         source.run(&format!("MSET {}", numbered("k# #", 100)));
         source.run(&format!("RPUSH a {}", numbered("#", 100)));
         source.configure(REGIONS, "0,8192+");
+
         let mut step = SplitStep::probe();
         let mut pushed = 100;
         for round in 0.. {
@@ -478,14 +508,17 @@ fn a_split_survives_new_leaders_at_every_step_and_never_has_two_owners() {
                 }
                 SplitStep::Commit => break,
             };
+
             let accepted = [&mut source, &mut target]
                 .map(|leader| leader.run(&format!("RPUSH a {pushed}")) != "skipped");
             assert_ne!(accepted, [true, true]);
+
             pushed += usize::from(accepted.contains(&true));
             source.run(&format!("SET k{0} {0}", round % 100));
             source.fail_over(round == compacts_at);
             target.fail_over(true);
         }
+
         for leader in [&mut source, &mut target] {
             leader.configure(REGIONS, "0,8192");
             leader.settle();
@@ -493,6 +526,7 @@ fn a_split_survives_new_leaders_at_every_step_and_never_has_two_owners() {
         }
         assert_eq!(target.run("LRANGE a 0 -1"), numbered("#", pushed));
         assert_eq!(source.region.usage().keys + target.region.usage().keys, 101);
+
         for number in 0..100 {
             let owner = if slot_of(format!("k{number}").as_bytes()) < 8192 {
                 &mut source

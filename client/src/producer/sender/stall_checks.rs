@@ -14,11 +14,13 @@ impl Sender {
             self.lanes[index].stall_check_at = None;
             return;
         };
+
         let entry = &mut self.lanes[index];
         if now < since + STALL {
             entry.stall_check_at = Some(since + STALL);
             return;
         }
+
         let view = self.cluster.view();
         let leader = view
             .leader(&entry.queue.topic, entry.queue.partition.0)
@@ -34,6 +36,7 @@ impl Sender {
             self.in_flight.remove_lane(index);
             return;
         }
+
         if entry.stall_check_at.is_none_or(|at| at <= now) {
             entry.stall_check_at = Some(now + STALL / 2);
             if self.stalls.take_refresh(node, now) {
@@ -53,6 +56,7 @@ impl Sender {
             let (node, _) = self.streams.iter().find(|(_, stream)| stream.id == id)?;
             return Some((*node, since));
         }
+
         let view = self.cluster.view();
         let (leader, _) = view.leader(&entry.queue.topic, entry.queue.partition.0)?;
         let stream = self.streams.get(&leader).filter(|stream| !stream.up)?;

@@ -81,6 +81,7 @@ impl State {
         if found.leader == node {
             return Ok(found);
         }
+
         let leader_node = Some(found.leader).filter(|leader| *leader != 0);
         Err(api::Error {
             leader_node,
@@ -108,16 +109,19 @@ impl Partition {
                 let offset = *offset;
                 return Ok(self.produced(offset, true));
             }
+
             if last.back().is_some_and(|(batch, count, _)| {
                 batch.base_sequence + count != producer.base_sequence
             }) {
                 return Err(error(api::ErrorCode::OutOfOrderSequence, "a gap"));
             }
+
             last.push_back((producer, info.record_count, self.end));
             if last.len() > 5 {
                 last.pop_front();
             }
         }
+
         let offset = self.end;
         self.batches.push(
             stamped(bytes, Offset(offset), Term(self.term))
@@ -143,6 +147,7 @@ impl Partition {
                 ..conflict
             });
         }
+
         self.append(bytes)
     }
 
@@ -182,6 +187,7 @@ impl Partition {
                 values.push(String::from_utf8_lossy(value).into_owned());
             }
         }
+
         values
     }
 }

@@ -53,6 +53,7 @@ impl Broker for Node {
                 }
             }
         });
+
         Ok(Response::new(ReceiverStream::new(receiver)))
     }
 
@@ -76,12 +77,14 @@ impl Broker for Node {
                 {
                     return;
                 }
+
                 tokio::select! {
                     () = changed => {}
                     () = replies.closed() => return,
                 }
             }
         });
+
         Ok(Response::new(ReceiverStream::new(receiver)))
     }
 
@@ -114,11 +117,13 @@ impl Broker for Node {
         let request = request.into_inner();
         let mut state = self.shared.state.lock();
         state.metadata_requests += 1;
+
         let mut topics = Vec::new();
         for name in request.topics {
             if request.auto_create && !state.topics.contains_key(&name) && name != "!" {
                 state.create(&name, 2, self.node);
             }
+
             topics.push(match state.topics.get(&name) {
                 Some(partitions) => TopicInfo {
                     name,
@@ -145,11 +150,13 @@ impl Broker for Node {
                 },
             });
         }
+
         let brokers = state.brokers.iter().map(|(node, address)| BrokerInfo {
             node: *node,
             grpc_address: address.clone(),
             ..BrokerInfo::default()
         });
+
         Ok(Response::new(MetadataReply {
             brokers: brokers.collect(),
             topics,
@@ -170,6 +177,7 @@ impl Broker for Node {
                 ..InitProducerReply::default()
             }));
         }
+
         state.producers += 1;
         Ok(Response::new(InitProducerReply {
             producer_id: state.producers,
@@ -190,6 +198,7 @@ impl Broker for Node {
                 ..CreateTopicReply::default()
             }));
         }
+
         let mut state = self.shared.state.lock();
         if state.topics.contains_key(&request.name) {
             let error = Some(error(api::ErrorCode::TopicExists, "it exists"));
@@ -198,6 +207,7 @@ impl Broker for Node {
                 ..CreateTopicReply::default()
             }));
         }
+
         state.create(&request.name, request.partitions, 1);
         Ok(Response::new(CreateTopicReply {
             partitions: request.partitions,
@@ -293,6 +303,7 @@ impl Broker for Node {
         if state.lacks_conditional_appends {
             return Err(Status::unimplemented("an older broker"));
         }
+
         let fault = state.faults.pop_front().unwrap_or(Fault::None);
         let mut append = || {
             let partition = state.partition(self.node, &produce.topic, produce.partition)?;
@@ -309,6 +320,7 @@ impl Broker for Node {
                 return Err(Status::unavailable("the mock broke the call"));
             }
         };
+
         Ok(Response::new(ProduceAtReply {
             error: result.clone().err(),
             produced: result.ok(),
@@ -462,9 +474,11 @@ impl Broker for Node {
         let mut heartbeats = self.shared.heartbeats.lock();
         heartbeats.push(tokio::time::Instant::now());
         self.shared.changed.notify_waiters();
+
         if heartbeats.len() > 1 {
             return Err(Status::permission_denied("not any more"));
         }
+
         let heartbeat_interval_ms = 3_000;
         let session_timeout_ms = 45_000;
         let reply = ConsumerGroupHeartbeatReply {
@@ -539,6 +553,7 @@ async fn answer(
     replies: &mpsc::Sender<Result<ProduceReply, Status>>,
 ) -> bool {
     use produce_reply::Result as Outcome;
+
     let (fault, result) = {
         let mut state = shared.state.lock();
         state.produce_requests += 1;
@@ -547,6 +562,7 @@ async fn answer(
             let partition = state.partition(node, &request.topic, request.partition)?;
             partition.append(&request.batch)
         };
+
         let refused = |code| Err(error(code, "injected by the test"));
         let result = match fault {
             Fault::BreakBefore => return false,
@@ -556,6 +572,7 @@ async fn answer(
         };
         (fault, result)
     };
+
     shared.changed.notify_waiters();
     let result = match result {
         Ok(produced) => Outcome::Produced(produced),
@@ -565,6 +582,7 @@ async fn answer(
         correlation_id: request.correlation_id,
         result: Some(result),
     };
+
     match fault {
         Fault::BreakAfter => return false,
         Fault::Silent => return true,
@@ -581,6 +599,7 @@ async fn answer(
             let _ = replies.send(Ok(reply)).await;
         }
     }
+
     true
 }
 
@@ -592,6 +611,7 @@ fn read(
     next: &mut Option<u64>,
 ) -> (Option<FetchReply>, bool) {
     use fetch_request::From;
+
     let mut state = shared.state.lock();
     let partition = match state.partition(node, &request.topic, request.partition) {
         Ok(partition) => partition,
@@ -605,6 +625,7 @@ fn read(
             );
         }
     };
+
     let from = *next.get_or_insert(match request.from {
         Some(From::Offset(offset)) => offset,
         Some(From::End(_)) => partition.end,
@@ -617,6 +638,7 @@ fn read(
             high_watermark: Some(range.1),
             ..error(api::ErrorCode::OffsetOutOfRange, "not there")
         };
+
         return (
             Some(FetchReply {
                 error: Some(error),
@@ -625,10 +647,12 @@ fn read(
             true,
         );
     }
+
     let batches = partition.read(from, usize::MAX);
     if batches.is_empty() {
         return (None, false);
     }
+
     *next = Some(partition.end);
     let (start_offset, high_watermark) = range;
     (

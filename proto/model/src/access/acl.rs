@@ -100,6 +100,7 @@ impl Acl {
                     .into(),
             );
         }
+
         let none = |what: &str, code: i32| {
             let choices = if what == "pattern type" {
                 " (LITERAL or PREFIXED)"
@@ -111,8 +112,10 @@ impl Acl {
                 ("pattern type", 2) => "MATCH is valid only in filters".into(),
                 _ => format!("code {code} is unknown"),
             };
+
             format!("an ACL needs a specific {what}{choices}: {cause}")
         };
+
         let pattern = ResourcePattern {
             resource_type: ResourceType::from_code(resource_type)
                 .ok_or_else(|| none("resource type", resource_type))?,
@@ -120,16 +123,19 @@ impl Acl {
                 .ok_or_else(|| none("pattern type", pattern_type))?,
             name: name.into(),
         };
+
         if name.is_empty() || name.len().max(principal.len()) > TEXT_BYTES_MAX {
             return Err(format!(
                 "an ACL's resource name and principal must each have 1 to {TEXT_BYTES_MAX} bytes"
             ));
         }
+
         if pattern.resource_type == ResourceType::Cluster && name != CLUSTER_NAME {
             return Err(format!(
                 "the cluster's name in ACLs is {CLUSTER_NAME}, not `{name}`"
             ));
         }
+
         if principal
             .split_once(':')
             .is_none_or(|(kind, name)| kind.is_empty() || name.is_empty())
@@ -138,6 +144,7 @@ impl Acl {
                 "`{principal}` is not a valid principal: write User:NAME"
             ));
         }
+
         Ok(Self {
             pattern,
             principal: principal.into(),
@@ -226,6 +233,7 @@ impl ResourceType {
             Alter, AlterConfigs, ClusterAction, Create, Delete, Describe, DescribeConfigs,
             IdempotentWrite, Read, Write,
         };
+
         match self {
             Self::Topic => &[
                 Read,
@@ -293,6 +301,7 @@ impl AclFilter {
                 is_named && pattern_type == acl.pattern.pattern_type
             }
         };
+
         has_pattern
             && self
                 .resource_type
@@ -326,6 +335,7 @@ impl fmt::Display for Acl {
             pattern_type,
             name,
         } = pattern;
+
         write!(
             formatter,
             "{permission} {principal} {operation} on {resource_type}:{name} ({pattern_type}) from {hosts}"

@@ -24,6 +24,7 @@ impl Hosts {
         let Some((base, free)) = self.range else {
             return true;
         };
+
         let differing = match (base, address.map(|address| address.to_canonical())) {
             (IpAddr::V4(base), Some(IpAddr::V4(address))) => {
                 u128::from(base.to_bits() ^ address.to_bits())
@@ -56,10 +57,12 @@ impl FromStr for Hosts {
                 range: None,
             });
         }
+
         let range = range(text).ok_or_else(|| {
             format!("the host `{text:.64}` would match no client: write *, an IP address, or a range such as 10.0.0.0/8 \
              or fd00::/8")
         })?;
+
         Ok(Self {
             written: text.into(),
             range: Some(range),
@@ -71,6 +74,7 @@ fn range(text: &str) -> Option<(IpAddr, u32)> {
     let Some((base, prefix)) = text.split_once('/') else {
         return Some((text.parse::<IpAddr>().ok()?.to_canonical(), 0));
     };
+
     let base = base
         .parse()
         .ok()
@@ -79,6 +83,7 @@ fn range(text: &str) -> Option<(IpAddr, u32)> {
         .parse()
         .ok()
         .filter(|bits: &u32| format!("{bits}") == prefix)?;
+
     Some((
         base,
         if base.is_ipv4() { 32_u32 } else { 128 }.checked_sub(prefix)?,

@@ -36,6 +36,7 @@ pub(super) fn translate(pattern: &str) -> Result<String, String> {
         outer_flags,
         class_depth: 0,
     };
+
     while let Some(next) = translator.next() {
         translator.token(next)?;
     }
@@ -80,6 +81,7 @@ impl<'a> Translator<'a> {
             '^' | '|' | '*' | '+' | '?' => self.output.push(token),
             _ => self.literal(token),
         }
+
         Ok(())
     }
 
@@ -96,11 +98,13 @@ impl<'a> Translator<'a> {
             'v' => Some(r"\x{a}-\x{d}\x{85}\x{2028}\x{2029}"),
             _ => None,
         };
+
         let open = if letter.is_ascii_uppercase() {
             "[^"
         } else {
             "["
         };
+
         match (letter, ascii_class) {
             (_, Some(class)) => self.output.extend([open, class, "]"]),
             ('Q', _) => {
@@ -116,6 +120,7 @@ impl<'a> Translator<'a> {
                 } else {
                     self.take(1)?
                 };
+
                 if POSIX_CLASSES.contains(&name) {
                     let name = if self.flags.ignore_case && ["Lower", "Upper"].contains(&name) {
                         "Alpha"
@@ -145,6 +150,7 @@ impl<'a> Translator<'a> {
                 self.literal_or_range(character)?;
             }
         }
+
         Ok(())
     }
 
@@ -163,6 +169,7 @@ impl<'a> Translator<'a> {
             }
             _ => return Ok(letter),
         };
+
         let character = u32::from_str_radix(digits, 16)
             .ok()
             .and_then(char::from_u32);
@@ -200,8 +207,10 @@ impl<'a> Translator<'a> {
                     other => return Err(format!("the flag (?{other}) is not supported")),
                 }
             }
+
             self.output.push_str("(?:");
         }
+
         self.outer_flags.push(outer);
         Ok(())
     }
@@ -219,6 +228,7 @@ impl<'a> Translator<'a> {
             self.literal(first);
             return Ok(());
         }
+
         let mut last = self
             .next()
             .ok_or("the pattern has a `[` without a matching `]`")?;
@@ -228,6 +238,7 @@ impl<'a> Translator<'a> {
                 .ok_or("the pattern has a `[` without a matching `]`")?;
             last = self.escaped_character(letter)?;
         }
+
         self.range(first, last);
         Ok(())
     }
@@ -245,6 +256,7 @@ impl<'a> Translator<'a> {
             u32::from(first),
             u32::from(last)
         );
+
         if self.flags.ignore_case {
             // No character above this one has a case.
             let limit = if self.flags.unicode_case {
@@ -252,6 +264,7 @@ impl<'a> Translator<'a> {
             } else {
                 'z'
             };
+
             let fold =
                 |character: char| simple(simple(character, char::to_uppercase), char::to_lowercase);
             let folded: std::collections::BTreeSet<char> =
@@ -262,6 +275,7 @@ impl<'a> Translator<'a> {
                 }
             }
         }
+
         self.output.push(']');
     }
 

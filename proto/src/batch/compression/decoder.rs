@@ -33,6 +33,7 @@ impl<'a> Decoder<'a> {
             Codec::Snappy => Self::snappy(body),
             Codec::Lz4 => Lz4Frame::open(body).map(Self::Lz4),
         };
+
         decoder.map(Some).ok_or(BatchError::Unpack { codec })
     }
 
@@ -77,7 +78,9 @@ impl<'a> Decoder<'a> {
                 })?)
             }
         };
+
         let Some(block) = block else { return Ok(false) };
+
         decompress_snappy_block(block, output.len().saturating_add(bytes_left), output)
             .map(|()| true)
     }

@@ -46,6 +46,7 @@ impl<'a> Lz4Frame<'a> {
         if flags & !(BLOCK_CHECKSUMS | CONTENT_SIZE | CONTENT_CHECKSUM) != REQUIRED_FLAGS {
             return None;
         }
+
         let block_bytes_max = match block_size {
             0x40 => 64 << 10,
             0x50 => 256 << 10,
@@ -53,6 +54,7 @@ impl<'a> Lz4Frame<'a> {
             0x70 => 4 << 20,
             _ => return None,
         };
+
         let declared_bytes = if flags & CONTENT_SIZE == 0 {
             None
         } else {
@@ -60,6 +62,7 @@ impl<'a> Lz4Frame<'a> {
         };
         let descriptor = &descriptor[..descriptor.len() - input.remaining()];
         let [_, checksum, ..] = XxHash32::oneshot(0, descriptor).to_le_bytes();
+
         (input.u8().ok()? == checksum).then(|| Self {
             input,
             has_block_checksums: flags & BLOCK_CHECKSUMS != 0,
@@ -84,10 +87,12 @@ impl<'a> Lz4Frame<'a> {
                 Err(MALFORMED)
             };
         }
+
         let block = self
             .read_block((size & !STORED) as usize)
             .ok_or(MALFORMED)?;
         let from = output.len();
+
         if size & STORED == 0 {
             self.decompress(block, output, bytes_left)?;
         } else if block.len() <= bytes_left {
@@ -95,11 +100,13 @@ impl<'a> Lz4Frame<'a> {
         } else {
             return Err(too_large(bytes_left));
         }
+
         let content = &output[from..];
         self.content_bytes += content.len() as u64;
         if let Some(hash) = &mut self.content_hash {
             hash.write(content);
         }
+
         // Some readers treat an empty block as the end of the frame.
         if content.is_empty() {
             Err(MALFORMED)

@@ -15,6 +15,7 @@ pub fn generate(into: &Path) -> Result<(), Box<dyn Error>> {
         .open_file("queues.proto")?
         .encode_file_descriptor_set();
     std::fs::write(into.join("raftline.queues.v1.binpb"), queues)?;
+
     // This also writes an incomplete file for the imported `api.proto`, which the next step replaces.
     tonic_prost_build::configure()
         .bytes(".")
@@ -22,16 +23,19 @@ pub fn generate(into: &Path) -> Result<(), Box<dyn Error>> {
         .extern_path(".raftline.api.v1", "crate::api")
         .out_dir(into)
         .compile_fds(protox::compile(["queues.proto"], [&sources])?)?;
+
     let api = protox::Compiler::new([&sources])?
         .open_file("api.proto")?
         .encode_file_descriptor_set();
     std::fs::write(into.join("raftline.api.v1.binpb"), api)?;
+
     let descriptors = protox::compile(["api.proto", "peer.proto"], [&sources])?;
     tonic_prost_build::configure()
         .bytes(".")
         .btree_map(".")
         .out_dir(into)
         .compile_fds(descriptors)?;
+
     // The pure state machine uses these messages too, so their services depend on a feature.
     let only_with_grpc = "#[cfg(feature = \"grpc\")]";
     tonic_prost_build::configure()
@@ -49,5 +53,6 @@ pub fn generate(into: &Path) -> Result<(), Box<dyn Error>> {
             ],
             [&sources],
         )?)?;
+
     Ok(())
 }

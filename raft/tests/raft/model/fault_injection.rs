@@ -24,12 +24,14 @@ impl World {
         let writes = usize::try_from(self.random.below(unsynced + 1)).unwrap();
         let saves = usize::try_from(self.random.below(saving + 1)).unwrap();
         let hint = self.random.chance(500);
+
         self.trace(|| {
             format!(
                 "node {} crashes, {writes} of {unsynced} writes made it",
                 node + 1
             )
         });
+
         let crashed = &mut self.nodes[node];
         crashed.running = false;
         let commit = crashed.replica.raft.commit();
@@ -37,10 +39,12 @@ impl World {
         if hint {
             crashed.replica.disk.commit_hint = crashed.replica.disk.commit_hint.max(commit);
         }
+
         let boot = crashed.boot;
         // The checker still sees the crashed replica, so reset it now. It must not look like a leader.
         let left = self.placement.left(crashed.replica.config.node);
         crashed.replica.restart_after(Monotonic(self.now), left);
+
         let pause = self.random.below(2_500_000) / self.faults.pace;
         self.after(pause, WorldEvent::Restart { node, boot });
         if self.faults.crash_is_seen {
@@ -92,6 +96,7 @@ impl World {
                     .collect();
             }
         }
+
         self.trace(|| format!("cut: {:?}", self.cut));
         self.again(self.faults.partition_every_us, WorldEvent::Partition);
     }
@@ -138,16 +143,19 @@ impl World {
             if voters.is_empty() {
                 voters.push(others[0]);
             }
+
             let learners = others.into_iter().filter(|node| !voters.contains(node));
             let learners = learners.filter(|_| self.random.chance(300)).collect();
             let target = Membership {
                 learners,
                 ..Membership::of_voters(voters.clone())
             };
+
             let differs = self.nodes[leader].replica.raft.membership().voters != voters;
             let taken = self.propose_entry(leader, Some(target));
             self.checker.marks.changes += u64::from(taken && differs);
         }
+
         self.again(self.faults.change_every_us, WorldEvent::Change);
     }
 }

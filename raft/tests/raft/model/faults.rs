@@ -75,6 +75,7 @@ impl Faults {
             on.then_some(rate)
         };
         let pace = if every(500, 1, 2).is_some() { 10 } else { 1 };
+
         Self {
             pace,
             crash_is_seen: every(500, 1, 2).is_some(),

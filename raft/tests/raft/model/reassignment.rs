@@ -50,6 +50,7 @@ impl World {
                 .iter()
                 .map(|node| node.replica.config.node)
                 .collect();
+
             let mut wanted: BTreeSet<NodeId> = all
                 .iter()
                 .copied()
@@ -58,11 +59,13 @@ impl World {
             if wanted.is_empty() {
                 wanted.insert(all[self.pick()]);
             }
+
             let before = self.placement.clone();
             let held: BTreeSet<NodeId> = before.replicas.union(&before.leaving).copied().collect();
             let coming: Vec<NodeId> = wanted.difference(&held).copied().collect();
             self.trace(|| format!("assigned to {wanted:?}, adding {coming:?}"));
             self.checker.marks.changes += 1;
+
             let joining = before.joining.iter().chain(&coming).copied().collect();
             let leaving = held.difference(&wanted).copied().collect();
             let wishes = before
@@ -71,6 +74,7 @@ impl World {
                 .cloned()
                 .chain([wanted.clone()])
                 .collect();
+
             self.placement = Placement {
                 leaving,
                 joining,
@@ -78,10 +82,12 @@ impl World {
                 assignments: wishes,
                 ..before
             };
+
             for node in coming {
                 self.open(place(node));
             }
         }
+
         self.again(self.faults.move_every_us, WorldEvent::Move);
     }
 
@@ -97,6 +103,7 @@ impl World {
         self.nodes[node]
             .replica
             .restart_after(Monotonic(self.now), left);
+
         let is_running = self.nodes[node].running;
         let up = self.nodes[node]
             .heard
@@ -105,6 +112,7 @@ impl World {
         let up: Vec<NodeId> = up
             .map(|(peer, _)| self.nodes[*peer].replica.config.node)
             .collect();
+
         for peer in up {
             self.handle(node, &Event::PeerUp(peer), 0);
         }
@@ -115,10 +123,12 @@ impl World {
         if self.faults.move_every_us.is_none() {
             return;
         }
+
         let last = self.placement.assignments.len();
         if self.calm || self.random.chance(300) {
             self.nodes[node].wish = last;
         }
+
         let wish = self.nodes[node].wish;
         let wanted = wish
             .checked_sub(1)
@@ -126,6 +136,7 @@ impl World {
         let Some(voters) = wanted.map(|wanted| wanted.iter().copied().collect::<Vec<_>>()) else {
             return;
         };
+
         let target = Membership {
             wish: wish as u64,
             ..Membership::of_voters(voters.clone())
@@ -133,9 +144,11 @@ impl World {
         let (pursuit, done) = self.nodes[node]
             .replica
             .pursue(Monotonic(self.now), &target);
+
         if !done.outputs.is_empty() {
             self.process_outputs(node, done, 0);
         }
+
         if pursuit == Pursuit::Settled && !self.placement.is_settled() {
             let delay = self.random.below(5_000);
             let term = self.nodes[node].replica.raft.term();
@@ -148,6 +161,7 @@ impl World {
         if wish != self.placement.assignments.len() {
             return;
         }
+
         self.placement.settled = self.placement.settled.max(term);
         self.placement.joining.clear();
         for node in std::mem::take(&mut self.placement.leaving) {

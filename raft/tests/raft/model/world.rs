@@ -113,6 +113,7 @@ impl World {
             learners,
             ..Membership::of_voters(voters)
         };
+
         let members = faults.voters + faults.learners;
         let more = match (faults.change_every_us, faults.move_every_us) {
             (_, Some(_)) => 3,
@@ -120,9 +121,11 @@ impl World {
             (None, None) => 0,
         };
         let joining = members + 1..=members + more;
+
         if verbose {
             eprintln!("{faults:#?}");
         }
+
         let mut random = Random::new(seed);
         let nodes = membership
             .all()
@@ -140,22 +143,26 @@ impl World {
                 config.election_timeout_min /= pace;
                 config.election_timeout_max /= pace;
                 config.resend /= pace;
+
                 if !faults.pre_vote {
                     config.pre_vote = PreVote::Off;
                 }
                 if faults.eager && node == NodeId(1) {
                     config.first_campaign = FirstCampaign::AtOnce;
                 }
+
                 if faults.small_windows {
                     config.in_flight_bytes_max = 2_000;
                     config.in_flight_messages_max = 2;
                     config.uncommitted_bytes_max = 20_000;
                     config.uncommitted_entries_max = 20;
                 }
+
                 let mut replica = Replica::new(config, Disk::default(), Monotonic::ZERO);
                 if faults.small_batches {
                     replica.batch_max = 1;
                 }
+
                 Node {
                     replica,
                     running: false,
@@ -167,6 +174,7 @@ impl World {
                 }
             })
             .collect();
+
         let mut world = Self {
             seed,
             now: 0,
@@ -187,6 +195,7 @@ impl World {
                 ..Placement::default()
             },
         };
+
         for node in 0..world.nodes.len() {
             let late = world.random.below(50_000);
             world.after(late, WorldEvent::Restart { node, boot: 0 });
@@ -335,12 +344,14 @@ impl World {
         for output in &done.outputs {
             self.trace(|| format!("        {}> {output:?}", node + 1));
         }
+
         let all: Vec<&Replica> = self.nodes.iter().map(|node| &node.replica).collect();
         self.checker
             .after(&self.nodes[node].replica, &done, taken, &all);
         for wire in done.wires {
             self.send(wire);
         }
+
         let is_leader = |output: &Output| {
             matches!(
                 output,
@@ -350,6 +361,7 @@ impl World {
                 }
             )
         };
+
         if done.outputs.iter().any(is_leader)
             && !self.calm
             && self.random.chance(self.faults.crash_new_leader)
@@ -360,6 +372,7 @@ impl World {
             let boot = self.nodes[node].boot;
             self.after(moment, WorldEvent::CrashOne { node, boot });
         }
+
         self.pursue(node);
         self.schedule_disk_and_timer(node);
     }
@@ -376,6 +389,7 @@ impl World {
                 self.faults.sync_us_max
             };
             let delay = 20 + self.random.below(slowest);
+
             self.after(
                 delay,
                 WorldEvent::Synced {
@@ -385,6 +399,7 @@ impl World {
                 },
             );
         }
+
         // Each hard state gets its own completion, in order.
         let saving = self.nodes[node].replica.disk.saving.len();
         for _ in self.queued_saves(node, boot)..saving {
@@ -396,6 +411,7 @@ impl World {
             let delay = 20 + self.random.below(slowest);
             self.after(delay, WorldEvent::Saved { node, boot });
         }
+
         if let Some(deadline) = self.nodes[node].replica.raft.deadline() {
             let at = deadline.0.max(self.now + 1);
             if self.nodes[node]
@@ -429,16 +445,19 @@ impl World {
             self.trace(|| format!("        lost: {:?} to {}", wire.message, wire.to));
             return;
         }
+
         if !self.calm && self.random.chance(self.faults.duplicate) {
             let delay = self.delay();
             self.after(delay, WorldEvent::Deliver(wire.clone()));
         }
+
         let mut delay = self.delay();
         if self.calm || !self.faults.reorder {
             let latest = self.arrivals.entry(link).or_default();
             *latest = (*latest + 1).max(self.now + delay);
             delay = *latest - self.now;
         }
+
         self.after(delay, WorldEvent::Deliver(wire));
     }
 
@@ -472,6 +491,7 @@ impl World {
                 lapsed.push(NodeId(u32::try_from(*peer + 1).unwrap()));
             }
         }
+
         for peer in lapsed {
             self.handle(node, &Event::PeerDown(peer), 0);
         }
@@ -485,11 +505,13 @@ impl World {
         node.syncing = false;
         node.wake_at = None;
         node.heard.clear();
+
         let left = self.placement.left(node.replica.config.node);
         node.replica.restart_after(Monotonic(self.now), left);
         if self.faults.memory_acks {
             node.replica.raft.set_ack_wanted(AckWanted::Memory);
         }
+
         let boot = node.boot;
         self.dispatch(WorldEvent::SendAlive { node: place, boot });
         self.schedule_disk_and_timer(place);
@@ -529,6 +551,7 @@ impl World {
         } else {
             100 + self.random.below(1_000)
         };
+
         for _ in 0..3 {
             let outcome = if !self.calm && self.random.chance(self.faults.busy) {
                 ReplicateOutcome::Busy
@@ -540,6 +563,7 @@ impl World {
                 outcomes.push_back(outcome);
             }
         }
+
         let now = Monotonic(self.now);
         let value = self.value;
         let named = membership.clone();
@@ -580,11 +604,13 @@ impl World {
         let first = &self.nodes[leader].replica;
         let membership = first.raft.membership();
         assert!(!membership.is_joint(), "seed {seed}: {membership:?} {when}");
+
         let name = first.config.node;
         assert!(
             membership.is_voter(name),
             "seed {seed}: {name} leads without a vote {when}"
         );
+
         for node in self
             .nodes
             .iter()
@@ -624,6 +650,7 @@ impl World {
                 "seed {seed}: {name} ({who:?}) still has a timer {when}"
             );
             assert!(raft.idle(), "seed {seed}: {name} is not idle {when}");
+
             let start = node
                 .replica
                 .disk
@@ -632,6 +659,7 @@ impl World {
                 .previous
                 .index
                 .max(first.disk.live.start.previous.index);
+
             let mut index = start.next();
             while index <= raft.last().index {
                 assert_eq!(
@@ -642,6 +670,7 @@ impl World {
                 index = index.next();
             }
         }
+
         assert_eq!(
             Index(self.checker.committed.len() as u64),
             first.raft.commit()

@@ -11,12 +11,14 @@ fn group_never_returns_to_an_older_assignment_epoch() {
     tested.win();
     tested.synced();
     tested.matched(A, tested.raft.term().get(), tested.raft.last().index.get());
+
     let pursue = |tested: &mut TestReplica, wish, voters: Membership| {
         let mut outputs = Vec::new();
         let target = Membership { wish, ..voters };
         let pursuit = tested.raft.pursue(tested.now, &target, &mut outputs);
         (pursuit, outputs)
     };
+
     // A new epoch gets an entry even if the voters are unchanged, so that later leaders know it.
     let (pursuit, outputs) = pursue(&mut tested, 2, membership(3));
     assert_eq!(pursuit, Pursuit::UnderWay);
@@ -26,6 +28,7 @@ fn group_never_returns_to_an_older_assignment_epoch() {
             .any(|output| matches!(output, Output::Append(_))),
         "{outputs:?}"
     );
+
     let last = tested.raft.last().index.get();
     tested.synced();
     tested.matched(A, tested.raft.term().get(), last);
@@ -33,6 +36,7 @@ fn group_never_returns_to_an_older_assignment_epoch() {
         pursue(&mut tested, 2, membership(3)),
         (Pursuit::Settled, Vec::new())
     );
+
     let earlier = Membership::of_voters(vec![NODE, A]);
     assert_eq!(
         pursue(&mut tested, 1, earlier),

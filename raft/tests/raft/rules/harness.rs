@@ -38,6 +38,7 @@ pub fn recovered(term: u64, voted_for: Option<NodeId>, ids: &[EntryId]) -> Recov
             term_starts.push(*id);
         }
     }
+
     Recovered {
         hard_state: HardState {
             term: Term(term),
@@ -71,6 +72,7 @@ impl TestReplica {
             raft,
             now: Monotonic::ZERO + Duration::from_millis(301),
         };
+
         for node in 2..=5 {
             let outputs = tested.step(Input::PeerUp { node: NodeId(node) });
             assert!(
@@ -80,6 +82,7 @@ impl TestReplica {
                 "{outputs:?}"
             );
         }
+
         tested
     }
 
@@ -92,6 +95,7 @@ impl TestReplica {
         let mut outputs = Vec::new();
         self.raft.step(self.now, input, &mut outputs);
         self.raft.flush(self.now, &mut outputs);
+
         let mut answers = Vec::new();
         for output in &outputs {
             if let Output::Replicate {
@@ -112,6 +116,7 @@ impl TestReplica {
                 }));
             }
         }
+
         for answer in answers {
             self.raft.step(self.now, answer, &mut outputs);
         }
@@ -141,6 +146,7 @@ impl TestReplica {
             ack: AckWanted::Durable,
             round: Round(0),
         };
+
         self.step(Input::Message {
             from,
             message,
@@ -166,6 +172,7 @@ impl TestReplica {
             commit: Index(0),
             joining: false,
         };
+
         self.receive(
             from,
             Message::AppendReply {
@@ -208,6 +215,7 @@ impl TestReplica {
             },
         );
         assert_eq!(self.raft.role(), Role::Leader);
+
         outputs
     }
 }

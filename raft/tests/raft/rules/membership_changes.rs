@@ -59,6 +59,7 @@ fn confirms(tested: &mut TestReplica, from: NodeId, round: Round) -> bool {
             round,
         },
     );
+
     outputs.contains(&Output::Confirmed { through: round })
 }
 
@@ -71,6 +72,7 @@ fn a_read_needs_both_majorities_while_voters_change() {
             Membership::of_voters(vec![NodeId(1), NEW_NODE, NodeId(5)]),
         )
         .unwrap();
+
         let round = ask(&mut tested);
         assert!(
             !confirms(&mut tested, first, round),
@@ -86,6 +88,7 @@ fn reads_are_confirmed_while_three_voters_become_one() {
     let before = ask(&mut tested);
     change(&mut tested, membership(1)).unwrap();
     assert!(confirms(&mut tested, A, before));
+
     // The reply that commits the joint entry predates this round, and afterwards no follower is left to reply.
     let during = ask(&mut tested);
     let mut outputs = tested.synced();
@@ -113,6 +116,7 @@ fn voters_do_not_change_while_another_change_is_uncommitted() {
         change(&mut tested, membership(4)),
         Err(ProposeError::ChangeUnderWay)
     );
+
     commit_all(&mut tested);
     change(&mut tested, membership(4)).unwrap();
 }
@@ -139,6 +143,7 @@ fn stopped_node_stays_a_learner_until_it_catches_up() {
     };
     let mut tested = leader();
     tested.step(Input::PeerDown { node: NEW_NODE });
+
     for _ in 0..3 {
         assert_eq!(pursue(&mut tested), Pursuit::UnderWay);
         commit_all(&mut tested);
@@ -150,6 +155,7 @@ fn stopped_node_stays_a_learner_until_it_catches_up() {
             }
         );
     }
+
     tested.step(Input::PeerUp { node: NEW_NODE });
     tested.matched(NEW_NODE, 1, 2);
     assert_eq!(pursue(&mut tested), Pursuit::UnderWay);

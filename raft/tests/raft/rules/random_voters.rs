@@ -35,10 +35,12 @@ impl TenNodes {
             group
                 .replicas
                 .insert(node, Replica::new(config, Disk::default(), group.now));
+
             for peer in (1..=NODES).map(NodeId) {
                 group.handle(node, &Event::PeerUp(peer));
             }
         }
+
         group.now = group.replicas[&NodeId(1)].raft.deadline().unwrap();
         group.handle(NodeId(1), &Event::Tick);
         group.settle();
@@ -93,6 +95,7 @@ impl TenNodes {
             for wire in std::mem::take(&mut self.wires) {
                 self.handle(wire.to, &Event::Wire(wire));
             }
+
             for node in (1..=NODES).map(NodeId) {
                 while !self.replicas[&node].disk.saving.is_empty() {
                     self.handle(node, &Event::Saved);
@@ -103,6 +106,7 @@ impl TenNodes {
                 }
             }
         }
+
         assert!(self.wires.is_empty(), "the group does not settle");
     }
 
@@ -118,6 +122,7 @@ impl TenNodes {
         for nth in 0..=50 {
             self.propose((nth == 25).then(|| target.clone()));
         }
+
         self.settle();
         for node in &target.voters {
             let Replica { raft, disk, .. } = &self.replicas[node];
@@ -126,6 +131,7 @@ impl TenNodes {
                 (&target, raft.last().index),
                 "round {round}"
             );
+
             for written in self
                 .written
                 .iter()
@@ -159,6 +165,7 @@ fn voters_drawn_from_ten_nodes_begin_at_the_start_of_a_trimmed_log() {
         let commit = group.replicas[&leader].raft.commit();
         group.handle(leader, &Event::Trim(commit));
     }
+
     assert!(
         group.resets > 20,
         "only {} replicas were reset",

@@ -36,6 +36,7 @@ fn answer(tested: &mut TestReplica, from: NodeId, round: u64) -> Vec<Output> {
         commit: last,
         joining: false,
     };
+
     let term = tested.raft.term();
     tested.receive(
         from,
@@ -70,6 +71,7 @@ fn round_is_confirmed_by_a_majority_of_later_replies() {
     let mut tested = leader();
     let (round, outputs) = ask(&mut tested);
     assert_eq!((round, confirmed(&outputs)), (Round(1), None));
+
     let outputs = tested.step(Input::Tick);
     assert_eq!(
         asked(&outputs, round),
@@ -130,6 +132,7 @@ fn a_single_voter_confirms_itself() {
     let mut tested = TestReplica::new(config(1), Recovered::default());
     tested.time_out();
     tested.saved();
+
     for asked_before in 0..3 {
         let (round, outputs) = ask(&mut tested);
         assert_eq!(
@@ -154,11 +157,13 @@ fn new_leader_knows_the_commit_index_only_after_committing_in_its_term() {
     tested.synced();
     assert_eq!(tested.raft.role(), Role::Leader);
     assert!(!tested.raft.knows_commit());
+
     tested.matched(A, 2, 2);
     assert!(
         !tested.raft.knows_commit(),
         "entries of earlier terms do not count"
     );
+
     tested.matched(A, 2, 3);
     assert!(tested.raft.knows_commit());
 }
@@ -173,6 +178,7 @@ fn follower_acknowledges_a_round_once_its_term_is_durable() {
         ack: AckWanted::Durable,
         round: Round(round),
     };
+
     let told = |outputs: &[Output]| -> Option<Round> {
         outputs.iter().find_map(|output| match output {
             Output::Send {
@@ -186,8 +192,10 @@ fn follower_acknowledges_a_round_once_its_term_is_durable() {
             _ => None,
         })
     };
+
     assert_eq!(told(&tested.receive(A, append(4))), None);
     assert_eq!(told(&tested.saved()), Some(Round(4)));
+
     // The acknowledgement of the round does not wait for the entry to become durable.
     let entries = [entry(1, 1)];
     let outputs = tested.step(Input::Message {
@@ -201,6 +209,7 @@ fn follower_acknowledges_a_round_once_its_term_is_durable() {
         Some(Round(5)),
         "a late append does not lower the round"
     );
+
     // Round numbers restart with each leader.
     let later = Message::Append {
         term: Term(2),
@@ -241,6 +250,7 @@ fn abandoned_transfer_disables_leases_for_the_term() {
     let mut tested = leased(Duration::ZERO);
     tested.step(Input::Transfer { to: Some(A) });
     assert!(!tested.raft.has_lease(tested.now, 0));
+
     tested.now = tested.now + config(3).election_timeout_max;
     ask(&mut tested);
     tested.step(Input::Tick);
@@ -273,9 +283,11 @@ fn follower_withholds_its_vote_during_a_lease_even_if_the_leader_is_down() {
             round: Round(1),
         },
     );
+
     tested.step(Input::PeerDown { node: A });
     tested.vote(B, 2, id(1, 1));
     assert_eq!(tested.raft.hard_state().voted_for, None);
+
     tested.now = tested.now + config(3).election_timeout_min;
     tested.vote(B, 2, id(1, 1));
     assert_eq!(tested.raft.hard_state().voted_for, Some(B));
@@ -290,6 +302,7 @@ fn commit_notice_is_unhurried_unless_it_carries_a_new_round() {
         };
         outputs.into_iter().filter_map(of).collect()
     };
+
     for (is_asked, urgency) in [(false, Urgency::Unhurried), (true, Urgency::Now)] {
         let mut tested = leader();
         let mut outputs = Vec::new();
@@ -302,10 +315,12 @@ fn commit_notice_is_unhurried_unless_it_carries_a_new_round() {
             [Urgency::Now; 2],
             "entries"
         );
+
         tested.synced();
         if is_asked {
             ask(&mut tested);
         }
+
         let term = tested.raft.term().get();
         assert_eq!(urgencies(tested.matched(A, term, 2)), [urgency; 2]);
     }
@@ -320,6 +335,7 @@ fn only_the_reply_to_a_commit_notice_is_unhurried() {
             _ => None,
         })
     };
+
     let bare = |commit, round| Message::Append {
         term: Term(1),
         previous: id(1, 3),
@@ -327,6 +343,7 @@ fn only_the_reply_to_a_commit_notice_is_unhurried() {
         ack: AckWanted::Durable,
         round: Round(round),
     };
+
     let mut tested = TestReplica::new(
         config(3),
         recovered(1, None, &[id(1, 1), id(1, 2), id(1, 3)]),

@@ -17,6 +17,7 @@ use raftline_raft::types::{Alarm, AppendResult, Entry, Input, Message, Output, R
 fn state_term_and_vote_start_from_zero_and_are_persistent() {
     let tested = TestReplica::fresh();
     assert_eq!(tested.raft.hard_state(), HardState::default());
+
     let restarted = TestReplica::new(config(3), recovered(4, Some(B), &[id(1, 1)]));
     assert_eq!(
         restarted.raft.hard_state(),
@@ -39,6 +40,7 @@ fn state_commit_index_starts_from_zero_or_the_hint() {
         TestReplica::new(config(3), recovered).raft.commit()
     };
     assert_eq!(hint(1), Index(1));
+
     // A leader may have committed and recorded entries that it had not fsynced itself.
     assert_eq!(hint(9), Index(2));
 }
@@ -53,6 +55,7 @@ fn state_adopts_a_higher_term_found_in_the_log() {
         ..HardState::default()
     };
     assert_eq!(raft.hard_state(), hard_state);
+
     // The first step saves the adopted term.
     let mut outputs = Vec::new();
     raft.step(Monotonic::ZERO, Input::Tick, &mut outputs);
@@ -76,9 +79,11 @@ fn append_2_rejects_if_the_previous_entry_is_missing() {
         config(3),
         recovered(1, None, &[id(1, 1), id(1, 2), id(1, 3)]),
     );
+
     // Beyond the end.
     let outputs = tested.append(A, 2, id(1, 5), &[entry(2, 6)], 0);
     assert_eq!(sent(&outputs), [(A, rejected(2, 5, id(1, 3)))]);
+
     // The term differs, so no entry at or after index 3 can match.
     let outputs = tested.append(A, 2, id(2, 3), &[entry(2, 4)], 0);
     assert_eq!(sent(&outputs), [(A, rejected(2, 3, id(1, 2)))]);
@@ -101,6 +106,7 @@ fn append_2_hints_at_the_last_entry_that_may_match() {
         let outputs = tested.append(A, 5, previous, &[], 0);
         sent(&outputs).pop().unwrap().1
     };
+
     assert_eq!(refusal(id(3, 7)), rejected(5, 7, id(2, 5)));
     assert_eq!(refusal(id(3, 9)), rejected(5, 9, id(2, 5)));
     assert_eq!(refusal(id(1, 5)), rejected(5, 5, id(1, 2)));
@@ -129,6 +135,7 @@ fn append_3_does_not_truncate_without_a_conflict() {
         config(3),
         recovered(1, None, &[id(1, 1), id(1, 2), id(1, 3)]),
     );
+
     // A late append carries fewer entries than the log holds.
     let outputs = tested.append(A, 1, id(1, 1), &[entry(1, 2)], 0);
     assert!(
@@ -137,6 +144,7 @@ fn append_3_does_not_truncate_without_a_conflict() {
             .any(|output| matches!(output, Output::Truncate { .. } | Output::Accept { .. }))
     );
     assert_eq!(tested.raft.last(), id(1, 3));
+
     // Entries that the append does not verify are not acknowledged.
     let result = AppendResult::Matched {
         durable: Index(2),
@@ -173,6 +181,7 @@ fn append_3_never_truncates_a_committed_entry() {
             .append(A, 3, id(1, 1), &[entry(3, 2)], 0)
             .contains(&Output::Alarm(alarm.clone()))
     );
+
     // No rejection is sent either, which would invite the leader to replace the entry.
     let outputs = tested.append(A, 3, id(3, 2), &[], 0);
     assert!(outputs.contains(&Output::Alarm(alarm)));
@@ -186,7 +195,9 @@ fn append_4_accepts_new_entries_and_acknowledges_them_once_durable() {
     let outputs = tested.append(A, 1, EntryId::ZERO, &[entry(1, 1), entry(1, 2)], 0);
     assert!(outputs.contains(&Output::Accept { skip: 0 }));
     assert_eq!(sent(&outputs), []);
+
     tested.saved();
+
     // Only the first entry becomes durable.
     let outputs = tested.step(Input::LogDurable { last: id(1, 1) });
     let result = AppendResult::Matched {
@@ -213,6 +224,7 @@ fn append_4_acknowledges_nothing_before_the_term_is_durable() {
     let mut tested = TestReplica::fresh();
     tested.append(A, 1, EntryId::ZERO, &[entry(1, 1)], 0);
     assert_eq!(sent(&tested.synced()), []);
+
     let result = AppendResult::Matched {
         durable: Index(1),
         received: Index(1),
@@ -291,12 +303,14 @@ fn vote_2_grants_once_the_vote_is_durable() {
     let mut tested = TestReplica::fresh();
     let outputs = tested.vote(A, 1, EntryId::ZERO);
     assert_eq!(sent(&outputs), []);
+
     let hard_state = HardState {
         term: Term(1),
         voted_for: Some(A),
         ..HardState::default()
     };
     assert!(outputs.contains(&Output::SaveHardState(hard_state)));
+
     // The term alone is not enough.
     let term_only = HardState {
         term: Term(1),
@@ -310,6 +324,7 @@ fn vote_2_grants_once_the_vote_is_durable() {
         []
     );
     assert_eq!(sent(&tested.saved()), [(A, vote_reply(1, true))]);
+
     // The grant is sent only once.
     assert_eq!(sent(&tested.saved()), []);
 }
@@ -322,16 +337,19 @@ fn vote_2_grants_one_candidate_per_term() {
         sent(&tested.vote(B, 1, EntryId::ZERO)),
         [(B, vote_reply(1, false))]
     );
+
     tested.saved();
     assert_eq!(
         sent(&tested.vote(B, 1, EntryId::ZERO)),
         [(B, vote_reply(1, false))]
     );
+
     // The same candidate asks again, because the reply was lost.
     assert_eq!(
         sent(&tested.vote(A, 1, EntryId::ZERO)),
         [(A, vote_reply(1, true))]
     );
+
     // The next term allows a new vote.
     tested.vote(B, 2, EntryId::ZERO);
     assert_eq!(sent(&tested.saved()), [(B, vote_reply(2, true))]);
@@ -348,6 +366,7 @@ fn vote_2_requires_a_log_at_least_as_up_to_date() {
     assert!(grants(id(3, 3)));
     assert!(grants(id(4, 1)));
     assert!(!grants(id(3, 1)));
+
     // Longer, but its last term is older.
     assert!(!grants(id(2, 9)));
 }
@@ -360,6 +379,7 @@ fn leader_sends_vouched_to_a_follower_that_rejects_an_acknowledged_entry() {
     tested.win();
     tested.synced();
     tested.matched(A, 1, 1);
+
     let expected = [(
         A,
         Message::Vouched {
@@ -386,11 +406,13 @@ fn leader_remembers_acknowledgements_from_its_earlier_terms() {
     tested.synced();
     tested.matched(A, 2, 3);
     assert_eq!(tested.raft.commit(), Index(3));
+
     tested.append(B, 3, id(2, 3), &[], 3);
     tested.saved();
     tested.step(Input::PeerDown { node: B });
     tested.win();
     tested.synced();
+
     let term = tested.raft.term().0;
     let last = tested.raft.last().index.0;
     let expected = [(
@@ -424,6 +446,7 @@ fn follower_that_lost_an_acknowledged_entry_raises_an_alarm() {
         term: Term(2),
         entry,
     };
+
     let alarms = |outputs: &[Output]| {
         outputs
             .iter()
@@ -440,6 +463,7 @@ fn follower_that_lost_an_acknowledged_entry_raises_an_alarm() {
         0,
         "B is not the leader"
     );
+
     let earlier = Message::Vouched {
         term: Term(1),
         entry: id(1, 9),
@@ -449,6 +473,7 @@ fn follower_that_lost_an_acknowledged_entry_raises_an_alarm() {
         0,
         "of an earlier term: it may have been replaced since"
     );
+
     let lost = Alarm::Lost {
         leader: A,
         vouched: id(2, 3),
@@ -471,6 +496,7 @@ fn acknowledged_entries_lost_in_a_torn_tail_are_resent() {
     };
     let mut follower = TestReplica::new(config(3), found);
     follower.append(A, 2, id(1, 2), &[], 0);
+
     let outputs = follower.receive(
         A,
         Message::Vouched {
@@ -478,12 +504,14 @@ fn acknowledged_entries_lost_in_a_torn_tail_are_resent() {
             entry: id(2, 3),
         },
     );
+
     let alarm = Alarm::Torn {
         leader: A,
         vouched: id(2, 3),
         last: id(1, 2),
     };
     assert!(outputs.contains(&Output::Alarm(alarm)), "{outputs:?}");
+
     let torn = |last| {
         let result = AppendResult::Torn { last };
         Message::AppendReply {
@@ -499,6 +527,7 @@ fn acknowledged_entries_lost_in_a_torn_tail_are_resent() {
     leader.synced();
     leader.matched(A, 2, 3);
     assert_eq!(leader.raft.commit(), Index(3));
+
     let outputs = leader.receive(A, torn(id(1, 2)));
     let again = |output: &Output| matches!(output, Output::Replicate { to, from, .. } if *to == A && *from == Index(3));
     assert!(outputs.iter().any(again), "{outputs:?}");
@@ -522,6 +551,7 @@ fn torn_replica_elects_no_leader_until_it_knows_all_log_ends() {
         config.pre_vote = PreVote::On;
         TestReplica::new(config, found)
     };
+
     let ask = |replica: &mut TestReplica, from, last| {
         let outputs = replica.receive(
             from,
@@ -536,21 +566,26 @@ fn torn_replica_elects_no_leader_until_it_knows_all_log_ends() {
             granted,
             leader: None,
         };
+
         assert!(
             answers == [(from, granted(true, 2))] || answers == [(from, granted(false, 1))],
             "{answers:?}"
         );
+
         answers == [(from, granted(true, 2))]
     };
+
     let mut replica = torn();
     assert!(!ask(&mut replica, A, id(1, 2)), "B may have more");
     assert_eq!(replica.vote(A, 2, id(1, 2)), [], "A gets no vote either");
+
     // It does not campaign either, although A would vote for it.
     replica.now = replica.raft.deadline().expect("it waits for a leader");
     assert!(
         !sent(&replica.step(Input::Tick)).is_empty(),
         "the pre-vote reports its last entry"
     );
+
     replica.receive(
         A,
         Message::PreVoteReply {
@@ -577,6 +612,7 @@ fn torn_replica_elects_no_leader_until_it_knows_all_log_ends() {
         !ask(&mut replica, A, id(1, 2)),
         "B may still report its last entry"
     );
+
     replica.now = replica.now + SILENT_WAIT;
     assert!(ask(&mut replica, A, id(1, 2)));
 
@@ -584,6 +620,7 @@ fn torn_replica_elects_no_leader_until_it_knows_all_log_ends() {
     let mut replica = torn();
     assert!(!ask(&mut replica, A, id(1, 2)));
     assert!(ask(&mut replica, B, id(1, 2)));
+
     replica.now = replica.raft.deadline().expect("it waits for a leader");
     replica.step(Input::Tick);
     replica.receive(

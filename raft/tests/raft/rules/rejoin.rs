@@ -27,6 +27,7 @@ fn is_granted(outputs: &[Output]) -> bool {
             }
         )
     };
+
     outputs.iter().any(granted)
 }
 
@@ -55,6 +56,7 @@ fn rejoining_replica_does_not_vote_until_a_leader_commits_in_its_term() {
             ..HardState::default()
         }
     );
+
     for term in 6..10 {
         let mut outputs = tested.receive(
             A,
@@ -67,6 +69,7 @@ fn rejoining_replica_does_not_vote_until_a_leader_commits_in_its_term() {
         outputs.extend(tested.saved());
         assert!(!is_granted(&outputs), "{outputs:?}");
     }
+
     for _ in 0..3 {
         tested.time_out();
         assert_eq!(tested.raft.role(), Role::Follower);
@@ -77,6 +80,7 @@ fn rejoining_replica_does_not_vote_until_a_leader_commits_in_its_term() {
     outputs.extend(tested.saved());
     outputs.extend(tested.synced());
     assert_eq!(reported_joining(&outputs), Some(true));
+
     let outputs = tested.append(B, 9, id(9, 2), &[], 2);
     let joined = HardState {
         term: Term(9),
@@ -91,6 +95,7 @@ fn rejoining_replica_does_not_vote_until_a_leader_commits_in_its_term() {
         Some(true),
         "the cleared flag is not durable yet"
     );
+
     tested.saved();
     let outputs = tested.append(B, 9, id(9, 2), &[], 2);
     assert_eq!(reported_joining(&outputs), Some(false));
@@ -107,8 +112,10 @@ fn rejoining_replica_does_not_vote_after_a_restart() {
     let mut tested = returned();
     tested.vote(A, 7, id(5, 9));
     tested.saved();
+
     let hard_state = tested.raft.hard_state();
     assert!(hard_state.joining);
+
     let recovered = Recovered {
         hard_state,
         left: Some(Term(4)),
@@ -116,6 +123,7 @@ fn rejoining_replica_does_not_vote_after_a_restart() {
     };
     let mut tested = TestReplica::new(config(3), recovered);
     assert_eq!(tested.raft.hard_state(), hard_state);
+
     let mut outputs = tested.vote(B, 8, id(5, 9));
     outputs.extend(tested.saved());
     assert!(!is_granted(&outputs), "{outputs:?}");
@@ -142,6 +150,7 @@ fn joining_replica_counts_for_neither_commits_nor_confirmations() {
     let mut tested = TestReplica::fresh();
     tested.win();
     tested.synced();
+
     let term = tested.raft.term();
     let last = tested.raft.last().index;
     let round: Round = tested.raft.confirm(&mut Vec::new()).unwrap();
@@ -160,6 +169,7 @@ fn joining_replica_counts_for_neither_commits_nor_confirmations() {
                 round,
             },
         );
+
         assert_eq!(committed(&outputs).is_none(), joining);
         assert_eq!(
             !outputs.contains(&Output::Confirmed { through: round }),

@@ -50,6 +50,7 @@ fn all_servers_report_commits_in_order() {
     let mut tested = TestReplica::new(config(1), Recovered::default());
     tested.time_out();
     tested.saved();
+
     let mut through = 0;
     for _ in 0..5 {
         let mut outputs = Vec::new();
@@ -111,6 +112,7 @@ fn candidates_request_votes_once_their_new_term_and_vote_are_durable() {
     };
     assert!(outputs.contains(&Output::SaveHardState(hard_state)));
     assert_eq!(sent(&outputs), []);
+
     // The late completion of an earlier save does not count.
     tested.step(Input::HardStateDurable {
         hard_state: HardState {
@@ -119,6 +121,7 @@ fn candidates_request_votes_once_their_new_term_and_vote_are_durable() {
             ..HardState::default()
         },
     });
+
     let request = Message::Vote {
         term: Term(5),
         last: id(1, 1),
@@ -133,12 +136,14 @@ fn candidates_win_with_a_majority() {
     tested.time_out();
     tested.saved();
     tested.receive(A, vote_reply(1, true));
+
     // Duplicate votes, rejections, votes of non-voters and votes of another term do not count.
     tested.receive(A, vote_reply(1, true));
     tested.receive(B, vote_reply(1, false));
     tested.receive(NodeId(9), vote_reply(1, true));
     tested.receive(B, vote_reply(0, true));
     assert_eq!(tested.raft.role(), Role::Candidate);
+
     tested.receive(B, vote_reply(1, true));
     assert_eq!(tested.raft.role(), Role::Leader);
 }
@@ -148,14 +153,17 @@ fn candidates_own_vote_counts_once_it_is_durable() {
     let mut alone = TestReplica::new(config(1), Recovered::default());
     alone.time_out();
     assert_eq!(alone.raft.role(), Role::Candidate);
+
     alone.saved();
     assert_eq!(alone.raft.role(), Role::Leader);
+
     // No request has been sent yet. These replies must not elect a candidate whose own vote is not durable.
     let mut tested = TestReplica::fresh();
     tested.time_out();
     tested.receive(A, vote_reply(1, true));
     tested.receive(B, vote_reply(1, true));
     assert_eq!(tested.raft.role(), Role::Candidate);
+
     tested.saved();
     tested.receive(A, vote_reply(1, true));
     assert_eq!(tested.raft.role(), Role::Leader);
@@ -171,6 +179,7 @@ fn candidates_follow_a_leader_of_their_term() {
         (tested.raft.role(), tested.raft.leader()),
         (Role::Follower, Some(A))
     );
+
     // A late vote does not make a follower the leader.
     tested.receive(B, vote_reply(1, true));
     assert_eq!(tested.raft.role(), Role::Follower);
@@ -186,6 +195,7 @@ fn candidates_start_a_new_election_when_the_round_times_out() {
         (tested.raft.role(), tested.raft.term()),
         (Role::Candidate, Term(2))
     );
+
     // A vote from the first election does not count in the second.
     tested.saved();
     tested.receive(A, vote_reply(1, true));
@@ -203,6 +213,7 @@ fn leaders_immediately_replicate_an_entry_of_their_term() {
         entry_bytes: 48,
         membership: None
     })));
+
     for peer in [A, B] {
         let order =
             |output: &&Output| matches!(output, Output::Replicate { to, .. } if *to == peer);
@@ -236,10 +247,12 @@ fn only_leaders_accept_proposals() {
     let mut outputs = Vec::new();
     let refusal = tested.raft.propose(tested.now, 100, None, &mut outputs);
     assert_eq!(refusal, Err(ProposeError::NotLeader { leader: None }));
+
     tested.win();
     let accepted = tested.raft.propose(tested.now, 100, None, &mut outputs);
     assert_eq!(accepted, Ok(id(1, 2)));
     assert_eq!(outputs, [Output::Append(entry(1, 2))]);
+
     let refusal = tested
         .raft
         .propose(tested.now, 100, Some(membership(5)), &mut outputs);
@@ -255,6 +268,7 @@ fn leaders_send_from_next_index_and_advance_it() {
     let mut tested = TestReplica::fresh();
     tested.win();
     tested.matched(A, 1, 1);
+
     let next = |tested: &TestReplica| tested.raft.peers().next().unwrap().next;
     assert_eq!(next(&tested), Index(2));
     tested
@@ -265,6 +279,7 @@ fn leaders_send_from_next_index_and_advance_it() {
         .raft
         .propose(tested.now, 100, None, &mut Vec::new())
         .unwrap();
+
     // New entries are pipelined, without waiting for an acknowledgement.
     let outputs = tested.matched(A, 1, 1);
     let order = outputs
@@ -273,6 +288,7 @@ fn leaders_send_from_next_index_and_advance_it() {
     let Some(Output::Replicate { from, up_to, .. }) = order else {
         panic!("nothing was sent")
     };
+
     assert_eq!((*from, *up_to), (Index(2), Index(4)));
     assert_eq!(next(&tested), Index(4));
 }
@@ -282,12 +298,15 @@ fn leaders_lower_next_index_after_a_rejection() {
     let ids = [id(1, 1), id(1, 2), id(3, 3), id(3, 4), id(3, 5)];
     let mut tested = TestReplica::new(config(3), recovered(3, None, &ids));
     tested.win();
+
     let mut next_after = |previous: u64, hint: EntryId| {
         tested.receive(A, rejected(4, previous, hint));
         tested.raft.peers().next().unwrap().next
     };
+
     // None of our term 3 entries can be in a log that ends in term 2.
     assert_eq!(next_after(5, id(2, 4)), Index(3));
+
     // A late or duplicate rejection of a finished probe is ignored.
     assert_eq!(next_after(5, id(2, 4)), Index(3));
     assert_eq!(next_after(2, id(1, 1)), Index(2));
@@ -314,6 +333,7 @@ fn leaders_forget_memory_acknowledgements_when_a_node_restarts() {
         commit: Index(0),
         joining: false,
     };
+
     tested.receive(
         A,
         Message::AppendReply {
@@ -323,6 +343,7 @@ fn leaders_forget_memory_acknowledgements_when_a_node_restarts() {
         },
     );
     assert_eq!(tested.raft.peers().next().unwrap().received, Index(1));
+
     tested.step(Input::PeerReset { node: A });
     assert_eq!(tested.raft.peers().next().unwrap().received, Index(0));
 }
@@ -336,9 +357,11 @@ fn leaders_commit_entries_that_are_durable_on_a_majority() {
     tested.receive(B, vote_reply(1, true));
     assert_eq!(committed(&tested.matched(A, 1, 1)), None);
     assert_eq!(committed(&tested.matched(A, 1, 1)), None);
+
     // The leader's own copy counts once it is fsynced.
     assert_eq!(committed(&tested.matched(B, 1, 1)), None);
     assert_eq!(committed(&tested.synced()), Some(1));
+
     // Three followers also form a majority without the leader.
     tested
         .raft
@@ -365,6 +388,7 @@ fn leaders_ignore_acknowledgements_of_other_terms_and_alarm_at_impossible_ones()
     tested.win();
     tested.matched(A, 2, 2);
     assert_eq!(tested.raft.peers().next().unwrap().matched, Index(0));
+
     let alarm = Alarm::MatchPastEnd {
         node: A,
         claimed: Index(9),
@@ -391,6 +415,7 @@ fn two_leaders_in_one_term_raise_an_alarm() {
             .contains(&alarm(A, B))
     );
     assert_eq!(tested.raft.last(), EntryId::ZERO);
+
     let mut leader = TestReplica::fresh();
     leader.win();
     assert!(
@@ -434,6 +459,7 @@ fn trimmed_prefix_counts_as_matching() {
         ..Recovered::default()
     };
     let mut tested = TestReplica::new(config(3), recovered);
+
     let entries = [
         entry(1, 4),
         entry(2, 5),
@@ -447,6 +473,7 @@ fn trimmed_prefix_counts_as_matching() {
             .contains(&Output::Accept { skip: 4 })
     );
     assert_eq!(tested.raft.last(), id(3, 8));
+
     // A reset to the log's current start, or to an entry that it holds, discards nothing.
     for start in [
         start,
@@ -468,6 +495,7 @@ fn trimmed_prefix_counts_as_matching() {
                 .any(|output| matches!(output, Output::Reset { .. }))
         );
     }
+
     assert_eq!(tested.raft.last(), id(3, 8));
 }
 
@@ -492,6 +520,7 @@ fn a_majority_is_not_enough_for_an_entry_of_an_older_term() {
     let mut follower = TestReplica::new(config(5), recovered(4, &[id(1, 1), id(2, 2)]));
     follower.vote(NodeId(5), 5, id(3, 2));
     assert_eq!(sent(&follower.saved()), [(NodeId(5), vote_reply(5, true))]);
+
     let outputs = follower.append(NodeId(5), 5, id(1, 1), &[entry(3, 2), entry(5, 3)], 0);
     assert!(outputs.contains(&Output::Truncate { from: Index(2) }));
 
@@ -499,6 +528,7 @@ fn a_majority_is_not_enough_for_an_entry_of_an_older_term() {
     assert_eq!(committed(&leader.synced()), None);
     leader.matched(A, 4, 3);
     assert_eq!(committed(&leader.matched(B, 4, 3)), Some(3));
+
     let mut follower = TestReplica::new(config(5), recovered(4, &[id(1, 1), id(2, 2), id(4, 3)]));
     assert_eq!(
         sent(&follower.vote(NodeId(5), 5, id(3, 2))),
@@ -521,17 +551,20 @@ fn back_off_takes_one_round_trip_per_term() {
             .collect::<Vec<EntryId>>()
     };
     let mut leader = TestReplica::new(config(3), recovered(50, None, &tail(3)));
+
     leader.win();
     let term = leader.raft.term().get();
     let mut follower = TestReplica::new(config(3), recovered(50, None, &tail(2)));
     let mut previous = id(41, 100_010);
     let mut trips = 0;
+
     loop {
         trips += 1;
         let answers = sent(&follower.append(A, term, previous, &[], 0));
         let Some((_, refusal)) = answers.into_iter().next() else {
             break;
         };
+
         let next = leader
             .receive(A, refusal)
             .into_iter()
@@ -541,6 +574,7 @@ fn back_off_takes_one_round_trip_per_term() {
             });
         previous = next.expect("a refusal leads to a probe");
     }
+
     assert_eq!(previous, id(1, 10));
     assert!(trips <= 21, "{trips} round trips");
 }

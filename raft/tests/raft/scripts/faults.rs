@@ -48,6 +48,7 @@ impl Stage {
             DiskFault::Full => return disk.full = true,
             DiskFault::Slow => return self.slow = Some(node),
         };
+
         disk.torn = fault == DiskFault::TornWrite;
         self.crash(node, writes, saves);
         self.start(node);
@@ -73,6 +74,7 @@ impl Stage {
                 self.start(node);
             }
         }
+
         // The script dropped messages. In reality that only happens when a connection breaks, so report a reset.
         for &node in &nodes {
             for &peer in nodes.iter().filter(|peer| **peer != node) {
@@ -80,6 +82,7 @@ impl Stage {
                 self.handle(node, &Event::PeerReset(peer));
             }
         }
+
         let mut proposed = None;
         for _ in 0..TIMERS_MAX {
             self.settle(None);
@@ -88,6 +91,7 @@ impl Stage {
                 .into_iter()
                 .filter(|(_, leads)| *leads)
                 .map(|(node, _)| node);
+
             if let Some(leader) = leaders.max_by_key(|node| self.replicas[node].replica.raft.term())
             {
                 let term = self.actor(leader).replica.raft.term();
@@ -100,10 +104,12 @@ impl Stage {
                     proposed = Some(self.actor(leader).replica.raft.last());
                     self.settle(None);
                 }
+
                 if proposed.is_some_and(|id| self.is_committed_on_all(leader, id)) {
                     return;
                 }
             }
+
             let due = self
                 .replicas
                 .iter()
@@ -111,6 +117,7 @@ impl Stage {
             let Some((_, node)) = due.min() else { break };
             self.tick(node);
         }
+
         panic!("the group does not recover: {:#?}", self.command("status"));
     }
 

@@ -120,6 +120,7 @@ impl Stage {
                     .membership()
                     .voters
                     .clone();
+
                 let learners = learners.iter().map(|word| name(word)).collect();
                 let target = Membership {
                     learners,
@@ -179,6 +180,7 @@ impl Stage {
         let mut learners = 0;
         let mut settings: Vec<Setting> = Vec::new();
         let mut rest = options;
+
         loop {
             rest = match rest {
                 [] => break,
@@ -226,17 +228,20 @@ impl Stage {
                 }
             };
         }
+
         let membership = Membership {
             voters: (1..=voters).map(NodeId).collect(),
             learners: (voters + 1..=voters + learners).map(NodeId).collect(),
             outgoing: Vec::new(),
             ..Membership::default()
         };
+
         for node in membership.all() {
             let mut config = Config::new(node, membership.clone(), u64::from(node.get()));
             for setting in settings.iter() {
                 setting(&mut config);
             }
+
             let replica = Replica::new(config, Disk::default(), self.now);
             self.replicas.insert(
                 node,
@@ -245,8 +250,10 @@ impl Stage {
                     running: false,
                 },
             );
+
             self.start(node);
         }
+
         Vec::new()
     }
 
@@ -261,6 +268,7 @@ impl Stage {
                 running: false,
             },
         );
+
         self.start(node)
     }
 
@@ -285,15 +293,18 @@ impl Stage {
             .copied()
             .filter(|peer| *peer != node)
             .collect();
+
         let now = self.now;
         let memory_acks = self.memory_acks;
         let first = self.actor(node).replica.raft.term().get() == 0;
         let actor = self.actor(node);
         actor.running = true;
         actor.replica.restart(now);
+
         if memory_acks {
             actor.replica.raft.set_ack_wanted(AckWanted::Memory);
         }
+
         let mut lines = Vec::new();
         for peer in peers {
             lines.extend(self.handle(node, &Event::PeerUp(peer)));
@@ -301,6 +312,7 @@ impl Stage {
                 lines.extend(self.handle(peer, &Event::PeerUp(node)));
             }
         }
+
         lines
     }
 
@@ -330,6 +342,7 @@ impl Stage {
         if !actor.running {
             return Vec::new();
         }
+
         let done = actor.replica.handle(now, event);
         self.tell(
             node,
@@ -347,11 +360,13 @@ impl Stage {
         let all: Vec<&Replica> = self.replicas.values().map(|actor| &actor.replica).collect();
         self.checker
             .after(&self.replicas[&node].replica, &done, taken, &all);
+
         let mut lines: Vec<String> = done
             .outputs
             .iter()
             .filter_map(|output| text::output(node, output))
             .collect();
+
         for wire in done.wires {
             lines.push(text::wire(&wire));
             self.links
@@ -359,6 +374,7 @@ impl Stage {
                 .or_default()
                 .push_back(wire);
         }
+
         lines
     }
 
@@ -374,6 +390,7 @@ impl Stage {
             Ok(_) => Vec::new(),
             Err(error) => vec![format!("{node} refuses: {error:?}")],
         };
+
         lines.extend(self.tell(node, done, 0));
         lines
     }
@@ -435,26 +452,31 @@ impl Stage {
                 .filter(|(pair, _)| Some(pair.0) != without && Some(pair.1) != without)
                 .flat_map(|(_, queue)| queue.drain(..))
                 .collect();
+
             for wire in queued {
                 quiet = false;
                 lines.extend(self.handle(wire.to, &Event::Wire(wire)));
             }
+
             for node in self.replicas.keys().copied().collect::<Vec<_>>() {
                 if self.has_disk(node) && !self.actor(node).replica.disk.saving.is_empty() {
                     quiet = false;
                     lines.push(format!("{node}: hard state saved"));
                     lines.extend(self.save(node));
                 }
+
                 if self.has_disk(node) && self.actor(node).replica.disk.unsynced() > 0 {
                     quiet = false;
                     lines.push(format!("{node}: log synced"));
                     lines.extend(self.sync(node));
                 }
             }
+
             if quiet {
                 return lines;
             }
         }
+
         panic!("the group does not settle");
     }
 
@@ -472,6 +494,7 @@ impl Stage {
         if !running {
             return format!("{node} is down, log {}", replica.disk.live.last());
         }
+
         let timer = raft.deadline().map_or("no timer".to_string(), |deadline| {
             format!("timer in {} ms", deadline.since(self.now).as_millis())
         });
@@ -505,6 +528,7 @@ impl Stage {
                 }
             )
         };
+
         self.replicas[&node]
             .replica
             .raft
@@ -524,6 +548,7 @@ impl Stage {
                 text::ids(&ids)
             )
         };
+
         self.replicas.iter().map(log).collect()
     }
 }

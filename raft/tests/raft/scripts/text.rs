@@ -58,6 +58,7 @@ pub fn ids(ids: &[EntryId]) -> String {
         }
         rest = &rest[run..];
     }
+
     parts.join(" ")
 }
 
@@ -156,6 +157,7 @@ pub fn wire(wire: &Wire) -> String {
     } else {
         format!(" entries {}", ids(&entries))
     };
+
     format!(
         "{} -> {} {}{entries}",
         wire.from,
@@ -201,5 +203,6 @@ pub fn output(by: NodeId, output: &Output) -> Option<String> {
         Output::MembershipChanged(changed) => format!("has {}", membership(changed)),
         Output::Alarm(alarm) => format!("ALARM {alarm:?}"),
     };
+
     Some(format!("{by} {text}"))
 }

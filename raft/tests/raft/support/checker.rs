@@ -60,6 +60,7 @@ impl Marks {
             self.changes,
             self.old_term_pending_at_election,
         ];
+
         assert!(
             marks.iter().all(|mark| *mark > 0),
             "a coverage counter is zero: {self:#?}"
@@ -121,6 +122,7 @@ impl Checker {
                 | Output::RoleChanged { .. } => {}
             }
         }
+
         for leader in all
             .iter()
             .filter(|replica| replica.raft.role() == Role::Leader)
@@ -135,6 +137,7 @@ impl Checker {
         self.marks.elections += 1;
         let known = *self.leaders.entry(term).or_insert(node);
         assert_eq!(known, node, "ELECT: two leaders in term {term}");
+
         let start = replica.disk.live.start.previous;
         for id in self.committed.iter().filter(|id| id.index > start.index) {
             assert!(
@@ -142,6 +145,7 @@ impl Checker {
                 "LEADER-COMP: node {node} leads {term} without {id}"
             );
         }
+
         if start.index > Index::ZERO {
             assert_eq!(
                 self.committed_at(start.index),
@@ -149,6 +153,7 @@ impl Checker {
                 "a log starts after something uncommitted"
             );
         }
+
         let before = replica.disk.live.last().index.get().saturating_sub(1);
         if before > self.committed_through().get() {
             self.marks.old_term_pending_at_election += 1;
@@ -185,6 +190,7 @@ impl Checker {
         if replica.raft.durable() < through && replica.raft.role() == Role::Leader {
             self.marks.commits_before_own_sync += 1;
         }
+
         let first = log.start.previous.index.next();
         let mut index = first;
         while index <= through {
@@ -193,6 +199,7 @@ impl Checker {
                 .unwrap_or_else(|| panic!("node {node} commits {index} without it"))
                 .entry
                 .id;
+
             if index <= self.committed_through() {
                 assert_eq!(
                     self.committed_at(index),
@@ -215,11 +222,14 @@ impl Checker {
                     is_durable,
                     "QUORUM-DUR: {id} is committed and durable on {holders:?} of {membership:?}"
                 );
+
                 self.committed.push(id);
                 self.marks.commits += 1;
             }
+
             index = index.next();
         }
+
         assert!(
             through <= self.committed_through(),
             "node {node} commits {through}, which no leader committed"
@@ -233,6 +243,7 @@ impl Checker {
             let Some(peer) = all.iter().find(|peer| peer.config.node == view.node) else {
                 continue;
             };
+
             // A deposed leader may not know that the peer was removed and lost its state.
             let has_forgotten = peer.raft.hard_state().joining || peer.raft.term() == Term::ZERO;
             let terms = peer.raft.term().max(peer.disk.hard_state.term);
@@ -242,6 +253,7 @@ impl Checker {
             {
                 continue;
             }
+
             if let Some(id) = leader.raft.id_at(view.matched) {
                 assert!(
                     peer.disk.durable.holds(id),

@@ -132,6 +132,7 @@ impl Disk {
         if !self.durable.holds(stored.entry.id) {
             return None;
         }
+
         let start = LogStart {
             previous: stored.entry.id,
             ..LogStart::default()
@@ -186,6 +187,7 @@ impl Disk {
             self.pending.is_empty() && self.saving.is_empty(),
             "recovered without a crash"
         );
+
         let mut term_starts: Vec<EntryId> = Vec::new();
         let mut memberships = Vec::new();
         for Stored { entry, .. } in &self.live.entries {
@@ -199,6 +201,7 @@ impl Disk {
                 memberships.push((entry.id.index, membership.clone()));
             }
         }
+
         Recovered {
             hard_state: self.hard_state,
             left: None,

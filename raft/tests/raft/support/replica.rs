@@ -129,6 +129,7 @@ impl Replica {
                     .iter()
                     .map(|stored| stored.entry.clone())
                     .collect();
+
                 let message = wire.message.clone();
                 let input = Input::Message {
                     from: wire.from,
@@ -168,6 +169,7 @@ impl Replica {
                 }
             }
         }
+
         let mut done = Done {
             before,
             ..Done::default()
@@ -192,17 +194,21 @@ impl Replica {
             self.carry_out(&outputs, beside, value, &mut answers, done);
             done.outputs.append(&mut outputs);
             beside = &[];
+
             let mut flushed = Vec::new();
             self.raft.flush(now, &mut flushed);
             self.carry_out(&flushed, &[], value, &mut answers, done);
             done.outputs.append(&mut flushed);
+
             if answers.is_empty() {
                 break;
             }
+
             for answer in answers {
                 self.raft.step(now, answer, &mut outputs);
             }
         }
+
         let durable = self.raft.durable();
         assert!(
             durable <= self.disk.last_durable().index,
@@ -274,6 +280,7 @@ impl Replica {
                 | Output::Alarm(_) => {}
             }
         }
+
         if let Some(last) = failed {
             // Report the failure first, because a real turn writes before it processes any new input.
             answers.insert(0, Input::AppendFailed { last });
@@ -305,11 +312,13 @@ impl Replica {
         else {
             unreachable!("only called for orders to replicate");
         };
+
         let mut outcome = self.outcomes.pop_front().unwrap_or(ReplicateOutcome::Sent);
         let start: LogStart = self.disk.live.start;
         if previous.index < start.previous.index {
             outcome = ReplicateOutcome::Trimmed;
         }
+
         let mut left = from;
         let mut bytes = 0;
         if outcome == ReplicateOutcome::Sent {
@@ -319,15 +328,18 @@ impl Replica {
                 let Some(stored) = self.disk.live.get(left) else {
                     break;
                 };
+
                 let fits =
                     bytes + stored.entry.entry_bytes <= bytes_max && entries.len() < self.batch_max;
                 if !entries.is_empty() && !fits {
                     break;
                 }
+
                 bytes += stored.entry.entry_bytes;
                 entries.push(stored.clone());
                 left = left.next();
             }
+
             let message = Message::Append {
                 term,
                 previous,
@@ -335,6 +347,7 @@ impl Replica {
                 ack,
                 round,
             };
+
             done.wires.push(Wire {
                 from: self.config.node,
                 to,
@@ -342,6 +355,7 @@ impl Replica {
                 entries,
             });
         }
+
         Input::Replicated(Replicated {
             to,
             term,

@@ -115,6 +115,7 @@ impl Rig {
             .iter()
             .map(|log| (contents(log), log.durable_position()))
             .unzip();
+
         Ok(Self {
             disk,
             journal,
@@ -139,6 +140,7 @@ impl Rig {
                 before.len()
             );
         }
+
         Self {
             tails: self.tails.clone(),
             ..next
@@ -156,6 +158,7 @@ impl Rig {
                 self.floors[log],
             )
         };
+
         (
             replayed,
             (0..LOGS)
@@ -169,6 +172,7 @@ impl Rig {
         let id = EntryId::new(Term(term).max(log.last().term), log.last().index.next());
         let mut payload = vec![0; bytes];
         random(id.term.0 << 40 | id.index.0 << 8 | log.group().0).fill(&mut payload[..]);
+
         let group = log.group();
         let base_offset = log.next_offset();
         let payload_bytes = bytes.try_into().unwrap();
@@ -180,6 +184,7 @@ impl Rig {
             record_count: 1,
             payload_bytes,
         };
+
         // Logs with even numbers lead, and the others follow.
         if group.0 % 2 == 0 {
             log.append(header, [payload.into(), Bytes::new()]);
@@ -189,6 +194,7 @@ impl Rig {
                 [&header.encode(&[&payload])[..], &payload].concat().into(),
             );
         }
+
         match &self.tails {
             Some(limits) => log.write_lazily(limits).is_ok(),
             None => log.write().is_ok(),
@@ -214,6 +220,7 @@ impl Rig {
             tickets.iter_mut().map(|(_, ticket)| ticket),
             || true,
         );
+
         let mut set = SyncSet::new(self.disk.clone());
         let journaled = write.as_ref().map_or(0, |write| write.logs());
         for (_, ticket) in tickets.iter() {
@@ -222,6 +229,7 @@ impl Rig {
         for write in write {
             set.add_journal(&Arc::new(write));
         }
+
         Round {
             set,
             tickets,
@@ -248,6 +256,7 @@ impl Rig {
                 .filter(|(it, _)| it.id.index <= last.index)
                 .collect();
         }
+
         Ok(journaled)
     }
 

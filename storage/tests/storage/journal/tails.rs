@@ -32,6 +32,7 @@ fn segments_are_written_once_and_before_their_journal_space_is_reused() {
         rig.append_to_all(100);
         assert_eq!(rig.sync(), LOGS);
     }
+
     assert_eq!(
         rig.disk.counters().writes - before,
         5,
@@ -41,6 +42,7 @@ fn segments_are_written_once_and_before_their_journal_space_is_reused() {
         rig.durable.iter().all(|entries| entries.len() == 6),
         "the entries are readable"
     );
+
     rig.restart(rig.disk.durable());
 
     rig.checkpoint();
@@ -50,6 +52,7 @@ fn segments_are_written_once_and_before_their_journal_space_is_reused() {
         "each segment, and the journal's header"
     );
     assert_eq!(limits.budget.held(), 0);
+
     let cut = rig.disk.durable();
     cut.remove(&file()).unwrap();
     rig.restart(cut);
@@ -61,8 +64,10 @@ fn reads_cross_from_the_file_into_memory_also_on_another_thread() {
     for _ in 0..5 {
         assert!(rig.append(0, 1, 100));
     }
+
     let log = &rig.logs[0];
     assert!(log.tail_bytes() > 500);
+
     for from in 0..6 {
         let batches = log
             .read_batches(Offset(from), Offset(6), u64::MAX)
@@ -75,6 +80,7 @@ fn reads_cross_from_the_file_into_memory_also_on_another_thread() {
                 .map(|(_, it)| it))
         );
     }
+
     let deferred = log.defer_entries(Index(1), Index(7), u64::MAX).unwrap();
     assert_eq!(deferred.run().unwrap().up_to, Index(7));
 }
@@ -95,6 +101,7 @@ fn the_budget_and_the_limit_per_log_bound_the_memory() {
                     && rig.logs[0].tail_bytes() <= limits.log_bytes_max
             );
         }
+
         rig.sync();
         rig.restart(rig.disk.durable());
         rig.append_to_all(300);
@@ -145,6 +152,7 @@ fn a_journal_that_many_logs_use_is_enlarged_without_losing_entries() {
     );
     rig.tails = Some(limits(1 << 20, u64::MAX));
     rig.work().unwrap();
+
     let journaled = [(); 3].map(|()| {
         rig.append_to_all(300);
         let journaled = rig.sync();
@@ -170,6 +178,7 @@ fn concurrent_direct_writes_to_a_real_file_keep_every_byte() {
     let root = tempfile::tempdir().unwrap();
     let seed = 59;
     println!("seed {seed}");
+
     let open = || {
         let disk = RealDisk::new(root.path()).unwrap();
         Log::open(
@@ -185,11 +194,13 @@ fn concurrent_direct_writes_to_a_real_file_keep_every_byte() {
     let mut rng = random(seed);
     let limits = limits(64 << 20, 1);
     let mut written = Vec::new();
+
     std::thread::scope(|scope| {
         for index in 1..=120 {
             let mut payload =
                 vec![0; [1, 4096, 5000, 150_000, 2_500_000][rng.random_range(0..30) % 25 / 6]];
             rng.fill(&mut payload[..]);
+
             let header = EntryHeader {
                 group: GROUP,
                 id: EntryId::new(Term(1), Index(index)),
@@ -198,6 +209,7 @@ fn concurrent_direct_writes_to_a_real_file_keep_every_byte() {
                 record_count: 1,
                 payload_bytes: payload.len().try_into().unwrap(),
             };
+
             log.append_encoded(
                 &[header],
                 [&header.encode(&[&payload])[..], &payload].concat().into(),
@@ -209,11 +221,13 @@ fn concurrent_direct_writes_to_a_real_file_keep_every_byte() {
                     .bytes,
                 header.entry_bytes()
             );
+
             written.push((header, payload.into()));
             let ticket = log.begin_sync().unwrap();
             scope.spawn(move || ticket.run().unwrap());
         }
     });
+
     sync(&mut log);
     assert!(contents(&log) == written && contents(&open()) == written);
 }

@@ -40,11 +40,13 @@ impl Check for AckedRecordsKept {
                     .filter(|entry| entry.header.record_count > 0)
                     .map(|entry| (entry.header.base_offset, entry))
                     .collect();
+
                 let acked = self
                     .acked
                     .get(group)
                     .into_iter()
                     .flat_map(|acked| acked.range(start..));
+
                 for (offset, content) in acked {
                     match held.get(offset) {
                         Some(entry) if entry.content == *content || !entry.is_uncompacted() => {}
@@ -56,6 +58,7 @@ impl Check for AckedRecordsKept {
                         }
                     }
                 }
+
                 Ok(())
             }
             _ => Ok(()),
@@ -82,6 +85,7 @@ impl AckedRecordsKept {
                  the committed log has {truth:?}"
             ));
         }
+
         self.acked
             .entry(group)
             .or_default()
@@ -154,6 +158,7 @@ mod tests {
                 last(log_end),
             ]
         };
+
         must_fail(
             AckedRecordsKept::default(),
             &history(&log[..1]),

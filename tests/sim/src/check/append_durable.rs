@@ -90,6 +90,7 @@ impl AppendDurable {
                 disk.last, disk.hard_state.term
             ));
         }
+
         let claim = self.claims.entry((life.node, group)).or_default();
         *claim = Claim {
             term: claim.term.max(term),
@@ -116,6 +117,7 @@ impl AppendDurable {
                 found.term, claim.durable, claim.term
             ));
         }
+
         Ok(())
     }
 }
@@ -133,6 +135,7 @@ mod tests {
             commit: Index(0),
             joining: false,
         };
+
         Message::AppendReply {
             term: Term(term),
             result,
@@ -167,6 +170,7 @@ mod tests {
             voted_for: None,
             ..HardState::default()
         };
+
         Fact::Reopened {
             life: Life {
                 start: 1,
@@ -190,6 +194,7 @@ mod tests {
             &[check_ack(&reply(3, 4), &disk(2, id(2, 4)))],
             "knows term 2",
         );
+
         must_pass(
             AppendDurable::default(),
             &[check_ack(&reply(2, 4), &disk(2, id(2, 4)))],
@@ -206,11 +211,13 @@ mod tests {
             &history(check_reopened(2, id(2, 4))),
             "having acknowledged 5",
         );
+
         must_fail(
             AppendDurable::default(),
             &history(check_reopened(1, id(2, 5))),
             "in term 2",
         );
+
         must_pass(
             AppendDurable::default(),
             &history(check_reopened(2, id(2, 6))),
@@ -227,6 +234,7 @@ mod tests {
             from: Index(3),
             commit: Index(2),
         };
+
         must_pass(
             AppendDurable::default(),
             &[check_ack(&ack, &good), cut, check_reopened(2, id(1, 2))],

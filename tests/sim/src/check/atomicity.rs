@@ -91,12 +91,15 @@ impl Atomicity {
                 unresolved,
                 is_exempt,
             };
+
             self.transactions.insert(number, history);
             self.latest.insert(producer, number);
         }
+
         let Some(history) = self.transactions.get_mut(&number) else {
             return Ok(());
         };
+
         let is_version_one = history.version == TransactionVersion::One;
         match step {
             TransactionFact::Begun(..) => {}
@@ -122,6 +125,7 @@ impl Atomicity {
             }
             TransactionFact::Ended(outcome) => return self.resolve(number, outcome, None),
         }
+
         Ok(())
     }
 
@@ -129,6 +133,7 @@ impl Atomicity {
         let Some(producer) = entry.producer else {
             return Ok(());
         };
+
         match entry.role {
             BatchRole::Plain => {}
             BatchRole::Transactional => self
@@ -146,6 +151,7 @@ impl Atomicity {
                 }
             }
         }
+
         Ok(())
     }
 
@@ -158,9 +164,11 @@ impl Atomicity {
         else {
             return Ok(());
         };
+
         if let Some(part) = part {
             history.unresolved.remove(&part);
         }
+
         let name = |part: Option<Part>| {
             part.map_or_else(|| "EndTxn".to_owned(), |part| format!("{part:?}"))
         };
@@ -170,6 +178,7 @@ impl Atomicity {
                 name(part)
             ));
         }
+
         let (first, source) = *history.outcome.get_or_insert((outcome, part));
         if first != outcome {
             let source = name(source);
@@ -178,6 +187,7 @@ impl Atomicity {
                 "transaction {number} is torn: {first:?} for {source}, {outcome:?} for {part}"
             ));
         }
+
         Ok(())
     }
 }
@@ -223,6 +233,7 @@ mod tests {
             metadata: String::new(),
             commit_timestamp: Timestamp(0),
         };
+
         [GroupRecord::Offset {
             group: group_of(number),
             topic: "topic".into(),
@@ -246,6 +257,7 @@ mod tests {
             vec![first_committed(1, &log), groups(&stored), Fact::Settled],
         ]
         .concat();
+
         must_pass(Atomicity::default(), &history);
         let log = [transactional(1, 0), marker(2, Abort, 1)];
         let asked = steps(1, Two, &log, &[Wrote(Part::Offset), EndAsked(Commit)]);
@@ -278,11 +290,13 @@ mod tests {
             marker(4, Commit, 2),
         ];
         let asked = steps(1, One, &log, &[EndAsked(Commit)]);
+
         must_fail(
             Atomicity::default(),
             &[asked.clone(), vec![first_committed(1, &log)]].concat(),
             "is torn",
         );
+
         let stored = offset(1);
         for last in [groups(&stored), Fact::Transaction(1, Ended(Commit))] {
             let history = [asked.clone(), vec![first_committed(1, &log[..2]), last]].concat();
@@ -312,10 +326,12 @@ mod tests {
             ]
             .concat()
         };
+
         let late_write = |version| {
             let asked = steps(1, version, &log, &[EndAsked(Abort), Joined(Serial(2))]);
             [asked, vec![first_committed(1, &log)]].concat()
         };
+
         for (one, two) in [
             (late_end(One), late_end(Two)),
             (late_write(One), late_write(Two)),

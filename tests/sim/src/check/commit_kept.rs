@@ -37,12 +37,14 @@ impl Check for CommitKept {
                         "{life} began group {group} anew after {start}, which nobody has committed"
                     ));
                 }
+
                 let known = self.commits.entry((*life, *group)).or_default();
                 if *known > start.index {
                     return Err(format!(
                         "{life} began group {group} anew after {start}; it had committed {known}"
                     ));
                 }
+
                 *known = start.index;
                 Ok(())
             }
@@ -95,6 +97,7 @@ impl CommitKept {
                     "{life} committed index {index} of group {group} right after {known}"
                 ));
             }
+
             match ledger.get(group, index) {
                 None => {
                     return Err(format!(
@@ -112,6 +115,7 @@ impl CommitKept {
                 Some(_) => {}
             }
         }
+
         Ok(())
     }
 }
@@ -129,6 +133,7 @@ mod tests {
             from: Index(from),
             commit: Index(4),
         };
+
         must_fail(
             CommitKept::default(),
             &[cut(5), cut(4)],
@@ -145,6 +150,7 @@ mod tests {
             &[first_committed(1, &one), committed(2, 2, &other)],
             "was committed first",
         );
+
         must_fail(
             CommitKept::default(),
             &[committed(2, 2, &one)],
@@ -172,6 +178,7 @@ mod tests {
             ],
             "right after 1",
         );
+
         must_pass(CommitKept::default(), &history(&log[2..]));
     }
 
@@ -183,12 +190,14 @@ mod tests {
             group: GROUP,
             start,
         };
+
         let before = first_committed(1, &log);
         must_fail(
             CommitKept::default(),
             &[before.clone(), reset(id(2, 2))],
             "nobody has committed",
         );
+
         let went_back = [before.clone(), committed(2, 1, &log), reset(id(1, 2))];
         must_fail(CommitKept::default(), &went_back, "it had committed 3");
         must_pass(

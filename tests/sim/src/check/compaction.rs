@@ -45,12 +45,14 @@ impl Check for CompactionSafety {
         else {
             return Ok(());
         };
+
         let agreed = ledger.rule(*group);
         if clean.through > agreed.through || clean.tombstones_before > agreed.tombstones_before {
             return Err(format!(
                 "{life} compacted group {group} by {clean:?}; the group agreed on {agreed:?}"
             ));
         }
+
         let through = (*committed).max(clean.through);
         let by_clean = Survivors::new(*group, ledger, *clean);
         let by_agreed = Survivors::new(*group, ledger, agreed);
@@ -60,6 +62,7 @@ impl Check for CompactionSafety {
             })
             .filter_map(|it| Some((it.record.key?, it.offset)))
             .collect();
+
         let needed_markers: BTreeSet<Offset> = committed_records(*group, ledger)
             .filter(|it| it.offset >= *start && records.contains_key(&it.offset))
             .filter_map(|it| {
@@ -70,12 +73,14 @@ impl Check for CompactionSafety {
                 }
             })
             .collect();
+
         let stands_in = |offset, record: RecordFact| {
             record.key.is_some_and(|key| {
                 last_held.get(&key) == Some(&offset)
                     && by_clean.last.get(&key) != by_agreed.last.get(&key)
             })
         };
+
         for logged in committed_records(*group, ledger) {
             let Logged {
                 index,
@@ -86,11 +91,13 @@ impl Check for CompactionSafety {
             if offset < *start || index > through {
                 continue;
             }
+
             if standing == Standing::Open && index <= agreed.through {
                 return Err(format!(
                     "group {group} agreed on {agreed:?}, but offset {offset} is in an open transaction"
                 ));
             }
+
             let is_marker = standing == Standing::Marker;
             match records.get(&offset) {
                 Some(held) if *held != record => {
@@ -117,6 +124,7 @@ impl Check for CompactionSafety {
                 Some(_) | None => {}
             }
         }
+
         Ok(())
     }
 }
@@ -171,6 +179,7 @@ fn committed_records(group: GroupId, ledger: &Ledger) -> impl Iterator<Item = Lo
                     .map_or(Standing::Open, Standing::Ended),
                 BatchRole::Marker(_) => Standing::Marker,
             };
+
             let records = ledger.batch(entry.digest.content).iter();
             records.zip(0..).map(move |(record, delta)| Logged {
                 index,
@@ -208,9 +217,11 @@ impl Survivors {
         if index > self.rule.through {
             return true;
         }
+
         if !logged.is_committed() {
             return standing == Standing::Marker && offset >= self.rule.tombstones_before;
         }
+
         let buried = record.value.is_none() && offset < self.rule.tombstones_before;
         !buried
             && record
@@ -284,9 +295,11 @@ mod tests {
             });
             log.push(*entry);
         }
+
         let end = sent.len() as u64;
         log.push(compact(end + 1, end, command.0, command.1));
         ledger.observe(&first_committed(1, &log));
+
         let records = held
             .iter()
             .map(|(offset, record)| (Offset(*offset), *record))
@@ -303,6 +316,7 @@ mod tests {
             committed: Index(end + 1),
             records: &records,
         };
+
         CompactionSafety.observe(&fact, &ledger)
     }
 
@@ -315,16 +329,21 @@ mod tests {
         judge(&sent, (3, 0), (3, 0), &compacted).expect("compacted");
         judge(&sent, (3, 0), (0, 0), &compacted)
             .expect("received from a leader that has compacted");
+
         let error = judge(&sent, (3, 0), (3, 0), &raw).expect_err("nothing was compacted");
         assert!(error.contains("holds offset 0"), "{error}");
+
         let error =
             judge(&sent, (3, 0), (3, 0), &compacted[..2]).expect_err("one above the point is lost");
         assert!(error.contains("lost offset 3"), "{error}");
+
         let error =
             judge(&sent, (3, 0), (3, 0), &compacted[1..]).expect_err("a key's last record is lost");
         assert!(error.contains("lost offset 1"), "{error}");
+
         let error = judge(&sent, (2, 0), (3, 0), &compacted).expect_err("more than agreed on");
         assert!(error.contains("the group agreed on"), "{error}");
+
         let error =
             judge(&sent, (3, 0), (3, 0), &[(1, B1), (2, A1), (3, A1)]).expect_err("another value");
         assert!(error.contains("committed is"), "{error}");
@@ -341,9 +360,11 @@ mod tests {
             .expect_err("no later rule let the missing one go");
         judge(&[A1, A_GONE, B1], (3, 2), (2, 0), &[(0, A1), (2, B1)])
             .expect_err("a tombstone that was here");
+
         let error = judge(&sent, (4, 0), (3, 0), &[(0, A1), (1, A1), (3, A1), (4, B1)])
             .expect_err("two of a key");
         assert!(error.contains("holds offset 0"), "{error}");
+
         let error = judge(&sent, (4, 0), (3, 0), &[(1, A1), (2, A2), (3, A1), (4, B1)])
             .expect_err("it is not missing");
         assert!(error.contains("holds offset 1"), "{error}");
@@ -355,6 +376,7 @@ mod tests {
             key: Some(9),
             value: Some(9),
         };
+
         let sent = [
             (transactional(1, 0), A1),
             (marker(2, Outcome::Commit, 1), END),
@@ -364,6 +386,7 @@ mod tests {
         let judge = |rule, held: &[_]| judge_entries(&sent, rule, rule, held);
         judge((4, 0), &[(0, A1), (1, END), (3, END)]).expect("the aborted record is removed");
         judge((4, 4), &[(0, A1), (1, END)]).expect("its marker has expired");
+
         for (rule, held, words) in [
             ((4, 0), &[(1, END), (3, END)][..], "lost offset 0"),
             (
@@ -377,6 +400,7 @@ mod tests {
             let error = judge(rule, held).expect_err(words);
             assert!(error.contains(words), "{error}");
         }
+
         let error =
             judge_entries(&sent[..1], (1, 0), (0, 0), &[(0, A1)]).expect_err("it may still abort");
         assert!(error.contains("open transaction"), "{error}");

@@ -26,6 +26,7 @@ impl Check for CurrentTerm {
         else {
             return Ok(());
         };
+
         match entries.last().map(|entry| entry.id()) {
             Some(last) if last.term != *term => Err(format!(
                 "the leader of group {group} in term {term} committed {last} by counting its replicas"
@@ -49,6 +50,7 @@ mod tests {
                 &[no_op(2, 1, 0), no_op(2, 2, 0), no_op(4, 3, 0)],
             )],
         );
+
         must_fail(
             CurrentTerm,
             &[first_committed(4, &[no_op(2, 1, 0), no_op(2, 2, 0)])],

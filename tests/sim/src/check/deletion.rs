@@ -82,6 +82,7 @@ mod tests {
             &history,
             "all below 3 was deleted",
         );
+
         must_pass(
             DeletionPermanence::default(),
             &[committed, deleted(3), last(3)],

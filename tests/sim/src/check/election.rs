@@ -25,10 +25,12 @@ impl Check for ElectionSafety {
         else {
             return Ok(());
         };
+
         let known = *self.leaders.entry((*group, *term)).or_insert(*life);
         if known == *life {
             return Ok(());
         }
+
         Err(format!(
             "group {group} has two leaders in term {term}: {known} and {life}"
         ))
@@ -62,6 +64,7 @@ mod tests {
             log_start: id(0, 0),
             memberships: &*THREE_VOTERS,
         };
+
         must_fail(
             ElectionSafety::default(),
             &[elected(1, 3, &[]), again],

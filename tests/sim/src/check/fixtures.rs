@@ -96,12 +96,14 @@ fn digest(term: u64, index: u64, offset: u64, kind: EntryKind, record_count: u32
         record_count,
         payload_bytes: 0,
     };
+
     let content = if record_count == 0 {
         0
     } else {
         term * 1_000_000 + index
     };
     let bytes = term * 1_000_000 + index;
+
     Digest {
         header,
         bytes,
@@ -169,6 +171,7 @@ pub(super) fn must_fail(mut check: impl Check, history: &[Fact<'_>], words: &str
             .unwrap_or_else(|text| panic!("tripped early at {fact:?}: {text}"));
         ledger.observe(fact);
     }
+
     let text = check
         .observe(last, &ledger)
         .expect_err("the bad history passed");

@@ -87,6 +87,7 @@ impl Check for ConsumerGroupSafety {
                          generation {live}"
                     ));
                 }
+
                 let known = self
                     .offsets
                     .entry(((*group).to_owned(), *partition))
@@ -97,6 +98,7 @@ impl Check for ConsumerGroupSafety {
                          {group}, which had come to {known}"
                     ));
                 }
+
                 *known = *offset;
                 Ok(())
             }
@@ -135,6 +137,7 @@ impl ConsumerGroupSafety {
                 shown.insert((group.clone(), *partition), value.offset);
             }
         }
+
         for ((group, partition), known) in &self.offsets {
             let found = shown.get(&(group.clone(), *partition));
             if found.is_none_or(|found| found < known) {
@@ -143,6 +146,7 @@ impl ConsumerGroupSafety {
                 ));
             }
         }
+
         self.offsets = shown;
         Ok(())
     }
@@ -158,9 +162,11 @@ impl ConsumerGroupSafety {
                 } => value.epoch,
                 _ => continue,
             };
+
             if matches!(record, GroupRecord::Classic { .. }) {
                 self.generations.insert(record.group().to_owned(), epoch);
             }
+
             let known = self
                 .epochs
                 .insert(record.group().to_owned(), epoch)
@@ -172,6 +178,7 @@ impl ConsumerGroupSafety {
                 ));
             }
         }
+
         Ok(())
     }
 }
@@ -185,6 +192,7 @@ fn check_single_owner(life: Life, records: &[GroupRecord]) -> Result<(), String>
             None => Ok(()),
         }
     };
+
     for record in records {
         match record {
             GroupRecord::Classic {
@@ -215,6 +223,7 @@ fn check_single_owner(life: Life, records: &[GroupRecord]) -> Result<(), String>
             _ => {}
         }
     }
+
     Ok(())
 }
 
@@ -236,6 +245,7 @@ mod tests {
             metadata,
             commit_timestamp,
         });
+
         GroupRecord::Offset {
             group: "g".to_owned(),
             topic: "t".to_owned(),
@@ -308,6 +318,7 @@ mod tests {
             subscription: Vec::new(),
             assignment: assignment.to_vec(),
         };
+
         let value = ClassicValue {
             generation,
             protocol_type: "consumer".to_owned(),
@@ -316,6 +327,7 @@ mod tests {
             state_timestamp: Timestamp(1),
             members: assignments.iter().enumerate().map(member).collect(),
         };
+
         GroupRecord::Classic {
             group: "g".to_owned(),
             value: Some(value),
@@ -337,6 +349,7 @@ mod tests {
             &[committed(7), committed(5)],
             "acknowledged offset 5",
         );
+
         must_fail(
             check(),
             &[groups(1, 1, &seven), committed(7), groups(2, 2, &five)],
@@ -347,6 +360,7 @@ mod tests {
             &[groups(1, 1, &seven), groups(2, 2, &[])],
             "has None",
         );
+
         must_pass(
             check(),
             &[
@@ -369,11 +383,13 @@ mod tests {
             request: RequestId(2),
             offsets: &[(0, 10)],
         };
+
         must_fail(
             ConsumerGroupSafety::default(),
             &[committed(40), asked(), told()],
             "tells offset 10",
         );
+
         must_pass(
             ConsumerGroupSafety::default(),
             &[committed(10), asked(), committed(40), told()],
@@ -388,6 +404,7 @@ mod tests {
             &[groups(1, 1, &two)],
             "t/1 of group g with a and b",
         );
+
         let two = [classic(1, [&[1, 2], &[3, 2]])];
         must_fail(
             ConsumerGroupSafety::default(),
@@ -398,6 +415,7 @@ mod tests {
             ConsumerGroupSafety::default(),
             &[groups(1, 1, &[owner("a", 1), owner("b", 2)])],
         );
+
         let four = [epoch(4)];
         let three = [epoch(3)];
         must_fail(
@@ -418,6 +436,7 @@ mod tests {
             &[second, asked(4), committed(7)],
             "generation 4 commit",
         );
+
         // The commit is requested while its generation is still current.
         let second = groups(1, 1, &five);
         must_pass(

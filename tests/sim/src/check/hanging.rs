@@ -43,6 +43,7 @@ impl Check for NothingHangs {
                         ));
                     }
                 }
+
                 self.pending.as_ref().map_or(Ok(()), |key| {
                     Err(format!("an offset is still pending: {key:?}"))
                 })
@@ -72,6 +73,7 @@ mod tests {
             NothingHangs::default(),
             &[first_committed(1, &log[..2]), Fact::Settled],
         );
+
         must_fail(
             NothingHangs::default(),
             &[first_committed(1, &log), Fact::Settled],
@@ -87,6 +89,7 @@ mod tests {
             partition: 0,
             producer: ProducerId(1),
         };
+
         let offset = OffsetValue {
             offset: 1,
             leader_epoch: -1,
@@ -100,10 +103,12 @@ mod tests {
             order: 0,
         });
         let pending = [GroupRecord::PendingOffset { key, value }];
+
         must_pass(
             NothingHangs::default(),
             &[groups(&pending), groups(&[]), Fact::Settled],
         );
+
         must_fail(
             NothingHangs::default(),
             &[groups(&pending), Fact::Settled],

@@ -105,6 +105,7 @@ impl Idempotence {
                 ));
             }
         }
+
         Ok(())
     }
 
@@ -115,6 +116,7 @@ impl Idempotence {
                 entry.id()
             ));
         }
+
         match (entry.producer, entry.role) {
             (Some(producer), BatchRole::Marker(marker)) => {
                 self.check_marker(group, entry, producer, marker.serial)
@@ -150,6 +152,7 @@ impl Idempotence {
                 producer.epoch
             ));
         }
+
         if producer.epoch > *epoch {
             *epoch = producer.epoch;
             *next = 0;
@@ -174,6 +177,7 @@ impl Idempotence {
         };
         let (epoch, expected) = known.unwrap_or((producer.epoch, first));
         let expected = if producer.epoch > epoch { 0 } else { expected };
+
         if producer.epoch < epoch || producer.base_sequence != expected {
             return Err(format!(
                 "entry {} of group {group} has sequence {} (epoch {}) of producer {}, where {expected} (epoch {epoch}) \
@@ -184,6 +188,7 @@ impl Idempotence {
                 producer.id
             ));
         }
+
         Ok(())
     }
 }
@@ -208,11 +213,13 @@ mod tests {
                 ..data(1, 2, 1, 1)
             },
         ];
+
         must_fail(
             Idempotence::default(),
             &[first_committed(1, &log)],
             "repeats a batch",
         );
+
         let log = [stamped(1, 1, 0, 2, 0), stamped(1, 2, 2, 2, 0)];
         must_fail(
             Idempotence::default(),
@@ -229,6 +236,7 @@ mod tests {
             &[first_committed(1, &gap)],
             "where 2 (epoch 0) comes next",
         );
+
         let late = [stamped(1, 1, 0, 2, 5)];
         must_fail(
             Idempotence::default(),
@@ -251,6 +259,7 @@ mod tests {
             },
             expected,
         };
+
         let before = [elected(1, 1, &[]), first_committed(1, &log)];
         let [leads, commits] = &before;
         must_fail(
@@ -262,6 +271,7 @@ mod tests {
             Idempotence::default(),
             &[leads.clone(), commits.clone(), refused(6)],
         );
+
         let replaced = elected(2, 2, &log);
         must_pass(
             Idempotence::default(),
@@ -280,6 +290,7 @@ mod tests {
                 base_sequence,
             }]
         };
+
         for (known, words) in [
             (&stamp(0, 2)[..], "knows sequence 2 of producer 1"),
             (&stamp(0, SEQUENCE_MAX), "committed is up to 4"),
@@ -297,12 +308,14 @@ mod tests {
                 &[leads.clone(), commits.clone(), forgot.clone()],
                 words,
             );
+
             let replaced = elected(3, 2, &log);
             must_pass(
                 Idempotence::default(),
                 &[leads.clone(), commits.clone(), replaced, forgot],
             );
         }
+
         for known in [&stamp(0, 4)[..], &stamp(0, 6), &stamp(1, 0)] {
             let knows = Fact::Producers {
                 life: life(2),
@@ -310,11 +323,13 @@ mod tests {
                 term: Term(1),
                 next: known,
             };
+
             must_pass(
                 Idempotence::default(),
                 &[leads.clone(), commits.clone(), knows],
             );
         }
+
         let mut check = Idempotence::default();
         check.next.insert((GROUP, ProducerId(1)), (1, 0));
         let older = Fact::Producers {
@@ -329,6 +344,7 @@ mod tests {
     #[test]
     fn markers_use_no_sequence_and_appear_once() {
         use raftline_proto::transactions::Outcome::{Abort, Commit};
+
         let log = [
             transactional(1, 0),
             marker(2, Commit, 1),
@@ -336,16 +352,19 @@ mod tests {
             marker(4, Abort, 2),
         ];
         must_pass(Idempotence::default(), &[first_committed(1, &log)]);
+
         let repeated = [log[0], log[1], log[2], marker(4, Commit, 1)];
         must_fail(
             Idempotence::default(),
             &[first_committed(1, &repeated)],
             "stale marker",
         );
+
         let fencing = Digest {
             producer: log[1].producer.map(|it| ProducerBatch { epoch: 1, ..it }),
             ..log[1]
         };
+
         must_fail(
             Idempotence::default(),
             &[first_committed(1, &[log[0], fencing, log[2]])],
@@ -372,10 +391,12 @@ mod tests {
                 ..data(1, 1, 0, 2)
             }]
         };
+
         must_pass(
             Idempotence::default(),
             &[first_committed(1, &of(SEQUENCE_MAX - 20))],
         );
+
         must_fail(
             Idempotence::default(),
             &[first_committed(1, &of(0))],
@@ -393,6 +414,7 @@ mod tests {
             ..producer
         });
         must_pass(Idempotence::default(), &[first_committed(1, &log)]);
+
         let mut check = Idempotence::default();
         check.next.insert((GROUP, ProducerId(1)), (0, SEQUENCE_MAX));
         must_pass(

@@ -61,6 +61,7 @@ fn compare(life: Life, group: GroupId, entries: &[Digest], ledger: &Ledger) -> R
             false => place(known) != place(entry),
         })
     };
+
     match entries.iter().find(differs) {
         Some(entry) => Err(format!(
             "{life} holds other bytes than were committed as entry {} of group {group}",
@@ -100,6 +101,7 @@ mod tests {
             &[first_committed(1, &good), committed(2, 1, &bad)],
             "other bytes",
         );
+
         must_fail(
             IdenticalReplicas,
             &[first_committed(1, &good), last(&bad, 1)],
@@ -120,6 +122,7 @@ mod tests {
             &[first_committed(1, &log), last(&log, 1)],
             "last entry 2 and commit 1",
         );
+
         must_pass(
             IdenticalReplicas,
             &[

@@ -71,10 +71,12 @@ fn check_batch(
             "{life} served offset {offset} of group {group}, where the last stable offset is {stable}"
         ));
     }
+
     let is_marker = ledger
         .at_offset(group, offset)
         .is_some_and(|it| matches!(it.digest.role, BatchRole::Marker(_)));
     let is_hidden = is_marker || ledger.transactions(group).is_aborted(offset);
+
     match (batch.is_visible, is_hidden) {
         (true, true) => Err(format!(
             "a reader of {life} sees the aborted batch at offset {offset} of group {group}"
@@ -133,6 +135,7 @@ mod tests {
             batch(2, true),
             batch(3, false),
         ];
+
         must_pass(
             ReadIsolation,
             &[first_committed(1, &log), read(0, 4, &good)],
@@ -142,6 +145,7 @@ mod tests {
             &[first_committed(1, &log), read(0, 4, &[batch(0, true)])],
             "sees the aborted",
         );
+
         must_fail(
             ReadIsolation,
             &[first_committed(1, &log), read(0, 4, &[batch(2, false)])],
@@ -163,11 +167,13 @@ mod tests {
             &[first_committed(1, &log), read(0, 6, &[])],
             "it is 4",
         );
+
         must_fail(
             ReadIsolation,
             &[first_committed(1, &log[..3]), read(0, 3, &[])],
             "it is 2",
         );
+
         must_pass(
             ReadIsolation,
             &[first_committed(1, &log), read(5, 6, &plain)],
@@ -183,6 +189,7 @@ mod tests {
             last_stable_offset: Offset(offset),
         };
         must_pass(ReadIsolation, &[first_committed(1, &log[..4]), ends(4)]);
+
         must_fail(
             ReadIsolation,
             &[first_committed(1, &log[..4]), ends(2)],

@@ -34,6 +34,7 @@ impl Election {
                 term_starts.push(entry.id());
             }
         }
+
         let last = log.last().map_or(start.index, |entry| entry.id().index);
         Self {
             life,
@@ -49,6 +50,7 @@ impl Election {
         if id.index <= self.start {
             return true;
         }
+
         let run = self
             .term_starts
             .partition_point(|first| first.index <= id.index);
@@ -89,6 +91,7 @@ impl Check for LeaderComplete {
                         entry.committed_in,
                     ));
                 }
+
                 self.elected
                     .entry(*group)
                     .or_default()
@@ -106,6 +109,7 @@ impl Check for LeaderComplete {
                     .get(group)
                     .into_iter()
                     .flat_map(|elected| elected.range(term.next()..));
+
                 for (leader_term, election) in later {
                     if let Some(entry) = entries.iter().find(|entry| !election.holds(entry.id())) {
                         return Err(missing_entry_message(
@@ -117,6 +121,7 @@ impl Check for LeaderComplete {
                         ));
                     }
                 }
+
                 Ok(())
             }
             _ => Ok(()),

@@ -78,11 +78,13 @@ mod tests {
             &[last(1, Some(1), 3), last(2, Some(3), 3)],
             "follows node 3",
         );
+
         must_fail(
             Liveness::default(),
             &[last(1, Some(1), 3), last(2, Some(1), 2)],
             "in term 2",
         );
+
         must_pass(
             Liveness::default(),
             &[last(1, Some(1), 3), last(2, Some(1), 3)],

@@ -36,6 +36,7 @@ impl Check for LogMatching {
         if let Fact::Elected { group, term, .. } = fact {
             self.led.insert((*group, *term));
         }
+
         if let Fact::Reopened {
             life,
             group,
@@ -53,6 +54,7 @@ impl Check for LogMatching {
             };
             self.entries.extract_if(range, is_free).for_each(drop);
         }
+
         let Fact::Appended {
             life,
             group,
@@ -62,12 +64,14 @@ impl Check for LogMatching {
         else {
             return Ok(());
         };
+
         let id = entry.id();
         if previous.index.next() != id.index || previous.term > id.term {
             return Err(format!(
                 "{life} appended {id} of group {group} right after {previous}"
             ));
         }
+
         let bytes = entry.is_uncompacted().then_some(entry.bytes);
         let seen = Seen {
             by: *life,
@@ -78,6 +82,7 @@ impl Check for LogMatching {
         let known = self.entries.entry((*group, id)).or_insert(seen);
         known.bytes = known.bytes.or(bytes);
         known.is_copied |= known.by.node != life.node;
+
         let known = *known;
         if bytes.is_some() && known.bytes != bytes {
             return Err(format!(
@@ -85,12 +90,14 @@ impl Check for LogMatching {
                 known.by
             ));
         }
+
         if known.previous != seen.previous {
             return Err(format!(
                 "entry {id} of group {group} follows {} on {} but {previous} on {life}",
                 known.previous, known.by
             ));
         }
+
         Ok(())
     }
 }
@@ -133,6 +140,7 @@ mod tests {
             hard_state: Default::default(),
         };
         must_pass(LogMatching::default(), &[after(1, 1), lost(), after(1, 2)]);
+
         for known in [elected(1, 3, &[]), after(2, 1)] {
             must_fail(
                 LogMatching::default(),
@@ -150,6 +158,7 @@ mod tests {
             &[appended(1, id(1, 1), &entry)],
             "right after 1.1",
         );
+
         must_fail(
             LogMatching::default(),
             &[appended(1, id(4, 2), &entry)],

@@ -57,6 +57,7 @@ impl Check for MajorityVotes {
                 {
                     return Ok(());
                 }
+
                 let known = memberships.iter().flat_map(Membership::electors);
                 let votes: BTreeSet<NodeId> = known.filter(|voter| votes_for(*voter)).collect();
                 Err(format!(
@@ -98,6 +99,7 @@ mod tests {
             &[elected(1, 3, &[])],
             "with the votes of {NodeId(1)} only",
         );
+
         let disk = OnDisk::default();
         let refusal = Message::VoteReply {
             term: Term(3),
@@ -108,6 +110,7 @@ mod tests {
             told(3, 1, &refusal, &disk),
             elected(1, 3, &[]),
         ];
+
         must_fail(
             MajorityVotes::default(),
             &refused,

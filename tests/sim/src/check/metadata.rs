@@ -29,6 +29,7 @@ impl Check for SameMetadata {
         let Fact::Published { life, image } = fact else {
             return Ok(());
         };
+
         let (first, known) = self
             .published
             .entry(image.applied)
@@ -39,6 +40,7 @@ impl Check for SameMetadata {
                 image.applied
             ));
         }
+
         if self.published.len() > IMAGES {
             self.published.pop_first();
         }
@@ -67,10 +69,12 @@ mod tests {
             life: lives[nth],
             image: &images[nth],
         };
+
         must_pass(
             SameMetadata::default(),
             &[published(0), published(1), published(2)],
         );
+
         must_fail(
             SameMetadata::default(),
             &[published(0), published(2), published(3)],

@@ -42,6 +42,7 @@ mod tests {
             alarm: "TwoLeaders",
         };
         must_fail(NoAlarms, &[alarm], "TwoLeaders");
+
         let failed = Fact::Failed {
             life: life(1),
             group: GROUP,

@@ -86,6 +86,7 @@ impl Check for MonotonicOffsets {
                          {least} was committed before it was elected"
                     ));
                 }
+
                 Ok(())
             }
             _ => Ok(()),
@@ -113,17 +114,20 @@ impl MonotonicOffsets {
                 (format!("term {term} of group {group} ends"), end)
             }
         };
+
         if found < least {
             return Err(format!(
                 "{life} says that {what} at {found}; before the question it was {least}"
             ));
         }
+
         let committed = ledger.next_offset(group);
         if found > committed {
             return Err(format!(
                 "{life} says that {what} at {found}; committed is only up to {committed}"
             ));
         }
+
         Ok(())
     }
 }
@@ -191,12 +195,14 @@ mod tests {
             end(2),
         ];
         must_pass(MonotonicOffsets::default(), &history);
+
         let history = [
             first_committed(1, &log),
             first_committed(1, &more),
             asked(1, QueryKind::End),
             end(2),
         ];
+
         must_fail(
             MonotonicOffsets::default(),
             &history,
@@ -223,6 +229,7 @@ mod tests {
             no_op(2, 3, 2),
             data(2, 4, 2, 1),
         ];
+
         for (asked_term, end, words) in [
             (1, 1, Some("was 2")),
             (1, 2, None),
@@ -255,6 +262,7 @@ mod tests {
             asked(3, QueryKind::Start),
             start(3, 4),
         ];
+
         must_fail(
             MonotonicOffsets::default(),
             &history,
@@ -271,6 +279,7 @@ mod tests {
             &history,
             "9 was committed before",
         );
+
         must_pass(
             MonotonicOffsets::default(),
             &[elected(2, 2, &log), first_committed(1, &log), served(0)],

@@ -36,6 +36,7 @@ impl Check for UniqueProducerIds {
                         "{life} gives the producer ids from {id} on, {other} and on are given"
                     ));
                 }
+
                 self.given.insert(*id);
                 Ok(())
             }
@@ -62,11 +63,13 @@ mod tests {
             &[given(1, 7), given(2, 7)],
             "ids from 7 on",
         );
+
         must_fail(
             UniqueProducerIds::default(),
             &[given(1, next), given(2, 8)],
             "ids from 8 on",
         );
+
         must_fail(
             UniqueProducerIds::default(),
             &[given(1, 7), given(2, next - 1)],

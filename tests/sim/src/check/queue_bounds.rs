@@ -39,6 +39,7 @@ mod tests {
             level,
             bound: 8,
         };
+
         must_fail(
             QueueBounds,
             &[filled(8), filled(9)],

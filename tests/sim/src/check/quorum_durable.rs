@@ -26,6 +26,7 @@ impl Check for QuorumDurable {
         else {
             return Ok(());
         };
+
         for (entry, held_by) in entries.iter().zip(holders.iter()) {
             let is_held =
                 |membership: &Membership| membership.is_majority(|node| held_by.contains(&node));
@@ -37,6 +38,7 @@ impl Check for QuorumDurable {
                 ));
             }
         }
+
         Ok(())
     }
 }

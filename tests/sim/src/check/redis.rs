@@ -49,6 +49,7 @@ impl Check for RedisSafety {
                             .unwrap_or_default(),
                     ),
                 );
+
                 Ok(())
             }
             Fact::RedisAnswered {
@@ -84,6 +85,7 @@ impl RedisSafety {
         else {
             return Err("a transaction failed");
         };
+
         let [count, list, set, hash, renamed, expiring] = replies
             .last_chunk()
             .ok_or("too few replies")?
@@ -95,6 +97,7 @@ impl RedisSafety {
         if state < floor {
             return Err("a stale read or a lost write: an earlier answer showed a later state");
         }
+
         let is_whole = list.len() as u64 == version.min(3)
             && [set, hash, renamed].iter().all(|it| *it == last);
         if !is_whole
@@ -103,6 +106,7 @@ impl RedisSafety {
         {
             return Err("the keys of one transaction disagree");
         }
+
         for (token, version) in list.into_iter().rev().zip((1..=version).rev()) {
             self.place(token, Some(version))?;
             if *self
@@ -114,6 +118,7 @@ impl RedisSafety {
                 return Err("a lost write: two writes have the same version");
             }
         }
+
         let latest = self.latest.entry(intent.hash_tag).or_default();
         *latest = state.max(*latest);
         Ok(())

@@ -216,6 +216,7 @@ impl RetentionState {
         if start_offset > self.deleted {
             return Err(format!("deleted is what is below {}", self.deleted));
         }
+
         let says_something = self.first_stamped.is_some_and(|first| first <= start.index);
         if says_something && self.snapshot.is_none_or(|snapshot| snapshot <= start.index) {
             return Err(format!(
@@ -223,6 +224,7 @@ impl RetentionState {
                 self.snapshot
             ));
         }
+
         self.starts.insert(start);
         Ok(())
     }
@@ -285,6 +287,7 @@ mod tests {
         let leader = None;
         let term = Term(1);
         let commit = Index(3);
+
         Fact::Final {
             life,
             group,
@@ -327,6 +330,7 @@ mod tests {
             &[by_size(9999)],
             "where None are kept",
         );
+
         must_pass(RetentionSafety::default(), &[KEEPS, by_size(100)]);
     }
 
@@ -343,12 +347,14 @@ mod tests {
             &[KEEPS, by_age(None)],
             "the newest is None",
         );
+
         must_fail(
             RetentionSafety::default(),
             &[by_age(Some(9999))],
             "where None ms are kept",
         );
         must_pass(RetentionSafety::default(), &[KEEPS, by_age(Some(700))]);
+
         let ends = |left| Fact::FinalAge {
             life: life(1),
             group: GROUP,
@@ -359,6 +365,7 @@ mod tests {
             &[KEEPS, ends(1)],
             "ends with 1 offsets",
         );
+
         must_pass(RetentionSafety::default(), &[KEEPS, ends(0)]);
     }
 
@@ -376,6 +383,7 @@ mod tests {
             &[KEEPS, commits.clone(), check_trim(2, 4)],
             "deleted is what is below 3",
         );
+
         must_pass(RetentionSafety::default(), &[commits, check_trim(1, 2)]);
     }
 
@@ -388,6 +396,7 @@ mod tests {
             &history,
             "committed there is None",
         );
+
         let other = [data(2, 1, 0, 2)];
         let history = [KEEPS, first_committed(2, &other), check_trim(1, 2)];
         must_fail(
@@ -406,6 +415,7 @@ mod tests {
             &history,
             "producers is entry None",
         );
+
         let log = [
             stamped(1, 1, 0, 2, 0),
             told(2, 2, CommandFact::Producers),
@@ -414,6 +424,7 @@ mod tests {
         ];
         let keeps_and = |then: Fact<'static>| [KEEPS, first_committed(1, &log), then];
         must_pass(RetentionSafety::default(), &keeps_and(check_trim(1, 2)));
+
         must_fail(
             RetentionSafety::default(),
             &keeps_and(check_trim(2, 2)),
@@ -436,6 +447,7 @@ mod tests {
             group: GROUP,
             start,
         };
+
         must_fail(
             RetentionSafety::default(),
             &then(anew(id(1, 2))),
@@ -446,6 +458,7 @@ mod tests {
             &then(final_from(id(1, 2))),
             "where no log let go",
         );
+
         for start in [EntryId::ZERO, id(1, 1)] {
             must_pass(RetentionSafety::default(), &then(anew(start)));
             must_pass(RetentionSafety::default(), &then(final_from(start)));
@@ -472,6 +485,7 @@ mod tests {
             };
             [&before[..], &[begins]].concat()
         };
+
         must_fail(
             RetentionSafety::default(),
             &opened(2, 4),
@@ -509,6 +523,7 @@ mod tests {
             &[KEEPS, ends(150)],
             "which keeps 100",
         );
+
         must_pass(RetentionSafety::default(), &[KEEPS, ends(149)]);
         must_pass(RetentionSafety::default(), &[ends(150)]);
     }

@@ -32,6 +32,7 @@ impl Check for SchemaIds {
         if image.schemas.is_empty() || self.known.contains_key(&image.applied) {
             return Ok(());
         }
+
         let mut digests = BTreeSet::new();
         for (id, schema) in image.schemas.schemas("") {
             let given = self.given.entry(id).or_insert(schema.digest);
@@ -41,10 +42,12 @@ impl Check for SchemaIds {
                 ));
             }
         }
+
         let before = image
             .applied
             .previous()
             .and_then(|before| self.known.get(&before));
+
         for (name, subject) in image.schemas.subjects("") {
             let numbers: Vec<u32> = subject.versions.keys().copied().collect();
             if !numbers
@@ -54,6 +57,7 @@ impl Check for SchemaIds {
             {
                 return Err(format!("{life} knows the versions {numbers:?} of {name}"));
             }
+
             let was = before.and_then(|before| before.subject(name));
             if was.is_some_and(|was| is_closed(was) && was.versions.len() < subject.versions.len())
             {
@@ -62,6 +66,7 @@ impl Check for SchemaIds {
                 ));
             }
         }
+
         self.known.insert(image.applied, image.schemas.clone());
         if self.known.len() > ENTRIES {
             self.known.pop_first();
@@ -89,6 +94,7 @@ mod tests {
             feature_level: 5,
         };
         apply(&mut image, &cluster).unwrap();
+
         let after = |(at, records): (u64, &&[MetadataRecord])| {
             for record in records.iter() {
                 apply(&mut image, record).unwrap();
@@ -110,6 +116,7 @@ mod tests {
             details,
             digest: [number; 32],
         };
+
         MetadataRecord::Schema {
             context: String::new(),
             id: SchemaId(id),
@@ -137,12 +144,14 @@ mod tests {
                     image,
                 })
                 .collect();
+
             if what.is_empty() {
                 must_pass(SchemaIds::default(), &facts);
             } else {
                 must_fail(SchemaIds::default(), &facts, what);
             }
         };
+
         let gone = MetadataRecord::SubjectVersionRemoved {
             subject: "s".into(),
             version: 1,
@@ -152,6 +161,7 @@ mod tests {
             subject: "s".into(),
             configs: closed,
         };
+
         trip(
             &[
                 &[schema(1, 1), version(1, 1)],
@@ -166,11 +176,13 @@ mod tests {
             ],
             "id 1",
         );
+
         trip(
             &[&[schema(1, 1), version(1, 1), schema(2, 1), version(2, 2)]],
             "id 2",
         );
         trip(&[&[schema(1, 1), version(2, 1)]], "the versions [2]");
+
         let closes: &[MetadataRecord] = &[schema(1, 1), version(1, 1), closed];
         trip(&[closes, &[schema(2, 2), version(2, 2)]], "was closed");
     }

@@ -73,6 +73,7 @@ impl Check for ShareSafety {
                         verdicts,
                     },
                 );
+
                 Ok(())
             }
             Fact::Share(ShareFact::Answered {
@@ -127,6 +128,7 @@ impl ShareSafety {
             history.may_be_dropped |= verdict == Verdict::Accept && held.is_some();
             (offset, verdict, held)
         };
+
         offsets.map(verdict).collect()
     }
 
@@ -140,6 +142,7 @@ impl ShareSafety {
                     request.holder
                 ));
             };
+
             match verdict {
                 Verdict::Accept | Verdict::Reject => {
                     history.finished = history.finished.or(Some(self.step))
@@ -151,8 +154,10 @@ impl ShareSafety {
                 }
                 Verdict::Gap | Verdict::Renew | Verdict::Return => {}
             }
+
             history.check_delays(*offset)?;
         }
+
         Ok(())
     }
 
@@ -168,6 +173,7 @@ impl ShareSafety {
                     "offset {offset} was delivered, but it is uncommitted, aborted or a marker"
                 ));
             }
+
             let history = self.records.entry(offset).or_default();
             if history
                 .finished
@@ -177,6 +183,7 @@ impl ShareSafety {
                     "offset {offset} was delivered after it was finished: {history:?}"
                 ));
             }
+
             if history
                 .deliveries
                 .insert(range.deliveries, (request.holder, request.at))
@@ -187,8 +194,10 @@ impl ShareSafety {
                     range.deliveries
                 ));
             }
+
             history.check_delays(offset)?;
         }
+
         Ok(())
     }
 
@@ -200,12 +209,14 @@ impl ShareSafety {
         else {
             return false;
         };
+
         let entries = ledger.entries(group);
         let Some(entry) = entries
             .get(entries.partition_point(|entry| entry.digest.header.next_offset() <= offset))
         else {
             return false;
         };
+
         let transactions = ledger.transactions(group);
         let base = entry.digest.header.base_offset;
         match entry.digest.role {
@@ -222,6 +233,7 @@ impl ShareSafety {
         let Some(ShareSource { group, .. }) = self.source else {
             return Ok(());
         };
+
         let is_lost = |offset: &u64| {
             self.is_visible(Offset(*offset), ledger)
                 && !ledger.is_compacted_before(group, Offset(offset + 1))
@@ -230,6 +242,7 @@ impl ShareSafety {
                     .get(offset)
                     .is_none_or(|history| !history.may_be_dropped)
         };
+
         match (start.0..ledger.next_offset(group).0).find(is_lost) {
             Some(offset) => Err(format!(
                 "offset {offset} was neither accepted nor dead-lettered: {:?}",
@@ -280,6 +293,7 @@ mod tests {
             isolation: Isolation::ReadUncommitted,
             backoff: Duration::from_millis(2),
         };
+
         let mut facts = vec![first_committed(1, vec![data(1, 1, 0, 1)].leak())];
         for ((holder, verdict, acquired), step) in steps.iter().zip(0..) {
             let acknowledgements = verdict
@@ -295,6 +309,7 @@ mod tests {
                 acknowledgements,
                 records_max: 1,
             }));
+
             let request = RequestId(step);
             facts.push(Fact::Share(ShareFact::Arrived {
                 request,
@@ -302,12 +317,14 @@ mod tests {
                 at: Monotonic(step * 1000),
                 source,
             }));
+
             facts.push(Fact::Share(ShareFact::Answered {
                 request,
                 is_acknowledged: true,
                 acquired,
             }));
         }
+
         facts
     }
 
@@ -326,6 +343,7 @@ mod tests {
             ]
             .concat()
         };
+
         let check = ShareSafety::default;
         let good = [
             (1, None, FIRST),
@@ -340,6 +358,7 @@ mod tests {
             &ended(&good[..4]),
             "neither accepted nor dead-lettered",
         );
+
         must_fail(
             check(),
             &history(&[(1, None, FIRST), (1, accept, &[]), (2, None, SECOND)]),
@@ -350,11 +369,13 @@ mod tests {
             &history(&[(1, None, FIRST), (2, None, SECOND), (1, accept, &[])]),
             "without holding",
         );
+
         must_fail(
             check(),
             &history(&[(1, None, FIRST), (2, None, FIRST)]),
             "twice",
         );
+
         must_fail(
             check(),
             &history(&[(1, None, FIRST), (1, release, &[]), (2, None, SECOND)]),

@@ -99,11 +99,13 @@ impl TableSafety {
         let Some((at, records)) = self.appended.get(&content).cloned() else {
             return Ok(());
         };
+
         for record in records {
             let revision = record.headers.iter().find(|(name, _)| *name == "revision");
             let revision = revision
                 .and_then(|(_, text)| str::from_utf8(text).ok()?.parse().ok())
                 .unwrap_or(0);
+
             match (record.key.strip_prefix(b"__raftline/"), &record.value) {
                 (Some(b"summary"), _) if revision < self.revision => {
                     return Err(format!(
@@ -127,11 +129,13 @@ impl TableSafety {
                     value.clone().unwrap_or_default(),
                 )),
             }
+
             match record.value {
                 Some(_) => self.compacted.insert(record.key.clone(), record),
                 None => self.compacted.remove(&record.key),
             };
         }
+
         Ok(())
     }
 
@@ -154,6 +158,7 @@ impl TableSafety {
                 );
             }
         };
+
         match (operation, outcome) {
             (Operation::Range(range), Outcome::Range(found)) => {
                 let latest =
@@ -163,6 +168,7 @@ impl TableSafety {
                 } else {
                     latest
                 });
+
                 require(
                     found.kvs.iter().map(write_of).eq(state),
                     "a read differs from the log",
@@ -196,6 +202,7 @@ impl TableSafety {
                     .events
                     .iter()
                     .filter_map(|event| event.kv.as_ref().map(write_of));
+
                 require(
                     found.through <= self.revision.max(1) && events.eq(wanted.cloned()),
                     "a watch differs from the log",

@@ -26,6 +26,7 @@ impl Check for VoteDurable {
         else {
             return Ok(());
         };
+
         let vote = match message {
             Message::Vote { term, .. } => Some((*term, life.node)),
             Message::VoteReply {
@@ -34,6 +35,7 @@ impl Check for VoteDurable {
             } => Some((*term, *to)),
             _ => None,
         };
+
         match vote {
             Some((term, candidate)) if !holds(disk.hard_state, term, candidate) => Err(format!(
                 "{life} spoke for node {candidate} in term {term} of group {group} while its disk says {:?}",
@@ -88,6 +90,7 @@ mod tests {
             term: Term(5),
             granted: true,
         };
+
         for bad in [disk(4, Some(2)), disk(5, None), disk(5, Some(3))] {
             must_fail(
                 VoteDurable,
@@ -95,6 +98,7 @@ mod tests {
                 "spoke for node 2 in term 5",
             );
         }
+
         must_pass(VoteDurable, &[spoke(&grant, &disk(5, Some(2)))]);
     }
 
@@ -110,6 +114,7 @@ mod tests {
             &[spoke(&request, &disk(5, None))],
             "spoke for node 1 in term 5",
         );
+
         must_pass(VoteDurable, &[spoke(&request, &disk(5, Some(1)))]);
     }
 

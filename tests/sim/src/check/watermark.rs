@@ -113,6 +113,7 @@ fn served(
              {high_watermark}"
         ));
     }
+
     let mut expected = None;
     for batch in batches {
         let base = batch.base_offset;
@@ -122,6 +123,7 @@ fn served(
                 "{life} served offsets {base} to {up_to} of group {group}, past its high watermark {high_watermark}"
             ));
         }
+
         // A gap is allowed within the agreed compaction range, whose records `compaction` checks.
         let gap = base > expected.unwrap_or(from) && ledger.is_compacted_before(group, base);
         let follows = expected.map_or(base <= from && from < up_to, |expected: Offset| {
@@ -132,6 +134,7 @@ fn served(
                 "{life} was asked for offset {from} of group {group} and served {base} to {up_to} after {expected:?}"
             ));
         }
+
         let truth = ledger.at_offset(group, base).map(|entry| entry.digest);
         let same = |truth: crate::facts::Digest| {
             let whole = batch.record_count == batch.offset_count;
@@ -145,8 +148,10 @@ fn served(
                  committed {truth:?}"
             ));
         }
+
         expected = Some(up_to);
     }
+
     Ok(())
 }
 
@@ -215,6 +220,7 @@ mod tests {
             &[first_committed(1, &log), watermark(7)],
             "only up to 6",
         );
+
         must_fail(
             HighWatermark::default(),
             &[first_committed(1, &log), served(6, 7, &[])],
@@ -245,12 +251,14 @@ mod tests {
             &[first_committed(1, &log), served(0, 6, &other)],
             "another batch",
         );
+
         let hole = [batch(&log[1]), batch(&log[3])];
         must_fail(
             HighWatermark::default(),
             &[first_committed(1, &log), served(0, 6, &hole)],
             "served 5 to 6 after",
         );
+
         let late = [batch(&log[3])];
         must_fail(
             HighWatermark::default(),

@@ -23,6 +23,7 @@ pub fn filter(fetched: &FetchedBatches) -> Result<Vec<FilteredBatch>, BatchError
         .collect();
     let mut aborting = BTreeSet::new();
     let mut filtered = Vec::new();
+
     for part in &fetched.batches {
         let mut rest = part.clone();
         while let Some(one) = batch::next(&rest).transpose()? {
@@ -34,6 +35,7 @@ pub fn filter(fetched: &FetchedBatches) -> Result<Vec<FilteredBatch>, BatchError
             {
                 aborting.extend(upcoming.pop_first().map(|(_, producer)| producer));
             }
+
             let is_visible = match header.producer {
                 Some(producer) if header.attributes.is_control() => {
                     if marker::decode(&header, &one)?.outcome == Outcome::Abort {
@@ -46,6 +48,7 @@ pub fn filter(fetched: &FetchedBatches) -> Result<Vec<FilteredBatch>, BatchError
                 }
                 None => true,
             };
+
             if header.record_count > 0 {
                 filtered.push(FilteredBatch {
                     base_offset: header.base_offset,
@@ -54,5 +57,6 @@ pub fn filter(fetched: &FetchedBatches) -> Result<Vec<FilteredBatch>, BatchError
             }
         }
     }
+
     Ok(filtered)
 }

@@ -50,6 +50,7 @@ impl Admin {
         let Some(command) = self.commands.front() else {
             return;
         };
+
         if overdue {
             let to = around.node_or_any(self.leader.take());
             self.next_tag += 1;
@@ -60,6 +61,7 @@ impl Admin {
                 ask: Request::Controller(command.clone()),
             });
         }
+
         wishes.wake_at(around.now + around.timeout);
     }
 
@@ -73,10 +75,12 @@ impl Admin {
         if self.in_flight.is_none_or(|(asked, _)| asked != tag) {
             return;
         }
+
         self.in_flight = None;
         let pause = around
             .rng
             .span(Duration::from_millis(10), Duration::from_millis(60));
+
         // Pauses spread the commands over the faults. A real broker does not pause between reports, and has 16 in
         // flight.
         let goes_on =
@@ -86,6 +90,7 @@ impl Admin {
         } else {
             around.now + pause
         });
+
         match reply {
             Some(OutReply::Shard(Reply::Controller(Ok(_)))) => self.done(),
             Some(OutReply::Shard(Reply::Controller(Err(error)))) => match error {

@@ -104,9 +104,11 @@ impl Consumer {
             self.in_flight = None;
             self.leader = None;
         }
+
         if self.in_flight.is_none() && self.ask_at <= around.now {
             self.ask(around, wishes);
         }
+
         wishes.wake_at(if self.in_flight.is_some() {
             around.now + around.timeout + WAIT
         } else {
@@ -123,6 +125,7 @@ impl Consumer {
             since: around.now,
             to,
         });
+
         if let Some(epoch) = self.epoch.filter(|_| self.validated != Some(to)) {
             let ask = Request::Offset {
                 group: self.group,
@@ -133,8 +136,10 @@ impl Consumer {
                 to,
                 ask,
             });
+
             return;
         }
+
         let bytes_max = around.rng.between(1, 16 << 10);
         let ask = Request::Fetch {
             group: self.group,
@@ -145,6 +150,7 @@ impl Consumer {
             wait: around.rng.span(Duration::ZERO, WAIT),
             isolation: self.isolation,
         };
+
         // Sometimes fetch from another node, as if redirected to a follower in the same rack.
         let to = if around.rng.hit(Odds::percent(10)) {
             around.node_or_any(None)
@@ -156,6 +162,7 @@ impl Consumer {
             since: around.now,
             to,
         });
+
         wishes.calls.push(Call {
             tag: self.next_tag,
             to,
@@ -174,14 +181,17 @@ impl Consumer {
         else {
             return;
         };
+
         self.in_flight = None;
         self.ask_at = around.backoff();
         wishes.wake_at(self.ask_at);
+
         if let Some(OutReply::Shard(Reply::Fetched(Err(FetchError::NotLeader { term, .. })))) =
             &reply
         {
             self.known_term = self.known_term.max(Some(*term));
         }
+
         match reply {
             Some(OutReply::Fetched(fetched)) => self.read(&fetched.batches, wishes),
             Some(OutReply::Shard(Reply::Fetched(Ok(_)))) => {}
@@ -231,6 +241,7 @@ impl Consumer {
                                 self.group
                             ));
                         }
+
                         self.epoch = self.epoch.max(epoch);
                         rest = rest.slice(length..);
                     }

@@ -89,6 +89,7 @@ impl Member {
             successes: 0,
             is_done: false,
         };
+
         member.restart();
         member
     }
@@ -140,6 +141,7 @@ impl Member {
         if self.is_done {
             return;
         }
+
         if self
             .in_flight
             .is_some_and(|under_way| under_way.until <= around.now)
@@ -148,26 +150,31 @@ impl Member {
             self.coordinator = None;
             self.discard_uncertain_state();
         }
+
         if self.in_flight.is_none() && self.act_at <= around.now {
             if !around.faults_ended && around.rng.hit(Odds::percent(1)) {
                 self.restart();
             }
+
             let patience = around.timeout + self.extra_timeout();
             let request = self.request(around);
             let to = around.node_or_any(self.coordinator);
             self.coordinator = Some(to);
             self.next_tag += 1;
+
             let until = around.now + patience;
             self.in_flight = Some(PendingGroupRequest {
                 tag: self.next_tag,
                 until,
             });
+
             wishes.calls.push(Call {
                 tag: self.next_tag,
                 to,
                 ask: Request::Group(Box::new(request)),
             });
         }
+
         wishes.wake_at(
             self.in_flight
                 .map_or(self.act_at, |under_way| under_way.until),
@@ -201,9 +208,11 @@ impl Member {
             self.held = told;
             self.reports = true;
         }
+
         let Some(epoch) = self.epoch else {
             return self.join(around);
         };
+
         if let Some(assignments) = self.sync.clone() {
             return GroupRequest::Sync(SyncGroup {
                 group: self.group(),
@@ -215,14 +224,17 @@ impl Member {
                 assignments,
             });
         }
+
         if around.faults_ended && self.successes >= SUCCESSES_TO_FINISH {
             return self.leave();
         }
+
         let unread = self
             .held
             .iter()
             .find(|partition| !self.positions.contains_key(partition))
             .copied();
+
         match unread {
             Some(partition) => self.fetch(epoch, partition),
             None if around.rng.coin() => self
@@ -269,10 +281,12 @@ impl Member {
                 generation,
             });
         }
+
         let says_all = std::mem::take(&mut self.needs_full_heartbeat) || epoch == 0;
         let reports = std::mem::take(&mut self.reports) || says_all;
         let owned = (!self.held.is_empty()).then(|| (TOPIC.to_owned(), self.held.clone()));
         let rebalance_ms = i32::try_from(self.grouping.session.as_millis()).expect("a short time");
+
         GroupRequest::ConsumerHeartbeat(ConsumerHeartbeat {
             group,
             member_id,
@@ -296,10 +310,12 @@ impl Member {
             self.held.clear();
             return self.heartbeat(-1);
         }
+
         let members = vec![LeavingMember {
             member_id: self.id.clone(),
             instance_id: None,
         }];
+
         GroupRequest::Leave(LeaveGroup {
             group: self.group(),
             members,
@@ -326,6 +342,7 @@ impl Member {
         let partition = *around.rng.pick(&partitions)?;
         let position = self.positions.get_mut(&partition)?;
         *position += i64::from(around.rng.coin()) + 1;
+
         let commit = CommitOffset {
             topic_partition: TopicPartition {
                 topic: TOPIC.to_owned(),
@@ -335,6 +352,7 @@ impl Member {
             leader_epoch: -1,
             metadata: String::new(),
         };
+
         Some(GroupRequest::OffsetCommit(OffsetCommit {
             group: self.group(),
             member_id: self.id.clone(),
@@ -354,6 +372,7 @@ impl Member {
         if self.in_flight.is_none_or(|under_way| under_way.tag != tag) {
             return;
         }
+
         self.in_flight = None;
         self.act_at = around.now + around.rng.around(self.grouping.heartbeats);
         match answer {
@@ -367,6 +386,7 @@ impl Member {
                 self.discard_uncertain_state();
             }
         }
+
         if !self.is_done {
             wishes.wake_at(self.act_at);
         }
@@ -432,6 +452,7 @@ impl Member {
             own.map(|partition| u8::try_from(partition).expect("few partitions"))
                 .collect()
         };
+
         members
             .iter()
             .enumerate()

@@ -49,6 +49,7 @@ impl OffsetProber {
         if around.faults_ended {
             return;
         }
+
         let group = self.group;
         let about = |query| Request::Offset { group, query };
         let reads_on = self.reads_on.take();
@@ -61,6 +62,7 @@ impl OffsetProber {
             2 | 3 => about(OffsetQuery::Latest),
             _ => self.read(Offset(around.rng.between(0, self.end.0)), around),
         };
+
         self.next_tag += 1;
         let known = self.leader.filter(|_| around.rng.hit(Odds::percent(70)));
         let to = around.node_or_any(known);
@@ -69,6 +71,7 @@ impl OffsetProber {
             to,
             ask,
         });
+
         wishes.wake_at(around.now + around.rng.around(self.pause));
     }
 

@@ -39,6 +39,7 @@ impl Operator {
 
     pub(super) fn wake(&mut self, around: &mut ClientEnv<'_>, wishes: &mut ClientOutput) {
         let Some(command) = &self.command else { return };
+
         if self
             .in_flight
             .is_none_or(|(_, since)| since + around.timeout <= around.now)
@@ -52,6 +53,7 @@ impl Operator {
                 ask: Request::Controller(command.clone()),
             });
         }
+
         wishes.wake_at(around.now + around.timeout);
     }
 
@@ -65,6 +67,7 @@ impl Operator {
         if self.in_flight.is_none_or(|(asked, _)| asked != tag) {
             return;
         }
+
         self.in_flight = None;
         wishes.wake_at(around.backoff());
         match reply {

@@ -131,9 +131,11 @@ impl Producer {
             self.ask_for_id(around, wishes);
             return;
         }
+
         self.handle_timeouts(around);
         self.create_batches(around);
         self.send(around, wishes);
+
         if !self.is_done(around) {
             let next = self
                 .batches
@@ -141,6 +143,7 @@ impl Producer {
                 .filter_map(|batch| batch.sent)
                 .map(|sent| sent + around.timeout)
                 .min();
+
             wishes.wake_at(
                 next.unwrap_or(self.next_batch_at)
                     .min(self.next_batch_at)
@@ -170,12 +173,15 @@ impl Producer {
                 }
                 _ => self.leader = None,
             }
+
             wishes.wake_at(around.backoff());
             return;
         }
+
         let Some(number) = self.calls.remove(&tag) else {
             return;
         };
+
         match reply {
             Some(OutReply::Shard(Reply::Produced(Ok(_)))) => {
                 self.acknowledged(number);
@@ -206,6 +212,7 @@ impl Producer {
                 ask: Request::Controller(ControllerCommand::AllocateProducerIds),
             });
         }
+
         wishes.wake_at(around.now + around.timeout);
     }
 
@@ -241,12 +248,14 @@ impl Producer {
         } else {
             self.habits.window
         };
+
         let enough = around.faults_ended && self.acked_when_calm;
         // Count from the oldest unacknowledged batch, because brokers remember only a producer's last five batches.
         let span = self
             .batches
             .front()
             .map_or(0, |oldest| self.next_number - oldest.number);
+
         if span < window && self.next_batch_at <= around.now && !enough {
             let bytes = self.build(around);
             self.batches.push_back(Batch {
@@ -254,6 +263,7 @@ impl Producer {
                 bytes,
                 sent: None,
             });
+
             if around.faults_ended {
                 self.first_when_calm.get_or_insert(self.next_number);
             }
@@ -276,6 +286,7 @@ impl Producer {
             });
             self.next_sequence = (self.next_sequence + count) & SEQUENCE_MAX;
         }
+
         let millis = i64::try_from(around.now.0 / 1000).expect("virtual time is short");
         let timestamp = Timestamp(WALL_START + millis);
         for record in 0..count {
@@ -283,11 +294,13 @@ impl Producer {
                 format!("{}/{}/{record} ", self.habits.name, self.next_number).into_bytes();
             let filler = around.rng.index_through(self.habits.value_bytes_max);
             value.resize(value.len() + filler, b'.');
+
             let key = self
                 .habits
                 .keys
                 .map(|keys| format!("key-{}", around.rng.between(1, keys)));
             let key = key.as_ref().map(String::as_bytes);
+
             if key.is_some() && around.rng.hit(Odds::percent(20)) {
                 // A tombstone has no value, so a header keeps the batch unique.
                 let header = Header {
@@ -303,6 +316,7 @@ impl Producer {
                     .expect("a small record fits");
             }
         }
+
         builder.build()
     }
 
@@ -313,16 +327,19 @@ impl Producer {
             }
             return;
         }
+
         for position in 0..self.batches.len() {
             if self.batches[position].sent.is_some() {
                 continue;
             }
+
             let to = around.node_or_any(self.leader);
             self.leader = Some(to);
             let tag = self.tag();
             let batch = &mut self.batches[position];
             batch.sent = Some(around.now);
             self.calls.insert(tag, batch.number);
+
             let info = BatchHeader::decode(&batch.bytes)
                 .expect("a batch just built")
                 .info();
@@ -334,6 +351,7 @@ impl Producer {
                 info,
                 durability,
             };
+
             wishes.calls.push(Call { tag, to, ask });
         }
     }
@@ -407,6 +425,7 @@ impl Producer {
         if !self.batches.iter().any(|batch| batch.number == number) {
             return;
         }
+
         self.leader = leader;
         match (self.habits.idempotent, outcome) {
             (true, _) | (false, AttemptOutcome::Unknown) => self.forget_or_retry(around),
@@ -417,6 +436,7 @@ impl Producer {
                 self.retry_at = around.backoff();
             }
         }
+
         wishes.wake_at(self.retry_at.max(around.now + STEP));
     }
 }

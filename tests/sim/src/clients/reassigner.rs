@@ -38,6 +38,7 @@ impl Reassigner {
             .iter()
             .zip(1..)
             .map(|(count, number)| (format!("topic-{number}"), *count));
+
         let coordinators = plan
             .transactions
             .into_iter()
@@ -48,6 +49,7 @@ impl Reassigner {
         let wants_witnesses = ![Fault::Rot, Fault::LostDisk, Fault::LostVotes]
             .into_iter()
             .any(|fault| plan.has(fault));
+
         Self {
             topics,
             pause,
@@ -62,11 +64,13 @@ impl Reassigner {
         if around.faults_ended {
             return;
         }
+
         let recounts = around.nodes.len() >= 5 && around.rng.hit(Odds::percent(20));
         let voters = recounts.then(|| ControllerCommand::SetVoterCount {
             wanted: if around.rng.coin() { 3 } else { 5 },
         });
         let to = around.node_or_any(self.leader);
+
         for command in voters.into_iter().chain([self.draw_move(around)]) {
             self.next_tag += 1;
             wishes.calls.push(Call {
@@ -75,6 +79,7 @@ impl Reassigner {
                 ask: Request::Controller(command),
             });
         }
+
         wishes.wake_at(around.now + around.rng.around(self.pause));
     }
 
@@ -85,8 +90,10 @@ impl Reassigner {
             PartitionIndex(u32::try_from(around.rng.between(0, partitions - 1)).expect("few"));
         let mut replicas = around.nodes.to_vec();
         around.rng.shuffle(&mut replicas);
+
         // A count of zero cancels the reassignment.
         let count = around.rng.index_through(replicas.len().min(4));
+
         // With more than three nodes, reserve the last one as the witness of all partitions, if the faults allow it.
         let spare = around
             .nodes
@@ -94,6 +101,7 @@ impl Reassigner {
             .copied()
             .filter(|_| self.wants_witnesses && around.nodes.len() > 3);
         let witness = spare.filter(|_| count >= 2);
+
         replicas.retain(|node| Some(*node) != spare);
         let with_records = if witness.is_some() {
             count.max(3) - 1
@@ -102,6 +110,7 @@ impl Reassigner {
         };
         replicas.truncate(if count == 0 { 0 } else { with_records });
         replicas.extend(witness);
+
         ControllerCommand::PlacePartition {
             name: name.clone(),
             index,
@@ -125,6 +134,7 @@ impl Reassigner {
         if !matches!(reply, Some(OutReply::Shard(Reply::Controller(Ok(_))))) {
             wishes.wake_at(around.now + self.pause / 32);
         }
+
         self.leader = match reply {
             Some(OutReply::Shard(Reply::Controller(Err(ControllerError::NotLeader {
                 leader,

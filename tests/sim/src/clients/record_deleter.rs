@@ -36,11 +36,13 @@ impl RecordDeleter {
         if around.faults_ended {
             return;
         }
+
         let up_to = match around.rng.between(0, 3) {
             0 => DeleteUpTo::HighWatermark,
             _ => DeleteUpTo::Offset(self.start + around.rng.between(0, 80)),
         };
         self.next_tag += 1;
+
         let to = around.node_or_any(self.leader);
         let ask = Request::Delete {
             group: self.group,
@@ -51,6 +53,7 @@ impl RecordDeleter {
             to,
             ask,
         });
+
         wishes.wake_at(around.now + around.rng.around(self.pause));
     }
 

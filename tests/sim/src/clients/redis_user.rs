@@ -91,6 +91,7 @@ impl RedisUser {
         if self.role != RedisRole::Splitter && self.is_done() {
             return;
         }
+
         if self
             .in_flight
             .is_none_or(|(.., since)| since + around.timeout <= around.now)
@@ -100,6 +101,7 @@ impl RedisUser {
             }
             self.tag = self.tag + 1;
             self.in_flight = None;
+
             let Some((group, ask)) = self
                 .table
                 .clone()
@@ -107,6 +109,7 @@ impl RedisUser {
             else {
                 return wishes.wake_at(around.now + self.load.pause * 4);
             };
+
             let follows = self.role != RedisRole::Reader || around.rng.coin();
             let to = around.node_or_any(self.leaders.remove(&group).filter(|_| follows));
             self.in_flight = Some((to, group, around.now));
@@ -116,6 +119,7 @@ impl RedisUser {
                 ask,
             });
         }
+
         wishes.wake_at(around.now + around.timeout);
     }
 
@@ -129,6 +133,7 @@ impl RedisUser {
         let Some((node, group, _)) = self.in_flight.take_if(|_| tag == self.tag) else {
             return;
         };
+
         let is_answered = matches!(
             response,
             Some(
@@ -136,6 +141,7 @@ impl RedisUser {
                     | Response::Shard(OutReply::Shard(Reply::Controller(Ok(_))))
             )
         );
+
         let mut pause = around.rng.around(self.load.pause / 8);
         match response {
             Some(Response::Region(Ok(Outcome::Replies(replies)))) => {
@@ -152,6 +158,7 @@ impl RedisUser {
             _ if is_answered || around.rng.hit(Odds::percent(10)) => self.split = None,
             _ => {}
         }
+
         self.leaders.extend(is_answered.then_some((group, node)));
         wishes.wake_at(around.now + pause.max(Duration::from_millis(1)));
     }
@@ -169,6 +176,7 @@ impl RedisUser {
             around.rng.between(0, self.load.tags)
         };
         let slot = slot_of(hash_tag.to_string().as_bytes());
+
         let to_region = |partition: PartitionIndex, operation, intent| {
             let group = table.partitions[partition.0 as usize].group;
             Some((
@@ -180,6 +188,7 @@ impl RedisUser {
                 })),
             ))
         };
+
         let to_controller = |slot, phase| {
             let command = ControllerCommand::SplitRegion {
                 name: table.name.clone(),
@@ -189,6 +198,7 @@ impl RedisUser {
             };
             Some((GroupId::COORDINATOR, Request::Controller(command)))
         };
+
         if self.role != RedisRole::Splitter {
             // Some requests go to the target of a running split, which must not serve the slot before it is complete.
             let target = map
@@ -200,12 +210,14 @@ impl RedisUser {
             let partition = target.map_or(map.owner(slot).partition, |split| split.target);
             return to_region(partition, Operation::Commands(commands), Some(intent));
         }
+
         if self.split.is_none() {
             self.split = around
                 .rng
                 .pick(map.splits())
                 .map(|split| (split.clone(), SplitStep::probe()));
         }
+
         match self.split.clone() {
             Some((split, SplitStep::AskSource(operation))) => {
                 to_region(split.source, operation, None)
@@ -243,6 +255,7 @@ impl RedisUser {
             None if around.rng.hit(Odds::percent(25)) => "PERSIST @count,".to_owned(),
             None => String::new(),
         };
+
         let text = format!(
             "{changes}GET @count,LRANGE @list 0 -1,SMEMBERS @set,HKEYS @hash,MGET @renamed,MGET @expiring"
         );
@@ -250,6 +263,7 @@ impl RedisUser {
         for command in text.replace('@', &format!("{{{hash_tag}}}")).split(',') {
             steps.extend(encode_command(&command.split(' ').collect::<Vec<_>>()));
         }
+
         steps.extend(TRANSACTION_END);
         Commands {
             steps: steps.into(),

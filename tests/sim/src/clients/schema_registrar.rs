@@ -85,6 +85,7 @@ impl Registrar {
         if around.faults_ended {
             return;
         }
+
         if self
             .in_flight
             .as_ref()
@@ -98,6 +99,7 @@ impl Registrar {
                 .unwrap_or_default();
             let change = change(name.clone(), &subject, around);
             let to = around.node_or_any(self.leader.take());
+
             self.next_tag += 1;
             self.in_flight = Some((self.next_tag, around.now, change.clone()));
             let judged = BTreeMap::from([(name, subject)]);
@@ -105,12 +107,14 @@ impl Registrar {
                 expected_subjects: judged,
                 change,
             });
+
             wishes.calls.push(Call {
                 tag: self.next_tag,
                 to,
                 ask,
             });
         }
+
         wishes.wake_at(around.now + around.timeout);
     }
 
@@ -146,10 +150,12 @@ impl Registrar {
         let Some((_, _, change)) = self.in_flight.take_if(|(asked, ..)| *asked == tag) else {
             return;
         };
+
         wishes.wake_at(around.now + around.rng.around(self.pause));
         let Some(OutReply::Shard(Reply::Controller(result))) = reply else {
             return;
         };
+
         match (result, change) {
             (
                 Ok(ControllerReply::SchemaRegistered(id)),
@@ -193,6 +199,7 @@ fn change(name: String, subject: &SubjectImage, around: &mut ClientEnv<'_>) -> S
             configs,
         };
     }
+
     let number = u8::try_from(around.rng.between(0, 30)).expect("small");
     let schema = Schema {
         language: "AVRO".to_owned(),
@@ -201,10 +208,12 @@ fn change(name: String, subject: &SubjectImage, around: &mut ClientEnv<'_>) -> S
         details: String::new(),
         digest: [number; 32],
     };
+
     let version = subject
         .versions
         .last_key_value()
         .map_or(1, |(last, _)| last + 1);
+
     SchemaChange::Register {
         subject: name,
         version,

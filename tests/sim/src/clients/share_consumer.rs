@@ -60,6 +60,7 @@ impl ShareConsumer {
             }
             None => {}
         }
+
         let call = ShareCall {
             holder: self.holder,
             closed: self.closed.take(),
@@ -70,6 +71,7 @@ impl ShareConsumer {
                 around.rng.index_through(30)
             },
         };
+
         let to = around.node_or_any(self.leader);
         let deadline = around.now + around.timeout;
         self.tag = self.tag + 1;
@@ -80,6 +82,7 @@ impl ShareConsumer {
             to,
             ask: Request::Share(Box::new(call)),
         });
+
         output.wake_at(deadline);
     }
 
@@ -97,11 +100,13 @@ impl ShareConsumer {
             self.start_session(around);
             return output.wake_at(around.backoff());
         };
+
         self.held.extend(
             acquired
                 .iter()
                 .flat_map(|AcquiredRange { offsets, .. }| offsets.clone()),
         );
+
         let pause = match around.faults_ended {
             true if acquired.is_empty() => Duration::from_millis(10),
             true => Duration::ZERO,
@@ -140,12 +145,14 @@ impl ShareConsumer {
                 24..28 => Verdict::Release(Some(self.load.backoff * 3)),
                 _ => Verdict::Accept,
             };
+
             acknowledgements.push(Acknowledgement {
                 offsets: *offset..=*offset,
                 verdict,
             });
             verdict == Verdict::Renew
         });
+
         acknowledgements.extend(stray.map(|offset| Acknowledgement {
             offsets: offset..=offset,
             verdict: Verdict::Accept,

@@ -58,6 +58,7 @@ impl TableUser {
         let leader = None;
         let lease = None;
         let written = (Bytes::from_static(b"k0"), 0);
+
         Self {
             role,
             name,
@@ -82,6 +83,7 @@ impl TableUser {
         if self.is_done {
             return;
         }
+
         if self
             .in_flight
             .is_none_or(|(_, since)| since + around.timeout <= around.now)
@@ -94,12 +96,14 @@ impl TableUser {
                 .filter(|_| is_write(&operation) && around.rng.hit(Odds::percent(90)));
             let to = around.node_or_any(leader);
             self.in_flight = Some((to, around.now));
+
             wishes.calls.push(Call {
                 tag: self.tag,
                 to,
                 ask: Request::Table(Box::new(operation)),
             });
         }
+
         wishes.wake_at(around.now + around.timeout);
     }
 
@@ -111,6 +115,7 @@ impl TableUser {
             value: unique.to_string().into(),
             ..PutRequest::default()
         };
+
         let all_from = Bytes::from_static(b"k");
         let all_end = Bytes::from_static(b"l");
         match (self.role, around.rng.between(0, 19), self.lease) {
@@ -132,6 +137,7 @@ impl TableUser {
                     target_union,
                     ..Compare::default()
                 }];
+
                 let swap = RequestOp {
                     request: Some(request_op::Request::RequestPut(PutRequest { key, ..put })),
                 };
@@ -181,6 +187,7 @@ impl TableUser {
         let Some((node, _)) = self.in_flight.take_if(|_| tag == self.tag) else {
             return;
         };
+
         let mut pause = around.rng.around(self.load.pause);
         match answer {
             Some(Ok(outcome)) => {
@@ -197,6 +204,7 @@ impl TableUser {
             Some(Err(TableError::LeaseNotFound)) => self.lease = None,
             Some(Err(_)) | None => pause /= 4,
         }
+
         // An earlier wake-up for the request's timeout would shorten a long pause.
         self.in_flight =
             (pause > around.timeout).then(|| (node, around.now + (pause - around.timeout)));
@@ -226,6 +234,7 @@ impl TableUser {
             }
             _ => None,
         };
+
         self.revision = self
             .revision
             .max(header.map_or(0, |header| header.revision));

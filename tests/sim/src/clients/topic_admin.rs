@@ -66,6 +66,7 @@ impl TopicAdmin {
         if around.faults_ended || (!self.what.deletes && self.number >= TOPICS_MAX) {
             return;
         }
+
         if self
             .in_flight
             .is_none_or(|(_, since)| since + around.timeout <= around.now)
@@ -80,6 +81,7 @@ impl TopicAdmin {
                 to,
                 ask: Request::Controller(command),
             });
+
             // Use a separate tag: the client ignores this response, and only the checkers examine it.
             self.next_tag += 1;
             let ask = Request::Controller(ControllerCommand::AllocateProducerIds);
@@ -88,8 +90,10 @@ impl TopicAdmin {
                 to,
                 ask,
             });
+
             self.probe_all_nodes(around, wishes);
         }
+
         wishes.wake_at(around.now + around.timeout);
     }
 
@@ -99,6 +103,7 @@ impl TopicAdmin {
         if !self.topic_exists() {
             return;
         }
+
         for to in around.nodes {
             self.next_tag += 1;
             self.asked.insert(self.next_tag, self.number);
@@ -107,6 +112,7 @@ impl TopicAdmin {
                 name,
                 configs: BTreeMap::new(),
             });
+
             wishes.calls.push(Call {
                 tag: self.next_tag,
                 to: *to,
@@ -163,6 +169,7 @@ impl TopicAdmin {
                     ControllerError::UnknownTopic { .. }
                 ))))
             );
+
             if unknown && number == self.number && self.topic_exists() {
                 wishes.violation = Some(format!(
                     "who asks about topic {number}, which is there, is told that it is not"
@@ -170,14 +177,17 @@ impl TopicAdmin {
             }
             return;
         }
+
         if self.in_flight.is_none_or(|(asked, _)| asked != tag) {
             return;
         }
+
         self.in_flight = None;
         wishes.wake_at(around.backoff());
         let Some(OutReply::Shard(Reply::Controller(result))) = reply else {
             return;
         };
+
         match result {
             Ok(_) => self.done(around, wishes),
             Err(ControllerError::NotLeader { leader }) => self.leader = leader,
@@ -215,6 +225,7 @@ impl TopicAdmin {
                 TopicChange::Make
             }
         };
+
         if is_new {
             // Probe immediately, while a just-deposed controller may still believe that it leads.
             self.probe_all_nodes(around, wishes);

@@ -100,12 +100,14 @@ impl TransactionalApp {
         let crash_at = *self
             .crash_at
             .get_or_insert_with(|| around.now + around.rng.around(lifetime));
+
         if self.current.status() == Status::Fenced {
             self.restart();
         } else if crash_at <= around.now && !around.faults_ended && self.current.is_initialised() {
             let crashed = self.restart();
             self.zombie = around.rng.coin().then_some(crashed);
         }
+
         self.zombie
             .take_if(|zombie| zombie.status() != Status::Running);
         for producer in self.zombie.iter_mut().chain([&mut self.current]) {

@@ -104,6 +104,7 @@ impl TransactionalProducer {
             attempt: None,
             act_at: Monotonic::ZERO,
         };
+
         producer.script.push_back(producer.init());
         producer
     }
@@ -129,6 +130,7 @@ impl TransactionalProducer {
         if self.status != Status::Running {
             return;
         }
+
         if self.act_at <= around.now {
             match self.attempt.take() {
                 Some(Attempt::Retried) => _ = self.leaders.remove(&self.destination()),
@@ -140,6 +142,7 @@ impl TransactionalProducer {
             }
             self.send(around, wishes);
         }
+
         wishes.wake_at(self.act_at);
     }
 
@@ -153,6 +156,7 @@ impl TransactionalProducer {
         if tag != self.tag || self.attempt.take().is_none() {
             return;
         }
+
         self.act_at = around.now;
         match verdict(response) {
             StepResult::Succeeded => {
@@ -200,6 +204,7 @@ impl TransactionalProducer {
         if self.identity.replace(owner) != Some(owner) {
             (self.sequences, self.has_gap) = Default::default();
         }
+
         if let Some(TransactionalBody::Coordinator(Operation::End { outcome, .. }, _)) =
             self.script.pop_front()
         {
@@ -222,6 +227,7 @@ impl TransactionalProducer {
             self.transaction,
             TransactionFact::Begun(producer, settings.version),
         ));
+
         let mut writes = Vec::new();
         for nth in 0..around.rng.between(1, 4) {
             let (partition, keys) = around
@@ -233,8 +239,10 @@ impl TransactionalProducer {
                 self.transaction,
                 TransactionFact::Wrote(Part::Batch(content_of(&batch))),
             ));
+
             writes.push((partition.clone(), Content::Batch(batch)));
         }
+
         if let Some(partition) = settings.offsets.clone().filter(|_| around.rng.coin()) {
             wishes
                 .facts
@@ -244,6 +252,7 @@ impl TransactionalProducer {
                 (partition, Content::Offsets(self.offsets())),
             );
         }
+
         let mut added: Vec<Participant> = Vec::new();
         for (partition, content) in writes {
             if settings.version == TransactionVersion::One && !added.contains(&partition) {
@@ -255,9 +264,11 @@ impl TransactionalProducer {
                 self.script
                     .push_back(TransactionalBody::Coordinator(add, None));
             }
+
             self.script
                 .push_back(TransactionalBody::Write(producer, partition, content));
         }
+
         let aborts = !around.faults_ended && around.rng.hit(ABORT);
         self.script.push_back(self.end(
             producer,
@@ -284,6 +295,7 @@ impl TransactionalProducer {
             epoch,
             base_sequence: *sequence,
         });
+
         builder.set_transactional();
         *sequence += count;
         let millis = i64::try_from(around.now.0 / 1000).expect("virtual time is short");
@@ -292,6 +304,7 @@ impl TransactionalProducer {
             name.resize(name.len() + around.rng.index_through(100), b'.');
             let key = keys.map(|keys| format!("key-{}", around.rng.between(1, keys)));
             let is_tombstone = key.is_some() && around.rng.hit(Odds::percent(20));
+
             // A tombstone has no value, so a header keeps the batch unique.
             let header = is_tombstone.then_some(Header {
                 name: b"n",
@@ -299,6 +312,7 @@ impl TransactionalProducer {
             });
             let key = key.as_ref().map(String::as_bytes);
             let value = (!is_tombstone).then_some(&name[..]);
+
             builder
                 .push(
                     Timestamp(WALL_START + millis),
@@ -308,6 +322,7 @@ impl TransactionalProducer {
                 )
                 .expect("a small record fits");
         }
+
         builder.build()
     }
 
@@ -316,6 +331,7 @@ impl TransactionalProducer {
             topic: "topic-1".to_owned(),
             partition: 0,
         };
+
         OffsetCommit {
             group: group_of(self.transaction),
             member_id: String::new(),
@@ -363,6 +379,7 @@ impl TransactionalProducer {
         let Some(TransactionalBody::Write(producer, _, content)) = self.script.pop_front() else {
             return;
         };
+
         let is_first = |batch| {
             let header = BatchHeader::decode(batch).expect("a batch just built");
             header
@@ -372,6 +389,7 @@ impl TransactionalProducer {
         let keeps_epoch = !std::mem::replace(&mut self.has_gap, true)
             && self.script.len() == 1
             && !matches!(&content, Content::Batch(batch) if is_first(batch));
+
         self.script = [self.end(producer, Outcome::Abort)].into();
         if self.settings.version == TransactionVersion::One && !keeps_epoch {
             self.script.push_back(self.init());
@@ -382,11 +400,13 @@ impl TransactionalProducer {
         let Some(body) = self.script.front().cloned() else {
             return;
         };
+
         if let TransactionalBody::Coordinator(Operation::End { outcome, .. }, _) = body {
             wishes
                 .facts
                 .push((self.transaction, TransactionFact::EndAsked(outcome)));
         }
+
         let is_impatient = matches!(body, TransactionalBody::Write(..))
             && !around.faults_ended
             && around.rng.hit(ABANDON);
@@ -399,6 +419,7 @@ impl TransactionalProducer {
             ),
             false => (Attempt::Retried, around.timeout),
         };
+
         (self.attempt, self.act_at, self.tag) = (Some(attempt), around.now + timeout, self.tag + 1);
         let to = *self
             .leaders
@@ -412,6 +433,7 @@ impl TransactionalProducer {
             version,
             body,
         };
+
         wishes.calls.push(Call {
             tag: self.tag,
             to,

@@ -59,6 +59,7 @@ impl PartitionTransactions {
                 *producer,
             ))
         };
+
         self.open.iter().filter_map(first).min()
     }
 
@@ -77,6 +78,7 @@ impl PartitionTransactions {
         let (Some(producer), offset) = (entry.producer, entry.header.base_offset) else {
             return;
         };
+
         match entry.role {
             BatchRole::Plain => {}
             BatchRole::Transactional => {

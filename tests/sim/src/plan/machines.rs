@@ -89,6 +89,7 @@ impl Plan {
         if self.is_watched || !rng.hit(Odds::percent(30)) {
             return;
         }
+
         self.transactions = Some(TransactionLoad {
             applications: rng.between(2, 4),
             pause: rng.span(self.load.pause / 4, self.load.pause),
@@ -100,6 +101,7 @@ impl Plan {
             members: 0,
             ..self.draw_grouping(rng)
         }));
+
         let interval = rng.span(Duration::from_millis(100), Duration::from_millis(500));
         self.timings.retention_interval = self.timings.retention_interval.min(interval);
     }
@@ -109,6 +111,7 @@ impl Plan {
         if self.is_watched || self.upkeep.table.is_some() || !rng.hit(Odds::percent(30)) {
             return;
         }
+
         self.upkeep.redis = Some(RedisLoad {
             tags: rng.between(1, 8),
             pause: self
@@ -121,6 +124,7 @@ impl Plan {
             // A key that is written while a clock is far ahead would not expire within the run.
             has_expiry: !self.has(Fault::ClockJump),
         });
+
         let interval = rng.span(Duration::from_millis(100), Duration::from_millis(500));
         self.timings.retention_interval = self.timings.retention_interval.min(interval);
     }
@@ -130,12 +134,14 @@ impl Plan {
         if self.is_watched || !rng.hit(Odds::percent(25)) {
             return;
         }
+
         // A record that is delayed while a clock is far ahead would not become due within the run.
         let backoff_ms = if self.has(Fault::ClockJump) {
             0
         } else {
             *rng.pick(&[0, 20, 150]).expect("not empty")
         };
+
         self.upkeep.shares = Some(ShareLoad {
             consumers: rng.between(2, 4),
             pause: rng.span(Duration::from_millis(30), Duration::from_millis(200)),
@@ -174,6 +180,7 @@ impl Plan {
                 pause,
                 tombstone_ms,
             });
+
             let interval = rng.span(Duration::from_millis(100), Duration::from_millis(500));
             self.timings.retention_interval = self.timings.retention_interval.min(interval);
         }

@@ -55,11 +55,13 @@ impl Plan {
         if self.nodes < 3 || self.is_watched || !rng.hit(Odds::percent(20)) {
             return;
         }
+
         // A lost disk together with a damaged one could lose a majority.
         self.faults
             .retain(|(fault, _)| !matches!(fault, Fault::Rot | Fault::WrongDisk));
         self.faults
             .push((Fault::LostDisk, rng.span(self.safety / 15, self.safety / 4)));
+
         if self.nodes > 3 && rng.hit(Odds::percent(75)) {
             self.faults.push((
                 Fault::Retirement,
@@ -77,11 +79,13 @@ impl Plan {
         if self.founders < 3 || self.is_watched || has_damage || rng.coin() {
             return;
         }
+
         let fault = if self.upkeep.moving.is_none() && rng.coin() {
             Fault::LostMajority
         } else {
             Fault::LostVotes
         };
+
         // The survivor must hold every partition, and no new topic may need three replicas in the meantime.
         let one_has_all = self.nodes == 3 && self.upkeep.meddling.is_none();
         let fault = if fault == Fault::LostMajority && one_has_all && rng.coin() {
@@ -89,16 +93,19 @@ impl Plan {
         } else {
             fault
         };
+
         if fault == Fault::LostVotes && rng.coin() {
             // With five nodes, another node can be unreachable during the readmission.
             self.nodes = self.nodes.max(5);
         }
+
         self.faults
             .push((fault, rng.span(self.safety / 15, self.safety / 4)));
         if fault != Fault::LostVotes && rng.coin() {
             // A second shard lets the survivor lose votes without losing those of the metadata group.
             self.shards = self.shards.max(2);
         }
+
         if fault == Fault::LostMajority && rng.hit(Odds::percent(30)) {
             self.faults.last_mut().expect("just drawn").0 = Fault::LostFounder;
             self.topics[0] = 1;
@@ -110,12 +117,14 @@ impl Plan {
         if self.nodes == 1 || self.is_watched || !rng.hit(Odds::percent(20)) {
             return;
         }
+
         let scale = self.timings.election_max;
         self.upkeep.moving = Some(rng.span(scale * 2, scale * 30));
         if rng.hit(Odds::percent(25)) {
             // Spare nodes allow for adding replicas, witnesses and more metadata voters.
             self.nodes = self.nodes.max(5);
         }
+
         // Reassignments are not combined with wrong disks.
         self.faults.retain(|(fault, _)| *fault != Fault::WrongDisk);
     }

@@ -27,6 +27,7 @@ impl World {
         {
             return;
         }
+
         match self.restore() {
             Ok(()) => self.mark(Mark::Restored),
             Err(error) => {
@@ -35,6 +36,7 @@ impl World {
                     start: 0,
                 };
                 let reason = format!("a restore: {error:#}");
+
                 self.judge.fact(&Fact::Failed {
                     life,
                     group: GroupId::COORDINATOR,
@@ -58,6 +60,7 @@ impl World {
             ))
         });
         let restore = Restore::of_backups(&backups.collect::<anyhow::Result<_>>()?, ClusterId(1))?;
+
         let mut restored = BTreeMap::new();
         for node in restore.nodes.keys() {
             let disk = SimDisk::new();
@@ -68,12 +71,14 @@ impl World {
             restore.write_groups(&disk, &dir, *node, copy)?;
             restored.insert(*node, disk);
         }
+
         let used = self
             .users
             .image()
             .topics
             .iter()
             .filter(|topic| topic.id < FIRST_EXTRA_TOPIC);
+
         for group in used
             .flat_map(|topic| &topic.partitions)
             .map(|partition| partition.group)
@@ -82,6 +87,7 @@ impl World {
                 .partitions
                 .iter()
                 .find(|it| it.record.group == group);
+
             for node in &partition
                 .with_context(|| format!("group {group} is missing"))?
                 .record
@@ -97,6 +103,7 @@ impl World {
                 }
             }
         }
+
         Ok(())
     }
 }

@@ -26,6 +26,7 @@ impl World {
     /// from earlier replies.
     pub(super) fn retire(&mut self) {
         let Some(node) = self.retiring else { return };
+
         if self
             .users
             .operator()
@@ -35,6 +36,7 @@ impl World {
                 .heap
                 .push(self.heap.now() + POLL_INTERVAL, Step::Retire);
         }
+
         let incarnation = self.nodes[&node].incarnation;
         if self.users.image().removed.contains(&(node, incarnation)) {
             self.mark(Mark::BrokerRetired);
@@ -42,6 +44,7 @@ impl World {
             self.die(node, CrashKind::Kill);
             return self.admit_empty(node);
         }
+
         let removal = ControllerCommand::RemoveBroker {
             node,
             incarnation,
@@ -69,12 +72,14 @@ impl World {
                 .keys()
                 .copied()
                 .find(|other| !before.contains(other));
+
             let replicas = before
                 .iter()
                 .filter_map(|on| if *on == node { taker } else { Some(*on) })
                 .collect();
             let name = topic.name.clone();
             let pinning = Pinning::Unchanged;
+
             Some(ControllerCommand::PlacePartition {
                 name,
                 index,

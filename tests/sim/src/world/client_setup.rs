@@ -38,6 +38,7 @@ impl World {
                 })
             })
             .collect();
+
         let replication = self.plan.nodes.min(3);
         let creations = self
             .plan
@@ -49,6 +50,7 @@ impl World {
                     "segment.bytes".to_owned(),
                     self.plan.segment_bytes.to_string(),
                 );
+
                 let upkeep = self
                     .plan
                     .upkeep
@@ -57,6 +59,7 @@ impl World {
                     .into_iter()
                     .flatten();
                 let upkeep = upkeep.map(|(name, value)| ((*name).to_owned(), value.clone()));
+
                 ControllerCommand::CreateTopic {
                     id: TopicId(u128::from(number)),
                     name: format!("topic-{number}"),
@@ -70,6 +73,7 @@ impl World {
                     assignment: Vec::new(),
                 }
             });
+
         let grouping = self.plan.grouping;
         let internal = grouping.map(|_| ControllerCommand::CreateTopic {
             id: TopicId(1000),
@@ -86,6 +90,7 @@ impl World {
                 .collect(),
             assignment: Vec::new(),
         });
+
         // Test metadata recovery both with a recorded voter set and with the initial one.
         let counted = (self.plan.has(Fault::LostBrokers) && self.plan.seed.is_multiple_of(2))
             .then_some(ControllerCommand::SetVoterCount { wanted: 3 });
@@ -99,11 +104,13 @@ impl World {
             .chain(self.redis_creation(replication))
             .chain(self.share_creations(replication))
             .collect();
+
         self.add_client(Client::Admin(Admin::new(commands)));
         self.add_client(Client::Admin(Admin::new([])));
         if let Some(what) = self.plan.upkeep.meddling {
             self.add_client(Client::TopicAdmin(TopicAdmin::new(what, replication)));
         }
+
         if let Some(pause) = self.plan.upkeep.registering {
             for _ in 0..3 {
                 self.add_client(Client::Registrar(Registrar::new(pause)));
@@ -113,6 +120,7 @@ impl World {
         self.add_table_users();
         self.add_redis_users();
         self.add_share_consumers();
+
         if [
             Fault::LostDisk,
             Fault::LostMajority,
@@ -124,6 +132,7 @@ impl World {
         {
             self.add_client(Client::Operator(Operator::default()));
         }
+
         if let Some(pause) = self.plan.upkeep.moving {
             self.add_client(Client::Reassigner(Reassigner::new(&self.plan, pause)));
         }
@@ -154,6 +163,7 @@ impl World {
                     age_ms,
                 });
             }
+
             let load = self.users.load;
             let keys = cleanup.compacts().then_some(self.plan.upkeep.keys);
             let erasures = self
@@ -161,6 +171,7 @@ impl World {
                 .upkeep
                 .erasures
                 .filter(|_| cleanup == Cleanup::Delete);
+
             for nth in 0..load.idempotent + load.plain {
                 let idempotent = nth < load.idempotent;
                 let durability = if idempotent || self.rng.coin() {
@@ -180,14 +191,17 @@ impl World {
                     value_bytes_max: load.value_bytes_max,
                     pause: load.pause,
                 };
+
                 self.add_client(Client::Producer(Producer::new(habits, self.heap.now())));
             }
+
             let may_go = erasures.is_some() || outlives;
             let lasting = if may_go {
                 RecordLifetime::Deletable
             } else {
                 RecordLifetime::Permanent
             };
+
             let committed = self.plan.transactions.map(|_| Isolation::ReadCommitted);
             for isolation in [Isolation::ReadUncommitted].into_iter().chain(committed) {
                 for _ in 0..load.consumers {
@@ -198,16 +212,19 @@ impl World {
                         isolation,
                     )));
                 }
+
                 self.add_client(Client::OffsetProber(OffsetProber::new(
                     group,
                     load.pause * 2,
                     isolation,
                 )));
             }
+
             if let Some(pause) = erasures {
                 self.add_client(Client::RecordDeleter(RecordDeleter::new(group, pause)));
             }
         }
+
         self.add_transactional_apps();
     }
 }

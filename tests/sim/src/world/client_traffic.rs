@@ -123,9 +123,11 @@ impl ClientPool {
         if image.applied > self.schemas.0 {
             self.schemas = (image.applied, image.schemas.clone());
         }
+
         if image.topics.len() < self.topics.min(1) {
             return Vec::new();
         }
+
         let mut gone = Vec::new();
         if image.applied > self.image.applied {
             let groups = |image: &MetadataImage| -> BTreeSet<GroupId> {
@@ -136,12 +138,14 @@ impl ClientPool {
             self.gone.extend(&gone);
             self.image = image.clone();
         }
+
         let is_used = |topic: &&Arc<TopicImage>| {
             topic.id < FIRST_EXTRA_TOPIC
                 && InternalTopic::named(&topic.name).is_none()
                 && !is_table(&topic.configs)
                 && topic.name != DEAD_LETTERS
         };
+
         for topic in image.topics.iter().filter(is_used) {
             for partition in &topic.partitions {
                 let found = (partition.group, topic.id, Cleanup::of(&topic.configs));
@@ -150,6 +154,7 @@ impl ClientPool {
                 }
             }
         }
+
         gone
     }
 
@@ -234,10 +239,12 @@ impl World {
             schemas: users.schemas.1.clone(),
             redis_table: users.image.topics.get(REDIS_TOPIC).cloned(),
         };
+
         let mut wishes = ClientOutput::default();
         let Some(client) = users.clients.get_mut(number) else {
             return;
         };
+
         act(client, &mut around, &mut wishes);
         for (transaction, step) in wishes.facts {
             self.trace(Place::WORLD, "transaction", transaction, || {
@@ -245,6 +252,7 @@ impl World {
             });
             self.judge.fact(&Fact::Transaction(transaction, step));
         }
+
         for call in wishes.calls {
             // Never delay group requests: a late commit would move the offset back, as it does in Kafka.
             // A split that began late would disturb the final checks.
@@ -258,6 +266,7 @@ impl World {
                             ..
                         })
                 );
+
             let delay = self.users.delay();
             let at = if straggles {
                 now + self.users.rng.span(delay, Duration::from_secs(4))
@@ -265,6 +274,7 @@ impl World {
                 self.users
                     .arrival(now, number, call.to, Direction::ToNode, delay)
             };
+
             self.heap.push(
                 at,
                 Step::Request {
@@ -274,6 +284,7 @@ impl World {
                 },
             );
         }
+
         if let Some(at) = wishes.wake {
             self.schedule_wake(number, at);
         }
@@ -293,6 +304,7 @@ impl World {
             self.send_back(client, to, tag, None);
             return;
         };
+
         if matches!(
             ask,
             Request::Group(_)
@@ -310,6 +322,7 @@ impl World {
                 Direction::ToNode,
                 Duration::ZERO,
             );
+
             let call = Box::new(Call { tag, to, ask });
             self.heap.push(
                 resumed,
@@ -319,8 +332,10 @@ impl World {
                     straggles: false,
                 },
             );
+
             return;
         }
+
         let clocks = node.clocks(now);
         let ask = match ask {
             Request::Produce {
@@ -342,12 +357,14 @@ impl World {
             }
             other => other,
         };
+
         let request = self.next_request();
         let asker = |commits| Requester::Client {
             number: client,
             tag,
             commits,
         };
+
         let deadline = clocks.monotonic + self.users.load.patience;
         let (shard, asked, event) = match ask {
             Request::Produce { .. } | Request::Transactional(_) => unreachable!("handled above"),
@@ -378,6 +395,7 @@ impl World {
                     known_term,
                     isolation,
                 });
+
                 (
                     self.shard_of(group),
                     RequestInfo::Fetch(FetchInfo {
@@ -452,11 +470,13 @@ impl World {
                         generation: *generation,
                     });
                 }
+
                 self.add_pending(request, asker(commits), life, RequestInfo::Other);
                 self.ask_coordinator(life, request, *asked);
                 return;
             }
         };
+
         self.add_pending(request, asker(None), life, asked);
         self.deliver(to, shard, event);
     }
@@ -471,6 +491,7 @@ impl World {
         precondition: Precondition,
     ) {
         let Some(now) = self.clocks(life) else { return };
+
         let request = self.next_request();
         let content = self.report_batch(life.node, &batch);
         self.trace(Place::at(life.node, group), "produce", content, || {
@@ -479,6 +500,7 @@ impl World {
                 info.record_count, info.producer
             )
         });
+
         let promised = if info.role == BatchRole::Plain {
             durability
         } else {
@@ -490,6 +512,7 @@ impl World {
             info,
             durability: promised,
         };
+
         self.add_pending(
             request,
             Requester::Client {
@@ -500,6 +523,7 @@ impl World {
             life,
             asked,
         );
+
         let deadline = now.monotonic + self.users.load.patience;
         let produce = ProduceRequest {
             request,
@@ -510,6 +534,7 @@ impl World {
             deadline,
             precondition,
         };
+
         self.deliver(
             life.node,
             self.shard_of(group),
@@ -533,6 +558,7 @@ impl World {
             }
             return;
         };
+
         match (&pending.asked, &reply) {
             (
                 RequestInfo::Produce {
@@ -556,22 +582,26 @@ impl World {
                         )
                     },
                 );
+
                 if produced.duplicate {
                     self.mark(Mark::DuplicateAnswered);
                     if self.users.first_asked.get(&content) != Some(&life.node) {
                         self.mark(Mark::DuplicateAcrossLeaders);
                     }
                 }
+
                 let last = info
                     .producer
                     .map(|producer| u64::from(producer.base_sequence + info.record_count));
                 if last.is_some_and(|last| last > u64::from(SEQUENCE_MAX) + 1) {
                     self.mark(Mark::SequenceWrapped);
                 }
+
                 self.counts.acks += u64::from(*durability == Durability::Quorum);
                 let base_offset = produced.base_offset;
                 let record_count = info.record_count;
                 let durability = *durability;
+
                 self.judge.fact(&Fact::Acked {
                     group,
                     base_offset,
@@ -587,6 +617,7 @@ impl World {
                 if matches!(error, ProduceError::LeadershipLost { .. }) {
                     self.judge.marks.hit(Mark::LeadershipLostAnswered);
                 }
+
                 if let (ProduceError::OutOfOrderSequence { expected, .. }, Some(producer)) =
                     (error, info.producer)
                 {
@@ -596,6 +627,7 @@ impl World {
                         .views
                         .get(&(life.node, group))
                         .map_or(Term::ZERO, |view| view.elected);
+
                     self.judge.fact(&Fact::SequenceRefused {
                         life,
                         group,
@@ -604,6 +636,7 @@ impl World {
                         expected,
                     });
                 }
+
                 let place = Place::at(life.node, *group);
                 let (digest, asker) = match pending.asker {
                     Requester::Client { number, .. } => (number as u64, format!("client {number}")),
@@ -612,6 +645,7 @@ impl World {
                         (0, "a broker".to_owned())
                     }
                 };
+
                 let now = self.heap.now();
                 self.judge.trace.event(now, place, "refuse", digest, || {
                     format!("{asker}: {error:?}")
@@ -626,12 +660,14 @@ impl World {
                 if start_offset.0 > 0 {
                     self.mark(Mark::Erased);
                 }
+
                 self.trace(
                     Place::at(life.node, group),
                     "deleted",
                     start_offset.0,
                     || format!("below {start_offset}"),
                 );
+
                 self.judge.fact(&Fact::Deleted {
                     group,
                     start_offset,
@@ -652,6 +688,7 @@ impl World {
                     start_offset.0,
                     || format!("from {from} to {start_offset}"),
                 );
+
                 self.judge.fact(&Fact::BelowStart {
                     life,
                     group,
@@ -687,6 +724,7 @@ impl World {
                     high_watermark,
                     last_stable_offset,
                 };
+
                 self.report_served(life, *asked, &fetched, &[]);
             }
             (RequestInfo::Fetch(asked), OutReply::Fetched(fetched)) => {
@@ -694,6 +732,7 @@ impl World {
             }
             _ => {}
         }
+
         match pending.asker {
             Requester::Client { number, tag, .. } => {
                 self.send_back(number, life.node, tag, Some(Response::Shard(reply)));
@@ -709,6 +748,7 @@ impl World {
                     .span(Duration::from_micros(5), Duration::from_micros(500));
                 let at = self.heap.now() + lag;
                 let input = MachineInput::Reply(ticket, Box::new(reply));
+
                 self.heap.push(
                     at,
                     Step::MachineInput {
@@ -736,10 +776,12 @@ impl World {
                     .filter_map(|name| self.internal_group(name)),
             );
         }
+
         let (Some(group), Some(to)) = (self.rng.pick(&groups).copied(), self.leader_of(&groups))
         else {
             return;
         };
+
         let call = Call {
             tag: u64::MAX,
             to,

@@ -38,12 +38,14 @@ impl World {
                 });
             }
         };
+
         if fetched.aborted.iter().any(|range| range.first < asked.from) {
             self.mark(Mark::FetchInsideAborted);
         }
         if !fetched.aborted.is_empty() && batches.iter().all(|batch| !batch.is_visible) {
             self.mark(Mark::FetchOnlyAborted);
         }
+
         let start_offset = fetched.start_offset;
         self.judge.fact(&Fact::ReadCommitted {
             life,
@@ -60,6 +62,7 @@ impl World {
         if self.plan.transactions.is_none() {
             return;
         }
+
         let replicas = self
             .views
             .iter()
@@ -67,20 +70,24 @@ impl World {
         self.final_reads = replicas
             .map(|((_, group), view)| ((view.life, *group), Offset::ZERO))
             .collect();
+
         for _ in 0..FINAL_READS_MAX {
             let ledger = self.judge.checks.ledger();
             self.final_reads.retain(|(life, group), next| {
                 *next < ledger.stable_offset(*group, Offset::ZERO)
                     && self.views.contains_key(&(life.node, *group))
             });
+
             if self.final_reads.is_empty() || self.judge.violation.is_some() {
                 return;
             }
+
             for ((life, group), from) in self.final_reads.clone() {
                 self.fetch_from_replica(life, group, from);
             }
             self.advance(FINAL_READ_INTERVAL);
         }
+
         let what = format!(
             "read_committed readers of these replicas are stuck: {:?}",
             self.final_reads
@@ -109,9 +116,11 @@ impl World {
         else {
             return;
         };
+
         // A follower rejects a fetch below its log start without naming that offset.
         let from = from.max(replica.start_offset);
         self.final_reads.insert((life, group), from);
+
         let request = self.next_request();
         let served_by = ServedBy::AnyReplica;
         let isolation = Isolation::ReadCommitted;
@@ -122,6 +131,7 @@ impl World {
             isolation,
         });
         self.add_pending(request, Requester::FinalRead(group), life, asked);
+
         let fetch = FetchRequest {
             request,
             group,
@@ -133,6 +143,7 @@ impl World {
             isolation,
             known_term: None,
         };
+
         self.deliver(life.node, self.shard_of(group), Event::Fetch(fetch));
     }
 }

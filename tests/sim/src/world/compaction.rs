@@ -33,6 +33,7 @@ impl World {
             Duration::from_millis(150)
         };
         let at = self.heap.now() + self.rng.span(Duration::from_micros(10), longest);
+
         self.heap.push(
             at,
             Step::Compact {
@@ -52,6 +53,7 @@ impl World {
         else {
             return;
         };
+
         if node.paused_until > now {
             let resumed = node.paused_until;
             self.heap.push(
@@ -62,8 +64,10 @@ impl World {
                     work: Box::new(work),
                 },
             );
+
             return;
         }
+
         match work {
             CompactionWork::Begun(job) => {
                 let group = job.group();
@@ -91,10 +95,12 @@ impl World {
         if self.is_witness(life.node, group) {
             return;
         }
+
         let committed = self
             .views
             .get(&(life.node, group))
             .map_or(Index::ZERO, |view| view.commit);
+
         let Some(unit) = self
             .nodes
             .get_mut(&life.node)
@@ -102,15 +108,18 @@ impl World {
         else {
             return;
         };
+
         let Some(log) = unit.executor.log(group) else {
             return;
         };
+
         let facts = log.compaction_extent();
         let clean = Rule {
             through: facts.clean_through,
             tombstones_before: facts.tombstones_before,
         };
         let start = log.start().1;
+
         let records = match held(log) {
             Ok(records) => records,
             Err(reason) => {
@@ -118,18 +127,21 @@ impl World {
                 return;
             }
         };
+
         if clean.through > Index::ZERO {
             self.mark(Mark::Compacted);
         }
         if clean.tombstones_before.0 > 0 {
             self.mark(Mark::TombstonesDropped);
         }
+
         let ledger = self.judge.checks.ledger();
         let compacted = ledger
             .entries(group)
             .iter()
             .map(|it| &it.digest)
             .take_while(|it| it.id().index <= clean.through);
+
         for entry in compacted.filter(|it| {
             it.header.base_offset >= start && !records.contains_key(&it.header.base_offset)
         }) {
@@ -145,6 +157,7 @@ impl World {
                 BatchRole::Transactional | BatchRole::Plain => {}
             }
         }
+
         let digest = clean.through.0 ^ clean.tombstones_before.0 << 32;
         self.trace(Place::at(life.node, group), "compacted", digest, || {
             format!(
@@ -152,6 +165,7 @@ impl World {
                 records.len()
             )
         });
+
         self.judge.fact(&Fact::Contents {
             life,
             group,
@@ -175,6 +189,7 @@ impl World {
                 let Some(facts) = log.map(raftline_storage::Log::compaction_extent) else {
                     continue;
                 };
+
                 let done = (facts.clean_through, facts.tombstones_before);
                 // A range that was trimmed needs no compaction.
                 let trimmed = log.is_some_and(|log| log.start().0.index >= rule.through);
@@ -186,6 +201,7 @@ impl World {
                 }
             }
         }
+
         None
     }
 }

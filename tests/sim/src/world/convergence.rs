@@ -34,6 +34,7 @@ impl World {
         self.trace(Place::WORLD, "calm", 0, || "no more faults".to_owned());
         self.network.set_rules(self.plan.network.quiet());
         self.network.heal_all();
+
         for id in self.ids() {
             self.with_node(id, |node| node.is_due_a_wrong_disk = false);
             self.restore_disk(id);
@@ -48,6 +49,7 @@ impl World {
                 // With a skewed clock, time-based work could fall due long after the run ends.
                 node.wall_skew = 0;
             });
+
             if self
                 .nodes
                 .get(&id)
@@ -57,6 +59,7 @@ impl World {
                 self.heap.push(at, Step::Start(id));
             }
         }
+
         // A partition may have dropped messages without breaking the connection, which a real transport cannot do.
         for (from, to) in self.network.pairs() {
             self.break_connection(from, to);
@@ -70,15 +73,18 @@ impl World {
         let Some(node) = self.nodes.get_mut(&id) else {
             return;
         };
+
         let all = std::mem::replace(&mut node.paused_until, now) > now;
         let Some(process) = &mut node.process else {
             return;
         };
+
         if all {
             self.heap.bring_forward(
                 |step| matches!(step, Step::HeartbeatTick(life, _) | Step::HeartbeatInput(life, _) if life.node == id),
             );
         }
+
         for (shard, unit) in process.shards.iter_mut().enumerate() {
             let paused = std::mem::replace(&mut unit.paused_until, now) > now;
             if unit.turn_due && (all || paused) {
@@ -93,6 +99,7 @@ impl World {
         let begun = self.heap.now();
         // A leadership transfer that failed during the faults is retried only after a back-off.
         let limit = limit + self.plan.timings.preferred_after.unwrap_or_default() * 12;
+
         // A replica with a torn tail waits `TORN_WAIT` for a node that is lost, barred or not yet readmitted.
         let is_one_away =
             self.replacing.is_some() || self.voteless.is_some() || self.recovering.is_some();
@@ -101,6 +108,7 @@ impl World {
         } else {
             limit
         };
+
         // An operator who is draining a node finishes and then kills it, so the cluster needs a second recovery period.
         // The same applies to two empty brokers, which receive their replicas one after the other.
         let is_regrown = self.survivor.is_some() || self.former_survivor.is_some();
@@ -110,20 +118,24 @@ impl World {
             limit
         };
         let end = begun + limit;
+
         let mut complaint = self.recovery_blocker();
         while let Some(what) = complaint.take() {
             if self.judge.violation.is_some() {
                 return self.heap.now().since(begun);
             }
+
             if self.heap.now() >= end {
                 self.trace_stuck_state();
                 let what = format!("{limit:?} after the last fault: {what}");
                 self.judge.fact(&Fact::NotLive { what: &what });
                 return limit;
             }
+
             self.advance(CHECK_INTERVAL);
             complaint = self.recovery_blocker();
         }
+
         let took = self.heap.now().since(begun);
         self.has_recovered = true;
         self.read_every_replica();
@@ -147,6 +159,7 @@ impl World {
                 )
             });
         }
+
         let image = self.users.image().clone();
         self.trace(Place::WORLD, "wanted", 0, || {
             format!("{:?}", image.metadata_voters)
@@ -177,6 +190,7 @@ impl World {
         if let Some(node) = self.replacing.or(self.retiring) {
             return Some(format!("node {node} has no new disk yet"));
         }
+
         let hangs = |unit: &crate::node::ShardRunner| {
             unit.round
                 .as_ref()
@@ -187,10 +201,12 @@ impl World {
             // The sync round started before the faults stopped.
             return Some("a sync hangs still".to_owned());
         }
+
         let partitions = self.plan.topics.iter().sum::<u32>() as usize;
         if !self.users.is_complete(partitions) {
             return Some("not all topics were created".to_owned());
         }
+
         for client in self.clients() {
             match client {
                 Client::Producer(producer) if !producer.is_satisfied() => {
@@ -242,6 +258,7 @@ impl World {
                 | Client::TopicAdmin(_) => {}
             }
         }
+
         let partitions = self
             .users
             .image()
@@ -257,10 +274,12 @@ impl World {
                 partition.group
             ));
         }
+
         let complaint = self
             .lagging_replica()
             .or_else(|| self.unpreferred_leader())
             .or_else(|| self.log_mismatch());
+
         complaint
             .or_else(|| self.undetected_corruption())
             .or_else(|| self.uncompacted())
@@ -286,10 +305,12 @@ impl World {
                     ));
                 }
             }
+
             if !self.replicas(group).iter().any(|(_, view)| view.leads) {
                 return Some(format!("group {group} has no leader"));
             }
         }
+
         None
     }
 
@@ -308,16 +329,19 @@ impl World {
                 node.id
             ));
         }
+
         let image = self.users.image();
         if let Some(record) =
             leader_balance::rebalance(image, |node| !is_cordoned(image, node)).first()
         {
             return Some(format!("preferred leaders are not spread: {record:?}"));
         }
+
         for partition in image.topics.iter().flat_map(|topic| &topic.partitions) {
             let preferred = partition.wanted().next()?;
             let replicas = self.replicas(partition.group);
             let (leader, _) = replicas.iter().find(|(_, view)| view.leads)?;
+
             // A closed replica cannot lead. One with undetected corruption leads until the corruption is found.
             let can_lead = replicas.iter().any(|(life, _)| life.node == preferred);
             if leader.node != preferred && can_lead {
@@ -327,6 +351,7 @@ impl World {
                 ));
             }
         }
+
         None
     }
 
@@ -339,6 +364,7 @@ impl World {
             .iter()
             .flat_map(|topic| &topic.partitions)
             .collect();
+
         for id in self.ids() {
             let wanted = partitions
                 .iter()
@@ -347,6 +373,7 @@ impl World {
                 .map(|partition| partition.group)
                 .chain([GroupId::COORDINATOR])
                 .collect();
+
             let shards = self.shards();
             let node = self.nodes.get_mut(&id)?;
             let names = node.disk.list(Path::new(GROUPS)).unwrap_or_default();
@@ -359,6 +386,7 @@ impl World {
                     "node {id} still has {GROUPS}/{name}, of a topic that was deleted"
                 ));
             }
+
             let life = node.life()?;
             for group in wanted {
                 let shard = usize::try_from(group.0).expect("few groups") % shards;
@@ -370,6 +398,7 @@ impl World {
                 }
             }
         }
+
         None
     }
 
@@ -394,18 +423,23 @@ impl World {
             let recording = timings.commit_hint_interval * 2 + timings.heartbeat_timeout;
             self.advance(timings.retention_interval * 4 + recording * 2 + Duration::from_secs(2));
         }
+
         if let Some(ms) = self.plan.upkeep.retention_ms_max() {
             self.advance(Duration::from_millis(ms) + self.plan.timings.clock_settle);
         }
+
         if let Some(grouping) = self.plan.grouping {
             // Wait until vanished members have expired and the coordinator has recorded that.
             self.advance(grouping.session * 3);
         }
+
         let before = self.counts;
         let rounds = self.sync_rounds();
         self.advance(Duration::from_secs(2));
+
         let messages = self.counts.messages - before.messages;
         let rounds = self.sync_rounds() - rounds;
+
         // A replica that stays closed is probed indefinitely.
         let messages = if self.corrupt.is_empty() { messages } else { 0 };
         if self.counts.elections > before.elections || messages > 0 || rounds > 0 {
@@ -416,11 +450,13 @@ impl World {
             );
             self.judge.fact(&Fact::NotLive { what: &what });
         }
+
         let fullest = self.network.max_bytes_in_flight();
         let life = Life {
             node: NodeId(0),
             start: 0,
         };
+
         self.judge.fact(&Fact::QueueLevel {
             life,
             what: "a connection at rest",
@@ -444,6 +480,7 @@ impl World {
             let Some(described) = self.describe(view.life, shard, group) else {
                 continue;
             };
+
             let mut again = View::new(view.life, view.start);
             let read = match self
                 .nodes
@@ -456,15 +493,18 @@ impl World {
                     .map_or(Ok(0), |log| again.refresh(log)),
                 None => Ok(0),
             };
+
             if let Err(reason) = read {
                 self.unreadable(view.life, group, &reason);
             }
+
             let start_offset = described.start_offset;
             self.judge.fact(&Fact::FinalStart {
                 life: view.life,
                 group,
                 start_offset,
             });
+
             if self.users.served.contains(&group) {
                 let last_stable_offset = described.last_stable_offset();
                 self.judge.fact(&Fact::FinalStable {
@@ -473,14 +513,17 @@ impl World {
                     last_stable_offset,
                 });
             }
+
             self.report_final_size(view.life, shard, group);
             self.report_contents(view.life, shard, group);
             self.report_producers(view.life, shard, group, described.term);
+
             let leader = if described.role == Role::Leader {
                 Some(node)
             } else {
                 described.leader
             };
+
             self.judge.fact(&Fact::Final {
                 life: view.life,
                 group,

@@ -38,6 +38,7 @@ impl World {
             self.can_lose_replica(*group)
                 && (*group != GroupId::COORDINATOR || self.can_lose_metadata())
         });
+
         let Some(group) = self.rng.pick(&groups).copied() else {
             return;
         };
@@ -47,18 +48,22 @@ impl World {
         let Some(node) = self.nodes.get(&victim).filter(|node| node.wrong.is_none()) else {
             return;
         };
+
         let disk = node.disk.clone();
         let life = node.life();
+
         // Read the log for the checkers while it is still intact.
         if let Some(life) = life {
             self.refresh(life, self.shard_of(group), group);
         }
+
         let dir = Node::data_dir().join("groups").join(group.to_string());
         let files = segments(&disk, &dir);
         let Some(file) = self.rng.pick(&files).cloned() else {
             return;
         };
         let Ok(bytes) = disk.read(&file) else { return };
+
         // Spare the last sector, which appends rewrite, and the first, which trims rewrite. Also spare the footer,
         // whose corruption would go unnoticed.
         let entries = &bytes[..bytes.len() / PAGE * PAGE];
@@ -71,6 +76,7 @@ impl World {
         if used <= SECTOR {
             return;
         }
+
         let at = self.rng.between(SECTOR, used - 1);
         // Aim at an entry header half of the time, since headers are small but matter most.
         let at = if self.rng.coin() {
@@ -78,6 +84,7 @@ impl World {
         } else {
             self.header_near(bytes, at, used)
         };
+
         let is_last = files.last() == Some(&file);
         let meant = self.rng.between(0, used - 1);
         let rot = match self.rng.between(0, 3) {
@@ -89,6 +96,7 @@ impl World {
                 bit: u32::try_from(self.rng.between(0, 7)).expect("a bit"),
             },
         };
+
         if disk.corrupt_live(&file, rot).is_ok_and(|done| done) {
             self.trace(Place::at(victim, group), "rots", at, || {
                 format!("{rot:?} of {}", file.display())
@@ -103,6 +111,7 @@ impl World {
         let Some(replicas) = self.stable_replicas(group) else {
             return false;
         };
+
         let shard = self.shard_of(group);
         let mut settled = Vec::new();
         for id in &replicas {
@@ -112,20 +121,24 @@ impl World {
             let Some(floor) = self.floor_of(&node.disk, group) else {
                 return false;
             };
+
             settled.push(
                 DurableLog::of(&node.disk.durable(), group)
                     .entry_ranges_below(&node.disk, group, floor),
             );
         }
+
         let commit = self.judge.checks.ledger().last(group);
         let is_everywhere =
             |id: &EntryId| id.index <= commit && settled.iter().all(|it| it.contains_key(id));
         let shared: Vec<EntryId> = settled[0].keys().copied().filter(is_everywhere).collect();
+
         // A repair also copies the entry after the corrupt one, so that entry must be intact on the other replicas.
         let mut apart: Vec<EntryId> = shared.windows(3).step_by(3).map(|three| three[1]).collect();
         if apart.len() < replicas.len() || !self.rng.coin() {
             return false;
         }
+
         let spared = self.rng.between(0, replicas.len() as u64);
         for ((id, places), _) in replicas
             .into_iter()
@@ -138,12 +151,14 @@ impl World {
             if let Some(life) = self.nodes[&id].life() {
                 self.refresh(life, shard, group);
             }
+
             let (file, bytes) = &places[&entry];
             let at = self.rng.between(bytes.start, bytes.end - 1);
             let rot = LiveCorruption::Flip {
                 at,
                 bit: u32::try_from(self.rng.between(0, 7)).expect("a bit"),
             };
+
             // Spare the last sector, because a later write to it would make the corruption durable.
             let disk = &self.nodes[&id].disk;
             let last = disk
@@ -151,6 +166,7 @@ impl World {
                 .ok()
                 .and_then(|bytes| bytes.iter().rposition(|byte| *byte != 0));
             let is_full = last.is_some_and(|last| at / SECTOR < last as u64 / SECTOR);
+
             if is_full && disk.corrupt_live(file, rot).is_ok_and(|done| done) {
                 self.trace(Place::at(id, group), "rots", at, || {
                     format!("{rot:?} of {}", file.display())
@@ -158,6 +174,7 @@ impl World {
                 self.corrupt.insert((group, id));
             }
         }
+
         true
     }
 
@@ -175,6 +192,7 @@ impl World {
             && erasures.is_none()
             && meddling.is_none()
             && moving.is_none();
+
         // A table is always compacted, and a compacted segment cannot be repaired by range.
         let topics = self
             .users
@@ -185,6 +203,7 @@ impl World {
         let partition = topics
             .flat_map(|topic| &topic.partitions)
             .find(|partition| partition.group == group)?;
+
         (lasts && partition.replicas.len() > 1).then(|| partition.replicas.clone())
     }
 
@@ -220,6 +239,7 @@ impl World {
             .nodes
             .values()
             .any(|node| matches!(node.wrong, Some(WrongDisk::Lost(_))));
+
         !(self.has_corruption(group) || is_rebuilt || has_reports || lacks_files)
     }
 
@@ -242,11 +262,13 @@ impl World {
         if self.corrupt.remove(&(group, id)) && self.has_corruption(group) {
             self.mark(Mark::RepairedBesideRot);
         }
+
         self.mark(if group == GroupId::COORDINATOR {
             Mark::MetadataHealed
         } else {
             Mark::RangeRepaired
         });
+
         if let Some(process) = self
             .nodes
             .get_mut(&id)
@@ -275,6 +297,7 @@ impl World {
                 .is_some_and(|bytes| EntryHeader::decode(bytes).is_ok())
         };
         let found = (at..end.saturating_sub(HEADER_BYTES as u64)).find(is_header);
+
         // Favour the record count and payload size, which no other entry repeats.
         let (first, last) = if self.rng.coin() {
             (32, 39)
@@ -291,11 +314,13 @@ impl World {
         if !self.plan.has(Fault::Rot) || self.faults_ended_at.is_some() {
             return;
         }
+
         let of_victim = |((node, group), view): (&(NodeId, GroupId), &View)| {
             let voters: Vec<NodeId> = view.memberships[0].electors().collect();
             (*node == victim && voters.len() > 2).then_some((*group, voters))
         };
         let groups: Vec<(GroupId, Vec<NodeId>)> = self.views.iter().filter_map(of_victim).collect();
+
         for (group, voters) in groups {
             // Few logs qualify, so corrupt all that do.
             let tail = self.replaceable_tail(victim, group, &voters);
@@ -313,6 +338,7 @@ impl World {
                     tail.last_byte,
                     || tail.id.to_string(),
                 );
+
                 self.torn.insert((victim, group), tail.id);
                 self.judge.fact(&Fact::TailCorrupted {
                     node: victim,
@@ -359,6 +385,7 @@ impl World {
             // Journal replay would restore the entry at the next start.
             return None;
         }
+
         let floor = self.floor_of(&disk, group)?;
         let others = voters.iter().filter(|voter| **voter != victim);
         let mut others = others.filter_map(|voter| self.nodes.get(voter));
@@ -394,6 +421,7 @@ impl World {
             return;
         };
         let Some(life) = node.life() else { return };
+
         let mut scrub = Scrub::new(node.disk.clone(), Node::data_dir().join("groups"));
         let bytes_max = self.rng.between(1, 4096);
         while let Ok(seen) = scrub.step(bytes_max)
@@ -419,12 +447,14 @@ impl World {
             let Some(log) = unit.and_then(|unit| unit.executor.log(group)) else {
                 continue;
             };
+
             if log.replay(Index::ZERO).any(|entry| entry.is_err()) {
                 return Some(format!(
                     "node {id} has not found the rot in its log of group {group}"
                 ));
             }
         }
+
         None
     }
 

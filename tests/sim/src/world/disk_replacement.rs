@@ -43,6 +43,7 @@ impl World {
         {
             return;
         }
+
         let death = if self.rng.coin() {
             CrashKind::Kill
         } else {
@@ -95,6 +96,7 @@ impl World {
             .copied()
             .filter(|node| *node != victim)
             .collect();
+
         let founders: Vec<NodeId> = (1..=self.plan.founders).map(NodeId).collect();
         let quorum = Quorum {
             founders: &founders,
@@ -109,6 +111,7 @@ impl World {
             defaults,
             quorum,
         };
+
         image.brokers.len() == self.nodes.len() && plan(situation, command).is_ok()
     }
 
@@ -125,6 +128,7 @@ impl World {
     /// Checks the controller's reply, and takes the next step in replacing a node's lost disk.
     pub(super) fn replace(&mut self) {
         let Some(node) = self.replacing else { return };
+
         match self
             .users
             .operator()
@@ -196,6 +200,7 @@ impl World {
             node.is_barred = true;
             node.former_image = Some(lost);
         });
+
         for node in self.nodes.values_mut() {
             node.identity.peers.remove(&id);
             node.snapshot = None;
@@ -203,6 +208,7 @@ impl World {
                 process.heard.remove(&id);
             }
         }
+
         self.durable.forget(id);
         let partitions = self
             .users
@@ -214,6 +220,7 @@ impl World {
         let groups = groups
             .into_iter()
             .chain(self.judge.checks.ledger().groups());
+
         for group in groups
             .chain([GroupId::COORDINATOR])
             .collect::<BTreeSet<_>>()

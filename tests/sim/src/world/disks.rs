@@ -109,6 +109,7 @@ impl DurableLogs {
             .logs
             .entry(group)
             .or_insert_with(|| (NEVER, DurableLog::default()));
+
         if *seen != version {
             *seen = version;
             self.rolls += log.refresh(&image, &group_dir(group));
@@ -129,10 +130,12 @@ impl DurableLogs {
             .states
             .entry(group.0 % u64::from(shards))
             .or_insert_with(|| (NEVER, States::new()));
+
         if *seen != version {
             *seen = version;
             *states = read_states(&image, group, shards)?;
         }
+
         let hard_state = states.get(&group).copied().unwrap_or_default().hard_state;
         Ok(OnDisk { hard_state, last })
     }
@@ -174,6 +177,7 @@ fn needs_journal(disk: &SimDisk) -> bool {
             .into_iter()
             .map(move |name| dir.join(name))
     };
+
     within(logs).flat_map(within).any(|path| {
         let Ok(file) = disk.open(&path) else {
             return false;
@@ -244,6 +248,7 @@ impl DurableLog {
         } = segment.header;
         let file = group_dir(group).join(file_name(sequence));
         let begins = base_position + segment.last_at;
+
         compacted.is_none().then_some(Tail {
             id,
             file,
@@ -266,11 +271,13 @@ impl DurableLog {
             let Ok(bytes) = disk.read(&file) else {
                 continue;
             };
+
             let header_at =
                 |at: u64| EntryHeader::decode(bytes.get(usize::try_from(at).ok()?..)?).ok();
             let Some(mut at) = (0..segment.end).find(|at| header_at(*at).is_some()) else {
                 continue;
             };
+
             while let Some(header) = header_at(at) {
                 let end = at + header.entry_bytes();
                 if segment.header.position(end) <= floor && self.has(header.id) {
@@ -279,6 +286,7 @@ impl DurableLog {
                 at = end;
             }
         }
+
         places
     }
 
@@ -296,12 +304,14 @@ impl DurableLog {
         let sequences: Vec<u64> = names.iter().filter_map(|name| sequence_of(name)).collect();
         self.segments
             .retain(|sequence, _| sequences.contains(sequence));
+
         for (sequence, name) in sequences
             .into_iter()
             .zip(names.iter().filter(|name| sequence_of(name).is_some()))
         {
             self.read_segment(disk, &dir.join(name), sequence);
         }
+
         self.chain();
         if before == 0 {
             0
@@ -313,11 +323,13 @@ impl DurableLog {
     fn read_segment(&mut self, disk: &impl Disk, path: &Path, sequence: u64) {
         let Ok(file) = disk.open(path) else { return };
         let Ok(length) = file.len() else { return };
+
         let mut head = vec![0; usize::try_from(length.min(HEAD_BYTES_MAX)).expect("small")];
         let read = file.read_at(&mut head, 0);
         let Some(header) = read.ok().and_then(|()| SegmentHeader::decode(&head).ok()) else {
             return;
         };
+
         let fresh = Segment {
             header,
             entries: Vec::new(),
@@ -328,17 +340,20 @@ impl DurableLog {
             .segments
             .entry(sequence)
             .or_insert_with(|| fresh.clone());
+
         if segment.header.compacted != header.compacted {
             // A compacted segment has replaced the file.
             *segment = fresh;
         }
         segment.header = header;
+
         while let Some((id, bytes, size)) = read_entry(&*file, length, segment) {
             segment.fill_through(id.index.previous().unwrap_or_default());
             segment.entries.push((id, bytes));
             segment.last_at = segment.end;
             segment.end += size;
         }
+
         if let Some(range) = header.compacted
             && segment.end == range.end
         {
@@ -353,10 +368,12 @@ impl DurableLog {
         self.entries.clear();
         let mut begun = false;
         let mut replaced = None;
+
         for (sequence, segment) in &self.segments {
             if replaced.is_some_and(|through| *sequence <= through) {
                 continue;
             }
+
             let previous = segment.header.previous;
             if segment.header.start == SegmentStart::Begins || !begun {
                 self.start = previous;
@@ -369,6 +386,7 @@ impl DurableLog {
             } else {
                 continue;
             }
+
             self.entries.extend_from_slice(&segment.entries);
             replaced = segment.header.compacted.map(|range| range.last_sequence);
         }
@@ -398,6 +416,7 @@ fn read_entry<F: DiskFile>(
     if at + HEADER_BYTES as u64 > length {
         return None;
     }
+
     let mut head = [0; HEADER_BYTES];
     file.read_at(&mut head, at).ok()?;
     let header = EntryHeader::decode(&head).ok()?;
@@ -405,6 +424,7 @@ fn read_entry<F: DiskFile>(
         .entries
         .last()
         .map_or(segment.header.previous, |(id, _)| *id);
+
     // In a compacted segment, one stored entry may represent many indexes.
     let follows = match segment.header.compacted {
         None => header.id.index == before.index.next(),
@@ -413,6 +433,7 @@ fn read_entry<F: DiskFile>(
     if !follows || header.id.term < before.term || at + header.entry_bytes() > length {
         return None;
     }
+
     let mut entry = vec![0; usize::try_from(header.entry_bytes()).ok()?];
     file.read_at(&mut entry, at).ok()?;
     EntryHeader::verify(&entry).ok()?;
@@ -443,9 +464,11 @@ impl World {
                 || node.disk.durable().used_bytes() != crashed.used_bytes();
             node.disk = crashed;
         });
+
         if lost {
             self.mark(Mark::PowerLossWithUnsynced);
         }
+
         if self
             .nodes
             .get(&id)
@@ -492,6 +515,7 @@ impl World {
         else {
             return;
         };
+
         node.descriptors_max = Some(node.disk.descriptors() + more);
         let shortages = node.disk.counters().shortages;
         let end = self.heap.now() + self.fault_duration() * 2;
@@ -503,6 +527,7 @@ impl World {
             "it may open what it likes again".to_owned()
         });
         self.with_node(id, |node| node.descriptors_max = None);
+
         if self
             .nodes
             .get(&id)
@@ -525,6 +550,7 @@ impl World {
         let Some((disk, most)) = bound else {
             return act(self);
         };
+
         disk.set_descriptors_max(Some(most.max(disk.descriptors())));
         let done = act(self);
         disk.set_descriptors_max(None);

@@ -21,14 +21,18 @@ impl World {
         if self.faults_ended_at.is_some() {
             return;
         }
+
         let (fault, mean) = self.plan.faults[number];
         let again = self.heap.now() + self.rng.around(mean);
         self.heap.push(again, Step::Fault(number));
         self.counts.faults += 1;
+
         let Some(victim) = self.victim() else { return };
+
         self.trace(Place::on(victim), "fault", fault as u64, || {
             format!("{fault:?}")
         });
+
         match fault {
             Fault::Kill => self.die(victim, CrashKind::Kill),
             Fault::PowerLoss => self.die(victim, CrashKind::PowerLoss),
@@ -111,9 +115,11 @@ impl World {
         if self.faults_ended_at.is_some() || !leads {
             return;
         }
+
         self.counts.faults += 1;
         self.mark(Mark::ReignCutShort);
         self.trace(Place::at(life.node, group), "falls", 0, String::new);
+
         match self.rng.between(0, 3) {
             0 => self.die(life.node, CrashKind::Kill),
             1 => self.die(life.node, CrashKind::PowerLoss),
@@ -134,6 +140,7 @@ impl World {
         let Some(process) = node.process.take() else {
             return;
         };
+
         // While one disk is lost, a power cut could take the tail of a second replica.
         let death = if self.replacing.is_some() {
             CrashKind::Kill
@@ -143,19 +150,23 @@ impl World {
         if death == CrashKind::PowerLoss {
             self.power_lost = Some(now);
         }
+
         let life = process.life;
         node.dies_after = None;
         node.descriptors_max = None;
         node.paused_until = now;
+
         if self.plan.upkeep.retention_ms_max().is_some() {
             // A node cannot detect a clock that is wrong from its start unless it can reach two peers.
             node.wall_skew = 0;
         }
         drop(process);
+
         let told = death == CrashKind::Kill;
         self.trace(Place::on(id), "dies", u64::from(told), || {
             format!("{death:?}")
         });
+
         match death {
             CrashKind::Kill => self.kill_disk_handles(id),
             CrashKind::PowerLoss => {
@@ -163,10 +174,12 @@ impl World {
                 self.corrupt_tails(id);
             }
         }
+
         self.views.retain(|(node, _), _| *node != id);
         self.durable.forget(id);
         self.drop_requests(life, told);
         self.disconnect_after_death(id, told);
+
         let down = self.fault_duration();
         self.heap.push(now + down, Step::Start(id));
     }
@@ -181,6 +194,7 @@ impl World {
         else {
             return true;
         };
+
         match &mut node.dies_after {
             None => false,
             Some((0, death)) => {
@@ -207,6 +221,7 @@ impl World {
             }
             return;
         }
+
         if self
             .nodes
             .get(&victim)
@@ -214,6 +229,7 @@ impl World {
         {
             return;
         }
+
         let far = i64::try_from(self.rng.between(400, 9 * 24 * 3_600_000)).expect("nine days");
         let skew = if self.rng.coin() { far } else { -far };
         if self.rng.hit(Odds::percent(30)) {
@@ -227,6 +243,7 @@ impl World {
             }
             return;
         }
+
         self.mark(Mark::ClockOff);
         self.with_node(victim, |node| node.wall_skew = skew);
     }
@@ -244,6 +261,7 @@ impl World {
         };
         let crosses = |(from, to): &(NodeId, NodeId)| inside.contains(from) != inside.contains(to);
         let pairs: Vec<_> = self.network.pairs().into_iter().filter(crosses).collect();
+
         self.mark(Mark::Partitioned);
         self.cut(pairs);
     }
@@ -261,6 +279,7 @@ impl World {
                 pairs.truncate(2);
             }
         }
+
         self.mark(Mark::OneWayPartition);
         self.cut(pairs);
     }
@@ -292,6 +311,7 @@ impl World {
         let Some(life) = self.nodes.get(&victim).and_then(|node| node.life()) else {
             return;
         };
+
         if let Some(unit) = self
             .nodes
             .get_mut(&victim)
@@ -331,6 +351,7 @@ impl World {
         self.trace(Place::at(life.node, group), "closed", 0, || {
             reason.to_owned()
         });
+
         if group == GroupId::COORDINATOR {
             self.with_node(life.node, |node| {
                 if let Some(process) = &mut node.process {
@@ -338,6 +359,7 @@ impl World {
                 }
             });
         }
+
         let is_voteless = reason == VOTES_LOST
             && self
                 .awaiting_terms
@@ -346,6 +368,7 @@ impl World {
         {
             return;
         }
+
         let excused = |node: &crate::node::Node| node.sync_fails && reason.contains("sync");
         if self.nodes.get(&life.node).is_some_and(excused) {
             self.counts.closed_by_disk += 1;
@@ -371,6 +394,7 @@ impl World {
             .as_ref()
             .is_some_and(|meddling| meddling.deletes);
         let dies = deletes && self.faults_ended_at.is_none() && self.rng.hit(Odds::percent(8));
+
         if dies {
             let death = if self.rng.coin() {
                 CrashKind::Kill
@@ -379,6 +403,7 @@ impl World {
             };
             self.die(life.node, death);
         }
+
         dies
     }
 
@@ -404,18 +429,21 @@ impl World {
         {
             return Some(coordinator);
         }
+
         let leaders: Vec<NodeId> = self
             .views
             .iter()
             .filter(|(_, view)| view.leads)
             .map(|((node, _), _)| *node)
             .collect();
+
         let ids = self.ids();
         if self.rng.coin()
             && let Some(leader) = self.rng.pick(&leaders)
         {
             return Some(*leader);
         }
+
         self.rng.pick(&ids).copied()
     }
 

@@ -62,6 +62,7 @@ impl Simulated for Groups {
         let Some(term) = runtime.leads_in() else {
             return;
         };
+
         let records: Vec<_> = runtime.machine().records().collect();
         world.judge.fact(&Fact::Groups {
             life,
@@ -78,12 +79,14 @@ impl World {
         self.trace(Place::on(life.node), "asked", id.0, || {
             format!("{request:?}")
         });
+
         if let GroupRequest::OffsetFetch(fetch) = &request {
             self.judge.fact(&Fact::GroupFetchAsked {
                 request: id,
                 group: &fetch.group,
             });
         }
+
         let freshness = request.freshness();
         self.ask_machine::<Groups>(life, id, request, freshness);
     }
@@ -93,9 +96,11 @@ impl World {
         let Some(asker) = self.take_pending(request) else {
             return;
         };
+
         self.trace(Place::on(life.node), "answered", request.0, || {
             format!("{answer:?}")
         });
+
         let (number, tag, commits) = match asker {
             Requester::Client {
                 number,
@@ -105,6 +110,7 @@ impl World {
             Requester::Relay(relay) => return self.relay_group_answer(*relay, answer),
             Requester::Machine { .. } | Requester::Share(_) | Requester::FinalRead(_) => return,
         };
+
         if let (Some(commit), Ok(GroupResponse::Partitions(outcomes))) = (&commits, &answer)
             && outcomes.iter().all(|outcome| outcome.error.is_none())
         {
@@ -117,6 +123,7 @@ impl World {
             } = commit;
             let partition = *partition;
             let offset = *offset;
+
             self.trace(
                 Place::on(life.node),
                 "committed",
@@ -130,8 +137,10 @@ impl World {
                 partition,
                 offset,
             });
+
             self.ask_deposed(life, group);
         }
+
         if let Ok(GroupResponse::Offsets(offsets)) = &answer {
             let offsets: Vec<_> = offsets
                 .iter()
@@ -143,6 +152,7 @@ impl World {
                 offsets: &offsets,
             });
         }
+
         self.send_back(number, life.node, tag, Some(Response::Group(answer)));
     }
 
@@ -155,6 +165,7 @@ impl World {
                 .values()
                 .any(|hosted| hosted.runtime.leads_in().is_some())
         };
+
         let others = self.nodes.values().filter_map(|node| node.process.as_ref());
         for process in others.filter(|it| it.life != successor && leads(it)) {
             let fetch = OffsetFetch {
@@ -170,6 +181,7 @@ impl World {
                 to: process.life.node,
                 ask,
             });
+
             self.heap.push(
                 self.heap.now(),
                 Step::Request {

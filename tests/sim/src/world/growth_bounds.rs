@@ -45,15 +45,18 @@ impl World {
         if self.faults_ended_at.is_some() {
             return;
         }
+
         self.schedule_growth_check();
         self.mark(Mark::GrowthWatched);
         let groups = u64::from(self.plan.topics.iter().sum::<u32>()) + 1;
         let requests = self.clients().len() as u64 * (self.plan.load.window + 1);
         let bytes = self.bytes_max();
+
         for node in self.nodes.values() {
             let Some(process) = &node.process else {
                 continue;
             };
+
             let life = process.life;
             let mut fill = |what, level: usize, bound| {
                 self.judge.fact(&Fact::QueueLevel {
@@ -63,6 +66,7 @@ impl World {
                     bound,
                 });
             };
+
             for unit in &process.shards {
                 let held = unit.shard.footprint();
                 fill(
@@ -75,6 +79,7 @@ impl World {
                     held.entries,
                     requests * PENDING_PER_BATCH,
                 );
+
                 fill("plans that a shard", held.timers, groups * PLANS_PER_GROUP);
                 fill(
                     "work that an executor",
@@ -82,17 +87,20 @@ impl World {
                     groups * PLANS_PER_GROUP,
                 );
             }
+
             fill(
                 "peers that a pulse waits for",
                 process.heartbeat.waiting(),
                 u64::from(self.plan.nodes),
             );
+
             let nameless = node.disk.descriptors().saturating_sub(node.disk.files());
             fill(
                 "open files without a name",
                 nameless,
                 groups * UNLINKED_PER_GROUP,
             );
+
             let used = usize::try_from(node.disk.used_bytes()).expect("it is in memory");
             fill("bytes on the disk", used, bytes);
         }
@@ -111,6 +119,7 @@ impl World {
                 let keeps = keeps.expect("a watched run keeps so many bytes of each topic");
                 u64::from(*partitions) * (keeps + SEGMENTS_SPARE * self.plan.segment_bytes)
             });
+
         partitions.sum::<u64>() + OTHER_BYTES
     }
 }

@@ -51,6 +51,7 @@ impl World {
             }),
             _ => false,
         };
+
         let Some(node) = self
             .nodes
             .get_mut(&life.node)
@@ -58,17 +59,20 @@ impl World {
         else {
             return;
         };
+
         if node.paused_until > now {
             let resumed = node.paused_until;
             self.heap
                 .push(resumed, Step::HeartbeatInput(life, Box::new(news)));
             return;
         }
+
         let clocks = node.clocks(now);
         let clock = clocks.monotonic;
         let Some(process) = &mut node.process else {
             return;
         };
+
         let mut beats = Vec::new();
         let pulse = &mut process.heartbeat;
         match news {
@@ -83,6 +87,7 @@ impl World {
             HeartbeatInput::Disconnected(peer) => pulse.disconnected(peer, clock),
             HeartbeatInput::Refused(peer) => pulse.refused(peer, &mut beats),
         }
+
         self.perform_heartbeat_actions(life, beats);
         self.schedule_heartbeat(life);
     }
@@ -97,11 +102,13 @@ impl World {
         else {
             return;
         };
+
         if node.paused_until > now {
             let resumed = node.paused_until;
             self.heap.push(resumed, Step::HeartbeatTick(life, at));
             return;
         }
+
         let clocks = node.clocks(now);
         let full = node.is_full;
         let clock_rate = node.clock_rate;
@@ -111,6 +118,7 @@ impl World {
         if process.heartbeat_at != Some(at) {
             return;
         }
+
         process.heartbeat_at = None;
         let born = process.born;
         let local = |at: Monotonic| Monotonic(at.0.saturating_sub(born.0) * clock_rate / 100);
@@ -119,6 +127,7 @@ impl World {
             .iter()
             .map(|unit| unit.vitals(local))
             .collect();
+
         let synced = process.synced.map(local);
         let mut beats = Vec::new();
         let recorded = process.recorded();
@@ -131,6 +140,7 @@ impl World {
             metadata_closed,
             recorded,
         };
+
         process.heartbeat.tick(clocks, vitals, &mut beats);
         self.perform_heartbeat_actions(life, beats);
         self.schedule_heartbeat(life);
@@ -145,6 +155,7 @@ impl World {
         else {
             return;
         };
+
         let Some(due) = node
             .process
             .as_ref()
@@ -152,10 +163,12 @@ impl World {
         else {
             return;
         };
+
         let at = node.virtual_time(due).max(self.heap.now());
         let Some(process) = &mut node.process else {
             return;
         };
+
         if process.heartbeat_at.is_none_or(|planned| at < planned) {
             process.heartbeat_at = Some(at);
             self.heap.push(at, Step::HeartbeatTick(life, at));
@@ -178,6 +191,7 @@ impl World {
                         out: Vec::new(),
                     };
                     let _ = raftline_executor::Environment::<SimDisk>::send(&mut port, to, message);
+
                     for one in port.out {
                         if let super::port::Out::Message(to, message, fate) = one {
                             self.sent(life, to, message, fate);
@@ -190,12 +204,14 @@ impl World {
                     if peer == life.node {
                         self.mark(Mark::ShardStuck);
                     }
+
                     self.trace(
                         Place::on(life.node),
                         "liveness",
                         mix(u64::from(peer.0)),
                         || format!("peer {peer} {change:?}"),
                     );
+
                     for shard in 0..self.shards() {
                         self.deliver(
                             life.node,

@@ -24,6 +24,7 @@ impl World {
             self.counts.messages += 1;
             self.report_message(life, to, *group, raft, &fate);
         }
+
         let Delivery::Arrives {
             at,
             flight,
@@ -32,12 +33,14 @@ impl World {
         else {
             return;
         };
+
         if at.len() > 1 {
             self.mark(Mark::Duplicated);
         }
         if overtakes {
             self.mark(Mark::Reordered);
         }
+
         let Some(boot) = self
             .nodes
             .get(&life.node)
@@ -46,6 +49,7 @@ impl World {
         else {
             return;
         };
+
         for (nth, at) in at.into_iter().enumerate() {
             let message = Box::new(message.clone());
             self.heap.push(
@@ -80,6 +84,7 @@ impl World {
             digest(message) ^ mix(u64::from(to.0)),
             || format!("to n{to} {message:?}"),
         );
+
         match message {
             Message::Vote { .. }
             | Message::VoteReply { granted: true, .. }
@@ -90,6 +95,7 @@ impl World {
                 let Some(node) = self.nodes.get(&life.node) else {
                     return;
                 };
+
                 let shards = self.plan.shards;
                 match self.durable.on_disk(node, group, shards) {
                     Ok(disk) => self.judge.fact(&Fact::Sent {
@@ -143,6 +149,7 @@ impl World {
             Arrival::Stale => self.mark(Mark::StaleDelivered),
             Arrival::Good => {}
         }
+
         let from = flight.from;
         let to = flight.to;
         let PeerMessage { group, body } = message;
@@ -156,6 +163,7 @@ impl World {
                 self.trace(Place::at(to, group), "arrive", u64::from(from.0), || {
                     format!("from n{from} {message:?}")
                 });
+
                 let mut bytes = entries.concat();
                 self.maybe_corrupt(&mut bytes);
                 let payload = (!bytes.is_empty()).then(|| Payload::Entries(bytes.into()));
@@ -177,10 +185,12 @@ impl World {
                     digest(&message) ^ mix(u64::from(from.0) + nth as u64),
                     || format!("from n{from} {message:?}"),
                 );
+
                 let mut bytes = BytesMut::new();
                 for part in entries.iter() {
                     bytes.extend_from_slice(part);
                 }
+
                 if self.maybe_corrupt(&mut bytes) {
                     assert!(
                         decode_run(&bytes.freeze()).is_err(),
@@ -188,6 +198,7 @@ impl World {
                     );
                     return;
                 }
+
                 let bytes = bytes.freeze();
                 let entries = match decode_run(&bytes) {
                     Ok(entries) => entries,
@@ -203,9 +214,11 @@ impl World {
                             group,
                             reason: &reason,
                         });
+
                         return;
                     }
                 };
+
                 let payload = (!bytes.is_empty()).then_some(Payload::Entries(bytes));
                 let shard = self.shard_of(group);
                 self.deliver(
@@ -264,6 +277,7 @@ impl World {
                     .rng
                     .span(Duration::from_millis(least), Duration::from_millis(most));
                 let at = self.heap.now() + wait;
+
                 self.heap.push(
                     at,
                     Step::Broken {
@@ -281,9 +295,11 @@ impl World {
         if self.network.connection(from, to) == Some(generation) {
             self.network.hang_up(from, to);
         }
+
         if self.network.connection(from, to).is_some() {
             return;
         }
+
         self.trace(Place::on(from), "disconnected", u64::from(to.0), || {
             format!("from n{to}")
         });
@@ -309,6 +325,7 @@ impl World {
         if !runs(&from) || self.network.connection(from, to).is_some() {
             return;
         }
+
         let there = runs(&to);
         if there && self.network.dial(from, to) {
             if !self.handshake(from, to) {
@@ -316,12 +333,14 @@ impl World {
                 self.dial_soon(from, to, Duration::from_millis(120));
                 return;
             }
+
             self.trace(Place::on(from), "connected", u64::from(to.0), || {
                 format!("to n{to}")
             });
             self.notify_monitor(from, HeartbeatInput::Connected(to));
             return;
         }
+
         if !there && self.rng.coin() {
             self.notify_monitor(from, HeartbeatInput::Refused(to));
         }
@@ -375,5 +394,6 @@ fn digest(message: &Message) -> u64 {
             commit,
         } => (10, term, id(start.previous) ^ mix(commit.0)),
     };
+
     mix(kind ^ mix(term.0 ^ mix(rest)))
 }

@@ -94,10 +94,12 @@ impl View {
             self.entries.drain(..dropped);
             self.start = start;
         }
+
         let last = log.last();
         while self.last().index > last.index {
             self.entries.pop();
         }
+
         let before = self.entries.len();
         let mut from = self.last().index.next();
         while from <= last.index {
@@ -109,12 +111,14 @@ impl View {
             }
             from = read.up_to;
         }
+
         if self.last() != last {
             return Err(format!(
                 "the log says that it ends at {last}, its entries end at {}",
                 self.last()
             ));
         }
+
         Ok(self.entries.len() - before)
     }
 
@@ -158,6 +162,7 @@ pub fn digest(header: EntryHeader, entry: &[u8]) -> Result<Digest, String> {
                 (false, true) => BatchRole::Transactional,
                 (false, false) => BatchRole::Plain,
             };
+
             (
                 content_of(payload),
                 batch.producer,
@@ -172,6 +177,7 @@ pub fn digest(header: EntryHeader, entry: &[u8]) -> Result<Digest, String> {
         | EntryKind::Gap
         | EntryKind::Snapshot => (0, None, BatchRole::Plain, 0),
     };
+
     let (rule, told) = match header.kind {
         EntryKind::Command => match Command::decode(payload).map_err(|error| error.to_string())? {
             Command::Compact {
@@ -191,6 +197,7 @@ pub fn digest(header: EntryHeader, entry: &[u8]) -> Result<Digest, String> {
         },
         _ => (None, None),
     };
+
     Ok(Digest {
         header,
         bytes: hash(entry),
@@ -224,9 +231,11 @@ pub fn served(fetched: &FetchedBatches) -> Result<Vec<ServedBatch>, String> {
                 record_count: header.record_count,
                 content: content_of(&one),
             });
+
             rest = rest.slice(one.len()..);
         }
     }
+
     Ok(served)
 }
 
@@ -243,6 +252,7 @@ pub fn records(batch: &Bytes) -> Result<Vec<(Offset, RecordFact)>, String> {
             },
         ))
     };
+
     view.records().map(boiled).collect()
 }
 

@@ -21,6 +21,7 @@ impl World {
         let Some(topic) = self.users.image().topics.named(TOPIC).cloned() else {
             return;
         };
+
         let partition = &topic.partitions[0];
         let is_asking = self.users.operator().is_some_and(|it| it.is_asking());
         if is_asking
@@ -31,11 +32,13 @@ impl World {
         {
             return;
         }
+
         let first = partition
             .changes
             .as_ref()
             .map_or(&partition.replicas, |changes| &changes.first);
         let founder = first[0];
+
         match partition
             .replicas
             .iter()
@@ -53,6 +56,7 @@ impl World {
                     witness: None,
                     pinning: Pinning::Pinned,
                 };
+
                 self.send_operator_command(command, Step::RecoverFounder);
             }
             Some(other)
@@ -86,6 +90,7 @@ impl World {
         let Some(topic) = self.users.image().topics.named(TOPIC).cloned() else {
             return;
         };
+
         let group = topic.partitions[0].group;
         let is_open = self.voteless.is_none() && self.views.contains_key(&(founder, group));
         match self

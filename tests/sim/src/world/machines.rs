@@ -184,6 +184,7 @@ impl World {
         else {
             return;
         };
+
         for topic in image.topics.iter().filter(|topic| M::is_bound_to(topic)) {
             for (index, partition) in (0..).map(PartitionIndex).zip(&topic.partitions) {
                 let group = partition.group;
@@ -196,9 +197,11 @@ impl World {
                     self.stop_machine::<M>(life, group);
                     continue;
                 }
+
                 if self.hosted::<M>(life, group).is_none() {
                     self.start_machine::<M>(life, (group, index), &image);
                 }
+
                 self.with_machine::<M>(life, group, |hosted, now, actions| {
                     hosted.runtime.configure(&topic.configs);
                     let before = std::mem::replace(&mut hosted.topics, image.topics.clone());
@@ -225,10 +228,12 @@ impl World {
         else {
             return;
         };
+
         let mut actions = Vec::new();
         let runtime = Runtime::new(machine, pace, now, &mut actions);
         let number = self.rng.any();
         let (topics, waiting) = Default::default();
+
         if let Some(machines) = self.machines(life) {
             let hosted = HostedMachine {
                 number,
@@ -240,6 +245,7 @@ impl World {
             };
             M::running(machines).insert(group, hosted);
         }
+
         self.perform_actions::<M>(life, group, actions);
     }
 
@@ -306,6 +312,7 @@ impl World {
         else {
             return;
         };
+
         if node.paused_until > self.heap.now() {
             let resumed = node.paused_until;
             self.heap.push(
@@ -317,8 +324,10 @@ impl World {
                     input,
                 },
             );
+
             return;
         }
+
         let is_doubted = self.is_clock_doubted(life);
         if self
             .hosted::<Groups>(life, group)
@@ -434,6 +443,7 @@ impl World {
                 }
             }
         }
+
         M::inspect(self, life, group);
         self.schedule_tick::<M>(life, group);
     }
@@ -445,6 +455,7 @@ impl World {
         let (Some(deadline), Some(node)) = (deadline, self.nodes.get(&life.node)) else {
             return;
         };
+
         let at = node
             .virtual_time(deadline)
             .max(Monotonic(self.heap.now().0 + 1));
@@ -484,10 +495,12 @@ impl World {
         let Some(number) = self.hosted::<M>(life, group).map(|hosted| hosted.number) else {
             return;
         };
+
         let at = self.heap.now()
             + self
                 .rng
                 .span(Duration::from_millis(100), Duration::from_secs(4));
+
         self.heap.push(
             at,
             Step::MachineInput {
@@ -509,6 +522,7 @@ impl World {
         let (Some(now), Some(hosted)) = (self.clocks(life), self.hosted::<M>(life, group)) else {
             return;
         };
+
         let asker = Requester::Machine {
             group,
             number: hosted.number,
@@ -526,6 +540,7 @@ impl World {
         } else {
             machine_log::event(question, group, now)
         };
+
         let event = match event {
             Ok(event) => event,
             Err(error) => {
@@ -536,16 +551,19 @@ impl World {
                 });
             }
         };
+
         let request = self.next_request();
         let mut event = event(request);
         if let Event::Fetch(fetch) = &mut event {
             fetch.bytes_max = self.rng.between(1, READ_BYTES_MAX);
         }
+
         let asked = self.asked_by(life, &event);
         if let (RequestInfo::Produce { content, .. }, Some(records)) = (&asked, records) {
             M::appends(self, *content, &records);
         }
         self.add_pending(request, asker, life, asked);
+
         let shard = self.shard_of(group);
         self.deliver(life.node, shard, event);
     }

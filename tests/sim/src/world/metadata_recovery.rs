@@ -30,6 +30,7 @@ impl World {
         if let Some(former) = self.former_survivor {
             return self.lose_votes(former);
         }
+
         let is_set_up = matches!(&self.clients()[0], Client::Admin(admin) if admin.is_done())
             && image.applied == self.judge.checks.ledger().last(GroupId::COORDINATOR);
         let groups = image
@@ -46,6 +47,7 @@ impl World {
         {
             return;
         }
+
         self.trace(Place::on(node), "survives", 0, String::new);
         self.survivor_loses_votes(node, self.shards() - 1);
         let lost: Vec<_> = self
@@ -54,6 +56,7 @@ impl World {
             .filter(|it| it.id != node)
             .map(|it| (it.id, it.incarnation))
             .collect();
+
         for (other, _) in &lost {
             self.die(*other, CrashKind::Kill);
             self.with_node(*other, |other| other.is_barred = true);
@@ -68,10 +71,12 @@ impl World {
         let Some(Survivor { node, lost }) = self.survivor.clone() else {
             return;
         };
+
         let again = self.heap.now() + POLL_INTERVAL;
         if self.replacing.is_some() || self.users.operator().is_some_and(|it| it.is_asking()) {
             return self.heap.push(again, Step::RecoverCluster);
         }
+
         let image = self.users.image().clone();
         if image.recoveries == 0 {
             return self.send_operator_command(
@@ -79,6 +84,7 @@ impl World {
                 Step::RecoverCluster,
             );
         }
+
         for topic in image.topics.iter() {
             if let Some((index, _)) = (0..)
                 .zip(&topic.partitions)
@@ -90,6 +96,7 @@ impl World {
                 };
             }
         }
+
         if let Some((other, _)) = lost
             .iter()
             .find(|(other, disk)| self.nodes[other].incarnation == *disk)

@@ -28,6 +28,7 @@ impl World {
                 query,
             });
         }
+
         // Half of the queries for the end offset read it from the local replica, after a read barrier.
         if query == OffsetQuery::Latest && self.rng.coin() {
             return Event::Barrier {
@@ -36,6 +37,7 @@ impl World {
                 assurance: Assurance::Lease,
             };
         }
+
         Event::ListOffset {
             request,
             group,
@@ -57,6 +59,7 @@ impl World {
                 let Some(replica) = self.describe(life, self.shard_of(group), group) else {
                     return;
                 };
+
                 match assurance {
                     Assurance::Lease => self.mark(Mark::LeaseRead),
                     Assurance::ReadIndex if replica.leader != Some(life.node) => {
@@ -64,6 +67,7 @@ impl World {
                     }
                     Assurance::ReadIndex => {}
                 }
+
                 QueryResult::End(*end)
             }
             (OffsetQuery::Earliest, OutReply::Shard(Reply::Offset(Ok(start)))) => {
@@ -85,9 +89,11 @@ impl World {
             }
             _ => return,
         };
+
         if self.heap.now().since(since) > Duration::from_micros(500) {
             self.mark(Mark::QuestionParked);
         }
+
         if matches!(
             (answer, reply),
             (
@@ -97,6 +103,7 @@ impl World {
         ) {
             self.mark(Mark::EpochValidated);
         }
+
         let (kind, offset) = match answer {
             QueryResult::Start(offset) => (1, offset),
             QueryResult::End(offset) => (2, offset),
@@ -105,6 +112,7 @@ impl World {
         self.trace(Place::at(life.node, group), "told", kind ^ offset.0, || {
             format!("{answer:?}")
         });
+
         self.judge.fact(&Fact::OffsetReturned {
             question: request.0,
             life,

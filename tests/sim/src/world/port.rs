@@ -168,6 +168,7 @@ impl Environment<SimDisk> for Port<'_> {
 /// them.
 fn class_and_size(message: &PeerMessage) -> (StreamClass, u64) {
     const ENVELOPE_BYTES: u64 = 40;
+
     let class = match &message.body {
         PeerBody::Raft {
             message: Message::Append { .. } | Message::Reset { .. },
@@ -181,5 +182,6 @@ fn class_and_size(message: &PeerMessage) -> (StreamClass, u64) {
         | PeerBody::Closed { .. }
         | PeerBody::Applied(_) => StreamClass::Control,
     };
+
     (class, message.entry_bytes() + ENVELOPE_BYTES)
 }

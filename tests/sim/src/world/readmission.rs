@@ -62,6 +62,7 @@ impl World {
                 .on_disk(&self.nodes[node], *group, self.plan.shards)
                 .is_ok_and(|found| !found.hard_state.joining)
         });
+
         all_run
             && self.awaiting_terms.is_none()
             && all_vote
@@ -77,12 +78,14 @@ impl World {
         let Some((_, loss)) = self.voteless.filter(|(node, _)| *node == id) else {
             return true;
         };
+
         if matches!(loss, Loss::Any) && self.needs_vote_of(id) {
             // A partition has since begun to move to two voters. Without this node's votes it would have no intact
             // majority and would need an unsafe recovery (docs/decisions/0024), so cancel the fault.
             self.voteless = None;
             return true;
         }
+
         let out_of_reach = self.rng.pick(&self.ids()).copied();
         let survey = match loss {
             Loss::OfSurvivor(_) => Some(Survey::default()),
@@ -96,6 +99,7 @@ impl World {
                 .push(self.heap.now() + Duration::from_millis(10), Step::Start(id));
             return false;
         };
+
         let shard = self.apply_loss(id, loss);
         open_journal(
             &self.nodes[&id].disk,
@@ -104,11 +108,13 @@ impl World {
             self.nodes[&id].incarnation,
         )
         .expect("the disk is well");
+
         let readmitted = match shard {
             0 => self.readmitted(id, shard, &Unknown::Groups, &survey),
             _ => Readmitted::nothing(),
         };
         self.note_readmitted(id, shard, &readmitted, &survey);
+
         let node = &self.nodes[&id];
         let papers = (
             node.identity.promised[shard as usize],
@@ -134,6 +140,7 @@ impl World {
             any
         };
         let shard = u32::try_from(shard).expect("few shards");
+
         match loss {
             Loss::OfSurvivor(shard) => {
                 // The replicas that knew these terms are gone.
@@ -151,12 +158,14 @@ impl World {
                         });
                     }
                 }
+
                 return shard;
             }
             Loss::Log(group) => self.lose_logs(id, shard, Some(group)),
             Loss::Any if self.rng.coin() => self.lose_logs(id, shard, None),
             Loss::Any => {}
         }
+
         shard
     }
 
@@ -166,18 +175,21 @@ impl World {
         let Some((id, shard)) = self.awaiting_terms else {
             return;
         };
+
         let node = &self.nodes[&id];
         let life = node.life();
         let disk = node.disk.durable();
         let Ok(Some(unknown)) = Unknown::on_disk(&disk, &Node::data_dir(), shard) else {
             return self.awaiting_terms = None;
         };
+
         self.heap
             .push(self.heap.now() + SURVEY_INTERVAL, Step::Readmit);
         let out_of_reach = self.rng.pick(&self.ids()).copied();
         let (Some(life), Some(survey)) = (life, self.survey(id, out_of_reach)) else {
             return;
         };
+
         let readmitted = self.readmitted(id, shard, &unknown, &survey);
         self.note_readmitted(id, shard, &readmitted, &survey);
         self.with_port(life, shard as usize, |unit, _, _| {
@@ -221,6 +233,7 @@ impl World {
             let Some(state) = readmitted.groups.get(&partition.group) else {
                 continue;
             };
+
             if state.hard_state != GroupState::VOTES_UNKNOWN && !survey.covers(partition, id) {
                 self.judge.fact(&Fact::TermForgotten {
                     node: id,
@@ -229,6 +242,7 @@ impl World {
                 self.judge.marks.hit(Mark::ReadmittedByFewer);
             }
         }
+
         self.trace(Place::on(id), "readmitted", shard.into(), || {
             format!("shard {shard}: {readmitted:?} after {survey:?}")
         });
@@ -245,6 +259,7 @@ impl World {
             disk.remove(&dir.join(format!("shard-{shard}/{file}")))
                 .expect("it has run");
         }
+
         let partitions = self
             .users
             .image()
@@ -253,6 +268,7 @@ impl World {
             .flat_map(|topic| &topic.partitions);
         let have_more = partitions
             .filter(|it| it.replicas.len() > 2 && !it.is_moving() && it.witnesses().is_empty());
+
         for group in have_more
             .map(|it| it.group)
             .chain([GroupId::COORDINATOR])
@@ -282,6 +298,7 @@ impl World {
                 survey.add(node.id, told);
             }
         }
+
         // If the node itself is running, it already has its vote in the metadata group and may be the controller.
         let of_own = self.nodes[&own]
             .process
@@ -292,6 +309,7 @@ impl World {
                 .filter(|_| self.views.contains_key(&(own, GroupId::COORDINATOR)))
                 .map(|it| (own, it.term)),
         );
+
         let is_confirmed = answering.iter().any(|(node, term)| {
             let view = &self.views[&(*node, GroupId::COORDINATOR)];
             view.leads
@@ -310,6 +328,7 @@ impl World {
             .iter()
             .flat_map(|topic| &topic.partitions)
             .filter(|it| it.replicas.contains(&node.id));
+
         for group in [GroupId::COORDINATOR]
             .into_iter()
             .chain(here.map(|partition| partition.group))
@@ -320,6 +339,7 @@ impl World {
                 .filter(|_| shard.image().applied >= image.applied)?;
             told.add(node.id, group, &shard.describe(group)?);
         }
+
         Some(told)
     }
 }

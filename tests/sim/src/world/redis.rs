@@ -60,9 +60,11 @@ impl Simulated for Region {
         let Some(Requester::Client { number, tag, .. }) = world.take_pending(request) else {
             return;
         };
+
         world.trace(Place::on(life.node), "answered", request.0, || {
             format!("{answer:?}")
         });
+
         match &answer {
             Ok(Outcome::Replies(replies)) if replies.replies.is_empty() => {
                 world.mark(Mark::SlotNotOwned)
@@ -70,6 +72,7 @@ impl Simulated for Region {
             Ok(Outcome::Page(page)) if page.next.is_none() => world.mark(Mark::SplitRestarted),
             _ => {}
         }
+
         world.judge.fact(&Fact::RedisAnswered {
             life,
             request,
@@ -120,9 +123,11 @@ impl World {
         self.trace(Place::at(life.node, group), "asked", request.0, || {
             format!("{operation:?}")
         });
+
         if let Some(intent) = intent {
             self.judge.fact(&Fact::RedisAsked { request, intent });
         }
+
         let step = match &operation {
             Operation::Export(export)
                 if export.after.is_some_and(|it| it.collection == SCAN_ENDED) =>
@@ -141,9 +146,11 @@ impl World {
                 is_cleaning.then_some(Mark::SplitCleanupFailed)
             }
         };
+
         for step in step {
             self.maybe_fail_split(life, group, step);
         }
+
         let freshness = freshness(&operation);
         self.ask_machine_of::<Region>(life, Some(group), request, operation, freshness);
     }
@@ -167,6 +174,7 @@ impl World {
         if let Some(split) = map.splits().first() {
             return Some(format!("{split:?} has not ended"));
         }
+
         let processes = self.nodes.values().filter_map(|node| node.process.as_ref());
         let mut digests = BTreeMap::new();
         let all = processes.flat_map(|it| {
@@ -175,6 +183,7 @@ impl World {
                 .iter()
                 .map(|(group, hosted)| (it.life, *group, hosted))
         });
+
         all.filter(|(life, group, _)| self.views.contains_key(&(life.node, *group))).find_map(
             |(life, group, hosted)| {
                 let applied = hosted.runtime.applied();
@@ -182,6 +191,7 @@ impl World {
                 let region = hosted.runtime.machine();
                 let usage = hosted.runtime.machine().usage();
                 let is_equal = *digests.entry(group).or_insert(region.digest()) == region.digest();
+
                 (applied != Some(end)
                     || !is_equal
                     || usage.has_garbage
@@ -199,12 +209,14 @@ impl World {
         let Some(load) = self.plan.upkeep.redis else {
             return;
         };
+
         let leads = self
             .views
             .get(&(life.node, group))
             .is_some_and(|view| view.leads);
         let is_allowed =
             self.faults_ended_at.is_none() && self.heap.now() > Monotonic::ZERO + self.plan.grace;
+
         // A split has many steps of the other kinds, but only one of each of these.
         let is_single = matches!(step, Mark::SplitCompletionFailed | Mark::SplitCommitFailed);
         if leads

@@ -127,6 +127,7 @@ impl World {
                 records: &said,
             });
         }
+
         self.users.first_asked.entry(content).or_insert(to);
         content
     }
@@ -150,14 +151,17 @@ impl World {
                 return;
             }
         };
+
         let records: u64 = batches
             .iter()
             .map(|batch| u64::from(batch.record_count))
             .sum();
         self.counts.served += records;
+
         if self.heap.now().since(since) > Duration::from_millis(2) {
             self.mark(Mark::FetchParked);
         }
+
         if self
             .views
             .get(&(life.node, group))
@@ -165,6 +169,7 @@ impl World {
         {
             self.mark(Mark::FollowerServed);
         }
+
         let high_watermark = fetched.high_watermark;
         self.trace(
             Place::at(life.node, group),
@@ -192,6 +197,7 @@ impl World {
         if isolation == Isolation::ReadCommitted {
             self.report_committed_read(life, asked, fetched);
         }
+
         let high_watermark = fetched.high_watermark;
         let readable_end = fetched.readable_end(isolation);
         self.judge.fact(&Fact::Served {
@@ -227,6 +233,7 @@ impl World {
         let at = self
             .users
             .arrival(now, client, from, Direction::ToClient, delay);
+
         self.heap.push(
             at,
             Step::Response {
@@ -247,6 +254,7 @@ impl World {
             .filter(|(_, it)| it.life == life)
             .map(|(request, _)| *request)
             .collect();
+
         for request in held {
             let Some(pending) = self.users.pending.remove(&request) else {
                 continue;

@@ -65,6 +65,7 @@ impl World {
             reason,
         } = *decision;
         let millis = i64::try_from(self.heap.now().0 / 1000).expect("virtual time is short");
+
         let Some(unit) = self
             .nodes
             .get_mut(&life.node)
@@ -72,10 +73,12 @@ impl World {
         else {
             return;
         };
+
         let Some(log) = unit.executor.log(group) else {
             return;
         };
         let Some(held) = held(log) else { return };
+
         let left = held
             .iter()
             .filter(|entry| entry.header.base_offset >= below);
@@ -84,6 +87,7 @@ impl World {
         let gone = held.iter().filter(|entry| entry.header.base_offset < below);
         let newest = gone.filter_map(|entry| entry.newest).max();
         let newest_age_ms = newest.map(|newest| WALL_START + millis - newest.get());
+
         self.trace(Place::at(life.node, group), "decides", below.0, || {
             format!("to let go of what is below {below}, by {reason}; {left_bytes} bytes are left")
         });
@@ -95,6 +99,7 @@ impl World {
             left_bytes,
             newest_age_ms,
         });
+
         self.mark(if reason == TrimReason::Age {
             Mark::Outlived
         } else {
@@ -134,19 +139,23 @@ impl World {
         else {
             return;
         };
+
         let Some(log) = unit.executor.log(group) else {
             return;
         };
+
         let (start, start_offset) = log.start();
         if start.index <= before.0.index || self.users.is_deleted(group) {
             return;
         }
+
         self.trace(
             Place::at(life.node, group),
             "lets go",
             start.index.0,
             || format!("up to offset {start_offset}, entry {start}"),
         );
+
         self.judge.fact(&Fact::Trimmed {
             life,
             group,
@@ -165,9 +174,11 @@ impl World {
         else {
             return;
         };
+
         let Some(log) = unit.executor.log(group) else {
             return;
         };
+
         let (start, start_offset) = log.start();
         self.judge.fact(&Fact::OpenedAt {
             life,
@@ -185,6 +196,7 @@ impl World {
             + self.plan.timings.retention_interval * 2;
         let expired_ms = i64::try_from(self.elapsed().saturating_sub(kept).as_millis())
             .expect("virtual time is short");
+
         let Some(unit) = self
             .nodes
             .get_mut(&life.node)
@@ -192,11 +204,14 @@ impl World {
         else {
             return;
         };
+
         let Some(log) = unit.executor.log(group) else {
             return;
         };
+
         let bytes = log.bytes();
         let left = log.next_offset().since(log.start().1);
+
         // A marker carries the time of the broker that wrote it. If that clock was ahead, the marker is not old yet, and
         // it keeps its segment and all later ones.
         let is_young = |entry: &HeldEntry| {
@@ -204,12 +219,14 @@ impl World {
         };
         let has_young_marker =
             self.plan.transactions.is_some() && held(log).iter().flatten().any(is_young);
+
         self.judge.fact(&Fact::FinalBytes {
             life,
             group,
             bytes,
             unsettled_bytes_max,
         });
+
         // A single broker never trusts its clock again after a jump.
         if self.plan.nodes > 1 && !has_young_marker {
             self.judge.fact(&Fact::FinalAge { life, group, left });
@@ -225,6 +242,7 @@ fn header_bytes(log: &Log<SimDisk>) -> u64 {
     };
     let says_more =
         log.start_membership().is_some() || held(log).into_iter().flatten().any(is_another);
+
     log.segment_count() as u64
         * if says_more {
             HEAD_BYTES_MAX
@@ -261,10 +279,13 @@ fn held(log: &Log<SimDisk>) -> Option<Vec<HeldEntry>> {
                     newest: batch.map(|batch| batch.max_timestamp),
                     is_marker,
                 });
+
                 rest = after;
             }
         }
+
         from = read.up_to;
     }
+
     Some(held)
 }

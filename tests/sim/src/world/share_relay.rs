@@ -95,6 +95,7 @@ impl World {
         else {
             return self.send_to_queue(queue, RETRY_PAUSE, failure);
         };
+
         self.send_to_queue(queue, CALL_TIMEOUT, failure);
         let straggles = self.faults_ended_at.is_none() && self.rng.hit(Odds::percent(1));
         let delay = if straggles {
@@ -102,6 +103,7 @@ impl World {
         } else {
             self.hop_delay()
         };
+
         self.heap.push(
             self.heap.now() + delay,
             Step::QueueHop {
@@ -122,6 +124,7 @@ impl World {
         let Some(life) = self.nodes.get(&to).and_then(crate::node::Node::life) else {
             return;
         };
+
         let request = self.next_request();
         let call = hop.call.clone();
         let asker = Requester::Share(Box::new(ShareRelay::Call(*hop)));
@@ -141,6 +144,7 @@ impl World {
                 else {
                     return;
                 };
+
                 // The checkers identify a batch by its content, so each attempt needs its own.
                 let origin = Origin {
                     group: &request.0.to_string(),
@@ -149,6 +153,7 @@ impl World {
                 };
                 let (batch, count) = dead_letters(origin, &letters, &[], (now.wall, usize::MAX));
                 assert_eq!(count, letters.len(), "the batch has no size limit");
+
                 let content = self.report_batch(to, &batch);
                 let durability = Durability::Quorum;
                 let info = BatchHeader::decode(&batch)
@@ -165,6 +170,7 @@ impl World {
                         durability,
                     },
                 );
+
                 let deadline = now.monotonic + self.plan.load.patience;
                 let precondition = Precondition::None;
                 let produce = ProduceRequest {
@@ -176,6 +182,7 @@ impl World {
                     deadline,
                     precondition,
                 };
+
                 self.deliver(
                     to,
                     self.shard_of(group),
@@ -206,11 +213,13 @@ impl World {
                 if !matches!(reply, OutReply::Shard(Reply::Produced(Ok(_)))) {
                     letters.clear();
                 }
+
                 for letter in &letters {
                     self.mark(Mark::DeadLetterWritten);
                     self.judge
                         .fact(&Fact::Share(ShareFact::DeadLettered(letter.offset)));
                 }
+
                 self.return_to_queue(
                     queue,
                     letters.is_empty(),

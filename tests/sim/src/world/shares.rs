@@ -92,6 +92,7 @@ impl World {
                     .collect(),
                 assignment: Vec::new(),
             };
+
         let commands = vec![
             create(1004, SHARES.name, SHARES.configs()),
             create(1005, DEAD_LETTERS, BTreeMap::new()),
@@ -113,9 +114,11 @@ impl World {
         let (Some(now), Some(source)) = (self.clocks(life), self.share_source()) else {
             return self.refuse_share_call(life, request);
         };
+
         if self.hosted_queue(life).is_none() {
             self.start_queue(life, source.group);
         }
+
         if self
             .hosted_queue(life)
             .is_none_or(|hosted| hosted.queue.is_none())
@@ -124,12 +127,14 @@ impl World {
             let response = self.hosted_queue(life).map(|_| Response::Share(Vec::new()));
             return self.respond_to_consumer(life, request, response);
         }
+
         self.judge.fact(&Fact::Share(ShareFact::Arrived {
             request,
             call,
             at: self.heap.now(),
             source,
         }));
+
         let Some(HostedQueue {
             queue: Some(queue),
             waiting,
@@ -138,13 +143,16 @@ impl World {
         else {
             return;
         };
+
         for holder in call.closed {
             queue.release_all(now, holder);
         }
+
         let is_acknowledged = queue
             .acknowledge(now, call.holder, &call.acknowledgements)
             .is_ok();
         queue.want(now, now.monotonic);
+
         let limits = AcquireLimits {
             records_max: call.records_max,
             bytes_max: 64 << 10,
@@ -157,6 +165,7 @@ impl World {
             is_acknowledged,
             acquired,
         });
+
         if !is_acknowledged {
             self.mark(Mark::AcknowledgementRefused);
         }
@@ -174,6 +183,7 @@ impl World {
                 },
             );
         }
+
         let leads_in = self
             .share_source()
             .and_then(|source| self.leads_in(life, source.group));
@@ -183,6 +193,7 @@ impl World {
         else {
             return;
         };
+
         match (input, &mut hosted.queue) {
             (QueueInput::Answer(ticket, answer), _) => {
                 if let Some((_, operation)) = hosted.call.take_if(|(latest, _)| *latest == ticket) {
@@ -212,6 +223,7 @@ impl World {
                     _ => ReadResult::Batches(Vec::new()),
                 };
                 let is_overtaken = matches!(result, ReadResult::OutOfRange { .. });
+
                 queue.read_finished(&read, result);
                 if is_overtaken {
                     self.mark(Mark::RetentionPassedQueue);
@@ -228,6 +240,7 @@ impl World {
                 _,
             ) => {}
         }
+
         self.advance_queue(life);
     }
 
@@ -267,6 +280,7 @@ impl World {
         } else {
             ledger.next_offset(group)
         };
+
         let processes = self.nodes.values().filter_map(|node| node.process.as_ref());
         let runtimes =
             processes.flat_map(|it| it.machines.shares.values().map(|hosted| &hosted.runtime));
@@ -315,6 +329,7 @@ impl World {
         let (Some(term), number) = (self.leads_in(life, group), self.rng.any()) else {
             return;
         };
+
         if let Some(machines) = self.machines(life) {
             let (queue, call, letters, waiting, tick_at) = Default::default();
             machines.queue = Some(HostedQueue {
@@ -327,6 +342,7 @@ impl World {
                 tick_at,
             });
         }
+
         let heartbeat = Heartbeat {
             member_id: life.to_string(),
             subscription: Some(Subscription {
@@ -358,6 +374,7 @@ impl World {
             owner: self.rng.any(),
             start: Some(0),
         });
+
         match (
             answer.filter(|answer| !answer.as_ref().is_err_and(|failure| failure.is_retriable())),
             operation,
@@ -370,9 +387,11 @@ impl World {
                 if !progress.pages.is_empty() {
                     self.mark(Mark::UnfinishedRecordsTakenOver);
                 }
+
                 let (Some(now), Some(settings)) = (self.clocks(life), self.share_settings()) else {
                     return;
                 };
+
                 let queue = Queue::open(now, SOURCE, &progress, Arc::new(settings), Arc::default())
                     .expect("valid pages");
                 self.hosted_queue(life)
@@ -411,6 +430,7 @@ impl World {
             Expiry::Allowed
         };
         let read_bytes = self.rng.index_through(16 << 10) + 2;
+
         let (
             Some(now),
             Some(HostedQueue {
@@ -423,6 +443,7 @@ impl World {
         else {
             return;
         };
+
         queue.tick(now, expiry);
         let ready: Vec<_> = waiting
             .extract_if(.., |response| response.write <= queue.committed())
@@ -430,6 +451,7 @@ impl World {
         let tasks: Vec<_> = std::iter::from_fn(|| queue.next_task(now, read_bytes)).collect();
         let id = (life, *number);
         let deadline = queue.next_deadline(now);
+
         for WaitingResponse {
             request,
             is_acknowledged,
@@ -447,6 +469,7 @@ impl World {
             }));
             self.respond_to_consumer(life, request, Some(Response::Share(acquired)));
         }
+
         for task in tasks {
             match task {
                 Task::Read(read) => self.read_for_queue(id, read, read_bytes),
@@ -459,12 +482,14 @@ impl World {
                 }
             }
         }
+
         let due = deadline
             .zip(self.nodes.get(&life.node))
             .map(|(deadline, node)| node.virtual_time(deadline));
         let Some(at) = due.map(|at| at.max(Monotonic(self.heap.now().0 + 1))) else {
             return;
         };
+
         if let Some(hosted) = self
             .hosted_queue(life)
             .filter(|it| it.tick_at.is_none_or(|planned| at < planned))
@@ -484,6 +509,7 @@ impl World {
         else {
             return;
         };
+
         let wait = Duration::from_millis(if read.target == ReadTarget::Ahead {
             300
         } else {
@@ -493,6 +519,7 @@ impl World {
         let from = Offset(read.from);
         let served_by = ServedBy::Leader;
         let asker = Requester::Share(Box::new(ShareRelay::Read((life, number), read)));
+
         self.add_pending(
             request,
             asker,
@@ -504,6 +531,7 @@ impl World {
                 isolation,
             }),
         );
+
         let bytes_max = bytes_max as u64;
         let deadline = now.monotonic + wait;
         let fetch = FetchRequest {
@@ -517,6 +545,7 @@ impl World {
             isolation,
             known_term: None,
         };
+
         self.deliver(life.node, self.shard_of(group), Event::Fetch(fetch));
     }
 

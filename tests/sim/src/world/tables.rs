@@ -41,6 +41,7 @@ impl Simulated for Table {
             image.cluster.as_ref()?.0.0,
             Arc::new(MemoryBudget::new(u64::MAX)),
         );
+
         Some((
             table,
             RuntimeConfig {
@@ -54,15 +55,18 @@ impl Simulated for Table {
         let Some(Requester::Client { number, tag, .. }) = world.take_pending(request) else {
             return;
         };
+
         world.trace(Place::on(life.node), "answered", request.0, || {
             format!("{answer:?}")
         });
+
         let follows = world.machines(life).is_some_and(|machines| {
             machines
                 .tables
                 .values()
                 .all(|hosted| hosted.runtime.leads_in().is_none())
         });
+
         match &answer {
             Ok(Outcome::Range(_)) if follows => world.mark(Mark::TableReadAtFollower),
             Ok(Outcome::Txn(txn)) if !txn.succeeded => world.mark(Mark::TableCompareFailed),
@@ -75,6 +79,7 @@ impl Simulated for Table {
             Err(TableError::OutcomeUnknown) => world.mark(Mark::TableOutcomeUnknown),
             _ => {}
         }
+
         world.judge.fact(&Fact::Table(TableFact::Answered {
             life,
             request,
@@ -111,6 +116,7 @@ pub(super) fn table_creation(
         ("min.compaction.lag.ms", "0".to_owned()),
         ("min.cleanable.dirty.ratio", "0".to_owned()),
     ];
+
     ControllerCommand::CreateTopic {
         id,
         name: name.to_owned(),
@@ -140,6 +146,7 @@ impl World {
         let Some(load) = self.plan.upkeep.table else {
             return;
         };
+
         let roles = [
             UserRole::Writer,
             UserRole::Writer,
@@ -147,6 +154,7 @@ impl World {
             UserRole::Watcher,
             UserRole::LeaseHolder,
         ];
+
         for (role, name) in roles.into_iter().zip(1..) {
             self.add_client(Client::TableUser(TableUser::new(role, name, load)));
         }

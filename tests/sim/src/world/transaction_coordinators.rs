@@ -70,6 +70,7 @@ impl World {
             "segment.bytes".to_owned(),
             self.plan.segment_bytes.to_string(),
         );
+
         self.plan
             .transactions
             .map(|_| ControllerCommand::CreateTopic {
@@ -104,6 +105,7 @@ impl World {
         let Some(load) = self.plan.transactions else {
             return;
         };
+
         let offsets = self.internal_group(GROUPS.name);
         if !self
             .users
@@ -117,6 +119,7 @@ impl World {
         {
             return;
         }
+
         let mut partitions = Vec::new();
         for topic in self.users.image().topics.iter() {
             let keys = Cleanup::of(&topic.configs)
@@ -127,6 +130,7 @@ impl World {
                 .iter()
                 .zip(0..)
                 .filter(|(it, _)| self.users.served.contains(&it.group));
+
             partitions.extend(served.map(|(it, partition)| {
                 (
                     Participant {
@@ -138,6 +142,7 @@ impl World {
                 )
             }));
         }
+
         let offsets = offsets.map(|group| Participant {
             topic: GROUPS.name.to_owned(),
             partition: 0,
@@ -146,6 +151,7 @@ impl World {
         let versions = [TransactionVersion::One, TransactionVersion::Two]
             .into_iter()
             .cycle();
+
         for (name, version) in (1..=load.applications).zip(versions) {
             let settings = AppSettings {
                 name,
@@ -177,6 +183,7 @@ impl World {
             life,
             RequestInfo::Other,
         );
+
         self.ask_machine::<Transactions>(life, id, request, Freshness::Local);
     }
 
@@ -191,6 +198,7 @@ impl World {
         {
             self.mark(Mark::PreparedTakenOver);
         }
+
         let has_timed_out = |it: &Transaction| {
             let age_ms = it
                 .started
@@ -199,6 +207,7 @@ impl World {
                 && it.is_forced
                 && age_ms.map(u128::from) >= Some(it.timeout.as_millis())
         };
+
         let hosted = self.hosted::<Transactions>(life, group);
         if hosted.is_some_and(|hosted| {
             hosted
@@ -228,6 +237,7 @@ impl World {
         else {
             return Some("no transaction coordinator leads".to_owned());
         };
+
         let open = leader
             .machine()
             .committed()

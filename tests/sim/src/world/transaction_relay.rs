@@ -107,6 +107,7 @@ impl World {
                 to: life.node,
                 ask,
             });
+
             self.heap.push(
                 at,
                 Step::Request {
@@ -116,6 +117,7 @@ impl World {
                 },
             );
         }
+
         let TransactionalRequest {
             id,
             transaction,
@@ -128,12 +130,14 @@ impl World {
             transaction,
             life,
         };
+
         match body {
             TransactionalBody::Coordinator(operation, spare) => {
                 if matches!(operation, Operation::End { .. }) {
                     self.judge
                         .fact(&Fact::Transaction(transaction, TransactionFact::EndArrived));
                 }
+
                 let request = TransactionRequest::One {
                     id,
                     operation,
@@ -143,6 +147,7 @@ impl World {
             }
             TransactionalBody::Write(producer, partition, content) => {
                 let Some(now) = self.clocks(life) else { return };
+
                 let group = partition.group;
                 let asked_at = now.monotonic;
                 let write = RelayedWrite {
@@ -155,6 +160,7 @@ impl World {
                     since: None,
                     asked_at,
                 };
+
                 if matches!(write.content, Content::Batch(_)) {
                     let request = self.next_request();
                     let relay = Requester::Relay(Box::new(Relay::Write(write)));
@@ -187,6 +193,7 @@ impl World {
         let Some(to) = self.route(caller.life, call.target) else {
             return self.return_call(caller, false);
         };
+
         if let Some(at) = self.repeat_at() {
             self.heap.push(
                 at,
@@ -197,6 +204,7 @@ impl World {
                 },
             );
         }
+
         if !self.is_lost() {
             self.send_hop(to, Hop::Marker(caller, call));
         }
@@ -206,6 +214,7 @@ impl World {
         let Some(node) = self.nodes.get(&to) else {
             return;
         };
+
         if let Some(at) = self.resumes_at(to) {
             return self.heap.push(
                 at,
@@ -216,6 +225,7 @@ impl World {
                 },
             );
         }
+
         match (*hop, node.life()) {
             (Hop::Verification(write), Some(life)) => {
                 let producer = write.producer;
@@ -230,6 +240,7 @@ impl World {
                         participants,
                     },
                 };
+
                 let request = TransactionRequest::One {
                     id: write.id.clone(),
                     operation,
@@ -276,6 +287,7 @@ impl World {
                         self.mark(Mark::MarkerLateForNextTransaction);
                     }
                 }
+
                 self.return_call(caller, true);
             }
             (relay, _) => self.fail_relay(relay),
@@ -291,21 +303,25 @@ impl World {
         let (Relay::Operation(sender) | Relay::Write(RelayedWrite { sender, .. })) = relay else {
             return;
         };
+
         let joined = match &answer {
             Ok(TransactionResponse::Joined { serial, missing }) if missing.is_empty() => {
                 Some(*serial)
             }
             Ok(_) | Err(_) => None,
         };
+
         if let Some(serial) = joined {
             self.judge.fact(&Fact::Transaction(
                 sender.transaction,
                 TransactionFact::Joined(serial),
             ));
         }
+
         if answer == Err(TransactionError::Fenced) {
             self.mark(Mark::ZombieFenced);
         }
+
         match relay {
             Relay::Write(_) if life != sender.life && self.is_lost() => {}
             Relay::Write(write) if joined.is_some() => {
@@ -368,6 +384,7 @@ impl World {
             asked_at,
             ..
         } = write;
+
         match (content, serial) {
             (Content::Batch(batch), _) => {
                 let last_marker = self
@@ -376,21 +393,25 @@ impl World {
                     .ledger()
                     .transactions(partition.group)
                     .last_marker(producer.id);
+
                 if since.is_some_and(|since| last_marker > Some(since.index))
                     && version == TransactionVersion::One
                 {
                     self.mark(Mark::MarkerOvertookBatch);
                 }
+
                 let starts_at_zero = version == TransactionVersion::Two;
                 let precondition =
                     since.map_or(Precondition::None, |since| Precondition::Verified {
                         since,
                         starts_at_zero,
                     });
+
                 let info = BatchHeader::decode(&batch)
                     .expect("a batch just built")
                     .info();
                 let client = (sender.client, sender.tag);
+
                 // The shard must wait for a quorum's disks, whatever the request asks for.
                 self.produce(
                     sender.life,
@@ -415,12 +436,14 @@ impl World {
 
     fn write_marker(&mut self, life: Life, caller: Caller, Call { target, request }: Call) {
         let Some(now) = self.clocks(life) else { return };
+
         self.trace(
             Place::at(life.node, target),
             "marker",
             caller.ticket.0,
             || format!("{request:?}"),
         );
+
         match request {
             CallRequest::Marker(write) => {
                 let request = self.next_request();
@@ -467,6 +490,7 @@ impl World {
         if self.is_lost() {
             return;
         }
+
         let is_broken = self.faults_ended_at.is_none() && self.rng.hit(Odds::percent(3));
         let input = MachineInput::CallReturned(ticket, succeeded && !is_broken);
         let at = self.heap.now() + self.hop_delay();

@@ -35,6 +35,7 @@ impl World {
         let Some(life) = self.nodes.get(&to).and_then(|node| node.life()) else {
             return;
         };
+
         let Some(unit) = self
             .nodes
             .get_mut(&to)
@@ -42,6 +43,7 @@ impl World {
         else {
             return;
         };
+
         unit.inbox.push_back(event);
         let level = unit.inbox.len() as u64;
         self.judge.fact(&Fact::QueueLevel {
@@ -50,6 +52,7 @@ impl World {
             level,
             bound: INBOX_BOUND,
         });
+
         self.schedule_turn(life, shard);
     }
 
@@ -63,16 +66,19 @@ impl World {
         let Some(node) = self.nodes.get_mut(&life.node) else {
             return;
         };
+
         let hangs = node.unit(life, shard).map_or(now, |unit| unit.paused_until);
         let resumed = node.paused_until.max(hangs);
         if resumed > now {
             self.heap.push(resumed, Step::Turn(life, shard));
             return;
         }
+
         let clocks = node.clocks(now);
         let Some(unit) = node.unit(life, shard) else {
             return;
         };
+
         unit.turn_due = false;
         unit.turns += 1;
         let answers = std::mem::take(&mut unit.answers);
@@ -80,6 +86,7 @@ impl World {
         let taken = unit.inbox.len().min(bound);
         let taken: Vec<Event<Payload>> = unit.inbox.drain(..taken).collect();
         let mut events = Vec::new();
+
         self.with_port(
             life,
             shard,
@@ -96,9 +103,11 @@ impl World {
                 );
             },
         );
+
         let mut touched = BTreeSet::new();
         self.before_events(life, shard, &answers, &mut touched);
         self.before_events(life, shard, &events, &mut touched);
+
         let mut effects = Vec::new();
         let mut last_words = Vec::new();
         let Some(unit) = self
@@ -108,6 +117,7 @@ impl World {
         else {
             return;
         };
+
         // Capture a replica's state just before it is closed, since it may already have announced this turn's commits.
         unit.shard
             .watched_turn(clocks, answers, events, &mut effects, |shard, event| {
@@ -115,6 +125,7 @@ impl World {
                     last_words.push((*group, shard.describe(*group)));
                 }
             });
+
         for (group, described) in last_words {
             self.report_closed_replica(life, shard, group, described);
         }
@@ -140,6 +151,7 @@ impl World {
             if self.dies_now(life) {
                 return;
             }
+
             let decision = TrimProposal::of(&effect);
             self.with_port(life, shard, |unit, port, answers| {
                 unit.executor.perform(&mut vec![effect], port, answers);
@@ -148,13 +160,16 @@ impl World {
                 self.report_trim_proposal(life, shard, &decision);
             }
         }
+
         if self.dies_now(life) {
             return;
         }
+
         let now = self.heap.now();
         let Some(clocks) = self.nodes.get(&life.node).map(|node| node.clocks(now)) else {
             return;
         };
+
         self.with_port(life, shard, |unit, port, answers| {
             unit.executor.end_turn(clocks, port, answers)
         });
@@ -182,12 +197,14 @@ impl World {
                 network: &mut world.network,
                 out: Vec::new(),
             };
+
             // Reuse one list across turns, as the shard thread does, because some results are inserted ahead of others.
             let mut answers = std::mem::take(&mut unit.answers);
             act(unit, &mut port, &mut answers);
             unit.answers = answers;
             Some(port.out)
         });
+
         for one in out.into_iter().flatten() {
             self.handle_output(life, shard, one);
         }
@@ -205,6 +222,7 @@ impl World {
                         .rng
                         .span(Duration::from_micros(20), Duration::from_millis(3));
                 let allocation = Box::new(allocation);
+
                 self.heap.push(
                     at,
                     Step::Allocate {
@@ -242,14 +260,17 @@ impl World {
                 self.trace(Place::on(id), "image", image.applied.0, || {
                     format!("applied {}", image.applied)
                 });
+
                 for group in self.users.learn(&image) {
                     self.views.retain(|(_, other), _| *other != group);
                     self.corrupt.retain(|(other, _)| *other != group);
                     self.mark(Mark::TopicDeleted);
                 }
+
                 for other in (0..self.shards()).filter(|other| *other != shard) {
                     self.deliver(id, other, Event::Image(image.clone()));
                 }
+
                 if let Some(process) = self
                     .nodes
                     .get_mut(&id)
@@ -257,9 +278,11 @@ impl World {
                 {
                     process.heartbeat.add_peers(image.brokers.keys().copied());
                 }
+
                 if id.0 > self.plan.founders {
                     self.mark(Mark::Joined);
                 }
+
                 if image
                     .metadata_voters
                     .as_ref()
@@ -267,6 +290,7 @@ impl World {
                 {
                     self.mark(Mark::VotersCounted);
                 }
+
                 self.judge.fact(&Fact::Published {
                     life,
                     image: &image,
@@ -308,6 +332,7 @@ impl World {
                         reason: &reason,
                     });
                 }
+
                 self.trace(Place::on(id), "sync failed", 0, || reason);
                 self.mark(Mark::SyncFailed);
                 self.with_node(id, |node| node.sync_fails = false);
@@ -353,6 +378,7 @@ impl World {
         if round.journaled() > 1 {
             self.mark(Mark::Journaled);
         }
+
         if self
             .nodes
             .get(&life.node)
@@ -360,6 +386,7 @@ impl World {
         {
             self.mark(Mark::WrittenDirectly);
         }
+
         let parts = round.split(self.rng.index_through(4) + 1);
         let left = parts.len();
         let early: Vec<bool> = (0..left).map(|_| self.rng.coin()).collect();
@@ -368,10 +395,12 @@ impl World {
             .nodes
             .get(&life.node)
             .is_some_and(|node| node.slow_until > now);
+
         let hangs = self
             .nodes
             .get(&life.node)
             .map_or(now, |node| node.hangs_until);
+
         let Some(unit) = self
             .nodes
             .get_mut(&life.node)
@@ -379,6 +408,7 @@ impl World {
         else {
             return;
         };
+
         unit.rounds += 1;
         let number = unit.rounds;
         unit.round = Some(SyncInFlight {
@@ -387,9 +417,11 @@ impl World {
             left,
             since: now,
         });
+
         if left == 0 {
             self.part_done(life, shard, number, Ok(()));
         }
+
         for (part, early) in early.into_iter().enumerate() {
             let at = hangs.max(now) + self.sync_span(slow);
             self.heap.push(
@@ -402,6 +434,7 @@ impl World {
                     early,
                 },
             );
+
             if early {
                 self.run_part(life, shard, number, part, CompletesPart::No);
             }
@@ -444,8 +477,10 @@ impl World {
                     early,
                 },
             );
+
             return;
         }
+
         if early {
             self.part_done(life, shard, round, Ok(()));
         } else {
@@ -470,6 +505,7 @@ impl World {
             Some(round.parts[part].run())
         });
         let Some(result) = result else { return };
+
         match (counts, result) {
             (CompletesPart::No, Ok(())) => {}
             (CompletesPart::No, Err(error)) | (CompletesPart::Yes, Err(error)) => {
@@ -487,17 +523,20 @@ impl World {
         else {
             return;
         };
+
         if unit.rounds != number {
             return;
         }
         let Some(mut round) = unit.round.take() else {
             return;
         };
+
         if round.left > 1 && result.is_ok() {
             round.left -= 1;
             unit.round = Some(round);
             return;
         }
+
         self.trace(Place::on(life.node), "synced", number, || {
             let groups: Vec<String> = round
                 .whole
@@ -506,6 +545,7 @@ impl World {
                 .collect();
             format!("shard {shard}, groups [{}]", groups.join(", "))
         });
+
         let groups: Vec<GroupId> = round.whole.groups().collect();
         let starts = self.starts(life, shard, &groups);
         let now = self.heap.now();
@@ -516,12 +556,14 @@ impl World {
         {
             process.synced = Some(now);
         }
+
         self.with_port(life, shard, |unit, port, answers| {
             unit.executor.sync_done(round.whole, &result, port, answers);
         });
         for before in starts {
             self.report_trim(life, shard, before);
         }
+
         self.schedule_turn(life, shard);
     }
 
@@ -544,10 +586,12 @@ impl World {
         if self.nodes.get(&life.node).and_then(|node| node.life()) != Some(life) {
             return;
         }
+
         let done = work.run();
         if self.dies_after_removal(life) {
             return;
         }
+
         self.with_port(life, shard, |unit, port, answers| {
             unit.executor.files_done(done, port, answers)
         });
@@ -573,17 +617,20 @@ impl World {
         else {
             return;
         };
+
         if node.paused_until > self.heap.now() {
             self.heap
                 .push(node.paused_until, Step::Read { life, shard, job });
             return;
         }
+
         let mut has_replicated = false;
         self.with_port(life, shard, |unit, port, answers| {
             let before = answers.len();
             unit.executor.read_done(job.run(), port, answers);
             has_replicated = matches!(answers.get(before), Some(Event::Replicated { .. }));
         });
+
         if has_replicated {
             self.mark(Mark::ReplicatedCold);
         }
@@ -598,6 +645,7 @@ impl World {
         else {
             return;
         };
+
         if unit.wake_at == Some(at) {
             unit.wake_at = None;
             self.schedule_turn(life, shard);
@@ -610,6 +658,7 @@ impl World {
             + self
                 .rng
                 .span(Duration::from_micros(1), Duration::from_micros(80));
+
         let Some(unit) = self
             .nodes
             .get_mut(&life.node)
@@ -617,6 +666,7 @@ impl World {
         else {
             return;
         };
+
         if !unit.turn_due {
             unit.turn_due = true;
             self.heap.push(at, Step::Turn(life, shard));
@@ -631,21 +681,25 @@ impl World {
         let Some(unit) = node.unit(life, shard) else {
             return;
         };
+
         let busy = !unit.answers.is_empty() || !unit.inbox.is_empty();
         let deadline = [unit.shard.deadline(), unit.executor.deadline()]
             .into_iter()
             .flatten()
             .min();
         let wake_at = deadline.map(|deadline| node.virtual_time(deadline));
+
         let Some(unit) = node.unit(life, shard) else {
             return;
         };
+
         if let Some(at) = wake_at
             && unit.wake_at.is_none_or(|planned| at < planned)
         {
             unit.wake_at = Some(at);
             self.heap.push(at, Step::Wake(life, shard, at));
         }
+
         if busy {
             self.schedule_turn(life, shard);
         }

@@ -40,6 +40,7 @@ impl World {
                 | Event::HardStateDurable { group, .. } => group,
                 _ => continue,
             };
+
             touched.insert(*group);
         }
     }
@@ -55,9 +56,11 @@ impl World {
         if self.users.is_deleted(group) || self.is_witness(life.node, group) {
             return;
         }
+
         self.trace(Place::at(life.node, group), "opened", last.index.0, || {
             format!("through {last}, {hard_state:?}")
         });
+
         // A rolled-back disk holds less than the node acknowledged. Its peers must detect that before it sends
         // anything.
         let is_older = self.nodes.get(&life.node).is_some_and(Node::is_rolled_back);
@@ -70,6 +73,7 @@ impl World {
             });
             self.report_log_start(life, shard, group);
         }
+
         let Some(unit) = self
             .nodes
             .get_mut(&life.node)
@@ -77,20 +81,24 @@ impl World {
         else {
             return;
         };
+
         let Some(log) = unit.executor.log(group) else {
             return;
         };
+
         let torn = log.recovery().bytes_cut > 0;
         unit.groups.insert(group, ());
         let start = log.start().0;
         self.views
             .insert((life.node, group), View::new(life, start));
+
         if torn {
             self.mark(Mark::TornTailCut);
         }
         if group == GroupId::COORDINATOR && start.index > Index::ZERO {
             self.mark(Mark::SnapshotFirst);
         }
+
         self.refresh(life, shard, group);
         if !is_older {
             self.report_contents(life, shard, group);
@@ -119,6 +127,7 @@ impl World {
                     let Some(view) = self.views.get_mut(&(life.node, *group)) else {
                         continue;
                     };
+
                     let commit = view.commit;
                     let removed = view.range(*from, view.last().index.next());
                     if removed
@@ -127,6 +136,7 @@ impl World {
                     {
                         self.judge.marks.hit(Mark::MarkerTruncated);
                     }
+
                     view.truncate(*from);
                     self.trace(Place::at(life.node, *group), "truncate", from.0, || {
                         format!("from {from}")
@@ -137,6 +147,7 @@ impl World {
                         from: *from,
                         commit,
                     });
+
                     self.mark(Mark::FollowerTruncates);
                 }
                 Effect::Reset { group, .. }
@@ -171,6 +182,7 @@ impl World {
                         group: *group,
                         start,
                     });
+
                     self.mark(if *group == GroupId::COORDINATOR {
                         Mark::MetadataBegunAnew
                     } else {
@@ -204,15 +216,18 @@ impl World {
         let Some(node) = self.nodes.get_mut(&life.node) else {
             return;
         };
+
         let Some(log) = node
             .unit(life, shard)
             .and_then(|unit| unit.executor.log(group))
         else {
             return;
         };
+
         let Some(view) = self.views.get_mut(&(life.node, group)) else {
             return;
         };
+
         let added = match view.refresh(log) {
             Ok(added) => added,
             Err(reason) => {
@@ -221,6 +236,7 @@ impl World {
             }
         };
         let first = view.entries.len() - added;
+
         let mut previous = first
             .checked_sub(1)
             .map_or(view.start, |before| view.entries[before].id());
@@ -266,18 +282,21 @@ impl World {
         let Some(view) = self.views.get_mut(&(life.node, group)) else {
             return;
         };
+
         let [now, _] = std::mem::take(&mut view.memberships);
         view.memberships = [described.membership.clone(), now];
         if described.role == Role::Leader && described.term > view.elected {
             self.elected(life, group, described.term);
             self.report_producers(life, shard, group, described.term);
         }
+
         self.committed(
             life,
             group,
             (described.role, described.term),
             described.commit,
         );
+
         let high_watermark = described.high_watermark;
         if self
             .views
@@ -296,6 +315,7 @@ impl World {
         let Some(view) = self.views.get_mut(&(life.node, group)) else {
             return;
         };
+
         view.elected = term;
         view.leads = true;
         let own = view.entries.partition_point(|entry| entry.id().term < term);
@@ -309,6 +329,7 @@ impl World {
             log_start: view.start,
             memberships,
         });
+
         let committed = self.judge.checks.ledger().last(group);
         if log.last().is_some_and(|last| last.id().index > committed) {
             self.judge.marks.hit(Mark::OldTermPendingAtElection);
@@ -335,6 +356,7 @@ impl World {
         else {
             return;
         };
+
         let next = unit.shard.producers(group);
         self.judge.fact(&Fact::Producers {
             life,
@@ -348,25 +370,30 @@ impl World {
         let Some(view) = self.views.get(&(life.node, group)) else {
             return;
         };
+
         let through = commit.min(view.last().index);
         if through <= view.commit {
             return;
         }
+
         let from = view.commit.next();
         let known = self.judge.checks.ledger().last(group);
         let fresh: Vec<Digest> = view.range(known.next(), through.next()).to_vec();
         let entries: Vec<Digest> = view.range(from, through.next()).to_vec();
         let memberships = view.memberships.clone();
+
         if !fresh.is_empty() {
             let holders = self.holders(group, &memberships, &fresh);
             let without_leader = holders.iter().any(|held_by| !held_by.contains(&life.node));
             if without_leader {
                 self.mark(Mark::CommitBeforeLeaderSync);
             }
+
             let is_commit_index = role == Role::Leader && through == commit;
             let entries = &fresh[..];
             let memberships = &memberships[..];
             let holders = &holders[..];
+
             self.judge.fact(&Fact::FirstCommitted {
                 group,
                 term,
@@ -376,15 +403,18 @@ impl World {
                 holders,
             });
         }
+
         self.judge.fact(&Fact::Committed {
             life,
             group,
             term,
             entries: &entries,
         });
+
         if let Some(view) = self.views.get_mut(&(life.node, group)) {
             view.commit = through;
         }
+
         self.trace(Place::at(life.node, group), "commit", through.0, || {
             format!("through {through}")
         });
@@ -407,15 +437,18 @@ impl World {
             if is_witness {
                 self.judge.marks.hit(Mark::Witnessed);
             }
+
             let Some(node) = self.nodes.get(&voter) else {
                 continue;
             };
+
             // If the node has a wrong disk, its acknowledged entries are on the correct one, which it will get back.
             let right = node
                 .right_image
                 .as_ref()
                 .map(|image| DurableLog::of(image, group));
             let log = self.durable.log(node, group);
+
             // Acknowledgements from a lost disk count until the group has removed that replica. No new replica exists
             // before then.
             let former = node
@@ -423,6 +456,7 @@ impl World {
                 .as_ref()
                 .filter(|_| log.last() == EntryId::ZERO);
             let right = right.or_else(|| former.map(|image| DurableLog::of(image, group)));
+
             // This entry was durable when acknowledged, and was corrupted before the leader had counted a majority.
             let rotted = self.torn.get(&(voter, group)).copied();
             for (entry, held_by) in entries.iter().zip(&mut holders) {
@@ -435,6 +469,7 @@ impl World {
                 }
             }
         }
+
         if self.durable.rolls() > rolls {
             self.judge.marks.hit(Mark::SegmentRolled);
         }

@@ -37,9 +37,11 @@ impl World {
         else {
             return;
         };
+
         self.trace(Place::at(survivor, recovering.group), "survives", 0, || {
             format!("{:?}", recovering.command)
         });
+
         if self.survivor_loses_votes(survivor, self.shard_of(recovering.group))
             && let ControllerCommand::RecoverPartition { term, .. } = &mut recovering.command
             && let Some(log) = WaitingLog::read(
@@ -52,6 +54,7 @@ impl World {
             // Without the votes, the operator sees only the term of the last entry.
             *term = log.last.term;
         }
+
         for node in recovering.away {
             self.die(node, CrashKind::Kill);
         }
@@ -90,6 +93,7 @@ impl World {
             .copied()
             .filter(|node| *node != survivor)
             .collect();
+
         let command = self.recovery_of(&topic, 0, survivor)?;
         let recovering = UnsafeRecovery {
             group,
@@ -140,6 +144,7 @@ impl World {
         else {
             return;
         };
+
         let partitions = self
             .users
             .image()
@@ -149,6 +154,7 @@ impl World {
         let decided = partitions
             .into_iter()
             .find(|it| it.group == group && epoch_of(it) > epoch);
+
         match decided.map(|it| !it.is_moving() && it.replicas.contains(&away[0])) {
             Some(true) => {
                 self.recovering = None;

@@ -28,6 +28,7 @@ impl World {
         {
             return;
         }
+
         let remembered = self.nodes.values().all(|node| node.snapshot.is_some());
         if !remembered || self.rng.coin() {
             for node in self.nodes.values_mut() {
@@ -38,10 +39,12 @@ impl World {
                     identity: node.identity.clone(),
                 });
             }
+
             if !remembered {
                 return;
             }
         }
+
         if self
             .nodes
             .get(&victim)
@@ -61,6 +64,7 @@ impl World {
         else {
             return;
         };
+
         node.is_due_a_wrong_disk = false;
         let right_image = node.disk.durable();
         let snapshot = node.snapshot.take();
@@ -78,13 +82,16 @@ impl World {
             }
             Some(_) | None => self.lose_a_part(id).map(WrongDisk::Lost),
         };
+
         let Some(wrong) = wrong else { return };
+
         self.trace(Place::on(id), "wrong disk", 0, || format!("{wrong:?}"));
         self.with_node(id, |node| {
             node.wrong = Some(wrong);
             node.right_image = Some(right_image);
         });
         self.durable.forget(id);
+
         let at = self.heap.now() + self.fault_duration() * 4;
         self.heap.push(at, Step::RestoreDisk(id));
     }
@@ -100,11 +107,13 @@ impl World {
         let recorded = || (0..self.plan.shards).map(recorded).sum();
         let recorded = snapshot.identity.recorded_at_start.unwrap_or_else(recorded);
         let number = snapshot.identity.starts + 1;
+
         // This duplicates the production rule on purpose, so that a bug there cannot keep the fault from being
         // injected. The node may start a few times before it meets a peer, and each start counts.
         let is_older =
             |last: &StartStamp| number + UNSEEN_STARTS <= last.number || recorded < last.recorded;
         let knows_better = |node: &Node| node.identity.peers.get(&id).is_some_and(is_older);
+
         self.nodes
             .values()
             .filter(|node| node.id != id)
@@ -120,6 +129,7 @@ impl World {
         let shard_dirs =
             (0..self.plan.shards).map(|shard| Node::data_dir().join(format!("shard-{shard}")));
         let shard_dirs: Vec<PathBuf> = shard_dirs.collect();
+
         // A group without a durable floor has acknowledged nothing, so it may legitimately start empty.
         let mut vouched = Vec::new();
         for (shard, dir) in (0..).zip(&shard_dirs) {
@@ -130,11 +140,13 @@ impl World {
                     .filter(|(_, state)| state.floor > Position::ZERO),
             );
         }
+
         let mut vouched: Vec<GroupId> = vouched.into_iter().map(|(group, _)| group).collect();
         vouched.retain(|group| *group == GroupId::COORDINATOR || self.can_lose_replica(*group));
         if !vouched.contains(&GroupId::COORDINATOR) {
             return None;
         }
+
         let lost = match self.rng.between(0, 3) {
             0 => vec![groups],
             1 => vec![self.rng.pick(&shard_dirs)?.clone()],
@@ -145,6 +157,7 @@ impl World {
             .into_iter()
             .filter(|path| disk.list(path).is_ok())
             .collect();
+
         for shard in 0..self.plan.shards {
             // Replay the journal first, because a start discards its records for a missing log (docs/failures.md).
             if lost
@@ -154,6 +167,7 @@ impl World {
                 open_journal(&disk, &Node::data_dir(), shard, self.nodes[&id].incarnation).ok()?;
             }
         }
+
         for path in &lost {
             move_dir(&disk, path, &aside(path)).ok()?;
         }
@@ -165,11 +179,13 @@ impl World {
         let Some(wrong) = self.nodes.get_mut(&id).and_then(|node| node.wrong.take()) else {
             return;
         };
+
         self.die(id, CrashKind::Kill);
         self.trace(Place::on(id), "right disk", 0, String::new);
         let Some(node) = self.nodes.get_mut(&id) else {
             return;
         };
+
         match wrong {
             WrongDisk::RolledBack {
                 right,
@@ -198,15 +214,18 @@ impl World {
                             group: GroupId::COORDINATOR,
                             reason: &reason,
                         });
+
                         return;
                     }
                 }
             }
         }
+
         drop(node.disk.remove_dir_all(Path::new(ASIDE)));
         node.is_barred = false;
         node.right_image = None;
         self.durable.forget(id);
+
         let at = self.heap.now() + self.fault_duration();
         self.heap.push(at, Step::Start(id));
     }
@@ -230,10 +249,12 @@ impl World {
         let Some(node) = self.nodes.get_mut(&life.node) else {
             return false;
         };
+
         match &node.wrong {
             Some(WrongDisk::Lost(paths)) if paths.iter().any(|path| dir.starts_with(path)) => {}
             Some(WrongDisk::Lost(_) | WrongDisk::RolledBack { .. }) | None => return false,
         }
+
         if group == GroupId::COORDINATOR {
             node.is_barred = true;
             node.dies_after = Some((0, CrashKind::Kill));
@@ -249,10 +270,12 @@ impl World {
             self.on_disk_rejected(from, outdated);
             return false;
         }
+
         // An accepting node learns that it is rejected only when it dials a peer itself.
         let stands = self.check_peer(from, to).is_ok();
         if stands {
             self.with_node(from, |node| node.identity.recorded_at_start = None);
+
             // In production, a node that does not know a caller asks its peers for the current brokers.
             for (node, other) in [(from, to), (to, from)] {
                 let process = self
@@ -264,6 +287,7 @@ impl World {
                 }
             }
         }
+
         stands
     }
 
@@ -277,6 +301,7 @@ impl World {
             .expect("it runs");
         let node = self.nodes.get_mut(&judge).expect("one of the nodes");
         node.save_peer_record(other);
+
         let last = node.identity.peers.entry(other).or_insert(start);
         start.follows(last)?;
         *last = StartStamp {
@@ -292,6 +317,7 @@ impl World {
         let Some(node) = self.nodes.get_mut(&id) else {
             return;
         };
+
         let life = Life {
             node: id,
             start: node.starts - 1,
@@ -306,6 +332,7 @@ impl World {
             });
             return;
         }
+
         node.is_barred = true;
         self.mark(Mark::OldDiskRefused);
         self.die(id, CrashKind::Kill);
@@ -327,6 +354,7 @@ fn was_given_up(disk: &SimDisk, path: &Path, shards: u32) -> bool {
     let Some(group) = group.filter(|group| *group > 0) else {
         return false;
     };
+
     let shard = group % shards;
     let states = StateFile::inspect(
         disk,

@@ -56,6 +56,7 @@ fn an_orphaned_segment_does_not_reappear_after_the_next_power_cut() {
         append(&mut log, 1, 1000);
         sync(&mut log);
         append(&mut log, 2, 2500);
+
         // This entry does not fit, so it starts a second segment that continues from entry 2.
         append(&mut log, 3, 1000);
         let disk = disk.crash(seed);
@@ -63,10 +64,12 @@ fn an_orphaned_segment_does_not_reappear_after_the_next_power_cut() {
         if log.last().index != Index(1) {
             continue;
         }
+
         tried += 1;
         append(&mut log, 2, 2500);
         append(&mut log, 3, 100);
         assert_eq!(sync(&mut log).index, Index(3));
+
         for second in 0..20 {
             let found = open(&disk.crash(second)).last().index;
             assert_eq!(
@@ -75,7 +78,9 @@ fn an_orphaned_segment_does_not_reappear_after_the_next_power_cut() {
                 "seeds {seed} and {second}: durable entries were lost"
             );
         }
+
         assert_eq!(open(&disk.durable()).last().index, Index(3), "seed {seed}");
     }
+
     assert!(tried > 20, "only {tried} seeds lost entry 2");
 }

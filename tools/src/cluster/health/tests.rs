@@ -13,6 +13,7 @@ fn healthy() -> ClusterSnapshot {
             .replicas(vec![1, 2, 3])
             .in_sync(vec![1, 2, 3])
     };
+
     let topic = TopicInfo::default()
         .name("t".into())
         .partitions((0..3).map(partition).collect());
@@ -20,6 +21,7 @@ fn healthy() -> ClusterSnapshot {
         .cluster_id("1".into())
         .coordinator_node(Some(1))
         .topics(vec![topic]);
+
     let status = |node: u32| {
         NodeStatus::default()
             .node(node)
@@ -47,6 +49,7 @@ fn healthy() -> ClusterSnapshot {
                     .collect(),
             )
     };
+
     ClusterSnapshot {
         metadata,
         nodes: (1..=3).map(|node| (node, Ok(status(node)))).collect(),
@@ -86,6 +89,7 @@ fn metadata_voters_count_once_the_change_is_committed() {
             );
         }
     };
+
     check(
         change(&[1], &[]),
         "voters are changing from brokers 1 to brokers 1,2,3",
@@ -123,6 +127,7 @@ fn every_kind_of_problem_is_reported() {
         |sight, _| sight.metadata.topics[0].partitions[0].leader_node = None,
         "t/0 has no leader",
     );
+
     let leaderless = |sight: &mut ClusterSnapshot, _: &mut NodeStatus| {
         for partition in &mut sight.metadata.topics[0].partitions {
             partition.leader_node = None;
@@ -132,6 +137,7 @@ fn every_kind_of_problem_is_reported() {
         leaderless,
         "t/0, t/1, t/2 have no leader: a majority of brokers 1,2,3",
     );
+
     check(
         |_, status| status.disk_free_bytes = 99,
         "it rejects produce requests",
@@ -140,6 +146,7 @@ fn every_kind_of_problem_is_reported() {
         |_, status| status.disk_free_bytes = 149,
         "it will reject produce requests",
     );
+
     check(
         |_, status| status.replicas[0].failure = "bad sector".into(),
         "replica of t/0 offline: bad sector",
@@ -148,6 +155,7 @@ fn every_kind_of_problem_is_reported() {
         |_, status| status.replicas[1].role = "joining".into(),
         "broker 1 cannot vote in leader elections for t/1 until",
     );
+
     let untold = |role: &str| ReplicaStatus::default().group(2).role(role.into());
     check(
         |_, status| status.replicas[1] = untold("opening"),
@@ -158,16 +166,19 @@ fn every_kind_of_problem_is_reported() {
         |_, status| status.descriptors_open = 91,
         "91 of 100 file descriptors",
     );
+
     let slow = Some(Condition::default().disk_slow(true));
     check(
         |_, status| (status.slow_sync_ms, status.condition) = (3200, slow),
         "took 3 s",
     );
+
     let once = of(|_, status| status.slow_sync_ms = 3200);
     assert!(
         once.problems.is_empty() && once.warnings[0].contains("took 3 s"),
         "{once:?}"
     );
+
     check(
         |_, status| status.descriptors_short = true,
         "had to wait for a free file descriptor",
@@ -176,10 +187,12 @@ fn every_kind_of_problem_is_reported() {
         |_, status| (status.files_free, status.files_max) = (8, 90),
         "its disk has only 8 of 90 inodes free",
     );
+
     check(
         |_, status| status.connections_refused = true,
         "rejected connections",
     );
+
     let clock = Condition::default().clock_off(true);
     check(|_, status| status.condition = Some(clock), "wall clock");
     let stuck = Condition::default().stuck_shards(vec![2]);
@@ -187,6 +200,7 @@ fn every_kind_of_problem_is_reported() {
         |_, status| (status.condition, status.replicas[1]) = (Some(stuck), untold("stuck")),
         "shard 2 is stalled",
     );
+
     let alarm = AlarmStatus::default()
         .group(2)
         .topic("t".into())
@@ -197,21 +211,25 @@ fn every_kind_of_problem_is_reported() {
         "4 alarms (failed internal consistency checks) since it started. This indicates a bug or corrupt \
          data. Please report it with `raftline debug bundle`. The latest alarm, in t/1, says: Odd",
     );
+
     let alarm = AlarmStatus::default().text("Odd. Report it with `raftline debug bundle`".into());
     check(
         |_, status| (status.alarm_count, status.alarms) = (1, vec![alarm]),
         "since it started. The latest alarm, in the metadata log, says: Odd",
     );
+
     let peer = PeerStatus::default().node(2).address("b:9".into());
     check(
         |_, status| status.peers = vec![peer.clone()],
         "cannot reach broker 2 at b:9",
     );
+
     // A broker that nobody can reach yields one line, as long as no replica is out of sync.
     let down = AdminError::NodeSilent {
         node: 2,
         reason: "refused".into(),
     };
+
     check(
         |sight, status| {
             sight.nodes.insert(2, Err(down));
@@ -231,6 +249,7 @@ fn lag_is_measured_from_each_replicas_own_status() {
         of(|_, status| status.replicas[1].last_index = 4000).problems,
         Vec::<String>::new()
     );
+
     // A small but lasting lag: the leader no longer counts the replica as in sync.
     check(
         |sight, _| {
@@ -240,6 +259,7 @@ fn lag_is_measured_from_each_replicas_own_status() {
         },
         "broker 1 is not in sync in t/0, t/1, t/2",
     );
+
     let closed = of(|sight, status| {
         sight.metadata.topics[0].partitions[0].in_sync = vec![2, 3];
         status.replicas[0].failure = "bad sector".into();
@@ -263,6 +283,7 @@ fn leaders_on_one_node_are_a_warning() {
             };
         }
     }
+
     let health = Health::of(&sight);
     assert_eq!(health.problems, Vec::<String>::new());
     assert!(
@@ -285,12 +306,14 @@ fn brokers_without_a_kafka_listener_are_named_if_others_have_one() {
                 .node(node)
                 .kafka_address(address(node))
         };
+
         cluster.metadata.brokers = (1..=3).map(broker).collect();
         Health::of(&cluster)
             .warnings
             .into_iter()
             .find(|warning| warning.contains("--kafka"))
     };
+
     assert_eq!((warning(&[]), warning(&[1, 2, 3])), (None, None));
     assert!(
         warning(&[1, 2]).is_some_and(|warning| warning.contains("no Kafka listener on broker 3,"))

@@ -21,11 +21,13 @@ pub(super) fn parse(
     drop(set_schema_namespace_validator(Box::new(AnyName)));
     drop(set_enum_symbol_name_validator(Box::new(AnyName)));
     drop(set_record_field_name_validator(Box::new(AnyName)));
+
     if let Ok(parsed) =
         Schema::parse_str_with_list(text, references.iter().map(|reference| reference.text))
     {
         return Ok(parsed);
     }
+
     let plain: Value = serde_json::from_str(&inline_references(text, references)?)?;
     let schema = Schema::parse(&plain).or_else(|_| Schema::parse(&without_defaults(plain)))?;
     Ok((schema, Vec::new()))
@@ -107,6 +109,7 @@ mod tests {
                 },
             };
             let written = codec.encode(record.as_bytes()).unwrap();
+
             assert_eq!(codec.decode(&written[5..]).unwrap(), record.as_bytes());
         }
     }

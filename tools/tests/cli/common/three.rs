@@ -44,6 +44,7 @@ impl ThreeBrokers {
             three.start_one(node, more);
         }
         three.until_healthy();
+
         let partitions = partitions.to_string();
         three.run(&[
             "topic",
@@ -54,6 +55,7 @@ impl ThreeBrokers {
             "--replication",
             "3",
         ]);
+
         three.until_healthy();
         three
     }
@@ -108,6 +110,7 @@ impl ThreeBrokers {
             "--cluster",
             "health",
         ]);
+
         command.arg("--data-dir").arg(self.data_dir(node));
         let child = command
             .args(place)
@@ -221,11 +224,13 @@ impl ThreeBrokers {
                     .chain(beside)
                     .any(|what| problem.contains(what))
             };
+
             if named.iter().all(is_named) && problems.iter().all(|problem| is_expected(&problem)) {
                 assert_eq!(code, Some(if named.is_empty() { 0 } else { 10 }));
                 assert_eq!(health["healthy"], named.is_empty());
                 return problems;
             }
+
             assert!(
                 began.elapsed() < WAIT_MAX,
                 "{named:?} is not what is wrong: {problems:#?}"

@@ -23,6 +23,7 @@ fn tables_are_created_listed_and_described() {
         broker.json(&words("table create kv --if-not-exists"), b"")["created"],
         false
     );
+
     broker.ok(&words("topic create plain"), b"");
     assert!(
         broker
@@ -44,6 +45,7 @@ fn tables_are_created_listed_and_described() {
             .iter()
             .any(|table| table["table"] == "kv")
     );
+
     let described = broker.json(&words("table describe kv"), b"");
     assert_eq!(
         ["revision", "keys", "quota_bytes"].map(|field| &described[field]),
@@ -79,9 +81,11 @@ fn keys_are_written_read_scanned_and_watched() {
     let refused = |line: &str| broker.refused(&words(&format!("table {line}")), b"");
     run("create kv");
     assert_eq!(run("put kv a/1 -1"), "Stored a/1 at revision 2\n");
+
     run("put kv a/2 two --if-absent");
     assert!(refused("put kv a/2 again --if-absent").contains("already exists"));
     assert!(refused("put kv a/2 2 --if-value one").contains("--if-value"));
+
     run("put kv a/2 2 --if-value two");
     assert_eq!(
         broker.json(&words("table put kv b"), b"\xff\x1b\n"),
@@ -98,6 +102,7 @@ fn keys_are_written_read_scanned_and_watched() {
         broker.json(&words("table get kv b --serializable"), b"")["value_base64"],
         "/xsK"
     );
+
     let expected = json!({ "key": "a/2", "value": "2", "revision": 4, "create_revision": 3, "version": 2, "lease": null });
     assert_eq!(broker.json(&words("table get kv a/2"), b""), expected);
     assert!(refused("get kv c").contains("has no key `c`"));
@@ -121,6 +126,7 @@ fn keys_are_written_read_scanned_and_watched() {
         run("watch kv a/1 --revision 1 -n 2"),
         "2\tput\ta/1\t-1\n6\tdelete\ta/1\n"
     );
+
     let event = broker.json(&words("table watch kv --revision 7 -n 1"), b"");
     assert_eq!(
         event,
@@ -165,6 +171,7 @@ fn the_topic_is_a_change_feed_that_rejects_producers() {
     for line in ["create kv", "put kv a 1", "put kv a 2", "delete kv a"] {
         broker.ok(&words(&format!("table {line}")), b"");
     }
+
     let error = broker.refused(&words("produce kv --key a"), b"3\n");
     assert!(error.contains("table"), "{error}");
 
@@ -181,10 +188,12 @@ fn the_topic_is_a_change_feed_that_rejects_producers() {
         .iter()
         .map(|record| json!([record["key"], record["value"]]))
         .collect();
+
     assert_eq!(
         values,
         [json!(["a", "1"]), json!(["a", "2"]), json!(["a", null])]
     );
+
     let headers = changes[1]["headers"].as_array().unwrap();
     for (name, value) in [
         ("revision", "3"),
@@ -212,9 +221,11 @@ fn health_warns_while_a_table_is_nearly_full() {
             .text(&words("cluster health"), b"")
             .contains("the table `kv` has used over 90 %")
     };
+
     broker.ok(&words("table create kv --quota 2KiB"), b"");
     broker.ok(&words("table put kv a"), &[b'x'; 1800]);
     assert!(warns());
+
     broker.ok(&words("table delete kv a"), b"");
     assert!(!warns());
 }

@@ -16,7 +16,9 @@ async fn watches_and_locks_survive_a_killed_leader() {
         .create_table(&NewTable::new("kv").replication(3))
         .await
         .unwrap();
+
     client.table("kv").revision().await.unwrap();
+
     // A new handle finds the elected leader, so that its watches are on the broker that is killed.
     let table = client.table("kv");
     let mut watch = table.watch(KeyRange::key("count")).await.unwrap();
@@ -24,6 +26,7 @@ async fn watches_and_locks_survive_a_killed_leader() {
     let holder = table.lock("job", Duration::from_secs(12)).await.unwrap();
     let other = table.clone();
     let waiter = tokio::spawn(async move { other.lock("job", LONG_TTL).await });
+
     next_put(&mut queue).await;
     next_put(&mut queue).await;
 
@@ -33,6 +36,7 @@ async fn watches_and_locks_survive_a_killed_leader() {
             assert_eq!(next_put(&mut watch).await.value, "1");
             three.kill(table.status().await.unwrap().leader.unwrap().get() as usize);
         }
+
         match table.increment("count", 1).await {
             Ok(sum) => acknowledged.push(sum),
             Err(error) => assert!(
@@ -41,11 +45,13 @@ async fn watches_and_locks_survive_a_killed_leader() {
             ),
         }
     }
+
     let total = table.increment("count", 1).await.unwrap();
     assert!(
         acknowledged.len() >= 15 && acknowledged.is_sorted_by(|a, b| a < b) && total <= 21,
         "{acknowledged:?}"
     );
+
     for sum in 2..=total {
         assert_eq!(next_put(&mut watch).await.value, sum.to_string());
     }
@@ -64,6 +70,7 @@ async fn watches_and_locks_survive_a_killed_leader() {
             .succeeded
             && !waiter.is_finished()
     );
+
     let token = holder.token();
     holder.release().await.unwrap();
     assert!(in_time(waiter).await.unwrap().unwrap().token() > token);
@@ -79,6 +86,7 @@ async fn only_a_write_that_was_sent_has_an_unknown_outcome() {
         .table("kv");
     table.put("a", "1").await.unwrap();
     broker.pause();
+
     let (write, read) = tokio::join!(in_time(table.put("a", "2")), in_time(table.get("a")));
     assert!(
         matches!(write, Err(TableError::OutcomeUnknown { .. })),
@@ -87,6 +95,7 @@ async fn only_a_write_that_was_sent_has_an_unknown_outcome() {
     assert!(matches!(read, Err(TableError::TimedOut { .. })), "{read:?}");
 
     broker.kill();
+
     // The read makes the client notice that its connection is closed.
     table.get("a").await.unwrap_err();
     let write = table.put("a", "3").await;
@@ -105,14 +114,17 @@ async fn a_write_without_a_leader_has_certainly_failed() {
         .request_timeout(Duration::from_secs(7))
         .backoff_min(pause)
         .backoff_max(pause);
+
     three.text(&["table", "create", "kv", "--replication", "3"]);
     three.text(&["table", "put", "kv", "a", "1"]);
     three.kill(2);
     three.kill(3);
+
     let table = Client::connect([&three.addresses[0]], config)
         .await
         .unwrap()
         .table("kv");
+
     // During this read, the remaining broker notices that the majority is gone.
     table.get("a").await.unwrap_err();
     for write in futures_util::future::join_all((0..8).map(|_| table.put("a", "2"))).await {
@@ -131,6 +143,7 @@ async fn a_redis_read_has_no_unknown_outcome() {
         .create_table(&NewTable::new("r").kind(TableKind::Redis))
         .await
         .unwrap();
+
     let config = ClientConfig::default().request_timeout(Duration::from_secs(3));
     let table = Client::connect([&broker.address], config)
         .await
@@ -141,6 +154,7 @@ async fn a_redis_read_has_no_unknown_outcome() {
         table.execute_idempotent(&[["EXISTS", "a"]]).await.unwrap(),
         [RedisReply::Integer(1)]
     );
+
     broker.pause();
     let (write, read) = tokio::join!(
         in_time(table.execute(&[["INCR", "a"]])),
@@ -161,12 +175,14 @@ async fn tables_work_with_a_login_and_across_a_restart() {
     broker.ok(&["acl", "create", "ann", "read,write", "topic:kv"], b"");
     broker.kill();
     broker.start_secured(&[]);
+
     let config = ClientConfig::default().connect_timeout(Duration::from_secs(30));
     let config = config.credentials(Credentials::password("ann", "secret"));
     let client = Client::connect([&broker.address], config).await.unwrap();
     let table = client.table("kv");
     let mut watch = table.watch_from(KeyRange::key("a"), Revision(1));
     assert_eq!(next_put(&mut watch).await.value, "1");
+
     let denied = client.table("other").get("a").await;
     assert!(
         matches!(&denied, Err(TableError::Refused { refusal, .. }) if refusal.code == ErrorCode::NotAuthorized)
@@ -187,6 +203,7 @@ async fn a_transaction_needs_only_its_own_permissions_and_a_denied_watch_ends() 
     broker.ok(&["acl", "create", "ann", "alter", "cluster"], b"");
     broker.kill();
     broker.start_secured(&[]);
+
     let config = ClientConfig::default().connect_timeout(Duration::from_secs(30));
     let config = config.credentials(Credentials::password("ann", "secret"));
     let table = Client::connect([&broker.address], config)
@@ -194,6 +211,7 @@ async fn a_transaction_needs_only_its_own_permissions_and_a_denied_watch_ends() 
         .unwrap()
         .table("kv");
     table.put("a", "1").await.unwrap();
+
     let mut watch = table.watch_from(KeyRange::key("a"), Revision(1));
     assert_eq!(next_put(&mut watch).await.value, "1");
 
@@ -205,6 +223,7 @@ async fn a_transaction_needs_only_its_own_permissions_and_a_denied_watch_ends() 
         "--password-file",
         password.path().to_str().unwrap(),
     ];
+
     broker.ok(
         &[
             &["acl", "create", "--deny", "ann", "read", "topic:kv"],
@@ -213,8 +232,10 @@ async fn a_transaction_needs_only_its_own_permissions_and_a_denied_watch_ends() 
         .concat(),
         b"",
     );
+
     let write = || Txn::new().then(Operation::put("a", "2"));
     assert!(table.commit(write()).await.unwrap().succeeded);
+
     let is_denied = |error| matches!(error, TableError::Refused { refusal, .. } if refusal.code == ErrorCode::NotAuthorized);
     assert!(
         table

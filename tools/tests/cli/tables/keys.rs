@@ -14,6 +14,7 @@ async fn keys(table: &Table, range: KeyRange, options: ScanOptions) -> Vec<Strin
         .collect()
         .await
         .unwrap();
+
     entries
         .iter()
         .map(|entry| String::from_utf8_lossy(&entry.key).into_owned())
@@ -31,6 +32,7 @@ async fn keys_are_written_read_and_deleted() {
         (table.put("a", "1").await, table.put("a", "2").await),
         (Ok(Revision(2)), Ok(Revision(3)))
     );
+
     let entry = table.get("a").await.unwrap().unwrap();
     assert_eq!(
         (entry.create_revision, entry.mod_revision, entry.version),
@@ -80,6 +82,7 @@ async fn keys_are_written_read_and_deleted() {
         .create_topic(&NewTopic::new("plain"))
         .await
         .unwrap();
+
     let tables = client.admin().list_tables().await.unwrap();
     assert!(
         tables.iter().any(|topic| topic.name == "kv")
@@ -101,12 +104,14 @@ async fn errors_name_their_cause() {
             table: "plain".into()
         })
     );
+
     for name in ["nosuch", "no\nsuch"] {
         assert_eq!(
             client.table(name).put("a", "1").await,
             Err(TableError::NotFound { table: name.into() })
         );
     }
+
     let code = |result| match result {
         Err(TableError::Refused { refusal, .. }) => refusal.code,
         other => panic!("{other:?}"),
@@ -126,6 +131,7 @@ async fn errors_name_their_cause() {
         .create_table(&NewTable::new("small").quota_bytes(1 << 20))
         .await
         .unwrap();
+
     let small = client.table("small");
     small.put("a", vec![0; 700 << 10]).await.unwrap();
     let full = small.put("b", vec![0; 700 << 10]).await;
@@ -148,6 +154,7 @@ async fn scans_page_through_one_revision_in_both_directions() {
         .await
         .unwrap()
         .revision;
+
     let range = || KeyRange::prefix("k/");
     let options = ScanOptions::default;
     let descending = || options().direction(Direction::Descending);
@@ -169,6 +176,7 @@ async fn scans_page_through_one_revision_in_both_directions() {
         all
     );
     assert_eq!(keys(&table, KeyRange::all(), descending()).await.len(), 101);
+
     all.reverse();
     assert_eq!(
         keys(&table, range(), descending().limit(60)).await,
@@ -187,6 +195,7 @@ async fn scans_page_through_one_revision_in_both_directions() {
         all
     );
     assert_eq!(table.count(KeyRange::all()).await, Ok(1));
+
     table.compact(written.next()).await.unwrap();
     assert!(matches!(
         overtaken.collect().await,
@@ -209,13 +218,16 @@ async fn transactions_run_one_branch_atomically() {
         .then(Operation::nested(Txn::new().then(Operation::put("b", "6"))))
         .otherwise(Operation::get(KeyRange::all()));
     let outcome = table.commit(txn.clone()).await.unwrap();
+
     assert!(
         outcome.succeeded && outcome.revision == first.next(),
         "{outcome:?}"
     );
+
     let [OperationResult::Delete(1), OperationResult::Nested(nested)] = &outcome.results[..] else {
         panic!("{outcome:?}")
     };
+
     assert_eq!(nested.results, [OperationResult::Put]);
 
     let outcome = table.commit(txn).await.unwrap();
@@ -241,6 +253,7 @@ async fn concurrent_counters_and_sequences_lose_no_update() {
         assert!(ids.is_sorted());
         ids
     });
+
     let ids = in_time(futures_util::future::join_all(workers))
         .await
         .concat();
@@ -269,10 +282,12 @@ async fn watches_report_changes_compaction_and_deletion() {
     table.put("w/a", "1").await.unwrap();
     table.put("other", "2").await.unwrap();
     table.delete_range(KeyRange::prefix("w/")).await.unwrap();
+
     let events: Vec<WatchEvent> = in_time(watch.take(3).try_collect()).await.unwrap();
     assert!(
         matches!(&events[0], WatchEvent::Put(entry) if entry.key == "w/a" && entry.value == "1")
     );
+
     let deleted = |key: &'static str| WatchEvent::Delete {
         key: key.into(),
         revision: Revision(5),

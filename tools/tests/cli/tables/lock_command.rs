@@ -26,6 +26,7 @@ impl Contender {
             "-c",
             script,
         ]);
+
         Self {
             stdout: BufReader::new(child.stdout.take().unwrap()),
             child,
@@ -86,6 +87,7 @@ async fn waiters_leave_on_a_signal_and_holders_forward_it() {
     let script = "trap 'echo reload' USR1; trap 'exit 3' TERM; sleep 60 & echo ready; wait; wait";
     let mut holder = Contender::start(&broker, "600", script);
     assert_eq!(holder.line(), "ready");
+
     let taken = broker.run(
         &[
             "lock",
@@ -98,12 +100,14 @@ async fn waiters_leave_on_a_signal_and_holders_forward_it() {
         ],
         b"",
     );
+
     assert_eq!((taken.status.code(), taken.stdout.len()), (Some(10), 0));
     let [leaving, staying] =
         ["echo left", "echo stayed"].map(|script| Contender::start(&broker, "600", script));
     for _ in 0..4 {
         next_put(&mut queue).await;
     }
+
     leaving.signal(Signal::TERM);
     assert_eq!(leaving.finish(), (Some(143), String::new()));
     assert_eq!(table.count(KeyRange::prefix("job/")).await, Ok(2));
@@ -140,6 +144,7 @@ async fn a_paused_holder_is_fenced_and_its_command_is_stopped() {
                 .contains("is not held")
         );
     }
+
     assert_eq!(table.get("data").await.unwrap().unwrap().value, "in time");
     holder.signal(Signal::CONT);
     assert_eq!(holder.finish(), (Some(11), "stopping\n".to_owned()));
@@ -152,11 +157,13 @@ async fn a_waiter_whose_lease_ends_never_runs_its_command() {
     let holder = table.lock("job", LONG_TTL).await.unwrap();
     let waiter = Contender::start(&broker, "3", "echo ran");
     next_put(&mut queue).await;
+
     let waiting = next_put(&mut queue).await;
     waiter.signal(Signal::STOP);
     assert!(
         matches!(in_time(queue.next()).await, Ok(WatchEvent::Delete { key, .. }) if key == waiting.key)
     );
+
     holder.release().await.unwrap();
     waiter.signal(Signal::CONT);
     assert_eq!(waiter.finish(), (Some(1), String::new()));

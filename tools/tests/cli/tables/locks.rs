@@ -16,6 +16,7 @@ async fn a_lease_is_renewed_until_it_is_revoked_or_dropped() {
     let (broker, _, table) = start().await;
     let lease = table.lease(Duration::from_millis(2500)).await.unwrap();
     assert_eq!(lease.ttl(), Duration::from_secs(3));
+
     table.put_with_lease("a", "1", lease.id()).await.unwrap();
     assert_eq!(table.increment("a", 1).await, Ok(2));
 
@@ -31,6 +32,7 @@ async fn a_lease_is_renewed_until_it_is_revoked_or_dropped() {
         "-c",
         "kill -9 $PPID",
     ]);
+
     next_put(&mut queue).await;
     assert!(matches!(
         in_time(queue.next()).await,
@@ -49,6 +51,7 @@ async fn a_lease_is_renewed_until_it_is_revoked_or_dropped() {
     let lost = lease.lost();
     lease.revoke().await.unwrap();
     assert_eq!(table.get("a").await, Ok(None));
+
     in_time(lost).await;
 
     let lease = table.lease(LONG_TTL).await.unwrap();
@@ -68,14 +71,17 @@ async fn holders_and_waiters_lose_their_leases_when_no_broker_answers() {
     let mut queue = queue_of(&table, "job");
     let holder = table.lock("job", ttl).await.unwrap();
     let waiter = tokio::spawn(async move { table.lock("job", ttl).await });
+
     next_put(&mut queue).await;
     next_put(&mut queue).await;
     broker.pause();
+
     // The margin is for a busy machine, and is below the time after which the connection would be closed.
     tokio::time::timeout(ttl + Duration::from_secs(2), holder.lost())
         .await
         .unwrap();
     assert!(holder.lease().is_lost());
+
     let result = in_time(waiter).await.unwrap();
     assert!(
         matches!(
@@ -99,11 +105,13 @@ async fn a_lock_passes_to_waiters_in_order_and_fences_former_holders() {
             entry.create_revision
         )
     );
+
     let mut waiters = Vec::new();
     for _ in 0..3 {
         waiters.push(wait_for_lock(&table));
         next_put(&mut queue).await;
     }
+
     let [cancelled, second, third] = waiters.try_into().unwrap();
     cancelled.abort();
     assert!(matches!(
@@ -119,6 +127,7 @@ async fn a_lock_passes_to_waiters_in_order_and_fences_former_holders() {
         .then(Operation::put("data", "1"));
     let token = first.token();
     assert!(table.commit(write.clone()).await.unwrap().succeeded);
+
     first.release().await.unwrap();
     let second = in_time(second).await.unwrap().unwrap();
     assert!(second.token() > token && !third.is_finished());
@@ -140,6 +149,7 @@ async fn a_waiter_that_vanishes_together_with_the_holder_does_not_get_the_lock()
     next_put(&mut queue).await;
     next_put(&mut queue).await;
     assert_eq!(table.delete_range(KeyRange::prefix("job/")).await, Ok(2));
+
     let error = in_time(waiter).await.unwrap().unwrap_err();
     assert_eq!(
         error,
@@ -167,6 +177,7 @@ async fn observers_follow_an_election() {
 
     let ann = election.campaign("ann", LONG_TTL).await.unwrap();
     assert_eq!(next_value().await.unwrap(), "ann");
+
     let other = election.clone();
     let bob = tokio::spawn(async move { other.campaign("bob", LONG_TTL).await });
     next_put(&mut queue).await;
@@ -181,6 +192,7 @@ async fn observers_follow_an_election() {
     ann.resign().await.unwrap();
     let bob = in_time(bob).await.unwrap().unwrap();
     assert_eq!(next_value().await.unwrap(), "bob");
+
     table
         .delete_range(KeyRange::prefix("chief/"))
         .await

@@ -30,6 +30,7 @@ fn exchange(data_dir: &Path, input: impl AsRef<[u8]>) -> String {
     socket.write_all(input.as_ref()).unwrap();
     socket.shutdown(Shutdown::Write).unwrap();
     socket.read_to_end(&mut replies).unwrap();
+
     String::from_utf8_lossy(&replies)
         .replace("\r\n", " ")
         .trim_end()
@@ -53,6 +54,7 @@ fn a_pipeline_is_answered_in_order_and_survives_a_kill() {
     let expected = "+OK +PONG :2 -ERR unknown command 'EVAL', with args beginning with: 'x' '0'  +OK +QUEUED +QUEUED +QUEUED \
         *3 $1 2 $1 e -WRONGTYPE Operation against a key holding the wrong kind of value +OK";
     assert_eq!(replies, expected);
+
     broker.kill();
     broker.start_again(&["--redis", "127.0.0.1:0"]);
     assert_eq!(exchange(&data_dir(&broker), "GET a\n"), "$1 2");
@@ -93,6 +95,7 @@ fn bad_input_gets_an_error_after_the_earlier_replies() {
         ),
         ""
     );
+
     let large = format!(
         "*3\r\n$3\r\nSET\r\n$1\r\na\r\n$5000000\r\n{}\r\n",
         "x".repeat(5_000_000)
@@ -129,10 +132,12 @@ fn the_table_commands_work_for_both_kinds_of_redis_table() {
         run(&format!("create @ {option}"));
         assert!(run(&format!("create @ {option} --if-not-exists")).contains("already exists"));
         assert!(refused("create @ --if-not-exists").contains("but its kind is redis"));
+
         for key in ["a/1", "a/2", "b"] {
             run(&format!("put @ {key} old --if-absent"));
         }
         assert!(refused("put @ b new --if-value other").contains("--if-value"));
+
         run("put @ b new --if-value old");
         assert_eq!(
             [
@@ -146,9 +151,11 @@ fn the_table_commands_work_for_both_kinds_of_redis_table() {
             refused("get @ c").contains("has no key")
                 && refused("scan @ --revision 1").contains("no revisions")
         );
+
         for read in ["get @ b --serializable", "scan @ --serializable"] {
             assert!(refused(read).contains("leave out --serializable"));
         }
+
         let large = vec![b'x'; 2 << 20];
         broker.ok(&words(&line("put @ b")), &large);
         assert!(broker.ok(&words(&line("get @ b")), b"") == large);
@@ -167,6 +174,7 @@ fn the_table_commands_work_for_both_kinds_of_redis_table() {
         until_said("true", || {
             (run("put @ b seen"), watch_has_ended(&watch)).1.to_string()
         });
+
         let mut row = String::new();
         BufReader::new(watch.stdout.take().unwrap())
             .read_line(&mut row)
@@ -176,6 +184,7 @@ fn the_table_commands_work_for_both_kinds_of_redis_table() {
             "{row}"
         );
     }
+
     assert!(
         broker
             .refused(&words("table split single"), b"")
@@ -194,6 +203,7 @@ fn the_table_commands_work_for_both_kinds_of_redis_table() {
             .refused(&words("table split sharded --at 5461"), b"")
             .contains("already starts at hash slot 5461")
     );
+
     for table in ["single", "sharded", "etcd-kind"] {
         let report = broker.json(
             &words(&format!(
@@ -244,12 +254,14 @@ fn regions_split_by_size_and_clients_are_redirected_to_their_leaders() {
                     .map(|it| format!("-MOVED 15495 {it}"))
                     .as_ref()
         });
+
         if redirected.count() == 2 {
             "one owner".into()
         } else {
             format!("{replies:?}")
         }
     });
+
     let replies = exchange(
         &three.data_dir(1),
         "MGET a b\nREADONLY\nGET a\nCLUSTER SLOTS\n",

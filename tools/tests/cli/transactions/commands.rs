@@ -22,6 +22,7 @@ fn console(broker: &Broker, view: &str) -> Value {
         address.trim()
     )
     .unwrap();
+
     stream.read_to_string(&mut answer).unwrap();
     serde_json::from_str(answer.split_once("\r\n\r\n").unwrap().1).expect(&answer)
 }
@@ -45,6 +46,7 @@ async fn readers_pass_markers_and_stop_at_an_open_transaction() {
         let run = |line| broker.text(&words(line), b"");
         commit_and_abort(&client, &mut producer).await;
         assert_eq!(run("consume t --until-end"), "committed\naborted\n");
+
         let open = producer.begin().await.unwrap();
         write(&open, 0, "open").await;
         assert_eq!(run("consume t --until-end"), "committed\naborted\nopen\n");
@@ -65,6 +67,7 @@ async fn readers_pass_markers_and_stop_at_an_open_transaction() {
             "t,0,4\n",
             "the group has passed the markers"
         );
+
         let explained = |line| broker.json(&words(line), b"")["sentence"].to_string();
         assert!(explained("explain lag g").contains(
             "no members, so start its consumers. In addition, the \
@@ -92,6 +95,7 @@ async fn readers_pass_markers_and_stop_at_an_open_transaction() {
                 "{page}"
             );
         }
+
         let row = &console(&broker, "partitions?name=t")["rows"][0];
         assert_eq!((&row["stable"], &row["end"]), (&json!(4), &json!(5)));
 
@@ -101,6 +105,7 @@ async fn readers_pass_markers_and_stop_at_an_open_transaction() {
         });
         member.kill().unwrap();
         member.wait().unwrap();
+
         let explained: Value = serde_json::from_str(&said).unwrap();
         let sentence = explained["sentence"].as_str().unwrap();
         assert!(
@@ -117,6 +122,7 @@ async fn readers_pass_markers_and_stop_at_an_open_transaction() {
             ],
             b"",
         );
+
         for line in [
             "offset 1, commit marker of producer",
             "offset 3, abort marker",
@@ -134,6 +140,7 @@ async fn lag_that_consists_of_markers_is_no_problem() {
         let (broker, client) = start(1).await;
         commit_and_abort(&client, &mut producer(&client, "x").await).await;
         assert_eq!(committed(&client, ("t", 0)).await, ["committed"]);
+
         broker.text(&words("consume t --until-end --group g"), b"");
         for (offset, cause) in [(0, "no-members"), (1, "none")] {
             broker.text(
@@ -149,6 +156,7 @@ async fn lag_that_consists_of_markers_is_no_problem() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn operator_lists_describes_and_aborts_a_transaction() {
     const ID: &str = "bill\u{1b}[2J\ning";
+
     in_time(async {
         let (broker, client) = start(1).await;
         let json = |line: &str| broker.json(&words(line), b"");
@@ -158,6 +166,7 @@ async fn operator_lists_describes_and_aborts_a_transaction() {
                 .refused(&words("transaction describe none"), b"")
                 .contains("does not exist")
         );
+
         let (mut producer, _idle) = (producer(&client, ID).await, producer(&client, "idle").await);
         let transaction = producer.begin().await.unwrap();
         write(&transaction, 0, "open").await;
@@ -171,6 +180,7 @@ async fn operator_lists_describes_and_aborts_a_transaction() {
             ),
             (1, &json!(ID))
         );
+
         let described = json(&format!("transaction describe {ID}"));
         assert_eq!(
             described["partitions"],
@@ -181,6 +191,7 @@ async fn operator_lists_describes_and_aborts_a_transaction() {
             (&json!("Ongoing"), &json!(900_000))
         );
         assert_eq!(json("transaction find-hanging"), json!([]));
+
         let in_partition = format!(
             "transaction abort --topic t --partition 0 --producer-id {}",
             listed[0]["producer_id"]
@@ -190,6 +201,7 @@ async fn operator_lists_describes_and_aborts_a_transaction() {
             refusal.contains("still has an active transaction"),
             "{refusal}"
         );
+
         for line in [
             "transaction list".to_owned(),
             format!("transaction describe {ID}"),
@@ -198,10 +210,12 @@ async fn operator_lists_describes_and_aborts_a_transaction() {
             let text = broker.text(&words(&line), b"");
             assert!(text.contains("bill?[2J?ing"), "{text}");
         }
+
         assert!(matches!(
             transaction.commit().await,
             Err(TransactionError::TimedOut { .. })
         ));
+
         let refusal = broker.refused(&["transaction", "abort", ID], b"");
         assert!(
             refusal.contains("no ongoing transaction") && refusal.lines().count() == 1,
@@ -236,6 +250,7 @@ async fn transaction_that_an_unsafe_recovery_lost_is_found_and_aborted() {
             .send_offsets("g", &BTreeMap::from([(place[0].clone(), Offset(1))]))
             .await
             .unwrap();
+
         three.write("t", "behind\n");
         assert_eq!(
             three.run(&words("transaction find-hanging")),
@@ -255,6 +270,7 @@ async fn transaction_that_an_unsafe_recovery_lost_is_found_and_aborted() {
                 .0,
             Some(0)
         );
+
         three.kill(3);
         until_said("recovered: 1 of 1", || {
             three.typing(
@@ -274,15 +290,18 @@ async fn transaction_that_an_unsafe_recovery_lost_is_found_and_aborted() {
             commands.len() == 2 && found.contains("--topic __consumer_offsets"),
             "{found}"
         );
+
         for command in commands {
             let said = three.text(&words(command));
             assert!(said.starts_with("Aborted"), "{said}");
         }
+
         assert_eq!(
             three.run(&words("transaction find-hanging")),
             (Some(0), json!([]))
         );
         assert_eq!(committed(&client, ("t", 0)).await, ["behind"]);
+
         let stable = client.admin().with_isolation(Isolation::ReadCommitted);
         assert_eq!(
             stable.committed_offsets("g", &place).await.unwrap()[0].offset,

@@ -19,6 +19,7 @@ async fn copy(batch: &PipelineBatch<'_>) -> Result<(), TransactionError> {
                 .await?,
         );
     }
+
     Ok(())
 }
 
@@ -32,6 +33,7 @@ async fn run_member(client: Client, id: &str, stop: Arc<AtomicBool>) {
             let Some(batch) = pipeline.next_batch_within(7, POLL).await? else {
                 return Ok(());
             };
+
             copy(&batch).await?;
             batches += 1;
             if batches % 3 == 0 {
@@ -40,11 +42,13 @@ async fn run_member(client: Client, id: &str, stop: Arc<AtomicBool>) {
                 batch.commit().await
             }
         };
+
         if let Err(error) = step.await {
             assert!(!matches!(error, TransactionError::Fenced { .. }), "{error}");
             println!("{id}: {error}");
         }
     }
+
     pipeline.close().await.unwrap();
 }
 
@@ -62,6 +66,7 @@ async fn until_committed(client: &Client, sum: u64) {
     {
         tokio::time::sleep(POLL).await;
     }
+
     println!("the group has committed {sum} records");
 }
 
@@ -80,6 +85,7 @@ fn diagnosis(three: &ThreeBrokers) -> String {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn copy_is_exact_despite_aborts_a_crash_a_rebalance_and_a_killed_broker() {
     const EACH: u64 = 150;
+
     let mut three = ThreeBrokers::start(3);
     let scenario = Box::pin(async {
         let client = Client::connect(&three.addresses, ClientConfig::default())
@@ -90,6 +96,7 @@ async fn copy_is_exact_despite_aborts_a_crash_a_rebalance_and_a_killed_broker() 
             .create_topic(&NewTopic::new("out").partitions(3))
             .await
             .unwrap();
+
         let plain = client.producer(ProducerConfig::default());
         let values = (0..EACH).map(|it| it.to_string());
         let values: Vec<_> = values.collect();
@@ -99,11 +106,13 @@ async fn copy_is_exact_despite_aborts_a_crash_a_rebalance_and_a_killed_broker() 
         {
             drop(plain.send(record(partition, value)).await.unwrap());
         }
+
         plain.close().await.unwrap();
 
         let spawn = |id| tokio::spawn(run_member(client.clone(), id, Arc::clone(&stop)));
         let first = spawn("a");
         until_committed(&client, EACH / 3).await;
+
         let second = spawn("b");
         until_committed(&client, EACH).await;
         let coordinator = client
@@ -114,21 +123,25 @@ async fn copy_is_exact_despite_aborts_a_crash_a_rebalance_and_a_killed_broker() 
             .group
             .unwrap()
             .coordinator_node;
+
         three.kill(coordinator as usize);
         until_committed(&client, 2 * EACH).await;
         first.abort();
         assert!(first.await.unwrap_err().is_cancelled());
+
         let restarted = spawn("a");
         until_committed(&client, 3 * EACH).await;
         stop.store(true, Ordering::Relaxed);
         second.await.unwrap();
         restarted.await.unwrap();
         println!("both members have left");
+
         for partition in 0..3 {
             assert_eq!(committed(&client, ("out", partition)).await, values);
         }
     });
     let ended = tokio::time::timeout(2 * WAIT_MAX, scenario).await;
+
     assert!(ended.is_ok(), "the copy stalled:\n{}", diagnosis(&three));
 }
 
@@ -146,6 +159,7 @@ async fn member_that_lost_its_partitions_cannot_commit() {
         let mut zombie = client.pipeline(producer(&client, "a").await, "g", ["t"], hasty);
         let stale = zombie.next_batch(1).await.unwrap();
         copy(&stale).await.unwrap();
+
         // The first member does not release a partition in time, so the group removes it.
         let mut successor = client.pipeline(
             producer(&client, "b").await,
@@ -153,11 +167,13 @@ async fn member_that_lost_its_partitions_cannot_commit() {
             ["t"],
             GroupConsumerConfig::default(),
         );
+
         for _ in 0..2 {
             let batch = successor.next_batch(1).await.unwrap();
             copy(&batch).await.unwrap();
             batch.commit().await.unwrap();
         }
+
         let error = stale.commit().await.unwrap_err();
         assert!(
             matches!(

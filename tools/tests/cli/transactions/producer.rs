@@ -13,6 +13,7 @@ async fn only_committed_transactions_are_read() {
         let (_broker, client) = start(2).await;
         let mut producer = producer(&client, "x").await;
         producer.begin().await.unwrap().commit().await.unwrap();
+
         for value in ["committed", "aborted", "dropped", "last"] {
             let transaction = producer.begin().await.unwrap();
             write(&transaction, 0, value).await;
@@ -22,6 +23,7 @@ async fn only_committed_transactions_are_read() {
                     .await
                     .contains(&value.to_owned())
             );
+
             match value {
                 "aborted" => transaction.abort().await.unwrap(),
                 "dropped" => {
@@ -35,6 +37,7 @@ async fn only_committed_transactions_are_read() {
                 _ => transaction.commit().await.unwrap(),
             }
         }
+
         for place in [("t", 0), ("t", 1)] {
             assert_eq!(committed(&client, place).await, ["committed", "last"]);
             assert_eq!(
@@ -55,6 +58,7 @@ async fn unacknowledged_records_stay_in_their_own_transaction() {
             TransactionConfig::default().producer(ProducerConfig::default().batch_bytes(200));
         let mut producer = client.transactional_producer("x", config).await.unwrap();
         let mut expected = [Vec::new(), Vec::new(), Vec::new()];
+
         for round in 0..20 {
             let transaction = producer.begin().await.unwrap();
             for number in 0..60 {
@@ -65,10 +69,12 @@ async fn unacknowledged_records_stay_in_their_own_transaction() {
                 }
                 tokio::task::yield_now().await;
             }
+
             if round % 2 == 0 {
                 transaction.commit().await.unwrap();
             }
         }
+
         producer.close().await.unwrap();
         for (partition, expected) in (0..).zip(expected) {
             assert_eq!(committed(&client, ("t", partition)).await, expected);
@@ -85,6 +91,7 @@ async fn failed_record_aborts_the_commit() {
             .partitions(1)
             .config("cleanup.policy", "compact");
         client.admin().create_topic(&compacted).await.unwrap();
+
         let mut producer = producer(&client, "x").await;
 
         let transaction = producer.begin().await.unwrap();
@@ -95,6 +102,7 @@ async fn failed_record_aborts_the_commit() {
                 .await
                 .unwrap(),
         );
+
         let error = transaction.commit().await.unwrap_err();
         assert!(
             matches!(error, TransactionError::Aborted(AbortCause::Delivery(_))),
@@ -113,6 +121,7 @@ async fn failed_record_aborts_the_commit() {
                 "{error}"
             );
         }
+
         assert!(matches!(
             transaction.commit().await,
             Err(TransactionError::Aborted(_))
@@ -133,10 +142,12 @@ async fn new_producer_fences_the_old_one() {
         let fenced = TransactionError::Fenced {
             transactional_id: "x".into(),
         };
+
         for writes_again in [false, true] {
             let mut old = producer(&client, "x").await;
             let zombie = old.begin().await.unwrap();
             write(&zombie, 0, "old").await;
+
             let mut new = producer(&client, "x").await;
             if writes_again {
                 zombie
@@ -146,12 +157,15 @@ async fn new_producer_fences_the_old_one() {
                     .await
                     .unwrap_err();
             }
+
             assert_eq!(zombie.commit().await.unwrap_err(), fenced);
             assert_eq!(old.begin().await.unwrap_err(), fenced);
+
             let transaction = new.begin().await.unwrap();
             write(&transaction, 0, "new").await;
             transaction.commit().await.unwrap();
         }
+
         assert_eq!(committed(&client, ("t", 0)).await, ["new", "new"]);
     })
     .await;
@@ -166,18 +180,22 @@ async fn producer_continues_after_a_timeout() {
             .transactional_producer("x", TransactionConfig::default().timeout(timeout))
             .await
             .unwrap();
+
         for writes_again in [false, true] {
             let transaction = producer.begin().await.unwrap();
             write(&transaction, 0, "slow").await;
             assert_eq!(committed(&client, ("t", 0)).await, [""; 0]);
+
             if writes_again {
                 drop(transaction.send(record(0, "late")).await.unwrap());
             }
+
             assert_eq!(
                 transaction.commit().await,
                 Err(TransactionError::TimedOut { timeout })
             );
         }
+
         let transaction = producer.begin().await.unwrap();
         write(&transaction, 0, "fast").await;
         transaction.commit().await.unwrap();
@@ -209,6 +227,7 @@ async fn offsets_take_effect_with_their_transaction() {
             .unwrap()
             .admin()
             .with_isolation(ReadCommitted);
+
         for (offset, before, after) in [(5, None, Some(5)), (9, Some(5), Some(5))] {
             let transaction = producer.begin().await.unwrap();
             transaction
@@ -223,6 +242,7 @@ async fn offsets_take_effect_with_their_transaction() {
                 impatient.committed_offsets("g", &place).await,
                 Err(AdminError::TimedOut { .. })
             ));
+
             if offset == 5 {
                 transaction.commit().await
             } else {
@@ -248,6 +268,7 @@ async fn commit_without_an_answer_has_an_unknown_outcome() {
         let transaction = producer.begin().await.unwrap();
         write(&transaction, 0, "maybe").await;
         broker.pause();
+
         let error = transaction.commit().await.unwrap_err();
         assert!(
             matches!(error, TransactionError::OutcomeUnknown { .. }),
@@ -266,11 +287,13 @@ async fn transaction_survives_the_loss_of_its_leader_and_its_coordinator() {
             .unwrap();
         let mut producer = producer(&client, "x").await;
         let admin = client.admin();
+
         for kills_coordinator in [false, true] {
             let transaction = producer.begin().await.unwrap();
             for partition in 0..3 {
                 write(&transaction, partition, "before").await;
             }
+
             let victim = match kills_coordinator {
                 true => {
                     admin
@@ -285,6 +308,7 @@ async fn transaction_survives_the_loss_of_its_leader_and_its_coordinator() {
                 }
             };
             let victim = victim.unwrap() as usize;
+
             three.kill(victim);
             for partition in 0..3 {
                 drop(transaction.send(record(partition, "after")).await.unwrap());
@@ -293,6 +317,7 @@ async fn transaction_survives_the_loss_of_its_leader_and_its_coordinator() {
             three.start_one(victim, &[]);
             three.until_healthy();
         }
+
         for partition in 0..3 {
             assert_eq!(
                 committed(&client, ("t", partition)).await,
@@ -312,10 +337,12 @@ async fn each_batch_needs_the_permission_on_its_transactional_id() {
         }
         broker.kill();
         broker.start_again(&["--acls", "enforce"]);
+
         let mut producer = producer(&client, "x").await;
         let transaction = producer.begin().await.unwrap();
         write(&transaction, 0, "allowed").await;
         broker.ok(&["acl", "delete", "ANONYMOUS", "all", "transactional-id:x"], b"");
+
         let error = transaction.send(record(0, "denied")).await.unwrap().await.unwrap_err();
         assert!(matches!(&error, DeliveryError::Refused { refusal, .. } if refusal.code == ErrorCode::NotAuthorized), "{error}");
     })

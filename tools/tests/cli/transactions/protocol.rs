@@ -19,6 +19,7 @@ fn request(id: &str, producer: Option<ProducerIdentity>, base_sequence: u32) -> 
             &[],
         )
         .unwrap();
+
     if let Some(ProducerIdentity { id, epoch }) = producer {
         builder.set_producer(ProducerBatch {
             id: ProducerId(id),
@@ -27,6 +28,7 @@ fn request(id: &str, producer: Option<ProducerIdentity>, base_sequence: u32) -> 
         });
         builder.set_transactional();
     }
+
     ProduceRequest {
         topic: "t".into(),
         batch: builder.build(),
@@ -58,6 +60,7 @@ async fn batches_keep_their_order_and_markers_are_hidden() {
                 break Some(producer);
             }
         };
+
         for (invalid, code) in [
             (request("", producer, 0), ErrorCode::InvalidBatch),
             (request("x", None, 0), ErrorCode::InvalidBatch),
@@ -89,11 +92,13 @@ async fn batches_keep_their_order_and_markers_are_hidden() {
                 ..it
             })
             .collect();
+
         let mut replies = stub
             .produce(futures_util::stream::iter(requests))
             .await
             .unwrap()
             .into_inner();
+
         for _ in 0..6 {
             let ProduceReply {
                 correlation_id,
@@ -104,6 +109,7 @@ async fn batches_keep_their_order_and_markers_are_hidden() {
                 "{result:?}"
             );
         }
+
         let fetch = |isolation: Isolation| FetchRequest {
             topic: "t".into(),
             from: Some(fetch_request::From::Start(true)),
@@ -134,6 +140,7 @@ async fn batches_keep_their_order_and_markers_are_hidden() {
             None
         );
         assert_eq!(committed(&client, ("t", 0)).await, ["5"]);
+
         for (isolation, records) in [
             (Isolation::ReadUncommitted, 6),
             (Isolation::ReadCommitted, 1),
@@ -144,12 +151,14 @@ async fn batches_keep_their_order_and_markers_are_hidden() {
                 .unwrap()
                 .into_inner()
                 .batches;
+
             let mut headers = Vec::new();
             while let Some(found) = batch::next(&rest) {
                 let found = found.unwrap();
                 headers.push(BatchHeader::decode(&found).unwrap());
                 rest = rest.slice(found.len()..);
             }
+
             assert!(headers.iter().all(|header| !header.attributes.is_control()));
             assert_eq!(
                 headers
@@ -160,6 +169,7 @@ async fn batches_keep_their_order_and_markers_are_hidden() {
             );
             assert_eq!(headers.last().unwrap().next_offset().0, 7);
         }
+
         let late = stub
             .trace_produce(request("x", producer, 5))
             .await

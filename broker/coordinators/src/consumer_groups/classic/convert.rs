@@ -26,15 +26,18 @@ impl ClassicGroup {
         if self.protocol_type() != super::view::CONSUMER {
             return None;
         }
+
         let bytes: usize = self
             .members
             .values()
             .map(|member| member.bytes() + 2 * member.assignment.len())
             .sum();
+
         // The conversion must be written as one batch.
         if bytes > GROUP_BYTES_MAX {
             return None;
         }
+
         self.members
             .iter()
             .map(|(id, member)| member.to_migrated(id))
@@ -78,12 +81,14 @@ impl Member {
         if subscription.topics.len() > SUBSCRIBED_TOPICS_MAX {
             return None;
         }
+
         // There is no assignment during a rebalance, but a cooperative member still owns the partitions that it
         // reported.
         let assigned = match assignment_of(&self.assignment) {
             Some(assigned) => assigned,
             None => subscription.owned,
         };
+
         let ms = |span: core::time::Duration| u32::try_from(span.as_millis()).unwrap_or(u32::MAX);
         let value = ConsumerMemberValue {
             instance_id: self.instance_id.clone(),
@@ -99,6 +104,7 @@ impl Member {
                 protocols: self.protocols.clone(),
             }),
         };
+
         Some(MigratedMember {
             member_id: String::from(id),
             value,

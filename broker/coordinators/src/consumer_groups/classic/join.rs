@@ -23,6 +23,7 @@ impl ClassicGroup {
             turn.refuse(request, error);
             return;
         }
+
         if join.member_id.is_empty() {
             self.join_new(join, request, turn);
         } else if self.pending.remove(&join.member_id).is_some() {
@@ -37,10 +38,12 @@ impl ClassicGroup {
         if !self.supports(join) {
             return Err(GroupError::InconsistentGroupProtocol);
         }
+
         let is_pending = self.pending.contains_key(&join.member_id);
         if !join.member_id.is_empty() && !is_pending {
             self.check_member(&join.member_id, join.instance_id.as_ref())?;
         }
+
         let replaced = match &join.instance_id {
             Some(instance_id) => self.instances.get(instance_id),
             None => Some(&join.member_id),
@@ -52,17 +55,20 @@ impl ClassicGroup {
             Some(&join.client_host),
             join.instance_id.as_ref(),
         ];
+
         let bytes: usize = self.members.values().map(Member::bytes).sum();
         let bytes =
             bytes - replaced.map_or(0, Member::bytes) + member_bytes(names, &join.protocols);
         if replaced.is_none() && self.members.len() >= members_max {
             return Err(GroupError::too_many_members(members_max));
         }
+
         if bytes > GROUP_BYTES_MAX {
             let reason = "the consumer cannot join, because the subscriptions of the group's members are too \
                 large in total. Subscribe to fewer topics, or split the consumers into several groups";
             return Err(GroupError::GroupMaxSizeReached(reason.into()));
         }
+
         Ok(())
     }
 
@@ -82,6 +88,7 @@ impl ClassicGroup {
                     turn.refuse(request, GroupError::GroupMaxSizeReached(reason.into()));
                     return;
                 }
+
                 self.pending.insert(
                     id.clone(),
                     turn.now.monotonic + span(join.session_timeout_ms),
@@ -99,6 +106,7 @@ impl ClassicGroup {
             turn.refuse(request, GroupError::UnknownMemberId);
             return;
         };
+
         let same = member.protocols == join.protocols;
         let is_leader = self.leader.as_ref() == Some(&id);
         match self.state {
@@ -141,6 +149,7 @@ impl ClassicGroup {
         if let Some(instance_id) = &join.instance_id {
             self.instances.insert(instance_id.clone(), id.clone());
         }
+
         self.leader.get_or_insert_with(|| id.clone());
         let mut member = Member {
             instance_id: join.instance_id.clone(),
@@ -156,9 +165,11 @@ impl ClassicGroup {
             is_new: true,
             owes_sync: false,
         };
+
         member.update(join);
         member.wait_for_join(request, turn);
         self.members.insert(id, member);
+
         if let ClassicState::PreparingRebalance(JoinPhase {
             initial: Some(initial),
             ..
@@ -166,6 +177,7 @@ impl ClassicGroup {
         {
             initial.member_added = true;
         }
+
         self.rebalance(turn);
     }
 
@@ -182,12 +194,14 @@ impl ClassicGroup {
         let Some(mut member) = self.members.remove(old_id) else {
             return;
         };
+
         for waiting in [member.joining.take(), member.syncing.take()]
             .into_iter()
             .flatten()
         {
             turn.refuse(waiting, GroupError::FencedInstanceId);
         }
+
         let old_leader = self.leader.clone();
         let is_leader = old_leader.as_deref() == Some(old_id);
         if is_leader {
@@ -196,10 +210,12 @@ impl ClassicGroup {
         if let Some(instance_id) = &join.instance_id {
             self.instances.insert(instance_id.clone(), id.clone());
         }
+
         let can_skip_assignment = join.can_skip_assignment;
         member.update(join);
         member.renew_session(turn.now.monotonic);
         self.members.insert(id.clone(), member);
+
         if self.state == ClassicState::Stable && self.protocol == self.select_protocol() {
             // No rebalance is needed: the member keeps its previous assignment.
             turn.append(vec![self.record()]);
@@ -211,6 +227,7 @@ impl ClassicGroup {
                 joined.members = Vec::new();
                 joined.leader = old_leader.unwrap_or_default();
             }
+
             turn.after_commit(CommitAction::Respond {
                 request,
                 group: self.id.clone(),
@@ -218,6 +235,7 @@ impl ClassicGroup {
             });
             return;
         }
+
         if let Some(member) = self.members.get_mut(&id) {
             member.wait_for_join(request, turn);
         }
@@ -247,6 +265,7 @@ impl ClassicGroup {
         if self.members.is_empty() {
             return !join.protocol_type.is_empty() && !join.protocols.is_empty();
         }
+
         let offers = |name: &str, member: &Member| {
             member.protocols.iter().any(|offered| offered.name == name)
         };

@@ -21,6 +21,7 @@ impl ClassicGroup {
         if self.pending.len() < pending {
             self.maybe_complete_join(turn);
         }
+
         let silent = |member: &Member| member.session.is_some_and(|session| session <= now);
         self.remove_where(silent, turn);
         if let ClassicState::PreparingRebalance(joining) = self.state
@@ -28,6 +29,7 @@ impl ClassicGroup {
         {
             self.join_deadline(joining, turn);
         }
+
         if self.sync_deadline.is_some_and(|deadline| deadline <= now) {
             self.sync_deadline = None;
             self.remove_where(|member| member.owes_sync, turn);
@@ -66,6 +68,7 @@ impl ClassicGroup {
         for id in &gone {
             self.remove(id, turn);
         }
+
         if !gone.is_empty() {
             self.rebalance(turn);
         }
@@ -76,12 +79,14 @@ impl ClassicGroup {
         let Some(mut member) = self.members.remove(id) else {
             return;
         };
+
         for waiting in [member.joining.take(), member.syncing.take()]
             .into_iter()
             .flatten()
         {
             turn.refuse(waiting, GroupError::UnknownMemberId);
         }
+
         if let Some(instance_id) = &member.instance_id {
             self.instances.remove(instance_id);
         }
@@ -119,6 +124,7 @@ impl ClassicGroup {
             member.protocols.iter().any(|offered| offered.name == name)
         };
         let shared = |name: &str| self.members.values().all(|member| offers(member, name));
+
         let mut votes: BTreeMap<&str, usize> = BTreeMap::new();
         for member in self.members.values() {
             if let Some(vote) = member
@@ -129,6 +135,7 @@ impl ClassicGroup {
                 *votes.entry(&vote.name).or_default() += 1;
             }
         }
+
         let most = votes.values().copied().max()?;
         votes
             .iter()
@@ -159,6 +166,7 @@ impl ClassicGroup {
             self.complete_join(turn);
             return;
         }
+
         let remaining = self.rebalance_timeout().saturating_sub(delay);
         let initial = Some(InitialDelay {
             remaining,
@@ -197,9 +205,11 @@ impl ClassicGroup {
             .filter(|(_, member)| gone(member))
             .map(|(id, _)| id.clone())
             .collect();
+
         for id in &gone {
             self.remove(id, turn);
         }
+
         if !self.members.is_empty() && !self.elect_leader() {
             // Only static members remain, and none has rejoined. Wait until one does or their sessions expire.
             let deadline = turn.now.monotonic + self.rebalance_timeout().max(SILENT_WAIT_MIN);
@@ -209,11 +219,13 @@ impl ClassicGroup {
             });
             return;
         }
+
         // The generation wraps around to 1. No member from the previous cycle can remain.
         self.generation = self.generation.checked_add(1).unwrap_or(1);
         self.protocol = self.select_protocol();
         self.state_timestamp = turn.now.wall;
         self.sync_deadline = None;
+
         if self.members.is_empty() {
             self.state = ClassicState::Empty;
             self.leader = None;
@@ -221,6 +233,7 @@ impl ClassicGroup {
             turn.append(vec![self.record()]);
             return;
         }
+
         self.state = ClassicState::CompletingRebalance(AssignmentProgress::Awaited);
         self.sync_deadline = Some(turn.now.monotonic + self.rebalance_timeout());
         self.answer_joins(turn.now.monotonic, turn);
@@ -233,8 +246,10 @@ impl ClassicGroup {
             let Some(member) = self.members.get_mut(&id) else {
                 continue;
             };
+
             member.is_new = false;
             member.owes_sync = true;
+
             // The previous generation's assignment does not carry over.
             member.assignment = Vec::new();
             if let Some(request) = member.joining.take() {
@@ -252,12 +267,14 @@ impl ClassicGroup {
                 .get(id)
                 .is_some_and(|member| member.joining.is_some())
         };
+
         if !self.leader.as_ref().is_some_and(joined) {
             let Some(id) = self.members.keys().find(|id| joined(id)) else {
                 return false;
             };
             self.leader = Some(id.clone());
         }
+
         true
     }
 

@@ -23,6 +23,7 @@ impl ClassicGroup {
             turn.refuse(request, GroupError::UnknownMemberId);
             return;
         };
+
         match self.state {
             ClassicState::Empty => turn.refuse(request, GroupError::UnknownMemberId),
             ClassicState::PreparingRebalance(_) => {
@@ -34,6 +35,7 @@ impl ClassicGroup {
                 if let Some(earlier) = member.syncing.replace(request) {
                     turn.refuse(earlier, GroupError::RebalanceInProgress);
                 }
+
                 if assigning == AssignmentProgress::Awaited
                     && self.leader.as_ref() == Some(&sync.member_id)
                 {
@@ -48,6 +50,7 @@ impl ClassicGroup {
                 turn.respond(request, Ok(synced));
             }
         }
+
         self.maybe_all_synced();
     }
 
@@ -58,6 +61,7 @@ impl ClassicGroup {
         {
             return;
         }
+
         self.state = ClassicState::Stable;
         let ids: Vec<String> = self.members.keys().cloned().collect();
         for id in ids {
@@ -67,11 +71,13 @@ impl ClassicGroup {
             let Some(request) = member.syncing.take() else {
                 continue;
             };
+
             member.renew_session(turn.now.monotonic);
             let assignment = member.assignment.clone();
             let synced = self.sync_response(assignment);
             turn.respond(request, Ok(synced));
         }
+
         self.maybe_all_synced();
     }
 
@@ -99,9 +105,11 @@ impl ClassicGroup {
         if heartbeat.generation != self.generation {
             return Err(GroupError::IllegalGeneration);
         }
+
         if let Some(member) = self.members.get_mut(&heartbeat.member_id) {
             member.renew_session(turn.now.monotonic);
         }
+
         match self.state {
             ClassicState::Empty => Err(GroupError::UnknownMemberId),
             ClassicState::PreparingRebalance(_) => Err(GroupError::RebalanceInProgress),
@@ -119,18 +127,21 @@ impl ClassicGroup {
                 member_id,
                 instance_id,
             } = leaving;
+
             left.push(LeftMember {
                 member_id,
                 instance_id,
                 error,
             });
         }
+
         if self.members.len() < members {
             self.rebalance(turn);
         } else {
             // A pending member id may have been removed, so the rebalance need not wait for it any longer.
             self.maybe_complete_join(turn);
         }
+
         if self.state == ClassicState::Empty {
             turn.respond_committed(request, &self.id, GroupResponse::Left(left));
         } else {
@@ -146,6 +157,7 @@ impl ClassicGroup {
         if leaving.instance_id.is_none() && self.pending.remove(&leaving.member_id).is_some() {
             return Ok(());
         }
+
         let id = match &leaving.instance_id {
             Some(instance_id) if leaving.member_id.is_empty() => self
                 .instances
@@ -157,6 +169,7 @@ impl ClassicGroup {
                 leaving.member_id.clone()
             }
         };
+
         self.remove(&id, turn);
         Ok(())
     }
@@ -166,6 +179,7 @@ impl ClassicGroup {
         if sync.generation != self.generation {
             return Err(GroupError::IllegalGeneration);
         }
+
         let differs =
             |asked: &Option<String>, ours: &Option<String>| asked.is_some() && asked != ours;
         if differs(&sync.protocol_type, &self.protocol_type)
@@ -173,6 +187,7 @@ impl ClassicGroup {
         {
             return Err(GroupError::InconsistentGroupProtocol);
         }
+
         Ok(())
     }
 
@@ -185,6 +200,7 @@ impl ClassicGroup {
             self.rebalance(turn);
             return;
         }
+
         for (id, member) in &mut self.members {
             member.assignment = assignments.remove(id).unwrap_or_default();
         }
@@ -192,6 +208,7 @@ impl ClassicGroup {
         self.state_timestamp = turn.now.wall;
         self.recorded = true;
         turn.append(vec![self.record()]);
+
         turn.after_commit(CommitAction::Synced {
             group: self.id.clone(),
             generation: self.generation,

@@ -52,6 +52,7 @@ impl ClassicGroup {
         };
         let members = self.members.iter().map(member).collect();
         let protocol_type = self.protocol_type().to_owned();
+
         ClassicDescription {
             state: self.state_name().to_owned(),
             protocol_type,
@@ -75,14 +76,17 @@ impl ClassicGroup {
         if commit.generation < 0 && commit.member_id.is_empty() && commit.instance_id.is_none() {
             return Err(GroupError::UnknownMemberId);
         }
+
         self.check_member(&commit.member_id, commit.instance_id.as_ref())?;
         if commit.generation != self.generation {
             return Err(GroupError::IllegalGeneration);
         }
+
         match self.state {
             ClassicState::CompletingRebalance(_) => return Err(GroupError::RebalanceInProgress),
             ClassicState::Empty | ClassicState::PreparingRebalance(_) | ClassicState::Stable => {}
         }
+
         if let Some(member) = self.members.get_mut(&commit.member_id) {
             member.renew_session(turn.now.monotonic);
         }
@@ -100,11 +104,13 @@ impl ClassicGroup {
         if self.protocol_type() != CONSUMER {
             return Err(GroupError::NonEmptyGroup);
         }
+
         // A member whose subscription cannot be parsed might subscribe to any topic.
         let protocol = self.protocol.as_deref().unwrap_or_default();
         let uses = |member: &Member| {
             topics_of(member.subscription(protocol)).is_none_or(|topics| topics.contains(topic))
         };
+
         if self.members.values().any(uses) {
             Err(GroupError::GroupSubscribedToTopic)
         } else {
@@ -126,6 +132,7 @@ impl ClassicGroup {
                 Some(_) => {}
             }
         }
+
         if self.members.contains_key(id) {
             Ok(())
         } else {

@@ -67,6 +67,7 @@ pub fn decode(key: &[u8], value: Option<&[u8]>) -> Result<Vec<GroupRecord>, Reco
             });
         }
     };
+
     key.finish()?;
     Ok(records)
 }
@@ -88,6 +89,7 @@ pub fn rewrite_batches(
         if !earlier.contains(&old_key) {
             continue;
         }
+
         // The target epoch directly follows its group's record. They share a legacy key, so they must stay in one
         // batch.
         if !matches!(record, GroupRecord::ConsumerTargetEpoch { .. }) {
@@ -98,10 +100,12 @@ pub fn rewrite_batches(
             bytes += old_key.len();
             batch.push((old_key, None));
         }
+
         let (key, value) = record.encode(topic_id);
         bytes += key.len() + value.as_ref().map_or(0, Vec::len);
         batch.push((key, value));
     }
+
     if !batch.is_empty() {
         batches.push(batch);
     }
@@ -129,6 +133,7 @@ fn key(record: &GroupRecord) -> Vec<u8> {
             group, member_id, ..
         } => (kind::CONSUMER_CURRENT, vec![group, member_id]),
     };
+
     writer.u8(kind);
     for name in of {
         text(&mut writer, name);
@@ -136,6 +141,7 @@ fn key(record: &GroupRecord) -> Vec<u8> {
     if let GroupRecord::Offset { partition, .. } = record {
         writer.u32(partition.cast_unsigned());
     }
+
     writer.into_bytes()
 }
 

@@ -52,6 +52,7 @@ pub(super) fn pending_offset(key: &mut Reader<'_>, bytes: Option<&[u8]>) -> Read
             order: int64(reader)?.cast_unsigned(),
         })
     })?;
+
     let key = PendingKey {
         group: group.into(),
         topic: topic.into(),
@@ -91,6 +92,7 @@ pub(super) fn classic(key: &mut Reader<'_>, bytes: Option<&[u8]>) -> Read<GroupR
             )?,
         })
     })?;
+
     Ok(GroupRecord::Classic { group, value })
 }
 
@@ -111,8 +113,10 @@ pub(super) fn consumer(key: &mut Reader<'_>, bytes: Option<&[u8]>) -> Read<Group
             }
             Ok(true)
         })?;
+
         Ok(value)
     })?;
+
     Ok(GroupRecord::Consumer { group, value })
 }
 
@@ -146,6 +150,7 @@ pub(super) fn consumer_member(key: &mut Reader<'_>, bytes: Option<&[u8]>) -> Rea
             server_assignor: optional_compact_text(reader)?,
             classic: None,
         };
+
         tagged_fields(reader, |tag, field| {
             if tag == 0 {
                 value.classic = classic_support(field)?;
@@ -154,6 +159,7 @@ pub(super) fn consumer_member(key: &mut Reader<'_>, bytes: Option<&[u8]>) -> Rea
         })?;
         Ok(value)
     })?;
+
     Ok(GroupRecord::ConsumerMember {
         group,
         member_id,
@@ -172,6 +178,7 @@ pub(super) fn consumer_target(key: &mut Reader<'_>, bytes: Option<&[u8]>) -> Rea
             .map(|topic| (topic.name, topic.partitions.into_iter().collect()))
             .collect())
     })?;
+
     Ok(GroupRecord::ConsumerTarget {
         group,
         member_id,
@@ -191,10 +198,12 @@ pub(super) fn consumer_current(key: &mut Reader<'_>, bytes: Option<&[u8]>) -> Re
             2 => MemberState::UnreleasedPartitions,
             found => return Err(RecordError::Tag { found }),
         };
+
         let mut earlier_epochs = PartitionEpochs::new();
         let assigned = owned(topics(reader)?, member_epoch, &mut earlier_epochs);
         let revoking = owned(topics(reader)?, member_epoch, &mut earlier_epochs);
         no_tagged_fields(reader)?;
+
         Ok(CurrentValue {
             member_epoch,
             previous_epoch,
@@ -204,6 +213,7 @@ pub(super) fn consumer_current(key: &mut Reader<'_>, bytes: Option<&[u8]>) -> Re
             earlier_epochs,
         })
     })?;
+
     Ok(GroupRecord::ConsumerCurrent {
         group,
         member_id,
@@ -246,6 +256,7 @@ fn classic_support(reader: &mut Reader<'_>) -> Read<Option<ClassicSupport>> {
         1 => {}
         found => return Err(RecordError::Tag { found }),
     }
+
     let session_timeout_ms = millis(reader)?;
     let protocols = compact_list(reader, PROTOCOLS_MAX, 3, |reader| {
         let protocol = GroupProtocol {
@@ -255,6 +266,7 @@ fn classic_support(reader: &mut Reader<'_>) -> Read<Option<ClassicSupport>> {
         no_tagged_fields(reader)?;
         Ok(protocol)
     })?;
+
     no_tagged_fields(reader)?;
     Ok(Some(ClassicSupport {
         session_timeout_ms,
@@ -284,6 +296,7 @@ fn topics(reader: &mut Reader<'_>) -> Read<Vec<TopicPartitions>> {
             }
             Ok(true)
         })?;
+
         let name = name.ok_or(RecordError::NoTopicName { id })?;
         let epochs = epochs.unwrap_or_default();
         if !epochs.is_empty() && epochs.len() != partitions.len() {
@@ -291,6 +304,7 @@ fn topics(reader: &mut Reader<'_>) -> Read<Vec<TopicPartitions>> {
                 found: i32::try_from(epochs.len()).unwrap_or(i32::MAX),
             });
         }
+
         Ok(TopicPartitions {
             name,
             partitions,
@@ -318,6 +332,7 @@ fn owned(
         }
         assignment.insert(topic.name, topic.partitions.into_iter().collect());
     }
+
     assignment
 }
 

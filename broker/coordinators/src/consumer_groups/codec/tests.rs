@@ -60,6 +60,7 @@ fn epochs(rng: &mut Random, own: [&Assignment; 2]) -> PartitionEpochs {
                 .insert(*partition, epoch);
         }
     }
+
     epochs
 }
 
@@ -98,6 +99,7 @@ pub(super) fn record(rng: &mut Random) -> GroupRecord {
                 metadata: text(rng),
                 commit_timestamp: Timestamp(int64(rng)),
             });
+
             GroupRecord::Offset {
                 group,
                 topic: text(rng),
@@ -140,6 +142,7 @@ pub(super) fn record(rng: &mut Random) -> GroupRecord {
                     protocols: (0..rng.below(4)).map(|_| protocol(rng)).collect(),
                 }),
             });
+
             GroupRecord::ConsumerMember {
                 group,
                 member_id: text(rng),
@@ -176,6 +179,7 @@ pub(super) fn record(rng: &mut Random) -> GroupRecord {
                     revoking,
                 }
             });
+
             GroupRecord::ConsumerCurrent {
                 group,
                 member_id: text(rng),
@@ -242,6 +246,7 @@ fn corrupt_records_never_panic() {
             }
             bytes.truncate(bytes.len() - rng.index(bytes.len().min(2) + 1));
         }
+
         let _ = GroupRecord::decode(&key, Some(&value));
     }
 }
@@ -251,12 +256,14 @@ fn truncated_records_are_rejected() {
     for seed in 0..300 {
         let (key, value) = record(&mut Random::new(seed)).encode(&id_of);
         let Some(value) = value else { continue };
+
         for cut in 0..value.len() {
             assert!(
                 GroupRecord::decode(&key, Some(&value[..cut])).is_err(),
                 "seed {seed}, cut {cut}"
             );
         }
+
         for cut in 0..key.len() {
             assert!(
                 GroupRecord::decode(&key[..cut], Some(&value)).is_err(),
@@ -278,6 +285,7 @@ fn huge_counts_are_rejected() {
             "{count:?}"
         );
     }
+
     let key = [&[0, 7, 0, 1][..], b"g", &[0, 1], b"m"].concat();
     for count in [&[255, 255, 255, 255, 15][..], &[0], &[128, 8]] {
         let value = [&[0, 0], count].concat();
@@ -304,6 +312,7 @@ fn offset_and_classic_byte_layout_is_stable() {
         value: Some(committed),
     };
     let (key, value) = offset.encode(&id_of);
+
     assert_eq!(key, [0, 1, 0, 1, b'g', 0, 1, b't', 0, 0, 0, 2]);
     let expected = [
         &[0, 3][..],
@@ -313,6 +322,7 @@ fn offset_and_classic_byte_layout_is_stable() {
         &[0, 0, 0, 0, 0, 0, 0, 9],
     ];
     assert_eq!(value, Some(expected.concat()));
+
     let value = ClassicValue {
         generation: 7,
         protocol_type: "c".into(),
@@ -330,12 +340,14 @@ fn offset_and_classic_byte_layout_is_stable() {
             assignment: vec![],
         }],
     };
+
     let (key, value) = GroupRecord::Classic {
         group: "g".into(),
         value: Some(value),
     }
     .encode(&id_of);
     assert_eq!(key, [0, 2, 0, 1, b'g']);
+
     let expected = [
         &[0, 3, 0, 1, b'c', 0, 0, 0, 7, 0, 1, b'r', 255, 255][..],
         &[0, 0, 0, 0, 0, 0, 0, 9],
@@ -360,11 +372,13 @@ fn kip_848_byte_layout_is_stable() {
         topics_digest: 6,
         epoch_timestamp: Timestamp(9),
     };
+
     let (key, value) = encoded(GroupRecord::Consumer {
         group: "g".into(),
         value: Some(value),
     });
     assert_eq!(key, [0, 3, 0, 1, b'g']);
+
     // Two tagged fields: the digest, and the timestamp with tag 10000, which is 16 + 78 * 128.
     let expected = [
         &[0, 0, 0, 0, 0, 5, 2][..],
@@ -372,6 +386,7 @@ fn kip_848_byte_layout_is_stable() {
         &[0x90, 0x4e, 8, 0, 0, 0, 0, 0, 0, 0, 9],
     ];
     assert_eq!(value, expected.concat());
+
     let (key, value) = encoded(GroupRecord::ConsumerTargetEpoch {
         group: "g".into(),
         value: Some(5),
@@ -380,6 +395,7 @@ fn kip_848_byte_layout_is_stable() {
         (key, value),
         (vec![0, 6, 0, 1, b'g'], vec![0, 0, 0, 0, 0, 5, 0])
     );
+
     let protocols = vec![GroupProtocol {
         name: "r".into(),
         metadata: vec![8, 9],
@@ -395,6 +411,7 @@ fn kip_848_byte_layout_is_stable() {
         }),
         ..ConsumerMemberValue::default()
     };
+
     let (group, member_id) = of();
     let (key, value) = encoded(GroupRecord::ConsumerMember {
         group,
@@ -402,6 +419,7 @@ fn kip_848_byte_layout_is_stable() {
         value: Some(value),
     });
     assert_eq!(key, [0, 5, 0, 1, b'g', 0, 1, b'm']);
+
     let expected = [
         &[
             0, 0, 0, 0, 2, b'd', 1, 2, 2, b't', 3, b'a', b'.', 0, 0, 0, 7, 0,
@@ -409,6 +427,7 @@ fn kip_848_byte_layout_is_stable() {
         &[1, 0, 13, 1, 0, 0, 0, 6, 2, 2, b'r', 3, 8, 9, 0, 0],
     ];
     assert_eq!(value, expected.concat());
+
     let topic = [&[0x11][..], &[0; 14], &[5], &[2, 0, 0, 0, 3]].concat();
     let name = [0x90, 0x4e, 2, 2, b't'];
     let assigned: Assignment = [("t".into(), [3].into())].into();
@@ -420,6 +439,7 @@ fn kip_848_byte_layout_is_stable() {
     });
     assert_eq!(key, [0, 7, 0, 1, b'g', 0, 1, b'm']);
     assert_eq!(value, [&[0, 0, 2][..], &topic, &[1], &name, &[0]].concat());
+
     let value = CurrentValue {
         member_epoch: 5,
         previous_epoch: 4,
@@ -428,6 +448,7 @@ fn kip_848_byte_layout_is_stable() {
         revoking: Assignment::new(),
         earlier_epochs: [("t".into(), [(3, 2)].into())].into(),
     };
+
     let (group, member_id) = of();
     let (key, value) = encoded(GroupRecord::ConsumerCurrent {
         group,
@@ -435,6 +456,7 @@ fn kip_848_byte_layout_is_stable() {
         value: Some(value),
     });
     assert_eq!(key, [0, 8, 0, 1, b'g', 0, 1, b'm']);
+
     let since = [0, 5, 2, 0, 0, 0, 2];
     let expected = [
         &[0, 0, 0, 0, 0, 5, 0, 0, 0, 4, 2, 2][..],
@@ -460,6 +482,7 @@ fn unknown_tags_are_skipped_and_unknown_versions_rejected() {
         GroupRecord::decode(&key, Some(&[0, 1])),
         Err(RecordError::Version { found: 1 })
     );
+
     let kind = RecordError::Kind { found: 16 };
     assert_eq!(GroupRecord::decode(&[0, 16, 0, 1, b'g'], None), Err(kind));
     assert!(format!("{kind}").contains("(unknown kind 16): run a newer Raftline"));

@@ -17,6 +17,7 @@ pub(super) fn key(record: &GroupRecord) -> Vec<u8> {
     let mut writer = Writer::new();
     put_int16(&mut writer, kind_of(record));
     put_text(&mut writer, record.group());
+
     match record {
         GroupRecord::Offset {
             topic, partition, ..
@@ -36,6 +37,7 @@ pub(super) fn key(record: &GroupRecord) -> Vec<u8> {
         | GroupRecord::ConsumerTarget { member_id, .. }
         | GroupRecord::ConsumerCurrent { member_id, .. } => put_text(&mut writer, member_id),
     }
+
     writer.into_bytes()
 }
 
@@ -76,6 +78,7 @@ pub(super) fn value(record: &GroupRecord, topic_id: TopicIds<'_>) -> Option<Vec<
             consumer_current(&mut writer, value.as_ref()?, topic_id)
         }
     }
+
     Some(writer.into_bytes())
 }
 
@@ -95,6 +98,7 @@ fn classic(writer: &mut Writer, value: &ClassicValue) {
     put_optional_text(writer, value.leader.as_ref());
     put_int64(writer, value.state_timestamp.get());
     put_count(writer, value.members.len());
+
     for member in &value.members {
         put_text(writer, &member.member_id);
         put_optional_text(writer, member.instance_id.as_ref());
@@ -130,12 +134,14 @@ fn consumer_member(writer: &mut Writer, value: &ConsumerMemberValue) {
     put_compact_text(writer, &value.client_id);
     put_compact_text(writer, &value.client_host);
     put_compact_count(writer, value.subscribed_topics.len());
+
     for topic in &value.subscribed_topics {
         put_compact_text(writer, topic);
     }
     put_optional_compact_text(writer, value.subscribed_regex.as_ref());
     put_millis(writer, value.rebalance_timeout_ms);
     put_optional_compact_text(writer, value.server_assignor.as_ref());
+
     match &value.classic {
         Some(classic) => put_tagged_fields(writer, &[(0, classic_support(classic))]),
         None => put_tagged_fields(writer, &[]),
@@ -148,6 +154,7 @@ fn classic_support(classic: &ClassicSupport) -> Writer {
     writer.u8(1);
     put_millis(&mut writer, classic.session_timeout_ms);
     put_compact_count(&mut writer, classic.protocols.len());
+
     for protocol in &classic.protocols {
         put_compact_text(&mut writer, &protocol.name);
         put_compact_bytes(&mut writer, &protocol.metadata);
@@ -172,6 +179,7 @@ fn consumer_current(writer: &mut Writer, value: &CurrentValue, topic_id: TopicId
         MemberState::UnrevokedPartitions => 1,
         MemberState::UnreleasedPartitions => 2,
     });
+
     topics(writer, &value.assigned, topic_id, Some(value));
     topics(writer, &value.revoking, topic_id, Some(value));
     put_tagged_fields(writer, &[]);
@@ -192,6 +200,7 @@ fn topics(
         for partition in partitions {
             put_int32(writer, *partition);
         }
+
         let mut name = Writer::new();
         put_compact_text(&mut name, topic);
         let earlier = member.and_then(|member| Some((member, member.earlier_epochs.get(topic)?)));
@@ -199,6 +208,7 @@ fn topics(
             put_tagged_fields(writer, &[(OWN_TAG, name)]);
             continue;
         };
+
         let mut epochs = Writer::new();
         put_compact_count(&mut epochs, partitions.len());
         for partition in partitions {
@@ -210,6 +220,7 @@ fn topics(
                     .unwrap_or(member.member_epoch),
             );
         }
+
         put_tagged_fields(writer, &[(0, epochs), (OWN_TAG, name)]);
     }
 }

@@ -38,6 +38,7 @@ impl ConsumerGroup {
             Ok(admitted) => admitted,
             Err(error) => return turn.refuse(request, error),
         };
+
         let mut plan = Vec::new();
         if let Some(old_id) = join
             .instance_id
@@ -48,12 +49,14 @@ impl ConsumerGroup {
         {
             self.replace(&old_id, &id, &mut plan);
         }
+
         let before = self.state.members.get(&id).cloned();
         let protocol = join
             .protocols
             .first()
             .map(|protocol| protocol.name.clone())
             .unwrap_or_default();
+
         let rebalance_timeout_ms = u32::try_from(join.rebalance_timeout_ms).unwrap_or_default();
         let after = ConsumerMemberValue {
             instance_id: join.instance_id,
@@ -69,10 +72,12 @@ impl ConsumerGroup {
                 protocols: join.protocols,
             }),
         };
+
         let resolves = self.resolve_expressions();
         let matters = before.as_ref().is_none_or(|before| {
             before.subscribed_topics != after.subscribed_topics || before.subscribed_regex.is_some()
         });
+
         if before.as_ref() != Some(&after) {
             let group = self.id.clone();
             let member_id = id.clone();
@@ -85,20 +90,24 @@ impl ConsumerGroup {
                 &mut plan,
             );
         }
+
         if matters || resolves {
             self.bump_epoch(catalog, turn.now.wall, &mut plan);
         }
         if self.group_value().epoch > self.target_epoch() {
             self.make_target(catalog, &mut plan);
         }
+
         let (before, after) = self.step(&id, Some(&subscription.owned), &mut plan);
         self.begin_session(&id, &before, &after, turn);
+
         // The member must send SyncGroup within its rebalance timeout.
         let sync_by = turn.now.monotonic + Duration::from_millis(u64::from(rebalance_timeout_ms));
         if let Some(session) = self.sessions.get_mut(&id) {
             session.rejoin_by = Some(sync_by);
         }
         turn.append_each(plan);
+
         let joined = Joined {
             generation: after.member_epoch,
             protocol_type: CONSUMER.to_owned(),
@@ -133,6 +142,7 @@ impl ConsumerGroup {
                 .iter()
                 .any(|protocol| protocol.name == *name)
         };
+
         let is_other_type = sync
             .protocol_type
             .as_ref()
@@ -143,12 +153,14 @@ impl ConsumerGroup {
         if sync.generation != current.member_epoch {
             return Err(GroupError::IllegalGeneration);
         }
+
         // A member that must revoke partitions is not sent back to rejoin: this response tells it which ones to keep.
         let is_behind = current.member_epoch < self.group_value().epoch;
         if is_behind && current.state != MemberState::UnrevokedPartitions {
             self.start_rejoin_timeout(&sync.member_id, turn.now.monotonic);
             return Err(GroupError::RebalanceInProgress);
         }
+
         let first = classic.protocols.first();
         let subscription = first.and_then(|protocol| Subscription::read(&protocol.metadata));
         let synced = Synced {
@@ -160,6 +172,7 @@ impl ConsumerGroup {
                 .map(|read| read.assignment(&current.assigned))
                 .unwrap_or_default(),
         };
+
         self.keep_alive(&sync.member_id, turn.now.monotonic);
         if let Some(session) = self.sessions.get_mut(&sync.member_id) {
             session.rejoin_by = None;
@@ -181,6 +194,7 @@ impl ConsumerGroup {
         if heartbeat.generation != current.member_epoch {
             return Err(GroupError::IllegalGeneration);
         }
+
         let has_to_rejoin = match current.state {
             _ if current.member_epoch < self.group_value().epoch => true,
             MemberState::UnrevokedPartitions => true,
@@ -189,11 +203,13 @@ impl ConsumerGroup {
             }
             MemberState::Stable => false,
         };
+
         self.keep_alive(&heartbeat.member_id, turn.now.monotonic);
         if has_to_rejoin {
             self.start_rejoin_timeout(&heartbeat.member_id, turn.now.monotonic);
             return Err(GroupError::RebalanceInProgress);
         }
+
         Ok(())
     }
 
@@ -216,6 +232,7 @@ impl ConsumerGroup {
                     Ok(id)
                 }
             });
+
             let LeavingMember {
                 member_id,
                 instance_id,
@@ -225,8 +242,10 @@ impl ConsumerGroup {
                 instance_id,
                 error: found.as_ref().err().cloned(),
             });
+
             gone.extend(found);
         }
+
         let mut plan = Vec::new();
         if !gone.is_empty() {
             self.fence(&gone, catalog, turn, &mut plan);
@@ -261,11 +280,13 @@ impl ConsumerGroup {
         let Some(subscription) = subscription.filter(|_| join.protocol_type == CONSUMER) else {
             return Err(GroupError::InconsistentGroupProtocol);
         };
+
         if subscription.topics.len() > SUBSCRIBED_TOPICS_MAX {
             return Err(GroupError::InvalidRequest(
                 "this consumer subscribes to more than 2000 topics".into(),
             ));
         }
+
         let others = self
             .state
             .members
@@ -282,6 +303,7 @@ impl ConsumerGroup {
                     .any(|protocol| protocol.name == *name)
             })
         };
+
         if !join
             .protocols
             .iter()
@@ -289,6 +311,7 @@ impl ConsumerGroup {
         {
             return Err(GroupError::InconsistentGroupProtocol);
         }
+
         let holder = join
             .instance_id
             .as_ref()
@@ -296,6 +319,7 @@ impl ConsumerGroup {
         if !join.member_id.is_empty() && holder.is_some_and(|holder| *holder != join.member_id) {
             return Err(GroupError::FencedInstanceId);
         }
+
         let is_known = holder.is_some() || self.state.members.contains_key(&join.member_id);
         if !is_known && self.state.members.len() >= turn.config.members_max.min(MEMBERS_MAX) {
             return Err(GroupError::too_many_members(turn.config.members_max));
@@ -303,6 +327,7 @@ impl ConsumerGroup {
         if !join.member_id.is_empty() {
             return Ok((subscription, join.member_id.clone()));
         }
+
         let id = member_id(
             join.instance_id.as_ref().unwrap_or(&join.client_id),
             join.fresh_id,
@@ -310,6 +335,7 @@ impl ConsumerGroup {
         if join.instance_id.is_none() && join.member_id_rule == MemberIdRule::Required {
             return Err(GroupError::MemberIdRequired { member_id: id });
         }
+
         Ok((subscription, id))
     }
 
@@ -326,12 +352,14 @@ impl ConsumerGroup {
                 Some(_) => {}
             }
         }
+
         let classic = self
             .state
             .members
             .get(id)
             .and_then(|member| member.classic.clone());
         let classic = classic.ok_or(GroupError::UnknownMemberId)?;
+
         Ok((
             classic,
             self.state.currents.get(id).cloned().unwrap_or_default(),
@@ -346,6 +374,7 @@ impl ConsumerGroup {
             .iter()
             .filter(|(other, _)| **other != id);
         let others: Vec<&CurrentValue> = others.map(|(_, current)| current).collect();
+
         let has = |assignment: &crate::consumer_groups::record::Assignment,
                    topic: &str,
                    partition: i32| {
@@ -358,6 +387,7 @@ impl ConsumerGroup {
                 !has(&other.assigned, topic, partition) && !has(&other.revoking, topic, partition)
             })
         };
+
         self.state
             .targets
             .get(id)
@@ -379,6 +409,7 @@ impl ConsumerGroup {
         else {
             return;
         };
+
         let ends = now + Duration::from_millis(u64::from(classic.session_timeout_ms));
         if let Some(session) = self.sessions.get_mut(id) {
             session.ends = ends;

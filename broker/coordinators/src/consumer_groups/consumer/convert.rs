@@ -34,6 +34,7 @@ impl ConsumerGroup {
         let mut plan = Vec::new();
         let epoch = generation.max(1);
         let mut taken: BTreeSet<(String, i32)> = BTreeSet::new();
+
         for MigratedMember {
             member_id,
             value,
@@ -48,6 +49,7 @@ impl ConsumerGroup {
                 assigned: assigned.clone(),
                 ..CurrentValue::default()
             };
+
             let session_timeout_ms = value
                 .classic
                 .as_ref()
@@ -62,6 +64,7 @@ impl ConsumerGroup {
                     rejoin_by: None,
                 },
             );
+
             let of = || id.to_owned();
             let name = || member_id.clone();
             let records = [
@@ -81,10 +84,12 @@ impl ConsumerGroup {
                     value: Some(current),
                 },
             ];
+
             for record in records {
                 group.plan(record, &mut plan);
             }
         }
+
         let value = ConsumerValue {
             epoch,
             topics_digest: group.topics_digest(catalog),
@@ -97,6 +102,7 @@ impl ConsumerGroup {
             },
             &mut plan,
         );
+
         let target_epoch = GroupRecord::ConsumerTargetEpoch {
             group: id.to_owned(),
             value: Some(epoch),
@@ -119,10 +125,12 @@ impl ConsumerGroup {
             .flat_map(|(_, _, classic)| &classic.protocols)
             .map(|protocol| protocol.name.len() + protocol.metadata.len())
             .sum();
+
         // The members would not fit in a classic group's record.
         if said > GROUP_BYTES_MAX {
             return None;
         }
+
         let all_offer = |name: &str| {
             members
                 .iter()
@@ -135,6 +143,7 @@ impl ConsumerGroup {
             .map(|protocol| &protocol.name)
             .find(|name| all_offer(name))?
             .clone();
+
         let value = |(id, member, classic): &(&String, &ConsumerMemberValue, &ClassicSupport)| {
             let said = classic
                 .protocols
@@ -145,6 +154,7 @@ impl ConsumerGroup {
                 .unwrap_or_default();
             let none = Assignment::new();
             let target = self.state.targets.get(*id).unwrap_or(&none);
+
             ClassicMemberValue {
                 member_id: (*id).clone(),
                 instance_id: member.instance_id.clone(),
@@ -158,6 +168,7 @@ impl ConsumerGroup {
                 subscription,
             }
         };
+
         let value = ClassicValue {
             generation: self.generation(),
             protocol_type: super::classic::CONSUMER.to_owned(),
@@ -166,6 +177,7 @@ impl ConsumerGroup {
             members: members.iter().map(value).collect(),
             protocol: Some(protocol.clone()),
         };
+
         let offers = members
             .iter()
             .map(|(id, _, classic)| ((*id).clone(), classic.protocols.clone()));
@@ -216,6 +228,7 @@ fn claim(
             .topics
             .get(topic)
             .map_or(0, |topic| topic.partitions);
+
         for partition in partitions
             .iter()
             .filter(|partition| (0..count).contains(*partition))
@@ -225,6 +238,7 @@ fn claim(
             }
         }
     }
+
     claimed
 }
 

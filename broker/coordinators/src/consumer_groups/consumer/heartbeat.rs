@@ -43,15 +43,18 @@ impl ConsumerGroup {
         if beat.member_id.is_empty() {
             beat.member_id = uuid(beat.fresh_id);
         }
+
         let who = match self.identify(&beat, turn) {
             Ok(who) => who,
             Err(error) => return turn.refuse(request, error),
         };
+
         let mut plan = Vec::new();
         if let Sender::Replaces(old_id) = &who {
             self.tracker.hand_over(old_id, &beat.member_id);
             self.replace(old_id, &beat.member_id, &mut plan);
         }
+
         let resolves = self.resolve_expressions();
         let resubscribes = self.update_member(&beat, &mut plan);
         let sees_other_topics =
@@ -62,11 +65,14 @@ impl ConsumerGroup {
         if self.group_value().epoch > self.target_epoch() {
             self.make_target(catalog, &mut plan);
         }
+
         let (before, after) = self.step(&beat.member_id, beat.owned.as_ref(), &mut plan);
         self.begin_session(&beat.member_id, &before, &after, turn);
         turn.append_each(plan);
+
         let subscribes = beat.subscribed_topics.is_some() || beat.subscribed_regex.is_some();
         let full = beat.rebalance_timeout_ms >= 0 && subscribes && beat.owned.is_some();
+
         // An old epoch means that the response with the current epoch was lost.
         let told = beat.member_epoch == before.member_epoch && before.assigned == after.assigned;
         let usual = turn.config.consumer_heartbeat_interval;
@@ -82,6 +88,7 @@ impl ConsumerGroup {
             session_timeout_ms: millis(turn.config.consumer_session_timeout),
             assignment: (beat.member_epoch == 0 || full || !told).then_some(after.assigned),
         };
+
         turn.respond_committed(request, &self.id, GroupResponse::ConsumerHeartbeat(answer));
     }
 
@@ -109,18 +116,21 @@ impl ConsumerGroup {
                 Some(_) | None => Err(GroupError::FencedInstanceId),
             };
         }
+
         if self.state.members.contains_key(&beat.member_id) {
             if !joins {
                 self.check_epoch(beat)?;
             }
             return Ok(Sender::Known);
         }
+
         if !joins {
             return Err(GroupError::UnknownMemberId);
         }
         if self.state.members.len() >= turn.config.members_max.min(MEMBERS_MAX) {
             return Err(GroupError::too_many_members(turn.config.members_max));
         }
+
         Ok(Sender::New)
     }
 
@@ -138,9 +148,11 @@ impl ConsumerGroup {
                 .owned
                 .as_ref()
                 .is_some_and(|owned| is_subset(owned, &current.assigned));
+
         if beat.member_epoch == current.member_epoch || lost {
             return Ok(());
         }
+
         Err(GroupError::FencedMemberEpoch)
     }
 
@@ -153,10 +165,12 @@ impl ConsumerGroup {
             .currents
             .get(old_id)
             .map(|current| current.assigned.clone());
+
         for tombstone in self.member_tombstones(old_id) {
             self.plan(tombstone, plan);
         }
         self.sessions.remove(old_id);
+
         let group = self.id.clone();
         let member_id = String::from(id);
         let current = CurrentValue {
@@ -180,6 +194,7 @@ impl ConsumerGroup {
                 value: Some(current),
             },
         ];
+
         for record in records {
             self.plan(record, plan);
         }
@@ -194,6 +209,7 @@ impl ConsumerGroup {
             client_host: beat.client_host.clone(),
             ..before.clone()
         };
+
         if beat.instance_id.is_some() {
             after.instance_id.clone_from(&beat.instance_id);
         }
@@ -203,17 +219,21 @@ impl ConsumerGroup {
         if let Ok(ms) = u32::try_from(beat.rebalance_timeout_ms) {
             after.rebalance_timeout_ms = ms;
         }
+
         if let Some(topics) = &beat.subscribed_topics {
             after.subscribed_topics = topics.iter().cloned().collect::<BTreeSet<String>>();
         }
+
         if let Some(text) = &beat.subscribed_regex {
             after.subscribed_regex = Some(text.clone()).filter(|text| !text.is_empty());
             self.note_unresolved(&after);
         }
         after.classic = None;
+
         if beat.server_assignor.is_some() {
             after.server_assignor.clone_from(&beat.server_assignor);
         }
+
         let matters = before.subscribed_topics != after.subscribed_topics
             || before.subscribed_regex != after.subscribed_regex
             || before.server_assignor != after.server_assignor;
@@ -229,6 +249,7 @@ impl ConsumerGroup {
                 plan,
             );
         }
+
         matters
     }
 
@@ -244,6 +265,7 @@ impl ConsumerGroup {
             &self.state.targets,
             catalog.topics,
         );
+
         for (member_id, target) in targets {
             if self.state.targets.get(&member_id) != Some(&target) {
                 let group = self.id.clone();
@@ -257,6 +279,7 @@ impl ConsumerGroup {
                 );
             }
         }
+
         let group = self.id.clone();
         let epoch = self.group_value().epoch;
         self.plan(
@@ -286,6 +309,7 @@ impl ConsumerGroup {
             .filter(|(other, _)| **other != id);
         let others: Vec<&CurrentValue> = others.map(|(_, current)| current).collect();
         let after = reconcile(&before, self.target_epoch(), target, owned, &others);
+
         if known != Some(&after) {
             let group = self.id.clone();
             let member_id = String::from(id);
@@ -298,6 +322,7 @@ impl ConsumerGroup {
                 plan,
             );
         }
+
         (before, after)
     }
 
@@ -324,6 +349,7 @@ impl ConsumerGroup {
             MemberState::UnrevokedPartitions => Some(now + span),
             MemberState::Stable | MemberState::UnreleasedPartitions => None,
         };
+
         let ends = session_ends(member, turn.config.consumer_session_timeout, now);
         self.sessions.insert(
             String::from(member_id),

@@ -25,6 +25,7 @@ impl ConsumerGroup {
             turn.refuse(request, error);
             return;
         }
+
         let mut plan = Vec::new();
         if beat.member_epoch == STATIC_LEAVE_EPOCH {
             self.leave_temporarily(&beat.member_id, &mut plan);
@@ -36,6 +37,7 @@ impl ConsumerGroup {
                 &mut plan,
             );
         }
+
         turn.append_each(plan);
         let answer = ConsumerHeartbeatAnswer {
             member_id: beat.member_id,
@@ -56,11 +58,13 @@ impl ConsumerGroup {
             session.ends <= now || is_due(session.revoke_by) || is_due(session.rejoin_by)
         });
         let due: Vec<String> = due.map(|(id, _)| id.clone()).collect();
+
         if !due.is_empty() {
             let mut plan = Vec::new();
             self.fence(&due, catalog, turn, &mut plan);
             turn.append_each(plan);
         }
+
         if self
             .tracker
             .deadline()
@@ -79,9 +83,11 @@ impl ConsumerGroup {
                 return Err(GroupError::FencedInstanceId);
             }
         }
+
         if !self.state.members.contains_key(&beat.member_id) {
             return Err(GroupError::UnknownMemberId);
         }
+
         Ok(())
     }
 
@@ -117,6 +123,7 @@ impl ConsumerGroup {
         let value = value.with_epochs_from(&current);
         let group = self.id.clone();
         let member_id = String::from(id);
+
         self.plan(
             GroupRecord::ConsumerCurrent {
                 group,
@@ -125,6 +132,7 @@ impl ConsumerGroup {
             },
             plan,
         );
+
         if let Some(session) = self.sessions.get_mut(id) {
             session.revoke_by = None;
         }

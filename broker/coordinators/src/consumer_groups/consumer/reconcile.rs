@@ -48,6 +48,7 @@ fn advance(
             ..current.clone()
         };
     }
+
     let taken = |topic: &str, partition: i32| {
         others.iter().any(|other| {
             contains(&other.assigned, topic, partition)
@@ -59,6 +60,7 @@ fn advance(
     });
     let waits = !unreleased.is_empty();
     let moved = current.member_epoch != target_epoch;
+
     CurrentValue {
         member_epoch: target_epoch,
         previous_epoch: if moved {
@@ -90,6 +92,7 @@ fn split(assignment: &Assignment, chosen: impl Fn(&str, i32) -> bool) -> (Assign
             into.entry(topic.clone()).or_default().insert(*partition);
         }
     }
+
     (yes, no)
 }
 

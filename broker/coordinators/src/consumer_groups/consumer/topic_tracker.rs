@@ -98,9 +98,11 @@ impl ConsumerGroup {
             .cooldown_until
             .is_some_and(|until| until > turn.now.monotonic);
         self.tracker.is_behind = rests && change == TopicsChange::Added && !self.is_empty();
+
         if self.tracker.is_behind || self.is_empty() {
             return;
         }
+
         let digest = self.topics_digest(catalog);
         if self
             .state
@@ -110,6 +112,7 @@ impl ConsumerGroup {
         {
             return;
         }
+
         let mut plan = Vec::new();
         self.bump_epoch(catalog, turn.now.wall, &mut plan);
         turn.append(plan);
@@ -155,11 +158,13 @@ impl ConsumerGroup {
                     Visibility::Filtered(filter) => Some(filter.version),
                     Visibility::Unknown => None,
                 });
+
             let names = shared
                 .entry((text, version))
                 .or_insert_with(|| self.visible(id, text, catalog));
             (id.clone(), Arc::clone(names))
         });
+
         matches.collect()
     }
 
@@ -174,6 +179,7 @@ impl ConsumerGroup {
                     .values()
                     .flat_map(BTreeMap::keys)
                     .collect();
+
                 Arc::new(
                     catalog
                         .matched(text)
@@ -202,10 +208,12 @@ impl ConsumerGroup {
         else {
             return false;
         };
+
         let visibility = filter.map(Visibility::Filtered);
         if self.tracker.visibility.get(member_id) == visibility.as_ref() {
             return false;
         }
+
         let before = self.visible(member_id, text, catalog);
         self.tracker
             .visibility
@@ -248,12 +256,14 @@ impl ConsumerGroup {
             .flat_map(|member| &member.subscribed_topics)
             .collect();
         subscribed.extend(matched_topics(&matches));
+
         let mut digest: u64 = 0xcbf2_9ce4_8422_2325;
         let mut take = |bytes: &[u8]| {
             for byte in bytes {
                 digest = (digest ^ u64::from(*byte)).wrapping_mul(0x0000_0100_0000_01b3);
             }
         };
+
         for name in subscribed {
             if let Some(topic) = catalog.topics.get(name) {
                 take(name.as_bytes());
@@ -262,12 +272,14 @@ impl ConsumerGroup {
                 take(&topic.partitions.to_le_bytes());
             }
         }
+
         let expressions: BTreeSet<&String> =
             self.resolved_expressions().map(|(_, text)| text).collect();
         for text in expressions {
             take(&[0xfe]);
             take(text.as_bytes());
         }
+
         digest
     }
 }

@@ -47,12 +47,14 @@ impl ConsumerGroup {
         };
         let taken = LazyCell::new(move || owned().flat_map(partitions).collect::<BTreeSet<_>>());
         let group_epoch = self.group_value().epoch;
+
         move |member_id, epoch| {
             let current = self
                 .state
                 .currents
                 .get(member_id)
                 .filter(|current| current.member_epoch == epoch);
+
             current.is_none_or(|current| match current.state {
                 // The coordinator is waiting for this member to revoke partitions.
                 MemberState::UnrevokedPartitions => false,
@@ -84,6 +86,7 @@ impl ConsumerGroup {
                 .get(member_id)
                 .cloned()
                 .unwrap_or_default();
+
             ConsumerMemberDescription {
                 member_id: member_id.clone(),
                 instance_id: member.instance_id.clone(),
@@ -103,6 +106,7 @@ impl ConsumerGroup {
                 is_classic: member.classic.is_some(),
             }
         };
+
         ConsumerDescription {
             state: self.state_name().to_owned(),
             group_epoch: group.epoch,
@@ -123,6 +127,7 @@ impl ConsumerGroup {
         if commit.generation < 0 && self.is_empty() {
             return Ok(());
         }
+
         let checked = self.check_member(&commit.member_id, commit.generation);
         match self.state.currents.get(&commit.member_id) {
             Some(current)

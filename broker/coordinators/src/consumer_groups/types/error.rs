@@ -145,6 +145,7 @@ impl GroupError {
             "Split the consumers into several groups"
         };
         let max = configured.min(MEMBERS_MAX);
+
         Self::GroupMaxSizeReached(
             format!(
                 "the consumer cannot join, because the group has reached its limit of {max} members. {advice}"

@@ -34,6 +34,7 @@ impl Queue {
                      This is a bug in the client library: upgrade it",
                 ));
             }
+
             self.check(*verdict)?;
             let before = held.len();
             let mut is_held = true;
@@ -41,6 +42,7 @@ impl Queue {
                 is_held &= is_held_by(slot.status, holder);
                 held.push((*offset, slot.deliveries, *verdict));
             }
+
             if !is_held
                 || (*verdict != Verdict::Gap && (held.len() - before) as u64 <= last - first)
             {
@@ -52,6 +54,7 @@ impl Queue {
                 return Err(Failure::new(Code::InvalidRecordState, why));
             }
         }
+
         for (offset, deliveries, verdict) in held {
             match verdict {
                 Verdict::Gap => self.records.set(offset, None),
@@ -79,6 +82,7 @@ impl Queue {
                 }
             }
         }
+
         Ok(())
     }
 
@@ -142,6 +146,7 @@ impl Queue {
                 next = Some(until.min(next.unwrap_or(until)));
             }
         }
+
         self.locks_checked_at = next.map(|next| next.max(now.monotonic + LOCK_CHECK_INTERVAL));
     }
 
@@ -163,6 +168,7 @@ impl Queue {
         if deliveries >= self.settings.deliveries_max {
             return self.archive(offset, deliveries, Cause::DeliveryLimit);
         }
+
         let delay = delay.unwrap_or_else(|| self.settings.backoff_after(deliveries));
         // The wall clock is truncated to milliseconds, so one is added to avoid delivering early.
         let millis = i64::try_from(delay.as_micros().div_ceil(1000) + 1).unwrap_or(i64::MAX);
@@ -180,12 +186,14 @@ impl Queue {
             let why = "the group does not allow locks to be renewed: set share.renew.acknowledge.enable to true";
             return Err(Failure::new(Code::InvalidRecordState, why));
         }
+
         if matches!(verdict, Verdict::Release(Some(delay)) if delay > DELAY_MAX) {
             return Err(Failure::new(
                 Code::InvalidRequest,
                 "a record can be delayed by at most 365 days",
             ));
         }
+
         Ok(())
     }
 }

@@ -28,6 +28,7 @@ impl Queue {
             acquired: Acquisition::default(),
             last_batch: None,
         };
+
         let mut reloaded = core::mem::take(&mut self.cache.reloaded);
         reloaded.retain(|_, batch| {
             // Two reads may have loaded different records of one batch, and clients expect ascending offsets.
@@ -36,6 +37,7 @@ impl Queue {
             }
             !batch.records.is_empty()
         });
+
         self.cache.reloaded = reloaded;
         while let Some(mut batch) = self.cache.ahead.pop_front_if(|batch| fetch.takes(batch)) {
             self.acquire_new(&mut batch, &mut fetch);
@@ -45,6 +47,7 @@ impl Queue {
             }
             self.advance_end(batch.up_to);
         }
+
         self.counts
             .acquired
             .fetch_add(fetch.acquired.records as u64, Relaxed);
@@ -118,6 +121,7 @@ impl Queue {
         {
             return self.archive(offset, deliveries, Cause::AgeLimit);
         }
+
         let deliveries = deliveries.saturating_add(1);
         self.lock(fetch.now, fetch.holder, offset, deliveries);
         fetch.add(batch, offset, deliveries);
@@ -142,6 +146,7 @@ impl Fetch {
             records,
             bytes,
         } = &mut self.acquired;
+
         if batches
             .last()
             .is_none_or(|last| last.as_ptr() != batch.bytes.as_ptr())
@@ -153,6 +158,7 @@ impl Fetch {
             *bytes += batch.bytes.len();
             batches.push(batch.bytes.clone());
         }
+
         match ranges
             .last_mut()
             .filter(|last| last.deliveries == deliveries && last.offsets.end() + 1 == offset)
@@ -163,6 +169,7 @@ impl Fetch {
                 deliveries,
             }),
         }
+
         *records += 1;
     }
 }

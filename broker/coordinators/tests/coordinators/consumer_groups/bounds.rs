@@ -45,6 +45,7 @@ fn member_protocol_count_and_size_are_limited() {
         }))),
         42
     );
+
     let protocols = sized(MEMBER_BYTES_MAX);
     assert_eq!(
         code(&world.call(GroupRequest::Join(JoinGroup {
@@ -65,6 +66,7 @@ fn total_member_metadata_is_limited() {
         fresh_id,
         ..join("")
     };
+
     for fresh_id in 0..3 {
         world.ask(GroupRequest::Join(big(fresh_id)));
     }
@@ -94,6 +96,7 @@ fn pending_member_ids_are_limited() {
         world.id();
     }
     assert_eq!(code(&world.call(GroupRequest::Join(join("")))), 81);
+
     world.pass(std::time::Duration::from_secs(10));
     assert_eq!(
         world.groups.next_deadline(),
@@ -112,26 +115,31 @@ fn group_count_is_limited() {
     for number in 0..GROUPS_MAX {
         assert_eq!(code(&world.call(GroupRequest::Join(to(number)))), 79);
     }
+
     assert_eq!(code(&world.call(GroupRequest::Join(to(GROUPS_MAX)))), 81);
     assert_eq!(
         code(&world.call(GroupRequest::Join(to(0)))),
         79,
         "existing groups still accept members"
     );
+
     // Groups that have only offsets are counted separately.
     let to = |number: usize| OffsetCommit {
         group: format!("o{number}"),
         ..commit("", -1, 0, 1)
     };
+
     for number in 0..GROUPS_MAX {
         world
             .call(GroupRequest::OffsetCommit(to(number)))
             .expect("committed");
     }
+
     let answer = world.call(GroupRequest::OffsetCommit(to(GROUPS_MAX)));
     let Ok(GroupResponse::Partitions(outcomes)) = answer else {
         panic!("outcomes")
     };
+
     assert_eq!(
         outcomes[0].error.as_ref().map(|error| error.code()),
         Some(28)
@@ -143,6 +151,7 @@ fn offsets_per_request_and_per_group_are_limited() {
     let mut world = World::without_delay();
     let too_many = many(0, REQUEST_PARTITIONS_MAX + 1);
     assert_eq!(code(&world.call(GroupRequest::OffsetCommit(too_many))), 42);
+
     for first in (0..GROUP_OFFSETS_MAX).step_by(REQUEST_PARTITIONS_MAX) {
         world
             .call(GroupRequest::OffsetCommit(many(
@@ -151,10 +160,12 @@ fn offsets_per_request_and_per_group_are_limited() {
             )))
             .expect("committed");
     }
+
     let answer = world.call(GroupRequest::OffsetCommit(many(GROUP_OFFSETS_MAX - 1, 2)));
     let Ok(GroupResponse::Partitions(outcomes)) = answer else {
         panic!("outcomes")
     };
+
     let codes: Vec<_> = outcomes
         .iter()
         .map(|outcome| outcome.error.as_ref().map(|error| error.code()))
@@ -192,9 +203,11 @@ fn responses_waiting_for_a_commit_are_limited() {
     for _ in 1..COMMIT_WAITERS_MAX {
         world.ask(one());
     }
+
     assert_eq!(code(&world.call(one())), 14);
     world.commit_one();
     assert_eq!(world.take(first).map(|answer| code(&answer)), Some(0));
+
     let next = world.ask(one());
     assert!(world.take(next).is_none(), "a new request may wait again");
     world.commit_all();

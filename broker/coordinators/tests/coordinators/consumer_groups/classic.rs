@@ -25,6 +25,7 @@ fn a_new_member_gets_an_id_and_then_a_generation() {
     let mut world = World::without_delay();
     let id = world.id();
     assert!(id.starts_with("client-0000"), "{id}");
+
     let request = world.ask(GroupRequest::Join(join(&id)));
     let joined = joined(world.take(request));
     assert_eq!(
@@ -53,6 +54,7 @@ fn initial_rebalance_delay_waits_for_more_members() {
     let request_first = world.ask(GroupRequest::Join(join(&first)));
     world.pass(seconds(2));
     assert!(world.take(request_first).is_none(), "the delay is 3 s");
+
     let second = world.id();
     let request_second = world.ask(GroupRequest::Join(join(&second)));
     world.pass(seconds(2));
@@ -60,6 +62,7 @@ fn initial_rebalance_delay_waits_for_more_members() {
         world.take(request_first).is_none(),
         "a second member extends the delay by 3 s"
     );
+
     world.pass(seconds(2));
     assert_eq!(joined(world.take(request_first)).members.len(), 2);
     assert_eq!(
@@ -80,6 +83,7 @@ fn invalid_joins_are_rejected() {
         session_timeout_ms: 30 * 60_000 + 1,
         ..join("")
     };
+
     let negative = JoinGroup {
         session_timeout_ms: -1,
         ..join("")
@@ -87,6 +91,7 @@ fn invalid_joins_are_rejected() {
     for bad in [short, long, negative] {
         assert_eq!(code(&world.call(GroupRequest::Join(bad))), 26);
     }
+
     assert_eq!(
         code(&world.call(GroupRequest::Join(JoinGroup {
             group: String::new(),
@@ -101,22 +106,26 @@ fn invalid_joins_are_rejected() {
         }))),
         23
     );
+
     let untyped = JoinGroup {
         protocol_type: String::new(),
         ..join("")
     };
     assert_eq!(code(&world.call(GroupRequest::Join(untyped))), 23);
+
     let huge = JoinGroup {
         client_id: "x".repeat(1025),
         ..join("")
     };
     assert_eq!(code(&world.call(GroupRequest::Join(huge))), 42);
+
     world.pair();
     let other_type = JoinGroup {
         protocol_type: "connect".into(),
         ..join("")
     };
     assert_eq!(code(&world.call(GroupRequest::Join(other_type))), 23);
+
     let other_protocol = JoinGroup {
         protocols: vec![protocol("sticky", &["t"])],
         ..join("")
@@ -141,6 +150,7 @@ fn most_preferred_common_protocol_is_selected() {
         &["sticky", "range"],
         &["other", "sticky", "range"],
     ];
+
     let mut requests = Vec::new();
     for names in offers {
         let id = world.id();
@@ -150,6 +160,7 @@ fn most_preferred_common_protocol_is_selected() {
             ..join(&id)
         })));
     }
+
     world.pass(seconds(9));
     for request in requests {
         assert_eq!(joined(world.take(request)).protocol, "sticky");
@@ -163,6 +174,7 @@ fn sync_group_waits_for_the_assignment_to_commit() {
     let request = world.ask(GroupRequest::Join(join(&id)));
     let generation = joined(world.take(request)).generation;
     world.commits = false;
+
     let request = world.ask(GroupRequest::Sync(sync(&id, generation, &[(&id, "all")])));
     assert!(world.take(request).is_none());
     assert_eq!(
@@ -170,8 +182,10 @@ fn sync_group_waits_for_the_assignment_to_commit() {
         0,
         "it is not rebalancing"
     );
+
     world.commit_all();
     assert_eq!(synced(world.take(request)).assignment, b"all");
+
     let again = world.call(GroupRequest::Sync(sync(&id, generation, &[])));
     assert_eq!(
         synced(Some(again)).assignment,
@@ -187,6 +201,7 @@ fn assignment_commit_timeout_fails_sync_and_rebalances() {
     let request = world.ask(GroupRequest::Join(join(&id)));
     let generation = joined(world.take(request)).generation;
     world.commits = false;
+
     let request = world.ask(GroupRequest::Sync(sync(&id, generation, &[(&id, "all")])));
     world.pass(seconds(5));
     assert_eq!(world.take(request).map(|answer| code(&answer)), Some(15));
@@ -195,6 +210,7 @@ fn assignment_commit_timeout_fails_sync_and_rebalances() {
         27,
         "the member must rejoin"
     );
+
     world.commit_all();
     assert_eq!(
         code(&world.call(heartbeat(&id, generation))),
@@ -211,6 +227,7 @@ fn invalid_syncs_and_heartbeats_are_rejected() {
         25
     );
     assert_eq!(code(&world.call(heartbeat("nobody", 1))), 25);
+
     let (first, _, generation) = world.pair();
     assert_eq!(
         code(&world.call(GroupRequest::Sync(sync("nobody", generation, &[])))),
@@ -220,11 +237,13 @@ fn invalid_syncs_and_heartbeats_are_rejected() {
         code(&world.call(GroupRequest::Sync(sync(&first, generation - 1, &[])))),
         22
     );
+
     let other = SyncGroup {
         protocol: Some("sticky".into()),
         ..sync(&first, generation, &[])
     };
     assert_eq!(code(&world.call(GroupRequest::Sync(other))), 23);
+
     let other = SyncGroup {
         protocol_type: Some("connect".into()),
         ..sync(&first, generation, &[])
@@ -246,6 +265,7 @@ fn follower_rejoin_rebalances_only_if_its_metadata_changed() {
         (generation, first.clone(), 0)
     );
     assert_eq!(code(&world.call(heartbeat(&first, generation))), 0);
+
     let changed = JoinGroup {
         protocols: vec![protocol("range", &["u"])],
         ..join(&second)
@@ -256,10 +276,13 @@ fn follower_rejoin_rebalances_only_if_its_metadata_changed() {
         "changed metadata starts a rebalance"
     );
     assert_eq!(code(&world.call(heartbeat(&first, generation))), 27);
+
     let request_first = world.ask(GroupRequest::Join(join(&first)));
     assert_eq!(joined(world.take(request)).generation, generation + 1);
+
     let next = joined(world.take(request_first));
     assert_eq!(next.generation, generation + 1);
+
     let lost = joined(Some(world.call(GroupRequest::Join(join(&first)))));
     assert_eq!(lost, next, "a retry gets the same response");
 }
@@ -303,6 +326,7 @@ fn member_that_misses_the_rebalance_timeout_is_removed() {
         );
         world.pass(Duration::from_millis(5_900));
     }
+
     assert_eq!(joined(world.take(request)).members.len(), 1);
     assert_eq!(code(&world.call(heartbeat(&second, generation))), 25);
 }
@@ -315,6 +339,7 @@ fn leader_that_never_syncs_is_removed() {
     let two = world.ask(GroupRequest::Join(join(&second)));
     let generation = joined(world.take(one)).generation;
     assert_eq!(joined(world.take(two)).leader, first);
+
     let waiting = world.ask(GroupRequest::Sync(sync(&second, generation, &[])));
     for _ in 0..13 {
         if world.answers.contains_key(&waiting) {
@@ -327,6 +352,7 @@ fn leader_that_never_syncs_is_removed() {
         );
         world.pass(seconds(5));
     }
+
     assert_eq!(world.take(waiting).map(|answer| code(&answer)), Some(27));
     let request = world.ask(GroupRequest::Join(join(&second)));
     assert_eq!(joined(world.take(request)).leader, second);
@@ -339,14 +365,17 @@ fn leaving_starts_a_rebalance_and_the_last_one_empties_the_group() {
     assert_eq!(code(&world.call(leave("nobody"))), 0);
     assert_eq!(code(&world.call(leave(&second))), 0);
     assert_eq!(code(&world.call(heartbeat(&first, generation))), 27);
+
     world.commits = false;
     let request = world.ask(leave(&first));
     assert!(
         world.take(request).is_none(),
         "the response waits for the empty group's record"
     );
+
     world.commit_all();
     assert!(world.take(request).is_some());
+
     let described = world.call(GroupRequest::Describe { group: G.into() });
     assert!(matches!(described, Ok(GroupResponse::Described(group)) if group.state == "Empty"));
 }
@@ -361,9 +390,11 @@ fn unused_member_id_delays_a_rebalance_only_until_it_expires() {
         0,
         "a pending id does not start a rebalance"
     );
+
     let second = world.ask(GroupRequest::Join(join(&first)));
     assert_eq!(code(&world.call(heartbeat(&pending, generation))), 25);
     world.pass(seconds(10));
+
     let described = world.call(GroupRequest::Describe { group: G.into() });
     assert!(world.take(second).is_some(), "{described:?}");
 }
@@ -389,6 +420,7 @@ fn static_pair(world: &mut World) -> (String, String, i32) {
     let parts = [(one.as_str(), "one"), (two.as_str(), "two")];
     let request = world.ask(GroupRequest::Sync(sync(&one, generation, &parts)));
     assert_eq!(synced(world.take(request)).assignment, b"one");
+
     let request = world.ask(GroupRequest::Sync(sync(&two, generation, &[])));
     assert_eq!(synced(world.take(request)).assignment, b"two");
     (one, two, generation)
@@ -399,6 +431,7 @@ fn static_member_restarts_without_a_rebalance() {
     let mut world = World::without_delay();
     let (one, two, generation) = static_pair(&mut world);
     assert!(one.starts_with("i1-"), "{one}");
+
     let request = world.ask(GroupRequest::Join(static_join("i2", "", 21)));
     let back = joined(world.take(request));
     assert_eq!(
@@ -406,8 +439,10 @@ fn static_member_restarts_without_a_rebalance() {
         (generation, one.as_str())
     );
     assert_ne!(back.member_id, two);
+
     let request = world.ask(GroupRequest::Sync(sync(&back.member_id, generation, &[])));
     assert_eq!(synced(world.take(request)).assignment, b"two");
+
     let mut old = sync(&two, generation, &[]);
     old.instance_id = Some("i2".into());
     assert_eq!(
@@ -420,6 +455,7 @@ fn static_member_restarts_without_a_rebalance() {
         code(&world.call(GroupRequest::Join(static_join("i9", &two, 22)))),
         25
     );
+
     // The new member id survives a failover.
     world.fail_over();
     assert_eq!(code(&world.call(heartbeat(&back.member_id, generation))), 0);
@@ -433,6 +469,7 @@ fn restarted_static_leader_skips_the_assignment() {
     let back = joined(world.take(request));
     assert!(back.skip_assignment && back.leader == back.member_id && back.members.len() == 2);
     assert_eq!(back.generation, generation);
+
     let old = JoinGroup {
         can_skip_assignment: false,
         ..static_join("i1", "", 22)
@@ -455,9 +492,11 @@ fn waiting_static_member_is_fenced_by_its_successor() {
     let later = world.ask(GroupRequest::Join(static_join("i1", "", 31)));
     assert_eq!(world.take(earlier).map(|answer| code(&answer)), Some(82));
     assert!(world.take(later).is_none());
+
     // The other static member sends nothing, and stays in the group until its session expires.
     world.pass(seconds(9));
     assert!(world.take(later).is_none());
+
     world.pass(seconds(2));
     assert_eq!(joined(world.take(later)).members.len(), 1);
 }
@@ -475,6 +514,7 @@ fn static_members_leave_by_instance_id() {
         leaving("other", "i2"),
         leaving(&two, "i3"),
     ];
+
     let request = world.ask(GroupRequest::Leave(LeaveGroup {
         group: G.into(),
         members,
@@ -482,6 +522,7 @@ fn static_members_leave_by_instance_id() {
     let Some(Ok(GroupResponse::Left(left))) = world.take(request) else {
         panic!("left")
     };
+
     let codes: Vec<i16> = left
         .iter()
         .map(|left| left.error.as_ref().map_or(0, |error| error.code()))
@@ -500,12 +541,14 @@ fn classic_group_survives_failover_with_new_sessions() {
         before
     );
     assert_eq!(code(&world.call(heartbeat(&first, generation))), 0);
+
     world.pass(seconds(9));
     assert_eq!(
         code(&world.call(heartbeat(&second, generation))),
         0,
         "sessions restart on failover"
     );
+
     world.pass(seconds(2));
     assert_eq!(code(&world.call(heartbeat(&first, generation))), 25);
 }
@@ -516,6 +559,7 @@ fn resigning_fails_waiting_requests_with_not_coordinator() {
     let (first, second, generation) = world.pair();
     let join_waits = world.ask(GroupRequest::Join(join(&first)));
     world.commits = false;
+
     let commit_waits = world.ask(GroupRequest::OffsetCommit(commit(
         &second, generation, 0, 5,
     )));
@@ -524,6 +568,7 @@ fn resigning_fails_waiting_requests_with_not_coordinator() {
         .groups
         .resign(raftline_machines::machine::Abort::Unknown, &mut outputs);
     world.perform(outputs);
+
     for request in [join_waits, commit_waits] {
         assert_eq!(world.take(request).map(|answer| code(&answer)), Some(16));
     }
@@ -534,6 +579,7 @@ fn resigning_fails_waiting_requests_with_not_coordinator() {
 #[test]
 fn list_groups_filters_by_state_and_type() {
     use raftline_coordinators::consumer_groups::types::ListGroups;
+
     let mut world = World::without_delay();
     world.pair();
     let list = |world: &mut World, states: &[&str], types: &[&str]| {
@@ -547,6 +593,7 @@ fn list_groups_filters_by_state_and_type() {
             other => panic!("not a list: {other:?}"),
         }
     };
+
     assert_eq!(list(&mut world, &[], &[]), 1);
     assert_eq!(list(&mut world, &["stable"], &["Classic"]), 1);
     assert_eq!(list(&mut world, &["Empty"], &[]), 0);

@@ -122,6 +122,7 @@ fn partitions_move_only_after_they_are_revoked() {
         "2",
         "an unchanged assignment is not resent"
     );
+
     world.fail_over();
     assert_eq!(say(&mut world, beat("a", 2)), "2");
     assert_eq!(
@@ -145,12 +146,14 @@ fn unrevoked_partitions_stay_until_the_rebalance_timeout() {
     assert_eq!(describe(&mut world).state, "Reconciling");
     assert_eq!(say(&mut world, owning("a", 1, &[0, 1, 2])), "1", "not all");
     assert_eq!(say(&mut world, beat("b", 2)), "2");
+
     // `a` never revokes them, so it is removed and its partitions become free.
     for _ in 0..2 {
         world.pass(Duration::from_secs(29));
         assert_eq!(say(&mut world, beat("a", 1)), "1");
         assert_eq!(say(&mut world, beat("b", 2)), "2");
     }
+
     world.pass(Duration::from_secs(3));
     assert_eq!(say(&mut world, beat("a", 1)), "error 25");
     assert_eq!(say(&mut world, beat("b", 2)), "3 [0, 1, 2, 3]");
@@ -163,6 +166,7 @@ fn heartbeat_response_waits_for_its_records_to_commit() {
     let joins = world.ask(GroupRequest::ConsumerHeartbeat(join_beat("a")));
     let retries = world.ask(GroupRequest::ConsumerHeartbeat(join_beat("a")));
     assert!(world.take(joins).is_none() && world.take(retries).is_none());
+
     world.commit_all();
     assert_eq!(
         world.take(joins).map(short).as_deref(),
@@ -172,6 +176,7 @@ fn heartbeat_response_waits_for_its_records_to_commit() {
         world.take(retries).map(short).as_deref(),
         Some("1 [0, 1, 2, 3]")
     );
+
     let late = world.ask(GroupRequest::ConsumerHeartbeat(join_beat("b")));
     world.fail_over();
     assert_eq!(world.take(late).map(short).as_deref(), Some("error 16"));
@@ -216,9 +221,11 @@ fn invalid_heartbeats_are_rejected() {
         "error 14",
         "topics are not known yet"
     );
+
     world.topics(&[("t", 4, 1)]);
     assert_eq!(say(&mut world, beat("a", 1)), "error 69");
     assert_eq!(say(&mut world, beat("a", -1)), "error 69");
+
     let bad = [
         (
             ConsumerHeartbeat {
@@ -273,6 +280,7 @@ fn invalid_heartbeats_are_rejected() {
         (beat("a", -3), 42),
         (beat("", 1), 42),
     ];
+
     for (beat, error) in bad {
         assert_eq!(
             say(&mut world, beat.clone()),
@@ -280,6 +288,7 @@ fn invalid_heartbeats_are_rejected() {
             "{beat:?}"
         );
     }
+
     assert_eq!(
         code(&world.call(GroupRequest::ConsumerDescribe { group: G.into() })),
         69,
@@ -356,6 +365,7 @@ fn static_member_keeps_its_partitions_after_a_temporary_leave() {
         "2",
         "other members do not rebalance"
     );
+
     world.fail_over();
     assert_eq!(
         say(&mut world, instance("i2", join_beat("c"))),
@@ -364,6 +374,7 @@ fn static_member_keeps_its_partitions_after_a_temporary_leave() {
     );
     assert_eq!(say(&mut world, instance("i2", beat("b", 2))), "error 82");
     assert_eq!(say(&mut world, instance("i2", beat("c", -2))), "-2");
+
     world.pass(Duration::from_secs(44));
     assert_eq!(say(&mut world, instance("i1", beat("a", 2))), "2");
     world.pass(Duration::from_secs(2));
@@ -380,8 +391,10 @@ fn changes_to_subscribed_topics_bump_the_epoch() {
     assert_eq!(say(&mut world, join_beat("a")), "1 [0]");
     world.topics(&[("t", 2, 1), ("u", 9, 2)]);
     assert_eq!(say(&mut world, beat("a", 1)), "2 [0, 1]");
+
     world.topics(&[("t", 2, 1)]);
     assert_eq!(say(&mut world, beat("a", 2)), "2", "it did not read u");
+
     // A topic gains partitions during a failover, and the next leader notices.
     world.topics = Some(
         [(
@@ -393,6 +406,7 @@ fn changes_to_subscribed_topics_bump_the_epoch() {
         )]
         .into(),
     );
+
     world.fail_over();
     assert_eq!(say(&mut world, beat("a", 2)), "3 [0, 1, 2]");
     world.topics(&[]);
@@ -410,6 +424,7 @@ fn recreated_topic_has_no_committed_offsets() {
     world.topics(&[("t", 1, 2)]);
     assert!(offsets(&mut world).is_empty());
     assert_eq!(describe(&mut world).group_epoch, 2);
+
     // The member commits once more before it learns that the topic was deleted.
     world.topics(&[]);
     let outcome = |answer: Answer| match answer {
@@ -418,6 +433,7 @@ fn recreated_topic_has_no_committed_offsets() {
     };
     let late = outcome(world.call(GroupRequest::OffsetCommit(commit("a", 1, 0, 5))));
     assert_eq!(late, Some(GroupError::UnknownTopicOrPartition));
+
     world.topics(&[("t", 1, 3)]);
     assert!(offsets(&mut world).is_empty());
 }
@@ -440,6 +456,7 @@ fn range_assignor_is_used_if_most_members_request_it() {
 fn offset_requests_check_the_member_and_its_epoch() {
     let mut world = world(4);
     assert_eq!(say(&mut world, join_beat("a")), "1 [0, 1, 2, 3]");
+
     let from =
         |member_id: &str, epoch: i32| GroupRequest::OffsetCommit(commit(member_id, epoch, 0, 1));
     assert_eq!(code(&world.call(from("a", 1))), 0);
@@ -447,6 +464,7 @@ fn offset_requests_check_the_member_and_its_epoch() {
     assert_eq!(code(&world.call(from("a", 2))), 113);
     assert_eq!(code(&world.call(from("b", 1))), 25);
     assert_eq!(code(&world.call(from("", -1))), 25);
+
     let fetch = |member_id: Option<&str>, member_epoch: i32| {
         let member_id = member_id.map(String::from);
         GroupRequest::OffsetFetch(OffsetFetch {
@@ -461,6 +479,7 @@ fn offset_requests_check_the_member_and_its_epoch() {
     assert_eq!(code(&world.call(fetch(Some("a"), 2))), 113);
     assert_eq!(code(&world.call(fetch(Some("b"), 1))), 25);
     assert_eq!(code(&world.call(fetch(None, -1))), 0);
+
     let delete = OffsetDelete {
         group: G.into(),
         partitions: vec![at("t", 0), at("u", 0)],
@@ -469,6 +488,7 @@ fn offset_requests_check_the_member_and_its_epoch() {
     else {
         panic!("outcomes")
     };
+
     assert_eq!(
         outcomes[0].error.as_ref().map(|error| error.code()),
         Some(86)
@@ -492,6 +512,7 @@ fn offset_requests_check_the_member_and_its_epoch() {
         code(&world.call(GroupRequest::ConsumerDescribe { group: G.into() })),
         69
     );
+
     world.fail_over();
     assert!(offsets(&mut world).is_empty());
 }
@@ -505,9 +526,11 @@ fn empty_group_can_change_protocol_and_keeps_its_offsets() {
         "error 69",
         "it has classic members"
     );
+
     for member in [&first, &second] {
         world.call(leave(member)).expect("left");
     }
+
     world
         .call(GroupRequest::OffsetCommit(commit("", -1, 0, 5)))
         .expect("committed");
@@ -517,15 +540,18 @@ fn empty_group_can_change_protocol_and_keeps_its_offsets() {
         code(&world.call(GroupRequest::Describe { group: G.into() })),
         69
     );
+
     world.fail_over();
     assert_eq!(say(&mut world, beat("a", 1)), "1");
     assert_eq!(say(&mut world, beat("a", -1)), "-1");
+
     world.pair();
     assert_eq!(
         offsets(&mut world),
         ["t-0=5"],
         "offsets belong to the group whatever its type"
     );
+
     world.fail_over();
     assert_eq!(say(&mut world, join_beat("a")), "error 69");
 }
@@ -537,18 +563,21 @@ fn empty_consumer_group_expires_after_the_retention() {
     world
         .call(GroupRequest::OffsetCommit(commit("a", 1, 0, 5)))
         .expect("committed");
+
     let day = Duration::from_secs(24 * 60 * 60);
     for _ in 0..(8 * 24 * 90) {
         world.pass(Duration::from_secs(40));
         assert_eq!(say(&mut world, beat("a", 1)), "1");
     }
     assert_eq!(say(&mut world, beat("a", -1)), "-1");
+
     world.pass(6 * day);
     assert_eq!(
         offsets(&mut world),
         ["t-0=5"],
         "retention starts when the last member leaves"
     );
+
     world.pass(2 * day);
     assert!(offsets(&mut world).is_empty());
     assert_eq!(world.groups.next_deadline(), None);

@@ -128,6 +128,7 @@ impl Model {
             commit: None,
         };
         let clients = (0..2 + rng.below(4)).map(client).collect();
+
         world.topics(&[("t", 4, 1)]);
         let currents = BTreeMap::new();
         let ledger = Ledger::default();
@@ -135,6 +136,7 @@ impl Model {
         let partitions = 4;
         let has_u = false;
         let looked_at = 0;
+
         Self {
             world,
             rng,
@@ -184,6 +186,7 @@ impl Model {
             }
             _ => self.leave(at),
         }
+
         self.check();
     }
 
@@ -202,6 +205,7 @@ impl Model {
             self.ledger.answer(partition, offset, &answer);
             client.commit = None;
         }
+
         match client.beat {
             Some(request) => match self.world.take(request) {
                 Some(_) if lost => {
@@ -219,6 +223,7 @@ impl Model {
                     client.held = told;
                     client.reports = true;
                 }
+
                 let request = self
                     .world
                     .ask(GroupRequest::ConsumerHeartbeat(client.heartbeat()));
@@ -238,9 +243,11 @@ impl Model {
             .held
             .get("t")
             .and_then(|partitions| partitions.first().copied());
+
         if client.commit.is_some() || client.epoch == 0 {
             return;
         }
+
         match held {
             Some(partition) if late == 0 => {
                 let request = self.ask_to_commit(at, client.epoch, partition);
@@ -285,6 +292,7 @@ impl Model {
                 self.late_taken += 1;
             }
         }
+
         self.clients[at].commit = Some(commit);
     }
 
@@ -301,15 +309,18 @@ impl Model {
             else {
                 continue;
             };
+
             if of != member_id {
                 continue;
             }
+
             is_member = value.is_some();
             let has = |value: &CurrentValue| {
                 pairs(&value.assigned)
                     .chain(pairs(&value.revoking))
                     .any(|own| own == ("t", partition))
             };
+
             since = match value {
                 Some(value) if has(value) => {
                     since.or(Some(value.member_epoch).filter(|epoch| *epoch > 0))
@@ -317,6 +328,7 @@ impl Model {
                 Some(_) | None => None,
             };
         }
+
         (is_member, since.is_some_and(|since| since <= epoch))
     }
 
@@ -350,6 +362,7 @@ impl Model {
                 one_owner_each(&self.currents);
             }
         }
+
         for client in &self.clients {
             if let Some(current) = self.currents.get(&client.member_id) {
                 for item in pairs(&client.held) {
@@ -364,6 +377,7 @@ impl Model {
                 }
             }
         }
+
         let waits = self.world.unanswered > 0;
         assert!(
             !waits || self.world.groups.next_deadline().is_some(),
@@ -382,25 +396,30 @@ impl Model {
             self.check();
             self.world.pass(Duration::from_millis(500));
         }
+
         let epochs: BTreeSet<i32> = self.clients.iter().map(|client| client.epoch).collect();
         assert!(epochs.len() == 1 && !epochs.contains(&0), "{epochs:?}");
+
         let mut held: Vec<_> = self
             .clients
             .iter()
             .flat_map(|client| pairs(&client.held))
             .collect();
         held.sort_unstable();
+
         let read_u = self
             .clients
             .iter()
             .filter(|client| client.reads_u())
             .count();
+
         let mut all: Vec<_> = (0..self.partitions)
             .map(|partition| ("t", partition))
             .collect();
         if self.has_u && read_u > 0 {
             all.extend((0..3).map(|partition| ("u", partition)));
         }
+
         assert_eq!(held, all);
         if read_u == 0 || read_u == self.clients.len() {
             let counts: Vec<usize> = self
@@ -411,6 +430,7 @@ impl Model {
             let spread = counts.iter().max().expect("some") - counts.iter().min().expect("some");
             assert!(spread <= 1, "{counts:?}");
         }
+
         self.world.pass(Duration::from_secs(3_600));
         assert_eq!(self.world.unanswered, 0, "requests without an answer");
         self.world.fail_over();
@@ -480,6 +500,7 @@ fn no_partition_ever_has_two_owners() {
         taken += model.late_taken;
         refused += model.late_refused;
     }
+
     assert!(
         taken > 100 && refused > 100,
         "commits of older epochs: {taken} taken, {refused} refused"

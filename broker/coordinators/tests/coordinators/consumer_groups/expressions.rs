@@ -77,6 +77,7 @@ fn matching_topics_are_assigned() {
         say(&mut world, joining("a", &[], "orders.*")),
         "1: orders{0, 1} orders-v2{0}"
     );
+
     let described = describe(&mut world);
     assert_eq!(
         described.members[0].subscribed_regex.as_deref(),
@@ -91,6 +92,7 @@ fn matching_topics_are_assigned() {
         "1",
         "omitted fields are unchanged"
     );
+
     world.fail_over();
     assert_eq!(
         say(&mut world, beat("a", 1)),
@@ -107,6 +109,7 @@ fn matching_topics_are_assigned() {
         "a still owns all partitions"
     );
     assert_eq!(say(&mut world, beat("a", 1)), "1: orders{0, 1}");
+
     let released = owning_all(&mut world, "a", 1);
     assert_eq!(say(&mut world, released), "2");
     assert_eq!(say(&mut world, beat("b", 2)), "2: orders-v2{0}");
@@ -128,6 +131,7 @@ fn expression_can_be_changed_and_removed() {
         "2",
         "the same again"
     );
+
     let named = ConsumerHeartbeat {
         subscribed_topics: Some(vec!["orders-v2".into()]),
         ..beat("a", 2)
@@ -143,6 +147,7 @@ fn expression_can_be_changed_and_removed() {
         "an empty expression removes the subscription"
     );
     assert_eq!(describe(&mut world).members[0].subscribed_regex, None);
+
     let released = owning_all(&mut world, "a", 3);
     assert_eq!(say(&mut world, released), "4");
 }
@@ -156,11 +161,13 @@ fn member_can_join_with_only_an_expression() {
         ..join_beat("a")
     };
     assert_eq!(say(&mut world, only), "1: reorders{0}");
+
     let neither = ConsumerHeartbeat {
         subscribed_topics: None,
         ..join_beat("b")
     };
     assert_eq!(say(&mut world, neither), "error 42");
+
     let nothing = ConsumerHeartbeat {
         subscribed_topics: None,
         subscribed_regex: Some("".into()),
@@ -186,6 +193,7 @@ fn named_topics_are_assigned_before_those_of_a_new_expression() {
         "2: orders{0, 1} orders-v2{0} reorders{0}"
     );
     assert_eq!(say(&mut world, beat("a", 2)), "2");
+
     // An expression that the group already uses takes effect immediately.
     assert_eq!(
         say(&mut world, joining("b", &["reorders"], "orders.*")),
@@ -204,10 +212,12 @@ fn pending_expression_takes_effect_after_failover() {
     assert_eq!(say(&mut world, named("a", "t")), "1: t{0}");
     assert_eq!(say(&mut world, named("b", "u")), "2: u{0, 1, 2}");
     assert_eq!(say(&mut world, beat("a", 1)), "2");
+
     // The group's set of topics is unchanged, but `a` must still get a share of `u`.
     assert_eq!(say(&mut world, changing("a", 2, "t|u")), "3");
     world.fail_over();
     assert_eq!(say(&mut world, beat("b", 2)), "2: u{0, 1}");
+
     let released = owning_all(&mut world, "b", 2);
     assert_eq!(say(&mut world, released), "4");
     assert_eq!(say(&mut world, beat("a", 3)), "4: t{0} u{2}");
@@ -220,24 +230,29 @@ fn expression_is_rematched_when_topics_change() {
         say(&mut world, joining("a", &[], "orders.*")),
         "1: orders{0, 1} orders-v2{0}"
     );
+
     world.topics(&[TOPICS[0], TOPICS[1], TOPICS[2], ("other", 1, 4)]);
     assert_eq!(
         say(&mut world, beat("a", 1)),
         "1",
         "a topic that does not match is ignored"
     );
+
     world.topics(&[TOPICS[0], TOPICS[1], TOPICS[2], ("orders-v3", 1, 5)]);
     assert_eq!(
         say(&mut world, beat("a", 1)),
         "2: orders{0, 1} orders-v2{0} orders-v3{0}"
     );
+
     world.topics(&[TOPICS[0], ("orders-v3", 1, 5)]);
     assert_eq!(
         say(&mut world, beat("a", 2)),
         "2: orders{0, 1} orders-v3{0}"
     );
+
     let released = owning_all(&mut world, "a", 2);
     assert_eq!(say(&mut world, released), "3");
+
     // A topic is created during a failover, and the next leader notices.
     let grown = [("orders", 1), ("orders-v4", 6)];
     let image = |id| raftline_machines::machine::TopicSummary { partitions: 1, id };
@@ -247,8 +262,10 @@ fn expression_is_rematched_when_topics_change() {
             .map(|(name, id)| (name.into(), image(id)))
             .collect(),
     );
+
     world.fail_over();
     assert_eq!(say(&mut world, beat("a", 3)), "3: orders{0}");
+
     let released = owning_all(&mut world, "a", 3);
     assert_eq!(say(&mut world, released), "4: orders{0} orders-v4{0}");
 }
@@ -262,25 +279,30 @@ fn burst_of_new_topics_causes_two_rebalances() {
         ("orders-v4", 1, 6),
         ("orders-v5", 1, 7),
     ];
+
     let mut topics = TOPICS.to_vec();
     assert_eq!(
         say(&mut world, joining("a", &[], "orders-v.*")),
         "1: orders-v2{0}"
     );
+
     for topic in &late[..2] {
         topics.push(*topic);
         world.topics(&topics);
         assert_eq!(describe(&mut world).group_epoch, 2);
     }
+
     assert_eq!(
         say(&mut world, beat("a", 1)),
         "2: orders-v2{0} orders-v3{0} orders-v4{0}",
         "the target includes all existing topics"
     );
+
     topics.push(late[2]);
     world.topics(&topics);
     world.pass(Duration::from_millis(9_999));
     assert_eq!(say(&mut world, beat("a", 2)), "2");
+
     world.pass(Duration::from_millis(1));
     let all = "orders-v2{0} orders-v3{0} orders-v4{0} orders-v5{0}";
     assert_eq!(
@@ -288,6 +310,7 @@ fn burst_of_new_topics_causes_two_rebalances() {
         format!("3: {all}"),
         "two heartbeat intervals later"
     );
+
     // A deletion takes effect immediately, together with any new topics.
     topics.retain(|(name, ..)| *name != "orders-v3");
     topics.push(("orders-v6", 1, 8));
@@ -296,15 +319,18 @@ fn burst_of_new_topics_causes_two_rebalances() {
         say(&mut world, beat("a", 3)),
         "3: orders-v2{0} orders-v4{0} orders-v5{0}"
     );
+
     let released = owning_all(&mut world, "a", 3);
     assert_eq!(
         say(&mut world, released),
         "4: orders-v2{0} orders-v4{0} orders-v5{0} orders-v6{0}"
     );
+
     // The group becomes empty during the cooldown, so the new topic does not bump its epoch.
     topics.push(("orders-v7", 1, 9));
     world.topics(&topics);
     assert_eq!(say(&mut world, beat("a", -1)), "-1");
+
     let epoch = describe(&mut world).group_epoch;
     world.pass(Duration::from_secs(100));
     assert_eq!(describe(&mut world).group_epoch, epoch);
@@ -322,6 +348,7 @@ fn restarted_static_member_keeps_its_expression() {
         "1: reorders{0}"
     );
     assert_eq!(say(&mut world, fixed(beat("a", -2))), "-2");
+
     let back = ConsumerHeartbeat {
         subscribed_topics: Some(Vec::new()),
         ..join_beat("b")
@@ -366,6 +393,7 @@ fn invalid_expressions_are_rejected_with_a_reason() {
         "the regular expression `^.*[0` is not valid: unclosed character class"
     );
     assert!(reason(&mut world, "(a{1000}){1000}").contains("compiling it would exceed"));
+
     let long = "x".repeat(EXPRESSION_BYTES_MAX + 1);
     assert!(
         reason(&mut world, &long)
@@ -394,6 +422,7 @@ fn invalid_expressions_are_rejected_with_a_reason() {
 fn offsets_of_matched_topics_cannot_be_deleted() {
     let mut world = world();
     assert_eq!(say(&mut world, joining("a", &[], "re.*")), "1: reorders{0}");
+
     let delete = OffsetDelete {
         group: G.into(),
         partitions: vec![at("reorders", 0), at("orders", 0)],
@@ -402,6 +431,7 @@ fn offsets_of_matched_topics_cannot_be_deleted() {
     else {
         panic!("outcomes")
     };
+
     let codes: Vec<_> = outcomes
         .iter()
         .map(|outcome| outcome.error.as_ref().map(GroupError::code))
@@ -417,16 +447,19 @@ fn matched_topics_are_limited() {
         .collect();
     let topics: Vec<(&str, i32, u128)> = names.iter().map(|name| (name.as_str(), 1, 1)).collect();
     world.topics(&topics);
+
     let answer = world.call(GroupRequest::ConsumerHeartbeat(joining("a", &[], "t.*")));
     let Ok(GroupResponse::ConsumerHeartbeat(answer)) = answer else {
         panic!("joined")
     };
+
     let assigned = answer.assignment.expect("told");
     assert_eq!(assigned.len(), MATCHED_TOPICS_MAX);
     assert!(
         assigned.keys().eq(&names[..MATCHED_TOPICS_MAX]),
         "the first ones by name"
     );
+
     world.fail_over();
     let owning = ConsumerHeartbeat {
         owned: Some(assigned),
@@ -455,8 +488,10 @@ fn memory_for_expressions_is_limited() {
             "error 81" => break,
             told => assert!(told.starts_with(&format!("{}:", members + 1)), "{told}"),
         }
+
         members += 1;
     }
+
     assert!((10..1_000).contains(&members), "{members}");
     assert_eq!(
         say(&mut world, joining("n", &[], &large(0))),
@@ -470,11 +505,13 @@ fn memory_for_expressions_is_limited() {
         "n still uses the expression"
     );
     assert_eq!(say(&mut world, beat("n", -1)), "-1");
+
     let told = say(&mut world, joining("o", &[], &large(members)));
     assert!(
         told.contains(':'),
         "{told}: the unused expression was evicted"
     );
+
     world.fail_over();
     assert!(
         describe(&mut world).members.len() > members - 2,
@@ -491,6 +528,7 @@ fn seeing(version: u64, topics: &'static [&str], beat: ConsumerHeartbeat) -> Con
         version,
         allows,
     });
+
     ConsumerHeartbeat {
         topic_filter,
         ..beat
@@ -521,12 +559,14 @@ fn an_expression_follows_the_members_permissions() {
         "1",
         "an unrelated grant"
     );
+
     world.fail_over();
     assert_eq!(
         say(&mut world, seeing(3, &["orders"], beat("a", 1))),
         "1",
         "a failover causes no rebalance"
     );
+
     let granted = seeing(4, &["orders", "orders-v2"], beat("a", 1));
     assert_eq!(say(&mut world, granted), "2: orders{0, 1} orders-v2{0}");
     assert_eq!(

@@ -19,6 +19,7 @@ fn hold(world: &mut World, member_id: &str, member_epoch: i32) -> RequestId {
 fn held_heartbeat_completes_when_its_member_has_a_change() {
     let mut world = world(2);
     assert_eq!(say(&mut world, join_beat("a")), "1 [0, 1]");
+
     let of_a = hold(&mut world, "a", 1);
     assert_eq!(world.take(of_a), None);
     assert_eq!(say(&mut world, join_beat("b")), "2 []");
@@ -26,12 +27,14 @@ fn held_heartbeat_completes_when_its_member_has_a_change() {
 
     let of_b = hold(&mut world, "b", 2);
     assert_eq!(say(&mut world, owning("a", 1, &[0, 1])), "1 [0]");
+
     let of_a = hold(&mut world, "a", 1);
     assert_eq!(
         (world.take(of_a), world.take(of_b)),
         (None, None),
         "a has not given it up yet"
     );
+
     say(&mut world, owning("a", 1, &[0]));
     assert!(world.take(of_b).is_some());
     assert_eq!(say(&mut world, owning("b", 2, &[])), "2 [1]");
@@ -63,6 +66,7 @@ fn members_heartbeat_twice_a_second_while_their_group_reconciles() {
         Ok(GroupResponse::ConsumerHeartbeat(answer)) => answer.heartbeat_interval_ms,
         other => panic!("{other:?}"),
     };
+
     let beats = [
         join_beat("a"),
         join_beat("b"),

@@ -58,8 +58,10 @@ fn older_epoch_can_commit_partitions_owned_since_then() {
             "that is not its own"
         );
         assert_eq!(committing(&mut world, "b", 2, &[2]), 0);
+
         world.fail_over();
     }
+
     // `a` regains partitions that `b` owned in between.
     assert_eq!(say(&mut world, beat("b", -1)), "-1");
     assert_eq!(say(&mut world, beat("a", 2)), "3 [0, 1, 2, 3]");
@@ -67,6 +69,7 @@ fn older_epoch_can_commit_partitions_owned_since_then() {
     assert_eq!(committing(&mut world, "a", 1, &[2]), 113);
     assert_eq!(committing(&mut world, "a", 2, &[2]), 113);
     assert_eq!(committing(&mut world, "a", 3, &[2]), 0);
+
     // A member still owns the partitions that it must revoke.
     assert_eq!(say(&mut world, join_beat("c")), "4 []");
     assert_eq!(say(&mut world, owning("a", 3, &[0, 1, 2, 3])), "3 [0, 1]");
@@ -83,6 +86,7 @@ fn partition_being_revoked_keeps_its_assignment_epoch() {
     assert_eq!(say(&mut world, beat("a", 1)), "2 [0, 1, 2, 3, 4, 5]");
     assert_eq!(say(&mut world, join_beat("b")), "3 []");
     assert_eq!(say(&mut world, beat("a", 2)), "2 [0, 1, 2]");
+
     for _ in 0..2 {
         assert_eq!(
             committing(&mut world, "a", 1, &[0, 3]),
@@ -92,6 +96,7 @@ fn partition_being_revoked_keeps_its_assignment_epoch() {
         assert_eq!(committing(&mut world, "a", 1, &[4]), 113);
         world.fail_over();
     }
+
     assert_eq!(say(&mut world, owning("a", 2, &[0, 1, 2])), "3");
     assert_eq!(committing(&mut world, "a", 1, &[0]), 0);
     assert_eq!(committing(&mut world, "a", 2, &[3]), 113);
@@ -120,6 +125,7 @@ fn record_without_assignment_epochs_uses_the_member_epoch() {
         }
         _ => None,
     };
+
     world.uncommitted = world.log.iter().filter_map(as_before).collect();
     world.commit_all();
     world.fail_over();
@@ -140,11 +146,13 @@ fn static_member_with_a_new_id_cannot_commit_with_older_epochs() {
     let mut world = world(2);
     let entering = |id: &str| instance("i", join_beat(id));
     assert_eq!(say(&mut world, entering("a")), "1 [0, 1]");
+
     world.topics(&[("t", 3, 1)]);
     assert_eq!(say(&mut world, instance("i", beat("a", 1))), "2 [0, 1, 2]");
     assert_eq!(committing(&mut world, "a", 1, &[0, 1]), 0);
     assert_eq!(say(&mut world, instance("i", beat("a", -2))), "-2");
     assert_eq!(committing(&mut world, "a", 1, &[0]), 113, "it is away");
+
     world.fail_over();
     assert_eq!(
         say(&mut world, entering("a")),

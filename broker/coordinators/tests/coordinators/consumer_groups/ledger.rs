@@ -33,16 +33,19 @@ impl Ledger {
         let Ok(GroupResponse::Offsets(offsets)) = world.call(fetch_all()) else {
             panic!("offsets")
         };
+
         let fetched: BTreeMap<i32, i64> = offsets
             .iter()
             .map(|offset| (offset.topic_partition.partition, offset.offset))
             .collect();
+
         for (partition, offset) in &fetched {
             assert!(
                 self.asked.contains(&(*partition, *offset)),
                 "{partition}={offset} was never committed"
             );
         }
+
         for (partition, least) in self.acknowledged.iter().chain(&self.seen) {
             let found = fetched.get(partition);
             assert!(
@@ -50,6 +53,7 @@ impl Ledger {
                 "{partition}: the offset moved back from {least} to {found:?}"
             );
         }
+
         self.seen = fetched;
     }
 }

@@ -43,6 +43,7 @@ fn embedded(kind: Kind, owned: &Partitions) -> Vec<GroupProtocol> {
         Partitions::new()
     };
     bytes.extend(assigned_bytes(&said));
+
     vec![GroupProtocol {
         name: "range".into(),
         metadata: bytes,
@@ -58,12 +59,14 @@ fn assigned_bytes(partitions: &Partitions) -> Vec<u8> {
                 .expect("small")
                 .to_be_bytes(),
         );
+
         bytes.extend(
             partitions
                 .iter()
                 .flat_map(|partition| partition.to_be_bytes()),
         );
     }
+
     bytes
 }
 
@@ -79,6 +82,7 @@ fn read(assignment: &[u8]) -> Partitions {
             .map(|four| i32::from_be_bytes(four.try_into().expect("small")))
             .collect()
     };
+
     match assignment.get(2..6) {
         Some([0, 0, 0, 1]) => {
             assert_eq!(assignment[6..9], [0, 1, b't']);
@@ -140,6 +144,7 @@ impl Client {
             if self.kind == Kind::Eager {
                 self.owned.clear();
             }
+
             let fresh_id = world.fresh().into();
             let request = JoinGroup {
                 fresh_id,
@@ -155,6 +160,7 @@ impl Client {
                 world.answers.remove(&request);
                 return self.step(world);
             }
+
             self.joining = Some(request);
         } else {
             let answer = world.call(heartbeat(&self.id, self.epoch));
@@ -173,6 +179,7 @@ impl Client {
             // Like a cooperative assignor, withholds a partition that another member still owns until the next
             // generation.
             let owned = |metadata: &[u8]| read(&[&[0, 3][..], &metadata[13..]].concat());
+
             for (at, member) in (0..).zip(&joined.members) {
                 let is_free = |partition: &i32| {
                     let others = joined
@@ -183,6 +190,7 @@ impl Client {
                         .clone()
                         .all(|other| !owned(&other.metadata).contains(partition))
                 };
+
                 let part: Partitions = (0..8)
                     .filter(|partition| partition % count == at)
                     .filter(is_free)
@@ -190,6 +198,7 @@ impl Client {
                 parts.push((member.member_id.clone(), assignment(&part)));
             }
         }
+
         let mut request = sync(&self.id, self.epoch, &[]);
         request.assignments = parts;
         self.syncing = Some(world.ask(GroupRequest::Sync(request)));
@@ -230,6 +239,7 @@ impl Client {
                 ..beat(&self.id, epoch)
             },
         };
+
         match world.call(GroupRequest::ConsumerHeartbeat(request)) {
             Ok(GroupResponse::ConsumerHeartbeat(answer)) => {
                 self.epoch = answer.member_epoch;
@@ -269,6 +279,7 @@ fn settle(world: &mut World, clients: &mut [Client]) {
                 }
             }
         }
+
         world.pass(Duration::from_millis(100));
         let calm = clients.iter().all(|client| {
             !client.has_to_join && client.joining.is_none() && client.syncing.is_none()
@@ -285,6 +296,7 @@ fn settle(world: &mut World, clients: &mut [Client]) {
             return;
         }
     }
+
     let shares: Vec<_> = clients
         .iter()
         .map(|client| (&client.id, client.epoch, &client.owned))
@@ -304,20 +316,24 @@ fn restart_each(kinds: [Kind; 3], later: Kind, fails_over: bool) -> World {
         .zip(kinds)
         .map(|(at, kind)| Client::new(kind, &format!("first-{at}")))
         .collect();
+
     for consumer in clients
         .iter_mut()
         .filter(|client| client.kind == Kind::Consumer)
     {
         consumer.has_to_join = false;
     }
+
     settle(&mut world, &mut clients);
     for at in 0..3 {
         clients[at].leave(&mut world);
         clients[at] = Client::new(later, &format!("later-{at}"));
         clients[at].has_to_join = later != Kind::Consumer;
+
         if fails_over {
             clients[at].step(&mut world);
             world.fail_over();
+
             // The clients retry the requests that were waiting at the old leader.
             for client in &mut clients {
                 for request in client
@@ -334,8 +350,10 @@ fn restart_each(kinds: [Kind; 3], later: Kind, fails_over: bool) -> World {
                 }
             }
         }
+
         settle(&mut world, &mut clients);
     }
+
     world
 }
 
@@ -345,6 +363,7 @@ fn rolling_restart_migrates_to_kip_848_and_back() {
         for fails_over in [false, true] {
             let mut upgraded = restart_each([kind; 3], Kind::Consumer, fails_over);
             assert!(!is_classic(&mut upgraded));
+
             let described = describe(&mut upgraded);
             assert!(
                 described.members.len() == 3
@@ -369,6 +388,7 @@ fn members_of_both_protocols_share_a_group() {
         has_to_join: false,
         ..Client::new(Kind::Consumer, "new")
     });
+
     settle(&mut world, &mut clients);
     let described = describe(&mut world);
     let classic: Vec<bool> = described
@@ -383,6 +403,7 @@ fn members_of_both_protocols_share_a_group() {
         ),
         (2, 3)
     );
+
     // Each member commits with its own generation or epoch.
     let of = |client: &Client| commit(&client.id, client.epoch, 0, 7);
     for client in &clients {
@@ -390,6 +411,7 @@ fn members_of_both_protocols_share_a_group() {
             .call(GroupRequest::OffsetCommit(of(client)))
             .expect("committed");
     }
+
     let mut old = of(&clients[0]);
     old.generation -= 1;
     assert_eq!(
@@ -397,6 +419,7 @@ fn members_of_both_protocols_share_a_group() {
         22,
         "an old generation"
     );
+
     world.fail_over();
     settle(&mut world, &mut clients);
 }
@@ -413,6 +436,7 @@ fn migration_policy_controls_the_allowed_directions() {
         world.topics(&[("t", 8, 1)]);
         world
     };
+
     for (policy, up, down) in [
         (MigrationPolicy::Bidirectional, true, true),
         (MigrationPolicy::Upgrade, true, false),
@@ -422,6 +446,7 @@ fn migration_policy_controls_the_allowed_directions() {
         let mut world = with(policy);
         let mut clients = vec![Client::new(Kind::Eager, "")];
         settle(&mut world, &mut clients);
+
         let answer = say(&mut world, join_beat("new"));
         assert_eq!(answer == "error 69", !up, "{policy:?}: {answer}");
 
@@ -432,6 +457,7 @@ fn migration_policy_controls_the_allowed_directions() {
         };
         let mut clients = vec![consumer];
         settle(&mut world, &mut clients);
+
         // Classic members can join under every policy.
         clients.push(Client::new(Kind::Cooperative, ""));
         settle(&mut world, &mut clients);
@@ -458,6 +484,7 @@ fn non_consumer_members_cannot_migrate() {
         "1 [0, 1, 2, 3, 4, 5, 6, 7]"
     );
     assert_eq!(code(&world.call(GroupRequest::Join(connect))), 23);
+
     let unreadable = JoinGroup {
         protocols: vec![GroupProtocol {
             name: "range".into(),
@@ -478,9 +505,11 @@ fn classic_member_that_does_not_rejoin_is_removed() {
         ..Client::new(Kind::Consumer, "new")
     });
     clients[2].step(&mut world);
+
     // The first member keeps sending heartbeats, but never rejoins.
     let silent = clients.remove(0);
     assert_eq!(code(&world.call(heartbeat(&silent.id, silent.epoch))), 27);
+
     for _ in 0..14 {
         world.pass(Duration::from_secs(5));
         let answer = world.call(heartbeat(&silent.id, silent.epoch));
@@ -489,11 +518,13 @@ fn classic_member_that_does_not_rejoin_is_removed() {
             client.step(&mut world);
         }
     }
+
     assert_eq!(
         code(&world.call(heartbeat(&silent.id, silent.epoch))),
         25,
         "its rebalance timeout has passed"
     );
+
     settle(&mut world, &mut clients);
 }
 
@@ -513,9 +544,11 @@ fn static_member_keeps_its_partitions_across_protocols() {
     let member = joined(world.take(request));
     let all: Partitions = (0..8).collect();
     let mut request = sync(&member.member_id, member.generation, &[]);
+
     request.assignments = vec![(member.member_id.clone(), assignment(&all))];
     let request = world.ask(GroupRequest::Sync(request));
     assert_eq!(read(&synced(world.take(request)).assignment), all);
+
     // The member restarts with KIP-848 and sends no LeaveGroup, because static members never do.
     assert_eq!(
         say(&mut world, instance("i", join_beat("new"))),
@@ -526,11 +559,13 @@ fn static_member_keeps_its_partitions_across_protocols() {
         code(&world.call(heartbeat(&member.member_id, member.generation))),
         25
     );
+
     // It restarts with the classic protocol. Only classic members remain, so the group converts back.
     let request = world.ask(GroupRequest::Join(static_join(2)));
     let back = joined(world.take(request));
     assert!(is_classic(&mut world));
     assert_eq!(say(&mut world, instance("i", beat("new", 1))), "error 69");
+
     let answer = world.call(heartbeat(&back.member_id, back.generation));
     assert_eq!(
         code(&answer),
@@ -548,22 +583,27 @@ fn classic_members_keep_their_partitions_during_a_downgrade() {
         say(&mut world, join_beat("new")),
         "1 [0, 1, 2, 3, 4, 5, 6, 7]"
     );
+
     let mut classic = Client::new(Kind::Cooperative, "");
     let mut new = Client::new(Kind::Consumer, "new");
     new.epoch = 1;
     new.owned = (0..8).collect();
+
     for _ in 0..10 {
         new.step(&mut world);
         classic.step(&mut world);
     }
     assert_eq!((classic.owned.len(), new.owned.len()), (4, 4));
+
     let epoch = classic.epoch;
     assert_eq!(code(&world.call(heartbeat(&classic.id, epoch))), 0);
     assert_eq!(say(&mut world, beat("new", -1)), "-1");
     assert_eq!(code(&world.call(heartbeat(&classic.id, epoch))), 27);
+
     for _ in 0..5 {
         classic.step(&mut world);
     }
+
     assert_eq!(
         (classic.owned, classic.epoch),
         ((0..8).collect(), epoch + 1)

@@ -49,6 +49,7 @@ impl Client {
         } else {
             MemberIdRule::NotRequired
         };
+
         GroupRequest::Join(JoinGroup {
             instance_id: self.instance_id.clone(),
             fresh_id,
@@ -79,6 +80,7 @@ impl Model {
             initial_rebalance_delay: delay,
             ..GroupsConfig::default()
         };
+
         let client = |number: u64| Client {
             instance_id: (number % 3 == 2).then(|| format!("i{number}")),
             member_id: String::new(),
@@ -90,6 +92,7 @@ impl Model {
         let world = World::new(config);
         let ledger = Ledger::default();
         let owners = BTreeMap::new();
+
         Self {
             world,
             rng,
@@ -127,6 +130,7 @@ impl Model {
             }
             _ => self.leave(),
         }
+
         self.ledger.check(&mut self.world);
         let waits = self.world.unanswered > 0;
         assert!(
@@ -144,6 +148,7 @@ impl Model {
             self.ledger.answer(partition, offset, &answer);
             client.commit = None;
         }
+
         match client.stage {
             Stage::Out => {
                 let fresh = u128::from(self.world.fresh());
@@ -174,11 +179,13 @@ impl Model {
             Err(error) => return client.refused(error),
         };
         client.member_id.clone_from(&joined.member_id);
+
         let members: Vec<&String> = joined
             .members
             .iter()
             .map(|member| &member.member_id)
             .collect();
+
         let mut parts = Vec::new();
         if !members.is_empty() && !joined.skip_assignment {
             parts = members
@@ -191,9 +198,11 @@ impl Model {
                 parts[to].1.push(partition);
             }
         }
+
         let mut sync = sync(&joined.member_id, joined.generation, &[]);
         sync.instance_id.clone_from(&client.instance_id);
         sync.assignments = parts;
+
         let request = self.world.ask(GroupRequest::Sync(sync));
         client.stage = Stage::Syncing(request, joined.generation);
     }
@@ -201,11 +210,13 @@ impl Model {
     fn synced(&mut self, at: usize, generation: i32, assignment: Vec<u8>) {
         let client = &mut self.clients[at];
         let owners = self.owners.entry(generation).or_default();
+
         // A restarted static member counts as the same owner.
         let name = client
             .instance_id
             .clone()
             .unwrap_or_else(|| client.member_id.clone());
+
         for partition in &assignment {
             let owner = owners.entry(*partition).or_insert_with(|| name.clone());
             assert_eq!(
@@ -213,6 +224,7 @@ impl Model {
                 "two owners of {partition} in generation {generation}"
             );
         }
+
         client.owned = assignment;
         client.stage = Stage::Stable(generation);
     }
@@ -230,6 +242,7 @@ impl Model {
             let request = self.world.ask(GroupRequest::OffsetCommit(commit));
             client.commit = Some((request, partition, offset));
         }
+
         let beat = self.world.call(heartbeat(&client.member_id, generation));
         if let Err(error) = beat {
             client.refused(&error);
@@ -255,6 +268,7 @@ impl Model {
             }
             self.world.pass(Duration::from_millis(1_000));
         }
+
         let generations: Vec<Option<i32>> = self
             .clients
             .iter()
@@ -269,6 +283,7 @@ impl Model {
                 .all(|found| found.is_some() && *found == generations[0]),
             "{generations:?}"
         );
+
         let mut owned: Vec<u8> = self
             .clients
             .iter()
@@ -276,9 +291,11 @@ impl Model {
             .collect();
         owned.sort_unstable();
         assert_eq!(owned, (0..PARTITIONS).collect::<Vec<u8>>());
+
         // All clients stop. Every waiting request must still be answered.
         self.world.pass(Duration::from_secs(3_600));
         assert_eq!(self.world.unanswered, 0, "requests without an answer");
+
         self.ledger.check(&mut self.world);
         self.world.fail_over();
         self.ledger.check(&mut self.world);

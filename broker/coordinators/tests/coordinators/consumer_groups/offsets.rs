@@ -62,9 +62,11 @@ fn missing_offset_is_fetched_as_minus_one() {
         partitions,
         require_stable: false,
     };
+
     let Ok(GroupResponse::Offsets(fetched)) = world.call(GroupRequest::OffsetFetch(fetch)) else {
         panic!("offsets")
     };
+
     let shown: Vec<_> = fetched
         .iter()
         .map(|fetched| {
@@ -85,6 +87,7 @@ fn members_can_commit_only_in_the_current_generation() {
         GroupRequest::OffsetCommit(commit(member_id, generation, 0, 1))
     };
     assert_eq!(code(&world.call(from("nobody", 3))), 22, "no such group");
+
     let (first, second, generation) = world.pair();
     assert_eq!(code(&world.call(from(&first, generation))), 0);
     assert_eq!(code(&world.call(from(&first, generation - 1))), 22);
@@ -94,12 +97,15 @@ fn members_can_commit_only_in_the_current_generation() {
         25,
         "the group is not empty"
     );
+
     let mut fenced = commit(&first, generation, 0, 1);
     fenced.instance_id = Some("i".into());
     assert_eq!(code(&world.call(GroupRequest::OffsetCommit(fenced))), 25);
+
     // The old generation may commit during the join phase. Then no member may, until the new assignment exists.
     let one = world.ask(GroupRequest::Join(join(&first)));
     assert_eq!(code(&world.call(from(&second, generation))), 0);
+
     world.ask(GroupRequest::Join(join(&second)));
     let next = joined(world.take(one)).generation;
     assert_eq!(code(&world.call(from(&first, next))), 27);
@@ -140,10 +146,12 @@ fn oversized_metadata_fails_only_its_partition() {
 fn offsets_of_subscribed_topics_cannot_be_deleted() {
     let mut world = World::without_delay();
     assert_eq!(code(&world.call(delete(&[at("t", 0)]))), 69);
+
     let (first, second, generation) = world.pair();
     world
         .call(GroupRequest::OffsetCommit(commit(&first, generation, 0, 1)))
         .expect("committed");
+
     let mut other = commit(&first, generation, 0, 1);
     other.offsets[0].topic_partition.topic = "u".into();
     world
@@ -155,6 +163,7 @@ fn offsets_of_subscribed_topics_cannot_be_deleted() {
     );
     assert_eq!(offsets(&mut world), ["t-0=1"]);
     assert_eq!(code(&world.call(delete_group())), 68);
+
     for member in [&first, &second] {
         world.call(leave(member)).expect("left");
     }
@@ -168,10 +177,12 @@ fn deleting_a_group_also_deletes_its_pending_offsets() {
     assert_eq!(code(&world.call(delete_group())), 69);
     world.call(standalone(0, 5)).expect("committed");
     world.commits = false;
+
     let commit = world.ask(standalone(1, 6));
     let deleted = world.ask(delete_group());
     let again = world.call(delete_group());
     assert_eq!(code(&again), 69, "it is about to be gone");
+
     world.commit_all();
     assert_eq!(codes(&world.take(commit).expect("answered")), [0]);
     assert_eq!(world.take(deleted).map(|answer| code(&answer)), Some(0));
@@ -194,6 +205,7 @@ fn offsets_of_an_empty_group_expire() {
         ["t-1=6"],
         "each offset expires by its own commit time"
     );
+
     world.pass(4 * DAY);
     assert!(offsets(&mut world).is_empty());
     assert_eq!(
@@ -223,16 +235,19 @@ fn retention_starts_when_the_group_becomes_empty() {
         .call(GroupRequest::OffsetCommit(commit(&first, generation, 0, 1)))
         .expect("committed");
     world.call(leave(&second)).expect("left");
+
     let request = world.ask(GroupRequest::Join(join(&first)));
     let generation = joined(world.take(request)).generation;
     world
         .call(GroupRequest::Sync(sync(&first, generation, &[])))
         .expect("synced");
+
     for _ in 0..(9 * 24 * 60 * 10) {
         world.pass(Duration::from_secs(6));
         assert_eq!(code(&world.call(heartbeat(&first, generation))), 0);
     }
     assert_eq!(offsets(&mut world), ["t-0=1"], "the group has a member");
+
     world.call(leave(&first)).expect("left");
     world.pass(6 * DAY);
     assert_eq!(
@@ -240,12 +255,14 @@ fn retention_starts_when_the_group_becomes_empty() {
         ["t-0=1"],
         "retention starts when the last member leaves"
     );
+
     world.pass(2 * DAY);
     assert!(offsets(&mut world).is_empty());
     assert_eq!(
         code(&world.call(GroupRequest::Describe { group: G.into() })),
         69
     );
+
     world.fail_over();
     assert_eq!(
         code(&world.call(GroupRequest::Describe { group: G.into() })),
@@ -264,6 +281,7 @@ fn many_offsets_expire_over_several_passes() {
             offset
         })
         .collect();
+
     world
         .call(GroupRequest::OffsetCommit(request))
         .expect("committed");

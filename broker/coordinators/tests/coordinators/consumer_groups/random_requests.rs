@@ -49,6 +49,7 @@ impl Fuzz {
             members_max,
             ..GroupsConfig::default()
         };
+
         let ids = ["", "a", "b", "c"].map(String::from).to_vec();
         Self {
             world: World::new(config),
@@ -99,6 +100,7 @@ impl Fuzz {
         let generation = self.number();
         let partition = self.number();
         let partitions = vec![at("t", partition), at("u", 0)];
+
         match self.rng.below(16) {
             0..3 => {
                 let rule = [MemberIdRule::Required, MemberIdRule::NotRequired][self.rng.index(2)];
@@ -112,6 +114,7 @@ impl Fuzz {
                     fresh_id: u128::from(self.world.fresh()),
                     ..join(&member_id)
                 };
+
                 GroupRequest::Join(join)
             }
             3..5 => {
@@ -186,6 +189,7 @@ impl Fuzz {
                     client_host: "/127.0.0.1".into(),
                     fresh_id: u128::from(self.world.fresh()),
                 };
+
                 GroupRequest::ConsumerHeartbeat(beat)
             }
         }
@@ -213,6 +217,7 @@ impl Fuzz {
                 self.world.topics(&[("t", partitions, id), ("u", 2, 7)]);
             }
         }
+
         self.learn_ids();
         self.check();
     }
@@ -239,15 +244,18 @@ impl Fuzz {
             else {
                 continue;
             };
+
             let key = (group.clone(), member_id.clone());
             let Some(value) = value else {
                 self.owners.remove(&key);
                 continue;
             };
+
             let mut all = value.assigned.clone();
             for (topic, partitions) in &value.revoking {
                 all.entry(topic.clone()).or_default().extend(partitions);
             }
+
             for ((other_group, other), owned) in &self.owners {
                 let same = other_group != group || other == member_id;
                 let apart = |(topic, partitions): (&String, &std::collections::BTreeSet<i32>)| {
@@ -260,8 +268,10 @@ impl Fuzz {
                     "{member_id} and {other} of {group}: {all:?}"
                 );
             }
+
             self.owners.insert(key, all);
         }
+
         let waits = self.world.unanswered > 0;
         assert!(
             !waits || self.world.groups.next_deadline().is_some(),
@@ -279,11 +289,14 @@ fn random_requests_never_violate_invariants() {
         for _ in 0..300 {
             fuzz.step();
         }
+
         fuzz.world.commits = true;
         fuzz.world.commit_all();
         fuzz.world.pass(Duration::from_secs(3_600));
         assert_eq!(fuzz.world.unanswered, 0, "requests without an answer");
+
         fuzz.world.fail_over();
+
         // All members have timed out, and the retention period removes all remaining state.
         fuzz.world.pass(Duration::from_secs(9 * 24 * 3_600));
         assert_eq!(fuzz.world.groups.next_deadline(), None);

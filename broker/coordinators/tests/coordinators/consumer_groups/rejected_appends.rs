@@ -40,6 +40,7 @@ fn member_stays_in_the_group_while_its_commits_fail() {
             .call(GroupRequest::OffsetCommit(commit(&first, generation, 0, 5)))
             .is_ok()
     );
+
     world.refuses = true;
     for round in 0..20 {
         let refused = world.call(GroupRequest::OffsetCommit(commit(
@@ -49,16 +50,20 @@ fn member_stays_in_the_group_while_its_commits_fail() {
             6 + round,
         )));
         assert_eq!(code(&refused), COORDINATOR_LOAD_IN_PROGRESS);
+
         for member in [&first, &second] {
             assert_eq!(code(&world.call(heartbeat(member, generation))), 0);
         }
+
         assert_eq!(
             offsets(&mut world),
             ["t-0=5"],
             "committed offsets are still returned"
         );
+
         world.pass(Duration::from_secs(3));
     }
+
     world.refuses = false;
     assert!(
         world
@@ -66,6 +71,7 @@ fn member_stays_in_the_group_while_its_commits_fail() {
             .is_ok()
     );
     assert_eq!(offsets(&mut world), ["t-0=9"]);
+
     world.fail_over();
     assert_eq!(
         offsets(&mut world),
@@ -79,6 +85,7 @@ fn all_pending_appends_fail_together() {
     let mut world = World::without_delay();
     let (first, _, generation) = world.pair();
     world.commits = false;
+
     let commits: Vec<_> = (0..3)
         .map(|number| {
             world.ask(GroupRequest::OffsetCommit(commit(
@@ -86,11 +93,13 @@ fn all_pending_appends_fail_together() {
             )))
         })
         .collect();
+
     let elsewhere = OffsetCommit {
         group: "other".into(),
         ..commit("", -1, 0, 7)
     };
     let elsewhere = world.ask(GroupRequest::OffsetCommit(elsewhere));
+
     world.refuse();
     for request in commits.into_iter().chain([elsewhere]) {
         assert_eq!(
@@ -98,6 +107,7 @@ fn all_pending_appends_fail_together() {
             COORDINATOR_LOAD_IN_PROGRESS
         );
     }
+
     assert_eq!(world.unanswered, 0);
     let gone = world.call(GroupRequest::DeleteGroup {
         group: "other".into(),
@@ -115,12 +125,14 @@ fn response_that_waits_for_another_groups_records_succeeds() {
     let mut world = world(4);
     assert_eq!(say(&mut world, join_beat("a")), "1 [0, 1, 2, 3]");
     world.commits = false;
+
     let refused = world.ask(GroupRequest::OffsetCommit(OffsetCommit {
         group: "other".into(),
         ..commit("", -1, 0, 7)
     }));
     let beating = world.ask(GroupRequest::ConsumerHeartbeat(beat("a", 1)));
     assert!(world.take(beating).is_none(), "it waits");
+
     world.refuse();
     assert_eq!(code(&world.take(beating).expect("answered")), 0);
     assert_eq!(
@@ -134,13 +146,16 @@ fn rejected_assignment_starts_a_new_rebalance() {
     let mut world = World::without_delay();
     let member = world.id();
     world.refuses = true;
+
     let mut before = 0;
     for _ in 0..3 {
         let request = world.ask(GroupRequest::Join(join(&member)));
         let generation = joined(world.take(request)).generation;
         assert!(generation > before, "a generation of its own each time");
+
         before = generation;
         let request = GroupRequest::Sync(sync(&member, generation, &[(&member, "all")]));
+
         // This is the only SyncGroup error for a failed write that the Java client retries.
         assert_eq!(code(&world.call(request)), COORDINATOR_NOT_AVAILABLE);
         assert_eq!(
@@ -148,6 +163,7 @@ fn rejected_assignment_starts_a_new_rebalance() {
             ("PreparingRebalance".to_owned(), 1)
         );
     }
+
     world.refuses = false;
     let request = world.ask(GroupRequest::Join(join(&member)));
     let generation = joined(world.take(request)).generation;
@@ -164,6 +180,7 @@ fn rejected_assignment_starts_a_new_rebalance() {
 fn consumer_group_reverts_to_its_committed_state() {
     let mut world = world(4);
     assert_eq!(say(&mut world, join_beat("a")), "1 [0, 1, 2, 3]");
+
     let before = describe(&mut world);
     world.refuses = true;
     for _ in 0..3 {
@@ -175,14 +192,17 @@ fn consumer_group_reverts_to_its_committed_state() {
             "a heartbeat that changes nothing is answered"
         );
     }
+
     assert_eq!(
         say(&mut world, beat("b", 1)),
         "error 25",
         "it has not joined"
     );
+
     world.refuses = false;
     assert_eq!(say(&mut world, join_beat("b")), "2 []");
     assert_eq!(say(&mut world, owning("a", 1, &[0, 1, 2, 3])), "1 [0, 1]");
+
     world.refuses = true;
     assert_eq!(
         say(&mut world, owning("a", 1, &[0, 1])),
@@ -194,6 +214,7 @@ fn consumer_group_reverts_to_its_committed_state() {
         "2",
         "b does not receive a's partitions"
     );
+
     world.refuses = false;
     assert_eq!(say(&mut world, owning("a", 1, &[0, 1])), "2");
     assert_eq!(say(&mut world, beat("b", 2)), "2 [2, 3]");
@@ -244,6 +265,7 @@ fn rejected_upgrade_leaves_the_group_classic() {
         0,
         "the classic member is unaffected"
     );
+
     world.refuses = false;
     assert!(!say(&mut world, join_beat("new")).starts_with("error"));
     assert_eq!(describe(&mut world).members.len(), 2);
@@ -254,6 +276,7 @@ fn rejected_upgrade_leaves_the_group_classic() {
 fn rejected_downgrade_leaves_the_group_unchanged() {
     let mut world = world(4);
     assert!(!say(&mut world, join_beat("new")).starts_with("error"));
+
     let request = world.ask(GroupRequest::Join(classic()));
     let id = joined(world.take(request)).member_id;
     world.refuses = true;
@@ -263,6 +286,7 @@ fn rejected_downgrade_leaves_the_group_unchanged() {
         2,
         "both are still there"
     );
+
     world.refuses = false;
     assert_eq!(say(&mut world, beat("new", -1)), "-1");
     assert_eq!(
@@ -284,17 +308,20 @@ fn rejected_deletion_keeps_the_group() {
             .call(GroupRequest::OffsetCommit(commit("", -1, 0, 5)))
             .is_ok()
     );
+
     let member = world.id();
     let request = world.ask(GroupRequest::Join(join(&member)));
     let generation = joined(world.take(request)).generation;
     let request = world.ask(GroupRequest::Sync(sync(&member, generation, &[])));
     synced(world.take(request));
     assert!(world.call(leave(&member)).is_ok());
+
     world.refuses = true;
     let gone = world.call(GroupRequest::DeleteGroup { group: G.into() });
     assert_eq!(code(&gone), COORDINATOR_LOAD_IN_PROGRESS);
     assert_eq!(describe_classic(&mut world), ("Empty".to_owned(), 0));
     assert_eq!(offsets(&mut world), ["t-0=5"]);
+
     world.refuses = false;
     assert!(
         world
@@ -315,9 +342,11 @@ fn rejected_expiry_is_retried() {
             .call(GroupRequest::OffsetCommit(commit("", -1, 0, 5)))
             .is_ok()
     );
+
     world.refuses = true;
     world.pass(Duration::from_secs(9 * 24 * 3_600));
     assert_eq!(offsets(&mut world), ["t-0=5"]);
+
     world.refuses = false;
     world.pass(Duration::from_secs(3_600));
     assert_eq!(offsets(&mut world), Vec::<String>::new());

@@ -40,6 +40,7 @@ fn marker((producer, serial): (u64, u32), outcome: Outcome) -> GroupRequest {
         id: ProducerId(producer),
         epoch: 0,
     };
+
     GroupRequest::Marker(MarkerWrite {
         producer,
         marker,
@@ -80,11 +81,13 @@ fn pending_offsets_take_effect_only_with_a_commit_marker() {
             ),
             0
         );
+
         world.fail_over();
         assert_eq!((stable(&mut world), offsets(&mut world)), (None, before));
         end(&mut world, (7, serial), outcome);
         assert_eq!(stable(&mut world), Some(expected));
     }
+
     for record in &world.log {
         let (key, value) = record.encode(&|_| None);
         assert_eq!(
@@ -106,6 +109,7 @@ fn a_late_duplicate_of_a_marker_leaves_the_next_transaction_pending() {
         (stable(&mut world), offsets(&mut world)),
         (None, vec!["t-0=10".into()])
     );
+
     // An operator's marker has no serial, and ends whatever is pending.
     end(&mut world, (7, 0), Abort);
     assert_eq!(
@@ -136,6 +140,7 @@ fn the_offset_that_was_written_last_wins() {
         .expect("committed");
     end(&mut world, (7, 1), Commit);
     assert_eq!(stable(&mut world), Some(5));
+
     for (serial, order) in [(2, [7, 8]), (3, [8, 7])] {
         send(&mut world, (8, serial), commit("", -1, 0, 30));
         send(
@@ -143,6 +148,7 @@ fn the_offset_that_was_written_last_wins() {
             (7, serial),
             commit("", -1, 0, 20 + i64::from(serial)),
         );
+
         for producer in order {
             end(&mut world, (producer, serial), Commit);
         }
@@ -155,16 +161,19 @@ fn a_marker_whose_records_are_rejected_fails_and_can_be_repeated() {
     let mut world = World::without_delay();
     send(&mut world, (7, 1), commit("", -1, 0, 10));
     world.commits = false;
+
     let copies = [
         world.ask(marker((7, 1), Commit)),
         world.ask(marker((7, 1), Commit)),
     ];
     assert_eq!(stable(&mut world), None);
+
     world.refuse();
     assert_eq!(
         copies.map(|copy| code(&world.take(copy).expect("answered"))),
         [14, 14]
     );
+
     world.commits = true;
     end(&mut world, (7, 1), Commit);
     assert_eq!(stable(&mut world), Some(10));
@@ -182,6 +191,7 @@ fn a_marker_is_not_acknowledged_while_offsets_of_unknown_outcome_may_still_commi
         raftline_machines::machine::Abort::Unknown,
         &mut Vec::new(),
     );
+
     let ending = world.ask(marker((7, 1), Abort));
     assert_eq!(
         world.take(ending),
@@ -224,6 +234,7 @@ fn a_zombie_of_a_consumer_group_is_fenced() {
         "partition 2 has moved to b"
     );
     assert_eq!(send(&mut world, (7, 1), commit("a", 2, 0, 10)), 0);
+
     say(&mut world, beat("a", -1));
     say(&mut world, join_beat("c"));
     assert_eq!(send(&mut world, (7, 1), commit("a", 2, 0, 20)), 25);

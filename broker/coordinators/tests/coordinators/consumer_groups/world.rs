@@ -46,6 +46,7 @@ impl World {
         };
         let mut groups = Groups::new(config.clone());
         groups.lead(now, Term(1), &mut Vec::new());
+
         Self {
             groups,
             config,
@@ -118,6 +119,7 @@ impl World {
             .filter(|name| !topics.contains_key(name))
             .map(|name| (name, None))
             .collect();
+
         changed.extend(topics.into_iter().map(|(name, topic)| (name, Some(topic))));
         self.groups.topics_changed(self.now, changed, &mut outputs);
         self.perform(outputs);
@@ -128,6 +130,7 @@ impl World {
         let Some(record) = self.uncommitted.pop_front() else {
             return false;
         };
+
         if let Some((left, is_begun)) = self.batches.front_mut() {
             *left = *left - 1;
             *is_begun = true;
@@ -135,11 +138,13 @@ impl World {
                 self.batches.pop_front();
             }
         }
+
         let (key, value) = record.encode(&|_| None);
         assert_eq!(
             GroupRecord::decode(&key, value.as_deref()).as_ref(),
             Ok(&record)
         );
+
         let mut outputs = Vec::new();
         self.groups.apply(self.now, &record, &mut outputs);
         self.log.push(record);
@@ -183,6 +188,7 @@ impl World {
                 "a tick leaves nothing due"
             );
         }
+
         self.set_clock(until);
     }
 
@@ -194,28 +200,34 @@ impl World {
         self.uncommitted.clear();
         self.batches.clear();
         self.perform(outputs);
+
         let mut groups = Groups::new(self.config.clone());
         for record in &self.log {
             groups.apply(self.now, record, &mut Vec::new());
         }
+
         assert!(
             groups.same_state(&self.groups),
             "equal records make equal replicas"
         );
+
         let mut compacted = Groups::new(self.config.clone());
         for record in self.compacted() {
             compacted.apply(self.now, record, &mut Vec::new());
         }
         assert!(groups.same_state(&compacted), "compaction loses nothing");
+
         let mut copied = Groups::new(self.config.clone());
         for record in groups.records() {
             copied.apply(self.now, &record, &mut Vec::new());
         }
         assert!(groups.same_state(&copied), "its records lose nothing");
+
         // The part size varies with the length of the log.
         let mut restored = Groups::new(self.config.clone());
         let mut place = None;
         let bytes_max = 1 + self.log.len() * 37 % 1500;
+
         loop {
             let StatePart {
                 state,
@@ -226,15 +238,18 @@ impl World {
                 .snapshot(place.as_ref(), bytes_max)
                 .expect("groups write snapshots");
             assert_eq!(restored.restore(&state), Ok(records));
+
             place = next;
             if place.is_none() {
                 break;
             }
         }
+
         assert!(
             groups.same_state(&restored),
             "a snapshot loses nothing, in parts of {bytes_max} bytes"
         );
+
         self.groups = groups;
         let mut outputs = Vec::new();
         if let Some(topics) = self.topics.clone() {
@@ -242,6 +257,7 @@ impl World {
             self.groups
                 .topics_changed(self.now, all.collect(), &mut outputs);
         }
+
         self.groups.lead(self.now, Term(1), &mut outputs);
         self.perform(outputs);
     }
@@ -360,6 +376,7 @@ pub fn sync(member_id: &str, generation: i32, assignments: &[(&str, &str)]) -> S
         .iter()
         .map(|(id, part)| ((*id).into(), part.as_bytes().to_vec()))
         .collect();
+
     SyncGroup {
         group: G.into(),
         member_id: member_id.into(),
@@ -405,6 +422,7 @@ pub fn commit(member_id: &str, generation: i32, partition: i32, offset: i64) -> 
         leader_epoch: 3,
         metadata: "note".into(),
     };
+
     OffsetCommit {
         group: G.into(),
         member_id: member_id.into(),
@@ -458,16 +476,19 @@ impl World {
         let first = self.id();
         let request = self.ask(GroupRequest::Join(join(&first)));
         assert_eq!(joined(self.take(request)).leader, first);
+
         let second = self.id();
         let request_second = self.ask(GroupRequest::Join(join(&second)));
         let request_first = self.ask(GroupRequest::Join(join(&first)));
         let generation = joined(self.take(request_first)).generation;
         assert_eq!(joined(self.take(request_second)).generation, generation);
+
         let waiting = self.ask(GroupRequest::Sync(sync(&second, generation, &[])));
         let parts = [(first.as_str(), "one"), (second.as_str(), "two")];
         let leading = self.ask(GroupRequest::Sync(sync(&first, generation, &parts)));
         assert_eq!(synced(self.take(leading)).assignment, b"one");
         assert_eq!(synced(self.take(waiting)).assignment, b"two");
+
         (first, second, generation)
     }
 }

@@ -85,6 +85,7 @@ impl<S: PeerSender> ShardEnvironment<S> {
             .view
             .window
             .round_done(now, self.bytes_in_sync, took);
+
         if took >= limits::SLOW_SYNC {
             tracing::warn!(
                 shard = self.links.shard,
@@ -151,6 +152,7 @@ impl<S: PeerSender> Environment<RealDisk> for ShardEnvironment<S> {
             .counts
             .journaled_appends
             .add(round.journaled());
+
         self.links.busy.begin_sync(self.links.shard, now);
         if round.is_one_sync() {
             self.own_round = Some(round);
@@ -220,11 +222,13 @@ impl<S: PeerSender> Environment<RealDisk> for ShardEnvironment<S> {
         self.links
             .shards
             .broadcast_except(self.links.shard, || Event::Image(Arc::clone(&image)));
+
         let before = self.links.view.image();
         if image.applied < before.applied {
             // Clients already see a newer image, which came from another broker.
             return;
         }
+
         for id in image.topics.changed_since(&before.topics) {
             if let (Some(gone), None) = (before.topics.get(id), image.topics.get(id)) {
                 tracing::info!(
@@ -234,6 +238,7 @@ impl<S: PeerSender> Environment<RealDisk> for ShardEnvironment<S> {
                 );
             }
         }
+
         log_recoveries(&before, &image);
         self.links.view.set_image(image);
     }
@@ -259,6 +264,7 @@ impl<S: PeerSender> Environment<RealDisk> for ShardEnvironment<S> {
                 );
             }
         }
+
         let counts = &self.links.view.counts;
         match leader {
             Some(_) => drop(counts.leaderless.lock().remove(&group)),
@@ -270,11 +276,13 @@ impl<S: PeerSender> Environment<RealDisk> for ShardEnvironment<S> {
                     .or_insert((self.clock.monotonic(), known)),
             ),
         }
+
         match role {
             Role::Candidate => counts.elections.add(1),
             Role::Leader => counts.leaderships_won.add(1),
             Role::Follower | Role::PreCandidate => {}
         }
+
         self.links
             .view
             .set_leader(group, GroupLeader { term, leader, role });

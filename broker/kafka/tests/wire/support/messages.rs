@@ -71,6 +71,7 @@ pub fn produce(rng: &mut Random, version: i16) -> ProduceRequest {
             .with_records(records)
             .with_unknown_tagged_fields(rng.tags(flexible))
     };
+
     let topics = rng.many(|rng| {
         let (name, id) = topic(rng, version >= 13);
         TopicProduceData::default()
@@ -79,6 +80,7 @@ pub fn produce(rng: &mut Random, version: i16) -> ProduceRequest {
             .with_partition_data(rng.many(partition))
             .with_unknown_tagged_fields(rng.tags(flexible))
     });
+
     ProduceRequest::default()
         .with_transactional_id(rng.optional_str_bytes().map(TransactionalId))
         .with_acks([-1, 0, 1, 7][rng.below(4)])
@@ -97,6 +99,7 @@ pub fn fetch(rng: &mut Random, version: i16) -> FetchRequest {
             .with_partitions(rng.many(|rng| fetch_partition(rng, version)))
             .with_unknown_tagged_fields(rng.tags(flexible))
     });
+
     let mut request = FetchRequest::default()
         .with_max_wait_ms(rng.i32())
         .with_min_bytes(rng.i32())
@@ -104,6 +107,7 @@ pub fn fetch(rng: &mut Random, version: i16) -> FetchRequest {
         .with_isolation_level([0, 1][rng.below(2)])
         .with_topics(topics)
         .with_unknown_tagged_fields(rng.tags(flexible));
+
     if version >= 7 {
         request.session_id = rng.i32();
         request.session_epoch = rng.i32();
@@ -116,6 +120,7 @@ pub fn fetch(rng: &mut Random, version: i16) -> FetchRequest {
                 .with_unknown_tagged_fields(rng.tags(flexible))
         });
     }
+
     if version >= 11 {
         request.rack_id = rng.str_bytes();
     }
@@ -125,6 +130,7 @@ pub fn fetch(rng: &mut Random, version: i16) -> FetchRequest {
     if version >= 15 && rng.one_in(2) {
         request.replica_state = ReplicaState::default().with_replica_epoch(rng.i64());
     }
+
     request
 }
 
@@ -138,6 +144,7 @@ fn fetch_partition(rng: &mut Random, version: i16) -> FetchPartition {
     if version >= 9 {
         partition.current_leader_epoch = rng.i32();
     }
+
     if version >= 12 {
         partition.last_fetched_epoch = rng.i32();
     }
@@ -147,12 +154,14 @@ fn fetch_partition(rng: &mut Random, version: i16) -> FetchPartition {
     if version >= 18 {
         partition.high_watermark = rng.i64();
     }
+
     partition
 }
 
 /// Encodes a valid body for one of the APIs of share groups that have no shape. The crate lacks their latest versions.
 pub fn share_request(rng: &mut Random, api: raftline_kafka::api::Api, version: i16) -> Bytes {
     use raftline_kafka::api::Api;
+
     let group = &b"\x02g"[..];
     let member = &b"\x02m"[..];
     if api == Api::DescribeShareGroupOffsets {
@@ -166,12 +175,14 @@ pub fn share_request(rng: &mut Random, api: raftline_kafka::api::Api, version: i
         .concat()
         .into();
     }
+
     let is_fetch = api == Api::ShareFetch;
     let mut body = [group, member, &[0, 0, 0, rng.bytes::<1>()[0] % 3]].concat();
     if is_fetch {
         // A fetch must not wait, so its first field is 0.
         body.extend([&[0; 4][..], &rng.bytes::<16>()].concat());
     }
+
     if version >= 2 {
         body.extend(
             rng.bytes::<2>()
@@ -180,6 +191,7 @@ pub fn share_request(rng: &mut Random, api: raftline_kafka::api::Api, version: i
                 .map(|flag| flag % 2),
         );
     }
+
     // One topic with one partition, which has one batch of two acknowledgement types.
     body.extend(
         [
@@ -193,6 +205,7 @@ pub fn share_request(rng: &mut Random, api: raftline_kafka::api::Api, version: i
         ]
         .concat(),
     );
+
     body.extend(if is_fetch { &[1, 0][..] } else { &[0] });
     body.into()
 }

@@ -29,6 +29,7 @@ impl Cluster {
             nodes: vec![None, None, None],
             extra_args: more,
         };
+
         for node in 1..=3 {
             cluster.start_node(node).await;
         }
@@ -47,6 +48,7 @@ impl Cluster {
             .zip(1..)
             .map(|(address, node)| format!("--peer={node}={address}"))
             .collect();
+
         let id = node.to_string();
         let mut args = vec!["--cluster", "test", "--node-id", &id, "--workers", "1"];
         args.extend(self.extra_args);

@@ -57,6 +57,7 @@ impl HttpClient {
             .nth(1)
             .and_then(|status| status.parse().ok())
             .unwrap();
+
         HttpResponse {
             status,
             headers: headers.to_lowercase(),

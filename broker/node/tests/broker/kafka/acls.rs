@@ -35,8 +35,10 @@ async fn acl_apis_return_security_disabled() {
                 .error_message
                 .is_some_and(|text| text.contains("no authorizer"))
         );
+
         tried += 1;
     }
+
     for version in served(&mut connection, ApiKey::CreateAcls).await {
         let creation = AclCreation::default()
             .with_resource_type(TOPIC)
@@ -55,8 +57,10 @@ async fn acl_apis_return_security_disabled() {
                 .iter()
                 .all(|result| result.error_code == SECURITY_DISABLED)
         );
+
         tried += 1;
     }
+
     for version in served(&mut connection, ApiKey::DeleteAcls).await {
         let filter = DeleteAclsFilter::default()
             .with_resource_type_filter(TOPIC)
@@ -73,8 +77,10 @@ async fn acl_apis_return_security_disabled() {
                 .iter()
                 .all(|result| result.error_code == SECURITY_DISABLED)
         );
+
         tried += 1;
     }
+
     assert_eq!(tried, 9, "three versions of three APIs");
     lone.stop().await;
 }

@@ -29,6 +29,7 @@ async fn configs(
         )
         .await;
     let configs = answer.results.remove(0).configs.into_iter();
+
     configs
         .map(|config| (config.name.to_string(), config.value.unwrap().to_string()))
         .collect()
@@ -44,6 +45,7 @@ async fn describe_quorum_reports_the_metadata_group() {
             .with_partitions(vec![PartitionData::default()]);
         DescribeQuorumRequest::default().with_topics(vec![topic])
     };
+
     for version in served(&mut connection, ApiKey::DescribeQuorum).await {
         let answer = connection
             .ask(version, &request("__cluster_metadata"))
@@ -58,13 +60,16 @@ async fn describe_quorum_reports_the_metadata_group() {
             (0, 1, 0),
             "version {version}"
         );
+
         let [voter] = &quorum.current_voters[..] else {
             panic!("{quorum:?}")
         };
+
         assert!(
             quorum.leader_epoch > 0 && (1..=voter.log_end_offset).contains(&quorum.high_watermark),
             "{quorum:?}"
         );
+
         let endpoints = answer.nodes.iter().flat_map(|node| &node.listeners);
         let endpoints: Vec<_> = endpoints
             .map(|endpoint| format!("{}:{}", endpoint.host, endpoint.port))
@@ -75,6 +80,7 @@ async fn describe_quorum_reports_the_metadata_group() {
             3
         );
     }
+
     lone.stop().await;
 }
 
@@ -95,6 +101,7 @@ async fn list_config_resources_names_topics_and_brokers() {
     assert_eq!(list(1, &[]).await, (0, "2:t 4:1".to_owned()));
     assert_eq!(list(1, &[BROKER, 32]).await, (0, "4:1".to_owned()));
     assert_eq!(list(1, &[TOPIC, 3]).await, (35, String::new()));
+
     lone.stop().await;
 }
 
@@ -128,12 +135,14 @@ async fn broker_options_are_reported_under_kafkas_names() {
     ];
     let flags = options.map(|(flag, _, value)| format!("--{flag}={value}"));
     let mut lone = SingleBroker::with_flags(&flags.each_ref().map(String::as_str)).await;
+
     create(&mut lone.broker.client, "t", 1, &[("retention.bytes", "7")]).await;
     let mut connection = lone.connect().await;
     let broker = configs(&mut connection, BROKER, "1").await;
     for (_, config, value) in options {
         assert_eq!(broker[config], value, "{config}");
     }
+
     assert_eq!(
         [
             &broker["log.retention.hours"],
@@ -141,9 +150,11 @@ async fn broker_options_are_reported_under_kafkas_names() {
         ],
         ["-1", "4.1-IV1"]
     );
+
     let topic = configs(&mut connection, TOPIC, "t").await;
     let applied =
         ["retention.ms", "retention.bytes", "max.message.bytes"].map(|config| &topic[config]);
     assert_eq!(applied, ["-1", "7", "5000"]);
+
     lone.stop().await;
 }

@@ -74,6 +74,7 @@ impl SingleBroker {
         .concat();
         let mut broker = RunningBroker::start(configured(&args)).await;
         crate::common::leaders(&mut broker.client, topic).await;
+
         let kafka = kafka_address(self.directory.path());
         Self {
             broker,
@@ -231,6 +232,7 @@ pub fn decode<R: Request>(
     mut frame: Bytes,
 ) -> Result<R::Response, String> {
     use kafka_protocol::protocol::HeaderVersion;
+
     let said = |error| format!("version {version}: {error}");
     let header =
         ResponseHeader::decode(&mut frame, R::Response::header_version(version)).map_err(said)?;
@@ -240,6 +242,7 @@ pub fn decode<R: Request>(
             header.correlation_id
         ));
     }
+
     let answer = R::Response::decode(&mut frame, version).map_err(said)?;
     if frame.has_remaining() {
         return Err(format!(
@@ -247,6 +250,7 @@ pub fn decode<R: Request>(
             frame.remaining()
         ));
     }
+
     Ok(answer)
 }
 
@@ -284,6 +288,7 @@ pub fn fetch(topic: &str, partitions: &[(i32, i64, i32)]) -> FetchRequest {
     let topic = FetchTopic::default()
         .with_topic(name(topic))
         .with_partitions(partitions);
+
     FetchRequest::default()
         .with_max_wait_ms(10_000)
         .with_min_bytes(1)

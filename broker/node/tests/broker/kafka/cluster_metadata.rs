@@ -42,12 +42,14 @@ impl LinkProxy {
         let address = listener.local_addr().unwrap();
         let is_cut = Arc::new(watch::Sender::new(false));
         let cut = is_cut.subscribe();
+
         // This task ends with the test's runtime.
         tokio::spawn(async move {
             loop {
                 let Ok((mut stream, _)) = listener.accept().await else {
                     return;
                 };
+
                 let target = target.clone();
                 let mut cut = cut.clone();
                 tokio::spawn(async move {
@@ -57,17 +59,20 @@ impl LinkProxy {
                         }
                     };
                     let ended = async { cut.wait_for(|cut| *cut).await.map(drop) };
+
                     tokio::select! {
                         biased;
                         _ = ended => {}
                         () = pass_on => return,
                     }
+
                     // Keep the connection open, but forward nothing.
                     std::future::pending::<()>().await;
                     drop(stream);
                 });
             }
         });
+
         Self {
             from,
             to,
@@ -112,6 +117,7 @@ impl Cluster {
                 ways.push(LinkProxy::new(from, to, grpc[to - 1].clone()).await);
             }
         }
+
         let directories = (1..=size)
             .map(|node| directory.join(format!("n{node}")))
             .collect();
@@ -122,6 +128,7 @@ impl Cluster {
             extra_args: more,
             brokers: Vec::new(),
         };
+
         for node in 1..=size {
             cluster.brokers.push(None);
             cluster.start_one(node).await;
@@ -139,6 +146,7 @@ impl Cluster {
             Some(way) => way.address.to_string(),
             None => self.grpc[to - 1].clone(),
         };
+
         let size = self.grpc.len();
         let peers: Vec<String> = (1..=size)
             .map(|to| format!("--peer={to}={}", address(to)))
@@ -150,6 +158,7 @@ impl Cluster {
             "--data-dir",
             self.directories[node - 1].to_str().unwrap(),
         ]);
+
         args.extend(self.extra_args);
         args.extend(peers.iter().map(String::as_str));
         self.brokers[node - 1] = Some(RunningBroker::start(configured(&args)).await);
@@ -200,6 +209,7 @@ impl Cluster {
             .with_num_partitions(-1)
             .with_replication_factor(-1)
             .with_assignments((0..partitions).map(placed).collect());
+
         let request = CreateTopicsRequest::default()
             .with_topics(vec![wanted])
             .with_timeout_ms(10_000);
@@ -212,16 +222,19 @@ impl Cluster {
                     .await
                     .topics
                     .remove(0);
+
                 // `INVALID_REPLICA_ASSIGNMENT`: a broker has just started, and is not known everywhere yet.
                 if made.error_code != 39 {
                     return made;
                 }
             }
         };
+
         let made = timeout(TEST_TIMEOUT, made)
             .await
             .expect("all brokers are there");
         assert_eq!(made.error_code, 0, "{made:?}");
+
         self.agreed(topic, |partition| {
             partition.leader_id.0 > 0 && partition.isr_nodes.len() == partition.replica_nodes.len()
         })
@@ -243,6 +256,7 @@ impl Cluster {
                 {
                     seen.push(self.connect(node).await.described(topic).await.partitions);
                 }
+
                 let first = &seen[0];
                 if !first.is_empty()
                     && seen.iter().all(|other| other == first)
@@ -250,10 +264,12 @@ impl Cluster {
                 {
                     return first.clone();
                 }
+
                 last = seen;
             }
         };
         let found = timeout(TEST_TIMEOUT, agreed).await;
+
         found.unwrap_or_else(|_| panic!("the brokers never agree: {last:#?}"))
     }
 }
@@ -285,9 +301,11 @@ fn misplace_segment(directory: &Path) {
             }
         }
     }
+
     let [path] = &found[..] else {
         panic!("the record is in one file: {found:?}")
     };
+
     // Another group's file is not corruption that a repair can fix, so the replica stays closed.
     std::fs::copy(directory.join("groups/0/0000000000000001.segment"), path).unwrap();
 }
@@ -298,6 +316,7 @@ async fn closed_replica_is_reported_offline_and_its_broker_still_knows_the_leade
     let mut cluster = Cluster::start(directory.path(), 3, &[]).await;
     let led = cluster.create("t", 1, 3).await.remove(0);
     let leader = usize::try_from(led.leader_id.0).unwrap();
+
     let mut connection = cluster.connect(leader).await;
     for value in ["needle", "hay", "hay"] {
         assert_eq!(
@@ -308,10 +327,12 @@ async fn closed_replica_is_reported_offline_and_its_broker_still_knows_the_leade
             0
         );
     }
+
     let damaged = leader % 3 + 1;
     cluster.stop_one(damaged).await;
     misplace_segment(&cluster.directories[damaged - 1]);
     cluster.start_one(damaged).await;
+
     let others: Vec<usize> = (1..=3).filter(|node| *node != damaged).collect();
     let told = cluster
         .agreed("t", |partition| {
@@ -323,6 +344,7 @@ async fn closed_replica_is_reported_offline_and_its_broker_still_knows_the_leade
         (told.error_code, told.leader_id, told.leader_epoch),
         (0, led.leader_id, led.leader_epoch)
     );
+
     cluster.stop().await;
 }
 
@@ -337,6 +359,7 @@ async fn restarted_broker_reports_no_guessed_leader_and_no_older_epoch() {
     for node in [1, 2] {
         cluster.start_one(node).await;
     }
+
     let mut connection = cluster.connect(1).await;
     // The very first response must be right, so ask only once.
     for told in connection.described("alone").await.partitions {
@@ -344,6 +367,7 @@ async fn restarted_broker_reports_no_guessed_leader_and_no_older_epoch() {
             .iter()
             .find(|led| led.partition_index == told.partition_index)
             .unwrap();
+
         if ids(&told.replica_nodes) == [3] {
             // No running broker knows this partition's epoch. Clients would treat an epoch of -1 as an update.
             assert_eq!(
@@ -363,6 +387,7 @@ async fn restarted_broker_reports_no_guessed_leader_and_no_older_epoch() {
             );
         }
     }
+
     cluster.stop().await;
 }
 
@@ -376,8 +401,10 @@ async fn isolated_broker_answers_metadata_without_waiting_for_leaders() {
     for node in [3, 2, 1] {
         cluster.stop_one(node).await;
     }
+
     cluster.start_one(1).await;
     cluster.connect(1).await.described("t").await;
+
     // Five seconds is kcat's default timeout.
     let all = async {
         for _ in 0..3 {
@@ -389,6 +416,7 @@ async fn isolated_broker_answers_metadata_without_waiting_for_leaders() {
             );
         }
     };
+
     timeout(Duration::from_secs(5), all)
         .await
         .expect("it does not wait any more");
@@ -402,6 +430,7 @@ async fn restarted_broker_learns_leader_epochs_from_its_peers() {
     cluster.create("alone", 3, 1).await;
     cluster.stop_one(3).await;
     cluster.start_one(3).await;
+
     let led = cluster
         .agreed("alone", |partition| partition.leader_id.0 > 0)
         .await;
@@ -409,15 +438,18 @@ async fn restarted_broker_learns_leader_epochs_from_its_peers() {
         .iter()
         .find(|led| ids(&led.replica_nodes) == [3])
         .expect("broker 3 has one");
+
     cluster.stop_one(3).await;
     cluster.stop_one(1).await;
     cluster.start_one(1).await;
+
     // Broker 2 stayed up, and passes the epochs that it knows to broker 1.
     let told = cluster.agreed("alone", |partition| {
         partition.partition_index != on_third.partition_index
             || partition.leader_epoch == on_third.leader_epoch
     });
     let told = told.await;
+
     for told in told
         .iter()
         .filter(|told| told.partition_index == on_third.partition_index)
@@ -428,6 +460,7 @@ async fn restarted_broker_learns_leader_epochs_from_its_peers() {
             "{told:?}"
         );
     }
+
     cluster.stop().await;
 }
 
@@ -437,6 +470,7 @@ async fn clients_are_directed_to_a_majority_that_is_cut_off_from_the_other_broke
     let more = &["--broker-session-timeout-ms", "2000"];
     let cluster = Cluster::start_with_links(directory.path(), 5, more, Links::CanBeCut).await;
     let all = cluster.create("t", 5, 3).await;
+
     // Cut off the two followers. They form a majority, so the old leader has to step down.
     let led = &all[0];
     let leader = usize::try_from(led.leader_id.0).unwrap();
@@ -445,9 +479,11 @@ async fn clients_are_directed_to_a_majority_that_is_cut_off_from_the_other_broke
         .filter(|node| *node != leader)
         .collect();
     assert_eq!(side.len(), 2, "{led:?}");
+
     cluster.cut(&side);
     let others: Vec<usize> = (1..=5).filter(|node| !side.contains(node)).collect();
     let mut epochs = BTreeMap::new();
+
     // Act as a client that gets metadata only from the larger side, and follows it.
     let led_there = async {
         loop {
@@ -466,9 +502,11 @@ async fn clients_are_directed_to_a_majority_that_is_cut_off_from_the_other_broke
                     told.leader_epoch >= before,
                     "broker {by} reported epoch {before}, then {told:?}"
                 );
+
                 let Ok(leader) = usize::try_from(told.leader_id.0) else {
                     continue;
                 };
+
                 let mut connection = cluster.connect(leader).await;
                 let request =
                     produce(-1, "t", led.partition_index, batch(0, &["a"])).with_timeout_ms(500);
@@ -485,9 +523,11 @@ async fn clients_are_directed_to_a_majority_that_is_cut_off_from_the_other_broke
             }
         }
     };
+
     timeout(TEST_TIMEOUT, led_there)
         .await
         .expect("the client is led to the majority");
+
     // Idempotent producers can start on both sides, although only one side can reach the controller.
     let mut given = BTreeSet::new();
     for node in 1..=5 {
@@ -499,6 +539,7 @@ async fn clients_are_directed_to_a_majority_that_is_cut_off_from_the_other_broke
         assert_eq!(answer.error_code, 0, "at broker {node}");
         assert!(given.insert(answer.producer_id.0), "an id is given once");
     }
+
     // The cut-off brokers stay advertised for the whole network partition, even beyond the session timeout.
     let told_of = async {
         loop {
@@ -518,6 +559,7 @@ async fn clients_are_directed_to_a_majority_that_is_cut_off_from_the_other_broke
         }
     };
     let ended: Result<(), _> = timeout(Duration::from_secs(4), told_of).await;
+
     assert!(ended.is_err());
     cluster.stop().await;
 }
@@ -527,10 +569,12 @@ async fn acknowledged_admin_change_is_visible_on_every_broker() {
     let directory = tempfile::tempdir().unwrap();
     let cluster = Cluster::start(directory.path(), 3, &[]).await;
     cluster.create("t", 1, 3).await;
+
     let mut connections = Vec::new();
     for node in 1..=3 {
         connections.push(cluster.connect(node).await);
     }
+
     let mut partitions = 1;
     for round in 0..60 {
         let at = round % 3;
@@ -546,6 +590,7 @@ async fn acknowledged_admin_change_is_visible_on_every_broker() {
             .with_configs(vec![change]);
         let request = IncrementalAlterConfigsRequest::default().with_resources(vec![topic]);
         let altered = connections[at].ask(1, &request).await.responses.remove(0);
+
         assert_eq!(altered.error_code, 0, "{altered:?}");
         let topic = DescribeConfigsResource::default()
             .with_resource_type(2)
@@ -559,6 +604,7 @@ async fn acknowledged_admin_change_is_visible_on_every_broker() {
             .remove(0)
             .configs
             .remove(0);
+
         assert_eq!(told.value, Some(text(&retention)), "round {round}");
 
         let made = CreatableTopic::default()
@@ -577,6 +623,7 @@ async fn acknowledged_admin_change_is_visible_on_every_broker() {
             0,
             "round {round}: created"
         );
+
         let request = DeleteTopicsRequest::default()
             .with_topic_names(vec![name("gone")])
             .with_timeout_ms(10_000);
@@ -603,10 +650,12 @@ async fn acknowledged_admin_change_is_visible_on_every_broker() {
                 connections[at].ask(3, &request).await.results[0].error_code,
                 0
             );
+
             let told = connections[next].described("t").await.partitions.len();
             assert_eq!(i32::try_from(told), Ok(partitions), "round {round}: grown");
         }
     }
+
     cluster.stop().await;
 }
 
@@ -615,6 +664,7 @@ async fn restarted_broker_knows_the_topics_created_while_it_was_down() {
     let directory = tempfile::tempdir().unwrap();
     let mut cluster = Cluster::start(directory.path(), 3, &[]).await;
     cluster.create("t", 1, 3).await;
+
     for round in 0..6 {
         let away = round % 3 + 1;
         cluster.stop_one(away).await;
@@ -626,6 +676,7 @@ async fn restarted_broker_knows_the_topics_created_while_it_was_down() {
         let request = CreateTopicsRequest::default()
             .with_topics(vec![wanted])
             .with_timeout_ms(10_000);
+
         let made = cluster
             .connect(away % 3 + 1)
             .await
@@ -634,7 +685,9 @@ async fn restarted_broker_knows_the_topics_created_while_it_was_down() {
             .topics
             .remove(0);
         assert_eq!(made.error_code, 0, "{made:?}");
+
         cluster.start_one(away).await;
+
         // Ask immediately after the start. Rounds alternate between describing the topic and committing an offset for
         // it.
         if round % 2 == 0 {
@@ -643,6 +696,7 @@ async fn restarted_broker_knows_the_topics_created_while_it_was_down() {
                 told.error_code, 3,
                 "round {round}: unknown to broker {away}"
             );
+
             let request = api::MetadataRequest {
                 topics: vec![topic],
                 auto_create: false,
@@ -657,9 +711,11 @@ async fn restarted_broker_knows_the_topics_created_while_it_was_down() {
                 .into_inner()
                 .topics
                 .remove(0);
+
             assert_eq!(told.error, None, "round {round}");
             continue;
         }
+
         let offset = api::CommittedOffset {
             topic,
             offset: Some(1),
@@ -672,6 +728,7 @@ async fn restarted_broker_knows_the_topics_created_while_it_was_down() {
             offsets,
             ..api::CommitOffsetsRequest::default()
         };
+
         let client = &mut cluster.brokers[away - 1].as_mut().unwrap().client;
         let committed = async {
             loop {
@@ -685,6 +742,7 @@ async fn restarted_broker_knows_the_topics_created_while_it_was_down() {
                     [],
                     "round {round}: unknown to broker {away}"
                 );
+
                 // The group's coordinator may still be starting.
                 match committed.error.map(|error| error.code()) {
                     None => return,
@@ -692,9 +750,11 @@ async fn restarted_broker_knows_the_topics_created_while_it_was_down() {
                 }
             }
         };
+
         timeout(TEST_TIMEOUT, committed)
             .await
             .expect("it is committed");
     }
+
     cluster.stop().await;
 }

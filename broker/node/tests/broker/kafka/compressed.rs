@@ -39,6 +39,7 @@ fn zstd_frame(prefix: &[u8], runs: u32) -> Vec<u8> {
     let mut frame = vec![0x28, 0xb5, 0x2f, 0xfd, 0, 0x38];
     frame.extend(&block_header(u32::try_from(prefix.len()).unwrap(), 0, runs == 0)[..3]);
     frame.extend(prefix);
+
     for run in 1..=runs {
         frame.extend(&block_header(128 << 10, 1, run == runs)[..3]);
         frame.push(0);
@@ -65,16 +66,19 @@ fn malformed_batches() -> Vec<(String, Bytes)> {
                 format!("{codec}: extra records"),
                 with_body(&one, &three[HEADER_BYTES..]),
             ));
+
             batches.push((
                 format!("{codec}: missing records"),
                 with_body(&three, &one[HEADER_BYTES..]),
             ));
         }
+
         batches.push((
             format!("{codec}: garbage"),
             with_body(&zeros(codec, 1, 200), b"this is not gzip"),
         ));
     }
+
     let offset_delta_1000 = [14, 0, 0, 0xd0, 0x0f, 1, 1, 0];
     let skipping = with_body(
         &zeros(Codec::Zstd, 1, 200),
@@ -92,6 +96,7 @@ async fn malformed_compressed_batches_are_rejected_on_both_apis() {
     for (case, batch) in malformed_batches() {
         let answer = kafka.produce(7, "t", 0, batch.clone()).await;
         assert_eq!(answer.error_code, ErrorCode::InvalidRecord.code(), "{case}");
+
         let error = grpc
             .produce_error(api::ProduceRequest {
                 topic: "t".into(),
@@ -101,6 +106,7 @@ async fn malformed_compressed_batches_are_rejected_on_both_apis() {
             .await;
         assert_eq!(error.code(), api::ErrorCode::InvalidBatch, "{case}");
     }
+
     assert_eq!(
         kafka
             .produce(7, "t", 0, zeros(Codec::Gzip, 1, 200))
@@ -108,6 +114,7 @@ async fn malformed_compressed_batches_are_rejected_on_both_apis() {
             .base_offset,
         0
     );
+
     drop(grpc);
     lone.stop().await;
 }
@@ -124,6 +131,7 @@ async fn compressed_validation_can_be_disabled_except_on_compacted_topics() {
         &[trusting, ("cleanup.policy", "compact")],
     )
     .await;
+
     let mut kafka = lone.connect().await;
     let garbage = |codec| with_body(&zeros(codec, 1, 200), b"this is not gzip");
     assert_eq!(
@@ -133,12 +141,14 @@ async fn compressed_validation_can_be_disabled_except_on_compacted_topics() {
             .error_code,
         0
     );
+
     for (topic, codec) in [("trusting", Codec::None), ("compacted", Codec::Gzip)] {
         assert_eq!(
             kafka.produce(7, topic, 0, garbage(codec)).await.error_code,
             ErrorCode::InvalidRecord.code()
         );
     }
+
     lone.stop().await;
 }
 
@@ -152,6 +162,7 @@ async fn one_request_decompresses_a_bounded_amount() {
         &[("cleanup.policy", "compact")],
     )
     .await;
+
     let mut kafka = lone.connect().await;
     let mut errors = async |partitions: Vec<i32>| {
         let mut request = produce(-1, "t", 0, bomb());
@@ -160,20 +171,24 @@ async fn one_request_decompresses_a_bounded_amount() {
             .iter()
             .map(|index| entry.clone().with_index(*index))
             .collect();
+
         let answers = kafka
             .ask(9, &request)
             .await
             .responses
             .remove(0)
             .partition_responses;
+
         answers
             .iter()
             .map(|answer| answer.error_code)
             .collect::<Vec<_>>()
     };
+
     let too_large = ErrorCode::MessageTooLarge.code();
     let repeated = [vec![too_large], vec![ErrorCode::InvalidRequest.code(); 99]].concat();
     assert_eq!(errors(vec![0; 100]).await, repeated);
+
     let retriable = [
         vec![too_large; 2],
         vec![ErrorCode::NotEnoughReplicas.code(); 8],
@@ -187,6 +202,7 @@ async fn one_request_decompresses_a_bounded_amount() {
             .error_code,
         0
     );
+
     lone.stop().await;
 }
 
@@ -202,10 +218,12 @@ async fn pipelined_batches_keep_their_order_wherever_they_are_validated() {
     let mut kafka = lone.connect().await;
     let mut grpc = ProduceStream::open(&mut lone.broker.client).await;
     let mut sent = Vec::new();
+
     for (number, batch) in batches() {
         sent.push(kafka.send(9, &produce(-1, "t", 0, batch.clone())).await);
         grpc.send(number, "t", 1, batch).await;
     }
+
     for (offset, id) in (0..).zip(sent) {
         let answer = kafka
             .answer::<kafka_protocol::messages::ProduceRequest>(9, id)
@@ -217,6 +235,7 @@ async fn pipelined_batches_keep_their_order_wherever_they_are_validated() {
         };
         assert_eq!(produced.base_offset, reply.correlation_id);
     }
+
     drop(grpc);
     lone.stop().await;
 }

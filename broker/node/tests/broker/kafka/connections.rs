@@ -37,6 +37,7 @@ async fn responses_are_in_request_order() {
     let mut connection = lone.connect().await;
     let metadata = MetadataRequest::default().with_topics(None);
     let mut numbers = Vec::new();
+
     for round in 0..20 {
         let produce = |acks, partition| produce(acks, "t", partition, batch(0, &["a", "b", "c"]));
         let fetch = fetch("t", &[(0, 0, i32::MAX), (1, 0, i32::MAX)]).with_max_wait_ms(round);
@@ -48,10 +49,12 @@ async fn responses_are_in_request_order() {
         let fourth = connection.send(9, &metadata).await;
         numbers.push([first, second, third, fourth]);
     }
+
     for ([first, second, third, fourth], round) in numbers.into_iter().zip(0..) {
         let produced = connection.answer::<ProduceRequest>(9, first).await;
         let produced = &produced.responses[0].partition_responses[0];
         assert_eq!((produced.error_code, produced.base_offset), (0, round * 3));
+
         let produced = connection.answer::<ProduceRequest>(3, second).await;
         let produced = &produced.responses[0].partition_responses[0];
         assert_eq!(
@@ -59,6 +62,7 @@ async fn responses_are_in_request_order() {
             (0, round * 6 + 3),
             "appended in their order"
         );
+
         let fetched = connection.answer::<FetchRequest>(12, third).await;
         let ends: Vec<_> = fetched.responses[0]
             .partitions
@@ -79,6 +83,7 @@ async fn responses_are_in_request_order() {
             1
         );
     }
+
     lone.stop().await;
 }
 
@@ -94,6 +99,7 @@ async fn many_produces_can_be_pipelined() {
                 .await,
         );
     }
+
     for (number, offset) in numbers.into_iter().zip(0..) {
         let produced = connection.answer::<ProduceRequest>(9, number).await;
         assert_eq!(
@@ -101,6 +107,7 @@ async fn many_produces_can_be_pipelined() {
             offset
         );
     }
+
     lone.stop().await;
 }
 
@@ -112,6 +119,7 @@ async fn request_may_arrive_byte_by_byte() {
         connection.send_bytes(&[byte]).await;
         tokio::task::yield_now().await;
     }
+
     assert_eq!(
         connection
             .answer::<ApiVersionsRequest>(0, 7)
@@ -119,6 +127,7 @@ async fn request_may_arrive_byte_by_byte() {
             .error_code,
         0
     );
+
     lone.stop().await;
 }
 
@@ -126,6 +135,7 @@ async fn request_may_arrive_byte_by_byte() {
 async fn unsupported_api_or_version_closes_the_connection() {
     let lone = SingleBroker::with_topic("t", 1).await;
     let mut other = HealthyConnection::open(&lone).await;
+
     // Unknown APIs, an inter-broker API, and supported APIs in versions that are too new or too old.
     for (key, version) in [
         (999, 0),
@@ -152,9 +162,11 @@ async fn unsupported_api_or_version_closes_the_connection() {
                 .error_code,
             0
         );
+
         connection.assert_closed().await;
         other.assert_unharmed().await;
     }
+
     lone.stop().await;
 }
 
@@ -176,6 +188,7 @@ async fn invalid_frame_size_closes_the_connection() {
         connection.assert_closed().await;
         other.assert_unharmed().await;
     }
+
     lone.stop().await;
 }
 
@@ -186,6 +199,7 @@ async fn truncated_request_closes_the_connection() {
     let metadata = frame(9, 7, &MetadataRequest::default().with_topics(None));
     let list = frame(1, 7, &ListOffsetsRequest::default());
     let shorter = sized(&metadata[4..metadata.len() - 1]);
+
     for request in [
         sized(&[]),
         sized(&[0]),
@@ -197,6 +211,7 @@ async fn truncated_request_closes_the_connection() {
         connection.assert_closed().await;
         other.assert_unharmed().await;
     }
+
     lone.stop().await;
 }
 
@@ -217,6 +232,7 @@ async fn trailing_bytes_in_a_frame_are_ignored() {
             .len(),
         1
     );
+
     lone.stop().await;
 }
 
@@ -231,6 +247,7 @@ async fn absurd_counts_and_lengths_close_the_connection() {
         request.put_slice(&[0, 0, 0, 8, 0xff, 0xff]);
         request
     };
+
     let mut requests = Vec::new();
     for count in [
         i32::MAX,
@@ -243,19 +260,23 @@ async fn absurd_counts_and_lengths_close_the_connection() {
         let mut request = header(3, 1);
         request.put_i32(count);
         requests.push(request);
+
         // Produce with `count` topics, with one topic of `count` partitions, and with a batch of `count` bytes.
         let mut request = header(0, 3);
         request.put_slice(&[0xff, 0xff, 0xff, 0xff, 0, 0, 0, 1]);
+
         let mut deeper = request.clone();
         request.put_i32(count);
         requests.push(request);
         deeper.put_slice(&[0, 0, 0, 1, 0, 1, b't']);
+
         let mut deepest = deeper.clone();
         deeper.put_i32(count);
         requests.push(deeper);
         deepest.put_slice(&[0, 0, 0, 1, 0, 0, 0, 0]);
         deepest.put_i32(count);
         requests.push(deepest);
+
         // Fetch with `count` topics.
         let mut request = header(1, 4);
         request.put_slice(&[
@@ -264,6 +285,7 @@ async fn absurd_counts_and_lengths_close_the_connection() {
         request.put_i32(count);
         requests.push(request);
     }
+
     // Flexible versions: a varint that never ends, a huge compact count, and a tagged field longer than the frame.
     for rest in [
         &[0xff; 12][..],
@@ -275,6 +297,7 @@ async fn absurd_counts_and_lengths_close_the_connection() {
         request.put_slice(rest);
         requests.push(request);
     }
+
     for request in requests {
         let mut connection = lone.connect().await;
         connection.send_bytes(&sized(&request)).await;
@@ -295,6 +318,7 @@ async fn stalled_partial_frames_do_not_block_other_clients() {
         connection.send_bytes(&request[..bytes]).await;
         silent.push(connection);
     }
+
     // Announce maximum-size frames that together exceed the memory budget, but send only a little of each.
     for _ in 0..8 {
         let mut connection = lone.connect().await;
@@ -302,6 +326,7 @@ async fn stalled_partial_frames_do_not_block_other_clients() {
         connection.send_bytes(&[0; 10_000]).await;
         silent.push(connection);
     }
+
     other.assert_unharmed().await;
     let large = "x".repeat(500_000);
     let produced = other.0.produce(9, "t", 0, batch(0, &[&large])).await;
@@ -310,12 +335,14 @@ async fn stalled_partial_frames_do_not_block_other_clients() {
         (0, 1),
         "a large request waits for none of them"
     );
+
     for connection in &mut silent {
         assert!(
             connection.is_silent_for(Duration::from_millis(1)).await,
             "the stalled connections stay open"
         );
     }
+
     drop(silent);
     other.assert_unharmed().await;
     lone.stop().await;
@@ -335,6 +362,7 @@ async fn disconnects_during_long_polls_do_not_affect_other_clients() {
             .await;
         drop(connection);
     }
+
     other.assert_unharmed().await;
     lone.stop().await;
 }
@@ -346,12 +374,14 @@ async fn multi_topic_change_completes_after_its_client_disconnects() {
     for topic in &topics {
         create(&mut lone.broker.client, topic, 1, &[]).await;
     }
+
     let states = topics
         .iter()
         .map(|topic| DeleteTopicState::default().with_name(Some(name(topic))));
     let request = DeleteTopicsRequest::default()
         .with_topics(states.collect())
         .with_timeout_ms(10_000);
+
     let mut leaving = lone.connect().await;
     // These responses cannot be written, so the connection's writer ends before the deletion finishes.
     for _ in 0..5 {
@@ -359,6 +389,7 @@ async fn multi_topic_change_completes_after_its_client_disconnects() {
             .send(9, &produce(-1, "t7", 0, batch(0, &["a"])))
             .await;
     }
+
     leaving.send(6, &request).await;
     drop(leaving);
     let mut connection = lone.connect().await;
@@ -378,6 +409,7 @@ async fn multi_topic_change_completes_after_its_client_disconnects() {
     let mut leaving = lone.connect().await;
     leaving.send(9, &request).await;
     drop(leaving);
+
     let all_there = async {
         let all = MetadataRequest::default().with_topics(None);
         while connection.ask(9, &all).await.topics.len() < topics.len() {}
@@ -396,6 +428,7 @@ async fn clients_that_do_not_read_responses_do_not_hold_the_produce_budget() {
     for _ in 0..16 {
         other.produce(9, "t", 0, large.clone()).await;
     }
+
     let mut deaf = Vec::new();
     let all_is_taken = async {
         // Together these exceed the broker's budget, and queue behind responses that fill the sockets. They are too
@@ -411,13 +444,16 @@ async fn clients_that_do_not_read_responses_do_not_hold_the_produce_budget() {
             }
             deaf.push(connection);
         }
+
         other.produce(9, "t", 0, large).await.error_code
     };
+
     // Shorter than the one-minute timeout that disconnects such clients.
     assert_eq!(
         tokio::time::timeout(Duration::from_secs(45), all_is_taken).await,
         Ok(0)
     );
+
     drop(deaf);
     lone.stop().await;
 }

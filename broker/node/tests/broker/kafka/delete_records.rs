@@ -31,6 +31,7 @@ async fn delete(
         .with_timeout_ms(10_000);
     let answer = connection.ask(version, &request).await;
     let partitions = answer.topics.iter().flat_map(|topic| &topic.partitions);
+
     partitions
         .map(|partition| (partition.error_code, partition.low_watermark))
         .collect()
@@ -57,12 +58,14 @@ async fn delete_records_advances_the_log_start_in_every_version() {
         connection
             .produce(9, "t", 0, batch(0, &["a", "b", "c", "d"]))
             .await;
+
         let end = low + 4;
         // Delete into the middle of the batch, then to an earlier offset (no effect), then everything.
         for (up_to, left) in [(low + 1, low + 1), (low, low + 1), (-1, end), (end, end)] {
             let deleted = delete(&mut connection, version, "t", &[(0, up_to)]).await;
             assert_eq!(deleted, [(0, left)], "version {version}, below {up_to}");
             assert_eq!(earliest(&mut connection).await, left, "version {version}");
+
             let fetched = connection.fetch(12, "t", 0, left).await;
             let told = (
                 fetched.error_code,
@@ -76,21 +79,26 @@ async fn delete_records_advances_the_log_start_in_every_version() {
                 "version {version}"
             );
         }
+
         low = end;
     }
+
     assert_eq!(
         delete(&mut connection, 2, "t", &[(1, -1), (0, low)]).await,
         [(0, 0), (0, low)]
     );
+
     // Offsets continue, and the produce response reports the log start. The log start survives a restart.
     let produced = connection.produce(9, "t", 0, batch(0, &["e"])).await;
     assert_eq!(
         (produced.base_offset, produced.log_start_offset),
         (low, low)
     );
+
     let lone = lone.restart("t").await;
     let mut connection = lone.connect().await;
     assert_eq!(earliest(&mut connection).await, low);
+
     lone.stop().await;
 }
 
@@ -104,6 +112,7 @@ async fn invalid_deletions_are_rejected() {
         &[("cleanup.policy", "compact")],
     )
     .await;
+
     let mut connection = lone.connect().await;
     connection.produce(9, "t", 0, batch(0, &["a", "b"])).await;
     for version in 0..=2 {
@@ -123,6 +132,7 @@ async fn invalid_deletions_are_rejected() {
             [(44, -1)]
         );
     }
+
     let internal = async {
         let request = FindCoordinatorRequest::default().with_key(text("group"));
         while connection.ask(1, &request).await.error_code != 0 {}
@@ -133,5 +143,6 @@ async fn invalid_deletions_are_rejected() {
         .expect("the internal topic is created");
     assert_eq!(refused, [(17, -1)]);
     assert_eq!(earliest(&mut connection).await, 0, "nothing was deleted");
+
     lone.stop().await;
 }

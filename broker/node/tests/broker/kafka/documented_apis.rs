@@ -14,6 +14,7 @@ fn rows(heading: &str) -> Vec<Vec<&'static str>> {
     let lines = part
         .lines()
         .filter(|line| line.starts_with('|') && !line.starts_with("| ---"));
+
     lines
         .skip(1)
         .map(|line| line.trim_matches('|').split(" | ").map(str::trim).collect())
@@ -35,6 +36,7 @@ async fn documented_apis_match_the_advertised_ones() {
             (min, max) => (name, format!("{min}–{max}")),
         }
     });
+
     let said = rows("APIs").into_iter().map(|cells| {
         assert_eq!(cells.len(), 3, "{cells:?}");
         assert!(
@@ -45,5 +47,6 @@ async fn documented_apis_match_the_advertised_ones() {
         (cells[0].to_owned(), cells[1].to_owned())
     });
     assert_eq!(said.collect::<Vec<_>>(), advertised.collect::<Vec<_>>());
+
     lone.stop().await;
 }

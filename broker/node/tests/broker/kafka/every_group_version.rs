@@ -55,6 +55,7 @@ impl Member {
         } else {
             request = request.with_coordinator_keys(vec![self.group.0.clone()]);
         }
+
         let found = async {
             loop {
                 let answer = self.connection.ask(version, &request).await;
@@ -67,6 +68,7 @@ impl Member {
                     usize::from(version >= 4),
                     "version {version}"
                 );
+
                 // Right after startup, no coordinator is available yet.
                 if error != 15 {
                     assert_eq!(
@@ -78,6 +80,7 @@ impl Member {
                 }
             }
         };
+
         timeout(TEST_TIMEOUT, found)
             .await
             .expect("the group gets a coordinator");
@@ -108,6 +111,7 @@ impl Member {
         let protocol = JoinGroupRequestProtocol::default()
             .with_name(text("range"))
             .with_metadata(Bytes::from_static(b"subscription"));
+
         let mut request = JoinGroupRequest::default()
             .with_group_id(self.group.clone())
             .with_session_timeout_ms(10_000)
@@ -116,6 +120,7 @@ impl Member {
         if version >= 1 {
             request = request.with_rebalance_timeout_ms(10_000);
         }
+
         let mut answer = self
             .ask_until_available(version, &request, |answer| answer.error_code)
             .await;
@@ -128,6 +133,7 @@ impl Member {
             let request = request.with_member_id(answer.member_id);
             answer = self.connection.ask(version, &request).await;
         }
+
         assert_eq!(
             (answer.error_code, answer.members.len()),
             (0, 1),
@@ -143,6 +149,7 @@ impl Member {
             answer.members[0].metadata,
             Bytes::from_static(b"subscription")
         );
+
         self.id = answer.member_id;
         self.generation = answer.generation_id;
     }
@@ -152,16 +159,19 @@ impl Member {
         let assignment = SyncGroupRequestAssignment::default()
             .with_member_id(self.id.clone())
             .with_assignment(Bytes::from_static(b"all of it"));
+
         let mut request = SyncGroupRequest::default()
             .with_group_id(self.group.clone())
             .with_generation_id(self.generation)
             .with_member_id(self.id.clone())
             .with_assignments(vec![assignment]);
+
         if version >= 5 {
             request = request
                 .with_protocol_type(Some(text("consumer")))
                 .with_protocol_name(Some(text("range")));
         }
+
         let answer = self.connection.ask(version, &request).await;
         assert_eq!(answer.error_code, 0, "version {version}");
         assert_eq!(answer.assignment, Bytes::from_static(b"all of it"));
@@ -190,6 +200,7 @@ impl Member {
                     .with_committed_offset(7)
                     .with_committed_metadata(Some(text("why not")))
             };
+
             let topic = |topic, partitions| {
                 OffsetCommitRequestTopic::default()
                     .with_name(name(topic))
@@ -207,6 +218,7 @@ impl Member {
             let answer = self.connection.ask(version, &request).await;
             let partitions = answer.topics.iter().flat_map(|topic| &topic.partitions);
             let codes: Vec<_> = partitions.map(|partition| partition.error_code).collect();
+
             assert_eq!(codes, [3, 3, expected, 3], "version {version}");
         }
     }
@@ -223,11 +235,13 @@ impl Member {
                 if all && version < 2 {
                     continue;
                 }
+
                 let request = OffsetFetchRequest::default()
                     .with_group_id(self.group.clone())
                     .with_topics((!all).then(|| vec![topic]));
                 let answer = self.connection.ask(version, &request).await;
                 assert_eq!(answer.error_code, 0, "version {version}");
+
                 for partition in &answer.topics[0].partitions {
                     found.push((
                         partition.error_code,
@@ -245,9 +259,11 @@ impl Member {
                 if version >= 9 {
                     group = group.with_member_epoch(-1);
                 }
+
                 let request = OffsetFetchRequest::default().with_groups(vec![group]);
                 let answer = self.connection.ask(version, &request).await;
                 assert_eq!(answer.groups[0].error_code, 0, "version {version}");
+
                 for partition in &answer.groups[0].topics[0].partitions {
                     found.push((
                         partition.error_code,
@@ -256,6 +272,7 @@ impl Member {
                     ));
                 }
             }
+
             let expected = [(0, 7, Some(text("why not"))), (0, -1, Some(text("")))];
             assert_eq!(
                 found,
@@ -270,6 +287,7 @@ impl Member {
         let request = DescribeGroupsRequest::default()
             .with_groups(vec![self.group.clone(), GroupId(text("unknown"))])
             .with_include_authorized_operations(version >= 3);
+
         // The unknown group belongs to another partition of the internal topic, whose coordinator may still be
         // starting.
         let answer = self
@@ -281,9 +299,11 @@ impl Member {
             (0, state, members),
             "version {version}"
         );
+
         // Read, delete, describe, describe-configs and alter-configs.
         let none = if version >= 3 { 0xd48 } else { i32::MIN };
         assert_eq!(found.authorized_operations, none, "version {version}");
+
         let unknown = if version >= 6 { 69 } else { 0 };
         let answered = (answer.groups[1].error_code, &*answer.groups[1].group_state);
         assert_eq!(answered, (unknown, "Dead"), "version {version}");
@@ -297,11 +317,13 @@ impl Member {
             })
             .await;
         assert_eq!(answer.error_code, 0, "version {version}");
+
         let found = answer
             .groups
             .iter()
             .find(|found| found.group_id == self.group);
         assert!(found.is_none_or(|found| version < 4 || !found.group_state.is_empty()));
+
         found.is_some()
     }
 
@@ -315,6 +337,7 @@ impl Member {
                 MemberIdentity::default().with_member_id(self.id.clone()),
             ]);
         }
+
         let answer = self.connection.ask(version, &request).await;
         assert_eq!(
             (answer.error_code, answer.members.len()),
@@ -341,6 +364,7 @@ impl Member {
             .iter()
             .map(|partition| partition.error_code)
             .collect();
+
         assert_eq!((answer.error_code, codes), (0, vec![3, 0]));
 
         let version = self.version(ApiKey::DeleteGroups).await;
@@ -375,11 +399,13 @@ async fn classic_group_apis_work_in_every_version() {
         member.committed().await;
         member.described("Stable", 1).await;
         assert!(member.listed().await, "round {round}");
+
         member.leave().await;
         member.described("Empty", 0).await;
         member.delete().await;
         assert!(!member.listed().await, "round {round}");
     }
+
     lone.stop().await;
 }
 
@@ -390,6 +416,7 @@ async fn consumer_protocol_apis_work_in_every_version() {
     for version in served(&mut connection, ApiKey::ConsumerGroupHeartbeat).await {
         let group = GroupId(text(&format!("new-{version}")));
         let mut member = Member::of(lone.connect().await, group.clone(), version);
+
         // This creates the offsets topic. As in Kafka, a heartbeat does not.
         member.find_coordinator().await;
         let request = ConsumerGroupHeartbeatRequest::default()
@@ -403,6 +430,7 @@ async fn consumer_protocol_apis_work_in_every_version() {
             .with_rebalance_timeout_ms(10_000)
             .with_subscribed_topic_names(Some(vec![name("t")]))
             .with_topic_partitions(Some(Vec::new()));
+
         let answer = member
             .ask_until_available(version, &request, |answer| answer.error_code)
             .await;
@@ -411,6 +439,7 @@ async fn consumer_protocol_apis_work_in_every_version() {
             "version {version}: {:?}",
             answer.error_message
         );
+
         let member_id = answer.member_id.clone().unwrap();
         let assigned = answer.assignment.unwrap();
         assert_eq!(
@@ -434,6 +463,7 @@ async fn consumer_protocol_apis_work_in_every_version() {
             assert_eq!(found.members[0].member_id, member_id);
             assert_eq!(answer.groups[1].error_code, 69, "version {described}");
         }
+
         let leaving = ConsumerGroupHeartbeatRequest::default()
             .with_group_id(group)
             .with_member_id(member_id)
@@ -444,6 +474,7 @@ async fn consumer_protocol_apis_work_in_every_version() {
             "version {version}"
         );
     }
+
     lone.stop().await;
 }
 
@@ -454,6 +485,7 @@ async fn commit_may_use_the_epoch_before_a_concurrent_heartbeat() {
     let group = GroupId(text("crossing"));
     let mut member = Member::of(lone.connect().await, group.clone(), 1);
     member.find_coordinator().await;
+
     let beat = |epoch: i32| {
         ConsumerGroupHeartbeatRequest::default()
             .with_group_id(group.clone())
@@ -464,10 +496,12 @@ async fn commit_may_use_the_epoch_before_a_concurrent_heartbeat() {
         .with_rebalance_timeout_ms(10_000)
         .with_subscribed_topic_names(Some(vec![name("t"), name("u")]))
         .with_topic_partitions(Some(Vec::new()));
+
     let answer = member
         .ask_until_available(1, &joining, |answer| answer.error_code)
         .await;
     assert_eq!((answer.error_code, answer.member_epoch), (0, 1));
+
     create(&mut lone.broker.client, "u", 1, &[]).await;
     let moved = async {
         while member
@@ -481,9 +515,11 @@ async fn commit_may_use_the_epoch_before_a_concurrent_heartbeat() {
         .await
         .expect("the new topic advances the epoch");
     member.id = text("AAAAAAAAAAAAAAAAAAAAAQ");
+
     let one = OffsetCommitRequestPartition::default()
         .with_partition_index(0)
         .with_committed_offset(7);
+
     // Each case is the topics, the commit's epoch and the expected code. The member had `t` in epoch 1, and got `u` in
     // epoch 2.
     let cases: [(&[&str], i32, i16); 6] = [
@@ -494,6 +530,7 @@ async fn commit_may_use_the_epoch_before_a_concurrent_heartbeat() {
         (&["u"], 1, 113),
         (&["t", "u"], 1, 113),
     ];
+
     for version in [8, 9] {
         for (topics, epoch, expected) in cases {
             let topics = topics.iter().map(|topic| {
@@ -509,6 +546,7 @@ async fn commit_may_use_the_epoch_before_a_concurrent_heartbeat() {
             let answer = member.connection.ask(version, &request).await;
             let partitions = answer.topics.iter().flat_map(|topic| &topic.partitions);
             let codes: Vec<_> = partitions.map(|partition| partition.error_code).collect();
+
             assert_eq!(
                 codes,
                 vec![expected; answer.topics.len()],
@@ -516,5 +554,6 @@ async fn commit_may_use_the_epoch_before_a_concurrent_heartbeat() {
             );
         }
     }
+
     lone.stop().await;
 }

@@ -32,6 +32,7 @@ pub async fn served(connection: &mut Connection, key: ApiKey) -> RangeInclusive<
     let Some(line) = answer.api_keys.iter().find(|line| line.api_key == key) else {
         return RangeInclusive::new(1, 0);
     };
+
     let first = if key == ApiKey::Produce as i16 {
         3
     } else {
@@ -49,10 +50,13 @@ async fn every_advertised_api_is_tested() {
         0, 1, 2, 3, 18, 19, 20, 21, 22, 23, 29, 30, 31, 32, 33, 35, 37, 43, 44, 45, 46, 55, 60, 64,
         74, 75,
     ];
+
     // The consumer group APIs are tested in their own file.
     let of_groups = [8, 9, 10, 11, 12, 13, 14, 15, 16, 42, 47, 68, 69];
+
     // So are the APIs for logins, users and quotas.
     let of_security = [17, 36, 48, 49, 50, 51];
+
     // So are the APIs for transactions and share groups.
     let of_transactions = [24, 25, 26, 27, 28, 61, 65, 66];
     let of_shares = [76, 77, 78, 79, 90, 91, 92];
@@ -71,6 +75,7 @@ async fn every_advertised_api_is_tested() {
             "no test covers API {key}"
         );
     }
+
     lone.stop().await;
 }
 
@@ -78,6 +83,7 @@ async fn every_advertised_api_is_tested() {
 async fn api_versions_works_in_every_version() {
     let lone = SingleBroker::start().await;
     let mut connection = lone.connect().await;
+
     // The crate cannot encode version 5, which `handshake.rs` sends by hand.
     for version in served(&mut connection, ApiKey::ApiVersions)
         .await
@@ -89,6 +95,7 @@ async fn api_versions_works_in_every_version() {
                 .with_client_software_name(text("a-client"))
                 .with_client_software_version(text("1.0"));
         }
+
         let answer = connection.ask(version, &request).await;
         assert_eq!(answer.error_code, 0, "version {version}");
         assert!(
@@ -98,6 +105,7 @@ async fn api_versions_works_in_every_version() {
                 .any(|line| line.api_key == 18 && line.max_version == 5)
         );
     }
+
     lone.stop().await;
 }
 
@@ -113,16 +121,19 @@ async fn metadata_works_in_every_version() {
             assert!(version < 1 || answer.controller_id == broker.node_id);
             assert!(version < 2 || answer.cluster_id.as_ref().is_some_and(|id| !id.is_empty()));
         };
+
         let named = |topic: &str| MetadataRequestTopic::default().with_name(Some(name(topic)));
         let request = MetadataRequest::default().with_topics(Some(vec![named("t")]));
         let answer = connection.ask(version, &request).await;
         check(&answer);
+
         let topic = &answer.topics[0];
         assert_eq!(
             (topic.error_code, topic.name.clone(), topic.partitions.len()),
             (0, Some(name("t")), 2)
         );
         assert_eq!(topic.topic_id.is_nil(), version < 10, "version {version}");
+
         let led = |partition: &metadata_response::MetadataResponsePartition| {
             partition.error_code == 0
                 && partition.leader_id.0 == 1
@@ -139,6 +150,7 @@ async fn metadata_works_in_every_version() {
             .await;
         check(&answer);
         assert_eq!(answer.topics.len(), 1, "version {version}");
+
         if version >= 1 {
             let none = MetadataRequest::default().with_topics(Some(Vec::new()));
             assert_eq!(connection.ask(version, &none).await.topics, []);
@@ -166,13 +178,16 @@ async fn metadata_works_in_every_version() {
             assert_eq!(answer.topics[0].error_code, 3, "version {version}");
             request = request.with_allow_auto_topic_creation(true);
         }
+
         let answer = connection.ask(version, &request).await;
         assert_eq!(answer.topics[0].error_code, 17, "version {version}");
+
         if version >= 10 {
             let by_id = MetadataRequestTopic::default()
                 .with_name(None)
                 .with_topic_id(topic.topic_id);
             let request = MetadataRequest::default().with_topics(Some(vec![by_id]));
+
             // Versions before 12 require a name.
             if version >= 12 {
                 let answer = connection.ask(version, &request).await;
@@ -183,6 +198,7 @@ async fn metadata_works_in_every_version() {
             }
         }
     }
+
     lone.stop().await;
 }
 
@@ -192,6 +208,7 @@ async fn produce_and_fetch_work_in_every_version() {
     let mut connection = lone.connect().await;
     let id = connection.topic_id("t").await;
     let unknown_id = Uuid::from_u128(7);
+
     let mut end = 0;
     for version in served(&mut connection, ApiKey::Produce).await {
         let produce =
@@ -207,17 +224,20 @@ async fn produce_and_fetch_work_in_every_version() {
             if version < 13 { by_name } else { by_id },
             "version {version}"
         );
+
         let produced = only_produced(answer);
         assert_eq!(
             (produced.error_code, produced.index, produced.base_offset),
             (0, 0, end),
             "version {version}"
         );
+
         let start = if version < 5 { -1 } else { 0 };
         assert_eq!(
             (produced.log_append_time_ms, produced.log_start_offset),
             (-1, start)
         );
+
         let request = produce("unknown", unknown_id, 0, batch(0, &["a"]));
         let refused = only_produced(connection.ask(version, &request).await);
         assert_eq!(
@@ -225,6 +245,7 @@ async fn produce_and_fetch_work_in_every_version() {
             if version < 13 { 3 } else { 100 },
             "version {version}"
         );
+
         let request = produce("t", id, 1, batch(0, &["a"]));
         let refused = only_produced(connection.ask(version, &request).await);
         assert_eq!(
@@ -232,8 +253,10 @@ async fn produce_and_fetch_work_in_every_version() {
             (3, -1),
             "version {version}"
         );
+
         end += 2;
     }
+
     for version in served(&mut connection, ApiKey::Fetch).await {
         let fetch = |topic, id, from| fetch_by_id(fetch(topic, &[(0, from, i32::MAX)]), id);
         for isolation in [0, 1] {
@@ -247,6 +270,7 @@ async fn produce_and_fetch_work_in_every_version() {
                 if version < 13 { by_name } else { by_id },
                 "version {version}"
             );
+
             let found = only_fetched(answer);
             assert_eq!(
                 (found.error_code, found.high_watermark),
@@ -263,6 +287,7 @@ async fn produce_and_fetch_work_in_every_version() {
             assert_eq!(found.preferred_read_replica.0, -1, "version {version}");
             assert_eq!(batches(&found).len() as i64 * 2, end);
         }
+
         let refused = only_fetched(
             connection
                 .ask(version, &fetch("unknown", unknown_id, 0))
@@ -274,14 +299,17 @@ async fn produce_and_fetch_work_in_every_version() {
             (unknown, -1),
             "version {version}"
         );
+
         let refused = only_fetched(connection.ask(version, &fetch("t", id, end + 1)).await);
         assert_eq!(refused.error_code, 1, "version {version}");
+
         let nothing = FetchRequest::default()
             .with_max_wait_ms(0)
             .with_min_bytes(1)
             .with_max_bytes(1);
         assert_eq!(connection.ask(version, &nothing).await.responses, []);
     }
+
     lone.stop().await;
 }
 
@@ -292,6 +320,7 @@ async fn list_offsets_works_in_every_version() {
     connection
         .produce(9, "t", 0, batch(1_000, &["a", "b", "c"]))
         .await;
+
     // Each query is the first version that supports it, the requested timestamp, and the expected offset and timestamp.
     let queries = [
         (1, -1, (3, -1)),
@@ -303,6 +332,7 @@ async fn list_offsets_works_in_every_version() {
         (8, -4, (0, -1)),
         (9, -5, (-1, -1)),
     ];
+
     for version in served(&mut connection, ApiKey::ListOffsets).await {
         for (from_version, timestamp, expected) in queries {
             let partition = |index| {
@@ -318,6 +348,7 @@ async fn list_offsets_works_in_every_version() {
                 .with_topics(vec![topic]);
             let answer = connection.ask(version, &request).await;
             let found = &answer.topics[0].partitions[0];
+
             if version < from_version {
                 assert_eq!(
                     found.error_code, 35,
@@ -325,6 +356,7 @@ async fn list_offsets_works_in_every_version() {
                 );
                 continue;
             }
+
             assert_eq!(found.error_code, 0, "version {version}, {timestamp}");
             assert_eq!(
                 (found.offset, found.timestamp),
@@ -337,6 +369,7 @@ async fn list_offsets_works_in_every_version() {
             );
         }
     }
+
     lone.stop().await;
 }
 
@@ -347,10 +380,12 @@ async fn offset_for_leader_epoch_works_in_every_version() {
     connection
         .produce(9, "t", 0, batch(1_000, &["a", "b", "c"]))
         .await;
+
     let metadata = connection
         .ask(9, &MetadataRequest::default().with_topics(None))
         .await;
     let epoch = metadata.topics[0].partitions[0].leader_epoch;
+
     for version in served(&mut connection, ApiKey::OffsetForLeaderEpoch).await {
         let partition = |index, epoch| {
             OffsetForLeaderPartition::default()
@@ -379,12 +414,14 @@ async fn offset_for_leader_epoch_works_in_every_version() {
                 )
             })
             .collect();
+
         assert_eq!(
             ends,
             [(0, 0, epoch, 3), (0, 0, -1, -1), (3, 7, -1, -1)],
             "version {version}"
         );
     }
+
     lone.stop().await;
 }
 
@@ -404,8 +441,10 @@ async fn init_producer_id_works_in_every_version() {
             "version {version}"
         );
         assert!(!ids.contains(&answer.producer_id), "version {version}");
+
         ids.push(answer.producer_id);
     }
+
     lone.stop().await;
 }
 
@@ -420,6 +459,7 @@ async fn create_and_delete_topics_work_in_every_version() {
             .with_name(text(key))
             .with_value(Some(text(value)))
     };
+
     for version in creates {
         let topic = |topic: &str| {
             CreatableTopic::default()
@@ -427,6 +467,7 @@ async fn create_and_delete_topics_work_in_every_version() {
                 .with_num_partitions(3)
                 .with_replication_factor(1)
         };
+
         let made = format!("made-{version}");
         let topics = vec![
             topic(&made).with_configs(vec![config("retention.ms", "1000")]),
@@ -438,10 +479,12 @@ async fn create_and_delete_topics_work_in_every_version() {
         let request = CreateTopicsRequest::default()
             .with_topics(topics)
             .with_timeout_ms(10_000);
+
         let tried = connection
             .ask(version, &request.clone().with_validate_only(true))
             .await;
         let answer = connection.ask(version, &request).await;
+
         for answer in [tried, answer] {
             let names: Vec<_> = answer
                 .topics
@@ -453,6 +496,7 @@ async fn create_and_delete_topics_work_in_every_version() {
                 [&made, "a/b", "none", "many", "odd"],
                 "version {version}"
             );
+
             let codes: Vec<_> = answer.topics.iter().map(|topic| topic.error_code).collect();
             assert_eq!(
                 codes,
@@ -460,6 +504,7 @@ async fn create_and_delete_topics_work_in_every_version() {
                 "version {version}: {:?}",
                 answer.topics
             );
+
             let topic = &answer.topics[0];
             if version >= 5 {
                 assert_eq!((topic.num_partitions, topic.replication_factor), (3, 1));
@@ -471,8 +516,10 @@ async fn create_and_delete_topics_work_in_every_version() {
                 assert_eq!(retention.value, Some(text("1000")));
             }
         }
+
         let again = connection.ask(version, &request).await;
         assert_eq!(again.topics[0].error_code, 36, "version {version}");
+
         if version >= 4 {
             let defaults = topic("defaults")
                 .with_num_partitions(-1)
@@ -486,6 +533,7 @@ async fn create_and_delete_topics_work_in_every_version() {
             );
         }
     }
+
     for version in deletes {
         let made = format!("made-{}", version.clamp(2, 7));
         let topic = CreatableTopic::default()
@@ -494,6 +542,7 @@ async fn create_and_delete_topics_work_in_every_version() {
         let topic = topic.with_replication_factor(1);
         let create = CreateTopicsRequest::default().with_topics(vec![topic]);
         let id = connection.ask(7, &create).await.topics[0].topic_id;
+
         let mut request = DeleteTopicsRequest::default().with_timeout_ms(10_000);
         if version < 6 {
             request = request.with_topic_names(vec![name("by-name"), name("unknown")]);
@@ -502,12 +551,14 @@ async fn create_and_delete_topics_work_in_every_version() {
             let by_id = DeleteTopicState::default().with_topic_id(id);
             request = request.with_topics(vec![by_id, by_name("unknown"), by_name(&made)]);
         }
+
         let answer = connection.ask(version, &request).await;
         let codes: Vec<_> = answer
             .responses
             .iter()
             .map(|topic| topic.error_code)
             .collect();
+
         let expected: &[i16] = if version < 6 { &[0, 3] } else { &[0, 3, 0] };
         assert_eq!(codes, expected, "version {version}");
         assert_eq!(
@@ -515,6 +566,7 @@ async fn create_and_delete_topics_work_in_every_version() {
             Some(name("by-name")),
             "version {version}"
         );
+
         let request = MetadataRequest::default().with_topics(None);
         let left = connection.ask(9, &request).await.topics;
         assert!(
@@ -522,6 +574,7 @@ async fn create_and_delete_topics_work_in_every_version() {
             "version {version}"
         );
     }
+
     lone.stop().await;
 }
 
@@ -542,6 +595,7 @@ async fn create_partitions_works_in_every_version() {
         let request = CreatePartitionsRequest::default()
             .with_topics(topics)
             .with_timeout_ms(10_000);
+
         for request in [request.clone().with_validate_only(true), request.clone()] {
             let answer = connection.ask(version, &request).await;
             let codes: Vec<_> = answer
@@ -551,8 +605,10 @@ async fn create_partitions_works_in_every_version() {
                 .collect();
             assert_eq!(codes, [0, 3], "version {version}");
         }
+
         let again = connection.ask(version, &request).await;
         assert_eq!(again.results[0].error_code, 37, "version {version}");
+
         let answer = connection
             .ask(9, &MetadataRequest::default().with_topics(None))
             .await;
@@ -561,6 +617,7 @@ async fn create_partitions_works_in_every_version() {
             usize::try_from(count).unwrap()
         );
     }
+
     lone.stop().await;
 }
 
@@ -579,6 +636,7 @@ async fn config_apis_work_in_every_version() {
                 .with_resource_name(text(name))
                 .with_configs(configs)
         };
+
         let resources = vec![
             resource(2, "t", vec![config.clone()]),
             resource(2, "unknown", vec![config]),
@@ -597,6 +655,7 @@ async fn config_apis_work_in_every_version() {
             "version {version}"
         );
     }
+
     for version in served(&mut connection, ApiKey::IncrementalAlterConfigs).await {
         let value = format!("{}", 7_000 + version);
         let config = incremental::AlterableConfig::default()
@@ -617,6 +676,7 @@ async fn config_apis_work_in_every_version() {
             .iter()
             .map(|response| response.error_code)
             .collect();
+
         assert_eq!(codes, [0, 3], "version {version}");
         assert_eq!(
             described(&mut connection, "retention.bytes").await,
@@ -629,6 +689,7 @@ async fn config_apis_work_in_every_version() {
             "the others stay"
         );
     }
+
     for version in served(&mut connection, ApiKey::DescribeConfigs).await {
         for (synonyms, documentation) in [(false, false), (true, version >= 3)] {
             let resource = |kind, name: &str| {
@@ -643,6 +704,7 @@ async fn config_apis_work_in_every_version() {
                 resource(4, ""),
                 resource(2, "unknown"),
             ];
+
             let request = DescribeConfigsRequest::default()
                 .with_resources(resources)
                 .with_include_synonyms(synonyms)
@@ -654,6 +716,7 @@ async fn config_apis_work_in_every_version() {
                 .map(|result| result.error_code)
                 .collect();
             assert_eq!(codes, [0, 0, 0, 3], "version {version}");
+
             let configs = &answer.results[0].configs;
             let retention = configs
                 .iter()
@@ -668,6 +731,7 @@ async fn config_apis_work_in_every_version() {
                 if synonyms { 2 } else { 0 },
                 "version {version}"
             );
+
             let documented = retention
                 .documentation
                 .as_ref()
@@ -675,6 +739,7 @@ async fn config_apis_work_in_every_version() {
             assert_eq!(documented, documentation, "version {version}");
         }
     }
+
     lone.stop().await;
 }
 
@@ -687,6 +752,7 @@ async fn described(connection: &mut Connection, config: &str) -> String {
     let request = DescribeConfigsRequest::default().with_resources(vec![resource]);
     let mut answer = connection.ask(4, &request).await;
     assert_eq!(answer.results[0].configs.len(), 1);
+
     answer.results[0]
         .configs
         .remove(0)
@@ -705,6 +771,7 @@ async fn describe_log_dirs_works_in_every_version() {
             .iter()
             .filter(|topic| topic.name == name("t"));
         let partitions = topics.flat_map(|topic| &topic.partitions);
+
         partitions
             .map(|partition| {
                 assert_eq!((partition.offset_lag, partition.is_future_key), (0, false));
@@ -712,6 +779,7 @@ async fn describe_log_dirs_works_in_every_version() {
             })
             .collect()
     };
+
     let all = DescribeLogDirsRequest::default().with_topics(None);
     let mut before = sizes(&connection.ask(1, &all).await);
     let values = "x".repeat(50_000);
@@ -723,6 +791,7 @@ async fn describe_log_dirs_works_in_every_version() {
             (0, 1),
             "version {version}"
         );
+
         let directory = &answer.results[0];
         assert_eq!(directory.error_code, 0, "version {version}");
         assert!(
@@ -731,6 +800,7 @@ async fn describe_log_dirs_works_in_every_version() {
                 .is_dir(),
             "version {version}"
         );
+
         if version >= 4 {
             assert!(0 < directory.usable_bytes && directory.usable_bytes < directory.total_bytes);
         } else {
@@ -740,6 +810,7 @@ async fn describe_log_dirs_works_in_every_version() {
                 "version {version}"
             );
         }
+
         let after = sizes(&answer);
         let grown: Vec<_> = before
             .iter()
@@ -750,6 +821,7 @@ async fn describe_log_dirs_works_in_every_version() {
             grown[0] == 0 && (50_000..51_000).contains(&grown[1]),
             "version {version}: {after:?}"
         );
+
         before = after;
 
         let topic = |topic, partitions| {
@@ -762,6 +834,7 @@ async fn describe_log_dirs_works_in_every_version() {
             topic("unknown", vec![0]),
             topic("t", vec![1]),
         ];
+
         let answer = connection
             .ask(
                 version,
@@ -774,6 +847,7 @@ async fn describe_log_dirs_works_in_every_version() {
             "version {version}"
         );
     }
+
     lone.stop().await;
 }
 
@@ -795,6 +869,7 @@ async fn describe_cluster_works_in_every_version() {
             i32::MIN,
             "not asked for"
         );
+
         let asked = request
             .clone()
             .with_include_cluster_authorized_operations(true);
@@ -806,6 +881,7 @@ async fn describe_cluster_works_in_every_version() {
             0x1fa0
         );
         assert!(!answer.cluster_id.is_empty());
+
         if version >= 1 {
             let answer = connection
                 .ask(version, &request.with_endpoint_type(2))
@@ -813,5 +889,6 @@ async fn describe_cluster_works_in_every_version() {
             assert_eq!(answer.error_code, 115, "version {version}");
         }
     }
+
     lone.stop().await;
 }

@@ -31,10 +31,12 @@ impl RestartableCluster {
             .zip(1..)
             .map(|(address, node)| format!("--peer={node}={address}"))
             .collect();
+
         let directories = (1..=3)
             .map(|node| directory.join(format!("n{node}")))
             .collect();
         let brokers = vec![None, None, None];
+
         let mut three = Self {
             peers,
             directories,
@@ -44,6 +46,7 @@ impl RestartableCluster {
         for node in 1..=3 {
             three.start_one(node).await;
         }
+
         three
     }
 
@@ -56,6 +59,7 @@ impl RestartableCluster {
             "--data-dir",
             self.directories[node - 1].to_str().unwrap(),
         ]);
+
         args.extend([
             "--broker-session-timeout-ms",
             self.session_timeout_ms,
@@ -104,6 +108,7 @@ impl RestartableCluster {
                 }
             }
         };
+
         timeout(TEST_TIMEOUT, listed)
             .await
             .unwrap_or_else(|_| panic!("broker {by} never lists {wanted:?}"))
@@ -142,6 +147,7 @@ async fn described(
         "controller {}",
         answer.controller_id.0
     );
+
     brokers.sort_unstable();
     brokers
 }
@@ -152,6 +158,7 @@ async fn broker_that_is_down_is_not_advertised_until_it_returns() {
     let mut three = RestartableCluster::start(directory.path(), "2000").await;
     three.listed(1, &[1, 2, 3]).await;
     create(&mut three.client(1), "t", 3, &[]).await;
+
     let mut connection = three.connect(1).await;
     // These partitions have one replica each, so no other broker can take over.
     let alone = CreatableTopic::default()
@@ -162,6 +169,7 @@ async fn broker_that_is_down_is_not_advertised_until_it_returns() {
         .with_topics(vec![alone])
         .with_timeout_ms(10_000);
     assert_eq!(connection.ask(7, &request).await.topics[0].error_code, 0);
+
     let led = async {
         loop {
             let topic = connection.described("alone").await;
@@ -172,9 +180,11 @@ async fn broker_that_is_down_is_not_advertised_until_it_returns() {
             }
         }
     };
+
     timeout(TEST_TIMEOUT, led)
         .await
         .expect("each broker leads one");
+
     let groups: Vec<_> = (0..50)
         .map(|group| text(&format!("group-{group}")))
         .collect();
@@ -188,6 +198,7 @@ async fn broker_that_is_down_is_not_advertised_until_it_returns() {
             .any(|found| found.error_code != 0)
         {}
     };
+
     timeout(TEST_TIMEOUT, found)
         .await
         .expect("all groups have coordinators");
@@ -200,6 +211,7 @@ async fn broker_that_is_down_is_not_advertised_until_it_returns() {
             "controller {}",
             answer.controller_id.0
         );
+
         for topic in &answer.topics {
             let alone = topic.name.as_ref().is_some_and(|name| &***name == "alone");
             for partition in &topic.partitions {
@@ -221,6 +233,7 @@ async fn broker_that_is_down_is_not_advertised_until_it_returns() {
                     if alone { 1 } else { 3 },
                     "the replica list is unchanged"
                 );
+
                 if replicas == [3] {
                     assert_eq!(
                         (partition.leader_id.0, partition.error_code),
@@ -230,18 +243,22 @@ async fn broker_that_is_down_is_not_advertised_until_it_returns() {
                 }
             }
         }
+
         let mut connection = three.connect(by).await;
         for version in 0..=2 {
             let brokers = described(&mut connection, version, false).await;
             assert_eq!(brokers, [(1, false), (2, false)], "version {version}");
         }
+
         assert_eq!(
             described(&mut connection, 2, true).await,
             [(1, false), (2, false), (3, true)]
         );
+
         for found in connection.ask(4, &coordinators).await.coordinators {
             assert_ne!(found.node_id.0, 3, "{found:?}");
         }
+
         // The gRPC API still lists the broker, as down.
         let native = three
             .client(by)
@@ -254,6 +271,7 @@ async fn broker_that_is_down_is_not_advertised_until_it_returns() {
             .iter()
             .map(|known| (known.node, known.alive))
             .collect();
+
         assert_eq!(alive, [(1, true), (2, true), (3, false)]);
     }
 
@@ -264,6 +282,7 @@ async fn broker_that_is_down_is_not_advertised_until_it_returns() {
         let brokers = described(&mut three.connect(by).await, 2, true).await;
         assert_eq!(brokers, [(1, false), (2, false), (3, false)]);
     }
+
     three.stop().await;
 }
 
@@ -275,6 +294,7 @@ async fn broker_without_a_majority_advertises_all_known_brokers() {
     three.stop_one(3).await;
     three.listed(1, &[1, 2]).await;
     three.stop_one(2).await;
+
     // Broker 2 may still return within its session. After that, broker 1 cannot know whether the others are down or it
     // is cut off itself.
     let mut connection = three.connect(1).await;
@@ -286,6 +306,7 @@ async fn broker_without_a_majority_advertises_all_known_brokers() {
             }
         }
     };
+
     let answer = timeout(TEST_TIMEOUT, cut_off)
         .await
         .expect("broker 1 advertises all brokers again");
@@ -293,6 +314,7 @@ async fn broker_without_a_majority_advertises_all_known_brokers() {
         answer.controller_id.0, 1,
         "without a controller, broker 1 names itself"
     );
+
     three.stop().await;
 }
 
@@ -308,6 +330,7 @@ async fn restarted_broker_advertises_peers_that_it_has_not_heard_from_yet() {
     for node in 1..=2 {
         three.start_one(node).await;
     }
+
     let mut connection = three.connect(1).await;
     let answer = metadata(&mut connection).await;
     let of_third =
@@ -318,16 +341,19 @@ async fn restarted_broker_advertises_peers_that_it_has_not_heard_from_yet() {
         "at its last address"
     );
     assert_eq!(answer.brokers.len(), 3);
+
     three.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_fetch_that_waits_on_a_follower_is_fenced_when_the_leader_changes() {
     const FENCED_LEADER_EPOCH: i16 = 74;
+
     let directory = tempfile::tempdir().unwrap();
     let mut three = RestartableCluster::start(directory.path(), "9000").await;
     three.listed(1, &[1, 2, 3]).await;
     create(&mut three.client(1), "t", 1, &[]).await;
+
     let led = three
         .connect(1)
         .await
@@ -340,6 +366,7 @@ async fn a_fetch_that_waits_on_a_follower_is_fenced_when_the_leader_changes() {
     let mut consumer = three.connect(follower).await;
     let mut producer = three.connect(follower).await;
     let mut request = fetch("t", &[(0, 0, i32::MAX)]).with_rack_id(text(&follower.to_string()));
+
     request.topics[0].partitions[0].current_leader_epoch = led.leader_epoch;
     let serves = async {
         while only_fetched(consumer.ask(12, &request.clone().with_max_wait_ms(0)).await).error_code
@@ -349,6 +376,7 @@ async fn a_fetch_that_waits_on_a_follower_is_fenced_when_the_leader_changes() {
     timeout(TEST_TIMEOUT, serves)
         .await
         .expect("the follower serves its rack");
+
     let waiting = consumer
         .send(12, &request.with_min_bytes(1).with_max_wait_ms(30_000))
         .await;
@@ -371,13 +399,16 @@ async fn a_fetch_that_waits_on_a_follower_is_fenced_when_the_leader_changes() {
             }
         }
     };
+
     timeout(TEST_TIMEOUT, written)
         .await
         .expect("another broker leads");
+
     let answer = only_fetched(consumer.answer::<FetchRequest>(12, waiting).await);
     assert_eq!(answer.error_code, FENCED_LEADER_EPOCH, "{answer:?}");
     assert!(answer.records.is_none_or(|records| records.is_empty()));
     assert!(answer.current_leader.leader_epoch > led.leader_epoch);
+
     three.stop().await;
 }
 
@@ -386,12 +417,14 @@ async fn a_fetch_that_waits_on_a_follower_is_fenced_when_the_leader_changes() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn broker_with_stale_metadata_does_not_report_topics_as_unknown() {
     const NOT_LEADER_OR_FOLLOWER: i16 = 6;
+
     let directory = tempfile::tempdir().unwrap();
     let mut three = RestartableCluster::start(directory.path(), "9000").await;
     three.listed(1, &[1, 2, 3]).await;
     for node in 1..=3 {
         three.stop_one(node).await;
     }
+
     three.start_one(1).await;
     let mut connection = three.connect(1).await;
     assert_eq!(
@@ -405,5 +438,6 @@ async fn broker_with_stale_metadata_does_not_report_topics_as_unknown() {
         connection.fetch(11, "young", 0, 0).await.error_code,
         NOT_LEADER_OR_FOLLOWER
     );
+
     three.stop().await;
 }

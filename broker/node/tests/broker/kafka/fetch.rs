@@ -18,6 +18,7 @@ fn found(answer: &FetchResponse) -> Vec<(i32, Vec<u64>)> {
             .map(|(base_offset, _)| base_offset)
             .collect()
     };
+
     let topics = answer.responses.iter();
     topics
         .flat_map(|topic| &topic.partitions)
@@ -38,9 +39,11 @@ async fn a_waiting_fetch_is_woken_by_a_produce() {
         consumer.is_silent_for(Duration::from_millis(50)).await,
         "the offset is the end: it waits"
     );
+
     producer.produce(9, "t", 1, batch(0, &["a", "b"])).await;
     let answer = consumer.answer::<FetchRequest>(11, number).await;
     assert_eq!(found(&answer), [(0, vec![]), (1, vec![0]), (2, vec![])]);
+
     lone.stop().await;
 }
 
@@ -51,14 +54,17 @@ async fn fetch_waits_for_min_bytes_across_all_partitions() {
     let mut producer = lone.connect().await;
     let bytes = i32::try_from(batch(0, &["a"]).len()).unwrap();
     producer.produce(9, "t", 0, batch(0, &["a"])).await;
+
     let request = fetch("t", &[(0, 0, i32::MAX), (1, 0, i32::MAX)]).with_max_wait_ms(60_000);
     let number = consumer
         .send(11, &request.clone().with_min_bytes(bytes * 3))
         .await;
     assert!(consumer.is_silent_for(Duration::from_millis(50)).await);
+
     producer.produce(9, "t", 1, batch(0, &["b"])).await;
     assert!(consumer.is_silent_for(Duration::from_millis(50)).await);
     producer.produce(9, "t", 1, batch(0, &["c"])).await;
+
     let answer = consumer.answer::<FetchRequest>(11, number).await;
     assert_eq!(found(&answer), [(0, vec![0]), (1, vec![0, 1])]);
 
@@ -67,6 +73,7 @@ async fn fetch_waits_for_min_bytes_across_all_partitions() {
         .send(11, &request.with_min_bytes(1 << 20).with_max_wait_ms(300))
         .await;
     assert!(consumer.is_silent_for(Duration::from_millis(200)).await);
+
     let answer = consumer.answer::<FetchRequest>(11, number).await;
     assert_eq!(found(&answer), [(0, vec![0]), (1, vec![0, 1])]);
     lone.stop().await;
@@ -82,6 +89,7 @@ async fn fetch_fills_max_bytes_in_partition_order() {
             .produce(9, "t", partition, batch(0, &["a"]))
             .await;
     }
+
     let all = |order: [i32; 3], each| fetch("t", &order.map(|partition| (partition, 0, each)));
     let answer = connection
         .ask(11, &all([2, 0, 1], i32::MAX).with_max_bytes(bytes * 6))
@@ -90,16 +98,19 @@ async fn fetch_fills_max_bytes_in_partition_order() {
         found(&answer),
         [(2, vec![0, 1, 2, 3]), (0, vec![0, 1]), (1, vec![])]
     );
+
     let answer = connection.ask(11, &all([0, 1, 2], bytes * 2)).await;
     assert_eq!(
         found(&answer),
         [(0, vec![0, 1]), (1, vec![0, 1]), (2, vec![0, 1])]
     );
+
     // The first batch is returned whatever its size, or the consumer could never advance.
     let answer = connection
         .ask(11, &all([1, 0, 2], i32::MAX).with_max_bytes(1))
         .await;
     assert_eq!(found(&answer), [(1, vec![0]), (0, vec![]), (2, vec![])]);
+
     let answer = connection
         .ask(11, &fetch("t", &[(0, 4, 1), (1, 3, 1)]).with_max_bytes(0))
         .await;
@@ -108,6 +119,7 @@ async fn fetch_fills_max_bytes_in_partition_order() {
         [(0, vec![]), (1, vec![3])],
         "the first that there is"
     );
+
     lone.stop().await;
 }
 
@@ -120,6 +132,7 @@ async fn fetch_from_inside_a_batch_at_the_end_and_beyond_the_end() {
             .produce(9, "t", 0, batch(0, &["a", "b", "c"]))
             .await;
     }
+
     for (from, expected) in [
         (0, vec![0, 3, 6]),
         (3, vec![3, 6]),
@@ -137,12 +150,14 @@ async fn fetch_from_inside_a_batch_at_the_end_and_beyond_the_end() {
             "the batch that holds offset {from} comes whole"
         );
     }
+
     let at_the_end = fetch("t", &[(0, 9, i32::MAX)]).with_max_wait_ms(300);
     let number = connection.send(11, &at_the_end).await;
     assert!(
         connection.is_silent_for(Duration::from_millis(200)).await,
         "the end is an offset to wait at"
     );
+
     let fetched = only_fetched(connection.answer::<FetchRequest>(11, number).await);
     assert_eq!(
         (
@@ -152,6 +167,7 @@ async fn fetch_from_inside_a_batch_at_the_end_and_beyond_the_end() {
         ),
         (0, 9, 0)
     );
+
     for from in [10, i64::MAX, -1, i64::MIN] {
         let fetched = only_fetched(
             connection
@@ -163,6 +179,7 @@ async fn fetch_from_inside_a_batch_at_the_end_and_beyond_the_end() {
             "{from}: at once, however long it would wait"
         );
     }
+
     lone.stop().await;
 }
 
@@ -178,6 +195,7 @@ async fn partition_error_ends_the_fetch_wait_at_once() {
         .map(|found| found.error_code)
         .collect();
     assert_eq!(codes, [0, 3]);
+
     lone.stop().await;
 }
 
@@ -193,8 +211,10 @@ async fn mismatched_leader_epoch_is_rejected() {
     let lone = SingleBroker::with_topic("t", 1).await;
     let mut connection = lone.connect().await;
     connection.produce(9, "t", 0, batch(0, &["a"])).await;
+
     let epoch = leader_epoch(&mut connection).await;
     assert!(epoch > 0);
+
     for (known, expected) in [(epoch, 0), (-1, 0), (epoch - 1, 74), (epoch + 1, 75)] {
         for version in [9, 11, 12] {
             let mut request = fetch("t", &[(0, 0, i32::MAX)]);
@@ -205,6 +225,7 @@ async fn mismatched_leader_epoch_is_rejected() {
                 "fetch version {version}, epoch {known}"
             );
         }
+
         for version in [4, 6] {
             let partition = ListOffsetsPartition::default()
                 .with_timestamp(-1)
@@ -227,18 +248,21 @@ async fn mismatched_leader_epoch_is_rejected() {
             );
         }
     }
+
     let lone = lone.restart("t").await;
     let mut connection = lone.connect().await;
     assert!(
         leader_epoch(&mut connection).await > epoch,
         "a restart begins an epoch"
     );
+
     let mut request = fetch("t", &[(0, 0, i32::MAX)]);
     request.topics[0].partitions[0].current_leader_epoch = epoch;
     assert_eq!(
         only_fetched(connection.ask(12, &request).await).error_code,
         74
     );
+
     lone.stop().await;
 }
 
@@ -250,6 +274,7 @@ async fn read_and_sent(lone: &SingleBroker) -> [usize; 2] {
         .get("/metrics")
         .await
         .body;
+
     ["raftline_log_fetched_bytes", "raftline_sent_bytes"].map(|name| {
         let lines = page.lines().filter(|line| line.starts_with(name));
         lines
@@ -269,6 +294,7 @@ async fn partitions_that_do_not_fit_in_the_response_are_not_read() {
             .produce(9, "t", partition, batch(0, &["a"]))
             .await;
     }
+
     let all: Vec<_> = (0..40).map(|partition| (partition, 0, i32::MAX)).collect();
     let answer = connection
         .ask(
@@ -283,8 +309,10 @@ async fn partitions_that_do_not_fit_in_the_response_are_not_read() {
             .iter()
             .all(|it| (it.error_code, it.high_watermark) == (0, 1))
     );
+
     let [read, sent] = read_and_sent(&lone).await;
     assert_eq!(sent, bytes);
+
     // Each shard may read two batches before it learns how much the other has read.
     assert!(read <= 4 * bytes, "{read}");
     lone.stop().await;
@@ -296,6 +324,7 @@ async fn fetch_with_large_min_bytes_reads_each_batch_once() {
     let mut consumer = lone.connect().await;
     let mut producer = lone.connect().await;
     let bytes = batch(0, &["a"]).len();
+
     // The last batch does not fit, which ends the wait.
     let request = fetch("t", &[(0, 0, i32::try_from(20 * bytes - 1).unwrap())]);
     let number = consumer
@@ -304,17 +333,21 @@ async fn fetch_with_large_min_bytes_reads_each_batch_once() {
             &request.with_min_bytes(1 << 20).with_max_wait_ms(60_000),
         )
         .await;
+
     for _ in 0..20 {
         producer.produce(9, "t", 0, batch(0, &["a"])).await;
     }
+
     assert_eq!(
         found(&consumer.answer::<FetchRequest>(11, number).await),
         [(0, (0..19).collect())]
     );
+
     let [read, sent] = read_and_sent(&lone).await;
     assert!(
         read <= 20 * bytes && sent == 19 * bytes,
         "{read} and {sent}, in batches of {bytes}"
     );
+
     lone.stop().await;
 }

@@ -18,6 +18,7 @@ fn found(answer: &FetchResponse) -> Vec<(i32, i16, Vec<u64>)> {
             (found.partition_index, found.error_code, offsets)
         })
         .collect();
+
     found.sort();
     found
 }
@@ -69,6 +70,7 @@ async fn session_returns_only_changes_in_every_version() {
             expected,
             "version {version}: all of it at first"
         );
+
         let session = answer.session_id;
         assert!(session > 0, "version {version}");
 
@@ -84,6 +86,7 @@ async fn session_returns_only_changes_in_every_version() {
         let answer = connection
             .ask(version, &incremental(session, 1).with_topics(vec![moved]))
             .await;
+
         assert_eq!(
             (answer.error_code, answer.session_id),
             (0, session),
@@ -99,10 +102,12 @@ async fn session_returns_only_changes_in_every_version() {
             connection.is_silent_for(Duration::from_millis(20)).await,
             "version {version}"
         );
+
         lone.connect()
             .await
             .produce(9, "t", 1, batch(0, &["a"]))
             .await;
+
         let answer = connection.answer::<FetchRequest>(version, number).await;
         assert_eq!(
             found(&answer),
@@ -121,6 +126,7 @@ async fn session_returns_only_changes_in_every_version() {
             [],
             "version {version}"
         );
+
         let closing = incremental(session, -1);
         let answer = connection.ask(version, &closing).await;
         assert_eq!(
@@ -128,6 +134,7 @@ async fn session_returns_only_changes_in_every_version() {
             (0, 0),
             "version {version}"
         );
+
         let answer = connection.ask(version, &incremental(session, 4)).await;
         assert_eq!(
             (answer.error_code, answer.session_id),
@@ -136,6 +143,7 @@ async fn session_returns_only_changes_in_every_version() {
         );
         assert_eq!(answer.responses, []);
     }
+
     lone.stop().await;
 }
 
@@ -152,6 +160,7 @@ async fn request_that_does_not_match_its_session_gets_an_error() {
         (12, incremental(session, i32::MAX), 71),
         (13, incremental(session, 1), 106),
     ];
+
     for (version, request, expected) in refusals {
         let answer = connection.ask(version, &request).await;
         assert_eq!(
@@ -160,6 +169,7 @@ async fn request_that_does_not_match_its_session_gets_an_error() {
             "{request:?}"
         );
     }
+
     // The failed requests did not harm the session. As in Kafka, a session is not tied to a connection.
     let mut other = lone.connect().await;
     assert_eq!(
@@ -174,6 +184,7 @@ async fn request_that_does_not_match_its_session_gets_an_error() {
         71,
         "that epoch was already used"
     );
+
     let by_id = fetch_by_id(all(&[0]), topic_id)
         .with_session_id(session)
         .with_session_epoch(0);
@@ -201,6 +212,7 @@ async fn request_that_does_not_match_its_session_gets_an_error() {
             .error_code,
         0
     );
+
     lone.stop().await;
 }
 
@@ -216,16 +228,19 @@ async fn session_repeats_partition_errors_until_they_end() {
             .await;
         assert_eq!(found(&answer), [(7, 3, vec![])]);
     }
+
     let delete = DeleteTopicsRequest::default()
         .with_topic_names(vec![name("t")])
         .with_timeout_ms(10_000);
     assert_eq!(connection.ask(5, &delete).await.responses[0].error_code, 0);
+
     let answer = connection.ask(12, &incremental(session, 4)).await;
     let codes: Vec<_> = found(&answer)
         .into_iter()
         .map(|(index, code, _)| (index, code))
         .collect();
     assert_eq!(codes, [(0, 3), (1, 3), (7, 3)]);
+
     let mut client = lone.broker.client.clone();
     crate::common::create(&mut client, "t", 8, &[]).await;
     let answer = connection.ask(12, &incremental(session, 5)).await;
@@ -238,6 +253,7 @@ async fn session_repeats_partition_errors_until_they_end() {
         connection.ask(12, &incremental(session, 6)).await.responses,
         []
     );
+
     lone.stop().await;
 }
 
@@ -250,6 +266,7 @@ async fn session_rotates_partitions_when_a_response_cannot_hold_all() {
             .produce(9, "t", partition, batch(0, &["a"]))
             .await;
     }
+
     // Each response holds one batch, and the consumer never advances its offsets.
     let first = connection
         .ask(12, &all(&[0, 1, 2]).with_max_bytes(1).with_session_epoch(0))
@@ -258,12 +275,14 @@ async fn session_rotates_partitions_when_a_response_cannot_hold_all() {
         found(&first),
         [(0, 0, vec![0]), (1, 0, vec![]), (2, 0, vec![])]
     );
+
     for (epoch, turn) in (1..).zip([1, 2, 0, 1, 2, 0]) {
         let answer = connection
             .ask(12, &incremental(first.session_id, epoch).with_max_bytes(1))
             .await;
         assert_eq!(found(&answer), [(turn, 0, vec![0])]);
     }
+
     lone.stop().await;
 }
 
@@ -272,11 +291,13 @@ async fn sessionless_and_oversized_fetches_get_no_session() {
     let lone = SingleBroker::with_topic("t", 1).await;
     let mut connection = lone.connect().await;
     connection.produce(9, "t", 0, batch(0, &["a"])).await;
+
     let answer = connection.ask(12, &all(&[0]).with_session_epoch(-1)).await;
     assert_eq!(
         (answer.session_id, found(&answer)),
         (0, vec![(0, 0, vec![0])])
     );
+
     let many: Vec<i32> = (0..50_000).collect();
     let answer = connection.ask(12, &all(&many).with_session_epoch(0)).await;
     assert_eq!(
@@ -288,10 +309,12 @@ async fn sessionless_and_oversized_fetches_get_no_session() {
     // connections.
     let mut other = lone.connect().await;
     let kept = begin(&mut other, &[0]).await;
+
     let mut sessions = Vec::new();
     for _ in 0..1_100 {
         sessions.push(begin(&mut connection, &[0]).await);
     }
+
     assert_eq!(
         connection
             .ask(12, &incremental(sessions[0], 1))
@@ -307,5 +330,6 @@ async fn sessionless_and_oversized_fetches_get_no_session() {
         0
     );
     assert_eq!(other.ask(12, &incremental(kept, 1)).await.error_code, 0);
+
     lone.stop().await;
 }

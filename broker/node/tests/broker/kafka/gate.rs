@@ -31,6 +31,7 @@ impl Gate for DenyAll {
                 .address
                 .is_some_and(|address| address.ip().is_loopback())
         );
+
         self.asked
             .lock()
             .unwrap()
@@ -76,6 +77,7 @@ async fn start_denying_all(directory: &std::path::Path) -> (Arc<DenyAll>, Runnin
         "--http",
         ANY,
     ];
+
     let gate = Arc::new(DenyAll::default());
     let running =
         RunningBroker::start_with_gate(Arc::<DenyAll>::clone(&gate), configured(&args)).await;
@@ -100,6 +102,7 @@ async fn every_kafka_api_passes_the_gate() {
             sample.api, sample.version
         );
     }
+
     let asked = gate.asked_by("PLAINTEXT");
     for api in Api::all() {
         assert!(
@@ -107,12 +110,14 @@ async fn every_kafka_api_passes_the_gate() {
             "{api} did not pass the gate"
         );
     }
+
     // With `acks=0` there is no response, so the connection is closed.
     connection
         .send(9, &produce(0, "t", 0, batch(0, &["a"])))
         .await;
     connection.assert_closed().await;
     assert!(*gate.heard.lock().unwrap() > Api::all().count());
+
     running.stop().await.unwrap();
 }
 
@@ -127,6 +132,7 @@ async fn every_grpc_method_passes_the_gate() {
     let brokers = include_str!("../../../../../proto/proto/peer.proto");
     let mut clients = methods(clients);
     let brokers = methods(brokers);
+
     clients.extend(methods(include_str!(
         "../../../../../proto/proto/queues.proto"
     )));
@@ -135,12 +141,14 @@ async fn every_grpc_method_passes_the_gate() {
         clients.len() > 20 && brokers.len() > 6,
         "{clients:?} {brokers:?}"
     );
+
     for method in clients.iter().chain(&brokers) {
         let uri = format!("http://{}/{method}", running.address);
         let request = http::Request::post(uri).header("content-type", "application/grpc");
         std::future::poll_fn(|context| channel.poll_ready(context))
             .await
             .unwrap();
+
         let answer = channel
             .call(request.body(tonic::body::Body::empty()).unwrap())
             .await
@@ -151,12 +159,14 @@ async fn every_grpc_method_passes_the_gate() {
             .map(|status| status.to_str().unwrap().to_owned());
         assert_eq!(status.as_deref(), Some("7"), "{method}: permission denied");
     }
+
     let names = |methods: &[String]| -> BTreeSet<String> {
         methods
             .iter()
             .filter_map(|method| Some(method.split('/').nth(1)?.to_owned()))
             .collect()
     };
+
     let asked = |listener| -> BTreeSet<String> {
         gate.asked_by(listener)
             .into_iter()
@@ -165,6 +175,7 @@ async fn every_grpc_method_passes_the_gate() {
     };
     assert_eq!(asked(GRPC), names(&clients));
     assert_eq!(asked(BROKERS), names(&brokers));
+
     running.stop().await.unwrap();
 }
 
@@ -197,6 +208,7 @@ async fn cross_origin_changes_are_rejected() {
             "{headers}: {answer}"
         );
     }
+
     let counted = door.get("/metrics").await.body;
     assert!(
         counted.contains("raftline_api_errors_total{door=\"http\",api=\"RegisterSchema\"} 5\n"),
@@ -221,6 +233,7 @@ async fn cross_origin_changes_are_rejected() {
             .status(),
         415
     );
+
     running.stop().await.unwrap();
 }
 
@@ -287,11 +300,13 @@ async fn each_message_of_a_stream_passes_the_gate() {
         "--http",
         ANY,
     ];
+
     let gate = Arc::new(Revoking::default());
     let mut running =
         RunningBroker::start_with_gate(Arc::<Revoking>::clone(&gate), configured(&args)).await;
     let client = &mut running.client;
     create(client, "t", 1, &[]).await;
+
     let from = Some(api::fetch_request::From::Start(true));
     let request = api::FetchRequest {
         topic: "t".to_owned(),
@@ -308,6 +323,7 @@ async fn each_message_of_a_stream_passes_the_gate() {
             .batches
             .is_empty()
     );
+
     let mut producing = ProduceStream::open(client).await;
     for offset in 0..ALLOWED as u64 {
         assert_eq!(producing.produce("t", 0, batch(0, &["a"])).await, offset);
@@ -316,12 +332,14 @@ async fn each_message_of_a_stream_passes_the_gate() {
             ["a"]
         );
     }
+
     let request = api::ProduceRequest {
         topic: "t".to_owned(),
         ..api::ProduceRequest::default()
     };
     let denied = producing.produce_error(request).await;
     assert_eq!(denied.code(), api::ErrorCode::NotAuthorized, "{denied:?}");
+
     drop((subscription, producing));
     running.stop().await.unwrap();
     let measured = gate.measured.lock().unwrap();
@@ -373,6 +391,7 @@ async fn responses_report_the_gates_throttle_time() {
             .await
             .throttle_time_ms,
     ];
+
     assert_eq!(told, [3; 4]);
     running.stop().await.unwrap();
 }
@@ -409,6 +428,7 @@ async fn read_only_client_cannot_auto_create_a_topic() {
     let mut connection = Connection::open(&kafka_address(directory.path())).await;
     let topic = MetadataRequestTopic::default().with_name(Some(name("t")));
     let request = MetadataRequest::default().with_topics(Some(vec![topic]));
+
     assert_eq!(connection.ask(9, &request).await.topics[0].error_code, 29);
     let request = api::MetadataRequest {
         topics: vec!["t".to_owned()],
@@ -425,6 +445,7 @@ async fn read_only_client_cannot_auto_create_a_topic() {
             .contains("you lack permission to create it"),
         "{told:?}"
     );
+
     let all = MetadataRequest::default().with_topics(None);
     assert_eq!(connection.ask(9, &all).await.topics, []);
     running.stop().await.unwrap();
@@ -445,6 +466,7 @@ async fn peer_frame_connections_pass_the_gate() {
             "the connection is closed without a reply"
         );
     }
+
     assert!(gate.asked_by(BROKERS).into_iter().eq(["Bulk", "Control"]));
     running.stop().await.unwrap();
 }

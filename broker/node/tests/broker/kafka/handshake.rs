@@ -22,6 +22,7 @@ async fn each_supported_version_has_its_own_response_format() {
     let mut connection = lone.connect().await;
     let mut plain = ask(&mut connection, 0, &[]).await;
     assert_eq!(plain.get_i16(), 0);
+
     let count = usize::try_from(plain.get_i32()).unwrap();
     let lines = plain.clone();
     assert_eq!(
@@ -44,6 +45,7 @@ async fn each_supported_version_has_its_own_response_format() {
             "version {version} adds the throttle time"
         );
     }
+
     // Versions 3 and 4 have a flexible request header and body, but a response header without tags. Only version 4 has
     // feature tags.
     for version in [3, 4] {
@@ -53,6 +55,7 @@ async fn each_supported_version_has_its_own_response_format() {
             (0, count + 1),
             "version {version}"
         );
+
         for line in lines.chunks(6) {
             assert_eq!((&answer.split_to(6)[..], answer.get_u8()), (line, 0));
         }
@@ -63,6 +66,7 @@ async fn each_supported_version_has_its_own_response_format() {
             "old librdkafka cannot skip tags"
         );
     }
+
     lone.stop().await;
 }
 
@@ -79,6 +83,7 @@ async fn unsupported_version_gets_the_supported_range() {
             "version {version}: version 0, error 35, one line"
         );
     }
+
     let answer = ask(&mut connection, 0, &[]).await;
     assert_eq!(answer[..2], [0, 0], "the connection stays open");
     lone.stop().await;
@@ -99,6 +104,7 @@ async fn invalid_client_software_name_gets_an_error_and_keeps_the_connection() {
             "{named:?}"
         );
     }
+
     assert_eq!(
         connection
             .ask(0, &ApiVersionsRequest::default())
@@ -106,6 +112,7 @@ async fn invalid_client_software_name_gets_an_error_and_keeps_the_connection() {
             .error_code,
         0
     );
+
     lone.stop().await;
 }
 
@@ -127,6 +134,7 @@ async fn version_5_detects_a_connection_to_the_wrong_broker() {
         (own, -1, 42),
         (None, 1, 42),
     ];
+
     let version_4 = ask(&mut connection, 4, b"\0\x05test\x041.0\0").await;
     for (cluster, node, code) in cases {
         let size = cluster.map_or(0, |id| u8::try_from(id.len() + 1).unwrap());
@@ -143,5 +151,6 @@ async fn version_5_detects_a_connection_to_the_wrong_broker() {
         assert_eq!(answer.clone().get_i16(), code, "{cluster:?}, node {node}");
         assert_eq!(answer == version_4, code == 0);
     }
+
     lone.stop().await;
 }

@@ -61,6 +61,7 @@ pub async fn committed(connection: &mut Connection, group: &str) -> Result<i64, 
     let answer = connection
         .ask(8, &OffsetFetchRequest::default().with_groups(vec![group]))
         .await;
+
     match answer.groups[0].error_code {
         0 => Ok(answer.groups[0].topics[0].partitions[0].committed_offset),
         error => Err(error),
@@ -84,16 +85,19 @@ async fn internal_topic_is_auto_created_with_its_own_settings() {
         let request = CreateTopicsRequest::default()
             .with_topics(vec![topic])
             .with_timeout_ms(10_000);
+
         for request in [request.clone().with_validate_only(true), request] {
             let refused = connection.ask(version, &request).await.topics.remove(0);
             assert_eq!(refused.error_code, 17, "version {version}");
         }
     }
+
     assert_eq!(
         connection.described(INTERNAL).await.error_code,
         3,
         "the topic was not created"
     );
+
     let found = named(&mut connection).await;
     let count = u32::try_from(found.partitions.len()).unwrap();
     assert_eq!(
@@ -101,6 +105,7 @@ async fn internal_topic_is_auto_created_with_its_own_settings() {
         (0, GROUP_PARTITIONS, true)
     );
     assert!(!connection.described("t").await.is_internal);
+
     let topic = api::DescribeTopicRequest {
         name: INTERNAL.to_owned(),
     };
@@ -112,12 +117,14 @@ async fn internal_topic_is_auto_created_with_its_own_settings() {
         .await
         .unwrap()
         .into_inner();
+
     let policy = described
         .configs
         .iter()
         .find(|config| config.name == "cleanup.policy")
         .unwrap();
     assert_eq!(policy.value, "compact");
+
     lone.stop().await;
 }
 
@@ -134,6 +141,7 @@ async fn client_writes_to_the_internal_topic_are_rejected_and_coordinators_reloa
     timeout(TEST_TIMEOUT, coordinated)
         .await
         .expect("every group has a coordinator");
+
     let id = connection.topic_id(INTERNAL).await;
     for version in 3..=13 {
         for partition in [0, partitions - 1] {
@@ -152,6 +160,7 @@ async fn client_writes_to_the_internal_topic_are_rejected_and_coordinators_reloa
             );
         }
     }
+
     let mut producing = ProduceStream::open(&mut lone.broker.client.clone()).await;
     let topic = INTERNAL.to_owned();
     let batch = batch(0, &["nor is this"]);
@@ -161,6 +170,7 @@ async fn client_writes_to_the_internal_topic_are_rejected_and_coordinators_reloa
         ..api::ProduceRequest::default()
     });
     assert_eq!(refused.await.code(), ErrorCode::InternalTopic);
+
     drop(producing);
 
     let lone = lone.restart("t").await;
@@ -174,6 +184,7 @@ async fn client_writes_to_the_internal_topic_are_rejected_and_coordinators_reloa
             assert_eq!(committed(&mut connection, &group).await, Ok(7), "{group}");
         }
     };
+
     timeout(TEST_TIMEOUT, everywhere)
         .await
         .expect("every coordinator has read its log");
@@ -196,8 +207,10 @@ async fn internal_topic_cannot_be_deleted_grown_or_given_another_policy() {
         .iter()
         .map(|topic| topic.error_code)
         .collect();
+
     // `before` came from Metadata version 9, which has no topic ids, so the deletion by id used the nil id.
     assert_eq!((codes, before.topic_id), (vec![17, 100], Uuid::nil()));
+
     let id = connection.topic_id(INTERNAL).await;
     let by_id = DeleteTopicState::default().with_topic_id(id);
     let request = DeleteTopicsRequest::default()
@@ -215,9 +228,11 @@ async fn internal_topic_cannot_be_deleted_grown_or_given_another_policy() {
     let request = CreatePartitionsRequest::default()
         .with_topics(vec![more])
         .with_timeout_ms(10_000);
+
     for request in [request.clone().with_validate_only(true), request] {
         assert_eq!(connection.ask(3, &request).await.results[0].error_code, 17);
     }
+
     for (key, value, expected) in [
         ("cleanup.policy", "delete", 40),
         ("cleanup.policy", "compact,delete", 40),
@@ -239,9 +254,11 @@ async fn internal_topic_cannot_be_deleted_grown_or_given_another_policy() {
             answer.error_message
         );
     }
+
     assert_eq!(
         named(&mut connection).await.partitions.len(),
         before.partitions.len()
     );
+
     lone.stop().await;
 }

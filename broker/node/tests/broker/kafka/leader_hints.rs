@@ -26,11 +26,13 @@ impl ThreeBrokers {
             .zip(1..)
             .map(|(address, node)| format!("--peer={node}={address}"))
             .collect();
+
         let directories: Vec<PathBuf> = (1..=3)
             .map(|node| directory.join(format!("n{node}")))
             .collect();
         let mut brokers = Vec::new();
         let mut kafka = Vec::new();
+
         for (data_dir, node) in directories.iter().zip(1..) {
             let id = i32::to_string(&node);
             let mut args = vec!["--cluster", "test", "--node-id", &id, "--workers", "1"];
@@ -40,10 +42,12 @@ impl ThreeBrokers {
                 "--data-dir",
                 data_dir.to_str().unwrap(),
             ]);
+
             args.extend(peers.iter().map(String::as_str));
             brokers.push(RunningBroker::start(configured(&args)).await);
             kafka.push(kafka_address(data_dir));
         }
+
         Self { brokers, kafka }
     }
 
@@ -60,6 +64,7 @@ impl ThreeBrokers {
                         partition.map(|led| (led.leader_id.0, led.leader_epoch, topic.topic_id)),
                     );
                 }
+
                 if let Some(leader) = seen[0]
                     && leader.0 > 0
                     && seen.iter().all(|other| *other == Some(leader))
@@ -68,6 +73,7 @@ impl ThreeBrokers {
                 }
             }
         };
+
         timeout(TEST_TIMEOUT, agreed)
             .await
             .expect("all agree on a leader")
@@ -91,6 +97,7 @@ async fn follower_names_the_leader_and_its_endpoint() {
     let three = ThreeBrokers::start(directory.path()).await;
     let mut client = three.brokers[0].client.clone();
     create(&mut client, "t", 1, &[]).await;
+
     let (leader, epoch, id) = three.leader().await;
     let led = (BrokerId(leader), epoch);
     for node in (1..=3).filter(|node| *node != leader) {
@@ -103,8 +110,10 @@ async fn follower_names_the_leader_and_its_endpoint() {
                 .iter()
                 .map(|node| format!("{}={}:{}", node.node_id.0, &*node.host, node.port))
                 .collect();
+
             let refused = only_produced(answer);
             assert_eq!(refused.error_code, 6, "version {version}");
+
             let said = (
                 refused.current_leader.leader_id,
                 refused.current_leader.leader_epoch,
@@ -117,6 +126,7 @@ async fn follower_names_the_leader_and_its_endpoint() {
             );
             assert_eq!(told, expected(&three, leader, is_told), "version {version}");
         }
+
         for version in [11, 12, 13, 15, 16, 18] {
             let request = fetch_by_id(fetch("t", &[(0, 0, i32::MAX)]), id);
             let answer = connection.ask::<FetchRequest>(version, &request).await;
@@ -135,6 +145,7 @@ async fn follower_names_the_leader_and_its_endpoint() {
         client.transfer(transfer).await.unwrap().into_inner().error,
         None
     );
+
     let moved = async {
         loop {
             let (leader, later, _) = three.leader().await;
@@ -143,10 +154,12 @@ async fn follower_names_the_leader_and_its_endpoint() {
             }
         }
     };
+
     let later = timeout(TEST_TIMEOUT, moved)
         .await
         .expect("it is handed over");
     assert!(later > epoch);
+
     let mut connection = three.connect(to).await;
     for version in [12, 16, 18] {
         let mut request = fetch_by_id(fetch("t", &[(0, 0, i32::MAX)]), id);
@@ -154,6 +167,7 @@ async fn follower_names_the_leader_and_its_endpoint() {
         let answer = connection.ask::<FetchRequest>(version, &request).await;
         assert_refused(&three, version, &answer, 74, (BrokerId(to), later));
     }
+
     three.stop().await;
 }
 
@@ -162,10 +176,12 @@ async fn partition_without_a_majority_has_no_leader() {
     let directory = tempfile::tempdir().unwrap();
     let mut three = ThreeBrokers::start(directory.path()).await;
     create(&mut three.brokers[0].client.clone(), "t", 1, &[]).await;
+
     let (_, epoch, id) = three.leader().await;
     for _ in 0..2 {
         three.brokers.pop().unwrap().stop().await.unwrap();
     }
+
     let mut connection = three.connect(1).await;
     let unled = async {
         loop {
@@ -178,10 +194,12 @@ async fn partition_without_a_majority_has_no_leader() {
         }
     };
     let partition = timeout(TEST_TIMEOUT, unled).await.expect("it notices");
+
     assert_eq!(
         (partition.error_code, partition.replica_nodes.len()),
         (5, 3)
     );
+
     for version in [9, 13] {
         let request = produce_by_id(produce(-1, "t", 0, batch(0, &["a"])), id);
         let refused = only_produced(connection.ask::<ProduceRequest>(version, &request).await);
@@ -191,6 +209,7 @@ async fn partition_without_a_majority_has_no_leader() {
             "version {version}"
         );
     }
+
     for version in [11, 18] {
         let request = fetch_by_id(fetch("t", &[(0, 0, i32::MAX)]), id);
         let answer = connection.ask::<FetchRequest>(version, &request).await;
@@ -201,6 +220,7 @@ async fn partition_without_a_majority_has_no_leader() {
             "version {version}"
         );
     }
+
     three.stop().await;
 }
 
@@ -230,8 +250,10 @@ fn assert_refused(
         expected(three, led.0.0, version >= 16),
         "version {version}"
     );
+
     let refused = &answer.responses[0].partitions[0];
     assert_eq!(refused.error_code, error, "version {version}");
+
     let said = (
         refused.current_leader.leader_id,
         refused.current_leader.leader_epoch,
@@ -254,6 +276,7 @@ async fn out_of_range_error_is_returned_together_with_available_records() {
     let directory = tempfile::tempdir().unwrap();
     let three = ThreeBrokers::start(directory.path()).await;
     create(&mut three.brokers[0].client.clone(), "t", 1, &[]).await;
+
     let mut connection = three.connect(three.leader().await.0).await;
     assert_eq!(
         connection
@@ -262,6 +285,7 @@ async fn out_of_range_error_is_returned_together_with_available_records() {
             .error_code,
         0
     );
+
     for _ in 0..20 {
         let answer = connection
             .ask(4, &fetch("t", &[(0, 0, i32::MAX), (0, 99, i32::MAX)]))
@@ -273,6 +297,7 @@ async fn out_of_range_error_is_returned_together_with_available_records() {
             .collect();
         assert_eq!(codes, [0, 1]);
     }
+
     three.stop().await;
 }
 
@@ -282,6 +307,7 @@ async fn any_broker_serves_offset_fetch() {
     let mut three = ThreeBrokers::start(directory.path()).await;
     create(&mut three.brokers[0].client, "t", 1, &[]).await;
     three.leader().await;
+
     let offsets = vec![CommittedOffset {
         topic: "t".into(),
         offset: Some(7),
@@ -292,6 +318,7 @@ async fn any_broker_serves_offset_fetch() {
         offsets,
         ..<_>::default()
     };
+
     let fetch = OffsetFetchRequest::default()
         .with_group_id(text("g").into())
         .with_topics(None);
@@ -305,6 +332,7 @@ async fn any_broker_serves_offset_fetch() {
             .error
             .is_some()
         {}
+
         for node in 1..=3 {
             let mut connection = three.connect(node).await;
             let mut answer = connection.ask(7, &fetch).await;
@@ -316,6 +344,7 @@ async fn any_broker_serves_offset_fetch() {
             assert_eq!(answer.topics[0].partitions[0].committed_offset, 7);
         }
     };
+
     timeout(TEST_TIMEOUT, told).await.unwrap();
     for broker in three.brokers {
         broker.stop().await.unwrap();

@@ -29,24 +29,29 @@ impl TwoListenerCluster {
             .zip(1..)
             .map(|(address, node)| format!("--peer={node}={address}"))
             .collect();
+
         let directories: Vec<PathBuf> = (1..=3)
             .map(|node| directory.join(format!("n{node}")))
             .collect();
         let mut brokers = Vec::new();
+
         for (data_dir, node) in directories.iter().zip(1_usize..) {
             let id = node.to_string();
             let told = format!("outside=node{node}.example:1{node}092");
             let mut args = vec!["--cluster", "test", "--node-id", &id, "--workers", "1"];
             args.extend(["--data-dir", data_dir.to_str().unwrap()]);
+
             if OUTSIDE_ALSO.contains(&node) {
                 let both = "inside=127.0.0.1:0,OUTSIDE=PLAINTEXT://127.0.0.1:0";
                 args.extend(["--kafka", both, "--advertise-kafka", &told]);
             } else {
                 args.extend(["--kafka", "INSIDE=127.0.0.1:0"]);
             }
+
             args.extend(peers.iter().map(String::as_str));
             brokers.push(RunningBroker::start(configured(&args)).await);
         }
+
         Self {
             brokers,
             directories,
@@ -103,6 +108,7 @@ async fn client_gets_the_addresses_of_the_listener_that_it_used() {
     let three = TwoListenerCluster::start(directory.path()).await;
     let mut client = three.brokers[0].client.clone();
     create(&mut client, "t", 1, &[]).await;
+
     for (node, listener) in [
         (1, "inside"),
         (2, "inside"),
@@ -120,9 +126,11 @@ async fn client_gets_the_addresses_of_the_listener_that_it_used() {
                 }
             }
         };
+
         timeout(TEST_TIMEOUT, complete)
             .await
             .unwrap_or_else(|_| panic!("{node} {listener}: never {all:?}"));
+
         let described = connection
             .ask(1, &DescribeClusterRequest::default().with_endpoint_type(1))
             .await;
@@ -132,6 +140,7 @@ async fn client_gets_the_addresses_of_the_listener_that_it_used() {
             .map(|broker| format!("{}={}:{}", broker.broker_id.0, &*broker.host, broker.port))
             .collect();
         assert_eq!(described, all, "{node} {listener}");
+
         let found = async {
             loop {
                 let request =
@@ -142,18 +151,22 @@ async fn client_gets_the_addresses_of_the_listener_that_it_used() {
                     assert!(all.contains(&found), "{node} {listener}: {found}");
                     return;
                 }
+
                 // The internal topic has no leaders yet. From outside, this is permanent if broker 3 leads the group's
                 // partition.
                 assert_eq!(found.error_code, 15);
+
                 if listener == "outside" {
                     return;
                 }
             }
         };
+
         timeout(TEST_TIMEOUT, found)
             .await
             .expect("a coordinator is found");
     }
+
     check_leader_visibility(&three).await;
     for broker in three.brokers {
         broker.stop().await.unwrap();
@@ -181,12 +194,14 @@ async fn check_leader_visibility(three: &TwoListenerCluster) {
                     (false, 5) => (5, -1),
                     (false, _) => (72, -1),
                 };
+
                 assert_eq!(
                     (partition.error_code, partition.leader_id.0),
                     expected,
                     "{listener} {version}"
                 );
             }
+
             let request = produce(-1, "t", 0, batch(0, &["a"]));
             let answer = connection.ask::<ProduceRequest>(10, &request).await;
             let told: Vec<String> = answer
@@ -195,6 +210,7 @@ async fn check_leader_visibility(three: &TwoListenerCluster) {
                 .map(|node| format!("{}={}:{}", node.node_id.0, &*node.host, node.port))
                 .collect();
             assert_eq!(only_produced(answer).error_code, 6, "it is not the leader");
+
             let expected = three
                 .all(listener)
                 .into_iter()
@@ -218,11 +234,13 @@ async fn lead(three: &TwoListenerCluster, to: usize) {
                 };
                 drop(broker.client.clone().transfer(request).await.unwrap());
             }
+
             if inside.described("t").await.partitions[0].leader_id.0 == i32::try_from(to).unwrap() {
                 return;
             }
         }
     };
+
     timeout(TEST_TIMEOUT, moved)
         .await
         .expect("the leadership moves");

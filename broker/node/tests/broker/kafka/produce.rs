@@ -44,6 +44,7 @@ async fn acks_0_gets_no_response_and_a_failure_closes_the_connection() {
             .send(9, &produce(0, "t", 0, batch(0, &["a"])))
             .await;
     }
+
     assert!(connection.is_silent_for(Duration::from_millis(50)).await);
     let produced = connection.produce(9, "t", 0, batch(0, &["b"])).await;
     assert_eq!((produced.error_code, produced.base_offset), (0, 3));
@@ -59,6 +60,7 @@ async fn acks_0_gets_no_response_and_a_failure_closes_the_connection() {
         failed.send(9, &failing).await;
         failed.assert_closed().await;
     }
+
     assert_eq!(end(&mut connection).await, 4);
     lone.stop().await;
 }
@@ -76,6 +78,7 @@ async fn invalid_acks_values_are_rejected() {
             "acks {acks}"
         );
     }
+
     assert_eq!(end(&mut connection).await, 0);
     lone.stop().await;
 }
@@ -87,6 +90,7 @@ async fn malformed_batches_are_rejected_and_nothing_is_appended() {
     let good = batch(1_000, &["one", "two", "three"]);
     let mut damaged = good.to_vec();
     damaged[70] ^= 0x10;
+
     let number = |number: i32| number.to_be_bytes();
     let cases: Vec<(&str, Bytes, i16)> = vec![
         ("a byte of a record", damaged.into(), 2),
@@ -144,6 +148,7 @@ async fn malformed_batches_are_rejected_and_nothing_is_appended() {
             87,
         ),
     ];
+
     for (what, bad, expected) in cases {
         assert_eq!(answer(&mut connection, bad).await, expected, "{what}");
         assert_eq!(
@@ -152,6 +157,7 @@ async fn malformed_batches_are_rejected_and_nothing_is_appended() {
             "{what}: nothing was appended"
         );
     }
+
     assert_eq!(answer(&mut connection, good).await, 0);
     assert_eq!(end(&mut connection).await, 3);
     lone.stop().await;
@@ -167,10 +173,12 @@ async fn batch_over_max_message_bytes_is_rejected() {
         &[("max.message.bytes", "1000")],
     )
     .await;
+
     let mut connection = lone.connect().await;
     let value = "x".repeat(1000);
     assert_eq!(answer(&mut connection, batch(0, &[&value])).await, 10);
     assert_eq!(answer(&mut connection, batch(0, &[&value[..900]])).await, 0);
+
     lone.stop().await;
 }
 
@@ -190,6 +198,7 @@ async fn zstd_needs_produce_version_7() {
         builder
             .push(Timestamp(0), None, Some(value.as_bytes()), &[])
             .unwrap();
+
         let batch = builder.build();
         for version in [6, 7] {
             let produced = connection.produce(version, "t", 0, batch.clone()).await;
@@ -204,6 +213,7 @@ async fn zstd_needs_produce_version_7() {
             );
         }
     }
+
     // Kafka rejects old Fetch versions only if the topic's config specifies zstd, which no topic does here. Some
     // consumers support zstd but use version 4 (aiokafka, rskafka).
     for version in [4, 9, 10] {
@@ -214,6 +224,7 @@ async fn zstd_needs_produce_version_7() {
             "version {version}"
         );
     }
+
     lone.stop().await;
 }
 
@@ -226,6 +237,7 @@ fn idempotent(producer_id: i64, epoch: u16, base_sequence: u32, values: &[&str])
         epoch,
         base_sequence,
     });
+
     for value in values {
         builder
             .push(Timestamp(0), None, Some(value.as_bytes()), &[])
@@ -240,6 +252,7 @@ async fn idempotent_retry_gets_the_original_offset_after_a_restart() {
     let mut connection = lone.connect().await;
     let request = InitProducerIdRequest::default().with_transactional_id(None::<TransactionalId>);
     let id = connection.ask(4, &request).await.producer_id.0;
+
     let mut offsets = Vec::new();
     for sequence in 0..8 {
         let produced = connection
@@ -247,6 +260,7 @@ async fn idempotent_retry_gets_the_original_offset_after_a_restart() {
             .await;
         offsets.push((produced.error_code, produced.base_offset));
     }
+
     assert_eq!(offsets, (0..8).map(|nth| (0, nth * 2)).collect::<Vec<_>>());
     let lone = lone.restart("t").await;
     let mut connection = lone.connect().await;
@@ -261,6 +275,7 @@ async fn idempotent_retry_gets_the_original_offset_after_a_restart() {
             "one of the last five"
         );
     }
+
     assert_eq!(
         answer(&mut connection, idempotent(id, 0, 18, &["gap"])).await,
         45
@@ -274,6 +289,7 @@ async fn idempotent_retry_gets_the_original_offset_after_a_restart() {
         47
     );
     assert_eq!(end(&mut connection).await, 17);
+
     lone.stop().await;
 }
 
@@ -283,6 +299,7 @@ async fn each_partition_of_a_request_gets_its_own_result() {
     let mut connection = lone.connect().await;
     let mut request = produce(-1, "t", 0, batch(0, &["a"]));
     let partitions = &mut request.topic_data[0].partition_data;
+
     for (index, records) in [
         (1, Some(batch(0, &["b"]))),
         (5, Some(batch(0, &["c"]))),
@@ -295,6 +312,7 @@ async fn each_partition_of_a_request_gets_its_own_result() {
                 .with_records(records),
         );
     }
+
     let answer = connection.ask::<ProduceRequest>(9, &request).await;
     let answers: Vec<_> = answer.responses[0]
         .partition_responses
@@ -302,6 +320,7 @@ async fn each_partition_of_a_request_gets_its_own_result() {
         .map(|produced| (produced.index, produced.error_code))
         .collect();
     assert_eq!(answers, [(0, 0), (1, 0), (5, 3), (0, 2)]);
+
     lone.stop().await;
 }
 
@@ -310,10 +329,12 @@ async fn response_identifies_the_invalid_record() {
     let lone = SingleBroker::with_topic("t", 1).await;
     let mut connection = lone.connect().await;
     let good = batch(1_000, &["one", "two", "three"]);
+
     // The second record's offset delta follows the header, the 10-byte first record, and its own size, attributes and
     // timestamp.
     let at = 61 + 10 + 3;
     assert_eq!(good[at], 2, "the delta 1, as a varint");
+
     let bad = changed(&good, &[(at, &[8])]);
     for version in [7, 8, 9, 12] {
         let refused = connection.produce(version, "t", 0, bad.clone()).await;
@@ -322,6 +343,7 @@ async fn response_identifies_the_invalid_record() {
             (87, -1),
             "version {version}"
         );
+
         let named: Vec<i32> = refused
             .record_errors
             .iter()
@@ -333,10 +355,12 @@ async fn response_identifies_the_invalid_record() {
             "version {version}"
         );
         assert_eq!(refused.error_message.is_some(), version >= 8);
+
         let explained =
             |record: &BatchIndexAndErrorMessage| record.batch_index_error_message.is_some();
         assert!(refused.record_errors.iter().all(explained));
     }
+
     assert_eq!(end(&mut connection).await, 0);
     lone.stop().await;
 }
@@ -351,6 +375,7 @@ async fn compacted_topic_rejects_records_without_a_key() {
         &[("cleanup.policy", "compact")],
     )
     .await;
+
     let mut connection = lone.connect().await;
     for codec in [
         Codec::None,
@@ -368,6 +393,7 @@ async fn compacted_topic_rejects_records_without_a_key() {
             }
             builder.build()
         };
+
         for (keys, blamed) in [
             (&[Some(&b"a"[..]), None][..], &[1][..]),
             (&[None, Some(b"a"), Some(b""), None, None], &[0, 3, 4]),
@@ -380,6 +406,7 @@ async fn compacted_topic_rejects_records_without_a_key() {
                 .collect();
             assert_eq!((refused.error_code, &*named), (87, blamed), "{codec:?}");
         }
+
         let many = connection.produce(9, "t", 0, batch(&[None; 1500])).await;
         assert_eq!(
             (many.error_code, many.record_errors.len()),
@@ -392,6 +419,7 @@ async fn compacted_topic_rejects_records_without_a_key() {
             "{codec:?}"
         );
     }
+
     lone.stop().await;
 }
 
@@ -400,6 +428,7 @@ async fn sequence_numbers_wrap_around_to_zero() {
     let lone = SingleBroker::with_topic("t", 1).await;
     let mut connection = lone.connect().await;
     let last = u32::try_from(i32::MAX).unwrap();
+
     // An unknown producer may start at any sequence (KIP-360). This one starts just before the wraparound.
     for (sequence, values, offset) in [
         (last - 1, &["a"][..], 0),
@@ -416,10 +445,12 @@ async fn sequence_numbers_wrap_around_to_zero() {
             "sequence {sequence}"
         );
     }
+
     assert_eq!(
         answer(&mut connection, idempotent(7, 0, 4, &["gap"])).await,
         45
     );
     assert_eq!(end(&mut connection).await, 5);
+
     lone.stop().await;
 }

@@ -55,6 +55,7 @@ async fn elect_leaders_works_in_every_version() {
             (0, 0),
             "version {version}: {all:?}"
         );
+
         let request =
             request.with_topic_partitions(Some(vec![topic("t", 1), topic("t", 2), topic("u", 0)]));
         let mut kinds = vec![request.clone()];
@@ -65,6 +66,7 @@ async fn elect_leaders_works_in_every_version() {
                 .await;
             assert_eq!(unknown.error_code, 42);
         }
+
         for request in kinds {
             let answer = connection.ask(version, &request).await;
             let told = answer.replica_election_results.iter().flat_map(|topic| {
@@ -83,6 +85,7 @@ async fn elect_leaders_works_in_every_version() {
                 ("t".to_owned(), 2, 3),
                 ("u".to_owned(), 0, 3),
             ];
+
             assert_eq!(
                 (answer.error_code, told),
                 (0, expected.to_vec()),
@@ -90,6 +93,7 @@ async fn elect_leaders_works_in_every_version() {
             );
         }
     }
+
     lone.stop().await;
 }
 
@@ -109,6 +113,7 @@ async fn alter_partition_reassignments_validates_each_partition() {
         ("t", -1, brokers(&[1]), 3),
         ("u", 0, brokers(&[1]), 3),
     ];
+
     for version in served(&mut connection, ApiKey::AlterPartitionReassignments).await {
         for (topic, index, replicas, expected) in cases.clone() {
             let partition = ReassignablePartition::default()
@@ -127,11 +132,13 @@ async fn alter_partition_reassignments_validates_each_partition() {
                 partition.partition_index,
                 partition.error_code,
             );
+
             assert_eq!(
                 found,
                 (0, index, expected),
                 "version {version}, {replicas:?}: {partition:?}"
             );
+
             let why = partition.error_message.as_ref().map(|why| why.len());
             assert_eq!(
                 why.is_some_and(|length| length > 0),
@@ -140,6 +147,7 @@ async fn alter_partition_reassignments_validates_each_partition() {
             );
         }
     }
+
     let partition = ReassignablePartition::default().with_replicas(brokers(&[1, 2]));
     let topic = ReassignableTopic::default()
         .with_name(name("t"))
@@ -152,6 +160,7 @@ async fn alter_partition_reassignments_validates_each_partition() {
         answer.responses[0].partitions[0].error_code, 38,
         "it would have two replicas"
     );
+
     lone.stop().await;
 }
 
@@ -169,6 +178,7 @@ async fn list_partition_reassignments_is_empty_without_reassignments() {
             "version {version}"
         );
     }
+
     lone.stop().await;
 }
 
@@ -177,6 +187,7 @@ async fn describe_topic_partitions_paginates() {
     let lone = SingleBroker::with_topic("t", 3).await;
     create(&mut lone.broker.client.clone(), "u", 1, &[]).await;
     let mut connection = lone.connect().await;
+
     // Each case is the request's names, limit and cursor, then each topic's expected error and partitions, and the next
     // cursor.
     let cases = [
@@ -195,6 +206,7 @@ async fn describe_topic_partitions_paginates() {
         (vec!["u"], 9, Some(("t", 0)), "u 42 []", None),
         (vec!["u"], 9, Some(("u", -1)), "u 42 []", None),
     ];
+
     for version in served(&mut connection, ApiKey::DescribeTopicPartitions).await {
         for (names, limit, cursor, expected, next) in cases.clone() {
             let cursor = cursor.map(|(topic, index)| {
@@ -218,12 +230,14 @@ async fn describe_topic_partitions_paginates() {
                     .iter()
                     .map(|it| it.partition_index)
                     .collect();
+
                 format!(
                     "{} {} {indexes:?}",
                     topic.name.as_ref().unwrap().as_str(),
                     topic.error_code
                 )
             });
+
             assert_eq!(told.collect::<Vec<_>>().join(", "), expected, "{request:?}");
             assert_eq!(
                 answer
@@ -234,6 +248,7 @@ async fn describe_topic_partitions_paginates() {
             );
         }
     }
+
     lone.stop().await;
 }
 
@@ -245,6 +260,7 @@ async fn move_to(connection: &mut Connection, topic: &str, partitions: i32, repl
             .with_partition_index(index)
             .with_replicas(Some(wanted.clone()))
     };
+
     let asked = ReassignableTopic::default().with_name(name(topic));
     let asked = asked.with_partitions((0..partitions).map(to).collect());
     let request = AlterPartitionReassignmentsRequest::default().with_topics(vec![asked]);
@@ -256,14 +272,17 @@ async fn move_to(connection: &mut Connection, topic: &str, partitions: i32, repl
             .all(|partition| partition.error_code == 0),
         "{answer:?}"
     );
+
     let moved = async {
         let request = ListPartitionReassignmentsRequest::default().with_topics(None);
         while !connection.ask(0, &request).await.topics.is_empty() {}
     };
     timeout(TEST_TIMEOUT, moved).await.expect("they get there");
+
     for partition in connection.described(topic).await.partitions {
         assert_eq!(partition.replica_nodes, wanted);
     }
+
     let request = DescribeTopicPartitionsRequest::default()
         .with_topics(vec![TopicRequest::default().with_name(name(topic))]);
     let paged = connection
@@ -286,6 +305,7 @@ async fn elect_leaders_picks_the_preferred_replica_after_each_reassignment() {
     let directory = tempfile::tempdir().unwrap();
     let three = ThreeBrokers::start(directory.path()).await;
     create(&mut three.brokers[0].client.clone(), "t", 1, &[]).await;
+
     let (leader, _, _) = three.leader().await;
     let mut connection = three.connect(leader).await;
     let others: Vec<i32> = (1..=3).filter(|node| *node != leader).collect();
@@ -312,6 +332,7 @@ async fn elect_leaders_picks_the_preferred_replica_after_each_reassignment() {
                 }
             }
         };
+
         timeout(TEST_TIMEOUT, elected)
             .await
             .expect("the preferred replica leads");
@@ -321,6 +342,7 @@ async fn elect_leaders_picks_the_preferred_replica_after_each_reassignment() {
             "and every broker knows, with a replica or without"
         );
     }
+
     three.stop().await;
 }
 
@@ -330,6 +352,7 @@ async fn elect_leaders_skips_a_broker_with_leader_priority_zero() {
     let three = ThreeBrokers::start(directory.path()).await;
     let mut client = three.brokers[0].client.clone();
     create(&mut client, "t", 1, &[]).await;
+
     let mut connection = three.connect(1).await;
     move_to(&mut connection, "t", 1, &[1, 2, 3]).await;
     client
@@ -339,6 +362,7 @@ async fn elect_leaders_skips_a_broker_with_leader_priority_zero() {
         })
         .await
         .unwrap();
+
     let topic = TopicPartitions::default()
         .with_topic(name("t"))
         .with_partitions(vec![0]);
@@ -356,6 +380,7 @@ async fn elect_leaders_skips_a_broker_with_leader_priority_zero() {
             }
         }
     };
+
     timeout(TEST_TIMEOUT, elected)
         .await
         .expect("the next replica is the preferred one");
@@ -374,6 +399,7 @@ async fn coordinator(connection: &mut Connection, group: &str) -> i32 {
             assert_eq!(answer.error_code, 15, "{answer:?}");
         }
     };
+
     timeout(TEST_TIMEOUT, found)
         .await
         .expect("it has a coordinator")
@@ -382,13 +408,16 @@ async fn coordinator(connection: &mut Connection, group: &str) -> i32 {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn group_coordinator_moves_with_its_offsets_partition() {
     const GROUP: &str = "g";
+
     let directory = tempfile::tempdir().unwrap();
     let three = ThreeBrokers::start(directory.path()).await;
     create(&mut three.brokers[0].client.clone(), "t", 1, &[]).await;
+
     let mut any = three.connect(1).await;
     let first = coordinator(&mut any, GROUP).await;
     let other = first % 3 + 1;
     let partitions = i32::try_from(any.described(INTERNAL).await.partitions.len()).unwrap();
+
     let mut offset = 0;
     for node in [other, first, other] {
         let before = coordinator(&mut any, GROUP).await;
@@ -399,10 +428,12 @@ async fn group_coordinator_moves_with_its_offsets_partition() {
             .expect("the coordinator takes it");
         offset += 1;
         move_to(&mut any, INTERNAL, partitions, &[node]).await;
+
         let moved = async { while coordinator(&mut any, GROUP).await != node {} };
         timeout(TEST_TIMEOUT, moved)
             .await
             .expect("the coordinator is where the partition is");
+
         let mut there = three.connect(node).await;
         let read = async {
             loop {
@@ -418,5 +449,6 @@ async fn group_coordinator_moves_with_its_offsets_partition() {
             offset
         );
     }
+
     three.stop().await;
 }

@@ -41,6 +41,7 @@ impl Member {
         timeout(TEST_TIMEOUT, found)
             .await
             .expect("the group gets a coordinator");
+
         Self {
             connection,
             group,
@@ -117,6 +118,7 @@ impl Member {
                 }
             }
         };
+
         timeout(TEST_TIMEOUT, owned)
             .await
             .expect("the member gets what it is subscribed to");
@@ -132,6 +134,7 @@ impl Member {
                 .and_then(|topic| topic.name.as_ref())
                 .map_or(id.to_string(), |name| name.to_string())
         };
+
         self.owned
             .iter()
             .map(|(id, partitions)| (name(id), partitions.len()))
@@ -149,6 +152,7 @@ impl Member {
             .iter()
             .map(|name| name.to_string())
             .collect();
+
         (
             names,
             member.subscribed_topic_regex.map(|regex| regex.to_string()),
@@ -170,6 +174,7 @@ async fn regex_subscription_follows_topic_creation_and_deletion() {
     let mut member = Member::of(&lone, "g").await;
     let joining = member.joining(&[], Some("orders.*"));
     member.heartbeat(&joining).await;
+
     let expected = [("orders".to_owned(), 2), ("orders-v2".to_owned(), 1)];
     assert_eq!(
         member.named().await,
@@ -180,10 +185,12 @@ async fn regex_subscription_follows_topic_creation_and_deletion() {
         member.described().await,
         (vec![], Some("orders.*".to_owned()))
     );
+
     create(&mut lone.broker.client, "orders-v3", 1, &[]).await;
     member
         .owns(&[("orders", 2), ("orders-v2", 1), ("orders-v3", 1)])
         .await;
+
     let gone = DeleteTopicState::default().with_name(Some(name("orders-v2")));
     let request = DeleteTopicsRequest::default()
         .with_topics(vec![gone])
@@ -192,6 +199,7 @@ async fn regex_subscription_follows_topic_creation_and_deletion() {
         member.connection.ask(6, &request).await.responses[0].error_code,
         0
     );
+
     member.owns(&[("orders", 2), ("orders-v3", 1)]).await;
     lone.stop().await;
 }
@@ -207,21 +215,25 @@ async fn names_and_regex_are_combined_until_the_regex_is_cleared() {
         [("reorders".to_owned(), 1)].into(),
         "names come first"
     );
+
     member.owns(&[("reorders", 1), ("orders-v2", 1)]).await;
     assert_eq!(
         member.described().await,
         (vec!["reorders".to_owned()], Some("orders-.*".to_owned()))
     );
+
     // Changing the names without sending a regex keeps the regex.
     let renaming = member
         .request()
         .with_subscribed_topic_names(Some(vec![name("orders")]));
     member.heartbeat(&renaming).await;
     member.owns(&[("orders", 2), ("orders-v2", 1)]).await;
+
     let dropping = member.request().with_subscribed_topic_regex(Some(text("")));
     member.heartbeat(&dropping).await;
     member.owns(&[("orders", 2)]).await;
     assert_eq!(member.described().await, (vec!["orders".to_owned()], None));
+
     lone.stop().await;
 }
 
@@ -232,6 +244,7 @@ async fn regex_subscription_survives_a_coordinator_restart() {
     let joining = member.joining(&[], Some("re.*|orders-.*"));
     member.heartbeat(&joining).await;
     member.owns(&[("reorders", 1), ("orders-v2", 1)]).await;
+
     let mut lone = lone.restart("orders").await;
     member.connection = lone.connect().await;
     create(&mut lone.broker.client, "recycled", 1, &[]).await;
@@ -242,6 +255,7 @@ async fn regex_subscription_survives_a_coordinator_restart() {
         member.described().await.1.as_deref(),
         Some("re.*|orders-.*")
     );
+
     lone.stop().await;
 }
 
@@ -278,9 +292,11 @@ async fn invalid_regex_is_rejected_with_the_reason() {
         assert_eq!(answer.error_code, 128, "{said}");
         assert!(said.contains(reason) && said.len() < 400, "{said}");
     }
+
     let joining = member.joining(&["orders"], Some("re.*"));
     member.heartbeat(&joining).await;
     member.owns(&[("orders", 2), ("reorders", 1)]).await;
+
     let spoiling = member
         .request()
         .with_subscribed_topic_regex(Some(text("re.*)")));
@@ -290,6 +306,7 @@ async fn invalid_regex_is_rejected_with_the_reason() {
         Some("re.*"),
         "it stays as it was"
     );
+
     lone.stop().await;
 }
 
@@ -300,6 +317,7 @@ async fn regex_subscription_follows_permission_changes() {
     secured
         .grant(Permission::Allow, "ann", "read group:g, read topic:t")
         .await;
+
     let mut member = Member::over(secured.connect("ann").await, "g").await;
     member.heartbeat(&member.joining(&[], Some("t.*"))).await;
     member.owns(&[("t", 1)]).await;

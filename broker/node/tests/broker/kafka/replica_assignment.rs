@@ -21,6 +21,7 @@ fn topic(called: &str, counts: (i32, i16), partitions: Placed<'_>) -> CreateTopi
         .with_num_partitions(counts.0)
         .with_replication_factor(counts.1)
         .with_assignments(assignment.collect());
+
     CreateTopicsRequest::default()
         .with_topics(vec![topic])
         .with_timeout_ms(10_000)
@@ -39,6 +40,7 @@ async fn replica_assignments_are_validated_and_applied() {
         ((2, -1), &[(0, &[1])], 42),
         ((-1, 1), &[(0, &[1])], 42),
     ];
+
     for (counts, partitions, expected) in wrong {
         for validate_only in [true, false] {
             let request = topic("t", counts, partitions).with_validate_only(validate_only);
@@ -47,6 +49,7 @@ async fn replica_assignments_are_validated_and_applied() {
             assert!(answer.error_message.is_some_and(|why| !why.is_empty()));
         }
     }
+
     let wanted = topic("t", none, &[(1, &[1]), (0, &[1])]);
     let validated = connection
         .ask(7, &wanted.clone().with_validate_only(true))
@@ -61,6 +64,7 @@ async fn replica_assignments_are_validated_and_applied() {
         ),
         (0, 2, 1)
     );
+
     let made = connection.ask(7, &wanted).await.topics.remove(0);
     assert_eq!(
         (
@@ -86,6 +90,7 @@ async fn replica_assignments_are_validated_and_applied() {
             .with_topics(vec![topic])
             .with_timeout_ms(10_000)
     };
+
     for wrong in [
         &[&[1][..]][..],
         &[&[1], &[2]],
@@ -95,10 +100,12 @@ async fn replica_assignments_are_validated_and_applied() {
         let answer = connection.ask(3, &more(wrong)).await.results.remove(0);
         assert_eq!(answer.error_code, 39, "{wrong:?}: {answer:?}");
     }
+
     assert_eq!(
         connection.ask(3, &more(&[&[1], &[1]])).await.results[0].error_code,
         0
     );
     assert_eq!(connection.described("t").await.partitions.len(), 4);
+
     lone.stop().await;
 }

@@ -58,6 +58,7 @@ impl Capped {
             .stdout(Stdio::null())
             .spawn()
             .unwrap();
+
         let mut broker = Self {
             child,
             directory,
@@ -114,6 +115,7 @@ async fn stall(channel: Channel, method: &str, mib: usize) -> Code {
         .await
         .unwrap()
         .into_parts();
+
     match Status::from_header_map(&head.headers) {
         Some(status) => status.code(),
         None => Status::from_header_map(body.collect().await.unwrap().trailers().unwrap())
@@ -137,10 +139,12 @@ async fn unfinished_grpc_messages_share_a_budget() {
         } else {
             ("Metadata", 4)
         };
+
         for _ in 0..32 {
             calls.spawn(stall(channel.clone(), method, mib));
         }
     }
+
     // One principal's share holds at most 16 of these messages. Failed waiters may pass their turn to a few more.
     for _ in 0..100 {
         let failed = timeout(TEST_TIMEOUT, calls.join_next())
@@ -149,6 +153,7 @@ async fn unfinished_grpc_messages_share_a_budget() {
             .unwrap();
         assert_eq!(failed.unwrap(), Code::ResourceExhausted);
     }
+
     broker.assert_peak_below(400).await;
 }
 
@@ -158,6 +163,7 @@ async fn idle_streams_and_connections_do_not_keep_their_largest_request() {
     let mut client = connect(&broker.grpc).await;
     let batch = Bytes::from(vec![1; 24 * MIB]);
     let mut idle = Vec::new();
+
     for _ in 0..16 {
         let mut stream = ProduceStream::open(&mut client).await;
         let mut kafka = broker.kafka().await;
@@ -171,8 +177,10 @@ async fn idle_streams_and_connections_do_not_keep_their_largest_request() {
             api::ErrorCode::NotAuthorized
         );
         assert_eq!(kafka.produce(9, "t", 0, batch.clone()).await.error_code, 29);
+
         idle.push((stream, kafka));
     }
+
     broker.assert_peak_below(250).await;
 }
 
@@ -186,6 +194,7 @@ async fn unfinished_http_bodies_share_a_budget() {
         http.0,
         4 * MIB
     );
+
     for _ in 0..24 {
         let mut socket = TcpStream::connect(&http.0).await.unwrap();
         socket.write_all(head.as_bytes()).await.unwrap();
@@ -196,6 +205,7 @@ async fn unfinished_http_bodies_share_a_budget() {
             socket
         });
     }
+
     let await_used = async |bytes: usize| {
         let line = format!("raftline_memory_budget_used_bytes{{budget=\"http_bodies\"}} {bytes}");
         let scrape = b"GET /metrics HTTP/1.1\r\nConnection: close\r\n\r\n";
@@ -208,6 +218,7 @@ async fn unfinished_http_bodies_share_a_budget() {
         })
         .await;
     };
+
     await_used(64 * MIB).await;
     drop(uploads);
     await_used(0).await;
@@ -222,6 +233,7 @@ async fn many_connections_decompress_only_a_few_batches_at_a_time() {
     builder
         .push(Timestamp(0), None, Some(&vec![0; 15 * MIB]), &[])
         .unwrap();
+
     let request = produce(-1, "t", 0, builder.build());
     let mut producers = JoinSet::new();
     for _ in 0..64 {
@@ -231,6 +243,7 @@ async fn many_connections_decompress_only_a_few_batches_at_a_time() {
             kafka.ask(9, &request).await.responses[0].partition_responses[0].error_code
         });
     }
+
     assert_eq!(producers.join_all().await, [0; 64]);
     broker.assert_peak_below(300).await;
 }
@@ -238,6 +251,7 @@ async fn many_connections_decompress_only_a_few_batches_at_a_time() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn max_connections_can_exceed_the_default() {
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+
     let limit = getrlimit(Resource::Nofile);
     setrlimit(
         Resource::Nofile,
@@ -247,12 +261,14 @@ async fn max_connections_can_exceed_the_default() {
         },
     )
     .unwrap();
+
     let broker = Capped::start(&["--max-connections", "2200"]).await;
     let mut open = Vec::new();
     for number in 0..2200 {
         open.push(broker.kafka().await);
         assert!(open[number].is_served().await, "connection {number}");
     }
+
     assert!(!broker.kafka().await.is_served().await);
     assert!(
         open[0].is_served().await,

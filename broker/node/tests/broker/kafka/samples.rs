@@ -54,6 +54,7 @@ impl Sample {
 fn sample<R: Request<Response: Debug>>(request: impl Fn(i16) -> R) -> Vec<Sample> {
     let api = Api::from_key(R::KEY).unwrap();
     let read = |version, answer| format!("{:?}", decode::<R>(version, 0, answer).unwrap());
+
     // The crate cannot encode ApiVersions v5, which `handshake.rs` sends by hand.
     (api.first_version()..=api.last_version().min(R::VERSIONS.max))
         .map(|version| Sample {
@@ -231,11 +232,13 @@ pub fn samples(id: Uuid) -> Vec<Sample> {
         }),
     ];
     let all: Vec<_> = all.into_iter().flatten().collect();
+
     for api in Api::all() {
         assert!(
             all.iter().any(|sample| sample.api == api),
             "there is no sample of {api}"
         )
     }
+
     all
 }

@@ -47,6 +47,7 @@ impl SecuredBroker {
         certificates(directory.path(), 365);
         certificates(&directory.path().join("other"), 3);
         std::fs::write(directory.path().join("jwks"), issuer.jwks()).unwrap();
+
         let broker = RunningBroker::start(config(directory.path(), flags)).await;
         let secured = Self {
             broker,
@@ -110,6 +111,7 @@ impl SecuredBroker {
             "{line} HTTP/1.1\r\n{header}Connection: close\r\nContent-Type: application/json\r\nContent-Length: {}\r\n\r\n{body}",
             body.len()
         );
+
         self.broker
             .http
             .as_ref()
@@ -144,6 +146,7 @@ impl SecuredBroker {
                 .ok()
         })
         .await;
+
         assert_eq!(made.into_inner().error, None);
     }
 
@@ -160,6 +163,7 @@ impl SecuredBroker {
                 },
             )
         });
+
         let request = api::SetUserRequest {
             name: "ann".into(),
             credentials: credentials.collect(),
@@ -187,6 +191,7 @@ impl SecuredBroker {
                 operation.parse::<Operation>().unwrap().code(),
                 permission.code(),
             ];
+
             api::Acl::from(
                 &Acl::from_parts(
                     codes.map(i32::from),
@@ -195,6 +200,7 @@ impl SecuredBroker {
                 .unwrap(),
             )
         });
+
         let request = api::AlterAclsRequest {
             create: create.collect(),
             delete: Vec::new(),
@@ -273,6 +279,7 @@ pub fn config(directory: &Path, flags: &str) -> Config {
         flag.replace('#', "127.0.0.1:0")
             .replace('@', directory.to_str().unwrap())
     });
+
     configured(
         &all.collect::<Vec<_>>()
             .iter()

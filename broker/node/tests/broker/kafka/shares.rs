@@ -34,6 +34,7 @@ impl Consumer {
             (0, 5000),
             "{joined:?}"
         );
+
         let assigned = joined.assignment.unwrap().topic_partitions.remove(0);
         assert_eq!(assigned.partitions, [0]);
         Self {
@@ -59,9 +60,11 @@ impl Consumer {
             (answer.error_code, answer.acquisition_lock_timeout_ms),
             (0, 30_000)
         );
+
         let found = answer.responses.remove(0).partitions.remove(0);
         assert_eq!(found.error_code, 0, "{found:?}");
         assert!(found.records.is_some_and(|records| !records.is_empty()));
+
         found
             .acquired_records
             .iter()
@@ -74,6 +77,7 @@ impl Consumer {
         use share_acknowledge_request::{
             AcknowledgePartition, AcknowledgeTopic, AcknowledgementBatch,
         };
+
         let batch = AcknowledgementBatch::default()
             .with_first_offset(first)
             .with_last_offset(last)
@@ -89,6 +93,7 @@ impl Consumer {
                     .with_partitions(vec![partition]),
             ]);
         let answer = self.connection.ask(1, &request).await;
+
         answer
             .responses
             .first()
@@ -136,6 +141,7 @@ pub fn reset(offset: i64) -> AlterShareGroupOffsetsRequest {
     use alter_share_group_offsets_request::{
         AlterShareGroupOffsetsRequestPartition, AlterShareGroupOffsetsRequestTopic,
     };
+
     let partitions =
         vec![AlterShareGroupOffsetsRequestPartition::default().with_start_offset(offset)];
     let topic = AlterShareGroupOffsetsRequestTopic::default()
@@ -188,6 +194,7 @@ async fn configure(connection: &mut Connection, configs: &[(&str, &str)]) -> Opt
             &IncrementalAlterConfigsRequest::default().with_resources(vec![resource]),
         )
         .await;
+
     answer
         .responses
         .remove(0)
@@ -202,6 +209,7 @@ async fn records_are_delivered_until_they_are_accepted() {
     admin
         .produce(9, "t", 0, batch(0, &["before the group"]))
         .await;
+
     let mut first = Consumer::join(&broker, "first", "t").await;
     admin
         .produce(9, "t", 0, batch(0, &["a", "b", "c", "d"]))
@@ -218,6 +226,7 @@ async fn records_are_delivered_until_they_are_accepted() {
     let mut second = Consumer::join(&broker, "second", "t").await;
     assert_eq!(second.fetch().await, [(2, 2, 2)]);
     assert_eq!(second.acknowledge(4, 4, &[ACCEPT]).await, 121);
+
     drop(first);
     assert_eq!(
         second.fetch().await,
@@ -225,12 +234,14 @@ async fn records_are_delivered_until_they_are_accepted() {
         "a broken connection releases its records"
     );
     assert_eq!(second.acknowledge(2, 2, &[ACCEPT]).await, 0);
+
     second.epoch += 1;
     assert_eq!(second.acknowledge(4, 4, &[ACCEPT]).await, 123);
 
     let broker = broker.restart("t").await;
     second.connection = broker.connect().await;
     assert_eq!(second.acknowledge(4, 4, &[ACCEPT]).await, 122);
+
     second.epoch = 0;
     assert_eq!(second.fetch().await, [(4, 4, 3)]);
     broker.stop().await;
@@ -242,8 +253,10 @@ async fn operators_describe_reset_and_delete_a_group() {
     let mut admin = broker.connect().await;
     admin.produce(9, "t", 0, batch(0, &["a", "b", "c"])).await;
     assert_eq!(start_offset(&mut admin).await, -1);
+
     let consumer = Consumer::join(&broker, "first", "t").await;
     assert_eq!(start_offset(&mut admin).await, 3);
+
     let described = admin
         .ask(
             1,
@@ -256,6 +269,7 @@ async fn operators_describe_reset_and_delete_a_group() {
         (&*described.group_state, &*described.members[0].member_id),
         ("Stable", "first")
     );
+
     let listed = admin.ask(5, &ListGroupsRequest::default()).await.groups;
     assert_eq!(
         listed
@@ -264,6 +278,7 @@ async fn operators_describe_reset_and_delete_a_group() {
             .collect::<Vec<_>>(),
         [("workers", "share")]
     );
+
     let classic = JoinGroupRequest::default().with_group_id(group());
     assert_eq!(
         admin.ask(9, &classic).await.error_code,
@@ -277,14 +292,17 @@ async fn operators_describe_reset_and_delete_a_group() {
         admin.ask(0, &reset(1)).await.responses[0].partitions[0].error_code,
         0
     );
+
     let mut consumer = Consumer::join(&broker, "second", "t").await;
     assert_eq!(consumer.fetch().await, [(1, 2, 1)]);
     consumer.leave().await;
     assert_eq!(admin.ask(0, &forget()).await.responses[0].error_code, 0);
     assert_eq!(start_offset(&mut admin).await, -1);
+
     let deletion = DeleteGroupsRequest::default().with_groups_names(vec![group()]);
     assert_eq!(admin.ask(2, &deletion).await.results[0].error_code, 0);
     assert_eq!(admin.ask(5, &ListGroupsRequest::default()).await.groups, []);
+
     broker.stop().await;
 }
 
@@ -296,6 +314,7 @@ async fn a_delayed_record_is_rejected_and_its_dead_letter_waits_for_the_topic() 
         .await
         .unwrap();
     assert!(refused.contains("must start with `dlq.`"), "{refused}");
+
     let configs = [
         ("errors.deadletterqueue.topic.name", "dlq.t"),
         ("errors.deadletterqueue.copy.record.enable", "true"),
@@ -303,6 +322,7 @@ async fn a_delayed_record_is_rejected_and_its_dead_letter_waits_for_the_topic() 
         ("share.auto.offset.reset", "earliest"),
     ];
     assert_eq!(configure(&mut admin, &configs).await, None);
+
     let mut consumer = Consumer::join(&broker, "first", "t").await;
     let now = || UNIX_EPOCH.elapsed().unwrap().as_millis();
     let due = now() + 300;
@@ -318,6 +338,7 @@ async fn a_delayed_record_is_rejected_and_its_dead_letter_waits_for_the_topic() 
             }],
         )
         .unwrap();
+
     admin.produce(9, "t", 0, delayed.build()).await;
     assert_eq!(consumer.fetch().await, [(0, 0, 1)]);
     assert!(now() >= due);
@@ -345,8 +366,10 @@ async fn a_delayed_record_is_rejected_and_its_dead_letter_waits_for_the_topic() 
             .error_code,
         0
     );
+
     let mut reader = Consumer::join(&broker, "reader", "dlq.t").await;
     assert_eq!(reader.fetch().await, [(0, 0, 1)]);
+
     let stored = admin.fetch(12, "dlq.t", 0, 0).await.records.unwrap();
     let view = BatchView::open(&next(&stored).unwrap().unwrap()).unwrap();
     let letter = view.records().next().unwrap().unwrap();
@@ -354,11 +377,13 @@ async fn a_delayed_record_is_rejected_and_its_dead_letter_waits_for_the_topic() 
         (letter.key, letter.value),
         (Some(&b"key"[..]), Some(&b"job"[..]))
     );
+
     let lossy = String::from_utf8_lossy;
     let headers: Vec<_> = letter
         .headers
         .map(|header| format!("{}={}", lossy(header.name), lossy(header.value.unwrap())))
         .collect();
+
     let own = [
         "topic=t",
         "partition=0",
@@ -378,6 +403,7 @@ async fn a_delayed_record_is_rejected_and_its_dead_letter_waits_for_the_topic() 
 
     // A record of the dead-letter topic is finished by the write that rejects it, so it gets no dead letter.
     assert_eq!(reader.acknowledge(0, 0, &[REJECT]).await, 0);
+
     let mut all = offsets(group());
     all.groups[0].topics = None;
     let described = admin.ask(0, &all).await.groups.remove(0).topics.remove(0);
@@ -386,5 +412,6 @@ async fn a_delayed_record_is_rejected_and_its_dead_letter_waits_for_the_topic() 
         (name("dlq.t"), 1)
     );
     assert_eq!(admin.fetch(12, "dlq.t", 0, 0).await.high_watermark, 1);
+
     broker.stop().await;
 }

@@ -69,6 +69,7 @@ async fn alter(connection: &mut Connection, configs: &[(String, String)]) -> Opt
         .with_resource_type(TOPIC)
         .with_resource_name(text("t"))
         .with_configs(configs.collect());
+
     let mut said = Vec::new();
     for validate_only in [true, false] {
         let request = AlterConfigsRequest::default()
@@ -79,6 +80,7 @@ async fn alter(connection: &mut Connection, configs: &[(String, String)]) -> Opt
         assert_eq!(answer.error_code == 0, answer.error_message.is_none());
         said.push(answer.error_message.map(|why| why.to_string()));
     }
+
     assert_eq!(said[0], said[1], "validate_only gives the same result");
     said.pop().unwrap()
 }
@@ -100,6 +102,7 @@ async fn set(
     let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
     let answer = connection.ask(1, &request).await.responses.remove(0);
     assert_eq!(answer.error_code == 0, answer.error_message.is_none());
+
     answer.error_message.map(|why| why.to_string())
 }
 
@@ -113,6 +116,7 @@ async fn described_configs_can_be_written_back() {
         &[("retention.ms", "5000"), ("raftline.durability", "leader")],
     )
     .await;
+
     let mut connection = lone.connect().await;
     let before = described(&mut connection).await;
     for config in &before {
@@ -135,6 +139,7 @@ async fn described_configs_can_be_written_back() {
         );
         assert!(!config.read_only && !config.is_sensitive);
     }
+
     for (name, expected) in [
         ("retention.ms", ("5000", 1, 5)),
         ("retention.bytes", ("-1", 5, 5)),
@@ -149,6 +154,7 @@ async fn described_configs_can_be_written_back() {
         let (value, source, kind) = value(&mut connection, name).await;
         assert_eq!((value.as_str(), source, kind), expected, "{name}");
     }
+
     // Read all configs, change one and write all back, as clients did before KIP-339.
     let mut all: Vec<(String, String)> = before
         .iter()
@@ -159,12 +165,14 @@ async fn described_configs_can_be_written_back() {
             )
         })
         .collect();
+
     for (name, value) in &mut all {
         if name == "retention.ms" {
             *value = "6000".to_owned();
         }
     }
     assert_eq!(alter(&mut connection, &all).await, None);
+
     let after = described(&mut connection).await;
     for (before, after) in before.iter().zip(&after) {
         assert_eq!((&after.name, after.config_source), (&before.name, 1));
@@ -174,6 +182,7 @@ async fn described_configs_can_be_written_back() {
             "{after:?}"
         );
     }
+
     assert_eq!(alter(&mut connection, &[]).await, None);
     assert!(
         described(&mut connection)
@@ -181,6 +190,7 @@ async fn described_configs_can_be_written_back() {
             .iter()
             .all(|config| config.config_source == 5)
     );
+
     lone.stop().await;
 }
 
@@ -215,6 +225,7 @@ async fn unsupported_configs_are_rejected_with_the_reason() {
             "Invalid value soon for configuration retention.ms: not a whole number; it must be -1 (no limit) or more",
         ),
     ];
+
     for (name, value, why) in cases {
         let configs = [(name.to_owned(), value.to_owned())];
         assert_eq!(alter(&mut connection, &configs).await.as_deref(), Some(why));
@@ -222,6 +233,7 @@ async fn unsupported_configs_are_rejected_with_the_reason() {
             set(&mut connection, 0, name, value).await.as_deref(),
             Some(why)
         );
+
         for validate_only in [true, false] {
             let config = CreatableTopicConfig::default()
                 .with_name(text(name))
@@ -235,15 +247,18 @@ async fn unsupported_configs_are_rejected_with_the_reason() {
                 .with_topics(vec![topic])
                 .with_validate_only(validate_only);
             let answer = connection.ask(5, &request).await.topics.remove(0);
+
             assert_eq!(
                 (answer.error_code, answer.error_message.as_deref()),
                 (40, Some(why))
             );
         }
     }
+
     // APPEND and SUBTRACT change single items of a list.
     const APPEND: i8 = 2;
     const SUBTRACT: i8 = 3;
+
     assert_eq!(
         set(&mut connection, APPEND, "cleanup.policy", "delete").await,
         None
@@ -256,6 +271,7 @@ async fn unsupported_configs_are_rejected_with_the_reason() {
         value(&mut connection, "cleanup.policy").await,
         ("delete,compact".to_owned(), 1, 7)
     );
+
     let shrink = set(&mut connection, APPEND, "cleanup.policy", "shrink")
         .await
         .unwrap();
@@ -282,8 +298,10 @@ async fn unsupported_configs_are_rejected_with_the_reason() {
             .as_deref(),
         Some(unknown.as_str())
     );
+
     // As in Kafka, deleting an unknown config succeeds.
     const DELETE: i8 = 1;
+
     assert_eq!(
         set(&mut connection, DELETE, "no.such.thing", "").await,
         None
@@ -292,6 +310,7 @@ async fn unsupported_configs_are_rejected_with_the_reason() {
         value(&mut connection, "cleanup.policy").await,
         ("delete".to_owned(), 1, 7)
     );
+
     lone.stop().await;
 }
 
@@ -308,6 +327,7 @@ async fn times(connection: &mut Connection) -> Vec<Vec<i64>> {
                 .collect(),
         );
     }
+
     times
 }
 
@@ -318,6 +338,7 @@ fn idempotent(sequence: u32) -> Bytes {
         epoch: 0,
         base_sequence: sequence,
     });
+
     for time in [3, 2] {
         builder
             .push(Timestamp(time), None, Some(&[7; 300]), &[])
@@ -336,21 +357,25 @@ async fn log_append_time_topic_stamps_records_with_the_append_time() {
         &[("message.timestamp.type", "LogAppendTime")],
     )
     .await;
+
     let mut connection = lone.connect().await;
     let plain = connection.produce(9, "t", 0, batch(5, &["a", "b"])).await;
     assert_eq!(plain.error_code, 0, "{plain:?}");
+
     let packed = connection.produce(9, "t", 0, idempotent(0)).await;
     // The gRPC API stamps records in the same way.
     ProduceStream::open(&mut lone.broker.client)
         .await
         .produce("t", 0, batch(9, &["c"]))
         .await;
+
     // A retry gets the timestamp that is in the log, however late it arrives.
     let again = connection.produce(9, "t", 0, idempotent(0)).await;
     assert_eq!(
         (again.base_offset, again.log_append_time_ms),
         (2, packed.log_append_time_ms)
     );
+
     let stamped = times(&mut connection).await;
     let first = plain.log_append_time_ms;
     let second = packed.log_append_time_ms;
@@ -360,13 +385,16 @@ async fn log_append_time_topic_stamps_records_with_the_append_time() {
         "{stamped:?}"
     );
     assert_eq!(stamped, [vec![first; 2], vec![second; 2], vec![native]]);
+
     // New records keep the producer's timestamps. Existing records are unchanged.
     assert_eq!(
         set(&mut connection, 0, "message.timestamp.type", "CreateTime").await,
         None
     );
+
     let own = connection.produce(9, "t", 0, batch(5, &["d", "e"])).await;
     assert_eq!((own.error_code, own.log_append_time_ms), (0, -1));
+
     let after = times(&mut connection).await;
     assert_eq!((&after[..3], &after[3][..]), (&stamped[..], &[5, 6][..]));
     lone.stop().await;
@@ -383,6 +411,7 @@ async fn produce_succeeds_with_every_topic_durability() {
             &[("raftline.durability", durability)],
         )
         .await;
+
         let mut connection = lone.connect().await;
         let produced = connection.produce(9, "t", 0, batch(5, &["a"])).await;
         assert_eq!(
@@ -390,6 +419,7 @@ async fn produce_succeeds_with_every_topic_durability() {
             (0, 0),
             "{durability}"
         );
+
         lone.stop().await;
     }
 }
@@ -411,6 +441,7 @@ async fn broker_configs_have_sources_and_documentation() {
             configs.windows(2).all(|pair| pair[0].name < pair[1].name),
             "each once"
         );
+
         // Kafka's source codes for a startup setting and for a built-in default.
         let given = 4;
         let built_in = 5;
@@ -432,12 +463,14 @@ async fn broker_configs_have_sources_and_documentation() {
                 "{wanted}"
             );
         }
+
         for config in configs {
             let is_documented = config
                 .documentation
                 .as_ref()
                 .is_some_and(|said| !said.is_empty());
             assert_eq!(is_documented, with_documentation, "{config:?}");
+
             let can_be_set = BROKER_CONFIG_KEYS
                 .iter()
                 .any(|key| key.name == &*config.name);
@@ -447,6 +480,7 @@ async fn broker_configs_have_sources_and_documentation() {
             );
         }
     }
+
     lone.stop().await;
 }
 
@@ -473,9 +507,11 @@ async fn schema_validation_accepts_only_schemas_of_the_topics_subject() {
         assert_eq!(answer.status, 200, "{answer:?}");
         answer.json()["id"].as_u64().unwrap()
     };
+
     let avro = |name| json!({ "schema": format!(r#"{{"type":"record","name":"{name}","namespace":"shop","fields":[]}}"#) });
     assert_eq!(register("t-value", avro("A")).await, 1);
     assert_eq!(register("shop.B", avro("B")).await, 2);
+
     let file = r#"syntax = "proto3"; package shop; message C {} message D {}"#;
     assert_eq!(
         register(
@@ -494,6 +530,7 @@ async fn schema_validation_accepts_only_schemas_of_the_topics_subject() {
             .iter()
             .map(|record| record.batch_index)
             .collect();
+
         (
             answer.error_code,
             blamed,
@@ -503,6 +540,7 @@ async fn schema_validation_accepts_only_schemas_of_the_topics_subject() {
                 .unwrap_or_default(),
         )
     };
+
     let a = &[0, 0, 0, 0, 1, 9][..];
     let b = &[0, 0, 0, 0, 2, 9][..];
     let unknown = &[0, 0, 0, 0, 77][..];
@@ -522,22 +560,27 @@ async fn schema_validation_accepts_only_schemas_of_the_topics_subject() {
         .await,
         None
     );
+
     for codec in [Codec::None, Codec::Zstd] {
         assert_eq!(
             produce(&mut connection, &[a, b"", a], codec).await,
             taken,
             "{codec}"
         );
+
         let (code, blamed, why) = produce(&mut connection, &[a, b, a, b], codec).await;
         assert_eq!((code, blamed), (87, vec![1, 3]), "{why}");
         assert!(why.contains("the record's value uses schema 2"), "{why}");
+
         let (code, blamed, why) = produce(&mut connection, &[a, b"{}"], codec).await;
         assert_eq!((code, blamed), (87, vec![1]), "{why}");
     }
+
     assert_eq!(
         produce(&mut connection, &[unknown], Codec::None).await.0,
         87
     );
+
     let mut producing = ProduceStream::open(&mut lone.broker.client).await;
     producing.produce("t", 0, written(&[a], Codec::None)).await;
     let request = ProduceRequest {
@@ -554,6 +597,7 @@ async fn schema_validation_accepts_only_schemas_of_the_topics_subject() {
             .await
             .is_some()
     );
+
     let named = |name| format!("io.confluent.kafka.serializers.subject.{name}");
     assert_eq!(
         set(&mut connection, 0, strategy, &named("RecordNameStrategy")).await,
@@ -571,6 +615,7 @@ async fn schema_validation_accepts_only_schemas_of_the_topics_subject() {
         .await,
         None
     );
+
     let first = &[0, 0, 0, 0, 3, 0][..];
     let second = &[0, 0, 0, 0, 3, 2, 2][..];
     assert_eq!(
@@ -584,6 +629,7 @@ async fn schema_validation_accepts_only_schemas_of_the_topics_subject() {
         87,
         "the other message of the file"
     );
+
     // A soft-deleted schema is no longer accepted.
     assert_eq!(
         registry
@@ -593,5 +639,6 @@ async fn schema_validation_accepts_only_schemas_of_the_topics_subject() {
         200
     );
     assert_eq!(produce(&mut connection, &[second], Codec::None).await.0, 87);
+
     lone.stop().await;
 }

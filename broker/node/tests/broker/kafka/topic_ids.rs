@@ -49,9 +49,11 @@ async fn topic_id_survives_a_restart_and_can_be_looked_up() {
     for _ in 0..3 {
         assert_eq!(connection.topic_id("t").await, id);
     }
+
     let lone = lone.restart("t").await;
     let mut connection = lone.connect().await;
     assert_eq!(connection.topic_id("t").await, id);
+
     for version in [12, 13] {
         assert_eq!(
             lookup(&mut connection, version, id).await,
@@ -63,6 +65,7 @@ async fn topic_id_survives_a_restart_and_can_be_looked_up() {
             (100, None, unknown)
         );
     }
+
     lone.stop().await;
 }
 
@@ -72,6 +75,7 @@ async fn topic_id_is_never_reused() {
     let mut client = lone.broker.client.clone();
     let mut connection = lone.connect().await;
     let mut old = Vec::new();
+
     for _ in 0..3 {
         let id = connection.topic_id("t").await;
         assert!(!old.contains(&id));
@@ -80,14 +84,17 @@ async fn topic_id_is_never_reused() {
         create(&mut client, "t", 1, &[]).await;
         old.push(id);
     }
+
     // The id of a deleted topic does not reach the new topic of the same name.
     let id = connection.topic_id("t").await;
     for former in old {
         assert_eq!(delete(&mut connection, former).await, (100, None));
         assert_eq!(lookup(&mut connection, 12, former).await.0, 100);
+
         let request = produce_by_id(produce(-1, "t", 0, batch(0, &["lost"])), former);
         let produced = only_produced(connection.ask(13, &request).await);
         assert_eq!((produced.error_code, produced.base_offset), (100, -1));
+
         for version in [13, 18] {
             let request = fetch_by_id(fetch("t", &[(0, 0, i32::MAX)]), former);
             assert_eq!(
@@ -96,16 +103,19 @@ async fn topic_id_is_never_reused() {
             );
         }
     }
+
     let request = produce_by_id(produce(-1, "t", 0, batch(0, &["kept"])), id);
     assert_eq!(
         only_produced(connection.ask(13, &request).await).base_offset,
         0
     );
+
     let request = fetch_by_id(fetch("t", &[(0, 0, i32::MAX)]), id);
     assert_eq!(
         batches(&only_fetched(connection.ask(18, &request).await)),
         [(0, 1)]
     );
+
     lone.stop().await;
 }
 
@@ -114,6 +124,7 @@ async fn topics_deleted_by_name_and_by_id_in_one_request() {
     let lone = SingleBroker::with_topic("a", 1).await;
     let mut client = lone.broker.client.clone();
     create(&mut client, "b", 1, &[]).await;
+
     let mut connection = lone.connect().await;
     let id = connection.topic_id("a").await;
     let topics = vec![
@@ -131,6 +142,7 @@ async fn topics_deleted_by_name_and_by_id_in_one_request() {
         .iter()
         .map(|topic| topic.error_code)
         .collect();
+
     assert_eq!(codes, [0, 0, 100, 3]);
     lone.stop().await;
 }

@@ -32,6 +32,7 @@ async fn invalid_topic_names_are_rejected_in_every_version() {
             );
         }
     }
+
     let longest = "x".repeat(249);
     assert_eq!(ask(&mut connection, 13, &longest).await.error_code, 0);
     lone.stop().await;
@@ -56,6 +57,7 @@ async fn lookup_by_id_alone_needs_version_12() {
         let found = connection.ask(version, &request).await.topics.remove(0);
         assert_eq!(found.error_code, expected, "version {version}");
     }
+
     lone.stop().await;
 }
 
@@ -77,12 +79,15 @@ async fn metadata_auto_creates_an_unknown_topic() {
             {
                 break found;
             }
+
             assert!(
                 matches!(found.error_code, 0 | 3 | 5) && tries < 100,
                 "version {version}: {found:?}"
             );
+
             tries += 1;
         };
+
         assert!(!found.partitions.is_empty(), "version {version}");
         assert_eq!(
             connection
@@ -92,6 +97,7 @@ async fn metadata_auto_creates_an_unknown_topic() {
             3
         );
     }
+
     lone.stop().await;
 }
 
@@ -107,6 +113,7 @@ async fn an_unknown_kind_of_coordinator_is_rejected() {
             } else {
                 request = request.with_coordinator_keys(vec![text("x")]);
             }
+
             let answer = connection.ask(version, &request).await;
             let error = answer
                 .coordinators
@@ -115,5 +122,6 @@ async fn an_unknown_kind_of_coordinator_is_rejected() {
             assert_eq!(error, expected, "version {version}");
         }
     }
+
     lone.stop().await;
 }

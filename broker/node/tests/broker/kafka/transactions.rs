@@ -84,6 +84,7 @@ pub fn offsets_request(
     offset: i64,
 ) -> TxnOffsetCommitRequest {
     use txn_offset_commit_request::{TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic};
+
     let partitions = vec![TxnOffsetCommitRequestPartition::default().with_committed_offset(offset)];
     TxnOffsetCommitRequest::default()
         .with_transactional_id(text(id).into())
@@ -99,6 +100,7 @@ pub fn offsets_request(
 
 pub fn marker_request((producer, epoch): Identity, commits: bool) -> WriteTxnMarkersRequest {
     use write_txn_markers_request::{WritableTxnMarker, WritableTxnMarkerTopic};
+
     let topics = vec![
         WritableTxnMarkerTopic::default()
             .with_name(name("t"))
@@ -149,6 +151,7 @@ impl Writer {
             base_sequence: self.sequence,
         });
         builder.set_transactional();
+
         let now = std::time::UNIX_EPOCH.elapsed().unwrap().as_millis();
         builder
             .push(
@@ -158,6 +161,7 @@ impl Writer {
                 &[],
             )
             .unwrap();
+
         produce(-1, "t", 0, builder.build()).with_transactional_id(Some(text(self.id).into()))
     }
 
@@ -169,6 +173,7 @@ impl Writer {
                 .map(|it| it.results_by_partition[0].partition_error_code)
                 .collect()
         };
+
         let request = add_request(self.id, self.identity, topics);
         codes(
             &until(&mut self.connection, (3, &request), |it| {
@@ -255,6 +260,7 @@ impl Writer {
             is_final(it.error_code)
         })
         .await;
+
         (
             answer.topics[0].partitions[0].error_code,
             answer.topics[0].partitions[0].committed_offset,
@@ -280,10 +286,12 @@ async fn read(broker: &SingleBroker, mut from: i64, bytes_max: i32) -> Vec<Strin
             assert!(found.records.is_none_or(|records| records.is_empty()));
             return values;
         }
+
         let mut rest = found.records.unwrap();
         let mut listed = found.aborted_transactions.unwrap();
         let mut aborted = BTreeSet::new();
         assert!(!rest.is_empty(), "a reader must advance from offset {from}");
+
         while let Some(bytes) = batch::next(&rest).transpose().unwrap() {
             let view = BatchView::open(&rest.split_to(bytes.len())).unwrap();
             let header = view.header();
@@ -294,6 +302,7 @@ async fn read(broker: &SingleBroker, mut from: i64, bytes_max: i32) -> Vec<Strin
                     .extract_if(.., |it| it.first_offset < from)
                     .map(|it| it.producer_id.0),
             );
+
             if header.attributes.is_control() {
                 aborted.remove(&producer);
             } else if !aborted.contains(&producer) {
@@ -331,6 +340,7 @@ async fn readers_see_exactly_the_committed_records_from_any_offset_and_after_a_r
         ],
         [-1, 0]
     );
+
     new.write("first").await;
     old.write("aborted").await;
     new.end(true).await;
@@ -341,12 +351,14 @@ async fn readers_see_exactly_the_committed_records_from_any_offset_and_after_a_r
         ],
         [0, 4]
     );
+
     old.end(false).await;
     new.write("aborted").await;
     new.end(false).await;
     old.write("second").await;
     old.end(true).await;
     new.write("open").await;
+
     for _ in 0..2 {
         for bytes_max in [1, 200, i32::MAX] {
             for from in 0..9 {
@@ -359,14 +371,17 @@ async fn readers_see_exactly_the_committed_records_from_any_offset_and_after_a_r
                 );
             }
         }
+
         lone = lone.restart("t").await;
     }
+
     // Another process commits with the saved identity, twice.
     new.connection = lone.connect().await;
     let saved = new.identity;
     new.end(true).await;
     assert_eq!(new.end_as(saved, true).await.error_code, 0);
     assert_eq!(read(&lone, 8, i32::MAX).await, ["open"]);
+
     lone.stop().await;
 }
 
@@ -383,6 +398,7 @@ async fn delayed_requests_of_version_two_are_rejected() {
         45,
         "an unknown producer starts at sequence 0"
     );
+
     writer.sequence = 0;
     writer.write("next").await;
     assert_eq!(writer.commit_offset(writer.identity, 1).await, 0);
@@ -395,11 +411,13 @@ async fn delayed_requests_of_version_two_are_rejected() {
     );
     assert_eq!(writer.end_as(earlier, false).await.error_code, 90);
     assert_eq!(writer.stable_offset().await, (88, -1));
+
     writer.end(true).await;
     assert_eq!(
         (read(&lone, 0, i32::MAX).await, writer.stable_offset().await),
         (vec!["next".into()], (0, 1))
     );
+
     lone.stop().await;
 }
 
@@ -418,6 +436,7 @@ async fn delayed_requests_of_version_one_leave_nothing_hanging() {
             .await,
         87
     );
+
     writer.write("first").await;
     writer.end(true).await;
     assert_eq!(
@@ -428,10 +447,12 @@ async fn delayed_requests_of_version_one_leave_nothing_hanging() {
         (120, 120)
     );
     assert_eq!(writer.stable_offset().await, (0, -1));
+
     // A delayed AddPartitionsToTxn opens a transaction that no one ends, so its timeout does.
     writer.identity = init_with_timeout(&mut writer.connection, "x", 1).await;
     writer.sequence = 0;
     assert_eq!(writer.add(&["t"]).await, [0]);
+
     writer.completed().await;
     assert_eq!(
         (
@@ -444,6 +465,7 @@ async fn delayed_requests_of_version_one_leave_nothing_hanging() {
         latest(&mut writer.connection, 1, -1).await,
         latest(&mut writer.connection, 0, -1).await
     );
+
     lone.stop().await;
 }
 
@@ -452,6 +474,7 @@ async fn a_topic_that_is_created_again_gets_no_marker_of_its_predecessor() {
     let mut lone = SingleBroker::with_topic("t", 1).await;
     let mut writer = Writer::new(&lone, "x", V2).await;
     writer.write("deleted").await;
+
     let deletion = DeleteTopicsRequest::default()
         .with_topic_names(vec![name("t")])
         .with_timeout_ms(60_000);
@@ -459,9 +482,11 @@ async fn a_topic_that_is_created_again_gets_no_marker_of_its_predecessor() {
         writer.connection.ask(4, &deletion).await.responses[0].error_code,
         0
     );
+
     create(&mut lone.broker.client, "t", 1, &[]).await;
     writer.end(true).await;
     assert_eq!(latest(&mut writer.connection, 0, -1).await, 0);
+
     lone.stop().await;
 }
 
@@ -474,18 +499,21 @@ async fn compaction_removes_aborted_records_and_then_markers_but_stays_below_an_
         ("delete.retention.ms", "0"),
     ];
     create(&mut lone.broker.client, "t", 1, &configs).await;
+
     let mut writer = Writer::new(&lone, "x", V2).await;
     for (value, commits) in [("a1", true), ("b1", true), ("a2", false), ("b2", true)] {
         writer.write(value).await;
         writer.end(commits).await;
     }
     writer.write("b3").await;
+
     let offsets = |answer: &FetchResponse| -> Vec<u64> {
         crate::kafka::client::batches(&only_fetched(answer.clone()))
             .into_iter()
             .map(|(offset, _)| offset)
             .collect()
     };
+
     let everything = fetch("t", &[(0, 0, i32::MAX)]).with_max_wait_ms(0);
     until(&mut writer.connection, (11, &everything), |it| {
         offsets(it) == [0, 1, 6, 7, 8]
@@ -495,6 +523,7 @@ async fn compaction_removes_aborted_records_and_then_markers_but_stays_below_an_
     writer.connection = lone.connect().await;
     writer.end(false).await;
     assert_eq!(read(&lone, 0, i32::MAX).await, ["a1", "b2"]);
+
     lone.stop().await;
 }
 
@@ -505,6 +534,7 @@ async fn an_operator_can_find_and_abort_a_transaction_but_not_commit_it() {
     let mut admin = lone.connect().await;
     init(&mut admin, "idle").await;
     writer.write("open").await;
+
     let all = ListTransactionsRequest::default();
     for (request, expected) in [
         (all.clone(), &["idle", "orders-1"][..]),
@@ -535,6 +565,7 @@ async fn an_operator_can_find_and_abort_a_transaction_but_not_commit_it() {
             expected
         );
     }
+
     assert_eq!(
         admin
             .ask(2, &all.with_transactional_id_pattern(Some(text("a)|(b"))))
@@ -542,6 +573,7 @@ async fn an_operator_can_find_and_abort_a_transaction_but_not_commit_it() {
             .error_code,
         128
     );
+
     let found = admin.ask(0, &producers_request()).await.topics[0].partitions[0].active_producers
         [0]
     .clone();
@@ -549,6 +581,7 @@ async fn an_operator_can_find_and_abort_a_transaction_but_not_commit_it() {
         (found.producer_id.0, found.current_txn_start_offset),
         (writer.identity.0, 0)
     );
+
     for (commits, expected) in [(true, 42), (false, 0), (false, 48)] {
         let answer = admin
             .ask(1, &marker_request(writer.identity, commits))
@@ -558,6 +591,7 @@ async fn an_operator_can_find_and_abort_a_transaction_but_not_commit_it() {
             expected
         );
     }
+
     assert_eq!(
         (
             latest(&mut admin, 1, -1).await,
@@ -565,6 +599,7 @@ async fn an_operator_can_find_and_abort_a_transaction_but_not_commit_it() {
         ),
         (2, vec![])
     );
+
     lone.stop().await;
 }
 
@@ -574,6 +609,7 @@ async fn a_transaction_commits_in_every_version() {
     let mut writer = Writer::new(&lone, "app", V1).await;
     let versions =
         crate::kafka::every_version::served(&mut writer.connection, ApiKey::EndTxn).await;
+
     for version in versions.clone() {
         writer.versions = if version == V2.1 { V2 } else { (V1.0, version) };
         let identity = writer.identity;
@@ -592,6 +628,7 @@ async fn a_transaction_commits_in_every_version() {
                 ),
                 0
             );
+
             let request = AddOffsetsToTxnRequest::default()
                 .with_transactional_id(text("app").into())
                 .with_group_id(text("g").into())
@@ -606,28 +643,34 @@ async fn a_transaction_commits_in_every_version() {
                 0
             );
         }
+
         assert_eq!(
             writer.send(&writer.request("record")).await,
             0,
             "version {version}"
         );
+
         writer.sequence += 1;
         assert_eq!(
             writer.commit_offset(identity, version.into()).await,
             0,
             "version {version}"
         );
+
         let listed = writer
             .connection
             .ask(version.min(2), &ListTransactionsRequest::default())
             .await;
         assert_eq!(&*listed.transaction_states[0].transaction_state, "Ongoing");
+
         writer.end(true).await;
         assert_eq!(writer.stable_offset().await, (0, version.into()));
     }
+
     assert_eq!(
         read(&lone, 0, i32::MAX).await,
         vec!["record"; versions.len()]
     );
+
     lone.stop().await;
 }

@@ -91,6 +91,7 @@ impl PatternAcls {
                 key.1 = Subnet::around(None, host_bits + 1);
             }
         }
+
         found.sort_unstable();
         found
     }
@@ -117,6 +118,7 @@ mod tests {
             ));
             acls.insert(&allow_read("User:7", &format!("fd00:{n}::/32")));
         }
+
         acls.insert(&allow_read(EVERYBODY, "10.9.9.9/8"));
         let clients = [
             ("User:7", "10.0.1.1", 3),
@@ -124,6 +126,7 @@ mod tests {
             ("User:x", "::ffff:10.0.0.1", 2),
             ("User:x", "", 0),
         ];
+
         for (principal, address, count) in clients {
             let address = address.parse().ok();
             let applying: Vec<_> = acls
@@ -133,6 +136,7 @@ mod tests {
             assert_eq!(applying.len(), count, "{principal} at {address:?}");
             assert_eq!(acls.naming(principal, address), applying);
         }
+
         for acl in acls.clone().iter() {
             acls.remove(acl);
         }

@@ -68,12 +68,14 @@ impl ProducerTable {
             let producer = &self.producers[*nth];
             (producer.open().is_some(), producer.last_write().0.index)
         };
+
         if self.producers.len() >= PRODUCERS_MAX
             && let Some(oldest) = (0..self.producers.len()).min_by_key(rank)
         {
             let (last, _) = self.producers.remove(oldest).last_write();
             self.evicted_through = self.evicted_through.max(last.index);
         }
+
         let nth = self.producers.partition_point(|known| known.id < id);
         self.producers
             .reserve_exact(usize::from(self.producers.is_empty()));
@@ -96,6 +98,7 @@ impl Write {
             base_sequence: stamp.base_sequence,
             last_sequence: sequence_after(stamp.base_sequence, info.record_count.saturating_sub(1)),
         };
+
         Self {
             batch,
             epoch: stamp.epoch,
@@ -117,6 +120,7 @@ impl Write {
             producer.epoch = self.epoch;
             producer.batches.clear();
         }
+
         if let BatchRole::Marker(marker) = self.role {
             let earlier = producer.marker().filter(|_| marker.serial == Serial::NONE);
             let transaction = producer.transaction.get_or_insert_default();
@@ -126,19 +130,23 @@ impl Write {
                 serial: earlier.map_or(marker.serial, |earlier| earlier.serial),
                 coordinator_epoch: marker.coordinator_epoch,
             });
+
             return transaction
                 .open
                 .take()
                 .map(|start| TransactionChange::Ended(start, marker.outcome));
         }
+
         if producer.batches.len() == BATCHES_REMEMBERED {
             producer.batches.remove(0);
         }
         producer.batches.reserve_exact(1);
         producer.batches.push(self.batch);
+
         if self.role != BatchRole::Transactional || producer.open().is_some() {
             return None;
         }
+
         let start = TransactionStart {
             index: self.index(),
             offset: self.batch.base_offset,

@@ -53,6 +53,7 @@ fn five_batches_are_remembered() {
         append(&mut producers, index, &info);
         commit(&mut producers, index, &info);
     }
+
     for index in 2..7_u32 {
         let verdict = producers.check_sequence(&batch(0, index * 3, 3));
         assert!(
@@ -60,6 +61,7 @@ fn five_batches_are_remembered() {
             "{verdict:?}"
         );
     }
+
     assert_eq!(
         producers.check_sequence(&batch(0, 3, 3)),
         Verdict::OutOfOrder {
@@ -84,6 +86,7 @@ fn sequences_wrap_to_zero() {
     let last = batch(0, 0x7fff_fffe, 2);
     append(&mut producers, 1, &last);
     append(&mut producers, 2, &batch(0, 0, 1));
+
     let mut producers = Producers::default();
     let across = batch(0, 0x7fff_ffff, 3);
     append(&mut producers, 1, &across);
@@ -99,6 +102,7 @@ fn sequences_wrap_to_zero() {
             found: 3
         }
     );
+
     append(&mut producers, 2, &batch(0, 2, 1));
 }
 
@@ -113,6 +117,7 @@ fn truncated_batches_are_forgotten() {
         producers.check_sequence(&batch(0, 1, 1)),
         Verdict::Known(_)
     ));
+
     producers.dropped(entry(3), &batch(0, 2, 1));
     assert_eq!(producers.check_sequence(&batch(0, 2, 1)), Verdict::Append);
     producers.dropped(entry(2), &batch(0, 1, 1));
@@ -131,6 +136,7 @@ fn an_uncommitted_epoch_fences_older_epochs_immediately() {
             found: 2
         }
     );
+
     append(&mut producers, 2, &batch(4, 0, 1));
     assert_eq!(
         producers.check_sequence(&batch(3, 1, 1)),
@@ -139,6 +145,7 @@ fn an_uncommitted_epoch_fences_older_epochs_immediately() {
             found: 3
         }
     );
+
     commit(&mut producers, 1, &batch(3, 0, 1));
     commit(&mut producers, 2, &batch(4, 0, 1));
     assert!(
@@ -160,6 +167,7 @@ fn the_producer_that_wrote_least_recently_is_evicted() {
     for id in 0..count {
         commit(&mut producers, 1 + id, &batch_of(ProducerId(id), 0, 0, 1));
     }
+
     // Producer 0 writes again, so 1 is the oldest now.
     commit(&mut producers, count + 1, &batch_of(ProducerId(0), 0, 1, 1));
     commit(
@@ -167,6 +175,7 @@ fn the_producer_that_wrote_least_recently_is_evicted() {
         count + 2,
         &batch_of(ProducerId(count), 0, 0, 1),
     );
+
     let folded = &producers.committed;
     assert_eq!(folded.producers().len(), PRODUCERS_MAX);
     assert!(folded.get(ProducerId(1)).is_none());
@@ -224,12 +233,14 @@ fn a_snapshot_equals_the_state_of_the_log_before_it() {
         for (index, info) in (1..).zip(&log[..through]).skip(through / 2) {
             made.appended(entry(index), Offset(index * 10), info);
         }
+
         let producers = made.to_snapshot(None);
         assert_eq!(
             producers,
             folded(&log[..through], 0).to_snapshot(None),
             "through {through}"
         );
+
         let mut taken = folded(&log[..through], through / 3);
         taken.producer_snapshot_committed(place(through as u64), &producers);
         fold_on(&mut taken, &log, through);
@@ -247,14 +258,17 @@ fn an_uncommitted_snapshot_is_used_to_check_batches() {
     let mut producers = folded(&[batch(0, 1, 1)], 0);
     let mut all = folded(&[batch(0, 0, 1), batch(0, 1, 1), batch(0, 2, 1)], 0);
     append(&mut all, 4, &batch(0, 3, 1));
+
     let snapshot = all.to_snapshot(None);
     producers.appended(entry(4), Offset(40), &batch(0, 3, 1));
     producers.producer_snapshot_appended(place(5), &snapshot);
+
     let known =
         |producers: &Producers, sequence| match producers.check_sequence(&batch(0, sequence, 1)) {
             Verdict::Known(batch) => Some(batch.entry.index.get()),
             Verdict::Append | Verdict::OutOfOrder { .. } | Verdict::Fenced { .. } => None,
         };
+
     for (sequence, index) in [(0, 1), (1, 2), (2, 3), (3, 4)] {
         assert_eq!(
             known(&producers, sequence),
@@ -262,6 +276,7 @@ fn an_uncommitted_snapshot_is_used_to_check_batches() {
             "sequence {sequence}"
         );
     }
+
     append(&mut producers, 6, &batch(0, 4, 1));
     assert_eq!(known(&producers, 4), Some(6));
     assert_eq!(
@@ -271,6 +286,7 @@ fn an_uncommitted_snapshot_is_used_to_check_batches() {
             found: 6
         }
     );
+
     // A new snapshot also covers the batches appended after the previous one.
     let next = producers.to_snapshot(None);
     assert_eq!(next[0].batches.len(), 5);
@@ -278,6 +294,7 @@ fn an_uncommitted_snapshot_is_used_to_check_batches() {
         next[0].batches.last().map(|last| last.base_sequence),
         Some(4)
     );
+
     // A truncated snapshot has no effect.
     producers.dropped(entry(6), &batch(0, 4, 1));
     producers.producer_snapshot_dropped(Index(5));
@@ -299,6 +316,7 @@ fn a_producer_omitted_from_a_snapshot_is_forgotten() {
             .collect::<Vec<_>>(),
         [ProducerId(8)]
     );
+
     let anywhere = batch(0, 44, 1);
     assert_eq!(
         producers.check_sequence(&anywhere),
@@ -307,17 +325,20 @@ fn a_producer_omitted_from_a_snapshot_is_forgotten() {
             found: 44
         }
     );
+
     producers.producer_snapshot_appended(place(3), &snapshot);
     assert_eq!(producers.check_sequence(&anywhere), Verdict::Append);
     producers.producer_snapshot_committed(place(3), &snapshot);
     assert_eq!(producers.check_sequence(&anywhere), Verdict::Append);
     assert_eq!(producers.committed_snapshot(), Some(place(3)));
+
     let none = producers.to_snapshot(Some(Index(2)));
     producers.producer_snapshot_appended(place(4), &none);
     assert!(
         !producers.is_empty() && producers.has_committed(),
         "not yet"
     );
+
     producers.producer_snapshot_committed(place(4), &none);
     assert!(producers.is_empty() && !producers.has_committed());
 }

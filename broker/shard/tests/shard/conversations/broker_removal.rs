@@ -47,6 +47,7 @@ impl World {
             }
             self.run_for(std::time::Duration::from_millis(50));
         };
+
         self.joined.extend(joined.map(|joined| (id, joined)));
         self.nodes.insert(id, Node::new(id));
         self.start(id);
@@ -80,17 +81,20 @@ fn a_broker_whose_disk_is_lost_rejoins_with_an_empty_one() {
         refused.to_string().contains("the broker is up"),
         "{refused}"
     );
+
     let lost = world.replicas("orders").expect("settled");
     world.end(N3, End::Killed);
     world.until("the broker is seen as down", |world| {
         world.remove(N3, Removal::Lost).ok()
     });
+
     let too_early = world.command(ControllerCommand::AdmitBroker { node: N3 });
     assert_eq!(
         too_early,
         Err(ControllerError::Busy),
         "its group counts on the old disk"
     );
+
     world.until("the others alone", |world| {
         (world.replicas("orders")?.len() == 2 && world.metadata_voters() == [N1, N2]).then_some(())
     });
@@ -104,19 +108,23 @@ fn a_broker_whose_disk_is_lost_rejoins_with_an_empty_one() {
             incarnation: Incarnation(3)
         })
     );
+
     world.join_empty(N3, Incarnation(33));
     world.until("all its replicas", |world| {
         (world.replicas("orders")? == lost).then_some(())
     });
+
     // A duplicate of the removal does not affect the new disk.
     assert_eq!(world.remove(N3, Removal::Lost), Ok(ControllerReply::Done));
     world.until("its vote", |world| {
         (world.metadata_voters() == [N1, N2, N3]).then_some(())
     });
+
     // The rebuilt replicas count: they form a majority with one other node.
     world.end(N1, End::PowerCut);
     world.produce(group, "after").expect("written");
     assert_eq!(world.read_all(group), ["before", "between", "after"]);
+
     world.create_topic("later", 1);
     world.assert_no_alarms();
 }
@@ -130,6 +138,7 @@ fn an_empty_disk_that_receives_metadata_before_registering_gets_its_replicas() {
         world.remove(N3, Removal::Lost).ok()
     });
     world.start_empty(N3);
+
     // A controller that has just started replicates to the brokers of an older image.
     let leader = world.leader(GroupId::COORDINATOR);
     let image = world
@@ -140,6 +149,7 @@ fn an_empty_disk_that_receives_metadata_before_registering_gets_its_replicas() {
         .shards[0]
         .image()
         .clone();
+
     for inbox in &mut world.node(N3).process.as_mut().expect("started").inboxes {
         inbox.push_back(Event::Image(image.clone()));
     }
@@ -160,6 +170,7 @@ fn a_drained_broker_is_removed_and_another_votes_in_its_place() {
         .remove(N2, Removal::Drained)
         .expect_err("it has replicas");
     assert!(refused.to_string().contains("drain 2"), "{refused}");
+
     let command = ControllerCommand::PlacePartition {
         name: "orders".into(),
         index: PartitionIndex(0),
@@ -175,6 +186,7 @@ fn a_drained_broker_is_removed_and_another_votes_in_its_place() {
         world.remove(N2, Removal::Drained),
         Ok(ControllerReply::Done)
     );
+
     world.end(N2, End::Killed);
     world.until("another one in its place", |world| {
         (world.metadata_voters() == [N1, N3, N4]).then_some(())
@@ -194,12 +206,14 @@ fn a_reassignment_whose_target_is_lost_keeps_the_leaving_replica() {
     world.place(&[N1, N2, N4]).expect("possible");
     world.run_for(std::time::Duration::from_secs(5));
     assert_eq!(world.remove(N4, Removal::Lost), Ok(ControllerReply::Done));
+
     world.run_for(std::time::Duration::from_secs(60));
     assert!(
         [N1, N2, N3]
             .iter()
             .all(|node| world.nodes[node].disk.live.contains_key(&group))
     );
+
     world.join_empty(N4, Incarnation(44));
     world.until("the move's end", |world| {
         (world.replicas("orders")? == [N1, N2, N4]).then_some(())
@@ -215,6 +229,7 @@ fn a_replica_is_rebuilt_while_a_reassignment_waits_for_its_target() {
         world.join_empty(N4, Incarnation(4));
         world.end(N4, End::Killed);
         world.place(&[N1, N2, N4]).expect("possible");
+
         let began = world.now;
         if is_disk_lost {
             world.end(N2, End::Killed);
@@ -225,12 +240,14 @@ fn a_replica_is_rebuilt_while_a_reassignment_waits_for_its_target() {
         } else {
             world.fail(N2, group, FailureCause::Damage);
         }
+
         world.rebuilt(N2, group, &[N1, N2, N3]);
         assert!(
             world.now.since(began) < std::time::Duration::from_secs(15),
             "{:?}",
             world.now.since(began)
         );
+
         world.start(N4);
         world.until("the move's end", |world| {
             (world.replicas("orders")? == [N1, N2, N4]).then_some(())
@@ -274,6 +291,7 @@ fn a_reassignment_paused_by_a_rebuild_is_listed_and_can_be_cancelled() {
         partition.reported_adding().eq([N4]) && partition.reported_removing().eq([N3]),
         "{partition:?}"
     );
+
     world.place(&[]).expect("cancelled");
     world.start(N4);
     world.run_for(std::time::Duration::from_secs(15));
@@ -291,6 +309,7 @@ fn the_lost_target_of_a_single_replica_can_be_removed_after_cancelling() {
     world.end(N3, End::Killed);
     world.run_for(std::time::Duration::from_secs(5));
     world.place(&[N3]).expect("possible");
+
     let refused = world
         .remove(N3, Removal::Lost)
         .expect_err("it may be the only voter");
@@ -298,6 +317,7 @@ fn the_lost_target_of_a_single_replica_can_be_removed_after_cancelling() {
         refused.to_string().contains("cluster cancel 3"),
         "{refused}"
     );
+
     world.place(&[]).expect("cancelled");
     world.run_for(std::time::Duration::from_secs(5));
     assert_eq!(world.remove(N3, Removal::Lost), Ok(ControllerReply::Done));
@@ -311,16 +331,19 @@ fn unsafe_or_invalid_removals_and_voter_counts_are_rejected() {
     if let ControllerCommand::CreateTopic { assignment, .. } = &mut topic {
         assignment.push(vec![N2, N3]);
     }
+
     world.command_on(leader, topic).expect("made");
     world.end(N3, End::Killed);
     let refused = world
         .remove(N3, Removal::Lost)
         .expect_err("one of two is no majority");
     assert!(refused.to_string().contains("two/0"), "{refused}");
+
     let unknown = world
         .remove(NodeId(9), Removal::Drained)
         .expect_err("there is none");
     assert!(unknown.to_string().contains("cluster nodes"), "{unknown}");
+
     let even = world
         .command(ControllerCommand::SetVoterCount { wanted: 2 })
         .expect_err("even");
@@ -329,6 +352,7 @@ fn unsafe_or_invalid_removals_and_voter_counts_are_rejected() {
         world.command(ControllerCommand::SetVoterCount { wanted: 1 }),
         Ok(ControllerReply::Done)
     );
+
     world.until("a single metadata voter", |world| {
         (world.metadata_voters().len() == 1).then_some(())
     });
@@ -346,6 +370,7 @@ fn a_cluster_shrinks_to_any_one_of_its_brokers() {
             // A removed broker is shut out at once.
             world.end(node, End::Killed);
         }
+
         assert_eq!(world.metadata_voters(), [last]);
         assert_eq!(
             world.command(ControllerCommand::SetVoterCount { wanted: 1 }),
@@ -359,6 +384,7 @@ fn a_voter_is_removed_only_if_a_majority_of_the_rest_is_up() {
     let mut world = World::registered();
     world.end(N3, End::Killed);
     world.run_for(std::time::Duration::from_secs(3));
+
     let refused = world
         .remove(N2, Removal::Drained)
         .expect_err("one of two would be up");
@@ -366,6 +392,7 @@ fn a_voter_is_removed_only_if_a_majority_of_the_rest_is_up() {
         refused.to_string().contains("Brokers that are down: 3."),
         "{refused}"
     );
+
     world.join_empty(N4, Incarnation(4));
     world.until("the new broker is seen as up", |world| {
         world.remove(N2, Removal::Drained).ok()

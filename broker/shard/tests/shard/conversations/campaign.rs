@@ -56,6 +56,7 @@ impl Client {
         let make = world.produce_event(group, &text, Some(stamp), Durability::Quorum, wait);
         let request = world.ask(self.target, make);
         let until = world.deadline(wait + Duration::from_millis(100));
+
         self.waiting = Some(Waiting {
             request,
             text,
@@ -70,6 +71,7 @@ impl Client {
             self.send(world, group);
             return;
         };
+
         match world.answers.remove(&waiting.request) {
             Some(Answer::Shard(reply)) => match *reply {
                 Reply::Produced(Ok(produced)) => {
@@ -84,6 +86,7 @@ impl Client {
                             | ProduceError::ProducerFenced { .. }
                     );
                     assert!(!harmful, "a well-behaved producer received {error:?}");
+
                     self.target = match error {
                         ProduceError::NotLeader {
                             leader: Some(leader),
@@ -146,6 +149,7 @@ fn run(seed: u64) -> usize {
         doubled: rng.below(15),
         delay_us_max: 1 + rng.below(30_000),
     });
+
     let mut clients: Vec<Client> = (1..4).map(Client::new).collect();
     let disturbances = 1 + rng.below(40);
     for _ in 0..400 {
@@ -157,6 +161,7 @@ fn run(seed: u64) -> usize {
         }
         world.run_for(Duration::from_millis(1 + rng.below(20)));
     }
+
     recover(&mut world);
     for _ in 0..400 {
         for client in &mut clients {
@@ -164,6 +169,7 @@ fn run(seed: u64) -> usize {
         }
         world.run_for(Duration::from_millis(10));
     }
+
     let log = world.converged(group);
     check(&clients, &log);
     world.assert_no_alarms();
@@ -178,15 +184,18 @@ fn check(clients: &[Client], log: &[(Offset, String)]) {
     for (offset, text) in log {
         assert_eq!(places.insert(text, *offset), None, "{text} is there twice");
     }
+
     for client in clients {
         assert!(
             !client.acknowledged.is_empty(),
             "producer {} got nothing through",
             client.id
         );
+
         for (offset, text) in &client.acknowledged {
             assert_eq!(by_offset.get(offset), Some(&text), "at {offset:?}");
         }
+
         assert!(
             client.acknowledged.is_sorted(),
             "producer {} is out of order",
@@ -207,6 +216,7 @@ fn acknowledged_batches_survive_random_faults() {
         (Some(seed), _) => vec![seed],
         (None, count) => (1..=count.unwrap_or(60)).collect(),
     };
+
     for seed in seeds {
         let outcome = std::panic::catch_unwind(|| run(seed));
         assert!(

@@ -16,6 +16,7 @@ fn make_busy(world: &mut World, group: GroupId) -> NodeId {
     for request in requests {
         drop(world.produced(request).expect("acknowledged"));
     }
+
     world
         .running()
         .into_iter()
@@ -47,6 +48,7 @@ fn only_a_busy_leader_delays_announcing_a_commit_and_not_for_long() {
         follower,
         Timings::default().resend / 2 + SOON
     ));
+
     let leader = world.leader(group);
     assert!(
         world
@@ -79,6 +81,7 @@ fn a_follower_with_a_consumer_learns_of_each_commit_at_once() {
             isolation: Isolation::ReadUncommitted,
         })
     });
+
     world.fetched(fetch).expect("served");
     assert!(knows_after(&mut world, group, follower, SOON));
 }

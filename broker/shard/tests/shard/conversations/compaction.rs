@@ -86,6 +86,7 @@ fn every_replica_keeps_each_keys_last_record() {
         left(&mut world, group),
         [(18, "a=18".to_owned()), (20, "b=".to_owned())]
     );
+
     for node in [N1, N2, N3] {
         assert_eq!(orders(&world, node, group).len(), 1, "one command, one job");
     }
@@ -94,6 +95,7 @@ fn every_replica_keeps_each_keys_last_record() {
         left(&mut world, group).last(),
         Some(&(21, "c=1".to_owned()))
     );
+
     world.assert_no_alarms();
 }
 
@@ -105,8 +107,10 @@ fn small_logs_and_delete_only_topics_are_not_compacted() {
             .produce(group, &large("a", nth))
             .expect("acknowledged");
     }
+
     world.run_for(Duration::from_secs(600));
     assert_eq!(left(&mut world, group).len(), 5, "less than a segment");
+
     let (mut world, group) = compacted_topic(&[("cleanup.policy", "delete")]);
     update(&mut world, group);
     world.run_for(Duration::from_secs(600));
@@ -125,6 +129,7 @@ fn compaction_starts_at_the_dirty_ratio() {
             .produce(group, &large(&format!("key-{nth}"), nth))
             .expect("acknowledged");
     }
+
     world.run_for(ONE_CHECK);
     assert_eq!(orders(&world, N1, group).len(), 1);
     update(&mut world, group);
@@ -134,6 +139,7 @@ fn compaction_starts_at_the_dirty_ratio() {
         1,
         "a quarter of it is uncompacted"
     );
+
     for _ in 0..12 {
         update(&mut world, group);
     }
@@ -153,10 +159,12 @@ fn a_lower_dirty_ratio_takes_effect_without_new_writes() {
             .produce(group, &large(&format!("key-{nth}"), nth))
             .expect("acknowledged");
     }
+
     world.run_for(ONE_CHECK);
     update(&mut world, group);
     world.run_for(Duration::from_secs(300));
     assert_eq!(left(&mut world, group).len(), 80);
+
     world.configure("state", "min.cleanable.dirty.ratio", "0.1");
     world.run_for(ONE_CHECK);
     assert_eq!(left(&mut world, group).len(), 62);
@@ -168,9 +176,11 @@ fn records_are_not_compacted_before_the_min_lag() {
     update(&mut world, group);
     world.run_for(Duration::from_secs(150));
     assert_eq!(orders(&world, N1, group), []);
+
     world.produce(group, "late=1").expect("acknowledged");
     world.run_for(Duration::from_secs(120));
     assert_eq!(orders(&world, N1, group).len(), 1);
+
     let last: Vec<u64> = left(&mut world, group)
         .iter()
         .map(|(offset, _)| *offset)
@@ -186,10 +196,12 @@ fn the_max_lag_forces_compaction_of_a_small_log() {
             .produce(group, &format!("a={nth}"))
             .expect("acknowledged");
     }
+
     world.run_for(Duration::from_secs(150));
     assert_eq!(left(&mut world, group).len(), 3);
     world.run_for(Duration::from_secs(120));
     assert_eq!(left(&mut world, group), [(2, "a=2".to_owned())]);
+
     world.run_for(Duration::from_secs(3600));
     assert_eq!(
         orders(&world, N1, group).len(),
@@ -203,6 +215,7 @@ fn tombstones_are_removed_once_they_are_old_and_on_every_replica() {
     let (mut world, group) = compacted_topic(&[]);
     update(&mut world, group);
     world.produce(group, "b=").expect("acknowledged");
+
     let away = [N1, N2, N3]
         .into_iter()
         .find(|node| *node != world.leader(group))
@@ -213,24 +226,29 @@ fn tombstones_are_removed_once_they_are_old_and_on_every_replica() {
         2,
         "compacted, the tombstone stays"
     );
+
     world.run_for(Duration::from_secs(120));
     assert_eq!(
         left(&mut world, group),
         [(18, "a=18".to_owned())],
         "an idle log drops the tombstone"
     );
+
     world.end(away, End::PowerCut);
     update(&mut world, group);
     world.produce(group, "a=").expect("acknowledged");
     world.run_for(Duration::from_secs(1800));
+
     let tombstone = (41, "a=".to_owned());
     assert!(
         left(&mut world, group).contains(&tombstone),
         "a replica may still hold the deleted value"
     );
+
     world.start(away);
     world.run_for(Duration::from_secs(900));
     assert_eq!(left(&mut world, group), [(40, "b=19".to_owned())]);
+
     world.assert_no_alarms();
 }
 
@@ -239,6 +257,7 @@ fn a_tombstone_is_kept_for_a_replica_that_lost_power_just_after_acknowledging_it
     let (mut world, group) = compacted_topic(&[]);
     update(&mut world, group);
     world.produce(group, "b=").expect("acknowledged");
+
     let away = [N1, N2, N3]
         .into_iter()
         .find(|node| *node != world.leader(group))
@@ -250,9 +269,11 @@ fn a_tombstone_is_kept_for_a_replica_that_lost_power_just_after_acknowledging_it
         left(&mut world, group).contains(&(20, "b=".to_owned())),
         "the replica may need it again"
     );
+
     world.start(away);
     world.run_for(Duration::from_secs(900));
     assert_eq!(left(&mut world, group), [(18, "a=18".to_owned())]);
+
     world.assert_no_alarms();
 }
 
@@ -269,6 +290,7 @@ fn place(world: &mut World, replicas: &[NodeId]) {
         witness: None,
         pinning,
     };
+
     world.until("a decision", |world| world.command(command.clone()).ok());
 }
 
@@ -289,12 +311,14 @@ fn deleted_without_node_3() -> (World, GroupId) {
 fn ends_alike(world: &mut World, group: GroupId) {
     place(world, &[N1, N2, N3]);
     world.holds_reports = false;
+
     // Snapshots trim the metadata log, so node 3 sees only the final assignment.
     for _ in 0..3 {
         world
             .command(ControllerCommand::SnapshotMetadata)
             .expect("accepted");
     }
+
     world.start(N3);
     world.run_for(Duration::from_secs(900));
     assert_eq!(
@@ -306,6 +330,7 @@ fn ends_alike(world: &mut World, group: GroupId) {
             .describe(N1, group)
             .is_some_and(|replica| replica.membership.is_voter(N3))
     );
+
     world.assert_no_alarms();
 }
 
@@ -346,11 +371,13 @@ fn a_replica_that_was_down_ends_with_the_same_log() {
     world.run_for(ONE_CHECK);
     world.start(away);
     world.run_for(Duration::from_secs(300));
+
     let left: Vec<u64> = left(&mut world, group)
         .iter()
         .map(|(offset, _)| *offset)
         .collect();
     assert_eq!(left, [59], "the tombstones waited for the replica");
+
     world.assert_no_alarms();
 }
 
@@ -367,6 +394,7 @@ fn a_new_leader_continues_from_the_last_compaction_point() {
         world.start(leader);
         world.run_for(Duration::from_secs(5));
     }
+
     let leader = world.leader(group);
     let points: Vec<Offset> = commands(&world.nodes[&leader], group)
         .iter()
@@ -379,11 +407,13 @@ fn a_new_leader_continues_from_the_last_compaction_point() {
             }
         })
         .collect();
+
     assert_eq!(
         points,
         [Offset(60)],
         "the last command is there, earlier ones are compacted"
     );
+
     world.assert_no_alarms();
 }
 
@@ -397,6 +427,7 @@ fn a_failed_compaction_is_retried_with_backoff() {
     world.node(other).cannot_compact = true;
     update(&mut world, group);
     world.run_for(Duration::from_secs(1800));
+
     let tried = orders(&world, other, group).len();
     assert!((4..10).contains(&tried), "tried {tried} times");
     world.node(other).cannot_compact = false;
@@ -414,9 +445,11 @@ fn a_replica_compacts_only_durable_entries() {
         .expect("one of two");
     world.node(other).sync_us = 40_000_000;
     update(&mut world, group);
+
     // The test executor also asserts that the compacted entries are durable.
     world.run_for(Duration::from_secs(35));
     assert_eq!(orders(&world, other, group), []);
+
     world.run_for(Duration::from_secs(120));
     assert_eq!(left(&mut world, group).len(), 2);
 }
@@ -455,11 +488,13 @@ fn a_state_machine_snapshot_is_readable_until_the_log_is_compacted() {
             })
         });
         let answer = world.shard_answer(asked);
+
         assert!(
             matches!(answer, Reply::Produced(Ok(_))),
             "part {part}: {answer:?}"
         );
     };
+
     let read = |world: &mut World, part: u32| {
         let leader = world.leader(group);
         let asked = world.ask(leader, |request| Event::ReadSnapshot {
@@ -467,6 +502,7 @@ fn a_state_machine_snapshot_is_readable_until_the_log_is_compacted() {
             group,
             part,
         });
+
         match world.answer(asked) {
             Answer::Snapshot(Command::MachineSnapshot {
                 part: found,
@@ -483,9 +519,11 @@ fn a_state_machine_snapshot_is_readable_until_the_log_is_compacted() {
             other => panic!("{other:?}"),
         }
     };
+
     write(&mut world, 0, false);
     world.produce(group, "a=1").expect("accepted");
     assert_eq!(read(&mut world, 0), None, "the snapshot is incomplete");
+
     write(&mut world, 1, true);
     let leader = world.leader(group);
     world.end(leader, End::Killed);
@@ -495,6 +533,7 @@ fn a_state_machine_snapshot_is_readable_until_the_log_is_compacted() {
         [0, 1, 2].map(|part| read(&mut world, part)),
         [Some(false), Some(true), None]
     );
+
     update(&mut world, group);
     world.run_for(ONE_CHECK * 2);
     assert!(
@@ -503,5 +542,6 @@ fn a_state_machine_snapshot_is_readable_until_the_log_is_compacted() {
             .any(|command| matches!(command, Command::Compact { .. }))
     );
     assert_eq!(read(&mut world, 0), None, "compaction removed the snapshot");
+
     world.assert_no_alarms();
 }

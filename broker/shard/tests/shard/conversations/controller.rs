@@ -55,6 +55,7 @@ fn registration_is_idempotent_and_updates_addresses() {
         Ok(ControllerReply::Done),
         "nothing changes"
     );
+
     let before = world.nodes[&N1].last(GroupId::COORDINATOR);
     assert_eq!(
         world.register(N1, Incarnation(1)),
@@ -65,6 +66,7 @@ fn registration_is_idempotent_and_updates_addresses() {
         before,
         "and nothing is written"
     );
+
     let moved = BrokerRecord {
         node: N1,
         incarnation: Incarnation(1),
@@ -74,6 +76,7 @@ fn registration_is_idempotent_and_updates_addresses() {
     };
     let command = ControllerCommand::RegisterBroker(moved.clone());
     assert_eq!(world.command(command), Ok(ControllerReply::Done));
+
     image_everywhere(&mut world, |image| image.brokers.get(&N1) == Some(&moved));
 }
 
@@ -120,6 +123,7 @@ fn producer_ids_are_unique_across_leaders() {
                 other => panic!("round {round}: {other:?}"),
             }
         }
+
         let leader = world.leader(GroupId::COORDINATOR);
         world.end(leader, End::Killed);
         world.leader(GroupId::COORDINATOR);
@@ -139,6 +143,7 @@ fn each_block_of_producer_ids_costs_one_entry() {
     };
     let before = last(&mut world);
     let deadline = world.deadline(Duration::from_secs(5));
+
     let mut asked = Vec::new();
     for _ in 0..7 {
         let command = ControllerCommand::AllocateProducerIds;
@@ -148,6 +153,7 @@ fn each_block_of_producer_ids_costs_one_entry() {
             deadline,
         }));
     }
+
     let mut blocks: Vec<u64> = Vec::new();
     for request in asked {
         match world.shard_answer(request) {
@@ -155,6 +161,7 @@ fn each_block_of_producer_ids_costs_one_entry() {
             other => panic!("{other:?}"),
         }
     }
+
     assert!(
         blocks.is_sorted_by(|one, next| next - one == PRODUCER_IDS_BLOCK),
         "they overlap: {blocks:?}"
@@ -173,6 +180,7 @@ fn topic_names_partitions_and_configs_are_checked() {
             "{name:?}: {outcome:?}"
         );
     }
+
     for count in [0, 10_001] {
         let command = world.topic("t", Some(count), &[]);
         let expected = ControllerError::InvalidPartitions {
@@ -182,6 +190,7 @@ fn topic_names_partitions_and_configs_are_checked() {
         };
         assert_eq!(world.command(command), Err(expected));
     }
+
     let command = world.topic("t", None, &[("segment.bytes", "1")]);
     assert_eq!(
         world.command(command),
@@ -193,10 +202,12 @@ fn topic_names_partitions_and_configs_are_checked() {
             ),
         })
     );
+
     let mut command = world.topic("t", None, &[]);
     if let ControllerCommand::CreateTopic { replication, .. } = &mut command {
         *replication = Some(4);
     }
+
     assert_eq!(
         world.command(command),
         Err(ControllerError::InvalidReplication {
@@ -204,6 +215,7 @@ fn topic_names_partitions_and_configs_are_checked() {
             brokers: 3
         })
     );
+
     for command in [
         ControllerCommand::DeleteTopic {
             name: "none".to_owned(),
@@ -239,6 +251,7 @@ fn the_consumer_offsets_topic_keeps_its_required_configs_and_partitions() {
         .iter()
         .map(|(name, value)| (name.as_str(), value.as_str()))
         .collect();
+
     for configs in [
         &[][..],
         &right[..1],
@@ -249,10 +262,12 @@ fn the_consumer_offsets_topic_keeps_its_required_configs_and_partitions() {
         let outcome = world.command(command);
         assert!(internal(&outcome), "{configs:?}: {outcome:?}");
     }
+
     let command = world.topic(GROUPS.name, Some(3), &right);
     world
         .command(command)
         .expect("created with the required configs");
+
     let again = world.topic(GROUPS.name, Some(3), &right);
     let exists = ControllerError::TopicExists {
         name: GROUPS.name.to_owned(),
@@ -269,12 +284,14 @@ fn the_consumer_offsets_topic_keeps_its_required_configs_and_partitions() {
         id: None,
     });
     assert!(internal(&outcome), "{outcome:?}");
+
     let outcome = world.command(ControllerCommand::AddPartitions {
         name: name(),
         total: 4,
         assignment: Vec::new(),
     });
     assert!(internal(&outcome), "{outcome:?}");
+
     let mut alter = |config: &str, value: Option<&str>| {
         let configs = [(config.to_owned(), value.map(str::to_owned))].into();
         world.command(ControllerCommand::AlterTopic {
@@ -282,6 +299,7 @@ fn the_consumer_offsets_topic_keeps_its_required_configs_and_partitions() {
             configs,
         })
     };
+
     for (config, value) in [
         ("cleanup.policy", Some("delete")),
         ("cleanup.policy", None),
@@ -301,10 +319,12 @@ fn the_consumer_offsets_topic_keeps_its_required_configs_and_partitions() {
             "{config} {value:?}: {outcome:?}"
         );
     }
+
     assert_eq!(
         alter("segment.bytes", Some("1048576")),
         Ok(ControllerReply::Done)
     );
+
     world.assert_no_alarms();
 }
 
@@ -316,6 +336,7 @@ fn a_replication_factor_above_the_voter_limit_is_rejected() {
             .register(node, Incarnation(u64::from(node.get())))
             .expect("registers");
     }
+
     let leader = world.leader(GroupId::COORDINATOR);
     let before = world.nodes[&leader].last(GroupId::COORDINATOR);
     for asked in [10, 16, u32::MAX] {
@@ -323,6 +344,7 @@ fn a_replication_factor_above_the_voter_limit_is_rejected() {
         if let ControllerCommand::CreateTopic { replication, .. } = &mut command {
             *replication = Some(asked);
         }
+
         let what = "number of replicas of one partition".to_owned();
         let max = 9;
         let expected = ControllerError::LimitExceeded {
@@ -333,11 +355,13 @@ fn a_replication_factor_above_the_voter_limit_is_rejected() {
         };
         assert_eq!(world.command(command), Err(expected));
     }
+
     assert_eq!(
         world.nodes[&leader].last(GroupId::COORDINATOR),
         before,
         "nothing is appended"
     );
+
     let mut command = world.topic("nine", Some(1), &[]);
     if let ControllerCommand::CreateTopic { replication, .. } = &mut command {
         *replication = Some(9);
@@ -356,12 +380,14 @@ fn every_replica_skips_an_invalid_metadata_record() {
     for node in [N1, N2, N3] {
         world.end(node, End::Killed);
     }
+
     // Simulate a record that an older version accepted: ten replicas, although Raft allows nine voters.
     let partitions = vec![PartitionRecord {
         group: GroupId(100),
         replicas: (1..=10).map(NodeId).collect(),
         changes: None,
     }];
+
     let id = TopicId(77);
     let name = "poison".to_owned();
     let record = MetadataRecord::TopicCreated {
@@ -370,6 +396,7 @@ fn every_replica_skips_an_invalid_metadata_record() {
         partitions,
         configs: BTreeMap::new(),
     };
+
     for node in [N1, N2, N3] {
         let log = &mut world
             .node(node)
@@ -382,11 +409,14 @@ fn every_replica_skips_an_invalid_metadata_record() {
         let entry = EntryId::new(last.term, last.index.next());
         let body = EntryBody::Metadata(vec![record.clone()]);
         let info = EntryInfo::new(GroupId::COORDINATOR, entry, log.next_offset(), body);
+
         log.push(Stored { info, text: None });
     }
+
     for node in [N1, N2, N3] {
         world.start(node);
     }
+
     let after = world.create_topic("after", 1);
     world.produce(after, "b").expect("acknowledged");
     world.produce(kept, "b").expect("acknowledged");
@@ -398,6 +428,7 @@ fn every_replica_skips_an_invalid_metadata_record() {
             .collect();
         names == ["after", "kept"].into() && image.next_group < GroupId(100)
     });
+
     let ignored =
         |(_, alarm): &(GroupId, ShardAlarm)| matches!(alarm, ShardAlarm::RecordIgnored { .. });
     assert!(
@@ -417,6 +448,7 @@ fn a_retried_topic_creation_succeeds_and_a_second_one_fails() {
         Ok(made),
         "the same request again: its answer was lost"
     );
+
     let command = world.topic("orders", Some(2), &[]);
     assert_eq!(
         world.command(command),
@@ -432,6 +464,7 @@ fn two_commands_in_flight_do_not_contradict_each_other() {
     let leader = world.leader(GroupId::COORDINATOR);
     let deadline = world.deadline(Duration::from_secs(5));
     let mut asked = Vec::new();
+
     for _ in 0..2 {
         let command = world.topic("orders", Some(1), &[]);
         asked.push(world.ask(leader, |request| Event::ControllerCommand {
@@ -440,6 +473,7 @@ fn two_commands_in_flight_do_not_contradict_each_other() {
             deadline,
         }));
     }
+
     let outcomes: Vec<Reply> = asked
         .into_iter()
         .map(|request| world.shard_answer(request))
@@ -448,10 +482,12 @@ fn two_commands_in_flight_do_not_contradict_each_other() {
         matches!(&outcomes[0], Reply::Controller(Ok(_))),
         "{outcomes:?}"
     );
+
     let exists = ControllerError::TopicExists {
         name: "orders".to_owned(),
     };
     assert_eq!(outcomes[1], Reply::Controller(Err(exists)));
+
     world.assert_no_alarms();
 }
 
@@ -480,12 +516,14 @@ fn topic_configs_can_be_changed_and_partitions_added() {
         configs: configs.into_iter().collect(),
     };
     assert_eq!(world.command(alter), Ok(ControllerReply::Done));
+
     let add = ControllerCommand::AddPartitions {
         name: "orders".to_owned(),
         total: 3,
         assignment: Vec::new(),
     };
     assert_eq!(world.command(add), Ok(ControllerReply::Done));
+
     let fewer = ControllerCommand::AddPartitions {
         name: "orders".to_owned(),
         total: 2,
@@ -499,6 +537,7 @@ fn topic_configs_can_be_changed_and_partitions_added() {
             max: 10_000
         })
     );
+
     for partition in 0..3 {
         let group = world.group("orders", partition);
         world.produce(group, "fits").expect("acknowledged");
@@ -518,6 +557,7 @@ fn inconsistent_configs_are_rejected_and_change_nothing() {
         value: value.to_owned(),
         fault: ConfigFault::Value(String::new()),
     };
+
     // The unit tests of the config table check the reasons' texts.
     let plain = |outcome: Result<ControllerReply, ControllerError>| {
         outcome.map_err(|error| match error {
@@ -529,14 +569,17 @@ fn inconsistent_configs_are_rejected_and_change_nothing() {
             other => other,
         })
     };
+
     let command = world.topic("t", Some(1), &[("min.insync.replicas", "3")]);
     assert_eq!(plain(world.command(command)), Err(wanted("3")));
+
     // A lone replica is its own majority.
     let mut command = world.topic("lone", Some(1), &[("min.insync.replicas", "2")]);
     if let ControllerCommand::CreateTopic { replication, .. } = &mut command {
         *replication = Some(1);
     }
     assert_eq!(plain(world.command(command)), Err(wanted("2")));
+
     let command = world.topic("t", Some(1), &[("min.insync.replicas", "2")]);
     world.command(command).expect("two of three are a majority");
     let set = |name: &str, value: Option<&str>| ControllerCommand::AlterTopic {
@@ -556,6 +599,7 @@ fn inconsistent_configs_are_rejected_and_change_nothing() {
         Ok(ControllerReply::Done)
     );
     assert_eq!(world.command(unsure), Ok(ControllerReply::Done));
+
     image_everywhere(&mut world, |image| {
         let configs = &image.topics.named("t").expect("the topic exists").configs;
         image.topics.len() == 1 && configs.len() == 1 && configs["raftline.durability"] == "leader"
@@ -571,12 +615,14 @@ fn segment_configs_reach_every_replica() {
         &[("segment.ms", "60000"), ("segment.bytes", "4096")],
     );
     world.command(command).expect("created");
+
     let group = world.group("t", 0);
     let stored = |world: &mut World, segment_bytes: u64, segment_ms: i64| {
         let config = LogConfig {
             segment_bytes,
             segment_ms,
         };
+
         world.until("the config on every node", |world| {
             let mut processes = world
                 .nodes
@@ -587,6 +633,7 @@ fn segment_configs_reach_every_replica() {
                 .then_some(())
         });
     };
+
     stored(&mut world, 4096, 60_000);
     let configs = [
         ("segment.ms".to_owned(), None),
@@ -597,6 +644,7 @@ fn segment_configs_reach_every_replica() {
         configs: configs.into_iter().collect(),
     };
     assert_eq!(world.command(alter), Ok(ControllerReply::Done));
+
     stored(&mut world, 8192, 604_800_000);
     world.end(N2, End::Killed);
     world.start(N2);
@@ -610,6 +658,7 @@ fn deleting_a_topic_fails_waiting_requests_and_removes_its_files() {
     let leader = world.leader(group);
     let fetch = world.fetch_from(leader, group, 1, 1, Duration::from_secs(60));
     world.muted.insert(group);
+
     let produce = world.send(leader, group, "b");
     let other = ControllerCommand::DeleteTopic {
         name: "orders".to_owned(),
@@ -623,6 +672,7 @@ fn deleting_a_topic_fails_waiting_requests_and_removes_its_files() {
         Err(unknown),
         "that is another topic of this name"
     );
+
     let delete = ControllerCommand::DeleteTopic {
         name: "orders".to_owned(),
         id: None,
@@ -630,6 +680,7 @@ fn deleting_a_topic_fails_waiting_requests_and_removes_its_files() {
     assert_eq!(world.command(delete), Ok(ControllerReply::Done));
     assert_eq!(world.fetched(fetch), Err(FetchError::UnknownGroup));
     assert_eq!(world.produced(produce), Err(ProduceError::UnknownGroup));
+
     image_everywhere(&mut world, |image| image.topics.is_empty());
     world.run_for(Duration::from_secs(1));
     for node in world.nodes.values() {
@@ -639,9 +690,11 @@ fn deleting_a_topic_fails_waiting_requests_and_removes_its_files() {
             node.id
         );
     }
+
     let again = world.create_topic("orders", 1);
     assert_ne!(again, group, "a group's number is never used again");
     assert!(world.read_all(again).is_empty());
+
     world.assert_no_alarms();
 }
 
@@ -652,11 +705,13 @@ fn topics_open_from_the_commit_hint_without_an_election() {
     world.run_for(Duration::from_secs(3));
     world.produce(group, "b").expect("acknowledged");
     world.run_for(Duration::from_secs(3));
+
     for node in [N1, N2, N3] {
         world.end(node, End::Killed);
     }
     world.start(N1);
     world.run_for(Duration::from_millis(1));
+
     let description = world
         .describe(N1, group)
         .expect("the group is open on a single node");
@@ -671,23 +726,27 @@ fn startup_removes_only_the_leftover_files_of_deleted_topics() {
         world.produce(group, "a").expect("acknowledged");
         world.converged(group);
     }
+
     let files = world.node(N3).disk.live[&group].clone();
     let delete = ControllerCommand::DeleteTopic {
         name: "orders".to_owned(),
         id: None,
     };
     assert_eq!(world.command(delete), Ok(ControllerReply::Done));
+
     world.until("the files are gone", |world| {
         (!world.nodes[&N3].disk.live.contains_key(&group)).then_some(())
     });
     world.run_for(Duration::from_secs(2));
     world.end(N3, End::Killed);
+
     // Simulate a crash between the commit and the file deletion, and add a directory of unknown origin.
     let stranger = GroupId(4711);
     world.node(N3).disk.live.insert(group, files.clone());
     world.node(N3).disk.live.insert(stranger, files);
     world.start(N3);
     world.run_for(Duration::from_secs(1));
+
     let live = &world.nodes[&N3].disk.live;
     assert!(!live.contains_key(&group), "the deletion was committed");
     assert!(
@@ -701,16 +760,19 @@ fn a_node_that_lost_a_deletion_record_does_not_reopen_the_group() {
     let (mut world, group) = World::with_topic();
     world.produce(group, "a").expect("acknowledged");
     world.converged(group);
+
     let before = world.node(N3).disk.live[&GroupId::COORDINATOR].clone();
     let delete = ControllerCommand::DeleteTopic {
         name: "orders".to_owned(),
         id: None,
     };
     assert_eq!(world.command(delete), Ok(ControllerReply::Done));
+
     world.until("the files are gone", |world| {
         (!world.nodes[&N3].disk.live.contains_key(&group)).then_some(())
     });
     world.end(N3, End::Killed);
+
     // Simulate a power loss with the metadata log on a slower shard: that log's end is lost, but the group's files are
     // already deleted.
     let whole = world
@@ -719,6 +781,7 @@ fn a_node_that_lost_a_deletion_record_does_not_reopen_the_group() {
         .live
         .insert(GroupId::COORDINATOR, before)
         .expect("it has one");
+
     world.isolate(N3);
     world.start(N3);
     world.run_for(Duration::from_secs(3));
@@ -727,6 +790,7 @@ fn a_node_that_lost_a_deletion_record_does_not_reopen_the_group() {
         "it would vote with an empty log"
     );
     assert!(!world.nodes[&N3].disk.live.contains_key(&group));
+
     // Once the lost entries are back, the node continues.
     world.end(N3, End::Killed);
     world.node(N3).disk.live.insert(GroupId::COORDINATOR, whole);
@@ -734,6 +798,7 @@ fn a_node_that_lost_a_deletion_record_does_not_reopen_the_group() {
     world.start(N3);
     image_everywhere(&mut world, |image| image.topics.is_empty());
     assert!(!world.nodes[&N3].disk.live.contains_key(&group));
+
     let next = world.create_topic("others", 1);
     world.produce(next, "b").expect("acknowledged");
     world.converged(next);
@@ -745,25 +810,30 @@ fn recreating_a_topic_with_the_same_id_removes_the_old_groups() {
     let (mut world, group) = World::with_topic();
     world.produce(group, "a").expect("acknowledged");
     world.converged(group);
+
     let image = world.nodes[&N1].process.as_ref().expect("runs").shards[0]
         .image()
         .clone();
     let id = image.topics.named("orders").expect("the topic exists").id;
+
     let mut create = world.topic("orders", Some(1), &[]);
     if let ControllerCommand::CreateTopic { id: drawn, .. } = &mut create {
         *drawn = id;
     }
+
     // One node learns of the deletion and the creation at once.
     let away = [N1, N2, N3]
         .into_iter()
         .find(|node| *node != world.leader(GroupId::COORDINATOR))
         .expect("two");
     world.isolate(away);
+
     let delete = ControllerCommand::DeleteTopic {
         name: "orders".to_owned(),
         id: Some(id),
     };
     assert_eq!(world.command(delete), Ok(ControllerReply::Done));
+
     world.command(create).expect("recreated");
     world.heal();
     world.run_for(Duration::from_secs(5));
@@ -773,6 +843,7 @@ fn recreating_a_topic_with_the_same_id_removes_the_old_groups() {
         "it would campaign for ever"
     );
     assert!(!world.nodes[&away].disk.live.contains_key(&group));
+
     world.assert_no_alarms();
 }
 
@@ -800,11 +871,13 @@ fn the_metadata_log_is_trimmed_and_a_restart_restores_a_snapshot() {
     let mut world = World::registered();
     change_much(&mut world);
     world.run_for(Duration::from_secs(1));
+
     for node in [N1, N2, N3] {
         let log = &world.node(node).disk.live[&GroupId::COORDINATOR].log;
         let start = log.start.previous.index.get();
         let last = log.last().index.get();
         assert!(start > 10 && last - start < 60, "{start} to {last}");
+
         let snapshots = |stored: &&Stored| matches!(stored.info.body, EntryBody::Snapshot(_));
         assert!(matches!(log.entries[0].info.body, EntryBody::Snapshot(_)));
         assert_eq!(
@@ -813,6 +886,7 @@ fn the_metadata_log_is_trimmed_and_a_restart_restores_a_snapshot() {
             "node {node}"
         );
     }
+
     let image = world.node(N2).process.as_ref().expect("runs").shards[0]
         .image()
         .clone();
@@ -830,6 +904,7 @@ fn a_broker_behind_the_metadata_log_start_catches_up_from_a_snapshot() {
     world.create_topic("gone", 3);
     world.create_topic("kept", 1);
     world.run_for(Duration::from_secs(1));
+
     let leader = world.leader(GroupId::COORDINATOR);
     let away = [N1, N2, N3]
         .into_iter()
@@ -842,12 +917,14 @@ fn a_broker_behind_the_metadata_log_start_catches_up_from_a_snapshot() {
             id: None,
         })
         .expect("deleted");
+
     change_much(&mut world);
     world.heal();
     let kept = world.create_topic("last", 1);
     image_everywhere(&mut world, |image| {
         image.topics.named("last").is_some() && image.topics.named("gone").is_none()
     });
+
     let start = world.node(away).disk.live[&GroupId::COORDINATOR]
         .log
         .start
@@ -855,6 +932,7 @@ fn a_broker_behind_the_metadata_log_start_catches_up_from_a_snapshot() {
         .index;
     assert!(start.get() > 10, "{start}");
     assert!(world.describe(away, kept).is_some());
+
     world.produce(kept, "as ever").expect("accepted");
     world.assert_no_alarms();
 }

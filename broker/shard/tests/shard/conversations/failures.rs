@@ -21,15 +21,18 @@ fn a_drain_transfers_every_leadership() {
     let mut world = World::registered();
     let command = world.topic("wide", Some(6), &[]);
     world.command(command).expect("created");
+
     let groups: Vec<GroupId> = (0..6)
         .map(|partition| world.group("wide", partition))
         .collect();
     for group in &groups {
         world.produce(*group, "a").expect("acknowledged");
     }
+
     let leader = world.leader(groups[0]);
     assert!(led_by(&world, leader) > 0);
     world.node(leader).submit(Event::Drain);
+
     let began = world.now;
     world.until("both shards drained", |world| {
         (world.drained == 2).then_some(())
@@ -40,12 +43,14 @@ fn a_drain_transfers_every_leadership() {
         world.now.since(began)
     );
     assert_eq!(led_by(&world, leader), 0);
+
     let request = world.send(leader, groups[0], "x");
     let outcome = world.produced(request);
     assert!(
         matches!(outcome, Err(ProduceError::NotLeader { .. })),
         "{outcome:?}"
     );
+
     world.end(leader, End::Killed);
     for group in groups {
         world.produce(group, "b").expect("acknowledged");
@@ -74,16 +79,19 @@ fn a_failed_log_closes_its_replica_and_another_leads() {
         cause: FailureCause::Other,
         reason: "segment 3 is unreadable".to_owned(),
     });
+
     let next = world.until("another leader", |world| {
         Some(world.leader(group)).filter(|next| *next != leader)
     });
     let request = world.send(next, group, "b");
     world.produced(request).expect("acknowledged");
+
     let fetch = world.fetch_from(leader, group, 0, 1, Duration::ZERO);
     assert_eq!(
         world.fetched(fetch),
         Err(FetchError::Storage("segment 3 is unreadable".to_owned()))
     );
+
     let description = world.describe(leader, group).expect("is here");
     assert_eq!(
         description.failure.as_deref(),
@@ -96,6 +104,7 @@ fn a_closed_leader_repeats_its_step_down_until_it_is_heard() {
     let (mut world, group) = World::with_topic();
     world.produce(group, "a").expect("acknowledged");
     world.run_for(Duration::from_secs(1));
+
     let leader = world.leader(group);
     // The node stays up, so no follower starts an election. The group's messages are lost for a second.
     world.muted.insert(group);
@@ -104,6 +113,7 @@ fn a_closed_leader_repeats_its_step_down_until_it_is_heard() {
         cause: FailureCause::Other,
         reason: "segment 3 is unreadable".to_owned(),
     });
+
     world.run_for(Duration::from_secs(1));
     world.muted.clear();
     let began = world.now;
@@ -115,12 +125,15 @@ fn a_closed_leader_repeats_its_step_down_until_it_is_heard() {
         "took {:?}",
         world.now.since(began)
     );
+
     let request = world.send(next, group, "b");
     world.produced(request).expect("acknowledged");
+
     // Once a new leader is known, the closed replica stops sending.
     world.run_for(Duration::from_secs(40));
     let before = world.nodes[&leader].effects_done;
     world.run_for(Duration::from_secs(10));
+
     let effects = world.nodes[&leader].effects_done - before;
     assert!(
         effects <= 2 * 101,
@@ -133,9 +146,11 @@ fn an_idle_cluster_sends_only_heartbeats() {
     let (mut world, group) = World::with_topic();
     world.produce(group, "a").expect("acknowledged");
     world.run_for(Duration::from_secs(3));
+
     let before: usize = world.nodes.values().map(|node| node.effects_done).sum();
     world.run_for(Duration::from_secs(10));
     let after: usize = world.nodes.values().map(|node| node.effects_done).sum();
+
     // Three nodes each send heartbeats to two peers ten times a second, and nothing else.
     assert!(
         after - before <= 3 * 2 * 101,
@@ -153,6 +168,7 @@ fn a_follower_that_was_down_catches_up() {
         .find(|node| *node != leader)
         .expect("two of them");
     world.end(away, End::PowerCut);
+
     for round in 0..50 {
         world
             .produce(group, &format!("r{round}"))
@@ -160,6 +176,7 @@ fn a_follower_that_was_down_catches_up() {
     }
     world.start(away);
     assert_eq!(world.converged(group).len(), 50);
+
     world.assert_no_alarms();
 }
 
@@ -168,6 +185,7 @@ fn a_follower_behind_the_log_start_is_reset() {
     let mut world = World::registered();
     let command = world.topic("short", Some(1), &[("retention.ms", "1000")]);
     world.command(command).expect("created");
+
     let group = world.group("short", 0);
     world.produce(group, "a").expect("acknowledged");
     let leader = world.leader(group);
@@ -176,6 +194,7 @@ fn a_follower_behind_the_log_start_is_reset() {
         .find(|node| *node != leader)
         .expect("two of them");
     world.end(away, End::Killed);
+
     for text in ["b", "c", "d"] {
         world.produce(group, text).expect("acknowledged");
     }
@@ -212,6 +231,7 @@ fn closes_with(world: &mut World, node: NodeId, group: GroupId, copy: GroupFiles
     world.node(node).disk.live.insert(group, copy.clone());
     world.node(node).disk.durable.insert(group, copy);
     world.start(node);
+
     let failure = world.until("the replica closes", |world| {
         world
             .describe(node, group)
@@ -237,6 +257,7 @@ fn entries_lost_while_the_group_had_no_leader_are_detected() {
     world.end(third, End::Killed);
     world.produce(group, "a").expect("acknowledged");
     world.run_for(Duration::from_secs(1));
+
     let copy = world.node(victim).disk.live[&group].clone();
     world.produce(group, "b").expect("acknowledged");
     world.run_for(Duration::from_secs(1));
@@ -245,6 +266,7 @@ fn entries_lost_while_the_group_had_no_leader_are_detected() {
         let role = world.describe(leader, group)?.role;
         (role != Role::Leader).then_some(())
     });
+
     closes_with(&mut world, victim, group, copy);
     world.alarms.clear();
     world.start(third);
@@ -259,14 +281,17 @@ fn a_follower_that_lost_acknowledged_entries_is_closed_and_does_not_vote() {
         .into_iter()
         .find(|node| *node != leader)
         .expect("two of them");
+
     world.produce(group, "a").expect("acknowledged");
     world.run_for(Duration::from_secs(1));
     let copy = world.node(victim).disk.live[&group].clone();
     for text in ["b", "c", "d"] {
         world.produce(group, text).expect("acknowledged");
     }
+
     world.run_for(Duration::from_secs(1));
     world.end(victim, End::Killed);
+
     // The follower returns in the same term, with a shorter log than it acknowledged.
     closes_with(&mut world, victim, group, copy);
     let alarms: Vec<_> = std::mem::take(&mut world.alarms);
@@ -275,15 +300,18 @@ fn a_follower_that_lost_acknowledged_entries_is_closed_and_does_not_vote() {
         alarms.iter().all(|(of, alarm)| *of == group && lost(alarm)),
         "{alarms:?}"
     );
+
     // If the closed replica voted, it or the third node would be elected. Without it there is no majority.
     world.end(leader, End::Killed);
     world.run_for(Duration::from_secs(5));
+
     for node in world.running() {
         let role = world
             .describe(node, group)
             .map(|description| description.role);
         assert_ne!(role, Some(Role::Leader), "node {node}");
     }
+
     world.start(leader);
     assert_eq!(world.read_all(group), ["a", "b", "c", "d"]);
 }

@@ -48,6 +48,7 @@ fn a_fetch_returns_the_available_records_at_its_deadline() {
     let (mut world, group) = World::with_topic();
     let leader = world.leader(group);
     world.produce(group, "a").expect("acknowledged");
+
     let began = world.now;
     let fetch = world.fetch_from(leader, group, 0, 10_000, Duration::from_millis(70));
     assert_eq!(
@@ -56,6 +57,7 @@ fn a_fetch_returns_the_available_records_at_its_deadline() {
         "too little is better than nothing"
     );
     assert_eq!(world.now.since(began), Duration::from_millis(70));
+
     let fetch = world.fetch_from(leader, group, 1, 1, Duration::from_millis(30));
     assert_eq!(world.fetched(fetch), Ok((Vec::new(), Offset(1))));
     assert_eq!(world.now.since(began), Duration::from_millis(100));
@@ -66,12 +68,14 @@ fn a_fetch_waits_for_its_minimum_bytes() {
     let (mut world, group) = World::with_topic();
     let leader = world.leader(group);
     world.produce(group, "a").expect("acknowledged");
+
     // Each batch has 62 bytes; two are not enough.
     let fetch = world.fetch_from(leader, group, 0, 150, LONG);
     world.run_for(Duration::from_millis(20));
     world.produce(group, "b").expect("acknowledged");
     world.run_for(Duration::from_millis(20));
     assert!(!world.answers.contains_key(&fetch), "it waits for a third");
+
     world.produce(group, "c").expect("acknowledged");
     assert_eq!(world.fetched(fetch).expect("served").0, ["a", "b", "c"]);
 }
@@ -91,6 +95,7 @@ fn fetches_out_of_range_on_followers_or_of_unknown_groups_fail() {
     let (mut world, group) = World::with_topic();
     let leader = world.leader(group);
     world.produce(group, "a").expect("acknowledged");
+
     let fetch = world.fetch_from(leader, group, 2, 1, LONG);
     assert_eq!(
         world.fetched(fetch),
@@ -100,6 +105,7 @@ fn fetches_out_of_range_on_followers_or_of_unknown_groups_fail() {
             high_watermark: Offset(1)
         })
     );
+
     let follower = [N1, N2, N3]
         .into_iter()
         .find(|node| *node != leader)
@@ -110,6 +116,7 @@ fn fetches_out_of_range_on_followers_or_of_unknown_groups_fail() {
         matches!(outcome, Err(FetchError::NotLeader { leader: Some(known), .. }) if known == leader),
         "{outcome:?}"
     );
+
     let fetch = world.fetch_from(leader, GroupId(99), 0, 1, LONG);
     assert_eq!(world.fetched(fetch), Err(FetchError::UnknownGroup));
 }
@@ -120,6 +127,7 @@ fn an_isolated_leader_reports_no_offset_as_out_of_range() {
     let old = world.leader(group);
     world.produce(group, "a").expect("acknowledged");
     world.isolate(old);
+
     // The followers elect a new leader, which accepts more records. A consumer that read those returns to the old
     // leader.
     let fetch = world.fetch_from(old, group, 3, 1, Duration::ZERO);
@@ -135,6 +143,7 @@ fn a_fetch_beyond_the_end_consumes_no_offset() {
     let (mut world, group) = World::with_topic();
     let leader = world.leader(group);
     world.produce(group, "a").expect("acknowledged");
+
     for _ in 0..3 {
         let fetch = world.fetch_from(leader, group, 7, 1, Duration::ZERO);
         let outcome = world.fetched(fetch);
@@ -149,6 +158,7 @@ fn a_fetch_beyond_the_end_consumes_no_offset() {
             "{outcome:?}"
         );
     }
+
     world.produce(group, "b").expect("acknowledged");
     let fetch = world.fetch_from(leader, group, 0, 1, LONG);
     assert_eq!(
@@ -178,6 +188,7 @@ fn offset_queries_find_the_start_the_end_and_timestamps() {
     world.produce(group, "a b").expect("acknowledged");
     world.run_for(Duration::from_secs(1));
     world.produce(group, "c").expect("acknowledged");
+
     let shard = |offset| Answer::Shard(Box::new(Reply::Offset(Ok(Offset(offset)))));
     assert_eq!(
         list(&mut world, leader, group, OffsetQuery::Earliest),
@@ -187,6 +198,7 @@ fn offset_queries_find_the_start_the_end_and_timestamps() {
         list(&mut world, leader, group, OffsetQuery::Latest),
         shard(3)
     );
+
     let early = OffsetQuery::AtOrAfter(Timestamp(0));
     assert_eq!(
         list(&mut world, leader, group, early),
@@ -196,6 +208,7 @@ fn offset_queries_find_the_start_the_end_and_timestamps() {
         list(&mut world, leader, group, OffsetQuery::MaxTimestamp),
         Answer::Offset(Some(Offset(2)))
     );
+
     let late = OffsetQuery::AtOrAfter(Timestamp(i64::MAX));
     assert_eq!(list(&mut world, leader, group, late), Answer::Offset(None));
 }
@@ -205,23 +218,28 @@ fn retention_advances_the_start_offset() {
     let mut world = World::registered();
     let command = world.topic("short", Some(1), &[("retention.ms", "1000")]);
     world.command(command).expect("created");
+
     let group = world.group("short", 0);
     for text in ["a", "b", "c"] {
         world.produce(group, text).expect("acknowledged");
     }
     world.run_for(Duration::from_secs(31));
+
     let leader = world.leader(group);
     let description = world.describe(leader, group).expect("is here");
+
     // The last committed record is deleted too.
     assert_eq!(
         (description.start_offset, description.high_watermark),
         (Offset(3), Offset(3))
     );
+
     let fetch = world.fetch_from(leader, group, 0, 1, LONG);
     assert!(matches!(
         world.fetched(fetch),
         Err(FetchError::OffsetOutOfRange { .. })
     ));
+
     world.assert_no_alarms();
 }
 
@@ -242,6 +260,7 @@ fn a_later_retention_check_survives_a_round_of_several_batches() {
             world.produce(group, "a").expect("acknowledged");
         }
     }
+
     world.run_for(Duration::from_secs(900));
     for partition in 0..3 {
         let group = world.group("later", partition);
@@ -252,6 +271,7 @@ fn a_later_retention_check_survives_a_round_of_several_batches() {
             "partition {partition}"
         );
     }
+
     world.assert_no_alarms();
 }
 
@@ -268,16 +288,19 @@ fn stricter_retention_takes_effect_without_new_writes() {
         let mut world = World::registered();
         let command = world.topic("short", Some(1), before);
         world.command(command).expect("created");
+
         let group = world.group("short", 0);
         for text in ["a", "b", "c"] {
             world.produce(group, text).expect("acknowledged");
         }
         world.run_for(Duration::from_secs(100));
+
         let leader = world.leader(group);
         assert_eq!(
             world.describe(leader, group).expect("is here").start_offset,
             Offset(0)
         );
+
         world.configure("short", config, value);
         world.run_for(Duration::from_secs(31));
         let description = world.describe(leader, group).expect("is here");
@@ -285,6 +308,7 @@ fn stricter_retention_takes_effect_without_new_writes() {
             description.start_offset >= Offset(2),
             "{config}: {description:?}"
         );
+
         world.assert_no_alarms();
     }
 }
@@ -315,12 +339,14 @@ fn a_clock_jump_deletes_no_records() {
     for node in [N1, N2, N3] {
         assert_eq!(start_on(&mut world, node, group), Offset(0), "{node}");
     }
+
     // The corrected clock is trusted again after a minute, and retention resumes.
     world.node(leader).skew_ms = 0;
     world.run_for(Duration::from_secs(2 * 3600));
     for node in [N1, N2, N3] {
         assert_eq!(start_on(&mut world, node, group), Offset(3), "{node}");
     }
+
     world.assert_no_alarms();
 }
 
@@ -336,12 +362,14 @@ fn a_follower_that_starts_with_a_skewed_clock_deletes_no_records() {
     world.start(follower);
     world.run_for(Duration::from_secs(600));
     assert_eq!(start_on(&mut world, follower, group), Offset(0));
+
     world.run_for(Duration::from_secs(2 * 3600));
     assert_eq!(
         start_on(&mut world, leader, group),
         Offset(3),
         "deleted once expired"
     );
+
     world.assert_no_alarms();
 }
 
@@ -352,12 +380,14 @@ fn a_fetch_that_waits_on_a_follower_gets_no_records_of_a_later_term() {
         let (mut world, group) = World::with_topic();
         world.produce(group, "a").expect("written");
         world.converged(group);
+
         let leader = world.leader(group);
         let followers: Vec<_> = world
             .running()
             .into_iter()
             .filter(|node| *node != leader)
             .collect();
+
         let known_term = Some(world.describe(leader, group).expect("there").term);
         let deadline = world.deadline(Duration::from_secs(20));
         let served_by = ServedBy::AnyReplica;
@@ -377,6 +407,7 @@ fn a_fetch_that_waits_on_a_follower_gets_no_records_of_a_later_term() {
                 isolation: Isolation::ReadUncommitted,
             })
         });
+
         world.ask(leader, |request| Event::Transfer {
             request,
             group: Some(group),
@@ -386,6 +417,7 @@ fn a_fetch_that_waits_on_a_follower_gets_no_records_of_a_later_term() {
             (world.leader(group) == followers[heir]).then_some(())
         });
         world.produce(group, "b").expect("written");
+
         let answer = world.fetched(waiting);
         assert!(
             matches!(answer, Err(FetchError::NotLeader { term, .. }) if Some(term) > known_term),

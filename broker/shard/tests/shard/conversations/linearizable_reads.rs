@@ -29,6 +29,7 @@ fn every_replica_reads_acknowledged_records_without_appending() {
             Ok(Assurance::ReadIndex),
             "leases are off"
         );
+
         let read = world.describe(node, group).expect("there");
         assert_eq!((read.high_watermark.get(), read.last), (written, last));
     }
@@ -56,6 +57,7 @@ fn a_follower_reads_as_soon_as_it_learns_the_feature_level_of_its_leader() {
         .into_iter()
         .find(|node| *node != leader)
         .expect("one of two");
+
     let reported = |feature_level_max| {
         let change = LivenessChange::Condition(Condition {
             feature_level_max,
@@ -66,6 +68,7 @@ fn a_follower_reads_as_soon_as_it_learns_the_feature_level_of_its_leader() {
             change,
         }
     };
+
     // A broker that has just started may know its leader, but not yet whether that leader supports ReadIndex.
     world.node(follower).submit(reported(0));
     let request = world.ask(follower, |request| Event::Barrier {
@@ -73,6 +76,7 @@ fn a_follower_reads_as_soon_as_it_learns_the_feature_level_of_its_leader() {
         group,
         assurance: Assurance::Lease,
     });
+
     world.run_for(Duration::from_millis(50));
     assert!(!world.answers.contains_key(&request));
     world.node(follower).submit(reported(u32::MAX));
@@ -91,6 +95,7 @@ fn a_learner_reads_acknowledged_entries() {
     world
         .register(NodeId(5), Incarnation(5))
         .expect("registered");
+
     let leader = world.leader(group);
     let written = world.describe(leader, group).expect("there");
     assert!(written.membership.learners.contains(&learner));

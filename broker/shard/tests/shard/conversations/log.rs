@@ -71,6 +71,7 @@ impl Log {
             .iter()
             .map(|stored| stored.info.header.entry_bytes())
             .sum();
+
         for stored in self
             .entries
             .iter()
@@ -85,6 +86,7 @@ impl Log {
                 | EntryBody::Gap { .. }
                 | EntryBody::Snapshot(_) => None,
             };
+
             // The last segment is still active, so it expires only by age.
             let last = stored.info.header.id == self.last();
             let too_much = bytes_max.is_some_and(|max| bytes > max) && !last;
@@ -92,17 +94,20 @@ impl Log {
             if !(too_old || too_much) {
                 break;
             }
+
             bytes -= stored.info.header.entry_bytes();
             let reason = if too_old {
                 TrimReason::Age
             } else {
                 TrimReason::Size
             };
+
             outlived = Some(ExpiredPrefix {
                 below: stored.info.header.next_offset(),
                 reason,
             });
         }
+
         outlived.filter(|outlived| outlived.below > self.start.offset)
     }
 
@@ -114,14 +119,17 @@ impl Log {
             if header.next_offset() > below || header.id.index >= up_to {
                 break;
             }
+
             if let EntryBody::Membership(membership) = self.entries.remove(0).info.body {
                 self.start_membership = Some(membership);
             }
+
             gone = Some(LogStart {
                 previous: header.id,
                 offset: header.next_offset(),
             });
         }
+
         if let Some(start) = gone {
             self.start = start;
         }
@@ -161,6 +169,7 @@ impl Log {
             let id = stored.info.header.id;
             theirs.get(&id.index) == Some(&id)
         };
+
         self.entries
             .iter()
             .rev()
@@ -179,6 +188,7 @@ impl Log {
                 last.insert(key, stored.info.header.id.index);
             }
         }
+
         for stored in self.entries.iter_mut().filter(|stored| covered(stored)) {
             let header = stored.info.header;
             let stays = match (&stored.info.body, &stored.text) {
@@ -189,6 +199,7 @@ impl Log {
                 }
                 (_, None) => false,
             };
+
             if !stays {
                 let body = EntryBody::Gap {
                     offsets: header.record_count,
@@ -197,6 +208,7 @@ impl Log {
                 *stored = Stored { info, text: None };
             }
         }
+
         self.clean_through = self.clean_through.max(rule.through);
     }
 
@@ -210,6 +222,7 @@ impl Log {
             EntryBody::Data(batch) => Some(batch.max_timestamp),
             _ => None,
         };
+
         let dirty = self.entries_from(self.clean_through.next());
         CompactionFacts {
             clean_bytes: bytes(true),

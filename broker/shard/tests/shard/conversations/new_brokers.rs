@@ -32,12 +32,14 @@ impl World {
             pinning: Pinning::Pinned,
         })
         .expect("accepted");
+
         self.until("the reassignment completes", |world| {
             let settled = |id: &NodeId| {
                 let image = world.nodes[id].process.as_ref()?.shards[0].image().clone();
                 let partition = image.topics.named(topic)?.partitions[0].clone();
                 (!partition.is_moving()).then_some(partition.replicas)
             };
+
             world
                 .running()
                 .iter()
@@ -56,6 +58,7 @@ fn a_metadata_learner_rediscovers_its_leader_after_a_disconnect() {
     world.register(N4, Incarnation(4)).expect("registers");
     world.create_topic("t", 1);
     world.knows(N4, "t");
+
     let leader = world.leader(GroupId::COORDINATOR);
     for change in [LivenessChange::Down, LivenessChange::Up] {
         world.node(N4).submit(Event::Liveness {
@@ -63,10 +66,12 @@ fn a_metadata_learner_rediscovers_its_leader_after_a_disconnect() {
             change,
         });
     }
+
     world.until("the leader on node 4", |world| {
         let process = world.node(N4).process.as_ref()?;
         (process.leaders.get(&GroupId::COORDINATOR)?.1 == Some(leader)).then_some(())
     });
+
     // Let both events be handled, and check that the leader is still known.
     world.run_for(Duration::from_secs(1));
     let known = world.node(N4).process.as_ref().expect("runs").leaders[&GroupId::COORDINATOR];
@@ -82,6 +87,7 @@ fn the_maximum_number_of_brokers_all_replicate_the_metadata() {
             .register(NodeId(node), Incarnation(node.into()))
             .expect("registers");
     }
+
     world
         .register(NodeId(most + 1), Incarnation(1))
         .expect_err("one too many");
@@ -90,6 +96,7 @@ fn the_maximum_number_of_brokers_all_replicate_the_metadata() {
         let membership = world.describe(leader, GroupId::COORDINATOR)?.membership;
         (membership.all().count() == BROKERS_MAX).then_some(())
     });
+
     world.create_topic("t", 1);
     world.assert_no_alarms();
 }
@@ -102,14 +109,17 @@ fn a_joining_broker_learns_the_metadata_and_can_hold_replicas() {
         for nth in 0..topics_before {
             world.create_topic(&format!("t{nth}"), 1);
         }
+
         let last = format!("t{}", topics_before - 1);
         world.add(N4);
         world.register(N4, Incarnation(4)).expect("registers");
         world.knows(N4, &last);
+
         let group = world.group(&last, 0);
         world.produce(group, "before").expect("written");
         world.move_to(&last, &[N4, N1]);
         world.produce(group, "after").expect("written");
+
         // The new broker votes in its partitions, but is only a learner in the metadata group.
         world.end(N1, End::PowerCut);
         world.start(N1);
@@ -118,12 +128,14 @@ fn a_joining_broker_learns_the_metadata_and_can_hold_replicas() {
         world.create_topic("later", 1);
         world.knows(N4, "later");
         assert_eq!(world.read_all(group), ["before", "after"]);
+
         let leader = world.leader(GroupId::COORDINATOR);
         let told = world
             .describe(leader, GroupId::COORDINATOR)
             .expect("it is there")
             .membership;
         assert_eq!((told.voters, told.learners), (vec![N1, N2, N3], vec![N4]));
+
         world.assert_no_alarms();
     }
 }

@@ -120,6 +120,7 @@ impl Node {
             saves: Vec::new(),
             round: None,
         });
+
         for shard in 0..SHARDS as usize {
             let mut effects = Vec::new();
             let found: Vec<GroupId> = self
@@ -129,6 +130,7 @@ impl Node {
                 .copied()
                 .filter(|group| shard_of(*group) == shard)
                 .collect();
+
             if let Some(process) = &mut self.process {
                 process.shards[shard].found(found, self.disk.followed);
                 process.shards[shard].start(&mut effects);
@@ -142,6 +144,7 @@ impl Node {
         let Some(process) = &mut self.process else {
             return;
         };
+
         let shard = match &event {
             Event::Produce {
                 produce: ProduceRequest { group, .. },
@@ -194,6 +197,7 @@ impl Node {
             }
             _ => 0,
         };
+
         process.inboxes[shard].push_back(event);
     }
 
@@ -226,6 +230,7 @@ impl Node {
         if process.pulse.deadline() > now.monotonic {
             return;
         }
+
         let syncs = process.round.as_ref().map(|round| round.began_at);
         let vitals = |shard: usize| {
             let turn = self.hung.get(&shard).copied();
@@ -249,6 +254,7 @@ impl Node {
             metadata_closed: false,
             recorded: 0,
         };
+
         process.pulse.tick(now, vitals, &mut beats);
         self.carry_out(beats, out);
     }
@@ -284,6 +290,7 @@ impl Node {
         {
             return Some(now);
         }
+
         let shards = (0..SHARDS as usize).filter(goes_on);
         let shards = shards.filter_map(|shard| process.shards[shard].deadline());
         let round = process.round.as_ref().map(|round| round.done_at);
@@ -299,6 +306,7 @@ impl Node {
         let now = self.clocks(now);
         self.finish_round(now);
         self.beat(now, out);
+
         for shard in 0..SHARDS as usize {
             if self.hung.contains_key(&shard) {
                 continue;
@@ -306,17 +314,20 @@ impl Node {
             let Some(process) = &mut self.process else {
                 return;
             };
+
             let due = process.shards[shard]
                 .deadline()
                 .is_some_and(|at| at <= now.monotonic);
             if process.inboxes[shard].is_empty() && !due {
                 continue;
             }
+
             let mut effects = Vec::new();
             let events = std::mem::take(&mut process.inboxes[shard]);
             process.shards[shard].turn(now, [], events, &mut effects);
             self.perform(effects, now, out);
         }
+
         self.begin_round(now);
         if self.sync_us == 0 {
             self.finish_round(now);
@@ -330,12 +341,14 @@ impl Node {
         if process.round.is_some() || (process.dirty.is_empty() && process.saves.is_empty()) {
             return;
         }
+
         let groups: BTreeSet<GroupId> = std::mem::take(&mut process.dirty);
         let files = groups
             .iter()
             .filter_map(|group| Some((*group, self.disk.live.get(group)?.clone())))
             .collect();
         let done_at = Monotonic(now.monotonic.0 + self.sync_us);
+
         process.round = Some(Round {
             began_at: now.monotonic,
             done_at,
@@ -348,12 +361,14 @@ impl Node {
         let Some(process) = &mut self.process else {
             return;
         };
+
         let Some(round) = process
             .round
             .take_if(|round| round.done_at <= now.monotonic)
         else {
             return;
         };
+
         let mut events = Vec::new();
         for (group, files) in round.files {
             let Some(live) = self.disk.live.get(&group) else {
@@ -365,6 +380,7 @@ impl Node {
             });
             self.disk.durable.insert(group, files);
         }
+
         for (group, hard_state) in round.saves {
             events.push(Event::HardStateDurable { group, hard_state });
         }
@@ -379,6 +395,7 @@ impl Node {
             self.effects_done += 1;
             self.perform_one(effect, now, out, &mut failed);
         }
+
         for group in failed {
             let log = &self.disk.live[&group].log;
             let last = log.last();
@@ -401,6 +418,7 @@ impl Node {
         let Some(process) = &mut self.process else {
             return;
         };
+
         match effect {
             Effect::Open { group, config } => {
                 process.log_configs.insert(group, config);
@@ -441,6 +459,7 @@ impl Node {
                 let Payload::Entries(stored) = payload else {
                     panic!("followers accept entries")
                 };
+
                 let mut skipped = 0;
                 let mut rest = stored.into_iter().peekable();
                 while skipped < skip_bytes {
@@ -451,10 +470,12 @@ impl Node {
                         .header
                         .entry_bytes();
                 }
+
                 assert_eq!(skipped, skip_bytes, "whole entries are skipped");
                 let rest: Vec<Stored> = rest.collect();
                 let headers: Vec<_> = rest.iter().map(|stored| stored.info.header).collect();
                 assert_eq!(headers, entries, "the headers match the appended entries");
+
                 self.append(group, rest, failed);
             }
             Effect::Truncate { group, from } => {
@@ -547,10 +568,12 @@ impl Node {
                     bytes_max,
                     ..
                 } = fetch;
+
                 assert!(from < up_to, "a read has something to read");
                 let log = &self.disk.live[&group].log;
                 let mut texts = Vec::new();
                 let mut bytes = 0;
+
                 for stored in &log.entries {
                     let header = &stored.info.header;
                     let inside = header.next_offset() > from && header.next_offset() <= up_to;
@@ -561,6 +584,7 @@ impl Node {
                         bytes += u64::from(header.payload_bytes);
                     }
                 }
+
                 if bytes < bytes_min && !force {
                     self.submit(Event::ReadShort { read, bytes });
                 } else {
@@ -615,6 +639,7 @@ impl Node {
                     }
                     FindBy::MaxTimestamp => entries.iter().filter_map(time).max(),
                 };
+
                 let find = |stored: &&Stored| {
                     stored.info.header.base_offset >= from
                         && time(stored).is_some_and(|time| Some(time) >= timestamp)
@@ -623,6 +648,7 @@ impl Node {
                     .iter()
                     .find(find)
                     .map(|stored| stored.info.header.base_offset);
+
                 out.answers.push((
                     request,
                     Answer::Offset(offset.filter(|offset| *offset < up_to)),
@@ -688,6 +714,7 @@ impl Node {
             Effect::Alarm { group, alarm } => out.alarms.push((group, alarm)),
             Effect::Drained => out.drained += 1,
         }
+
         let _ = now;
     }
 
@@ -701,6 +728,7 @@ impl Node {
                 entries,
             });
         }
+
         let recovered = OpenedGroup {
             hard_state: files.hard_state,
             commit_hint: files.commit_hint,
@@ -723,11 +751,13 @@ impl Node {
             failed.insert(group);
             return;
         }
+
         let files = self.disk.live.entry(group).or_default();
         for stored in entries {
             assert_eq!(stored.info.header.group, group, "an entry names its group");
             files.log.push(stored);
         }
+
         if let Some(process) = &mut self.process {
             process.dirty.insert(group);
         }
@@ -745,11 +775,13 @@ impl Node {
         let Message::Append { term, .. } = message else {
             panic!("appends replicate")
         };
+
         let log = &self.disk.live[&group].log;
         let mut event_up_to = from;
         let mut bytes = 0;
         let mut entries = Vec::new();
         let mut outcome = ReplicateOutcome::Sent;
+
         if from <= log.start.previous.index.get() && from < up_to {
             outcome = ReplicateOutcome::Trimmed;
         } else {
@@ -763,6 +795,7 @@ impl Node {
                 event_up_to = header.id.index.get() + 1;
                 entries.push(stored.clone());
             }
+
             out.messages.push((
                 to,
                 PeerMessage::Raft {
@@ -772,6 +805,7 @@ impl Node {
                 },
             ));
         }
+
         let from = raftline_proto::ids::Index(from);
         let up_to = raftline_proto::ids::Index(event_up_to);
         let replicated = Replicated {
@@ -782,6 +816,7 @@ impl Node {
             bytes,
             outcome,
         };
+
         self.submit(Event::Replicated { group, replicated });
     }
 
@@ -801,6 +836,7 @@ impl Node {
         if self.keeps_files {
             return;
         }
+
         let mut log = self.disk.live.entry(group).or_default().log.clone();
         let before = log.start.offset;
         if let Some(start) = log.trim(below, up_to)
@@ -819,11 +855,13 @@ impl Node {
             self.submit(Event::CompactionFailed { group });
             return;
         }
+
         let durable = self.disk.durable[&group].log.last().index;
         assert!(
             rule.through <= durable,
             "only durable entries are compacted"
         );
+
         self.disk.live.entry(group).or_default().log.compact(rule);
         self.disk
             .durable

@@ -42,11 +42,13 @@ fn leaders_are_spread_again_after_a_rolling_restart() {
         world.start(node);
         world.run_for(Duration::from_secs(5));
     }
+
     assert_ne!(
         led(&mut world, &groups),
         [10, 10, 10],
         "the last one leads nothing yet"
     );
+
     world.run_for(AFTER + Duration::from_secs(10));
     assert_eq!(led(&mut world, &groups), [10, 10, 10]);
     world.assert_no_alarms();
@@ -74,6 +76,7 @@ fn a_broker_that_was_down_at_topic_creation_gets_its_share_of_leaders() {
         .iter()
         .map(|group| world.leader(*group))
         .collect::<Vec<_>>();
+
     let mut changes = 0;
     for _ in 0..120 {
         world.run_for(Duration::from_secs(1));
@@ -85,6 +88,7 @@ fn a_broker_that_was_down_at_topic_creation_gets_its_share_of_leaders() {
             .count();
         leaders = now;
     }
+
     assert_eq!(led(&mut world, &groups), [30, 30, 30]);
     assert_eq!(changes, 30, "no leader changes but those that are needed");
     world.assert_no_alarms();
@@ -98,15 +102,18 @@ fn pinned_leaders_are_not_rebalanced_until_they_are_unpinned() {
         *assignment = vec![vec![N1, N2, N3]; 6];
     }
     world.command(command).expect("created");
+
     let groups: Vec<GroupId> = (0..6)
         .map(|partition| world.group("chosen", partition))
         .collect();
+
     // The next controller learns of the pins from a snapshot.
     for _ in 0..3 {
         world.until("a snapshot", |world| {
             world.command(ControllerCommand::SnapshotMetadata).ok()
         });
     }
+
     for node in [N1, N2, N3] {
         world.end(node, End::Killed);
         world.start(node);
@@ -114,6 +121,7 @@ fn pinned_leaders_are_not_rebalanced_until_they_are_unpinned() {
     }
     world.run_for(AFTER * 4);
     assert_eq!(led(&mut world, &groups), [6, 0, 0]);
+
     for index in (0..6).map(PartitionIndex) {
         let name = "chosen".into();
         let replicas = vec![N1, N2, N3];
@@ -128,6 +136,7 @@ fn pinned_leaders_are_not_rebalanced_until_they_are_unpinned() {
             })
             .expect("accepted");
     }
+
     world.run_for(AFTER * 4);
     assert_eq!(led(&mut world, &groups), [2, 2, 2]);
     world.assert_no_alarms();
@@ -143,6 +152,7 @@ fn a_flapping_broker_gets_no_leaderships() {
         world.run_for(AFTER - Duration::from_secs(5));
         assert_eq!(led(&mut world, &groups)[0], 0);
     }
+
     world.run_for(Duration::from_secs(15));
     assert_eq!(led(&mut world, &groups), [10, 10, 10]);
     world.assert_no_alarms();
@@ -162,9 +172,11 @@ fn leadership_is_not_offered_to_a_closed_preferred_replica() {
         cause: FailureCause::Other,
         reason: "segment 3 is unreadable".to_owned(),
     });
+
     world.until("another leader", |world| {
         (world.leader(group) != N1).then_some(())
     });
+
     // Produce often enough to hit any transfer, which takes up to an election timeout.
     for number in 0..300 {
         let asked = world.now;
@@ -192,15 +204,18 @@ fn the_backoff_of_one_transfer_does_not_delay_others() {
         .iter()
         .find(|group| world.leader(**group) == N1)
         .expect("a third of them");
+
     world.end(N1, End::Killed);
     world.start(N1);
     world.node(N1).sync_us = 1_500_000;
+
     // Keep writing, so that the slow node never catches up.
     for _ in 0..1200 {
         let leader = world.leader(busy);
         world.send(leader, busy, "x");
         world.run_for(Duration::from_millis(300));
     }
+
     assert_ne!(world.leader(busy), N1);
     let request = world.ask(N2, |request| Event::Transfer {
         request,
@@ -235,6 +250,7 @@ fn priorities_choose_leaders_and_leave_no_group_without_one() {
     assert_eq!(led_with(&mut world, &groups, [100, 40, 40]), [30, 0, 0]);
     assert_eq!(led_with(&mut world, &groups, [0, 0, 1]), [0, 0, 30]);
     assert_eq!(led_with(&mut world, &groups, [100, 40, 0]), [30, 0, 0]);
+
     world.end(N1, End::Killed);
     world.run_for(Duration::from_secs(5));
     assert_eq!(led(&mut world, &groups), [0, 30, 0]);
@@ -243,6 +259,7 @@ fn priorities_choose_leaders_and_leave_no_group_without_one() {
         [0, 30, 0],
         "nobody else is fit"
     );
+
     world.assert_no_alarms();
 }
 
@@ -263,12 +280,14 @@ fn a_node_with_a_slow_disk_sheds_its_leaderships() {
         slow: true,
         ..Condition::default()
     });
+
     for node in [N1, N2, N3] {
         world.node(node).submit(Event::Liveness {
             peer: N1,
             change: change.clone(),
         });
     }
+
     world.run_for(AFTER * 3);
     assert_eq!(led(&mut world, &groups)[0], 0);
 }
@@ -280,6 +299,7 @@ fn a_metadata_voter_that_stays_down_is_replaced() {
     world.add(spare);
     world.register(spare, Incarnation(4)).expect("registered");
     world.end(N2, End::Killed);
+
     for (seconds, voters) in [(280, [N1, N2, N3]), (40, [N1, N3, spare])] {
         world.run_for(Duration::from_secs(seconds));
         assert_eq!(

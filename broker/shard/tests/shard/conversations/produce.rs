@@ -34,12 +34,14 @@ fn the_preferred_leader_leads_a_new_topic_at_once() {
     let mut world = World::registered();
     let command = world.topic("wide", Some(6), &[]);
     world.command(command).expect("created");
+
     let before = world.now;
     let mut led = std::collections::BTreeMap::new();
     for partition in 0..6 {
         let group = world.group("wide", partition);
         *led.entry(world.leader(group)).or_insert(0) += 1;
     }
+
     assert_eq!(led.into_values().collect::<Vec<_>>(), [2, 2, 2]);
     assert!(
         world.now.since(before) < Duration::from_millis(300),
@@ -67,6 +69,7 @@ fn only_quorum_durability_waits_for_the_followers_disks() {
     let [first, second] = others(leader);
     world.node(first).sync_us = 300_000;
     world.node(second).sync_us = 300_000;
+
     let mut asked = Vec::new();
     for durability in [
         Durability::None,
@@ -77,12 +80,14 @@ fn only_quorum_durability_waits_for_the_followers_disks() {
         let make = world.produce_event(group, "x", None, durability, Duration::from_secs(5));
         asked.push(world.ask(leader, make));
     }
+
     let began = world.now;
     let mut took = Vec::new();
     for (offset, request) in asked.into_iter().enumerate() {
         assert_eq!(base_offset(world.produced(request)), Offset(offset as u64));
         took.push(world.now.since(began));
     }
+
     assert_eq!(took[0], Duration::ZERO, "without waiting");
     assert!(
         took[1] < Duration::from_millis(1),
@@ -104,6 +109,7 @@ fn an_isolated_leader_fails_its_parked_produces() {
     world.produce(group, "before").expect("acknowledged");
     let leader = world.leader(group);
     world.isolate(leader);
+
     let parked = world.send(leader, group, "parked");
     // The leader notices that it lost its majority and fails the produce, instead of letting the client wait.
     let outcome = world.produced(parked);
@@ -111,11 +117,13 @@ fn an_isolated_leader_fails_its_parked_produces() {
         matches!(outcome, Err(ProduceError::LeadershipLost { .. })),
         "{outcome:?}"
     );
+
     let next = world.until("another leader", |world| {
         Some(world.leader(group)).filter(|next| *next != leader)
     });
     let request = world.send(next, group, "after");
     assert_eq!(base_offset(world.produced(request)), Offset(1));
+
     world.heal();
     let texts: Vec<String> = world
         .converged(group)
@@ -127,6 +135,7 @@ fn an_isolated_leader_fails_its_parked_produces() {
         ["before", "after"],
         "the uncommitted batch is truncated"
     );
+
     world.assert_no_alarms();
 }
 
@@ -136,6 +145,7 @@ fn a_killed_leader_is_replaced_and_rejoins() {
     for text in ["a", "b", "c"] {
         world.produce(group, text).expect("acknowledged");
     }
+
     let leader = world.leader(group);
     world.end(leader, End::Killed);
     let began = world.now;
@@ -145,6 +155,7 @@ fn a_killed_leader_is_replaced_and_rejoins() {
         "took {:?}",
         world.now.since(began)
     );
+
     world.start(leader);
     assert_eq!(world.read_all(group), ["a", "b", "c", "d"]);
     world.converged(group);
@@ -163,11 +174,13 @@ fn a_power_loss_on_all_nodes_loses_no_acknowledged_record() {
     for node in [N1, N2, N3] {
         world.end(node, End::PowerCut);
     }
+
     for node in [N1, N2, N3] {
         world.start(node);
     }
     assert_eq!(base_offset(world.produce(group, "d")), Offset(3));
     assert_eq!(world.read_all(group), ["a", "b", "c", "d"]);
+
     world.assert_no_alarms();
 }
 
@@ -181,6 +194,7 @@ fn a_retry_returns_the_original_offset() {
         base_offset(world.produce_with(group, "c", (7, 0, 2))),
         Offset(2)
     );
+
     let again = world
         .produce_with(group, "a b", (7, 0, 0))
         .expect("acknowledged");
@@ -203,6 +217,7 @@ fn a_retry_of_an_uncommitted_batch_waits_for_the_same_commit() {
     for node in others(leader) {
         world.node(node).sync_us = 100_000;
     }
+
     let first = world.send_with(leader, group, "a", (7, 0, 0));
     let again = world.send_with(leader, group, "a", (7, 0, 0));
     world.run_for(Duration::from_millis(50));
@@ -218,11 +233,13 @@ fn a_retry_after_a_leader_change_and_a_restart_is_recognised() {
     world
         .produce_with(group, "a", (7, 0, 0))
         .expect("acknowledged");
+
     let second = world
         .produce_with(group, "b", (7, 0, 1))
         .expect("acknowledged");
     let leader = world.leader(group);
     world.end(leader, End::Killed);
+
     let again = world
         .produce_with(group, "a", (7, 0, 0))
         .expect("acknowledged");
@@ -231,6 +248,7 @@ fn a_retry_after_a_leader_change_and_a_restart_is_recognised() {
         (Offset(0), true),
         "by the next leader"
     );
+
     world.start(leader);
     world.converged(group);
     for node in [N1, N2, N3] {
@@ -239,6 +257,7 @@ fn a_retry_after_a_leader_change_and_a_restart_is_recognised() {
     for node in [N1, N2, N3] {
         world.start(node);
     }
+
     let again = world
         .produce_with(group, "b", (7, 0, 1))
         .expect("acknowledged");
@@ -264,18 +283,22 @@ fn a_retry_of_a_truncated_batch_is_appended_again() {
     world
         .produce_with(group, "a", (7, 0, 0))
         .expect("acknowledged");
+
     let leader = world.leader(group);
     world.isolate(leader);
     let lost = world.send_with(leader, group, "b", (7, 0, 1));
     assert!(world.produced(lost).is_err());
+
     let next = world.until("another leader", |world| {
         Some(world.leader(group)).filter(|next| *next != leader)
     });
     let request = world.send_with(next, group, "b", (7, 0, 1));
     let again = world.produced(request).expect("acknowledged");
     assert_eq!((again.base_offset, again.duplicate), (Offset(1), false));
+
     world.heal();
     world.converged(group);
+
     // The old leader has truncated its own copy of the batch, and knows the new one.
     world.end(next, End::Killed);
     let again = world
@@ -313,6 +336,7 @@ fn sequence_gaps_and_old_epochs_are_rejected() {
         }),
         "a new epoch begins at zero"
     );
+
     world
         .produce_with(group, "b", (7, 2, 0))
         .expect("acknowledged");
@@ -323,11 +347,13 @@ fn sequence_gaps_and_old_epochs_are_rejected() {
 fn produces_are_rejected_while_disk_space_is_low() {
     let (mut world, group) = World::with_topic();
     world.produce(group, "a").expect("acknowledged");
+
     // Fill all disks, or leadership would move to another node.
     for node in [N1, N2, N3] {
         world.node(node).full = true;
     }
     world.run_for(Duration::from_millis(200));
+
     for node in [N1, N2, N3] {
         let low = DiskSpace::Low {
             free_bytes: 10,
@@ -335,6 +361,7 @@ fn produces_are_rejected_while_disk_space_is_low() {
         };
         world.node(node).submit(Event::DiskSpace(low));
     }
+
     assert_eq!(
         world.produce(group, "b"),
         Err(ProduceError::DiskFull {
@@ -343,6 +370,7 @@ fn produces_are_rejected_while_disk_space_is_low() {
         })
     );
     assert_eq!(world.read_all(group), ["a"], "reads continue");
+
     for node in [N1, N2, N3] {
         world.node(node).full = false;
         world.node(node).submit(Event::DiskSpace(DiskSpace::Enough));
@@ -356,6 +384,7 @@ fn an_append_that_the_disk_rejects_is_rolled_back() {
     world
         .produce_with(group, "a", (7, 0, 0))
         .expect("acknowledged");
+
     let leader = world.leader(group);
     world.node(leader).full = true;
     let refused = world.send_with(leader, group, "b", (7, 0, 1));
@@ -364,6 +393,7 @@ fn an_append_that_the_disk_rejects_is_rolled_back() {
         Err(ProduceError::Busy),
         "the batch was not appended"
     );
+
     // Another replica has disk space, and takes over.
     let next = world.until("another leader", |world| {
         Some(world.leader(group)).filter(|next| *next != leader)
@@ -374,6 +404,7 @@ fn an_append_that_the_disk_rejects_is_rolled_back() {
         (produced.base_offset, produced.duplicate),
         (Offset(1), false)
     );
+
     world.node(leader).full = false;
     world.converged(group);
     world.assert_no_alarms();
@@ -385,6 +416,7 @@ fn a_follower_with_a_full_disk_catches_up_later() {
     let leader = world.leader(group);
     let [full, _] = others(leader);
     world.node(full).full = true;
+
     for text in ["a", "b", "c"] {
         world
             .produce(group, text)
@@ -393,6 +425,7 @@ fn a_follower_with_a_full_disk_catches_up_later() {
     world.run_for(Duration::from_secs(1));
     world.node(full).full = false;
     assert_eq!(world.converged(group).len(), 3);
+
     world.assert_no_alarms();
 }
 
@@ -404,6 +437,7 @@ fn memory_durability_does_not_count_a_follower_whose_write_failed() {
     let [full, gone] = others(leader);
     world.end(gone, End::PowerCut);
     world.node(full).full = true;
+
     let wait = Duration::from_millis(700);
     let make = world.produce_event(group, "b", None, Durability::Memory, wait);
     let request = world.ask(leader, make);
@@ -412,6 +446,7 @@ fn memory_durability_does_not_count_a_follower_whose_write_failed() {
         Err(ProduceError::TimedOut),
         "only the leader holds it"
     );
+
     world.node(full).full = false;
     let make = world.produce_event(group, "c", None, Durability::Memory, Duration::from_secs(5));
     let request = world.ask(leader, make);
@@ -420,6 +455,7 @@ fn memory_durability_does_not_count_a_follower_whose_write_failed() {
         world.nodes[&full].last(group),
         world.nodes[&leader].last(group)
     );
+
     world.assert_no_alarms();
 }
 
@@ -428,6 +464,7 @@ fn every_replica_recognises_retries_of_batches_that_retention_deleted() {
     let mut world = World::registered();
     let command = world.topic("short", Some(1), &[("retention.ms", "1000")]);
     world.command(command).expect("created");
+
     let group = world.group("short", 0);
     let leader = world.leader(group);
     let [away, other] = others(leader);
@@ -443,17 +480,20 @@ fn every_replica_recognises_retries_of_batches_that_retention_deleted() {
         .produce_with(group, "x", (8, 0, 0))
         .expect("acknowledged");
     world.run_for(Duration::from_secs(91));
+
     // The records are gone. `away` is behind the log's start and is reset.
     world.start(away);
     world
         .produce_with(group, "y", (8, 0, 1))
         .expect("acknowledged");
+
     let texts: Vec<String> = world
         .converged(group)
         .into_iter()
         .map(|(_, text)| text)
         .collect();
     assert_eq!(texts, ["y"]);
+
     // Check each possible leader: the old one, one that was reset, and one that was restarted.
     let known = |world: &mut World, leader: NodeId| {
         assert_eq!(world.leader(group), leader);
@@ -468,6 +508,7 @@ fn every_replica_recognises_retries_of_batches_that_retention_deleted() {
                 .expect("acknowledged");
             assert!(again.duplicate, "{text} on {leader}");
         }
+
         let gap = world.produce_with(group, "z", (7, 0, 3));
         assert_eq!(
             gap,
@@ -478,6 +519,7 @@ fn every_replica_recognises_retries_of_batches_that_retention_deleted() {
             "on {leader}"
         );
     };
+
     known(&mut world, leader);
     for next in [away, other, leader] {
         if next == other {
@@ -485,6 +527,7 @@ fn every_replica_recognises_retries_of_batches_that_retention_deleted() {
             world.start(other);
             world.run_for(Duration::from_secs(1));
         }
+
         let from = world.leader(group);
         let transfer = |request| Event::Transfer {
             request,
@@ -498,6 +541,7 @@ fn every_replica_recognises_retries_of_batches_that_retention_deleted() {
         });
         known(&mut world, next);
     }
+
     world.assert_no_alarms();
 }
 
@@ -506,6 +550,7 @@ fn oversized_and_misdirected_batches_are_rejected() {
     let mut world = World::registered();
     let command = world.topic("small", Some(1), &[("max.message.bytes", "70")]);
     world.command(command).expect("created");
+
     let group = world.group("small", 0);
     assert_eq!(base_offset(world.produce(group, "fits")), Offset(0));
     assert_eq!(
@@ -515,14 +560,17 @@ fn oversized_and_misdirected_batches_are_rejected() {
             bytes_max: 70
         })
     );
+
     let request = world.send(N1, GroupId(4711), "x");
     assert_eq!(world.produced(request), Err(ProduceError::UnknownGroup));
+
     let request = world.send(N1, GroupId::COORDINATOR, "x");
     assert_eq!(
         world.produced(request),
         Err(ProduceError::UnknownGroup),
         "the metadata group accepts no batches"
     );
+
     let leader = world.leader(group);
     let [follower, _] = others(leader);
     let request = world.send(follower, group, "x");
@@ -540,6 +588,7 @@ fn a_produce_without_a_majority_times_out() {
     for node in others(leader) {
         world.node(node).sync_us = 2_000_000;
     }
+
     let make = world.produce_event(
         group,
         "a",
@@ -551,6 +600,7 @@ fn a_produce_without_a_majority_times_out() {
     let began = world.now;
     assert_eq!(world.produced(request), Err(ProduceError::TimedOut));
     assert_eq!(world.now.since(began), Duration::from_millis(100));
+
     world.run_for(Duration::from_secs(5));
     assert_eq!(
         world.read_all(group),
@@ -566,6 +616,7 @@ fn a_batch_for_another_term_is_rejected() {
     let term = world.describe(leader, group).expect("a replica").term;
     let send = |world: &mut World, in_term| produce_in(world, leader, group, in_term);
     assert_eq!(base_offset(send(&mut world, term)), Offset(0));
+
     for other in [Term(term.get() - 1), term.next()] {
         let refused = send(&mut world, other);
         assert!(
@@ -579,6 +630,7 @@ fn a_batch_for_another_term_is_rejected() {
             "{refused:?}"
         );
     }
+
     assert_eq!(
         base_offset(send(&mut world, term)),
         Offset(1),
@@ -604,6 +656,7 @@ fn produce_in(
         },
         other => other,
     });
+
     world.produced(request)
 }
 
@@ -615,23 +668,27 @@ fn group_coordinators_write_into_the_upper_half_of_the_reserve() {
         world.node(node).full = true;
     }
     world.run_for(Duration::from_millis(200));
+
     let leader = world.leader(group);
     let term = world.describe(leader, group).expect("a replica").term;
     for node in [N1, N2, N3] {
         world.node(node).full = false;
     }
+
     for (free_bytes, taken) in [(19, true), (10, true), (9, false)] {
         let low = DiskSpace::Low {
             free_bytes,
             reserve_bytes: 20,
         };
         world.node(leader).submit(Event::DiskSpace(low));
+
         let full = Err(ProduceError::DiskFull {
             free_bytes,
             reserve_bytes: 20,
         });
         let others = world.send(leader, group, "b");
         assert_eq!(world.produced(others), full);
+
         let written = produce_in(&mut world, leader, group, term);
         assert_eq!(written.is_ok(), taken, "{free_bytes}: {written:?}");
     }

@@ -28,6 +28,7 @@ fn delete(world: &mut World, group: GroupId, up_to: DeleteUpTo) {
         up_to,
         deadline,
     });
+
     match world.shard_answer(request) {
         Reply::RecordsDeleted(outcome) => outcome.expect("deleted"),
         other => panic!("not a deletion's answer: {other:?}"),
@@ -74,6 +75,7 @@ fn a_retry_is_recognised_after_its_batch_was_deleted_and_all_were_restarted() {
         .expect("acknowledged");
     delete(&mut world, group, DeleteUpTo::HighWatermark);
     world.run_for(Duration::from_secs(1));
+
     for node in [N1, N2, N3] {
         let log = &world.nodes[&node].disk.live[&group].log;
         assert_eq!(
@@ -82,9 +84,11 @@ fn a_retry_is_recognised_after_its_batch_was_deleted_and_all_were_restarted() {
             "the records are gone"
         );
     }
+
     restart_all(&mut world);
     assert!(duplicate(&mut world, group, "b", (7, 0, 1)));
     assert!(duplicate(&mut world, group, "a", (7, 0, 0)));
+
     let gap = world.produce_with(group, "d", (7, 0, 3));
     assert_eq!(
         gap,
@@ -94,6 +98,7 @@ fn a_retry_is_recognised_after_its_batch_was_deleted_and_all_were_restarted() {
         })
     );
     assert!(!duplicate(&mut world, group, "c", (7, 0, 2)));
+
     world.assert_no_alarms();
 }
 
@@ -104,17 +109,20 @@ fn a_deletion_below_the_last_snapshot_writes_no_new_one() {
     world.produce(group, "plain").expect("acknowledged");
     delete(&mut world, group, DeleteUpTo::HighWatermark);
     assert_eq!(snapshots(&world, N1, group), [], "there are no producers");
+
     for nth in 0..4 {
         world
             .produce_with(group, "x", (7, 0, nth))
             .expect("acknowledged");
     }
+
     for node in [N1, N2, N3] {
         world.node(node).keeps_files = true;
     }
     for offset in [2, 3, 5] {
         delete(&mut world, group, DeleteUpTo::Offset(Offset(offset)));
     }
+
     world.converged(group);
     assert_eq!(snapshots(&world, N1, group).len(), 1);
     world
@@ -133,6 +141,7 @@ fn an_active_producer_continues_after_a_compaction_and_a_restart() {
         ("min.cleanable.dirty.ratio", "0.01"),
         ("delete.retention.ms", "0"),
     ]);
+
     let large = |key: &str| format!("{key}={}", "x".repeat(300));
     // Another producer overwrites the key of this producer's last batch, but not of the earlier one.
     world
@@ -141,12 +150,14 @@ fn an_active_producer_continues_after_a_compaction_and_a_restart() {
     world
         .produce_with(group, &large("a"), (7, 0, 1))
         .expect("acknowledged");
+
     for round in 0..3 {
         for _ in 0..20 {
             world.produce(group, &large("a")).expect("acknowledged");
         }
         world.run_for(ONE_CHECK * 2);
         world.converged(group);
+
         for node in [N1, N2, N3] {
             let batches = world.nodes[&node].disk.live[&group].log.texts();
             assert_eq!(batches.len(), 2, "round {round}: compacted");
@@ -156,12 +167,14 @@ fn an_active_producer_continues_after_a_compaction_and_a_restart() {
                 "earlier ones are compacted"
             );
         }
+
         restart_all(&mut world);
         assert!(
             duplicate(&mut world, group, &large("a"), (7, 0, 1)),
             "round {round}"
         );
     }
+
     let gap = world.produce_with(group, "a=1", (7, 0, 3));
     assert_eq!(
         gap,
@@ -171,6 +184,7 @@ fn an_active_producer_continues_after_a_compaction_and_a_restart() {
         })
     );
     assert!(!duplicate(&mut world, group, "a=1", (7, 0, 2)));
+
     world.assert_no_alarms();
 }
 
@@ -183,12 +197,14 @@ fn retention_waits_for_one_snapshot_and_then_writes_nothing_more() {
                 .produce_with(group, "x", (7, 0, nth))
                 .expect("acknowledged");
         }
+
         world.run_for(ONE_CHECK);
         assert_eq!(
             snapshots(&world, N1, group).len(),
             1,
             "{limit:?}: the leader writes one"
         );
+
         world.run_for(ONE_CHECK * 2);
         let logs: Vec<(Offset, Index)> = [N1, N2, N3]
             .map(|node| {
@@ -200,6 +216,7 @@ fn retention_waits_for_one_snapshot_and_then_writes_nothing_more() {
             logs.iter().all(|(start, _)| *start >= Offset(2)),
             "{limit:?}: {logs:?}"
         );
+
         world.run_for(Duration::from_secs(7200));
         for (node, (_, last)) in [N1, N2, N3].into_iter().zip(logs) {
             assert_eq!(
@@ -208,6 +225,7 @@ fn retention_waits_for_one_snapshot_and_then_writes_nothing_more() {
                 "{limit:?}: nothing more is written"
             );
         }
+
         restart_all(&mut world);
         assert!(duplicate(&mut world, group, "x", (7, 0, 0)));
         world.assert_no_alarms();
@@ -231,8 +249,10 @@ fn a_truncated_snapshot_has_no_effect() {
         .produce_with(group, "a", (7, 0, 0))
         .expect("acknowledged");
     world.converged(group);
+
     let old = world.leader(group);
     world.isolate(old);
+
     // The old leader appends a batch, a snapshot that includes it, and a deletion. None of them commits.
     let lost = world.send_with(old, group, "lost", (7, 0, 1));
     let deadline = world.deadline(Duration::from_secs(1));
@@ -243,16 +263,20 @@ fn a_truncated_snapshot_has_no_effect() {
         up_to,
         deadline,
     });
+
     world.run_for(Duration::from_millis(5));
     assert_eq!(snapshots(&world, old, group).len(), 1);
     assert!(world.produced(lost).is_err());
+
     world.until("another leader", |world| {
         Some(world.leader(group)).filter(|new| *new != old)
     });
     assert!(!duplicate(&mut world, group, "b", (7, 0, 1)));
+
     world.heal();
     world.converged(group);
     assert_eq!(snapshots(&world, old, group), []);
+
     let from = world.leader(group);
     let request = world.ask(from, |request| Event::Transfer {
         request,
@@ -268,6 +292,7 @@ fn a_truncated_snapshot_has_no_effect() {
         "recognised from the committed log"
     );
     assert!(duplicate(&mut world, group, "a", (7, 0, 0)));
+
     world.assert_no_alarms();
 }
 
@@ -285,6 +310,7 @@ fn a_producer_idle_for_a_day_is_omitted_from_the_next_snapshot() {
         duplicate(&mut world, group, "a", (7, 0, 0)),
         "nothing was deleted"
     );
+
     delete(&mut world, group, DeleteUpTo::HighWatermark);
     world.run_for(Duration::from_secs(1));
     for node in [N1, N2, N3] {
@@ -294,10 +320,12 @@ fn a_producer_idle_for_a_day_is_omitted_from_the_next_snapshot() {
             .collect();
         assert_eq!(known, [1]);
     }
+
     assert!(duplicate(&mut world, group, "b", (8, 0, 0)));
     assert!(
         !duplicate(&mut world, group, "a", (7, 0, 0)),
         "an expired producer may start anywhere (KIP-360)"
     );
+
     world.assert_no_alarms();
 }

@@ -31,6 +31,7 @@ fn overflow(
         world.answers.contains_key(&last),
         "the extra request is answered at once"
     );
+
     (last, requests)
 }
 
@@ -42,16 +43,19 @@ fn too_many_pending_produces_are_rejected_as_busy() {
         .produce(group, "the leader's own first entry is committed with it")
         .expect("acknowledged");
     world.muted.insert(group);
+
     let (last, waiting) = overflow(&mut world, PENDING_ENTRIES_MAX, |world| {
         world.send(leader, group, "x")
     });
     assert_eq!(world.produced(last), Err(ProduceError::Busy));
+
     world.muted.clear();
     for request in waiting {
         world
             .produced(request)
             .expect("acknowledged once there is a majority again");
     }
+
     world
         .produce(group, "y")
         .expect("the queue has capacity again");
@@ -66,9 +70,11 @@ fn too_many_parked_fetches_are_rejected_as_busy() {
         world.fetch_from(leader, group, 0, 1, wait)
     });
     assert_eq!(world.fetched(last), Err(FetchError::Busy));
+
     for request in waiting {
         world.fetched(request).expect("answered by its deadline");
     }
+
     let again = world.fetch_from(leader, group, 0, 1, Duration::from_millis(1));
     world.fetched(again).expect("the queue has capacity again");
 }
@@ -78,6 +84,7 @@ fn too_many_waiting_commands_are_rejected_as_busy() {
     let mut world = World::registered();
     let leader = world.leader(GroupId::COORDINATOR);
     world.muted.insert(GroupId::COORDINATOR);
+
     let deadline = world.deadline(Duration::from_secs(5));
     let command = ControllerCommand::AllocateProducerIds;
     let (last, _) = overflow(&mut world, PARKED_COMMANDS_MAX, |world| {
@@ -108,9 +115,11 @@ fn messages_for_unknown_groups_are_dropped_and_counted() {
         entries: Vec::new(),
         payload: None,
     });
+
     world.run_for(Duration::from_millis(1));
     let process = world.nodes[&N1].process.as_ref().expect("runs");
     assert_eq!(process.shards[0].counters().messages_to_unknown_groups, 1);
+
     world.assert_no_alarms();
 }
 
@@ -124,6 +133,7 @@ fn an_idle_group_has_no_timer() {
         1,
         "it is on shard 1, which keeps no liveness"
     );
+
     for node in world.nodes.values() {
         let shard: &Shard = &node.process.as_ref().expect("runs").shards[1];
         let wait = shard.deadline().map(|at| at.since(world.now));
@@ -154,6 +164,7 @@ fn retention_still_runs_after_a_leader_with_low_disk_space_steps_down() {
         free_bytes: 1,
         reserve_bytes: 2,
     }));
+
     // Leadership moves to a node with disk space, which runs retention at its next check.
     world.run_for(Duration::from_secs(31));
     let description = world.describe(leader, group).expect("is here");
@@ -170,15 +181,18 @@ fn low_disk_space_runs_retention_at_once_if_no_other_node_has_space() {
         world.node(node).full = true;
     }
     world.run_for(Duration::from_secs(1));
+
     // All nodes have reported low disk space. Entries without records can still use the reserve.
     for node in [N1, N2, N3] {
         world.node(node).full = false;
     }
+
     world.node(leader).submit(Event::DiskSpace(DiskSpace::Low {
         free_bytes: 1,
         reserve_bytes: 2,
     }));
     world.run_for(Duration::from_millis(100));
+
     for node in [N1, N2, N3] {
         let description = world.describe(node, group).expect("is here");
         assert!(
@@ -192,6 +206,7 @@ fn low_disk_space_runs_retention_at_once_if_no_other_node_has_space() {
 fn a_thousand_groups_fail_over_quickly() {
     const TOPICS: usize = 10;
     const PARTITIONS: u32 = 100;
+
     let mut world = World::registered();
     let mut groups: Vec<GroupId> = Vec::new();
     for topic in 0..TOPICS {
@@ -202,9 +217,11 @@ fn a_thousand_groups_fail_over_quickly() {
             groups.push(world.group(&name, usize::try_from(partition).expect("small")));
         }
     }
+
     for group in &groups {
         world.leader(*group);
     }
+
     let terms = |world: &mut World, nodes: &[NodeId]| -> u64 {
         groups
             .iter()
@@ -221,6 +238,7 @@ fn a_thousand_groups_fail_over_quickly() {
             .sum()
     };
     let before = terms(&mut world, &[N1, N2, N3]);
+
     world.end(N1, End::PowerCut);
     let began = world.now;
     world.until("a leader for every group among the two", |world| {
@@ -235,14 +253,17 @@ fn a_thousand_groups_fail_over_quickly() {
         };
         groups.iter().all(led).then_some(())
     });
+
     let took = world.now.since(began);
     assert!(took < Duration::from_secs(5), "took {took:?}");
+
     let moved = groups.len() / 3;
     let elections = terms(&mut world, &[N2, N3]) - before;
     assert!(
         elections < 3 * u64::try_from(moved).expect("small"),
         "{elections} elections for {moved} groups"
     );
+
     println!(
         "{moved} groups have new leaders {took:?} after the power cut, after {elections} elections"
     );

@@ -56,6 +56,7 @@ impl World {
                     found = Some(partition);
                 }
             }
+
             found
         })
     }
@@ -82,12 +83,14 @@ fn a_reassigned_partition_keeps_all_its_records() {
     let (mut world, group) = World::placed(&[N1, N2]);
     let mut texts = Vec::new();
     world.write(group, &mut texts, 20);
+
     // Move across all nodes, including back to those that deleted their replica.
     for replicas in [[N2, N3], [N3, N1], [N1, N2], [N3, N2]] {
         assert_eq!(world.place(&replicas), Ok(ControllerReply::Done));
         world.write(group, &mut texts, 5);
         let partition = world.settled();
         assert_eq!(partition.replicas, replicas);
+
         let mut sorted = replicas.to_vec();
         sorted.sort_unstable();
         world.until("the old replicas are deleted", |world| {
@@ -95,6 +98,7 @@ fn a_reassigned_partition_keeps_all_its_records() {
         });
         assert_eq!(world.read_all(group), texts);
     }
+
     world.assert_no_alarms();
 }
 
@@ -108,6 +112,7 @@ fn a_reassignment_can_be_cancelled() {
     world.write(group, &mut texts, 5);
     assert_eq!(world.place(&[]), Ok(ControllerReply::Done));
     assert_eq!(world.settled().replicas, [N1, N2]);
+
     world.start(N3);
     world.write(group, &mut texts, 5);
     assert_eq!(world.read_all(group), texts);
@@ -115,6 +120,7 @@ fn a_reassignment_can_be_cancelled() {
         world.place(&[]),
         Err(ControllerError::NoReassignment { .. })
     ));
+
     world.until("node 3 deletes its replica", |world| {
         (world.holders(group) == [N1, N2]).then_some(())
     });
@@ -132,16 +138,20 @@ fn a_replica_removed_while_its_node_was_down_is_deleted_on_restart() {
         world.settled();
         world.write(group, &mut texts, 5);
         assert_eq!(world.holders(group), ALL);
+
         world.start(N1);
         world.until("node 1 deletes its replica", |world| {
             (world.holders(group) == [N2, N3]).then_some(())
         });
+
         // The node can then get a new replica.
         world.place(&[N1, N2, N3]).expect("accepted");
         assert_eq!(world.settled().replicas, ALL);
+
         world.end(N2, how);
         world.write(group, &mut texts, 5);
         assert_eq!(world.read_all(group), texts);
+
         world.assert_no_alarms();
     }
 }
@@ -167,9 +177,11 @@ fn stale_metadata_does_not_delete_a_replica_that_was_added_back() {
     world.start(N1);
     world.run_for(Duration::from_secs(2));
     assert!(world.holders(group).contains(&N1));
+
     world.heal();
     world.write(group, &mut texts, 5);
     assert_eq!(world.read_all(group), texts);
+
     world.assert_no_alarms();
 }
 
@@ -182,12 +194,14 @@ fn three_writers_lose_nothing_during_reassignments_over_ten_nodes() {
             .register(node, raftline_proto::ids::Incarnation(node.0.into()))
             .expect("registered");
     }
+
     let mut next = [0; 3];
     for round in 0..20 {
         let wanted: Vec<NodeId> = (0..[3, 4, 5, 2][round as usize % 4])
             .map(|nth| NodeId((round * 7 + nth * 3) % 10 + 1))
             .collect();
         world.place(&wanted).expect("accepted");
+
         for _ in 0..60 {
             let leader = world.leader(group);
             let sent = [0, 1, 2].map(|writer| {
@@ -198,13 +212,16 @@ fn three_writers_lose_nothing_during_reassignments_over_ten_nodes() {
                     (writer as u64, 0, next[writer]),
                 )
             });
+
             for (request, sequence) in sent.into_iter().zip(&mut next) {
                 *sequence += u32::from(world.produced(request).is_ok());
             }
             world.run_for(Duration::from_millis(5));
         }
+
         assert_eq!(world.settled().replicas, wanted);
     }
+
     let texts = world.read_all(group);
     for (writer, count) in next.into_iter().enumerate() {
         let own = texts
@@ -216,6 +233,7 @@ fn three_writers_lose_nothing_during_reassignments_over_ten_nodes() {
             "writer {writer}"
         );
     }
+
     world.assert_no_alarms();
 }
 
@@ -226,6 +244,7 @@ fn followers_notice_a_leader_that_dies_while_removing_itself() {
     let (mut world, group) = World::placed(&ALL);
     world.produce(group, "a").expect("written");
     world.place(&[N2, N3]).expect("accepted");
+
     let is_without = |world: &World, node| {
         let shards = world.nodes[&node]
             .process
@@ -247,8 +266,10 @@ fn a_removed_leader_reports_an_unknown_outcome_for_appended_batches() {
     let (mut world, group) = World::placed(&ALL);
     world.produce(group, "a").expect("acknowledged");
     world.converged(group);
+
     let leader = world.leader(group);
     let others: Vec<NodeId> = ALL.into_iter().filter(|node| *node != leader).collect();
+
     // The `TimeoutNow` of an abandoned transfer arrives late, and the leader does not learn that it is deposed.
     world.cut_replica = Some((group, leader));
     let message = Message::TimeoutNow {
@@ -261,6 +282,7 @@ fn a_removed_leader_reports_an_unknown_outcome_for_appended_batches() {
         entries: vec![],
         payload: None,
     });
+
     let produce = world.send(leader, group, "b");
     world.place(&others).expect("accepted");
     assert_eq!(

@@ -46,9 +46,11 @@ fn each_corrupt_replica_is_rebuilt_on_the_same_node() {
         world.fail(node, group, FailureCause::Damage);
         world.rebuilt(node, group, &replicas);
     }
+
     world.end(N2, End::Killed);
     world.produce(group, "b").expect("written");
     assert_eq!(world.read_all(group), ["a", "b"]);
+
     world.assert_no_alarms();
 }
 
@@ -82,6 +84,7 @@ fn a_duplicate_corruption_report_does_not_remove_the_new_replica() {
     let replicas = world.replicas("orders").expect("settled");
     world.fail(N2, group, FailureCause::Damage);
     world.rebuilt(N2, group, &replicas);
+
     let (id, index) = world
         .describe(N2, group)
         .and_then(|replica| replica.partition)
@@ -93,6 +96,7 @@ fn a_duplicate_corruption_report_does_not_remove_the_new_replica() {
         assignment_epoch: 0,
         fate: ReplicaFate::Damaged,
     };
+
     world
         .command(ControllerCommand::ReportReplica(late))
         .expect("answered");
@@ -106,6 +110,7 @@ fn a_reassignment_does_not_switch_to_voters_without_a_working_majority() {
     let closed = world.leader(group);
     world.fail(closed, group, FailureCause::Other);
     world.produce(group, "b").expect("written");
+
     let leader = world.leader(group);
     world.place(&[closed, leader]).expect("accepted");
     world.run_for(Duration::from_secs(5));
@@ -125,11 +130,13 @@ fn a_rebuild_cannot_be_cancelled_like_a_reassignment() {
         world.describe(N2, group)?.failure.is_none().then_some(())
     });
     world.end(N2, End::Killed);
+
     let refused = world.place(&[]).expect_err("one copy fewer");
     assert!(
         refused.to_string().contains("restores a lost replica"),
         "{refused}"
     );
+
     world.start(N2);
     world.rebuilt(N2, group, &replicas);
 }
@@ -140,6 +147,7 @@ fn shipped_segments_never_replace_existing_entries() {
     let (mut world, group) = World::with_topic();
     world.produce(group, "a").expect("accepted");
     world.converged(group);
+
     let from = world.leader(group);
     let follower = world
         .running()
@@ -154,6 +162,7 @@ fn shipped_segments_never_replace_existing_entries() {
             last: before.last,
         },
     };
+
     world.node(follower).submit(Event::Side {
         from,
         group,
@@ -175,6 +184,7 @@ fn snapshots_on_demand_trim_the_metadata_log() {
             .command(ControllerCommand::SnapshotMetadata)
             .expect("committed");
     }
+
     world.run_for(Duration::from_secs(1));
     assert_eq!(
         world.node(N1).disk.live[&GroupId::COORDINATOR]
@@ -183,6 +193,7 @@ fn snapshots_on_demand_trim_the_metadata_log() {
             .len(),
         2
     );
+
     world.end(N1, End::Killed);
     world.start(N1);
     world.run_for(Duration::from_secs(3));
@@ -190,5 +201,6 @@ fn snapshots_on_demand_trim_the_metadata_log() {
         world.describe(N1, group).is_some(),
         "the topic is in the snapshot"
     );
+
     world.assert_no_alarms();
 }

@@ -13,6 +13,7 @@ use std::time::Duration;
 fn ten_clients_of_random_nodes_read_their_own_writes() {
     let (mut world, group) = World::with_topic();
     let mut random = Random::new(1);
+
     // For each client: the number of writes that it has read back, and the offset of its unread write.
     let mut clients: [(u32, Option<Offset>); 10] = [(0, None); 10];
     for round in 1..=300_u32 {
@@ -26,6 +27,7 @@ fn ten_clients_of_random_nodes_read_their_own_writes() {
             };
             asked.push((request, text));
         }
+
         for ((sequence, unread), (request, text)) in clients.iter_mut().zip(asked) {
             if unread.is_none() {
                 *unread = world
@@ -34,6 +36,7 @@ fn ten_clients_of_random_nodes_read_their_own_writes() {
                     .map(|produced| produced.base_offset);
                 continue;
             }
+
             match world.fetched(request) {
                 Ok((texts, _)) => {
                     assert_eq!(texts.first(), Some(&text), "round {round}");
@@ -46,6 +49,7 @@ fn ten_clients_of_random_nodes_read_their_own_writes() {
                 ),
             }
         }
+
         if round.is_multiple_of(50) {
             let leader = world.leader(group);
             world.end(leader, End::Killed);
@@ -53,6 +57,7 @@ fn ten_clients_of_random_nodes_read_their_own_writes() {
             world.start(leader);
         }
     }
+
     assert!(clients.iter().all(|(read, _)| *read >= 10), "{clients:?}");
     world.assert_no_alarms();
 }
@@ -87,8 +92,10 @@ fn isolated_groups_retry_at_a_bounded_total_rate() {
     world.run_for(Duration::from_secs(3));
     world.isolate(N1);
     world.run_for(Duration::from_secs(4));
+
     let before = world.node(N1).effects_done;
     world.run_for(Duration::from_secs(1));
+
     // Two shards, and two peers for each group.
     let asked = (world.node(N1).effects_done - before) / 4;
     assert!(
@@ -129,11 +136,13 @@ fn a_drain_transfers_hundreds_of_groups_with_shared_fsyncs() {
         world.node(node).sync_us = 10_000;
     }
     world.node(N1).submit(Event::Drain);
+
     let sent = [groups[0], groups[199]].map(|group| world.send(N1, group, "x"));
     assert_eq!(
         sent.map(|request| world.produced(request).is_ok()),
         [false, false]
     );
+
     world.run_for(Duration::from_millis(100));
     assert_eq!(world.drained, 2, "no group waits for the syncs of another");
     assert_spread(&mut world, &groups);
@@ -144,11 +153,13 @@ fn a_draining_node_serves_groups_until_the_window_reaches_them() {
     let (mut world, groups) = led_by_the_first(4 * DRAIN_WINDOW);
     let began = world.now;
     world.node(N1).submit(Event::Drain);
+
     let sent = [groups[0], groups[groups.len() - 1]].map(|group| world.send(N1, group, "x"));
     assert_eq!(
         sent.map(|request| world.produced(request).is_ok()),
         [false, true]
     );
+
     world.until("both shards are drained", |world| {
         (world.drained == 2).then_some(())
     });
@@ -168,6 +179,7 @@ fn unresponsive_successors_do_not_delay_the_drain_of_other_groups() {
     world.run_for(DRAIN_WINDOW_WAIT * 2);
     assert_spread(&mut world, others);
     assert!(others.iter().all(|group| world.leader(*group) != N1));
+
     let again = world.send(N1, stuck[0], "x");
     assert!(
         world.produced(again).is_err(),
@@ -181,6 +193,7 @@ fn slow_fsyncs_cause_no_split_votes_when_a_leader_dies() {
     for node in [N2, N3] {
         world.node(node).sync_us = 80_000;
     }
+
     let began = world.now;
     world.end(N1, End::Killed);
     assert_spread(&mut world, &groups);
@@ -200,6 +213,7 @@ fn drain_kill_and_isolate(thousands: u32) {
         world.create_topic(&name, 1000);
         groups.extend((0..1000).map(|partition| world.group(&name, partition)));
     }
+
     write_to_all(&mut world, &groups, 0);
 
     assert!(leads_any(&world, N1));
@@ -208,6 +222,7 @@ fn drain_kill_and_isolate(thousands: u32) {
         (world.drained == 2).then_some(())
     });
     assert!(!leads_any(&world, N1));
+
     world.end(N1, End::Killed);
     write_to_all(&mut world, &groups, 1);
     world.start(N1);
@@ -222,6 +237,7 @@ fn drain_kill_and_isolate(thousands: u32) {
     world.run_for(Duration::from_secs(3));
     write_to_all(&mut world, &groups, 3);
     world.heal();
+
     for group in groups {
         let texts: Vec<String> = world
             .converged(group)
@@ -230,6 +246,7 @@ fn drain_kill_and_isolate(thousands: u32) {
             .collect();
         assert_eq!(texts, ["0", "1", "2", "3"], "{group:?}");
     }
+
     world.assert_no_alarms();
 }
 
@@ -253,15 +270,19 @@ fn write_to_all(world: &mut World, groups: &[GroupId], sequence: u32) {
                 world.send_with(leader, group, &sequence.to_string(), (1, 0, sequence)),
             ));
         }
+
         for (group, request) in asked {
             if world.produced(request).is_err() {
                 left.push(group);
             }
         }
+
         if left.is_empty() {
             return;
         }
+
         world.run_for(Duration::from_millis(500));
     }
+
     panic!("{} groups do not take record {sequence}", left.len());
 }

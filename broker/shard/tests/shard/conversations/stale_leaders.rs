@@ -63,6 +63,7 @@ fn a_new_leaders_latest_offset_covers_every_acknowledged_record() {
     for text in ["a", "b", "c", "d", "e", "f"] {
         world.produce(group, text).expect("acknowledged");
     }
+
     // The followers do not know yet that the last record is committed.
     world.isolate(old);
     let new = successor(&mut world, group, old);
@@ -96,6 +97,7 @@ fn a_deposed_controller_answers_no_command_from_stale_metadata() {
         Ok(ControllerReply::Done),
         "nothing changes"
     );
+
     world.isolate(old);
     let unknown = ControllerCommand::DeleteTopic {
         name: "later".into(),
@@ -109,15 +111,18 @@ fn a_deposed_controller_answers_no_command_from_stale_metadata() {
             deadline,
         })
     });
+
     let new = successor(&mut world, GroupId::COORDINATOR, old);
     let make = world.topic("later", Some(1), &[]);
     world.command_on(new, make).expect("a majority agrees");
+
     for request in asked {
         let reply = world.shard_answer(request);
         let Reply::Controller(Err(ControllerError::NotLeader { .. })) = reply else {
             panic!("a deposed controller answered: {reply:?}");
         };
     }
+
     world.heal();
     assert_eq!(
         world.command(unknown),
@@ -132,9 +137,11 @@ fn a_deposed_leader_answers_no_offset_query() {
     let old = world.leader(group);
     world.produce(group, "a").expect("acknowledged");
     world.isolate(old);
+
     let asked = QUERIES.map(|query| ask(&mut world, old, group, query));
     let new = successor(&mut world, group, old);
     world.heal();
+
     let request = world.send(new, group, "b");
     world.produced(request).expect("acknowledged");
     for request in asked {
@@ -156,9 +163,11 @@ fn a_leader_that_nobody_hears_reports_no_stale_high_watermark() {
             .filter(|peer| *peer != old)
             .map(|peer| (old, peer)),
     );
+
     let new = successor(&mut world, group, old);
     let request = world.send(new, group, "b");
     world.produced(request).expect("acknowledged");
+
     let asked = world.fetch_from(old, group, 1, 0, Duration::ZERO);
     let told = world.fetched(asked);
     assert!(
@@ -176,6 +185,7 @@ fn a_follower_answers_every_offset_query_with_not_leader() {
         .into_iter()
         .find(|node| *node != leader)
         .expect("two of them");
+
     for query in QUERIES.into_iter().chain([OffsetQuery::EndOfTerm(Term(9))]) {
         let request = ask(&mut world, follower, group, query);
         let why = refusal(world.answer(request));
@@ -204,6 +214,7 @@ fn only_a_confirmed_leader_reports_an_unknown_term() {
             term: Term(1)
         }
     );
+
     world.isolate(leader);
     let request = ask(&mut world, leader, group, OffsetQuery::EndOfTerm(Term(9)));
     let why = refusal(world.answer(request));
@@ -216,12 +227,14 @@ fn a_new_leader_answers_not_yet_until_its_first_entry_commits() {
     let old = world.leader(group);
     world.produce(group, "a").expect("acknowledged");
     world.end(old, End::Killed);
+
     let new = successor(&mut world, group, old);
     let other = [N1, N2, N3]
         .into_iter()
         .find(|node| *node != old && *node != new)
         .expect("the third");
     world.node(other).sync_us = 1_950_000;
+
     let began = world.now;
     let latest = ask(&mut world, new, group, OffsetQuery::Latest);
     let fetch = world.fetch_from(new, group, 0, 0, Duration::from_millis(100));
@@ -242,6 +255,7 @@ fn a_new_leader_answers_not_yet_until_its_first_entry_commits() {
         world.now.since(began) <= Duration::from_secs(2),
         "a bounded wait"
     );
+
     world.run_for(Duration::from_secs(6));
     let latest = ask(&mut world, new, group, OffsetQuery::Latest);
     assert_eq!(
@@ -256,6 +270,7 @@ fn leadership_checks_append_no_entries() {
     let leader = world.leader(group);
     world.produce(group, "a").expect("acknowledged");
     world.run_for(Duration::from_secs(1));
+
     let last = world.node(leader).disk.live[&group].log.last();
     for _ in 0..50 {
         let fetches: Vec<RequestId> = (0..20)
@@ -268,11 +283,13 @@ fn leadership_checks_append_no_entries() {
                 "{outcome:?}"
             );
         }
+
         for query in QUERIES {
             let request = ask(&mut world, leader, group, query);
             world.answer(request);
         }
     }
+
     world.run_for(Duration::from_secs(1));
     assert_eq!(world.node(leader).disk.live[&group].log.last(), last);
 }
@@ -282,12 +299,14 @@ fn queries_beyond_the_limit_are_rejected_and_the_rest_are_answered() {
     let (mut world, group) = World::with_topic();
     let leader = world.leader(group);
     world.isolate(leader);
+
     let bound = raftline_shard::limits::PARKED_QUERIES_MAX;
     let asked: Vec<RequestId> = (0..=bound)
         .map(|_| ask(&mut world, leader, group, OffsetQuery::Latest))
         .collect();
     let (last, rest) = asked.split_last().expect("many");
     assert_eq!(refusal(world.answer(*last)), FetchError::Busy);
+
     for request in rest {
         let why = refusal(world.answer(*request));
         assert!(matches!(why, FetchError::NotLeader { .. }), "{why:?}");

@@ -17,6 +17,7 @@ fn led_by_one() -> (World, NodeId, Vec<GroupId>) {
     let mut world = World::registered();
     let command = world.topic("wide", Some(6), &[]);
     world.command(command).expect("created");
+
     let groups: Vec<GroupId> = (0..6)
         .map(|partition| world.group("wide", partition))
         .collect();
@@ -30,6 +31,7 @@ fn led_by_one() -> (World, NodeId, Vec<GroupId>) {
             });
         }
     }
+
     for group in &groups {
         world.until("node 1 leads", |world| {
             (world.leader(*group) == N1).then_some(())
@@ -54,6 +56,7 @@ fn leader_but(world: &World, group: GroupId, not: NodeId) -> Option<NodeId> {
                 .is_some_and(|(role, _)| *role == Role::Leader)
         })
     };
+
     world
         .nodes
         .values()
@@ -68,16 +71,19 @@ fn only_the_groups_of_a_hung_shard_elect_new_leaders() {
         let (mut world, victim, groups) = led_by_one();
         let began = world.now;
         world.node(victim).hung.insert(hung, began);
+
         for group in groups.iter().filter(|group| shard(**group) == hung) {
             let next = world.until("another leader", |world| leader_but(world, *group, victim));
             let request = world.send(next, *group, "a");
             world.produced(request).expect("acknowledged");
         }
+
         assert!(
             world.now.since(began) < Duration::from_secs(4),
             "took {:?}",
             world.now.since(began)
         );
+
         world.run_for(Duration::from_secs(5));
         for group in groups.iter().filter(|group| shard(**group) != hung) {
             assert_eq!(
@@ -88,12 +94,14 @@ fn only_the_groups_of_a_hung_shard_elect_new_leaders() {
             let request = world.send(victim, *group, "b");
             world.produced(request).expect("acknowledged");
         }
+
         // The shard resumes, and learns of the new leaders.
         world.node(victim).hung.clear();
         for group in &groups {
             world.produce(*group, "c").expect("acknowledged");
             world.converged(*group);
         }
+
         world.assert_no_alarms();
     }
 }
@@ -106,10 +114,12 @@ fn a_node_with_a_hung_disk_loses_its_leaderships() {
     world
         .produced(request)
         .expect("the others have it on their disks");
+
     let began = world.now;
     for group in &groups {
         world.until("another leader", |world| leader_but(world, *group, victim));
     }
+
     assert!(
         world.now.since(began) < Duration::from_secs(4),
         "took {:?}",
@@ -122,21 +132,25 @@ fn a_node_with_a_full_disk_transfers_its_leaderships() {
     let (mut world, victim, groups) = led_by_one();
     world.node(victim).full = true;
     world.node(N2).full = true;
+
     // The other nodes learn of the full disks from the next heartbeat.
     world.run_for(Duration::from_millis(200));
     world.node(victim).submit(Event::DiskSpace(FULL));
     world.node(N2).submit(Event::DiskSpace(FULL));
+
     let began = world.now;
     for group in groups.iter().copied().chain([GroupId::COORDINATOR]) {
         world.until("the node with disk space leads", |world| {
             (world.leader(group) == N3).then_some(())
         });
     }
+
     assert!(
         world.now.since(began) < Duration::from_secs(2),
         "took {:?}",
         world.now.since(began)
     );
+
     world
         .produce(groups[0], "a")
         .expect_err("the others cannot write it");
@@ -144,6 +158,7 @@ fn a_node_with_a_full_disk_transfers_its_leaderships() {
         world.node(node).full = false;
         world.node(node).submit(Event::DiskSpace(DiskSpace::Enough));
     }
+
     world.produce(groups[0], "b").expect("acknowledged");
     world.assert_no_alarms();
 }
@@ -155,6 +170,7 @@ fn leadership_stays_while_all_disks_are_full() {
         world.node(node).full = true;
     }
     world.run_for(Duration::from_millis(200));
+
     for node in [N1, N2, N3] {
         world.node(node).submit(Event::DiskSpace(FULL));
     }
@@ -162,6 +178,7 @@ fn leadership_stays_while_all_disks_are_full() {
     for group in &groups {
         assert_eq!(leader_but(&world, *group, victim), None);
     }
+
     // The node that regains disk space becomes the leader.
     world.node(N3).full = false;
     world.node(N3).submit(Event::DiskSpace(DiskSpace::Enough));
@@ -186,12 +203,14 @@ fn a_follower_stops_copying_records_below_half_its_reserve() {
             .produce(group, "a")
             .expect("the others are a majority");
         world.run_for(Duration::from_secs(5));
+
         world
             .describe(follower, group)
             .expect("there")
             .end_offset
             .get()
     };
+
     assert_eq!([50, 49, 0, 70].map(&mut copied_with), [1, 1, 1, 4]);
     world.assert_no_alarms();
 }

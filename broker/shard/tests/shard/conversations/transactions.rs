@@ -48,9 +48,11 @@ impl Partition {
             group,
             producer,
         });
+
         let Reply::TransactionChecked(Ok(since)) = self.world.shard_answer(request) else {
             panic!("no leader")
         };
+
         since.map_or(Precondition::None, |since| Precondition::Verified {
             since,
             starts_at_zero: false,
@@ -75,6 +77,7 @@ impl Partition {
             else {
                 unreachable!()
             };
+
             produce.batch.role = role;
             produce.precondition = precondition;
             Event::Produce { produce, payload }
@@ -127,6 +130,7 @@ impl Partition {
             let isolation = Isolation::ReadCommitted;
             let bytes_max = 1 << 20;
             let known_term = None;
+
             Event::Fetch(FetchRequest {
                 request,
                 group,
@@ -184,12 +188,14 @@ fn a_batch_is_rejected_if_its_marker_came_after_the_verification_began() {
         it.append((7, 0, 0), BatchRole::Transactional, Precondition::None),
         Err(ProduceError::Unverified)
     );
+
     let verified = it.check((7, 0, 0));
     it.end((7, 0, 1), Outcome::Abort);
     assert_eq!(
         it.append((7, 0, 0), BatchRole::Transactional, verified),
         Err(ProduceError::Unverified)
     );
+
     // Another producer's marker does not matter, but another leader does.
     let verified = it.check((7, 0, 0));
     it.end((8, 0, 1), Outcome::Abort);
@@ -197,6 +203,7 @@ fn a_batch_is_rejected_if_its_marker_came_after_the_verification_began() {
         it.append((7, 0, 0), BatchRole::Transactional, verified)
             .is_ok()
     );
+
     let verified = it.check((9, 0, 0));
     it.restart_all();
     assert_eq!(
@@ -216,12 +223,15 @@ fn a_late_duplicate_of_a_marker_does_not_end_the_next_transaction() {
     it.write((7, 0, 0)).expect("written");
     assert!(!it.end((7, 0, 1), Outcome::Abort) && it.end((7, 0, 1), Outcome::Abort));
     assert_eq!(it.write((7, 0, 1)), Ok(2));
+
     it.restart_all();
     assert!(it.end((7, 0, 1), Outcome::Abort));
     assert_eq!(it.stable(), 2);
+
     // In version 2 the marker has the epoch of the next transaction's batches.
     assert!(!it.end((7, 1, 2), Outcome::Commit));
     assert_eq!(it.write((7, 1, 0)), Ok(4));
+
     let repeated = it.append(
         (7, 1, 3),
         marker(3, Outcome::Commit),
@@ -244,6 +254,7 @@ fn a_marker_that_is_truncated_never_moves_the_last_stable_offset() {
     it.write((7, 0, 0)).expect("written");
     let old = it.leader();
     it.world.isolate(old);
+
     let reader = it.fetch(old, 0, 1);
     let ending = it.send(
         old,
@@ -259,11 +270,13 @@ fn a_marker_that_is_truncated_never_moves_the_last_stable_offset() {
         (it.stable_on(old), it.fetched(reader)),
         (0, Default::default())
     );
+
     it.world.run_for(WAIT);
     it.world.heal();
     it.world.run_for(WAIT);
     assert_eq!([N1, N2, N3].map(|node| it.stable_on(node)), [0; 3]);
     assert!(!it.end((7, 0, 1), Outcome::Abort));
+
     it.world.run_for(WAIT);
     assert_eq!(it.read(old, 0), (vec![0, 1], vec![(0, 1)]));
 }
@@ -290,10 +303,12 @@ fn every_replica_has_the_same_transactions_after_a_deletion_and_a_restart() {
     }
     it.end((8, 0, 1), Outcome::Abort);
     it.end((7, 0, 1), Outcome::Commit);
+
     let leader = it.leader();
     let group = it.group;
     let deadline = it.world.deadline(WAIT);
     assert_eq!(it.read(leader, 0), (vec![0, 1], vec![(1, 4)]));
+
     let up_to = DeleteUpTo::Offset(Offset(3));
     let request = it.world.ask(leader, |request| Event::DeleteRecords {
         request,
@@ -305,12 +320,14 @@ fn every_replica_has_the_same_transactions_after_a_deletion_and_a_restart() {
         it.world.shard_answer(request),
         Reply::RecordsDeleted(Ok(Offset(3)))
     );
+
     it.restart_all();
     assert_eq!(
         [N1, N2, N3].map(|node| it.stable_on(node)),
         [3; 3],
         "never below the start"
     );
+
     it.end((9, 0, 1), Outcome::Abort);
     it.world.run_for(Duration::from_secs(1));
     for node in [N1, N2, N3] {
@@ -321,6 +338,7 @@ fn every_replica_has_the_same_transactions_after_a_deletion_and_a_restart() {
         );
         assert!(aborted[0].0 <= 3);
     }
+
     it.world.assert_no_alarms();
 }
 
@@ -330,11 +348,13 @@ fn a_read_that_stops_at_many_aborts_still_lists_a_longer_transaction() {
     let leader = it.leader();
     let count = u32::try_from(ABORTED_PER_READ).expect("small") + 5;
     it.write((1, 0, 0)).expect("written");
+
     for nth in 0..count {
         it.write((2, 0, nth)).expect("written");
         it.end((2, 0, nth + 1), Outcome::Abort);
     }
     it.end((1, 0, 1), Outcome::Abort);
+
     let (offsets, aborted) = it.read(leader, 0);
     assert_eq!(
         (offsets.len(), aborted.len()),
@@ -357,6 +377,7 @@ fn open_transactions_are_never_evicted_and_their_number_is_limited() {
         .filter_map(|request| it.world.produced(request).err())
         .collect();
     assert_eq!(errors, [ProduceError::Busy]);
+
     for id in open_max..=PRODUCERS_MAX as u64 + 10 {
         it.world
             .produce_with(it.group, "r", (id, 0, 0))
@@ -364,6 +385,7 @@ fn open_transactions_are_never_evicted_and_their_number_is_limited() {
     }
     it.restart_all();
     assert_eq!((it.stable(), it.check((0, 0, 1))), (0, Precondition::None));
+
     it.end((0, 0, 1), Outcome::Commit);
     assert_eq!(it.stable(), 1);
     assert!(it.write((9_000, 0, 0)).is_ok());
@@ -377,6 +399,7 @@ fn an_operator_can_abort_only_an_open_transaction_in_its_epoch() {
             .err()
     };
     assert_eq!(abort(&mut it, 0), Some(ProduceError::TransactionState));
+
     it.end((7, 3, 5), Outcome::Commit);
     it.write((7, 3, 0)).expect("written");
     assert_eq!(

@@ -54,14 +54,17 @@ fn recovered() -> (World, GroupId) {
     world.end(N1, End::Killed);
     world.produce(group, "lost").expect("written");
     world.run_for(Duration::from_secs(3));
+
     for node in [N4, N5] {
         world.end(node, End::Killed);
     }
     world.start(N1);
     world.run_for(Duration::from_secs(3));
+
     let command = recover(&mut world, group, 1);
     world.command(command.clone()).expect("accepted");
     world.run_for(Duration::from_secs(1));
+
     let sent = world.send(N1, group, "new");
     world.produced(sent).expect("written");
     world.run_for(Duration::from_secs(3));
@@ -72,6 +75,7 @@ fn recovered() -> (World, GroupId) {
         ),
         "not twice"
     );
+
     (world, group)
 }
 
@@ -86,6 +90,7 @@ fn assert_not_undone(mut world: World, group: GroupId) {
     world.muted.clear();
     world.run_for(Duration::from_secs(20));
     assert_eq!(world.replicas("orders").expect("settled"), [N1, N4, N5]);
+
     world.end(N1, End::Killed);
     assert_eq!(world.read_all(group), ["kept", "new"]);
     world.assert_no_alarms();
@@ -115,6 +120,7 @@ fn metadata_recovery_is_allowed_only_without_a_majority() {
         world.end(node, End::Killed);
         world.run_for(Duration::from_secs(5));
         lost.push((node, Incarnation(node.0.into())));
+
         let refused = world.command_on(
             N1,
             ControllerCommand::RecoverMetadata { lost: lost.clone() },
@@ -125,14 +131,17 @@ fn metadata_recovery_is_allowed_only_without_a_majority() {
             "{refused:?}"
         );
     }
+
     world.run_for(Duration::from_secs(1));
     world
         .command_on(N1, ControllerCommand::RecoverMetadata { lost })
         .expect("it leads");
+
     let command = recover(&mut world, group, 2);
     world.command(command).expect("accepted");
     world.produce(group, "b").expect("written");
     assert_eq!(world.read_all(group), ["a", "b"]);
+
     world.assert_no_alarms();
 }
 
@@ -144,10 +153,12 @@ fn metadata_recovery_rejects_unknown_disks_even_after_a_power_loss() {
     }
     world.start(N1);
     world.run_for(Duration::from_secs(5));
+
     let image = world.node(N1).process.as_ref().expect("it runs").shards[0]
         .image()
         .clone();
     assert!(image.brokers.is_empty(), "no commit hint was saved");
+
     let without = |disk: fn(NodeId) -> u64| ControllerCommand::RecoverMetadata {
         lost: [N2, N3]
             .map(|node| (node, Incarnation(disk(node))))
@@ -176,10 +187,12 @@ fn metadata_recovery_works_after_the_voters_have_changed() {
         .command(ControllerCommand::SetVoterCount { wanted: 3 })
         .expect("accepted");
     world.run_for(Duration::from_secs(1));
+
     for node in [N2, N3] {
         world.end(node, End::Killed);
     }
     world.run_for(Duration::from_secs(5));
+
     let lost = [N2, N3]
         .map(|node| (node, Incarnation(node.0.into())))
         .to_vec();
@@ -188,6 +201,7 @@ fn metadata_recovery_works_after_the_voters_have_changed() {
         world.command_on(N1, recover.clone()),
         Err(ControllerError::Busy)
     );
+
     world.run_for(Duration::from_secs(600));
     world.command_on(N1, recover).expect("it leads");
     let image = world.node(N1).process.as_ref().expect("it runs").shards[0]
@@ -210,9 +224,11 @@ fn an_interrupted_metadata_recovery_is_atomic() {
         for node in [N2, N3] {
             world.end(node, End::Killed);
         }
+
         world.node(N1).sync_us = 300;
         world.start(N1);
         world.run_for(Duration::from_secs(5));
+
         let lost = [N2, N3]
             .map(|node| (node, Incarnation(node.0.into())))
             .to_vec();
@@ -223,6 +239,7 @@ fn an_interrupted_metadata_recovery_is_atomic() {
             command,
             deadline,
         });
+
         world.run_for(Duration::from_micros(micros));
         world.end(N1, how);
 
@@ -233,6 +250,7 @@ fn an_interrupted_metadata_recovery_is_atomic() {
         world.run_for(Duration::from_secs(3));
         world.start(N1);
         world.run_for(Duration::from_secs(10));
+
         let image = world.node(N1).process.as_ref().expect("it runs").shards[0]
             .image()
             .clone();
@@ -252,8 +270,10 @@ fn an_interrupted_metadata_recovery_is_atomic() {
                 .failure,
             None
         );
+
         outcomes.insert(outcome);
     }
+
     assert_eq!(
         outcomes.len(),
         2,
@@ -271,15 +291,18 @@ fn a_replica_that_never_had_a_leader_is_recovered() {
         world.describe(N1, group).expect("there").last.index.get(),
         0
     );
+
     let command = recover(&mut world, group, 0);
     world.command(command).expect("accepted");
     world.run_for(Duration::from_secs(1));
+
     let sent = world.send(N1, group, "first");
     world.produced(sent).expect("the survivor commits alone");
     world.muted.clear();
     world.run_for(Duration::from_secs(20));
     world.end(N1, End::Killed);
     assert_eq!(world.read_all(group), ["first"]);
+
     world.assert_no_alarms();
 }
 
@@ -289,6 +312,7 @@ fn leave_a_joining_survivor(world: &mut World, group: GroupId, others: &[NodeId]
     for node in others.iter().chain([&N1]) {
         world.end(*node, End::Killed);
     }
+
     world
         .node(N1)
         .disk
@@ -297,6 +321,7 @@ fn leave_a_joining_survivor(world: &mut World, group: GroupId, others: &[NodeId]
         .expect("there")
         .hard_state
         .joining = true;
+
     world.start(N1);
     world.run_for(Duration::from_secs(5));
 }
@@ -312,6 +337,7 @@ fn interrupt_recovery(
     let before = world.node(N1).disk.live[&group].hard_state;
     let last = world.node(N1).last(group);
     world.node(N1).sync_us = 20_000;
+
     let deadline = world.deadline(Duration::from_secs(5));
     world.ask(asked, |request| Event::ControllerCommand {
         request,
@@ -329,6 +355,7 @@ fn interrupt_recovery(
         .get_mut(&group)
         .expect("there")
         .hard_state = before;
+
     world.start(N1);
     world.run_for(Duration::from_secs(5));
 }
@@ -338,9 +365,11 @@ fn a_joining_survivor_completes_an_interrupted_recovery() {
     let (mut world, group) = of_five_nodes_on(&[N1, N4, N5]);
     world.produce(group, "kept").expect("written");
     leave_a_joining_survivor(&mut world, group, &[N4, N5]);
+
     let command = recover(&mut world, group, 1);
     let leader = world.leader(GroupId::COORDINATOR);
     interrupt_recovery(&mut world, group, command, leader);
+
     let sent = world.send(N1, group, "new");
     world.produced(sent).expect("written");
     for node in [N4, N5] {
@@ -364,6 +393,7 @@ fn an_interrupted_metadata_recovery_on_a_joining_survivor_can_be_retried() {
         Err(ControllerError::Busy),
         "accepted"
     );
+
     world.run_for(Duration::from_secs(1));
     world.command_on(N1, recover).expect("it leads");
     let image = world.node(N1).process.as_ref().expect("it runs").shards[0]
@@ -380,6 +410,7 @@ fn a_partition_without_any_copy_restarts_empty_only_on_request() {
         world.end(node, End::Killed);
     }
     world.run_for(Duration::from_secs(3));
+
     let on_the_first = |term| ControllerCommand::RecoverPartition {
         name: "orders".to_owned(),
         index: PartitionIndex(0),
@@ -392,6 +423,7 @@ fn a_partition_without_any_copy_restarts_empty_only_on_request() {
         .expect_err("broker 1 has no replica in that term");
     world.command(on_the_first(Term::ZERO)).expect("accepted");
     world.run_for(Duration::from_secs(1));
+
     let sent = world.send(N1, group, "new");
     world.produced(sent).expect("written");
     for node in [N4, N5] {
@@ -407,5 +439,6 @@ fn a_partition_without_any_copy_restarts_empty_only_on_request() {
         world.node(N5).disk.live[&group].log.texts(),
         [(Offset::ZERO, "new".to_owned())]
     );
+
     world.assert_no_alarms();
 }

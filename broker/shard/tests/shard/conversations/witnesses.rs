@@ -36,6 +36,7 @@ fn nothing_commits_on_one_copy_until_the_other_is_demoted_to_a_learner() {
         world.end(gone, End::Killed);
         world.run_for(Duration::from_secs(2));
         world.send(left, group, "b");
+
         let committed = world.until("a commit", |world| {
             world
                 .describe(left, group)
@@ -45,11 +46,13 @@ fn nothing_commits_on_one_copy_until_the_other_is_demoted_to_a_learner() {
             (committed.membership.voters, committed.membership.learners),
             (vec![left, WITNESS], vec![gone])
         );
+
         world.start(gone);
         world.run_for(Duration::from_secs(5));
         world.end(left, End::Killed);
         world.run_for(Duration::from_secs(10));
         assert_eq!(world.read_all(group), ["a", "b"]);
+
         world.assert_no_alarms();
     }
 }
@@ -65,6 +68,7 @@ fn a_commit_waits_for_all_voting_copies_even_if_the_others_are_a_majority() {
         .expect("accepted");
     world.run_for(Duration::from_secs(5));
     world.end(fourth, End::Killed);
+
     let leader = world.leader(group);
     world.send(leader, group, "b");
     let committed = world.until("a commit", |world| {

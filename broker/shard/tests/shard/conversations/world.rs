@@ -109,6 +109,7 @@ impl World {
             topics: 0,
             joined: BTreeMap::new(),
         };
+
         for id in [N1, N2, N3] {
             world.start(id);
         }
@@ -170,6 +171,7 @@ impl World {
             snapshot_after: 12,
             defaults: TopicDefaults::default(),
         };
+
         self.node(id).start(config, now);
         self.connect(id);
     }
@@ -234,6 +236,7 @@ impl World {
             if let Some(found) = look(self) {
                 return found;
             }
+
             if !self.advance(end) {
                 let describe =
                     |node: &Node| node.process.as_ref().map(|process| process.leaders.clone());
@@ -261,6 +264,7 @@ impl World {
         else {
             return false;
         };
+
         self.now = self.now.max(next);
         while let Some(entry) = self
             .wire
@@ -270,6 +274,7 @@ impl World {
             let (from, to, message) = entry.remove();
             self.deliver(from, to, message);
         }
+
         let now = self.clock();
         for id in self.nodes.keys().copied().collect::<Vec<_>>() {
             let mut out = Outgoing::default();
@@ -280,9 +285,11 @@ impl World {
             {
                 self.node(id).turn(now, &mut out);
             }
+
             for (to, message) in out.messages {
                 self.post(id, to, message);
             }
+
             for (request, answer) in out.answers {
                 let before = self.answers.insert(request, answer);
                 assert!(before.is_none(), "{request:?} was answered twice");
@@ -291,6 +298,7 @@ impl World {
             self.reports.extend(out.reports);
             self.drained += out.drained;
         }
+
         self.report();
         true
     }
@@ -299,6 +307,7 @@ impl World {
         if self.reports.is_empty() || self.holds_reports {
             return;
         }
+
         if let Some(leader) = self.find_leader(GroupId::COORDINATOR) {
             let deadline = self.deadline(Duration::from_secs(5));
             for command in core::mem::take(&mut self.reports) {
@@ -334,6 +343,7 @@ impl World {
         if muted || self.cut.contains(&(from, to)) || !self.nodes.contains_key(&to) {
             return;
         }
+
         let event = match message {
             PeerMessage::Heartbeat { boot, sign } => {
                 let now = self.clock();
@@ -360,6 +370,7 @@ impl World {
                 entries: entries.into_iter().map(|stored| stored.info).collect(),
             },
         };
+
         self.node(to).submit(event);
     }
 
@@ -411,6 +422,7 @@ impl World {
                     |node: &&Node| views(node).is_some_and(|(_, known)| known == Some(*leader));
                 self.nodes.values().filter(follows).count() >= self.running().len().min(2)
             })?;
+
         Some(leader)
     }
 
@@ -508,6 +520,7 @@ impl World {
                     found = Some(topic.partitions.get(partition)?.group);
                 }
             }
+
             found
         })
     }
@@ -534,6 +547,7 @@ impl World {
             }),
             role: BatchRole::Plain,
         };
+
         let payload = Payload::Batch(text.to_owned());
         move |request| {
             let produce = ProduceRequest {
@@ -679,6 +693,7 @@ impl World {
             let first = logs.next()??;
             logs.all(|log| log.as_ref() == Some(&first)).then_some(())
         });
+
         let node = self.running()[0];
         self.node(node).disk.live[&group].log.texts()
     }

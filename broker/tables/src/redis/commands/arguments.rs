@@ -55,6 +55,7 @@ impl<'a> MultiPop<'a> {
         let Some((keys, [end, options @ ..])) = args[2..].split_at_checked(key_count) else {
             return Err(SYNTAX);
         };
+
         let end = End::parse(end, ends)?;
         let count = match options {
             [] => 1,

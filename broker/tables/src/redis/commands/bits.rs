@@ -23,12 +23,15 @@ pub(super) fn set(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
         b"1" => mask,
         _ => return Err("ERR bit is not an integer or out of range".into()),
     };
+
     let old = db.string(args[1])?.unwrap_or_default();
     let byte = old.get(index).copied().unwrap_or(0);
     out.flag(byte & mask != 0);
+
     if index < old.len() && byte & mask == new_bit {
         return Ok(());
     }
+
     db.update_string(
         args[1],
         &overwritten(old, index, &[byte & !mask | new_bit])?,
@@ -44,6 +47,7 @@ pub(super) fn count(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
         [first, last, unit] if is(unit, "bit") => (integer(first)?, integer(last)?, 1),
         _ => return Err(SYNTAX),
     };
+
     let value = db.string(args[1])?.unwrap_or_default();
     let ones_before = |bit: usize| {
         let partial = value
@@ -55,6 +59,7 @@ pub(super) fn count(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
             .map(|byte| i64::from(byte.count_ones()))
             .sum::<i64>()
     };
+
     let units = substring(first, last, value.len() * 8 / unit_bits);
     out.integer(ones_before(units.end * unit_bits) - ones_before(units.start * unit_bits));
     Ok(())

@@ -53,6 +53,7 @@ pub(super) fn add_float_to_field(CommandCall { db, args, out }: CommandCall<'_>)
     if increment.is_infinite() {
         return Err("ERR value is NaN or Infinity".into());
     }
+
     let mut hash = db.open(args[1], Kind::Hash)?;
     let old = db
         .content(&hash)
@@ -63,6 +64,7 @@ pub(super) fn add_float_to_field(CommandCall { db, args, out }: CommandCall<'_>)
         parse_float(old).ok_or("ERR hash value is not a float")?,
     );
     let sum = add_decimals([old, (args[3], increment)]).ok_or(NOT_FINITE)?;
+
     out.bulk(&sum);
     db.put(&mut hash, args[2], sum.as_bytes()).map(drop)
 }

@@ -67,10 +67,12 @@ impl Layout {
             if out.has_overflowed() {
                 return;
             }
+
             if self == Self::Nested {
                 out.array(2);
             }
             out.bulk(cell.name());
+
             match (self, kind) {
                 (Self::Names, _) => {}
                 (_, Kind::SortedSet) => out.double(cell.payload()),

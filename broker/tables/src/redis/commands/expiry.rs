@@ -71,12 +71,14 @@ pub(super) fn get(CommandCall { db, args, out }: CommandCall<'_>, unit: TimeUnit
 
 pub(super) fn set(CommandCall { db, args, out }: CommandCall<'_>, unit: TimeUnit) -> Done {
     const OPTIONS: [&str; 4] = ["nx", "xx", "gt", "lt"];
+
     if let Some(unknown) = args[3..]
         .iter()
         .find(|word| !OPTIONS.iter().any(|option| is(word, option)))
     {
         return Err(format!("ERR Unsupported option {}", shown(unknown)).into());
     }
+
     let [nx, xx, gt, lt] = OPTIONS.map(|option| args[3..].iter().any(|word| is(word, option)));
     if nx && (xx || gt || lt) {
         return Err("ERR NX and XX, GT or LT options at the same time are not compatible".into());
@@ -84,6 +86,7 @@ pub(super) fn set(CommandCall { db, args, out }: CommandCall<'_>, unit: TimeUnit
     if gt && lt {
         return Err("ERR GT and LT options at the same time are not compatible".into());
     }
+
     let at = unit
         .deadline(integer(args[2])?, db.now)
         .ok_or_else(|| invalid_time(args))?;
@@ -96,6 +99,7 @@ pub(super) fn set(CommandCall { db, args, out }: CommandCall<'_>, unit: TimeUnit
         .key(args[1])
         .filter(|key| is_allowed(key.info()))
         .cloned();
+
     out.flag(key.is_some());
     key.map_or(Ok(()), |key| {
         db.set_key(
@@ -116,6 +120,7 @@ pub(super) fn persist(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
         .filter(|key| key.info().expires_at.is_some())
         .cloned();
     out.flag(key.is_some());
+
     key.map_or(Ok(()), |key| {
         db.set_key(
             args[1],

@@ -36,6 +36,7 @@ fn match_one(pattern: &[u8], byte: u8) -> Option<&[u8]> {
         [b'[', class @ ..] => class_contains(class, byte),
         [b'\\', literal, rest @ ..] | [literal, rest @ ..] => (*literal == byte, rest),
     };
+
     is_match.then_some(rest)
 }
 
@@ -74,6 +75,7 @@ mod tests {
                     && !matches(pattern.as_bytes(), no.as_bytes())
             );
         }
+
         assert!(!matches(
             &[b"a*".repeat(200), b"b".to_vec()].concat(),
             &[b'a'; 5000]

@@ -35,6 +35,7 @@ pub(super) fn memory(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
             .map(Cell::cost)
             .sum::<u64>()
     };
+
     match db.store.key(args[2]) {
         _ if !is(args[1], "usage") => {
             return Err("ERR unknown subcommand. Raftline supports only MEMORY USAGE".into());
@@ -42,6 +43,7 @@ pub(super) fn memory(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
         Some(key) => out.integer((key.cost() + elements(key)).cast_signed()),
         None => out.null(),
     }
+
     Ok(())
 }
 
@@ -64,6 +66,7 @@ pub(super) fn object(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
         Some(Some(Kind::SortedSet)) => out.bulk("skiplist"),
         Some(Some(Kind::List)) => out.bulk("quicklist"),
     }
+
     Ok(())
 }
 
@@ -109,16 +112,20 @@ pub(super) fn copy(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
             return Err("ERR DB index is out of range".into());
         }
     }
+
     if args[1] == target {
         return Err("ERR source and destination objects are the same".into());
     }
+
     let source = db
         .store
         .key(args[1])
         .filter(|_| replaces || db.store.key(target).is_none())
         .cloned();
     out.flag(source.is_some());
+
     let Some(source) = source else { return Ok(()) };
+
     let info = source.info();
     let Some((id, kind)) = info
         .collection
@@ -126,11 +133,13 @@ pub(super) fn copy(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
     else {
         return db.set_key(target, info, source.value());
     };
+
     let elements: Vec<Cell> = db.store.cells(id).iter().cloned().collect();
     let mut copy = db.replace(target, kind)?;
     elements
         .iter()
         .try_for_each(|cell| db.put(&mut copy, cell.name(), cell.payload()).map(drop))?;
+
     match db
         .store
         .key(target)

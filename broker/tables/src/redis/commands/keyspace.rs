@@ -69,9 +69,11 @@ pub(super) fn scan(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
             .type_name
             .is_none_or(|name| is(name, key.info().type_name()))
     };
+
     keys.retain(|key| {
         store.is_current(key) && has_type(key) && matches(options.pattern, key.name())
     });
+
     // At the end of a region, the scan continues in the next one.
     begin_page(out, next.unwrap_or(first_position(owned.end % SLOTS)));
     out.strings(keys.into_iter().map(Cell::name));
@@ -88,18 +90,21 @@ pub(super) fn scan_elements(CommandCall { db, args, out }: CommandCall<'_>, kind
     };
     cells.retain(|cell| matches(options.pattern, cell.name()));
     begin_page(out, next.unwrap_or(0));
+
     let parts = if kind == Kind::Set || options.omits_payloads {
         1
     } else {
         2
     };
     out.array(cells.len() * parts);
+
     for it in cells
         .iter()
         .flat_map(|cell| [cell.name(), cell.payload()].into_iter().take(parts))
     {
         out.bulk(it);
     }
+
     Ok(())
 }
 
@@ -119,6 +124,7 @@ impl<'a> ScanOptions<'a> {
             type_name: None,
             omits_payloads: false,
         };
+
         let mut arguments = arguments.iter().copied();
         while let Some(word) = arguments.next() {
             let mut value = || arguments.next().ok_or(SYNTAX);
@@ -136,6 +142,7 @@ impl<'a> ScanOptions<'a> {
                 _ => return Err(SYNTAX),
             }
         }
+
         Ok(options)
     }
 }
@@ -153,6 +160,7 @@ fn page<'a>(cells: impl Iterator<Item = &'a Cell>, count: usize) -> (Vec<&'a Cel
         }
         page.push(cell);
     }
+
     (page, None)
 }
 

@@ -41,12 +41,14 @@ pub(super) fn pop(CommandCall { db, args, out }: CommandCall<'_>, end: End) -> D
     if args.len() > 3 {
         return Err(wrong_arity(args));
     }
+
     let count = args
         .get(2)
         .map(|count| at_least(0, count, NOT_POSITIVE))
         .transpose()?;
     let exists = db.store.key(args[1]).is_some();
     let items = take(db, args[1], end, count.unwrap_or(1))?;
+
     match count {
         None => out.optional(items.first().map(Cell::payload)),
         Some(_) if exists => out.strings(items.iter().map(Cell::payload)),
@@ -137,6 +139,7 @@ pub(super) fn trim(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
         .chain(items.range(kept.end..items.len()))
         .cloned()
         .collect();
+
     out.ok();
     db.remove_all(&mut list, &removed)
 }
@@ -156,6 +159,7 @@ pub(super) fn remove(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
         .take(limit)
         .cloned()
         .collect();
+
     out.count(removed.len());
     db.remove_all(&mut list, &removed)
 }
@@ -168,6 +172,7 @@ pub(super) fn insert(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
         out.integer(if items.is_empty() { 0 } else { -1 });
         return Ok(());
     };
+
     out.count(items.len() + 1);
     match pivot + usize::from(side == End::High) {
         0 => push_one(db, &mut list, End::Low, args[4]),
@@ -196,6 +201,7 @@ pub(super) fn find(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
             _ => return Err(SYNTAX),
         }
     }
+
     let items = &db.read(args[1], Kind::List)?.elements;
     let from = if rank < 0 { End::High } else { End::Low };
     let or_all = |limit| {
@@ -208,6 +214,7 @@ pub(super) fn find(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
     let matches = indexed
         .filter(|(_, item)| item.payload() == args[2])
         .skip(magnitude(rank) - 1);
+
     let indexes: Vec<usize> = matches
         .take(or_all(count.unwrap_or(1)))
         .map(|(index, _)| index)
@@ -217,6 +224,7 @@ pub(super) fn find(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
         None if indexes.is_empty() => out.null(),
         None => {}
     }
+
     for index in indexes {
         out.count(index);
     }
@@ -255,6 +263,7 @@ fn push_one(db: &mut Database, list: &mut OpenCollection<'_>, end: End, value: &
             .map(|first| first.position.checked_sub(STRIDE)),
         End::High => items.last().map(|last| last.position.checked_add(STRIDE)),
     };
+
     db.put(
         list,
         item_name(position.unwrap_or(Some(1 << 63)).ok_or(NO_POSITION)?).as_bytes(),
@@ -273,6 +282,7 @@ fn insert_inside(
     let items = &db.content(list).elements;
     let position = |rank| items.nth(rank).map_or(0, |item| item.position);
     let mut radius = 0;
+
     // Finds the items to move, the position below them, and their new distance.
     let (moved, base, stride) = loop {
         let moved = rank - radius.min(rank - 1)..items.len().min(rank + radius);
@@ -285,11 +295,13 @@ fn insert_inside(
         if stride >= if radius == 0 { 1 } else { SPREAD_STRIDE_MIN } {
             break (moved, base, stride);
         }
+
         radius = Some(radius * 2 + 1)
             .filter(|radius| *radius <= items.len() * 2)
             .ok_or(NO_POSITION)?;
     };
     let old: Vec<Cell> = items.range(moved.clone()).cloned().collect();
+
     old.iter()
         .try_for_each(|item| db.remove(list, item.name()).map(drop))?;
     let (before, after) = old.split_at(rank - moved.start);
@@ -298,6 +310,7 @@ fn insert_inside(
         .map(Cell::payload)
         .chain([value])
         .chain(after.iter().map(Cell::payload));
+
     (1..).zip(values).try_for_each(|(nth, value)| {
         db.put(list, item_name(base + nth * stride).as_bytes(), value)
             .map(drop)

@@ -28,10 +28,12 @@ pub(super) fn format_score(score: f64) -> String {
     if integer as f64 == score && integer.unsigned_abs() < 1 << 62 {
         return format!("{integer}");
     }
+
     let scientific = format!("{score:e}");
     let Some((mantissa, exponent)) = scientific.split_once('e') else {
         return scientific;
     };
+
     let exponent: i32 = exponent.parse().unwrap_or(0);
     let digits = mantissa
         .bytes()
@@ -41,6 +43,7 @@ pub(super) fn format_score(score: f64) -> String {
         0.. => exponent < digits + 7,
         last_digit => last_digit > -7 || exponent.abs() < 4,
     };
+
     if is_plain {
         format!("{score}")
     } else {
@@ -66,6 +69,7 @@ pub(super) fn add_decimals(terms: [(&[u8], f64); 2]) -> Option<String> {
             .filter(|sum| sum.is_finite())
             .map(|sum| format!("{sum}"));
     };
+
     let sign = if sum < 0 { "-" } else { "" };
     let scale = 10_u128.pow(17);
     let text = format!(
@@ -105,6 +109,7 @@ mod tests {
                 Some(text)
             );
         }
+
         assert_eq!(
             [&b"nan"[..], b"1e400", b"1e-400", b" 1", b""].map(parse_float),
             [None; 5]

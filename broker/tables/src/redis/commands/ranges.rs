@@ -78,6 +78,7 @@ impl<'a> RangeQuery<'a> {
         let mut limit = (0, -1);
         let mut has_scores = false;
         let mut options = &arguments[2..];
+
         while let [word, rest @ ..] = options {
             options = rest;
             match rest {
@@ -92,6 +93,7 @@ impl<'a> RangeQuery<'a> {
                 _ => return Err(SYNTAX),
             }
         }
+
         let by = by.unwrap_or(By::Rank);
         let from = from.unwrap_or(End::Low);
         let bounds = match (by, from) {
@@ -109,6 +111,7 @@ impl<'a> RangeQuery<'a> {
             (By::Rank, _) | (_, End::Low) => Bounds::parse(by, arguments[0], arguments[1])?,
             (_, End::High) => Bounds::parse(by, arguments[1], arguments[0])?,
         };
+
         Ok(Self {
             bounds,
             from,
@@ -133,6 +136,7 @@ impl<'a> RangeQuery<'a> {
         } else {
             within.end - skipped - count
         };
+
         start..start + count
     }
 }
@@ -158,12 +162,14 @@ impl<'a> Bounds<'a> {
             let score = parse_float(number).ok_or("ERR min or max is not a float")?;
             Ok::<_, Failure>(Bound::Score(score_position(score), is_open))
         };
+
         let name = |text: &'a [u8]| match text {
             b"-" => Ok(Bound::Extreme(End::Low)),
             b"+" => Ok(Bound::Extreme(End::High)),
             [mark @ (b'(' | b'['), name @ ..] => Ok(Bound::Name(name, *mark == b'(')),
             _ => Err("ERR min or max not valid string range item"),
         };
+
         Ok(match by {
             By::Rank => Self::Ranks(integer(low)?, integer(high)?),
             By::Score => Self::Values(score(low)?, score(high)?),

@@ -18,24 +18,28 @@ pub(super) fn sample(CommandCall { db, args, out }: CommandCall<'_>, kind: Kind)
         (Kind::SortedSet, [option]) if is(option, "withscores") => true,
         _ => return Err(SYNTAX),
     };
+
     if count.is_some_and(|count| count < 0 && count.unsigned_abs() > SAMPLES_MAX) {
         return Err(
             "ERR value is out of range: a negative count can request at most 1,000,000 elements"
                 .into(),
         );
     }
+
     let len = db.read(args[1], kind)?.len();
     let ranks = match count.unwrap_or(1) {
         count if count < 0 && len > 0 => (count..0).map(|_| db.random_below(len)).collect(),
         count => distinct_ranks(db, len, magnitude(count)),
     };
     let cells = db.read(args[1], kind)?.elements.pick(ranks.into_iter());
+
     match count {
         None => out.optional(cells.first().map(|cell| cell.name())),
         Some(_) => {
             Layout::of_option(has_payloads, out).write(out, kind, cells.len(), cells.into_iter())
         }
     }
+
     Ok(())
 }
 
@@ -43,6 +47,7 @@ pub(super) fn pop(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
     if args.len() > 3 {
         return Err(SYNTAX);
     }
+
     let count = args
         .get(2)
         .map(|count| at_least(0, count, NOT_POSITIVE))
@@ -56,6 +61,7 @@ pub(super) fn pop(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
         .into_iter()
         .cloned()
         .collect();
+
     if count.is_some() {
         out.set(members.len());
         for member in members.iter() {
@@ -64,6 +70,7 @@ pub(super) fn pop(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
     } else {
         out.optional(members.first().map(Cell::name));
     }
+
     db.remove_all(&mut set, &members)
 }
 

@@ -12,6 +12,7 @@ use raftline_proto::resp::reply::ReplyWriter;
 /// Implements `ZADD`, and `ZINCRBY` if `always_increments` is set.
 pub(super) fn add(CommandCall { db, args, out }: CommandCall<'_>, always_increments: bool) -> Done {
     const OPTIONS: [&str; 6] = ["nx", "xx", "gt", "lt", "ch", "incr"];
+
     let option_count = args[2..]
         .iter()
         .take_while(|word| OPTIONS.iter().any(|option| is(word, option)))
@@ -19,9 +20,11 @@ pub(super) fn add(CommandCall { db, args, out }: CommandCall<'_>, always_increme
     let (options, rest) = args[2..].split_at(option_count);
     let [nx, xx, gt, lt, counts_changed, incr] =
         OPTIONS.map(|option| options.iter().any(|word| is(word, option)));
+
     let (pairs @ [_, ..], []) = rest.as_chunks::<2>() else {
         return Err(SYNTAX);
     };
+
     let increments = incr || always_increments;
     if nx && xx {
         return Err("ERR XX and NX options at the same time are not compatible".into());
@@ -30,6 +33,7 @@ pub(super) fn add(CommandCall { db, args, out }: CommandCall<'_>, always_increme
     } else if increments && pairs.len() > 1 {
         return Err("ERR INCR option supports a single increment-element pair".into());
     }
+
     let scores: Vec<f64> = pairs
         .iter()
         .map(|[score, _]| parse_float(score))
@@ -38,11 +42,13 @@ pub(super) fn add(CommandCall { db, args, out }: CommandCall<'_>, always_increme
     let mut set = db.open(args[1], Kind::SortedSet)?;
     let mut counted = 0;
     let mut result = None;
+
     for ([_, member], score) in pairs.iter().zip(scores) {
         let old = db.content(&set).get(member).map(Cell::score);
         if (nx && old.is_some()) || (xx && old.is_none()) {
             continue;
         }
+
         let score = old.filter(|_| increments).map_or(score, |old| old + score);
         if score.is_nan() {
             return Err("ERR resulting score is not a number (NaN)".into());
@@ -50,11 +56,13 @@ pub(super) fn add(CommandCall { db, args, out }: CommandCall<'_>, always_increme
         if old.is_some_and(|old| (gt && score <= old) || (lt && score >= old)) {
             continue;
         }
+
         let text = result.insert(format_score(score));
         if old != Some(score) {
             counted += usize::from(db.put(&mut set, member, text.as_bytes())? || counts_changed);
         }
     }
+
     if increments {
         write_score(out, result.as_ref().map(|text| text.as_bytes()))
     } else {
@@ -97,6 +105,7 @@ pub(super) fn rank(CommandCall { db, args, out }: CommandCall<'_>, from: End) ->
         }
         return Ok(());
     };
+
     let place = (score_position(member.score()), member.name());
     let rank = set
         .by_score
@@ -104,11 +113,13 @@ pub(super) fn rank(CommandCall { db, args, out }: CommandCall<'_>, from: End) ->
     if has_score {
         out.array(2);
     }
+
     out.count(if from == End::Low {
         rank
     } else {
         set.len() - 1 - rank
     });
+
     if has_score {
         out.double(member.payload());
     }
@@ -119,6 +130,7 @@ pub(super) fn pop(CommandCall { db, args, out }: CommandCall<'_>, end: End) -> D
     if args.len() > 3 {
         return Err(SYNTAX);
     }
+
     let count = args
         .get(2)
         .map(|count| at_least(0, count, NOT_POSITIVE))
@@ -129,6 +141,7 @@ pub(super) fn pop(CommandCall { db, args, out }: CommandCall<'_>, end: End) -> D
     } else {
         Layout::Flat
     };
+
     layout.write(out, Kind::SortedSet, members.len(), members.iter());
     Ok(())
 }

@@ -66,12 +66,14 @@ pub(super) fn move_member(CommandCall { db, args, out }: CommandCall<'_>) -> Don
         out.flag(false);
         return Ok(());
     }
+
     let mut source = db.open(args[1], Kind::Set)?;
     db.open(args[2], Kind::Set)?;
     out.flag(db.content(&source).get(args[3]).is_some());
     if args[1] != args[2] && db.remove(&mut source, args[3])? {
         add_members(db, args[2], &args[3..])?;
     }
+
     Ok(())
 }
 
@@ -114,6 +116,7 @@ pub(super) fn count_intersection(CommandCall { db, args, out }: CommandCall<'_>)
             .len()
             .min(limit),
     );
+
     Ok(())
 }
 

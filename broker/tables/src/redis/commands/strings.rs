@@ -53,17 +53,20 @@ pub(super) fn set(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
         Some(Lifetime::Keyword) => db.store.key(name).and_then(|key| key.info().expires_at),
         None => None,
     };
+
     let is_allowed = match options.condition {
         None => true,
         Some(Condition::Absent) => db.store.key(name).is_none(),
         Some(Condition::Present) => db.store.key(name).is_some(),
         Some(Condition::Equal(expected)) => db.string(name)? == Some(expected),
     };
+
     match (options.returns_old, is_allowed) {
         (true, _) => out.optional(db.string(name)?),
         (false, true) => out.ok(),
         (false, false) => out.null(),
     }
+
     if is_allowed {
         db.set_string(name, args[2], expires_at)
     } else {
@@ -116,12 +119,14 @@ pub(super) fn get_and_expire(CommandCall { db, args, out }: CommandCall<'_>) -> 
     else {
         return Err(SYNTAX);
     };
+
     let expires_at = match lifetime {
         Some(Lifetime::Until(unit, amount)) => Some(unit.positive_deadline(amount, db.now, args)?),
         Some(Lifetime::Keyword) | None => None,
     };
     let key = db.string_key(args[1])?.cloned();
     out.optional(key.as_ref().map(Cell::value));
+
     match key.filter(|key| lifetime.is_some() && key.info().expires_at.or(expires_at).is_some()) {
         Some(key) => db.set_key(
             args[1],
@@ -156,6 +161,7 @@ pub(super) fn set_range(CommandCall { db, args, out }: CommandCall<'_>) -> Done 
         out.count(old.len());
         return Ok(());
     }
+
     let value = overwritten(old, magnitude(offset), args[3])?;
     out.count(value.len());
     db.update_string(args[1], &value)
@@ -223,6 +229,7 @@ impl<'a> SetOptions<'a> {
                 }
             }
         }
+
         Ok(options)
     }
 

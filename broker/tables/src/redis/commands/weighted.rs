@@ -62,6 +62,7 @@ fn read_inputs<'a>(
         )
         .into());
     }
+
     let (names, options) = args[count_at + 1..]
         .split_at_checked(magnitude(count))
         .ok_or(SYNTAX)?;
@@ -69,6 +70,7 @@ fn read_inputs<'a>(
         db.read(name, Kind::SortedSet)
             .or_else(|_| db.read(name, Kind::Set))
     };
+
     Ok((
         checked_inputs(names.iter().map(read).collect::<Result<_, _>>()?)?,
         options,
@@ -86,6 +88,7 @@ fn evaluate(
     let mut aggregate = sum;
     let mut has_scores = false;
     let is_weighted = operation != SetOperation::Difference;
+
     while let [word, rest @ ..] = options {
         options = rest;
         if is(word, "withscores") {
@@ -105,6 +108,7 @@ fn evaluate(
             let min = |first: f64, next: f64| if next < first { next } else { first };
             let max = |first: f64, next: f64| if next > first { next } else { first };
             let known = [("sum", sum), ("min", min), ("max", max)];
+
             aggregate = known
                 .into_iter()
                 .find(|(it, _)| is(name, it))
@@ -113,9 +117,11 @@ fn evaluate(
             options = rest;
         }
     }
+
     // Redis adds the scores from the smallest set to the largest, and the order matters for infinities.
     let mut inputs: Vec<_> = sets.iter().zip(weights).collect();
     inputs.sort_by_key(|(set, _)| set.len());
+
     let zero_if_nan = |score: f64| if score.is_nan() { 0.0 } else { score };
     let scored = |member: &Cell| {
         let terms = inputs.iter().filter_map(|(set, weight)| {
@@ -129,6 +135,7 @@ fn evaluate(
                     },
             ))
         });
+
         let score = terms
             .reduce(|total, term| zero_if_nan(aggregate(total, term)))
             .unwrap_or(0.0);
@@ -139,6 +146,7 @@ fn evaluate(
         )
     };
     let mut members: Vec<Cell> = operation.members(&sets).into_iter().map(scored).collect();
+
     members.sort_unstable_by(|left, right| {
         (left.position, left.name()).cmp(&(right.position, right.name()))
     });

@@ -18,6 +18,7 @@ fn a_planned_change_is_seen_by_later_writes_but_not_by_reads() {
         world.answers.is_empty() && world.unconfirmed.is_empty(),
         "every answer waits for the commit"
     );
+
     world.commit();
     assert_eq!(world.contents(), "a=2 c=3");
     assert!(world.answers[&first].is_ok());
@@ -32,6 +33,7 @@ fn a_write_that_changes_nothing_needs_a_confirmed_leader() {
         lease: 9,
         ..put_request("a", "2")
     });
+
     let renewal = Operation::KeepAlive(LeaseKeepAliveRequest { id: 9 });
     for unchanged in [
         put_if_created("a", 0, put_request("a", "2")),
@@ -56,12 +58,14 @@ fn an_answer_that_rests_on_a_failed_append_is_not_sent() {
         (Abort::DiskFull, TableError::DiskFull),
         (Abort::Unknown, TableError::OutcomeUnknown),
     ];
+
     for (abort, error) in cases {
         let mut world = World::new();
         world.run([put("kept", "1")]);
         let before: Vec<_> = world.table.records().collect();
         let write = world.send(put("a", "1"));
         let compare = world.send(put_if_created("a", 0, put_request("a", "2")));
+
         for more in [
             delete("kept"),
             Operation::Grant(LeaseGrantRequest { ttl: 5, id: 1 }),
@@ -69,6 +73,7 @@ fn an_answer_that_rests_on_a_failed_append_is_not_sent() {
         ] {
             world.send(more);
         }
+
         world.abort(abort);
         assert_eq!(
             (&world.answers[&write], &world.answers[&compare]),
@@ -91,6 +96,7 @@ fn over_the_quota_only_writes_that_do_not_grow_the_table_pass() {
     world
         .table
         .configure(&[("raftline.table.quota.bytes".to_owned(), "150".to_owned())].into());
+
     let grant = Operation::Grant(LeaseGrantRequest { ttl: 5, id: 1 });
     for grows in [put("c", ""), put("a", "123456"), grant] {
         assert_eq!(world.ask(grows), Err(TableError::QuotaExceeded));
@@ -107,6 +113,7 @@ fn a_change_that_does_not_fit_one_batch_is_rejected_whole() {
     let mut world = World::new();
     let long = "k".repeat(1 << 20);
     world.run((0..11).map(|number| put(&format!("{number}{long}"), "")));
+
     let all = DeleteRangeRequest {
         key: bytes("\0"),
         range_end: bytes("\0"),
@@ -138,6 +145,7 @@ fn a_response_over_the_limit_is_rejected() {
         success,
         ..TxnRequest::default()
     });
+
     assert_eq!(world.ask(txn), Err(TableError::ResponseTooLarge));
     assert_eq!(
         world.table.usage().keys,
@@ -153,6 +161,7 @@ fn a_broker_without_memory_rejects_growth_as_leader_and_fails_as_follower() {
     let budget = Arc::new(MemoryBudget::new(2000));
     let mut follower = Table::new(CLUSTER, Arc::clone(&budget));
     assert!(feed(&mut follower, &world.log).is_err_and(|why| why.contains("--table-memory")));
+
     drop(follower);
     assert_eq!(budget.used_bytes(), 0);
 
@@ -167,12 +176,14 @@ fn a_broker_without_memory_rejects_growth_as_leader_and_fails_as_follower() {
 fn a_transaction_is_serializable_only_if_it_consists_of_serializable_ranges() {
     use raftline_machines::machine::Freshness::{ReplicaLinearizable, ReplicaLocal};
     use request_op::Request::{RequestRange, RequestTxn};
+
     let range = |serializable| {
         RequestRange(RangeRequest {
             serializable,
             ..RangeRequest::default()
         })
     };
+
     for (requests, expected) in [
         (vec![range(true)], ReplicaLocal),
         (vec![range(true), range(false)], ReplicaLinearizable),

@@ -62,6 +62,7 @@ fn a_holder_that_was_paused_past_its_lease_fails_its_fenced_write() {
         token,
         put_request("data", "first")
     ))));
+
     after(&mut world, 5);
     world.run([grant(1, 5), put_leased("lock/1", 1)]);
     assert!(!succeeded(&world.ask(put_if_created(
@@ -77,6 +78,7 @@ fn a_stalled_leader_that_was_replaced_neither_revokes_nor_renews() {
     let mut world = World::new();
     world.run([grant(1, 5), put_leased("a", 1), grant(2, 500)]);
     world.pass(60);
+
     let renewal = world.send(Operation::KeepAlive(LeaseKeepAliveRequest { id: 2 }));
     assert_eq!(world.contents(), "a=", "the expiry is only planned");
     world.fail_over();
@@ -97,6 +99,7 @@ fn an_expiry_that_could_not_be_appended_is_repeated() {
     world.pass(5);
     world.abort(Abort::DiskFull);
     assert_eq!(after(&mut world, 1), "");
+
     after(&mut world, 1);
     assert_eq!(
         (world.table.usage().leases, world.table.next_deadline()),
@@ -110,14 +113,17 @@ fn a_renewal_waits_while_an_expiry_may_still_commit() {
     world.run([grant(1, 5), put_leased("a", 1)]);
     world.pass(5);
     world.abort(Abort::Unknown);
+
     let renewal = || Operation::KeepAlive(LeaseKeepAliveRequest { id: 1 });
     let first = world.send(renewal());
     assert!(
         !world.unconfirmed.contains_key(&first),
         "the lease may have ended"
     );
+
     world.commit();
     assert!(matches!(&world.answers[&first], Ok(Outcome::KeepAlive(renewed)) if renewed.ttl == 5));
+
     let second = world.send(renewal());
     assert!(
         world.unconfirmed.contains_key(&second),

@@ -37,6 +37,7 @@ fn a_follower_that_missed_a_tombstone_notices() {
     world.compact_log();
     feed(&mut follower, &world.log[position..]).expect("the log is valid");
     assert_eq!(follower.caught_up(), Integrity::Broken);
+
     follower.clear();
     feed(&mut follower, &world.log).expect("the log is valid");
     assert_eq!(follower.caught_up(), Integrity::Exact);
@@ -48,6 +49,7 @@ fn a_follower_in_the_middle_of_a_compacted_log_is_incomplete() {
     let mut world = World::new();
     world.run([put("a", "1"), put("b", "1"), put("a", "2")]);
     world.compact_log();
+
     let mut follower = empty_table(CLUSTER);
     let middle = world.log.len() - 2;
     feed(&mut follower, &world.log[..middle]).expect("the log is valid");
@@ -56,6 +58,7 @@ fn a_follower_in_the_middle_of_a_compacted_log_is_incomplete() {
         Integrity::Incomplete,
         "the table never held only b"
     );
+
     feed(&mut follower, &world.log[middle..]).expect("the log is valid");
     assert_eq!(follower.caught_up(), Integrity::Exact);
 }
@@ -81,9 +84,11 @@ fn the_revision_leaps_after_a_recovery_or_a_restore() {
         world.run([put("a", "1")]);
         let backup = world.log.clone();
         world.take_over(cluster, term);
+
         let leapt = world.revision();
         assert!(leapt > 1 << 32 && world.contents() == "a=1");
         assert_eq!(world.ask(range_at(2)), Err(TableError::Compacted));
+
         world.take_over(cluster, term.next());
         assert_eq!(world.revision(), leapt, "a later election does not leap");
 
@@ -110,6 +115,7 @@ fn the_record_format_is_stable() {
         put("b", ""),
         delete("b"),
     ]);
+
     let shown = |record: &EncodedRecord| {
         let headers = record
             .headers
@@ -119,6 +125,7 @@ fn the_record_format_is_stable() {
             .value
             .as_ref()
             .map_or("null".to_owned(), |value| value.escape_ascii().to_string());
+
         format!(
             "{}={value}{}",
             record.key.escape_ascii(),
@@ -126,6 +133,7 @@ fn the_record_format_is_stable() {
         )
     };
     let log: Vec<String> = world.log.iter().flatten().map(shown).collect();
+
     let expected = [
         "__raftline/lease/00000000000000ff= ttl:5",
         "a=1 revision:2 create_revision:2 version:1 lease:255",

@@ -18,6 +18,7 @@ fn a_follower_that_serves_reads_repeats_a_failed_check_without_being_asked() {
     let mut actions = Vec::new();
     let table = Table::new(1, MemoryBudget::new(1 << 20).into());
     let mut runtime = Runtime::new(table, PACE, now, &mut actions);
+
     let empty = LogState {
         term: TERM,
         is_leader: false,
@@ -25,6 +26,7 @@ fn a_follower_that_serves_reads_repeats_a_failed_check_without_being_asked() {
         start: Offset(0),
         end: Offset(0),
     };
+
     let mut outcomes = vec![LogReply::Confirmed(Offset(0)), LogReply::Failed];
     loop {
         while let Some(action) = actions.pop() {
@@ -38,13 +40,17 @@ fn a_follower_that_serves_reads_repeats_a_failed_check_without_being_asked() {
                 }
                 _ => continue,
             };
+
             runtime.answered(now, ticket, reply, &mut actions);
         }
+
         let Some(deadline) = runtime.next_deadline() else {
             break;
         };
+
         now.monotonic = deadline;
         runtime.tick(now, false, &mut actions);
     }
+
     assert!(outcomes.is_empty(), "the second check was not made");
 }

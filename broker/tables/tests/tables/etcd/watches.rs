@@ -41,11 +41,13 @@ fn a_poll_waits_for_a_committed_change_of_its_keys() {
     let of_key = world.send(poll("a", "", 2));
     let of_range = world.send(poll("a", "c", 2));
     world.run([put("c", "")]);
+
     let write = world.send(put("b", ""));
     assert!(world.answers.is_empty());
     world.commit();
     assert!(world.answers.keys().eq([&of_range, &write]));
     assert_eq!(revisions(&found(world.answers[&of_range].clone())), [3]);
+
     world.pass(1);
     let idle = found(world.answers[&of_key].clone());
     assert_eq!((idle.events.len(), idle.through), (0, 3));
@@ -60,6 +62,7 @@ fn a_poll_from_the_compacted_revision_gets_its_delete() {
         assert_eq!(found(world.ask(poll("a", "", 2))).compact_revision, 3);
         world.fail_over();
     }
+
     world.compact_log();
     world.fail_over();
     assert_eq!(
@@ -102,6 +105,7 @@ fn a_slow_watcher_catches_up_in_whole_revisions_or_is_refused() {
         ..TxnRequest::default()
     });
     world.run(vec![both.clone(); 3]);
+
     let first = found(world.ask(poll("a", "c", 2)));
     assert_eq!((revisions(&first), first.through), (vec![2, 2, 3, 3], 3));
     assert_eq!(revisions(&found(world.ask(poll("a", "c", 4)))), [4, 4]);
@@ -131,6 +135,7 @@ fn a_follower_that_skips_records_fails_its_polls_instead_of_losing_events() {
     follower.handle(world.now, RequestId(1), poll("a", "", 2), &mut Vec::new());
     world.run([put("a", "1"), delete("a"), put("b", "")]);
     world.compact_log();
+
     let outputs = feed(&mut follower, &world.log[position..]).expect("the log is valid");
     let [Output::Respond { answer, .. }] = &outputs[..] else {
         panic!("{outputs:?}")
@@ -147,6 +152,7 @@ fn two_changes_of_a_key_in_one_revision_carry_the_version_before_it_unless_they_
     };
     let delete = request_op::Request::RequestDeleteRange(from_a);
     let write = request_op::Request::RequestPut(put_request("a", "new"));
+
     for (requests, expected) in [
         (
             [write.clone(), delete.clone()],
@@ -167,6 +173,7 @@ fn two_changes_of_a_key_in_one_revision_carry_the_version_before_it_unless_they_
                 ..TxnRequest::default()
             }),
         ]);
+
         let poll = WatchPoll {
             key: bytes("a"),
             from: 3,

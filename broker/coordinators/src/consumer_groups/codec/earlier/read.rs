@@ -34,6 +34,7 @@ pub(super) fn offset(key: &mut Reader<'_>, bytes: Option<&[u8]>) -> EarlierRead<
             commit_timestamp: Timestamp(i64(reader)?),
         })
     })?;
+
     Ok(GroupRecord::Offset {
         group,
         topic,
@@ -59,6 +60,7 @@ pub(super) fn classic(key: &mut Reader<'_>, bytes: Option<&[u8]>) -> EarlierRead
             )?,
         })
     })?;
+
     Ok(GroupRecord::Classic { group, value })
 }
 
@@ -72,6 +74,7 @@ pub(super) fn consumer(
         let target_epoch = i32(reader)?;
         let topics_digest = reader.u64()?;
         let epoch_timestamp = Timestamp(i64(reader)?);
+
         Ok((
             ConsumerValue {
                 epoch,
@@ -82,6 +85,7 @@ pub(super) fn consumer(
         ))
     })?;
     let (value, target_epoch) = value.unzip();
+
     Ok([
         GroupRecord::Consumer {
             group: group.clone(),
@@ -114,12 +118,14 @@ pub(super) fn consumer_member(
             server_assignor: optional_text(reader)?,
             classic: None,
         };
+
         let with_expression = version == MEMBER_VERSION_WITH_EXPRESSION;
         let subscribed_regex = if with_expression {
             Some(text(reader)?)
         } else {
             None
         };
+
         let classic = if version == MEMBER_VERSION_WITH_CLASSIC {
             let session_timeout_ms = reader.u32()?;
             let protocols = list(reader, PROTOCOLS_MAX, 6, |reader| {
@@ -128,6 +134,7 @@ pub(super) fn consumer_member(
                     metadata: byte_string(reader)?,
                 })
             })?;
+
             Some(ClassicSupport {
                 session_timeout_ms,
                 protocols,
@@ -135,12 +142,14 @@ pub(super) fn consumer_member(
         } else {
             None
         };
+
         Ok(ConsumerMemberValue {
             subscribed_regex,
             classic,
             ..value
         })
     })?;
+
     Ok(GroupRecord::ConsumerMember {
         group,
         member_id,
@@ -182,17 +191,20 @@ pub(super) fn consumer_current(
             revoking: assignment(reader)?,
             earlier_epochs: PartitionEpochs::new(),
         };
+
         let with_epochs = version == CURRENT_VERSION_WITH_EPOCHS;
         let earlier_epochs = if with_epochs {
             partition_epochs(reader)?
         } else {
             PartitionEpochs::new()
         };
+
         Ok(CurrentValue {
             earlier_epochs,
             ..value
         })
     })?;
+
     Ok(GroupRecord::ConsumerCurrent {
         group,
         member_id,
@@ -215,6 +227,7 @@ fn versioned<T>(
     read: impl FnOnce(u8, &mut Reader<'_>) -> EarlierRead<T>,
 ) -> EarlierRead<Option<T>> {
     let Some(bytes) = bytes else { return Ok(None) };
+
     let mut reader = Reader::new(bytes);
     let version = reader.u8()?;
     if !(VALUE_VERSION..=newest).contains(&version) {
@@ -222,6 +235,7 @@ fn versioned<T>(
             found: i16::from(version),
         });
     }
+
     let value = read(version, &mut reader)?;
     reader.finish()?;
     Ok(Some(value))

@@ -24,6 +24,7 @@ fn earlier_record(rng: &mut Random) -> GroupRecord {
         ) {
             return record;
         }
+
         if let GroupRecord::ConsumerMember { value, .. } = &record
             && value
                 .as_ref()
@@ -66,6 +67,7 @@ fn kafka_keys_are_not_mistaken_for_legacy_keys() {
         let (key, _) = record(&mut Random::new(seed)).encode(&|_| None);
         assert!(!is_earlier(&key), "seed {seed}");
     }
+
     let group = "g".into();
     let topic = "t".into();
     let producer = raftline_proto::ids::ProducerId(1);
@@ -97,6 +99,7 @@ fn corrupt_legacy_records_never_panic() {
             }
             bytes.truncate(bytes.len() - rng.index(bytes.len().min(2) + 1));
         }
+
         let _ = decode(&key, Some(&value));
     }
 }
@@ -106,12 +109,14 @@ fn truncated_legacy_records_are_rejected() {
     for seed in 0..300 {
         let (key, value) = encode(&earlier_record(&mut Random::new(seed)));
         let Some(value) = value else { continue };
+
         for cut in 0..value.len() {
             assert!(
                 decode(&key, Some(&value[..cut])).is_err(),
                 "seed {seed}, cut {cut}"
             );
         }
+
         for cut in 0..key.len() {
             assert!(
                 decode(&key[..cut], Some(&value)).is_err(),
@@ -148,6 +153,7 @@ fn replay(log: &[KeyValue]) -> Store {
             store.apply(&record);
         }
     }
+
     store
 }
 
@@ -159,6 +165,7 @@ fn rewritten_records_keep_the_state_and_stay_deleted() {
         let mut log: Vec<KeyValue> = (0..20).map(|_| encode(&earlier_record(rng))).collect();
         let before = replay(&log);
         let mut earlier = BTreeSet::new();
+
         for (key, value) in &log {
             if value.is_some() {
                 earlier.insert(key.clone());
@@ -166,6 +173,7 @@ fn rewritten_records_keep_the_state_and_stay_deleted() {
                 earlier.remove(key);
             }
         }
+
         let batches = rewrite_batches(before.records(), &earlier, &|_| None);
         // A leader may crash between two batches.
         for cut in 0..=batches.len() {
@@ -180,11 +188,13 @@ fn rewritten_records_keep_the_state_and_stay_deleted() {
                 "seed {seed}, {cut} batches, compacted"
             );
         }
+
         log.extend(batches.into_iter().flatten());
         assert!(
             compacted(&log).iter().all(|(key, _)| !is_earlier(key)),
             "seed {seed}"
         );
+
         let tombstones: Vec<KeyValue> = before
             .records()
             .map(|record| (record.encode(&|_| None).0, None))
@@ -216,6 +226,7 @@ fn large_rewrite_is_split_into_batches() {
         epoch_timestamp: Timestamp(1),
     };
     let group = |number: u32| alloc::format!("{number:0>1000}");
+
     let mut store = Store::default();
     for number in 0..2_000 {
         let key = group(number);
@@ -224,14 +235,17 @@ fn large_rewrite_is_split_into_batches() {
             group: key.clone(),
             value: Some(bytes),
         });
+
         store.apply(&GroupRecord::ConsumerTargetEpoch {
             group: key,
             value: Some(9),
         });
     }
+
     let earlier: BTreeSet<Vec<u8>> = store.records().map(|record| key(&record)).collect();
     let batches = rewrite_batches(store.records(), &earlier, &|_| None);
     assert!(batches.len() > 10, "{}", batches.len());
+
     for batch in &batches {
         let bytes: usize = batch
             .iter()
@@ -262,6 +276,7 @@ fn legacy_byte_layout_is_stable() {
         value: Some(value),
     };
     let (key, value) = encode(&record);
+
     assert_eq!(key, [1, 1, 0, b'g', 1, 0, b't', 2, 0, 0, 0]);
     let expected = [
         1, 5, 0, 0, 0, 0, 0, 0, 0, 255, 255, 255, 255, 1, 0, b'm', 9, 0, 0, 0, 0, 0, 0, 0,
@@ -288,16 +303,19 @@ fn member_with_a_regex_uses_version_2() {
             subscribed_regex: subscribed_regex.map(String::from),
             ..ConsumerMemberValue::default()
         };
+
         GroupRecord::ConsumerMember {
             group: "g".into(),
             member_id: "m".into(),
             value: Some(value),
         }
     };
+
     let rest = [0, 0, 0, 0, 0, 0, 7, 0, 0, 0, 1, 0, 0, 0, 1, 0, b't', 0];
     let (key, value) = encode(&member(None));
     let first: Vec<u8> = [1].into_iter().chain(rest).collect();
     assert_eq!(value, Some(first));
+
     let (same_key, value) = encode(&member(Some("a.")));
     let second: Vec<u8> = [2]
         .into_iter()
@@ -306,6 +324,7 @@ fn member_with_a_regex_uses_version_2() {
         .collect();
     assert_eq!((&same_key, value.as_ref()), (&key, Some(&second)));
     assert_eq!(decode(&key, Some(&second)), Ok(vec![member(Some("a."))]));
+
     let next: Vec<u8> = [4].into_iter().chain(rest).collect();
     assert_eq!(
         decode(&key, Some(&next)),
@@ -327,6 +346,7 @@ fn classic_member_uses_version_3() {
         }),
         ..ConsumerMemberValue::default()
     };
+
     let record = GroupRecord::ConsumerMember {
         group: "g".into(),
         member_id: "m".into(),
@@ -350,12 +370,14 @@ fn assignment_with_earlier_epochs_uses_version_2() {
             earlier_epochs,
             ..CurrentValue::default()
         };
+
         GroupRecord::ConsumerCurrent {
             group: "g".into(),
             member_id: "m".into(),
             value: Some(value),
         }
     };
+
     let epochs: PartitionEpochs = [("t".into(), [(3, 2)].into())].into();
     let rest = [
         5, 0, 0, 0, 4, 0, 0, 0, 0, 1, 0, 0, 0, 1, 0, b't', 1, 0, 0, 0, 3, 0, 0, 0, 0, 0, 0, 0,
@@ -363,11 +385,13 @@ fn assignment_with_earlier_epochs_uses_version_2() {
     let (key, value) = encode(&current(PartitionEpochs::new()));
     let first: Vec<u8> = [1].into_iter().chain(rest).collect();
     assert_eq!(value, Some(first));
+
     let (same_key, value) = encode(&current(epochs.clone()));
     let earlier = [1, 0, 0, 0, 1, 0, b't', 1, 0, 0, 0, 3, 0, 0, 0, 2, 0, 0, 0];
     let second: Vec<u8> = [2].into_iter().chain(rest).chain(earlier).collect();
     assert_eq!((&same_key, value.as_ref()), (&key, Some(&second)));
     assert_eq!(decode(&key, Some(&second)), Ok(vec![current(epochs)]));
+
     let third: Vec<u8> = [3].into_iter().chain(rest).collect();
     assert_eq!(
         decode(&key, Some(&third)),

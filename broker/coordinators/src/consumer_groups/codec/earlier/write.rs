@@ -30,6 +30,7 @@ pub(super) fn value(record: &GroupRecord, target_epoch: i32) -> Option<Vec<u8>> 
         GroupRecord::ConsumerTarget { value, .. } => assignment(&mut writer, value.as_ref()?),
         GroupRecord::ConsumerCurrent { value, .. } => current(&mut writer, value.as_ref()?),
     }
+
     Some(writer.into_bytes())
 }
 
@@ -69,6 +70,7 @@ fn classic(writer: &mut Writer, value: &ClassicValue) {
     optional_text(writer, value.leader.as_ref());
     writer.u64(value.state_timestamp.get().cast_unsigned());
     count(writer, value.members.len());
+
     for member in &value.members {
         text(writer, &member.member_id);
         optional_text(writer, member.instance_id.as_ref());
@@ -95,10 +97,12 @@ fn consumer_member(writer: &mut Writer, value: &ConsumerMemberValue) {
     text(writer, &value.client_host);
     writer.u32(value.rebalance_timeout_ms);
     count(writer, value.subscribed_topics.len());
+
     for topic in &value.subscribed_topics {
         text(writer, topic);
     }
     optional_text(writer, value.server_assignor.as_ref());
+
     if let Some(classic) = &value.classic {
         writer.u32(classic.session_timeout_ms);
         count(writer, classic.protocols.len());
@@ -121,6 +125,7 @@ fn current(writer: &mut Writer, value: &CurrentValue) {
     });
     assignment(writer, &value.assigned);
     assignment(writer, &value.revoking);
+
     if !value.earlier_epochs.is_empty() {
         partition_epochs(writer, &value.earlier_epochs);
     }

@@ -30,6 +30,7 @@ async fn acls_are_created_described_and_deleted_in_every_version() {
         (4, "mine", 3, "*"),
         (6, "token", 3, "*"),
     ];
+
     let creations = asked.map(|(resource_type, name, pattern, host)| {
         let acl = AclCreation::default()
             .with_resource_type(resource_type)
@@ -40,6 +41,7 @@ async fn acls_are_created_described_and_deleted_in_every_version() {
             .with_operation(3)
             .with_permission_type(3)
     });
+
     for version in 1..=3 {
         let results = root
             .ask(
@@ -62,6 +64,7 @@ async fn acls_are_created_described_and_deleted_in_every_version() {
                 .unwrap()
                 .contains("delegation tokens are not supported")
         );
+
         let any = DescribeAclsRequest::default()
             .with_principal_filter(None)
             .with_host_filter(None)
@@ -73,6 +76,7 @@ async fn acls_are_created_described_and_deleted_in_every_version() {
                 .with_resource_name_filter(name.map(text))
                 .with_pattern_type_filter(pattern)
         };
+
         for (of, name, pattern, count) in [
             (1, None, 1, 4),
             (1, Some("orders"), 1, 2),
@@ -87,6 +91,7 @@ async fn acls_are_created_described_and_deleted_in_every_version() {
                 "{of} {name:?} {pattern}"
             );
         }
+
         let of_host = DeleteAclsFilter::default()
             .with_resource_type_filter(1)
             .with_resource_name_filter(None)
@@ -103,6 +108,7 @@ async fn acls_are_created_described_and_deleted_in_every_version() {
             )
             .await
             .filter_results;
+
         assert_eq!(
             (deleted[0].matching_acls.len(), deleted[1].error_code),
             (2, 42)
@@ -112,6 +118,7 @@ async fn acls_are_created_described_and_deleted_in_every_version() {
             2
         );
     }
+
     secured.stop().await;
 }
 
@@ -137,6 +144,7 @@ async fn credentials_are_set_described_and_deleted() {
             .with_salt("s".into())
             .with_salted_password(salted.clone().into())
     });
+
     let deletions = ["ann", "h"].map(|user| {
         ScramCredentialDeletion::default()
             .with_name(text(user))
@@ -151,6 +159,7 @@ async fn credentials_are_set_described_and_deleted() {
         )
         .await
         .results;
+
     assert_eq!(
         results
             .iter()
@@ -158,6 +167,7 @@ async fn credentials_are_set_described_and_deleted() {
             .collect::<Vec<_>>(),
         [0, 0, 93, 93, 93, 33, 92, 91]
     );
+
     let mut described = async |users: &[&str]| {
         let users = users
             .iter()
@@ -170,6 +180,7 @@ async fn credentials_are_set_described_and_deleted() {
             )
             .await
             .results;
+
         results
             .iter()
             .map(|it| {
@@ -183,6 +194,7 @@ async fn credentials_are_set_described_and_deleted() {
             })
             .collect::<Vec<(_, Vec<_>)>>()
     };
+
     assert_eq!(
         described(&[]).await,
         [(0, vec![(1, 4096)]), (0, vec![(2, 8192)])]
@@ -191,6 +203,7 @@ async fn credentials_are_set_described_and_deleted() {
         described(&["bob", "bob", "g"]).await,
         [(92, vec![]), (91, vec![])]
     );
+
     for (login, is_taken) in [(("bob", "pen"), true), (("ann", "pencil"), false)] {
         assert_eq!(
             scram(
@@ -204,6 +217,7 @@ async fn credentials_are_set_described_and_deleted() {
             is_taken
         );
     }
+
     secured.stop().await;
 }
 
@@ -216,10 +230,12 @@ pub fn quota(entity: &str, key: &str, rate: f64) -> AlterClientQuotasRequest {
             .with_entity_type(words.next().unwrap())
             .with_entity_name(words.next())
     });
+
     let change = OpData::default()
         .with_key(text(key))
         .with_value(rate)
         .with_remove(rate == 0.0);
+
     AlterClientQuotasRequest::default().with_entries(vec![
         EntryData::default()
             .with_entity(parts.collect())
@@ -230,6 +246,7 @@ pub fn quota(entity: &str, key: &str, rate: f64) -> AlterClientQuotasRequest {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn quotas_are_set_and_described_in_every_version() {
     const KEY: &str = "producer_byte_rate";
+
     let secured = SecuredBroker::start("").await;
     let mut root = secured.connect("root").await;
     for version in 0..=1 {
@@ -254,6 +271,7 @@ async fn quotas_are_set_and_described_in_every_version() {
                 "{request:?}"
             );
         }
+
         for (match_type, is_strict, sum) in [
             (None, false, 15.0),
             (Some(0), false, 3.0),
@@ -275,6 +293,7 @@ async fn quotas_are_set_and_described_in_every_version() {
                         .with_strict(is_strict),
                 )
                 .await;
+
             assert_eq!(
                 found
                     .entries
@@ -287,6 +306,7 @@ async fn quotas_are_set_and_described_in_every_version() {
             );
         }
     }
+
     secured.stop().await;
 }
 
@@ -296,6 +316,7 @@ async fn grpc_reflection_needs_describe_on_the_cluster() {
     use tonic_reflection::pb::v1::{
         ServerReflectionRequest, server_reflection_client::ServerReflectionClient,
     };
+
     let secured = SecuredBroker::start("").await;
     let endpoint =
         tonic::transport::Endpoint::try_from(format!("http://{}", secured.broker.address)).unwrap();
@@ -306,6 +327,7 @@ async fn grpc_reflection_needs_describe_on_the_cluster() {
             ..<_>::default()
         })
     };
+
     let mut ask = async |request| {
         client
             .server_reflection_info(request)
@@ -320,6 +342,7 @@ async fn grpc_reflection_needs_describe_on_the_cluster() {
         ask(secured.request_as("ann", list())).await.unwrap_err(),
         tonic::Code::PermissionDenied
     );
+
     let said = format!(
         "{:?}",
         ask(secured.request_as("root", list()))
@@ -334,6 +357,7 @@ async fn grpc_reflection_needs_describe_on_the_cluster() {
         "{said}"
     );
     assert!(said.contains("raftline.queues.v1.Queues"), "{said}");
+
     secured.stop().await;
 }
 
@@ -350,6 +374,7 @@ async fn a_mutation_rate_does_not_fail_the_other_quotas_of_a_change() {
                 .with_value(rate),
         );
         assert_eq!(root.ask(1, &request).await.entries[0].error_code, 0);
+
         let entries = root
             .ask(1, &DescribeClientQuotasRequest::default())
             .await
@@ -362,5 +387,6 @@ async fn a_mutation_rate_does_not_fail_the_other_quotas_of_a_change() {
             .collect();
         assert_eq!(values, [("producer_byte_rate", rate)]);
     }
+
     secured.stop().await;
 }

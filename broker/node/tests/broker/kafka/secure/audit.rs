@@ -20,6 +20,7 @@ async fn events(secured: &SecuredBroker) -> Vec<Value> {
         from: Some(api::fetch_request::From::Start(true)),
         ..<_>::default()
     };
+
     until(async || {
         let found = values(
             secured
@@ -29,6 +30,7 @@ async fn events(secured: &SecuredBroker) -> Vec<Value> {
                 .unwrap()
                 .get_ref(),
         );
+
         found
             .last()?
             .contains("auditor")
@@ -54,6 +56,7 @@ async fn changes_through_every_api_are_audited_and_clients_cannot_write_the_log(
     {
         sample.ask(&mut secured.connect("root").await).await;
     }
+
     root.ask(1, &quota("user=ann", "request_percentage", 50.0))
         .await;
     secured
@@ -63,6 +66,7 @@ async fn changes_through_every_api_are_audited_and_clients_cannot_write_the_log(
             r#"{"compatibility": "NONE"}"#,
         )
         .await;
+
     let set = [
         ("retention.ms".into(), "77".into()),
         ("ssl.key.password".into(), "planted".into()),
@@ -78,6 +82,7 @@ async fn changes_through_every_api_are_audited_and_clients_cannot_write_the_log(
     ))
     .await
     .unwrap();
+
     grpc.metadata(secured.request_as(
         "root",
         api::MetadataRequest {
@@ -88,6 +93,7 @@ async fn changes_through_every_api_are_audited_and_clients_cannot_write_the_log(
     ))
     .await
     .unwrap();
+
     grpc.transfer(secured.request_as(
         "root",
         api::TransferRequest {
@@ -97,6 +103,7 @@ async fn changes_through_every_api_are_audited_and_clients_cannot_write_the_log(
     ))
     .await
     .unwrap();
+
     grpc.count_voters(secured.request_as("root", api::CountVotersRequest { wanted: 1 }))
         .await
         .unwrap();
@@ -110,6 +117,7 @@ async fn changes_through_every_api_are_audited_and_clients_cannot_write_the_log(
     ))
     .await
     .unwrap();
+
     grpc.delete_topic(secured.request_as(
         "root",
         api::DeleteTopicRequest {
@@ -119,6 +127,7 @@ async fn changes_through_every_api_are_audited_and_clients_cannot_write_the_log(
     ))
     .await
     .unwrap();
+
     let events = events(&secured).await;
     assert_eq!(
         root.produce(9, "__audit", 0, batch(0, &["forged"]))
@@ -126,6 +135,7 @@ async fn changes_through_every_api_are_audited_and_clients_cannot_write_the_log(
             .error_code,
         17
     );
+
     secured.grant(Allow, "ann", "all topic:*").await;
     let erasing = secured.request_as(
         "ann",
@@ -138,6 +148,7 @@ async fn changes_through_every_api_are_audited_and_clients_cannot_write_the_log(
         grpc.alter_topic(erasing).await.unwrap_err().code(),
         tonic::Code::PermissionDenied
     );
+
     let lines: Vec<_> = events.iter().map(line).collect();
     for expected in [
         "GRPC create-topic topic:t done",
@@ -160,6 +171,7 @@ async fn changes_through_every_api_are_audited_and_clients_cannot_write_the_log(
             "{expected} is not in {lines:#?}"
         );
     }
+
     assert!(events.iter().all(
         |event| event["address"].as_str().unwrap().starts_with("127.0.0.1:")
             && event["time_ms"].is_u64()
@@ -169,6 +181,7 @@ async fn changes_through_every_api_are_audited_and_clients_cannot_write_the_log(
             .to_string()
             .contains(r#"{"retention.ms":"77","ssl.key.password":"(hidden)"}"#)
     );
+
     secured.stop().await;
 }
 
@@ -182,11 +195,13 @@ async fn denials_are_audited_and_rate_limited() {
                 .log_in_with_password(user, "planted")
                 .await;
         }
+
         let mut ann = secured.connect("ann").await;
         for nth in 0..300 {
             assert_eq!(ann.described("t").await.error_code, code);
             ann.described(&format!("t{nth}")).await;
         }
+
         let refusals: Vec<_> = events(&secured)
             .await
             .into_iter()
@@ -208,6 +223,7 @@ async fn denials_are_audited_and_rate_limited() {
                 .await,
             600.0
         );
+
         secured.stop().await;
     }
 }
@@ -226,11 +242,13 @@ async fn failed_changes_are_rate_limited_in_the_audit_log() {
             .await
             .unwrap();
     }
+
     let failures = events(&secured)
         .await
         .into_iter()
         .filter(|event| event["action"] == "delete-topic");
     assert!((40..=100).contains(&failures.count()));
+
     secured.stop().await;
 }
 
@@ -254,10 +272,12 @@ async fn allow_everyone_does_not_expose_the_audit_log_or_super_users() {
             .message()
             .contains("and `alter` on the cluster")
     );
+
     secured
         .grant(Allow, "ann", "alter-configs topic:__audit")
         .await;
     erase().await.unwrap();
+
     for (by, user, is_denied) in [
         ("ann", "root", true),
         ("ann", "bob", false),
@@ -278,6 +298,7 @@ async fn allow_everyone_does_not_expose_the_audit_log_or_super_users() {
                 .is_some(),
             is_denied
         );
+
         let deletion = ScramCredentialDeletion::default()
             .with_name(text(user))
             .with_mechanism(1);
@@ -287,5 +308,6 @@ async fn allow_everyone_does_not_expose_the_audit_log_or_super_users() {
             is_denied
         );
     }
+
     secured.stop().await;
 }

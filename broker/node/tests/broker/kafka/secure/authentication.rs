@@ -35,6 +35,7 @@ pub async fn scram(
         )
         .unwrap();
     let last = connection.authenticate(version, &proof).await;
+
     if last.error_code == 0 && expected.is(&last.auth_bytes) {
         Ok(())
     } else {
@@ -55,9 +56,11 @@ async fn every_mechanism_logs_in_with_every_version() {
             assert_eq!(connection.described("t").await.error_code, 0);
         }
     }
+
     assert_eq!(secured.metric("passwords_hashed_total").await, 0.0);
     let mut bare = unauthenticated_connection(&secured).await;
     assert_eq!(bare.handshake(0, "PLAIN").await, 0);
+
     bare.send_bytes(&sized(b"\0ann\0pencil")).await;
     assert_eq!(
         (
@@ -85,6 +88,7 @@ async fn every_mechanism_logs_in_with_every_version() {
         1.0,
         "the password is remembered"
     );
+
     secured.stop().await;
 }
 
@@ -102,6 +106,7 @@ async fn wrong_password_and_unknown_user_get_the_same_delayed_failure() {
             .error_code,
         0
     );
+
     let began = Instant::now();
     let mut told = Vec::new();
     for (user, password) in [("ann", "pen"), ("bob", "pencil")] {
@@ -118,6 +123,7 @@ async fn wrong_password_and_unknown_user_get_the_same_delayed_failure() {
         ));
         assert!(!one.is_served().await && !other.is_served().await);
     }
+
     assert!(
         told.iter()
             .all(|said| *said == told[0] && said.contains("error_code: 58")),
@@ -128,6 +134,7 @@ async fn wrong_password_and_unknown_user_get_the_same_delayed_failure() {
         secured.metric(r#"logins_total{outcome="failed"}"#).await,
         4.0
     );
+
     secured.stop().await;
 }
 
@@ -142,6 +149,7 @@ async fn nothing_reaches_a_handler_before_the_login_is_complete() {
             &SaslHandshakeRequest::default().with_mechanism(text(mechanism)),
         )
     };
+
     let message = |message: &'static str| {
         frame(
             2,
@@ -149,6 +157,7 @@ async fn nothing_reaches_a_handler_before_the_login_is_complete() {
             &SaslAuthenticateRequest::default().with_auth_bytes(message.into()),
         )
     };
+
     let begin = handshake(1, "SCRAM-SHA-256");
     let first = message("n,,n=ann,r=1");
     for (what, frames, answers) in [
@@ -206,11 +215,13 @@ async fn nothing_reaches_a_handler_before_the_login_is_complete() {
                 .concat(),
             )
             .await;
+
         for _ in 0..answers {
             assert!(connection.frame().await.is_some(), "a client that {what}");
         }
         assert_eq!(connection.frame().await, None, "a client that {what}");
     }
+
     assert!(
         secured
             .http(ANN, "GET /subjects", "")
@@ -226,6 +237,7 @@ async fn nothing_reaches_a_handler_before_the_login_is_complete() {
             .high_watermark,
         0
     );
+
     secured.stop().await;
 }
 
@@ -241,6 +253,7 @@ async fn connection_cannot_change_its_user() {
             .session_lifetime_ms,
         0
     );
+
     for connection in [&mut ann, &mut open, &mut optional] {
         assert!(connection.is_served().await);
         assert_eq!(connection.handshake(1, "OAUTHBEARER").await, 34);
@@ -256,6 +269,7 @@ async fn connection_cannot_change_its_user() {
         );
         assert_eq!(connection.described("t").await.error_code, 29);
     }
+
     let mut one = secured.connect("ann").await;
     let mut other = secured.connect("ann").await;
     assert_eq!(
@@ -268,6 +282,7 @@ async fn connection_cannot_change_its_user() {
         (58, 34)
     );
     assert!(!one.is_served().await && !other.is_served().await);
+
     secured.stop().await;
 }
 
@@ -283,6 +298,7 @@ async fn login_expires_unless_it_is_renewed() {
                 .session_lifetime_ms
         )
     );
+
     let short = bearer(&secured.issuer, "root", 4.0);
     let (requests, outgoing) = tokio::sync::mpsc::channel(1);
     let replies = secured
@@ -291,6 +307,7 @@ async fn login_expires_unless_it_is_renewed() {
         .await
         .unwrap()
         .into_inner();
+
     let from = Some(api::fetch_request::From::Start(true));
     let mut subscription = secured
         .grpc()
@@ -305,6 +322,7 @@ async fn login_expires_unless_it_is_renewed() {
         .await
         .unwrap()
         .into_inner();
+
     let mut renewing = unauthenticated_connection(&secured).await;
     let mut lapsing = unauthenticated_connection(&secured).await;
     for connection in [&mut renewing, &mut lapsing] {
@@ -317,6 +335,7 @@ async fn login_expires_unless_it_is_renewed() {
             )
         );
     }
+
     until(async || (!lapsing.is_served().await).then_some(())).await;
     until(async || {
         secured
@@ -340,6 +359,7 @@ async fn login_expires_unless_it_is_renewed() {
             .error_code,
         0
     );
+
     let mut producing = crate::common::ProduceStream { requests, replies };
     assert!(
         producing
@@ -368,6 +388,7 @@ async fn login_expires_unless_it_is_renewed() {
             .message
             .contains("expired")
     );
+
     secured.stop().await;
 }
 
@@ -385,6 +406,7 @@ async fn ticket_identifies_its_user_until_the_password_changes() {
         .await
         .unwrap()
         .into_inner();
+
     let mut step = async |message: String| {
         sender
             .send(api::AuthenticateRequest {
@@ -395,11 +417,13 @@ async fn ticket_identifies_its_user_until_the_password_changes() {
             .unwrap();
         replies.message().await.unwrap().unwrap()
     };
+
     let proof = client
         .prove(&step(first).await.message, &Secret::new("pencil"))
         .unwrap()
         .0;
     let ticket = step(proof).await.ticket;
+
     let said = async |header: &str| {
         secured
             .grpc()
@@ -414,6 +438,7 @@ async fn ticket_identifies_its_user_until_the_password_changes() {
             .await
             .contains("not valid")
     );
+
     let ticket = format!("Ticket {ticket}");
     assert!(
         said(&ticket).await.starts_with("User:ann lacks")
@@ -429,6 +454,7 @@ async fn ticket_identifies_its_user_until_the_password_changes() {
         tonic::Code::Unauthenticated,
         "the same connection"
     );
+
     let mut own = crate::common::connect(&secured.broker.address).await;
     own.metadata(with_header(ANN, <_>::default()))
         .await
@@ -440,6 +466,7 @@ async fn ticket_identifies_its_user_until_the_password_changes() {
             .is_err()
             && said(&ticket).await.contains("not valid")
     );
+
     secured.stop().await;
 }
 
@@ -450,6 +477,7 @@ async fn unauthenticated_connections_have_a_time_and_byte_limit() {
     let grpc = &secured.broker.address;
     let mut waiting = Vec::new();
     let preface = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
+
     for (address, sent) in [
         (&secured.kafka("sasl"), &b"\0\0"[..]),
         (&secured.kafka("mtls"), b""),
@@ -460,6 +488,7 @@ async fn unauthenticated_connections_have_a_time_and_byte_limit() {
         waiting.push(TcpStream::connect(address).await.unwrap());
         waiting.last_mut().unwrap().write_all(sent).await.unwrap();
     }
+
     // Frames of an unknown type, which HTTP/2 ignores, followed by a ping, which it would answer.
     let unknown = [&[0, 0x40, 0, 0xee, 0, 0, 0, 0, 0][..], &[0; 0x4000]].concat();
     drop(
@@ -467,6 +496,7 @@ async fn unauthenticated_connections_have_a_time_and_byte_limit() {
             .write_all(&[&unknown.repeat(20)[..], b"\0\0\x08\x06\0\0\0\0\0too late"].concat())
             .await,
     );
+
     for mut stream in waiting {
         let mut said = Vec::new();
         drop(
@@ -476,6 +506,7 @@ async fn unauthenticated_connections_have_a_time_and_byte_limit() {
         );
         assert!(!String::from_utf8_lossy(&said).contains("too late"));
     }
+
     assert!(known.is_served().await);
     secured.stop().await;
 }
@@ -489,6 +520,7 @@ async fn token_with_an_unknown_key_triggers_a_jwks_fetch() {
         "--oauth-jwks=http://{}/keys --grpc=# --acls=off",
         listener.local_addr().unwrap()
     );
+
     let (publish, published) = tokio::sync::watch::channel(old.jwks());
     let issuing = tokio::spawn(async move {
         while let Ok((mut stream, _)) = listener.accept().await {
@@ -497,6 +529,7 @@ async fn token_with_an_unknown_key_triggers_a_jwks_fetch() {
             drop(stream.write_all(answer.as_bytes()).await);
         }
     });
+
     let secured = SecuredBroker::start(&flags).await;
     let code = async |issuer| {
         unauthenticated_connection(&secured)
@@ -506,6 +539,7 @@ async fn token_with_an_unknown_key_triggers_a_jwks_fetch() {
             .error_code
     };
     assert_eq!(code(&old).await, 0);
+
     publish.send_replace(new.jwks());
     assert_eq!((code(&new).await, code(&old).await), (0, 58));
     issuing.abort();
@@ -514,6 +548,7 @@ async fn token_with_an_unknown_key_triggers_a_jwks_fetch() {
         (58, 0),
         "while the issuer is down"
     );
+
     secured.stop().await;
 }
 
@@ -527,12 +562,14 @@ async fn an_emptied_jwks_revokes_every_key() {
             .await
             .error_code
     };
+
     for emptied in [r#"{"keys": []}"#, ""] {
         for (jwks, expected) in [(emptied, 58), (&secured.issuer.jwks(), 0)] {
             std::fs::write(secured.path("jwks"), jwks).unwrap();
             until(async || (code().await == expected).then_some(())).await;
         }
     }
+
     secured.stop().await;
 }
 
@@ -550,5 +587,6 @@ async fn a_token_may_name_its_audience_in_another_claim_but_not_a_reserved_user(
             .await;
         assert_eq!(response.error_code, expected, "{user}");
     }
+
     secured.stop().await;
 }

@@ -126,6 +126,7 @@ fn permission_table_covers_every_http_route() {
             .find(|text| text.chars().all(char::is_alphabetic))
             .unwrap()
     });
+
     let mut lines: Vec<_> = HTTP_PERMISSIONS.lines().collect();
     for api in named {
         let at = lines
@@ -135,6 +136,7 @@ fn permission_table_covers_every_http_route() {
             at.unwrap_or_else(|| panic!("add the permissions that each route of {api} needs")),
         );
     }
+
     assert_eq!(
         lines.len(),
         6,
@@ -157,6 +159,7 @@ async fn every_http_route_requires_its_permissions() {
         .create_topic(secured.request_as("root", table))
         .await
         .unwrap();
+
     assert_eq!(created.into_inner().error, None);
     let join = m::ShareGroupHeartbeatRequest::default()
         .with_group_id(text("workers").into())
@@ -166,6 +169,7 @@ async fn every_http_route_requires_its_permissions() {
         (secured.connect("root").await.ask(1, &join).await.error_code == 0).then_some(())
     })
     .await;
+
     let registered = secured
         .http(
             &secured.bearer("root"),
@@ -177,6 +181,7 @@ async fn every_http_route_requires_its_permissions() {
         "GUID",
         &registered.split_once(r#""guid":""#).unwrap().1[..36],
     );
+
     for line in table.lines() {
         let words: Vec<_> = line.splitn(4, ' ').chain([""]).collect();
         let api = words[0];
@@ -186,11 +191,13 @@ async fn every_http_route_requires_its_permissions() {
             .http("", &request, SCHEMA)
             .await
             .starts_with("HTTP/1.1 401");
+
         let is_public = matches!(
             (api, rights),
             ("DescribeHealth" | "ConsoleFile" | "ConsoleSession", "")
         );
         assert_eq!(is_refused, !is_public, "{request} without a login");
+
         for (user, lacking) in users(&secured, rights).await {
             let said = secured.http(&secured.bearer(&user), &request, SCHEMA).await;
             let lists =
@@ -209,5 +216,6 @@ async fn every_http_route_requires_its_permissions() {
             );
         }
     }
+
     secured.stop().await;
 }

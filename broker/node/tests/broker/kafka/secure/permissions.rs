@@ -27,6 +27,7 @@ pub(super) async fn start_with_resources() -> SecuredBroker {
         offsets: vec![offset("t"), offset("hidden")],
         ..<_>::default()
     };
+
     // Retry until the coordinators have started.
     until(async || {
         secured
@@ -37,6 +38,7 @@ pub(super) async fn start_with_resources() -> SecuredBroker {
             .filter(|it| *it.get_ref() == <_>::default())
     })
     .await;
+
     until(async || {
         secured
             .grpc()
@@ -56,6 +58,7 @@ pub(super) async fn start_with_resources() -> SecuredBroker {
             .await
             .contains(r#""id":1"#)
     );
+
     crate::kafka::transactions::init(&mut secured.connect("root").await, "x").await;
     secured
 }
@@ -79,6 +82,7 @@ pub(super) async fn users<'a>(
         secured.grant(Allow, enough, enough).await;
         users.push((enough.to_owned(), None));
     }
+
     for right in rights.split_terminator(", ") {
         let user = format!("all but {right}");
         secured
@@ -88,16 +92,19 @@ pub(super) async fn users<'a>(
                 "all topic:*, all group:*, all transactional-id:*, all cluster",
             )
             .await;
+
         secured
             .grant(Deny, &user, &right.replace(" | ", ", "))
             .await;
         users.push((user, Some(right)));
     }
+
     users
 }
 
 const fn kafka_permissions(api: Api) -> &'static str {
     use Api::*;
+
     match api {
         ApiVersions | SaslHandshake | SaslAuthenticate | DescribeCluster => "",
         Produce => "write topic:t",
@@ -160,6 +167,7 @@ async fn every_kafka_api_requires_its_permissions() {
                 matches!(api, Api::ApiVersions | Api::SaslHandshake),
                 "{api} without a login"
             );
+
             let mut connections = vec![(
                 "anonymous",
                 users[0].1,
@@ -168,6 +176,7 @@ async fn every_kafka_api_requires_its_permissions() {
             for (user, lacking) in &users {
                 connections.push((user, *lacking, secured.connect(user).await));
             }
+
             for (user, lacking, mut connection) in connections {
                 let said = sample.ask(&mut connection).await.unwrap();
                 let found = match api {
@@ -186,6 +195,7 @@ async fn every_kafka_api_requires_its_permissions() {
                         said.contains(&format!("error_code: {code}")).then_some(of)
                     }),
                 };
+
                 let expected = lacking.and_then(|right| right.split([' ', ':']).nth(1));
                 assert_eq!(
                     found, expected,
@@ -195,6 +205,7 @@ async fn every_kafka_api_requires_its_permissions() {
             }
         }
     }
+
     secured.stop().await;
 }
 
@@ -207,12 +218,14 @@ fn grpc_permissions(method: &str) -> (&'static str, Vec<u8>) {
             request.encode_to_vec()
         }};
     }
+
     let of_t = || {
         [pb::TopicPartitions {
             topic: "t".into(),
             partitions: vec![0],
         }]
     };
+
     let naming = || pb::SchemaText {
         references: vec![pb::SchemaReference {
             subject: "named".into(),
@@ -220,6 +233,7 @@ fn grpc_permissions(method: &str) -> (&'static str, Vec<u8>) {
         }],
         ..<_>::default()
     };
+
     match method {
         "Authenticate" | "Check" | "Watch" => ("", Vec::new()),
         "Produce" | "TraceProduce" => ("write topic:t", request!(ProduceRequest, topic: "t")),
@@ -368,12 +382,14 @@ async fn call(
         .connect()
         .await
         .unwrap();
+
     let body = axum::body::Body::from([&[0][..], &crate::kafka::client::sized(message)].concat());
     let mut request = hyper::Request::post(format!("{address}/{method}"))
         .header("content-type", "application/grpc");
     if let Some(user) = user {
         request = request.header("authorization", secured.bearer(user));
     }
+
     let answer = channel
         .clone()
         .oneshot(request.body(tonic::body::Body::new(body)).unwrap())
@@ -382,6 +398,7 @@ async fn call(
     if let Some(status) = tonic::Status::from_header_map(answer.headers()) {
         return Err(status.code());
     }
+
     let first = axum::body::Body::new(answer.into_body())
         .into_data_stream()
         .next()
@@ -405,6 +422,7 @@ async fn every_grpc_method_requires_its_permissions() {
             (!rights.is_empty()).then_some(tonic::Code::Unauthenticated),
             "{method} without a login"
         );
+
         for (user, lacking) in users(&secured, rights).await {
             let said = call(&secured, Some(&user), path, &message).await;
             let is_denied = match (&said, method) {
@@ -422,6 +440,7 @@ async fn every_grpc_method_requires_its_permissions() {
             );
         }
     }
+
     let large = pb::FetchOffsetsRequest {
         group: "g".repeat(5 << 20),
         partitions: Vec::new(),
@@ -436,6 +455,7 @@ async fn every_grpc_method_requires_its_permissions() {
             .message()
             .contains("length limit")
     );
+
     let by_subject = pb::GetSchemaRequest {
         subject: "t-value".into(),
         ..<_>::default()
@@ -449,6 +469,7 @@ async fn every_grpc_method_requires_its_permissions() {
             .code(),
         tonic::Code::PermissionDenied
     );
+
     secured.stop().await;
 }
 
@@ -470,6 +491,7 @@ async fn no_permission_lets_a_client_call_peer_methods() {
                 );
             }
         }
+
         secured.stop().await;
     }
 }
@@ -484,6 +506,7 @@ async fn resources_without_describe_permission_are_hidden() {
             "write topic:t, describe group:g, describe topic:new",
         )
         .await;
+
     let id = secured.connect("root").await.topic_id("hidden").await;
     let mut ann = secured.connect("ann").await;
     let all = ann
@@ -495,11 +518,13 @@ async fn resources_without_describe_permission_are_hidden() {
         )
         .await;
     assert_eq!(all.topics[0].topic_authorized_operations, 1 << 4 | 1 << 8);
+
     let offsets = pb::FetchOffsetsRequest {
         group: "g".into(),
         partitions: Vec::new(),
         require_stable: false,
     };
+
     for said in [
         format!("{all:?}"),
         format!(
@@ -537,6 +562,7 @@ async fn resources_without_describe_permission_are_hidden() {
             "{said}"
         );
     }
+
     let named = |topic: Option<&str>| {
         m::metadata_request::MetadataRequestTopic::default().with_name(topic.map(name))
     };
@@ -550,6 +576,7 @@ async fn resources_without_describe_permission_are_hidden() {
         .ask(12, &m::MetadataRequest::default().with_topics(Some(asked)))
         .await
         .topics;
+
     assert!(
         told.iter().all(|topic| topic.error_code == 29)
             && told[0].name.is_none()
@@ -564,6 +591,7 @@ async fn resources_without_describe_permission_are_hidden() {
             SCHEMA,
         )
         .await;
+
     for (user, is_told) in [("root", true), ("ann", false)] {
         assert_eq!(
             secured
@@ -573,6 +601,7 @@ async fn resources_without_describe_permission_are_hidden() {
             is_told
         );
     }
+
     secured.grant(Allow, "ann", "read group:r").await;
     let joining = m::ConsumerGroupHeartbeatRequest::default()
         .with_group_id(text("r").into())
@@ -589,6 +618,7 @@ async fn resources_without_describe_permission_are_hidden() {
         })
     })
     .await;
+
     assert_eq!(joined.assignment.unwrap().topic_partitions.len(), 1);
     let beat = pb::ConsumerGroupHeartbeatRequest {
         group: "r".into(),
@@ -612,6 +642,7 @@ async fn resources_without_describe_permission_are_hidden() {
     let mut both = produce(-1, "hidden", 0, batch(0, &["a"]));
     both.topic_data
         .extend(produce(-1, "t", 0, batch(0, &["a"])).topic_data);
+
     let codes = |answer: m::ProduceResponse| {
         answer
             .responses
@@ -627,6 +658,7 @@ async fn resources_without_describe_permission_are_hidden() {
         ),
         [53, 53]
     );
+
     secured.stop().await;
 }
 
@@ -643,6 +675,7 @@ async fn acl_applies_only_to_its_hosts_and_until_it_is_revoked() {
                 .with_session_epoch(0),
         )
         .await;
+
     let from = Some(pb::fetch_request::From::Start(true));
     let request = secured.request_as(
         "ann",
@@ -652,6 +685,7 @@ async fn acl_applies_only_to_its_hosts_and_until_it_is_revoked() {
             ..<_>::default()
         },
     );
+
     let mut subscription = secured
         .grpc()
         .subscribe(request)
@@ -671,6 +705,7 @@ async fn acl_applies_only_to_its_hosts_and_until_it_is_revoked() {
     assert_eq!(elsewhere.fetch(12, "t", 0, 0).await.error_code, 29);
 
     secured.grant(Deny, "*", "read topic:*").await;
+
     // Check this first: any new ACL query would clear the cached decisions anyway.
     assert_eq!(ann.fetch(12, "t", 0, 0).await.error_code, 29);
     secured
@@ -678,6 +713,7 @@ async fn acl_applies_only_to_its_hosts_and_until_it_is_revoked() {
         .await
         .produce(9, "t", 0, batch(0, &["a"]))
         .await;
+
     let next = m::FetchRequest::default()
         .with_session_id(session.session_id)
         .with_session_epoch(1);
@@ -693,6 +729,7 @@ async fn acl_applies_only_to_its_hosts_and_until_it_is_revoked() {
             .code(),
         pb::ErrorCode::NotAuthorized
     );
+
     secured.stop().await;
 }
 
@@ -707,6 +744,7 @@ async fn allow_everyone_opens_uncovered_resources_but_not_the_audit_log() {
         ),
         (0, 29)
     );
+
     secured.grant(Allow, "bob", "write topic:t").await;
     assert_eq!(ann.described("t").await.error_code, 29);
     secured.stop().await;

@@ -23,6 +23,7 @@ async fn client_over_a_quota_is_throttled_on_every_connection() {
         &quota("user=reader,client-id", "consumer_byte_rate", 100.0),
     )
     .await;
+
     root.ask(1, &quota("user=asker", "request_percentage", 1e-7))
         .await;
     let records = batch(0, &[&"a".repeat(10_000)]);
@@ -44,8 +45,10 @@ async fn client_over_a_quota_is_throttled_on_every_connection() {
         (99_000..103_000).contains(&reader.ask(12, &read).await.throttle_time_ms),
         "for one batch of the three"
     );
+
     asker.ask(9, &ask).await;
     assert!(asker.ask(9, &ask).await.throttle_time_ms > 60_000);
+
     let mut again = secured.connect("writer").await;
     again.ask(12, &read).await;
     for mut muted in [writer, reader, asker, again, secured.connect("asker").await] {
@@ -65,6 +68,7 @@ async fn client_over_a_quota_is_throttled_on_every_connection() {
         .unwrap()
         .into_inner();
     assert!(timeout(A_WHILE, replies.message()).await.is_err());
+
     let request = api::FetchRequest {
         topic: "t".into(),
         from: Some(api::fetch_request::From::Start(true)),
@@ -102,6 +106,7 @@ async fn client_over_a_quota_is_throttled_on_every_connection() {
         .await
         .is_err()
     );
+
     drop(replies);
     secured.stop().await;
 }
@@ -116,17 +121,20 @@ async fn connections_are_limited_per_listener_and_address() {
     };
     let first = served("127.0.0.2", "open").await.unwrap();
     assert!(served("127.0.0.2", "open").await.is_none());
+
     let _second = served("127.0.0.3", "open").await.unwrap();
     assert!(
         served("127.0.0.4", "open").await.is_none()
             && served("127.0.0.2", "optional").await.is_some()
     );
     assert_eq!(secured.metric("quota_connections_closed_total").await, 2.0);
+
     drop(first);
     let mut silent = Vec::new();
     for _ in 0..129 {
         silent.push(Connection::open_from("127.0.0.9", &secured.broker.address).await);
     }
+
     until(async || (secured.metric("quota_connections_closed_total").await == 3.0).then_some(()))
         .await;
     drop(silent);
@@ -137,6 +145,7 @@ async fn connections_are_limited_per_listener_and_address() {
         .await
         .ask(1, &quota("ip", "connection_creation_rate", 0.001))
         .await;
+
     for (ip, is_served) in [
         ("127.0.0.5", true),
         ("127.0.0.5", false),
@@ -144,6 +153,7 @@ async fn connections_are_limited_per_listener_and_address() {
     ] {
         assert_eq!(served(ip, "optional").await.is_some(), is_served, "{ip}");
     }
+
     secured.stop().await;
 }
 
@@ -161,11 +171,13 @@ async fn anonymous_probes_use_no_quota_and_unauthorized_requests_little_memory()
         .map(drop)
         .unwrap_err();
     assert!(refusal.message().contains("limit"), "{refusal}");
+
     secured
         .connect("root")
         .await
         .ask(1, &quota("user", "request_percentage", 1e-7))
         .await;
+
     for _ in 0..3 {
         assert!(
             timeout(TEST_TIMEOUT, secured.http("", "GET /health/live", ""))
@@ -174,6 +186,7 @@ async fn anonymous_probes_use_no_quota_and_unauthorized_requests_little_memory()
                 .contains("200 OK")
         );
     }
+
     secured.stop().await;
 }
 
@@ -187,6 +200,7 @@ async fn sockets_that_never_log_in_do_not_use_up_max_connections() {
         let versions = kafka_protocol::messages::ApiVersionsRequest::default();
         assert_eq!(silent[number].ask(0, &versions).await.error_code, 0);
     }
+
     let mut second = secured.connect("ann").await;
     assert!(first.is_served().await && second.is_served().await);
     silent[0].log_in_with_token(&secured.bearer("ann")).await;
@@ -194,6 +208,7 @@ async fn sockets_that_never_log_in_do_not_use_up_max_connections() {
         !silent[0].is_served().await,
         "the limit applies once a connection has logged in"
     );
+
     secured.stop().await;
 }
 
@@ -218,6 +233,7 @@ async fn a_message_split_across_frames_is_reassembled() {
     ]
     .concat()
     .repeat(3);
+
     let endpoint =
         tonic::transport::Endpoint::from_shared(format!("http://{}", secured.broker.address))
             .unwrap();
@@ -234,6 +250,7 @@ async fn a_message_split_across_frames_is_reassembled() {
             .header("content-type", "application/grpc")
             .header("authorization", secured.bearer("root"))
             .body(tonic::body::Body::new(body));
+
         let response = endpoint
             .connect()
             .await
@@ -248,6 +265,7 @@ async fn a_message_split_across_frames_is_reassembled() {
             "frames of {size} bytes"
         );
     }
+
     assert_eq!(
         secured
             .connect("root")
@@ -257,5 +275,6 @@ async fn a_message_split_across_frames_is_reassembled() {
             .high_watermark,
         9
     );
+
     secured.stop().await;
 }

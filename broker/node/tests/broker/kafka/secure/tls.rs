@@ -37,6 +37,7 @@ async fn each_listener_enforces_its_scheme() {
     let secured =
         SecuredBroker::start("--tls-principal-rules=RULE:CN=(A.*)/$1/L --http=sasl+tls://#").await;
     secured.grant(Allow, "ann", "describe topic:t").await;
+
     let open = async |listener, own| {
         Connection::over(
             dial(&secured, &secured.kafka(listener), ["ca.pem", own, ""])
@@ -53,6 +54,7 @@ async fn each_listener_enforces_its_scheme() {
             .error_code,
         29
     );
+
     for (listener, own) in [
         ("mtls", ""),
         ("mtls", "other/Ann"),
@@ -64,6 +66,7 @@ async fn each_listener_enforces_its_scheme() {
             "{listener} with `{own}`"
         );
     }
+
     for listener in ["tls", "optional"] {
         let mut connection = open(listener, "").await;
         assert_eq!(
@@ -77,6 +80,7 @@ async fn each_listener_enforces_its_scheme() {
             (0, 0)
         );
     }
+
     for listener in ["tls", "mtls"] {
         let mut plain = Connection::open(&secured.kafka(listener)).await;
         plain
@@ -84,6 +88,7 @@ async fn each_listener_enforces_its_scheme() {
             .await;
         plain.assert_closed().await;
     }
+
     assert!(
         dial(&secured, &secured.kafka("sasl"), ["ca.pem", "", ""])
             .await
@@ -95,6 +100,7 @@ async fn each_listener_enforces_its_scheme() {
             .await
             .contains("needs TLS")
     );
+
     for (own, status) in [("Ann", b"HTTP/1.1 200"), ("", b"HTTP/1.1 401")] {
         let mut stream = dial(
             &secured,
@@ -103,6 +109,7 @@ async fn each_listener_enforces_its_scheme() {
         )
         .await
         .unwrap();
+
         let mut said = [0; 12];
         stream
             .write_all(b"GET /subjects HTTP/1.1\r\n\r\n")
@@ -111,6 +118,7 @@ async fn each_listener_enforces_its_scheme() {
         stream.read_exact(&mut said).await.unwrap();
         assert_eq!(&said, status);
     }
+
     secured.stop().await;
 }
 
@@ -124,6 +132,7 @@ async fn certificates_are_reloaded_without_closing_connections() {
             .http(&secured.bearer("root"), "GET /health/ready", "")
             .await
     };
+
     let before = secured.metric(expiry).await;
     assert!(!health().await.contains("certificate"));
     std::fs::rename(secured.path("other/node-1.pem"), secured.path("node-1.pem")).unwrap();
@@ -134,6 +143,7 @@ async fn certificates_are_reloaded_without_closing_connections() {
             .then_some(())
     })
     .await;
+
     let mut earlier = Connection::over(dial(&secured, &address, ["ca.pem", "", ""]).await.unwrap());
     std::fs::rename(secured.path("other/node-1.key"), secured.path("node-1.key")).unwrap();
     until(async || {
@@ -155,6 +165,7 @@ async fn certificates_are_reloaded_without_closing_connections() {
             .contains("expires"),
         "an anonymous probe gets no details"
     );
+
     secured.stop().await;
 }
 
@@ -171,11 +182,13 @@ async fn introduce_as_node_3(mut stream: Box<dyn Duplex>) -> PeerVerdict {
     }
     .encode_to_vec();
     let sizes = [head.len() + 4, head.len()].map(|size| u32::try_from(size).unwrap().to_le_bytes());
+
     stream
         .write_all(&[b"\xb7RAFTL1C", sizes.as_flattened(), &head].concat())
         .await
         .unwrap();
     stream.flush().await.unwrap();
+
     // The preface and the frame's size come first.
     stream.read_exact(&mut [0; 12]).await.unwrap();
     let mut head = vec![0; stream.read_u32_le().await.unwrap() as usize];
@@ -203,6 +216,7 @@ async fn peer_identity_comes_only_from_its_certificate() {
         let verdict = format!("{:?}", introduce_as_node_3(stream).await);
         assert!(verdict.contains(expected), "`{own}`: {verdict}");
     }
+
     for (own, protocol, expected) in [
         ("node-3", "raftline-brokers", "Ok(Response"),
         ("Ann", "raftline-brokers", "Unauthenticated"),
@@ -228,6 +242,7 @@ async fn peer_identity_comes_only_from_its_certificate() {
         let said = format!("{:?}", peer.coordinate(CoordinateRequest::default()).await);
         assert!(said.contains(expected), "`{own}` by {protocol}: {said}");
     }
+
     for (peer, tls, expected) in [
         (2, "required", "belongs to broker 1, not to broker 2"),
         (
@@ -243,6 +258,7 @@ async fn peer_identity_comes_only_from_its_certificate() {
             "--node-id=3 --data-dir=@/{tls} --tls-cert=@/node-3.pem --tls-key=@/node-3.key --peer-tls={tls} --grpc={own} --acls=off --peer=3={own} --peer={peer}={address}"
         );
         let mut third = RunningBroker::start(config(&secured.path(""), &flags)).await;
+
         until(async || {
             format!(
                 "{:?}",
@@ -255,8 +271,10 @@ async fn peer_identity_comes_only_from_its_certificate() {
             .then_some(())
         })
         .await;
+
         third.stop().await.unwrap();
     }
+
     secured.stop().await;
 }
 
@@ -297,6 +315,7 @@ async fn unsafe_security_settings_prevent_startup() {
         .to_string();
         assert!(said.contains(expected), "{flags}: {said}");
     }
+
     secured.stop().await;
 }
 
@@ -307,6 +326,7 @@ async fn a_certificate_in_the_trust_file_is_accepted_without_its_ca() {
     )
     .await;
     secured.grant(Allow, "ann", "describe topic:t").await;
+
     let open = async |own| {
         Connection::over(
             dial(&secured, &secured.kafka("mtls"), ["node-1.pem", own, ""])
@@ -315,6 +335,7 @@ async fn a_certificate_in_the_trust_file_is_accepted_without_its_ca() {
         )
     };
     assert_eq!(open("other/Ann").await.described("t").await.error_code, 0);
+
     for own in ["Ann", "other/node-1"] {
         assert!(!open(own).await.is_served().await, "{own}");
     }
