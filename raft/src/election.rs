@@ -111,9 +111,10 @@ impl Raft {
         self.state = RoleState::PreCandidate(ballot);
         self.arm_election(now);
 
-        let eager = self.hard_state == HardState::default();
-        if let (true, FirstCampaign::AtOnce, Some(timer)) =
-            (eager, self.config.first_campaign, &mut self.election)
+        let is_first_campaign = self.hard_state == HardState::default();
+        if is_first_campaign
+            && self.config.first_campaign == FirstCampaign::AtOnce
+            && let Some(timer) = &mut self.election
         {
             // Retry quickly: the other replicas of a new group may not exist yet, but soon will.
             timer.deadline = now + self.first_wait;
@@ -210,17 +211,19 @@ impl Raft {
         let RoleState::Candidate(ballot) = &self.state else {
             return;
         };
-        if self
+        let is_majority = self
             .log
             .membership()
-            .is_majority(|voter| ballot.granted.contains(&voter))
-        {
+            .is_majority(|voter| ballot.granted.contains(&voter));
+        if is_majority {
             self.become_leader(now, outputs);
         }
     }
 
     fn send_vote_grant(&mut self, outputs: &mut Vec<Output>) {
-        if let (Grant::Due, Some(to)) = (self.grant, self.hard_state.voted_for) {
+        if self.grant == Grant::Due
+            && let Some(to) = self.hard_state.voted_for
+        {
             self.grant = Grant::None;
             let message = Message::VoteReply {
                 term: self.hard_state.term,
@@ -243,22 +246,23 @@ impl Raft {
         self.forget_superseded_leader(now, last, outputs);
         self.note_log_end(now, from, last);
 
-        let believed = self.live_leader(now);
-        let granted = believed.is_none()
+        let live_leader = self.live_leader(now);
+        let granted = live_leader.is_none()
             && term > self.hard_state.term
             && last >= self.log.last()
             && now >= self.grants_from
             && !self.hard_state.joining
             && self.may_elect(now, last);
-        let told = if granted { term } else { self.hard_state.term };
-        let message = Message::PreVoteReply {
-            term: told,
-            granted,
-            leader: believed,
-        };
 
+        let reply_term = if granted { term } else { self.hard_state.term };
+        let message = Message::PreVoteReply {
+            term: reply_term,
+            granted,
+            leader: live_leader,
+        };
         outputs.push(Output::Send { to: from, message });
-        if believed.is_some() {
+
+        if live_leader.is_some() {
             self.challenge_leader(now, from);
         }
     }
@@ -279,8 +283,10 @@ impl Raft {
             return;
         }
 
-        let asked = self.hard_state.term.next();
-        if let (RoleState::PreCandidate(ballot), true) = (&mut self.state, term == asked) {
+        let proposed_term = self.hard_state.term.next();
+        if let RoleState::PreCandidate(ballot) = &mut self.state
+            && term == proposed_term
+        {
             ballot.add(from);
             self.count_pre_votes(now, outputs);
         }
@@ -326,13 +332,12 @@ impl Raft {
             self.become_follower(now, term, None, outputs);
         }
 
-        let free = self
+        let is_vote_available = self
             .hard_state
             .voted_for
             .is_none_or(|candidate| candidate == from);
-
         // The candidate's log must hold every entry that we may have helped commit: compare last term, then length.
-        if !free || self.term_leader.is_some() || last < self.log.last() {
+        if !is_vote_available || self.term_leader.is_some() || last < self.log.last() {
             self.refuse_vote(from, outputs);
             return;
         }
@@ -378,8 +383,10 @@ impl Raft {
         }
 
         // No request is sent before the term is durable, so ignore any reply that arrives earlier.
-        let counts = granted && term == self.hard_state.term && self.is_saved();
-        if let (RoleState::Candidate(ballot), true) = (&mut self.state, counts) {
+        let is_valid_grant = granted && term == self.hard_state.term && self.is_saved();
+        if let RoleState::Candidate(ballot) = &mut self.state
+            && is_valid_grant
+        {
             ballot.add(from);
             self.count_votes(now, outputs);
         }
@@ -438,10 +445,10 @@ impl Raft {
     /// Returns the leader if it is considered alive: it is this replica, its node is up, or it made contact within the
     /// minimum election timeout.
     pub(crate) fn live_leader(&self, now: Monotonic) -> Option<NodeId> {
-        let fresh = self
+        let is_recent = self
             .election
             .is_none_or(|timer| now < timer.since + self.config.election_timeout_min);
-        self.leader.filter(|_| fresh)
+        self.leader.filter(|_| is_recent)
     }
 
     /// Makes the leader prove that it is alive, after a campaign by `from` was rejected because of that leader.
@@ -481,7 +488,7 @@ impl Raft {
             "a replica cannot follow itself"
         );
 
-        let led = matches!(self.state, RoleState::Leader(_)).then_some(self.hard_state.term);
+        let led_term = matches!(self.state, RoleState::Leader(_)).then_some(self.hard_state.term);
         self.keep_vouched();
         if term > self.hard_state.term {
             self.hard_state = HardState {
@@ -502,7 +509,7 @@ impl Raft {
 
         // The term is saved at the end of the step, together with any vote granted in that step.
         self.announce(outputs);
-        if let Some(term) = led {
+        if let Some(term) = led_term {
             self.broadcast_stepped_down(term, outputs);
         }
     }
@@ -513,26 +520,32 @@ impl Raft {
     /// vote (section 9.2 of Ongaro's thesis). Each therefore draws its timeout from its own slice of the range, with
     /// equally wide gaps between the slices.
     pub(crate) fn arm_staggered_election(&mut self, now: Monotonic, down: NodeId) {
-        let heirs: Vec<NodeId> = self
+        let candidates: Vec<NodeId> = self
             .membership()
             .data_voters()
             .filter(|voter| *voter != down)
             .collect();
-        let place = heirs.iter().position(|voter| *voter == self.config.node);
-        let (Some(place), None) = (place, self.election) else {
+        let rank = candidates
+            .iter()
+            .position(|voter| *voter == self.config.node);
+        let Some(rank) = rank else {
             return;
         };
+        if self.election.is_some() {
+            return;
+        }
 
-        let count = heirs.len() as u64;
-        let turn = (place as u64 + self.config.rotation % count) % count;
-        let [turn, count] = [turn, count].map(|few| u32::try_from(few).expect("voters are few"));
-        let part =
+        let count = candidates.len() as u64;
+        let slot = (rank as u64 + self.config.rotation % count) % count;
+        let slot = u32::try_from(slot).expect("voters are few");
+        let count = u32::try_from(count).expect("voters are few");
+        let slot_width =
             (self.config.election_timeout_max - self.config.election_timeout_min) / (2 * count - 1);
-        let from = self.config.election_timeout_min + part * 2 * turn;
+        let from = self.config.election_timeout_min + slot_width * 2 * slot;
 
         self.election = Some(ElectionTimer {
             since: now,
-            deadline: now + self.rng.span(from, from + part),
+            deadline: now + self.rng.span(from, from + slot_width),
         });
     }
 
@@ -551,11 +564,11 @@ impl Raft {
     }
 
     fn send_to_voters(&self, message: &Message, outputs: &mut Vec<Output>) {
-        for to in self
+        let other_voters = self
             .membership()
             .electors()
-            .filter(|voter| *voter != self.config.node)
-        {
+            .filter(|voter| *voter != self.config.node);
+        for to in other_voters {
             outputs.push(Output::Send {
                 to,
                 message: message.clone(),

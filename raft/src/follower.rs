@@ -84,6 +84,13 @@ pub(crate) struct Append<'a> {
     pub(crate) entries: &'a [Entry],
 }
 
+/// The log state in a leader's [`Message::Reset`].
+pub(crate) struct Reset {
+    pub(crate) start: LogStart,
+    pub(crate) membership: Option<Box<Membership>>,
+    pub(crate) commit: Index,
+}
+
 impl Raft {
     /// Handles AppendEntries, which carries entries, probes the log, or announces the commit index.
     pub(crate) fn on_append(
@@ -153,13 +160,13 @@ impl Raft {
             return false;
         }
 
-        let known = self
+        let known_leader = self
             .term_leader
-            .filter(|known| term == self.hard_state.term && *known != from);
-        if let Some(known) = known {
+            .filter(|known_leader| term == self.hard_state.term && *known_leader != from);
+        if let Some(known_leader) = known_leader {
             outputs.push(Output::Alarm(Alarm::TwoLeaders {
                 term,
-                known,
+                known: known_leader,
                 other: from,
             }));
             return false;
@@ -169,8 +176,8 @@ impl Raft {
             torn.restart(now);
         }
 
-        let follows = matches!(self.state, RoleState::Follower(_));
-        if term > self.hard_state.term || !follows {
+        let is_follower = matches!(self.state, RoleState::Follower(_));
+        if term > self.hard_state.term || !is_follower {
             self.become_follower(now, term, Some(from), outputs);
         } else if self.leader != Some(from) {
             self.leader = Some(from);
@@ -197,7 +204,7 @@ impl Raft {
         }
 
         match self.log.id_at(previous.index) {
-            Some(ours) if ours == previous => Agreement::Holds,
+            Some(local_id) if local_id == previous => Agreement::Holds,
             Some(_) if previous.index <= self.commit => Agreement::Impossible,
             Some(_) | None => {
                 // No entry at or after `previous` can match, and neither can an earlier entry with a higher term.
@@ -221,15 +228,15 @@ impl Raft {
         let start = self.log.start().previous.index;
         // Truncate only on a real conflict. A late or duplicate append carries entries that we already hold, and
         // truncating after them would discard entries acknowledged since.
-        let held = |entry: &Entry| entry.id.index <= start || self.log.contains(entry.id);
+        let is_in_log = |entry: &Entry| entry.id.index <= start || self.log.contains(entry.id);
         let skip = append
             .entries
             .iter()
-            .take_while(|entry| held(entry))
+            .take_while(|entry| is_in_log(entry))
             .count();
-        let fresh = &append.entries[skip..];
+        let new_entries = &append.entries[skip..];
 
-        if let Some(first) = fresh.first() {
+        if let Some(first) = new_entries.first() {
             if first.id.index <= self.log.last().index
                 && !self.truncate(now, append.from, first.id, outputs)
             {
@@ -238,7 +245,7 @@ impl Raft {
 
             outputs.push(Output::Accept { skip });
             let mut membership_changed = false;
-            for entry in fresh {
+            for entry in new_entries {
                 if self.log.push(entry) {
                     membership_changed = true;
                     self.forget_vouched();
@@ -266,7 +273,7 @@ impl Raft {
 
         if append.ack == AckWanted::Memory || following.round > following.round_reported {
             following.answer = Some(Urgency::Now);
-        } else if fresh.is_empty() {
+        } else if new_entries.is_empty() {
             let urgency = if is_notice {
                 Urgency::Unhurried
             } else {
@@ -334,11 +341,11 @@ impl Raft {
 
         let through = following.leader_commit.min(following.verified).min(durable);
         let holds_all = through == following.leader_commit;
-        if self
+        let is_in_term = self
             .log
             .id_at(through)
-            .is_some_and(|id| id.term == self.hard_state.term)
-        {
+            .is_some_and(|id| id.term == self.hard_state.term);
+        if is_in_term {
             // Committing an entry of the leader's term commits all earlier ones, so we hold every decision of earlier
             // terms.
             self.hard_state.joining &= following.first_commit > Some(through);
@@ -358,17 +365,21 @@ impl Raft {
         now: Monotonic,
         from: NodeId,
         term: Term,
-        (start, membership): (LogStart, Option<Box<Membership>>),
-        commit: Index,
+        reset: Reset,
         outputs: &mut Vec<Output>,
     ) {
+        let Reset {
+            start,
+            membership,
+            commit,
+        } = reset;
         if !self.follow_leader(now, from, term, start.previous.index, outputs) {
             return;
         }
 
         let first = start.previous;
-        let held = first.index <= self.log.start().previous.index || self.log.contains(first);
-        if !held {
+        let is_in_log = first.index <= self.log.start().previous.index || self.log.contains(first);
+        if !is_in_log {
             if first.index <= self.commit {
                 let alarm = Alarm::TruncateCommitted {
                     from: first.index,
@@ -384,10 +395,10 @@ impl Raft {
             });
             self.vouched.clear();
 
-            if self
+            let membership_changed = self
                 .log
-                .reset(start, membership.map(|membership| *membership))
-            {
+                .reset(start, membership.map(|membership| *membership));
+            if membership_changed {
                 self.membership_changed(now, outputs);
             }
 
@@ -420,8 +431,8 @@ impl Raft {
         outputs: &mut Vec<Output>,
     ) {
         let is_of_leader = term == self.hard_state.term && self.term_leader == Some(from);
-        let held = entry.index <= self.log.start().previous.index || self.log.contains(entry);
-        if !is_of_leader || held {
+        let is_in_log = entry.index <= self.log.start().previous.index || self.log.contains(entry);
+        if !is_of_leader || is_in_log {
             return;
         }
 
@@ -461,13 +472,15 @@ impl Raft {
         let RoleState::Follower(following) = &mut self.state else {
             return;
         };
-        let (Some(urgency), Some(leader)) = (following.answer, self.leader) else {
+        let Some(urgency) = following.answer else {
+            return;
+        };
+        let Some(leader) = self.leader else {
             return;
         };
 
         following.answer = None;
         let received = following.verified;
-
         // Durable entries after `verified` may be from an older leader, so the current leader must not count them.
         let durable = durable.min(received);
         following.durable_reported = durable;
@@ -537,17 +550,17 @@ enum Agreement {
 
 /// Returns the first entry that does not follow its predecessor, or whose term exceeds the leader's.
 fn malformed(append: &Append<'_>) -> Option<EntryId> {
-    let mut before = append.previous;
-    if before.term > append.term {
-        return Some(before);
+    let mut previous = append.previous;
+    if previous.term > append.term {
+        return Some(previous);
     }
 
     for entry in append.entries {
-        let follows = before.index.checked_add(1) == Some(entry.id.index);
-        if !follows || entry.id.term < before.term || entry.id.term > append.term {
+        let follows = previous.index.checked_add(1) == Some(entry.id.index);
+        if !follows || entry.id.term < previous.term || entry.id.term > append.term {
             return Some(entry.id);
         }
-        before = entry.id;
+        previous = entry.id;
     }
 
     None

@@ -118,10 +118,10 @@ impl Raft {
             membership,
         };
         let membership_changed = self.log.push(&entry);
-
         if membership_changed {
             self.forget_vouched();
         }
+
         outputs.push(Output::Append(entry));
         if let RoleState::Leader(leading) = &mut self.state {
             leading.note_proposed(entry_bytes);
@@ -141,22 +141,22 @@ impl Raft {
         );
         assert!(self.is_saved(), "the winner's own vote must be durable");
 
-        let own = self.config.node;
+        let local_node = self.config.node;
         let mut leading = LeaderState::new(self.log.last().index.next(), self.commit);
-        leading.apply_membership(self.log.membership(), own, &self.log, &self.up);
+        leading.apply_membership(self.log.membership(), local_node, &self.log, &self.up);
         leading.check_quorum(now, self.log.membership(), &self.config);
         self.state = RoleState::Leader(leading.into());
         self.torn_wait = None;
-        self.leader = Some(own);
-        self.term_leader = Some(own);
+        self.leader = Some(local_node);
+        self.term_leader = Some(local_node);
         self.election = None;
         self.announce(outputs);
 
         // Older entries count as committed only once an entry of this term is committed, so append one. The first entry
         // of a log also records the group's initial membership.
-        let from_the_start = self.log.start().previous == EntryId::ZERO;
+        let is_untrimmed = self.log.start().previous == EntryId::ZERO;
         let membership =
-            (from_the_start && !self.log.has_membership_entry()).then(|| self.membership().clone());
+            (is_untrimmed && !self.log.has_membership_entry()).then(|| self.membership().clone());
         let entry_bytes = HEADER_BYTES as u64;
         self.append_own(now, entry_bytes, membership, outputs);
     }
@@ -182,11 +182,11 @@ impl Raft {
             return;
         };
 
-        for progress in leading
+        let matched_peers = leading
             .peers()
             .iter()
-            .filter(|progress| progress.matched > Index::ZERO)
-        {
+            .filter(|progress| progress.matched > Index::ZERO);
+        for progress in matched_peers {
             let vouched = self.vouched.entry(progress.node).or_default();
             *vouched = (*vouched).max(progress.matched.min(self.commit));
         }
@@ -251,13 +251,13 @@ impl Raft {
                         ..
                     }
                 );
-                let goes_on = is_empty
+                let campaigns_again = is_empty
                     && term == self.hard_state.term.next()
                     && self.knows_commit()
                     && self.is_voter();
 
                 self.become_follower(now, term, None, outputs);
-                if goes_on {
+                if campaigns_again {
                     self.campaign(now, Transfer::Asked, outputs);
                 }
             }
@@ -317,8 +317,8 @@ impl Raft {
                 }
 
                 let start = self.log.start().previous.index;
-                let moved = progress.acknowledged(durable, claimed, commit, start);
-                progress.rearm(moved, last, self.commit, now, &self.config);
+                let has_advanced = progress.acknowledged(durable, claimed, commit, start);
+                progress.rearm(has_advanced, last, self.commit, now, &self.config);
                 self.advance_leader_commit(outputs);
                 self.advance_transfer(outputs);
             }
@@ -327,14 +327,14 @@ impl Raft {
             }
             AppendResult::Torn { last } => {
                 self.vouched.remove(&from);
-                let ours = self.log.last().index;
+                let leader_last = self.log.last().index;
                 let next = last
                     .index
-                    .min(ours)
+                    .min(leader_last)
                     .max(self.log.start().previous.index)
                     .next();
                 progress.forget(next);
-                progress.rearm(true, ours, self.commit, now, &self.config);
+                progress.rearm(true, leader_last, self.commit, now, &self.config);
             }
         }
     }
@@ -371,11 +371,11 @@ impl Raft {
         }
 
         // The same applies to a committed entry that it acknowledged during our earlier leadership.
-        let earlier = self
+        let vouched_index = self
             .vouched
             .get(&from)
             .filter(|vouched| hint.index < **vouched);
-        if let Some(entry) = earlier.and_then(|vouched| self.log.id_at(*vouched)) {
+        if let Some(entry) = vouched_index.and_then(|vouched| self.log.id_at(*vouched)) {
             outputs.push(Output::Send {
                 to: from,
                 message: Message::Vouched { term, entry },
@@ -431,7 +431,7 @@ impl Raft {
 
     /// Advances the commit index to the last entry that is durable on a majority of the voters.
     pub(crate) fn advance_leader_commit(&mut self, outputs: &mut Vec<Output>) {
-        let own = self.config.node;
+        let local_node = self.config.node;
         let membership = self.log.membership();
         let RoleState::Leader(leading) = &mut self.state else {
             return;
@@ -442,7 +442,7 @@ impl Raft {
         // 2. The leader and B crash.
         // 3. It restarts without entry 7 and is elected with C's vote, so the acknowledged entry is lost.
         let durable = quorum::majority_reached(membership, |voter| {
-            if voter == own {
+            if voter == local_node {
                 self.log.durable()
             } else {
                 leading.counted(voter, |peer| peer.matched)
@@ -450,13 +450,12 @@ impl Raft {
         });
 
         let received = quorum::majority_reached(membership, |voter| {
-            if voter == own {
+            if voter == local_node {
                 self.log.last().index
             } else {
                 leading.counted(voter, |peer| peer.received)
             }
         });
-
         // Entries proposed in this batch are not written or sent yet, and the disk may still reject them.
         let received = received.min(leading.held);
 
@@ -469,7 +468,6 @@ impl Raft {
                 .id_at(index)
                 .is_some_and(|id| id.term == self.hard_state.term)
         };
-
         if in_term(durable) {
             leading.agreed = durable;
         }
@@ -489,12 +487,12 @@ impl Raft {
         } else {
             commit
         };
-        let news = received > leading.received.max(commit);
+        let has_received_more = received > leading.received.max(commit);
 
         leading.received = leading.received.max(received);
         leading.note_committed(commit);
         self.advance_commit(commit, outputs);
-        if news {
+        if has_received_more {
             outputs.push(Output::Received { through: received });
         }
     }
@@ -537,7 +535,7 @@ impl Raft {
     pub(crate) fn flush_leader(&mut self, now: Monotonic, outputs: &mut Vec<Output>) {
         let term = self.hard_state.term;
         let ack_wanted = self.ack_wanted;
-        let witnessed = self.await_data_voters(now, outputs);
+        let witness_limit = self.await_data_voters(now, outputs);
         let last = self.log.last().index;
 
         let RoleState::Leader(leading) = &mut self.state else {
@@ -548,19 +546,19 @@ impl Raft {
         let round = leading.mark_round_sent(now);
         for progress in &mut leading.peers {
             let limit =
-                witnessed.filter(|_| self.log.membership().witnesses.contains(&progress.node));
+                witness_limit.filter(|_| self.log.membership().witnesses.contains(&progress.node));
             let last = limit.map_or(last, |limit| limit.max(Index(progress.next.get() - 1)));
             if self.holds_commit_notices && progress.lacks_only_commit(last) {
                 continue;
             }
-            let Some(order) = progress.order(last, (self.commit, round), &self.config) else {
+            let Some(order) = progress.order(last, self.commit, round, &self.config) else {
                 continue;
             };
 
-            let before = Index(order.from.get() - 1);
+            let previous_index = Index(order.from.get() - 1);
             let previous = self
                 .log
-                .id_at(before)
+                .id_at(previous_index)
                 .expect("the next entry to send is in the log or follows it");
             let ack = match progress.phase {
                 // The reply to a probe starts the pipeline, so it should not wait for an fsync.

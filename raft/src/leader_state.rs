@@ -102,7 +102,7 @@ impl LeaderState {
     pub(crate) fn apply_membership(
         &mut self,
         membership: &Membership,
-        own: NodeId,
+        local_node: NodeId,
         log: &LogView,
         up: &[NodeId],
     ) {
@@ -110,7 +110,7 @@ impl LeaderState {
         self.peers
             .retain(|progress| membership.contains(progress.node));
 
-        for node in membership.all().filter(|node| *node != own) {
+        for node in membership.all().filter(|node| *node != local_node) {
             if self.progress(node).is_none() {
                 let alive = up.binary_search(&node).is_ok();
                 self.peers.reserve_exact(1);
@@ -160,24 +160,24 @@ impl LeaderState {
     pub(crate) fn newly_confirmed(
         &mut self,
         membership: &Membership,
-        own: NodeId,
+        local_node: NodeId,
     ) -> Option<Round> {
         let (latest, _) = self.round;
-        let confirmed = quorum::majority_reached(membership, |voter| match voter == own {
+        let confirmed = quorum::majority_reached(membership, |voter| match voter == local_node {
             true => latest,
             false => self.counted(voter, |progress| progress.confirmed.min(latest)),
         });
-        let news = confirmed > self.confirmed;
+        let has_advanced = confirmed > self.confirmed;
         self.confirmed = self.confirmed.max(confirmed);
         self.lease.confirmed(confirmed);
-        news.then_some(confirmed)
+        has_advanced.then_some(confirmed)
     }
 
-    /// Schedules an empty append to every live peer, to show that this leader is alive. Includes `doubter`, the peer
+    /// Schedules an empty append to every live peer, to show that this leader is alive. Includes `challenger`, the peer
     /// that started a campaign, even if its node appears to be down.
-    pub(crate) fn assert_leadership(&mut self, doubter: NodeId) {
+    pub(crate) fn assert_leadership(&mut self, challenger: NodeId) {
         for progress in &mut self.peers {
-            if progress.alive || progress.node == doubter {
+            if progress.alive || progress.node == challenger {
                 progress.notice = EmptyAppend::Due;
             }
         }
@@ -237,10 +237,16 @@ impl LeaderState {
     /// Checks whether a majority of the voters is up and replies to appends.
     fn count_alive(&self, now: Monotonic, membership: &Membership, config: &Config) -> Quorum {
         let silence = config.election_timeout_max * limits::SILENCE_TIMEOUTS;
-        let answers = |progress: &Progress| progress.alive && !progress.is_silent(now, silence);
-        let held = membership
-            .is_majority(|voter| voter == config.node || self.progress(voter).is_some_and(answers));
-        if held { Quorum::Held } else { Quorum::Lost }
+        let is_responsive =
+            |progress: &Progress| progress.alive && !progress.is_silent(now, silence);
+        let has_majority = membership.is_majority(|voter| {
+            voter == config.node || self.progress(voter).is_some_and(is_responsive)
+        });
+        if has_majority {
+            Quorum::Held
+        } else {
+            Quorum::Lost
+        }
     }
 
     /// Runs the expired timers, and returns whether a majority still responds.
@@ -254,15 +260,15 @@ impl LeaderState {
             progress.tick(now, config);
         }
 
-        if self
+        let is_transfer_overdue = self
             .hand_over
-            .is_some_and(|hand_over| hand_over.deadline <= now)
-        {
+            .is_some_and(|hand_over| hand_over.deadline <= now);
+        if is_transfer_overdue {
             // The target did not take over, so this replica keeps leading.
             self.hand_over = None;
         }
 
-        if self.quorum_deadline.is_some_and(|by| now < by) {
+        if self.quorum_deadline.is_some_and(|deadline| now < deadline) {
             return Quorum::Held;
         }
 
@@ -326,9 +332,9 @@ impl LeaderState {
 
     /// Returns whether another proposal fits within the limits on uncommitted entries and bytes.
     pub(crate) fn has_capacity(&self, entry_bytes: u64, config: &Config) -> bool {
-        let alone = self.uncommitted.is_empty();
+        let is_only_entry = self.uncommitted.is_empty();
         let bytes = self.uncommitted_bytes.saturating_add(entry_bytes);
-        alone
+        is_only_entry
             || (bytes <= config.uncommitted_bytes_max
                 && self.uncommitted.len() < config.uncommitted_entries_max)
     }
@@ -352,7 +358,7 @@ mod tests {
 
         // Node 2 was probed and does not reply. Node 3 comes up, but that is not a majority.
         for progress in &mut leading.peers {
-            let _asked = progress.order(Index::ZERO, (Index::ZERO, Round(0)), &config);
+            let _asked = progress.order(Index::ZERO, Index::ZERO, Round(0), &config);
             progress.ordered_sent(Index(1), Index(1), 0, at(0), &config);
         }
         leading.peer_up(at(2000), NodeId(3), Index::ZERO, &config);

@@ -27,8 +27,8 @@ impl Lease {
     }
 
     pub(crate) fn confirmed(&mut self, through: Round) {
-        if let Some((_, left)) = self.timed.take_if(|(round, _)| *round <= through) {
-            self.since = Some(left);
+        if let Some((_, sent_at)) = self.timed.take_if(|(round, _)| *round <= through) {
+            self.since = Some(sent_at);
         }
     }
 

@@ -129,25 +129,25 @@ impl LogView {
 
     /// Removes the entries from `from` onwards. Returns whether the membership in force changed.
     pub(crate) fn truncate(&mut self, from: Index) -> bool {
-        let before = self.memberships.len();
+        let count_before = self.memberships.len();
         self.terms.truncate(from);
         self.durable = self.durable.min(self.last().index);
         while self.memberships.len() > 1 && self.memberships[self.memberships.len() - 1].0 >= from {
             self.memberships.pop();
         }
-        self.memberships.len() < before
+        self.memberships.len() < count_before
     }
 
     /// Discards all entries and restarts the log at `start`, with nothing durable. Returns whether the membership in
     /// force changed.
     pub(crate) fn reset(&mut self, start: LogStart, membership: Option<Membership>) -> bool {
-        let before = self.membership().clone();
+        let old_membership = self.membership().clone();
         self.terms.reset(start.previous);
         self.start = start;
         self.durable = Index::ZERO;
         self.memberships.truncate(1);
         self.begin_with(start, membership);
-        *self.membership() != before
+        *self.membership() != old_membership
     }
 
     fn begin_with(&mut self, start: LogStart, membership: Option<Membership>) {
@@ -159,11 +159,11 @@ impl LogView {
     /// Returns the membership in force at the start of the log.
     pub(crate) fn start_membership(&self) -> &Membership {
         let start = self.start.previous.index;
-        let before = self
+        let through_start = self
             .memberships
             .iter()
             .take_while(|(index, _)| *index <= start);
-        before
+        through_start
             .last()
             .map_or_else(|| self.membership(), |(_, membership)| membership)
     }
@@ -172,16 +172,15 @@ impl LogView {
     pub(crate) fn trim(&mut self, start: LogStart) {
         self.terms.trim(start.previous);
         self.start = start;
-        let gone = self
+        let trimmed_count = self
             .memberships
             .iter()
             .filter(|(index, _)| *index <= start.previous.index)
             .count();
-
         // The newest trimmed membership is in force at the new start. The bootstrap membership also stays, so that
         // `has_membership_entry` remains true.
-        if gone > 2 {
-            self.memberships.drain(1..gone - 1);
+        if trimmed_count > 2 {
+            self.memberships.drain(1..trimmed_count - 1);
         }
     }
 

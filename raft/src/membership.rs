@@ -57,9 +57,9 @@ impl Raft {
         }
 
         let is_new = |node: &NodeId| !current.voters.contains(node);
-        let newcomers: Vec<NodeId> = target.voters.iter().copied().filter(is_new).collect();
-        let others = target.learners.iter().copied().filter(is_new);
-        let mut learners: Vec<NodeId> = newcomers.iter().copied().chain(others).collect();
+        let new_voters: Vec<NodeId> = target.voters.iter().copied().filter(is_new).collect();
+        let target_learners = target.learners.iter().copied().filter(is_new);
+        let mut learners: Vec<NodeId> = new_voters.iter().copied().chain(target_learners).collect();
         learners.sort_unstable();
 
         let last = self.log.last().index;
@@ -68,7 +68,7 @@ impl Raft {
             return Pursuit::UnderWay;
         };
 
-        let keeps_up = |node: &NodeId| {
+        let mut keeps_up = |node: &NodeId| {
             *node == self.config.node
                 || leading
                     .progress_mut(*node)
@@ -83,10 +83,16 @@ impl Raft {
         } else {
             // Leaving the joint membership needs a majority of the target voters, new or not, so that majority must be
             // ready.
-            let ready: Vec<NodeId> = target.voters.iter().copied().filter(keeps_up).collect();
-            let can_decide =
-                target.voters == current.voters || target.is_majority(|node| ready.contains(&node));
-            if !(can_decide && newcomers.iter().all(|node| ready.contains(node))) {
+            let mut ready_voters = Vec::new();
+            for node in &target.voters {
+                if keeps_up(node) {
+                    ready_voters.push(*node);
+                }
+            }
+
+            let can_decide = target.voters == current.voters
+                || target.is_majority(|node| ready_voters.contains(&node));
+            if !(can_decide && new_voters.iter().all(|node| ready_voters.contains(node))) {
                 return Pursuit::UnderWay;
             }
             target.clone()

@@ -218,14 +218,15 @@ impl Progress {
     pub(crate) fn order(
         &mut self,
         last: Index,
-        (commit, round): (Index, Round),
+        commit: Index,
+        round: Round,
         config: &Config,
     ) -> Option<NextAppend> {
         if self.ordered.is_some() {
             return None;
         }
 
-        let order = self.next_order(last, (commit, round), config)?;
+        let order = self.next_order(last, commit, round, config)?;
         assert!(
             self.matched < order.from,
             "{}: entry {} is matched already",
@@ -246,11 +247,12 @@ impl Progress {
     fn next_order(
         &self,
         last: Index,
-        (commit, round): (Index, Round),
+        commit: Index,
+        round: Round,
         config: &Config,
     ) -> Option<NextAppend> {
         let next = self.next;
-        let bare = NextAppend {
+        let empty_append = NextAppend {
             from: next,
             up_to: next,
             bytes_max: 0,
@@ -260,7 +262,7 @@ impl Progress {
         };
 
         let notice = match self.notice {
-            EmptyAppend::Due => Some(bare),
+            EmptyAppend::Due => Some(empty_append),
             EmptyAppend::None => None,
         };
         if !self.alive || self.busy_until.is_some() {
@@ -274,7 +276,7 @@ impl Progress {
             Phase::Probe {
                 carry: ProbeContent::Nothing,
                 sent: Sent::No,
-            } => Some(bare),
+            } => Some(empty_append),
             Phase::Probe {
                 carry: ProbeContent::Entries,
                 sent: Sent::No,
@@ -283,7 +285,7 @@ impl Progress {
                 Some(NextAppend {
                     up_to: last.next(),
                     bytes_max,
-                    ..bare
+                    ..empty_append
                 })
             }
             Phase::Stream => {
@@ -297,14 +299,14 @@ impl Progress {
                     Some(NextAppend {
                         up_to: last.next(),
                         bytes_max: window,
-                        ..bare
+                        ..empty_append
                     })
                 } else if self.sent_round < self.wanted_round {
-                    Some(bare)
+                    Some(empty_append)
                 } else if self.sent_commit < commit {
                     notice.or(Some(NextAppend {
                         urgency: Urgency::Unhurried,
-                        ..bare
+                        ..empty_append
                     }))
                 } else {
                     notice
@@ -421,8 +423,9 @@ impl Progress {
         commit: Index,
         start: Index,
     ) -> bool {
-        let moved = matched > self.matched || received > self.received || commit > self.commit;
-        if moved {
+        let has_advanced =
+            matched > self.matched || received > self.received || commit > self.commit;
+        if has_advanced {
             self.errors = 0;
         }
         self.matched = self.matched.max(matched);
@@ -443,14 +446,14 @@ impl Progress {
             }
         }
 
-        moved
+        has_advanced
     }
 
     /// Updates the timer after which the leader checks this peer's log again. Restarts it if the peer made progress,
     /// and stops it if the peer has acknowledged everything.
     pub(crate) fn rearm(
         &mut self,
-        moved: bool,
+        has_advanced: bool,
         last: Index,
         commit: Index,
         now: Monotonic,
@@ -460,7 +463,7 @@ impl Progress {
             self.in_flight.shrink_to_fit();
             self.errors = 0;
             self.resend_at = None;
-        } else if moved || self.resend_at.is_none() {
+        } else if has_advanced || self.resend_at.is_none() {
             self.resend_at = Some(now + config.resend);
         }
     }

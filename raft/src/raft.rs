@@ -109,38 +109,38 @@ impl Raft {
         let saved = recovered.hard_state;
         let commit_hint = recovered.commit_hint;
         let torn = recovered.torn;
-        let left = recovered.left;
+        let left_term = recovered.left;
         let log = LogView::recovered(recovered, &config.bootstrap);
 
         // After a crash between the two writes, the log may have a higher term than the hard state. No vote was sent in
         // that term, or it would be in the hard state.
-        let returns = left.filter(|_| saved == HardState::default());
-        let begun = returns.map_or(saved, |left| HardState {
-            term: left.next(),
+        let rejoins_after = left_term.filter(|_| saved == HardState::default());
+        let initial_state = rejoins_after.map_or(saved, |left_term| HardState {
+            term: left_term.next(),
             joining: true,
             ..saved
         });
-        let hard_state = if log.last().term > begun.term {
+        let hard_state = if log.last().term > initial_state.term {
             HardState {
                 term: log.last().term,
                 voted_for: None,
-                ..begun
+                ..initial_state
             }
         } else {
-            begun
+            initial_state
         };
 
         // A leader may commit before its own fsync, so the hint can exceed the durable end of the log.
         let commit = commit_hint
             .min(log.last().index)
             .max(log.start().previous.index);
-        let brand_new = hard_state == HardState::default() && log.last() == EntryId::ZERO;
+        let is_new = hard_state == HardState::default() && log.last() == EntryId::ZERO;
 
         // A restarted replica delays its votes, because it may have supported a leader just before. Otherwise:
         // 1. It confirms the leader, and thereby promises not to vote.
         // 2. It restarts and forgets the promise.
         // 3. It elects another leader while the first still relies on its majority.
-        let grants_from = if brand_new {
+        let grants_from = if is_new {
             now
         } else {
             now + config.election_timeout_min
@@ -172,9 +172,11 @@ impl Raft {
         };
 
         raft.arm_election(now);
-        let alone = raft.membership().electors().eq([raft.config.node]);
-        let preferred = brand_new && raft.config.first_campaign == FirstCampaign::AtOnce;
-        if let (Some(timer), true) = (&mut raft.election, alone || preferred) {
+        let is_only_voter = raft.membership().electors().eq([raft.config.node]);
+        let campaigns_at_once = is_new && raft.config.first_campaign == FirstCampaign::AtOnce;
+        if let Some(timer) = &mut raft.election
+            && (is_only_voter || campaigns_at_once)
+        {
             timer.deadline = now;
         }
 
@@ -245,7 +247,12 @@ impl Raft {
                     membership,
                     commit,
                 } => {
-                    self.on_reset(now, from, term, (start, membership), commit, outputs);
+                    let reset = crate::follower::Reset {
+                        start,
+                        membership,
+                        commit,
+                    };
+                    self.on_reset(now, from, term, reset, outputs);
                 }
             },
             Input::LogDurable { last } => self.on_log_durable(last, outputs),
@@ -338,13 +345,14 @@ impl Raft {
     /// The second case prevents a deadlock. If only this replica has the entry that removes it, the others still need
     /// its vote. It denies that vote because their logs are shorter, so only this replica can be elected.
     pub(crate) fn is_voter(&self) -> bool {
-        let own = self.config.node;
-        let before = || {
+        let local_node = self.config.node;
+        let was_voter = || {
             self.log
                 .membership_before()
-                .is_some_and(|before| before.is_voter(own))
+                .is_some_and(|membership| membership.is_voter(local_node))
         };
-        self.membership().is_voter(own) || (self.log.membership_index() > self.commit && before())
+        self.membership().is_voter(local_node)
+            || (self.log.membership_index() > self.commit && was_voter())
     }
 
     /// Returns whether this replica must keep sending `SteppedDown` until there is a new leader. That is the case if it
@@ -410,10 +418,10 @@ impl Raft {
                 self.advance_confirmed(outputs);
             }
             RoleState::Follower(_) | RoleState::PreCandidate(_) | RoleState::Candidate(_) => {
-                let waits = self.leader.is_none_or(|leader| !self.is_up(leader));
+                let lacks_leader = self.leader.is_none_or(|leader| !self.is_up(leader));
                 if !self.is_voter() && !self.must_announce_step_down() {
                     self.election = None;
-                } else if waits && self.election.is_none() {
+                } else if lacks_leader && self.election.is_none() {
                     self.arm_election(now);
                 }
             }
@@ -536,8 +544,8 @@ impl Raft {
             return;
         }
 
-        if let Err(place) = self.up.binary_search(&node) {
-            self.up.insert(place, node);
+        if let Err(nth) = self.up.binary_search(&node) {
+            self.up.insert(nth, node);
             self.note_peer_up(now, node);
         }
 
@@ -550,11 +558,11 @@ impl Raft {
             RoleState::Follower(_) => {
                 // The leader's process may have restarted, so start the timer. If it still leads, it sees the same
                 // reset and probes us.
-                let doubtful = match change {
+                let is_leader_reset = match change {
                     PeerChange::Reset => self.leader == Some(node),
                     PeerChange::Up => false,
                 };
-                if doubtful && self.election.is_none() {
+                if is_leader_reset && self.election.is_none() {
                     self.arm_election(now);
                 }
 
@@ -573,14 +581,14 @@ impl Raft {
     }
 
     fn on_peer_down(&mut self, now: Monotonic, node: NodeId, outputs: &mut Vec<Output>) {
-        if let Ok(place) = self.up.binary_search(&node) {
-            self.up.remove(place);
+        if let Ok(nth) = self.up.binary_search(&node) {
+            self.up.remove(nth);
         }
 
         match &mut self.state {
             RoleState::Leader(leading) => {
-                let verdict = leading.peer_down(now, node, self.log.membership(), &self.config);
-                if verdict == Quorum::Lost {
+                let quorum = leading.peer_down(now, node, self.log.membership(), &self.config);
+                if quorum == Quorum::Lost {
                     self.step_down(now, outputs);
                 }
             }
@@ -610,15 +618,15 @@ impl Raft {
             self.log.last()
         );
 
-        let leads = self.role() == Role::Leader;
+        let is_leader = self.role() == Role::Leader;
         assert!(
-            leads == (self.leader == Some(self.config.node)),
+            is_leader == (self.leader == Some(self.config.node)),
             "role {:?} is inconsistent with leader {:?}",
             self.role(),
             self.leader
         );
 
-        if leads {
+        if is_leader {
             assert!(self.is_saved(), "a leader's hard state must be durable");
             assert!(
                 self.hard_state.voted_for == Some(self.config.node),

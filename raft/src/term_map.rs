@@ -123,8 +123,8 @@ impl TermMap {
             from > self.previous.index,
             "truncation from {from} would pass the log's start"
         );
-        let keep = self.starts.partition_point(|start| start.index < from);
-        self.starts.truncate(keep);
+        let keep_count = self.starts.partition_point(|start| start.index < from);
+        self.starts.truncate(keep_count);
         if from <= self.last {
             self.last = Index(from.get() - 1);
         }
@@ -137,7 +137,7 @@ impl TermMap {
             "the log is trimmed through {previous}, which it does not hold"
         );
 
-        let gone = self
+        let trimmed_count = self
             .starts
             .partition_point(|start| start.index <= previous.index);
         let first = previous.index.next();
@@ -145,12 +145,11 @@ impl TermMap {
         // A run that spans the trim point now starts right after it.
         let begins_later = self
             .starts
-            .get(gone)
+            .get(trimmed_count)
             .is_some_and(|start| start.index == first);
-        let cut = gone > 0 && !begins_later && first <= self.last;
-        self.starts.drain(..gone - usize::from(cut));
-
-        if cut {
+        let splits_run = trimmed_count > 0 && !begins_later && first <= self.last;
+        self.starts.drain(..trimmed_count - usize::from(splits_run));
+        if splits_run {
             self.starts[0].index = first;
         }
         self.previous = previous;

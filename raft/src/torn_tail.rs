@@ -48,12 +48,12 @@ impl TornTailWait {
     /// Returns whether, as far as `voter` is concerned, this replica may help to elect a candidate whose log ends with
     /// `last`. It may if the voter's log is not more up to date, or if the voter has not reported its log end in time.
     fn allows(&self, now: Monotonic, last: EntryId, voter: NodeId, is_up: bool) -> bool {
-        let heard = self.ends.get(&voter);
-        if let Some((_, end)) = heard.filter(|(at, _)| now < *at + SILENT_WAIT) {
+        let last_report = self.ends.get(&voter);
+        if let Some((_, end)) = last_report.filter(|(at, _)| now < *at + SILENT_WAIT) {
             return *end <= last;
         }
 
-        let silent_since = heard
+        let silent_since = last_report
             .map(|(at, _)| *at)
             .max(self.up_since.get(&voter).copied());
         match is_up {
@@ -66,28 +66,28 @@ impl TornTailWait {
 impl Raft {
     /// Records when a peer's node came up.
     pub(crate) fn note_peer_up(&mut self, now: Monotonic, node: NodeId) {
-        if let Some(torn) = &mut self.torn_wait {
-            torn.up_since.insert(node, now);
+        if let Some(wait) = &mut self.torn_wait {
+            wait.up_since.insert(node, now);
         }
     }
 
     /// Records the last entry from a peer's vote or pre-vote request.
     pub(crate) fn note_log_end(&mut self, now: Monotonic, from: NodeId, last: EntryId) {
-        if let Some(torn) = &mut self.torn_wait {
-            torn.ends.insert(from, (now, last));
+        if let Some(wait) = &mut self.torn_wait {
+            wait.ends.insert(from, (now, last));
         }
     }
 
     /// Returns whether this replica may help to elect a candidate whose log ends with `last`. That is restricted only
     /// if startup truncated an invalid end of this replica's log, which may have held acknowledged entries.
     pub(crate) fn may_elect(&self, now: Monotonic, last: EntryId) -> bool {
-        let Some(torn) = &self.torn_wait else {
+        let Some(wait) = &self.torn_wait else {
             return true;
         };
-        let mut others = self
+        let mut other_voters = self
             .membership()
             .electors()
             .filter(|voter| *voter != self.config.node);
-        others.all(|voter| torn.allows(now, last, voter, self.is_up(voter)))
+        other_voters.all(|voter| wait.allows(now, last, voter, self.is_up(voter)))
     }
 }

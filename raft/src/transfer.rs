@@ -45,17 +45,17 @@ impl Raft {
         }
 
         // An outgoing voter would have to transfer leadership again.
-        let suits = |node: NodeId, alive: bool| {
+        let is_eligible = |node: NodeId, alive: bool| {
             alive && membership.data_voters().any(|voter| voter == node)
         };
         let target = match to {
             Some(node) => leading
                 .progress(node)
-                .filter(|progress| suits(progress.node, progress.alive)),
+                .filter(|progress| is_eligible(progress.node, progress.alive)),
             None => leading
                 .peers()
                 .iter()
-                .filter(|progress| suits(progress.node, progress.alive))
+                .filter(|progress| is_eligible(progress.node, progress.alive))
                 .max_by_key(|progress| {
                     (
                         progress.matched,

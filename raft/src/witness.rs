@@ -34,16 +34,16 @@ impl Raft {
     /// Returns the index that may be committed, given that a majority holds `agreed`. In a group with a witness (a
     /// voter without records), an entry commits only once all other voters hold it, so the result may be lower.
     pub(crate) fn cap_at_data_voters(&self, agreed: Index) -> Index {
-        let held = self
+        let stored_through = self
             .held_by_data_voters(self.membership())
-            .map_or(agreed, |held| held.min(agreed));
-        let before = self
+            .map_or(agreed, |stored_through| stored_through.min(agreed));
+        let old_membership = self
             .log
             .membership_before()
-            .filter(|_| held < self.log.membership_index());
-        before
-            .and_then(|before| self.held_by_data_voters(before))
-            .map_or(held, |before| before.min(held))
+            .filter(|_| stored_through < self.log.membership_index());
+        old_membership
+            .and_then(|membership| self.held_by_data_voters(membership))
+            .map_or(stored_through, |index| index.min(stored_through))
     }
 
     /// Demotes a voter to a learner if it has delayed commits for too long in a group with a witness (a voter without
@@ -54,43 +54,42 @@ impl Raft {
         now: Monotonic,
         outputs: &mut Vec<Output>,
     ) -> Option<Index> {
-        let held = self.held_by_data_voters(self.membership());
+        let stored_through = self.held_by_data_voters(self.membership());
         let last = self.log.last().index;
         let RoleState::Leader(leading) = &mut self.state else {
             return None;
         };
 
-        leading
-            .lag
-            .take_if(|lag| held.is_none_or(|held| held >= lag.index));
+        if let Some(lag) = leading.lag
+            && stored_through.is_none_or(|index| index >= lag.index)
+        {
+            leading.lag = None;
+        }
 
-        let held = held.filter(|held| *held < last)?;
+        let stored_through = stored_through.filter(|stored_through| *stored_through < last)?;
         let deadline = Some(now + self.config.election_timeout_max * LAG_TIMEOUTS_MAX);
         let lag = leading.lag.get_or_insert(Lag {
             index: last,
             deadline,
         });
-        lag.deadline.take_if(|deadline| *deadline <= now);
+        if lag.deadline.is_some_and(|deadline| deadline <= now) {
+            lag.deadline = None;
+        }
 
-        let (
-            Lag {
-                index,
-                deadline: None,
-            },
-            agreed,
-        ) = (*lag, leading.agreed)
-        else {
-            return Some(held);
-        };
+        if lag.deadline.is_some() {
+            return Some(stored_through);
+        }
 
+        let index = lag.index;
+        let agreed = leading.agreed;
         let membership = self.log.membership();
         let lags = |node: &NodeId| *node != self.config.node && leading.matched(*node) < index;
-        let Some(lagging) = membership
+        let lagging = membership
             .data_voters()
             .find(lags)
-            .filter(|_| membership.data_voters().count() > 1)
-        else {
-            return Some(held);
+            .filter(|_| membership.data_voters().count() > 1);
+        let Some(lagging) = lagging else {
+            return Some(stored_through);
         };
 
         // Raft's ordinary commit rule suffices to start a membership change: a majority holds the last membership and
@@ -119,14 +118,14 @@ impl Raft {
             .iter()
             .find(|node| membership.is_voter(**node))?;
 
-        let held = |node| {
+        let durable_index = |node| {
             if node == self.config.node {
                 self.log.durable()
             } else {
                 leading.matched(node)
             }
         };
-        membership.data_voters().map(held).min()
+        membership.data_voters().map(durable_index).min()
     }
 }
 
