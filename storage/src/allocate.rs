@@ -25,14 +25,14 @@ pub(crate) enum AllocationWork<D: Disk> {
     Grow {
         file: Arc<D::File>,
         progress: Arc<FillProgress>,
-        made: AllocationMode,
+        mode: AllocationMode,
     },
     /// Creates the next segment's file in advance, containing only zeros.
     CreateBlank {
         disk: D,
         path: PathBuf,
         blank: BlankFile,
-        made: AllocationMode,
+        mode: AllocationMode,
     },
     /// Extends a segment file to `up_to` for entries that are waiting for space. If a background job is preallocating
     /// the same file by writing zeros, that job continues after the new end.
@@ -114,23 +114,25 @@ impl<D: Disk> Allocation<D> {
                 disk,
                 path,
                 blank,
-                made,
-            } => create_blank_file(disk, path, blank.bytes, *made).map(drop),
+                mode,
+            } => create_blank_file(disk, path, blank.bytes, *mode).map(drop),
             AllocationWork::Grow {
                 file,
                 progress,
-                made: AllocationMode::Reserved,
+                mode: AllocationMode::Reserved,
             } => progress
                 .fill_chunk(u64::MAX, |from, up_to| file.reserve(from, up_to))
                 .map(drop),
             AllocationWork::Grow {
                 file,
                 progress,
-                made: AllocationMode::Filled,
+                mode: AllocationMode::Filled,
             } => {
                 while progress.fill_chunk(CHUNK_BYTES, |from, up_to| file.allocate(from, up_to))? {
-                    file.sync_data()
-                        .inspect_err(|_| self.sync_failed.store(true, Ordering::Relaxed))?;
+                    if let Err(error) = file.sync_data() {
+                        self.sync_failed.store(true, Ordering::Relaxed);
+                        return Err(error);
+                    }
                 }
                 Ok(())
             }
@@ -150,7 +152,7 @@ impl<D: Disk> Allocation<D> {
         matches!(
             &self.work,
             AllocationWork::Grow {
-                made: AllocationMode::Filled,
+                mode: AllocationMode::Filled,
                 ..
             }
         )
@@ -258,14 +260,14 @@ pub(crate) fn create_blank_file<D: Disk>(
     disk: &D,
     path: &Path,
     bytes: u64,
-    made: AllocationMode,
+    mode: AllocationMode,
 ) -> io::Result<Arc<D::File>> {
     let file = disk.create(path)?;
-    let sized = match made {
+    let result = match mode {
         AllocationMode::Filled => file.allocate(0, bytes),
         AllocationMode::Reserved => file.reserve(0, bytes),
     };
-    if let Err(error) = sized {
+    if let Err(error) = result {
         // Best effort: recovery ignores and removes a segment without a header.
         let _ = disk.remove(path);
         return Err(error);
@@ -278,12 +280,12 @@ pub(crate) fn create_blank_file<D: Disk>(
 /// most [`STEP_BYTES_MAX`] and in whole pages. It exceeds `cap` only if `needed` does.
 pub(crate) fn next_length(allocated: u64, needed: u64, cap: u64) -> u64 {
     let step = allocated.clamp(STEP_BYTES_MIN, STEP_BYTES_MAX);
-    let wanted = if allocated == 0 {
+    let length = if allocated == 0 {
         STEP_BYTES_MIN
     } else {
         allocated + step
     };
-    whole_pages(wanted.min(cap).max(needed))
+    whole_pages(length.min(cap).max(needed))
 }
 
 /// Rounds up to 4 KiB.

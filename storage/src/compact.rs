@@ -107,7 +107,7 @@ struct InputSegment {
     replaced: Vec<Replaced>,
     /// Set if the compaction wrote this file. Holds the file's sparse index and the start of its uncompacted part,
     /// which the log needs once the file replaces the original segments.
-    made: Option<(SparseIndex, Dirty)>,
+    rewritten: Option<(SparseIndex, Dirty)>,
 }
 
 /// The bounds of an input segment when the compaction began. The compacted file may replace the segment only if these
@@ -177,7 +177,7 @@ impl<D: Disk> Log<D> {
         });
         self.compacting = Arc::downgrade(&files);
 
-        let piece = |segment: &Segment| {
+        let input_of = |segment: &Segment| {
             let membership = self.memberships.before(segment.base_index()).cloned();
             InputSegment::of(
                 segment,
@@ -191,7 +191,7 @@ impl<D: Disk> Log<D> {
             options: self.options,
             rule,
             before,
-            pieces: self.segments[..=last].iter().map(piece).collect(),
+            pieces: self.segments[..=last].iter().map(input_of).collect(),
             aborted: Box::default(),
             cancelled: Arc::new(AtomicBool::new(false)),
         }))
@@ -201,7 +201,7 @@ impl<D: Disk> Log<D> {
     #[must_use]
     pub fn compaction_extent(&self) -> CompactionExtent {
         let (clean_through, tombstones_before) = self.clean();
-        let mut facts = CompactionExtent {
+        let mut extent = CompactionExtent {
             clean_through,
             tombstones_before,
             ..CompactionExtent::default()
@@ -209,7 +209,7 @@ impl<D: Disk> Log<D> {
 
         for segment in &self.segments {
             let bytes = segment.end - segment.header.entries_at();
-            let clean = if segment.up_to <= clean_through.next() {
+            let clean_bytes = if segment.up_to <= clean_through.next() {
                 bytes
             } else if segment.base_index() > clean_through {
                 0
@@ -221,12 +221,12 @@ impl<D: Disk> Log<D> {
                     .min(bytes)
             };
 
-            facts.clean_bytes += clean;
-            facts.dirty_bytes += bytes - clean;
-            if segment.up_to > clean_through.next() && facts.dirty_since.is_none() {
+            extent.clean_bytes += clean_bytes;
+            extent.dirty_bytes += bytes - clean_bytes;
+            if segment.up_to > clean_through.next() && extent.dirty_since.is_none() {
                 let time = segment.dirty.time.map(|(_, time)| time);
                 let is_compacted = segment.header.compacted.is_some();
-                facts.dirty_since = if is_compacted {
+                extent.dirty_since = if is_compacted {
                     time
                 } else {
                     segment.index.time_first()
@@ -234,7 +234,7 @@ impl<D: Disk> Log<D> {
             }
         }
 
-        facts
+        extent
     }
 
     /// Returns the entry through which the log is compacted, and the offset below which its tombstones were removed.
@@ -252,11 +252,11 @@ impl<D: Disk> Log<D> {
     /// Starts a new segment if the last one holds entries at or below `through`, because compaction rewrites only
     /// sealed segments.
     fn seal(&mut self, through: Index) -> Result<(), AppendError> {
-        let concerned = self
+        let reaches_active = self
             .segments
             .last()
             .is_some_and(|active| active.base_index() <= through);
-        if !concerned {
+        if !reaches_active {
             return Ok(());
         }
 
@@ -296,13 +296,13 @@ impl InputSegment {
             time_first: segment.index.time_first(),
             time_max: segment.index.time_max(),
             replaced: vec![Replaced::of(segment)],
-            made: None,
+            rewritten: None,
         }
     }
 
     /// Returns the segment and its path, if this is an output of the job.
     fn into_output(self) -> Option<(OutputSegment, PathBuf)> {
-        let (index, dirty) = self.made?;
+        let (index, dirty) = self.rewritten?;
         let segment = Segment {
             header: self.header,
             up_to: self.up_to,
@@ -372,7 +372,9 @@ impl<D: Disk> TempFiles<D> {
 
     /// Stops tracking a file that was removed or installed.
     fn forget(&self, path: &Path) {
-        self.paths.lock().retain(|held| held != path);
+        self.paths
+            .lock()
+            .retain(|tracked_path| tracked_path != path);
     }
 
     /// Removes a temporary file. If that fails, the next startup removes it.

@@ -262,31 +262,34 @@ impl<D: Disk> EntryCursor<'_, D> {
     /// Returns a buffer with an entry's bytes like [`EntryCursor::frame`], for a peer that verifies checksums itself.
     /// Does not verify an entry whose fsync has not started yet, because its checksum was computed or verified a moment
     /// ago.
-    pub(crate) fn frame_for_peer(&mut self, step: &FrameLocation) -> Result<&Window, ReadError> {
-        match self.log.segments.get(step.nth) {
-            Some(segment) if segment.position(step.at) >= self.log.durability.ticketed => self
-                .load_window(segment, step.nth, step.at, step.end())
+    pub(crate) fn frame_for_peer(
+        &mut self,
+        location: &FrameLocation,
+    ) -> Result<&Window, ReadError> {
+        match self.log.segments.get(location.nth) {
+            Some(segment) if segment.position(location.at) >= self.log.durability.ticketed => self
+                .load_window(segment, location.nth, location.at, location.end())
                 .map(|()| &self.window),
-            Some(_) | None => self.frame(step),
+            Some(_) | None => self.frame(location),
         }
     }
 
     /// Verifies the checksum of an entry from [`EntryCursor::next`], and returns a buffer that holds all its bytes.
-    pub(crate) fn frame(&mut self, step: &FrameLocation) -> Result<&Window, ReadError> {
-        let Some(segment) = self.log.segments.get(step.nth) else {
+    pub(crate) fn frame(&mut self, location: &FrameLocation) -> Result<&Window, ReadError> {
+        let Some(segment) = self.log.segments.get(location.nth) else {
             return Ok(&self.window);
         };
-        self.load_window(segment, step.nth, step.at, step.end())?;
-        match EntryHeader::verify(self.window.view(step.at, step.end())) {
+        self.load_window(segment, location.nth, location.at, location.end())?;
+        match EntryHeader::verify(self.window.view(location.at, location.end())) {
             Ok(_) => Ok(&self.window),
-            Err(error) => Err(self.corrupt(segment, step.at, error.into())),
+            Err(error) => Err(self.corrupt(segment, location.at, error.into())),
         }
     }
 
     /// Verifies a stored entry's checksum and returns its payload.
-    pub(crate) fn payload(&mut self, step: &FrameLocation) -> Result<Bytes, ReadError> {
-        self.frame(step)
-            .map(|window| window.slice(step.payload_at(), step.end()))
+    pub(crate) fn payload(&mut self, location: &FrameLocation) -> Result<Bytes, ReadError> {
+        self.frame(location)
+            .map(|window| window.slice(location.payload_at(), location.end()))
     }
 
     /// Reads the current segment's header and compares it with the copy in memory.
@@ -301,9 +304,11 @@ impl<D: Disk> EntryCursor<'_, D> {
         match SegmentHeader::decode(&head) {
             Ok(header) if header == segment.header => Ok(()),
             Ok(header) => {
-                let expected = segment.header.sequence;
-                let found = header.sequence;
-                Err(self.corrupt(segment, 0, HeaderError::Sequence { expected, found }.into()))
+                let error = HeaderError::Sequence {
+                    expected: segment.header.sequence,
+                    found: header.sequence,
+                };
+                Err(self.corrupt(segment, 0, error.into()))
             }
             Err(error) => Err(self.corrupt(segment, 0, error.into())),
         }
@@ -321,13 +326,13 @@ impl<D: Disk> EntryCursor<'_, D> {
             return Ok(());
         }
 
-        let found = self
+        let lookup = self
             .log
             .tail_of(segment)
             .map_or(TailLookup::File { up_to: u64::MAX }, |tail| {
                 tail.lookup(from)
             });
-        self.window = match found {
+        self.window = match lookup {
             TailLookup::Memory(chunk) => Window {
                 bytes: chunk.bytes,
                 nth,
@@ -374,18 +379,18 @@ impl<D: Disk> EntryCursor<'_, D> {
 
             let header = self.read_header(segment)?;
             let gap = self.read_gap(segment, &header)?;
-            let step = FrameLocation {
+            let location = FrameLocation {
                 nth: self.nth,
                 at: self.at,
                 header,
                 gap,
             };
-            self.at = step.end();
-            self.index = step.up_to();
+            self.at = location.end();
+            self.index = location.up_to();
             self.offset = header.next_offset();
 
             if self.index > self.skip_below {
-                return Ok(Some(step));
+                return Ok(Some(location));
             }
         }
     }
@@ -393,7 +398,9 @@ impl<D: Disk> EntryCursor<'_, D> {
     /// Advances like [`EntryCursor::next`], but stops at the first entry whose base offset is `up_to` or later. The
     /// returned header's record count can be trusted only after [`EntryCursor::payload`] has verified the checksum.
     pub(crate) fn next_below(&mut self, up_to: Offset) -> Result<Option<FrameLocation>, ReadError> {
-        Ok(self.next()?.filter(|step| step.header.base_offset < up_to))
+        Ok(self
+            .next()?
+            .filter(|location| location.header.base_offset < up_to))
     }
 
     fn enter_segment(&mut self) {

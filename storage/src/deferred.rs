@@ -52,11 +52,11 @@ impl<D: Disk> Log<D> {
         bytes_max: u64,
     ) -> Option<DeferredRead<EntriesRead>> {
         let nth = self.segment_of(from)?;
-        let mut excerpt = self.read_view_from(nth, bytes_max);
+        let mut view = self.read_view_from(nth, bytes_max);
         let index = &self.segments[nth].index;
-        excerpt.segments[0].index = index.thinned(&[index.by_index(from)]);
+        view.segments[0].index = index.thinned(&[index.by_index(from)]);
         Some(DeferredRead(Box::new(move || {
-            let read = excerpt.read_entries(from, up_to, bytes_max).ok()?;
+            let read = view.read_entries(from, up_to, bytes_max).ok()?;
             (read.failed.is_none() && read.bytes > 0).then_some(read)
         })))
     }
@@ -90,7 +90,7 @@ impl<D: Disk> Log<D> {
         };
 
         let files = OpenFiles::new(self.files.disk.clone(), self.files.dir.clone());
-        let excerpt = self.with_only(files, self.segments.iter().map(thinned).collect());
-        DeferredRead(Box::new(move || search(&excerpt).ok()))
+        let view = self.with_only(files, self.segments.iter().map(thinned).collect());
+        DeferredRead(Box::new(move || search(&view).ok()))
     }
 }

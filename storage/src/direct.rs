@@ -42,7 +42,7 @@ pub(crate) fn write(file: &File, parts: &[IoSlice<'_>], mut at: u64) -> io::Resu
         Err(_) => return Ok(DirectWrite::Unsupported),
     };
 
-    let written = BUFFER.with(|buffer| {
+    let result = BUFFER.with(|buffer| {
         let mut buffer = buffer
             .as_ref()
             .ok_or(io::ErrorKind::InvalidInput)?
@@ -59,7 +59,7 @@ pub(crate) fn write(file: &File, parts: &[IoSlice<'_>], mut at: u64) -> io::Resu
                 filled += piece.len();
                 if filled == BUFFER_BYTES {
                     direct.write_all_at(buffer, at)?;
-                    at = at + BUFFER_BYTES as u64;
+                    at += BUFFER_BYTES as u64;
                     filled = 0;
                 }
             }
@@ -70,9 +70,9 @@ pub(crate) fn write(file: &File, parts: &[IoSlice<'_>], mut at: u64) -> io::Resu
         direct.write_all_at(&buffer[..padded], at)
     });
 
-    match written {
+    match result {
         Err(error) if error.kind() == io::ErrorKind::InvalidInput => Ok(DirectWrite::Unsupported),
-        written => written.map(|()| DirectWrite::Done),
+        result => result.map(|()| DirectWrite::Done),
     }
 }
 

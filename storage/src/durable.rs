@@ -30,7 +30,7 @@ impl<D: Disk> Log<D> {
     /// Several tickets may be in flight.
     pub fn begin_sync(&mut self) -> Option<SyncTicket<D>> {
         let through = self.end_position();
-        let unread = self.evictable();
+        let evictable = self.evictable();
         let durability = &mut self.durability;
         if durability.files.is_empty() && durability.dirs.is_empty() && self.pending_start.is_none()
         {
@@ -51,7 +51,7 @@ impl<D: Disk> Log<D> {
         }
 
         // The redo bytes must start at the confirmed position, because the previous ticket may have been dropped.
-        let is_all = |redo: &Appends| {
+        let covers_unsynced = |redo: &Appends| {
             (redo.base_position + redo.at, redo.base_position + redo.end)
                 == (durability.through, through)
         };
@@ -62,11 +62,11 @@ impl<D: Disk> Log<D> {
             redo: durability
                 .redo
                 .take()
-                .filter(|redo| is_one_append && is_all(redo)),
+                .filter(|redo| is_one_append && covers_unsynced(redo)),
             disk: self.files.disk.clone(),
             files,
             tail: self.tail.clone(),
-            evictable: unread,
+            evictable,
             _holds: durability
                 .dirs
                 .iter()
@@ -104,14 +104,12 @@ impl<D: Disk> Log<D> {
     /// Records that the fsyncs from [`Log::begin_sync`] succeeded, and returns the last durable entry of the current
     /// log. Also deletes the segment files that a truncation or trim made obsolete, which had to stay until that change
     /// was durable.
-    pub fn durable_through(
-        &mut self,
-        SyncPoint {
+    pub fn durable_through(&mut self, point: SyncPoint) -> EntryId {
+        let SyncPoint {
             position,
             ticket,
             is_for_journal,
-        }: SyncPoint,
-    ) -> EntryId {
+        } = point;
         let written = self.written_position();
         assert!(
             position <= written,
@@ -142,11 +140,9 @@ impl<D: Disk> Log<D> {
             .retain(|(sequence, after)| *after > position || files.remove(*sequence).is_err());
 
         let last = durability.last;
-        if let Some(beginning) = self
-            .pending_start
-            .take_if(|beginning| beginning.after < ticket)
-        {
-            self.complete_trim(beginning.sequence);
+        let completed_start = self.pending_start.take_if(|pending| pending.after < ticket);
+        if let Some(pending) = completed_start {
+            self.complete_trim(pending.sequence);
         }
 
         last
@@ -185,7 +181,7 @@ impl<D: Disk> Durability<D> {
         match self
             .files
             .iter_mut()
-            .find(|(held, _)| Arc::ptr_eq(held, file))
+            .find(|(listed_file, _)| Arc::ptr_eq(listed_file, file))
         {
             Some((_, through)) => *through = up_to,
             None => self.files.push((Arc::clone(file), up_to)),
@@ -195,7 +191,11 @@ impl<D: Disk> Durability<D> {
     /// Records that these directories need an fsync for the log to be durable through `position`.
     pub(crate) fn note_names(&mut self, dirs: Vec<(PathBuf, DirHold)>, position: Position) {
         for (dir, hold) in dirs {
-            match self.dirs.iter_mut().find(|(held, ..)| *held == dir) {
+            match self
+                .dirs
+                .iter_mut()
+                .find(|(listed_dir, ..)| *listed_dir == dir)
+            {
                 Some((_, through, _)) => *through = position,
                 None => self.dirs.push((dir, position, hold)),
             }

@@ -276,10 +276,13 @@ fn damaged_place(file: &Path, at: u64, reason: &Damage) -> String {
 }
 
 /// Returns the error's message without its leading file name.
-fn without_path(file: &Path, said: &io::Error) -> String {
-    let said = said.to_string();
-    let name = format!("{}: ", file.display());
-    said.strip_prefix(&name).map(str::to_owned).unwrap_or(said)
+fn without_path(file: &Path, error: &io::Error) -> String {
+    let message = error.to_string();
+    let prefix = format!("{}: ", file.display());
+    message
+        .strip_prefix(&prefix)
+        .map(str::to_owned)
+        .unwrap_or(message)
 }
 
 #[cfg(test)]

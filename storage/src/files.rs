@@ -57,17 +57,17 @@ impl<D: Disk> OpenFiles<D> {
 
     /// Returns the file of segment `sequence`, opening it if necessary.
     pub(crate) fn get(&self, sequence: u64) -> io::Result<Arc<D::File>> {
-        if let Some((_, file)) = self
-            .pinned
-            .lock()
-            .as_ref()
-            .filter(|(pinned, _)| *pinned == sequence)
+        if let Some((pinned_sequence, file)) = &*self.pinned.lock()
+            && *pinned_sequence == sequence
         {
             return Ok(Arc::clone(file));
         }
 
         let mut open = self.open.lock();
-        if let Some(at) = open.iter().position(|(held, _)| *held == sequence) {
+        if let Some(at) = open
+            .iter()
+            .position(|(open_sequence, _)| *open_sequence == sequence)
+        {
             let last = open.len() - 1;
             if at != last {
                 open[at..].rotate_left(1);
@@ -87,7 +87,9 @@ impl<D: Disk> OpenFiles<D> {
 
     /// Removes the file of segment `sequence`. A missing file is not an error.
     pub(crate) fn remove(&self, sequence: u64) -> io::Result<()> {
-        self.open.lock().retain(|(held, _)| *held != sequence);
+        self.open
+            .lock()
+            .retain(|(open_sequence, _)| *open_sequence != sequence);
         if let Some(removed) = &mut *self.removed.lock() {
             removed.push(self.path(sequence));
             return Ok(());
@@ -132,7 +134,9 @@ impl<D: Disk> OpenFiles<D> {
     /// name.
     pub(crate) fn unpin(&self) {
         if let Some((sequence, file)) = self.pinned.lock().take() {
-            self.open.lock().retain(|(held, _)| *held != sequence);
+            self.open
+                .lock()
+                .retain(|(open_sequence, _)| *open_sequence != sequence);
             if self.removed.lock().is_some() {
                 self.unlinked.lock().push(file);
             }

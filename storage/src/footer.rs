@@ -37,7 +37,7 @@ impl<D: Disk> Log<D> {
     /// Each segment is returned only once.
     pub fn footer_wanted(&mut self, committed: Index, bytes_min: u64) -> Option<FooterJob<D>> {
         let durable = self.durability.through;
-        let wants = |pair: &[Segment]| {
+        let needs_footer = |pair: &[Segment]| {
             let segment = &pair[0];
             let next = &pair[1];
             // Until the next segment is durable, a power cut may make this one the active segment again.
@@ -47,18 +47,18 @@ impl<D: Disk> Log<D> {
                 && is_final
                 && !segment.ends_before_its_range()
         };
-        let nth = self.segments.windows(2).position(wants)?;
+        let nth = self.segments.windows(2).position(needs_footer)?;
 
         self.segments[nth].has_footer = true;
         let Segment { header, end, .. } = self.segments[nth];
         let drafted = self
             .drafts
             .take(&self.segments[nth])
-            .map(|(from, outline)| {
+            .map(|(from, summary)| {
                 (
                     from,
                     Box::new(Scanned {
-                        summary: outline,
+                        summary,
                         ..self.as_scanned(&self.segments[nth])
                     }),
                 )
@@ -137,27 +137,27 @@ impl<D: Disk> FooterJob<D> {
         let file = self.disk.open(&self.path)?;
         let undrafted = self.drafted.as_ref().map_or(self.end, |(from, _)| *from);
         let mut reader = Reader::new(&*file, undrafted);
-        let found =
+        let stored_header =
             SegmentHeader::decode(reader.bytes(0, self.header.entries_at())?.unwrap_or(&[]));
-        if found.map(identity) != Ok(identity(self.header)) {
+        if stored_header.map(identity) != Ok(identity(self.header)) {
             return Ok(());
         }
 
-        let mut outliner = SummaryBuilder::default();
-        let scanned = scan_entries(&mut reader, self.header, None, |frame| outliner.note(frame))?;
+        let mut builder = SummaryBuilder::default();
+        let scanned = scan_entries(&mut reader, self.header, None, |frame| builder.note(frame))?;
         if scanned.end != undrafted || file.len()? < self.end {
             return Ok(());
         }
 
-        let scanned = self.drafted.map_or(scanned, |(_, known)| *known);
+        let scanned = self.drafted.map_or(scanned, |(_, draft)| *draft);
         for (header, payload) in scanned.summary.iter() {
-            outliner.note_entry(*header, [payload, &[]]);
+            builder.note_entry(*header, [payload, &[]]);
         }
 
         append(
             &*file,
             &Scanned {
-                summary: outliner.finish(),
+                summary: builder.finish(),
                 ..scanned
             },
         )
@@ -175,7 +175,6 @@ pub(crate) fn append<F: DiskFile>(file: &F, scanned: &Scanned) -> io::Result<()>
 
     // The footer gets its own pages, so that a torn write cannot affect an entry.
     let mut at = whole_pages(file.len()?);
-
     // The file's length must signal that there is a footer. See `may_have_one`.
     at += u64::from(!may_have_one(at + bytes, scanned.header));
     file.reserve(at, at + bytes)?;
@@ -207,8 +206,8 @@ pub(crate) fn read<F: DiskFile>(
     let mut body = vec![0; usize::try_from(body_bytes).map_err(io::Error::other)?];
     file.read_at(&mut body, at)?;
 
-    let is_sound = crc32(&body) == u32_at(&trailer, 8);
-    let scanned = is_sound.then(|| decode(&body, header)).flatten();
+    let is_intact = crc32(&body) == u32_at(&trailer, 8);
+    let scanned = is_intact.then(|| decode(&body, header)).flatten();
     Ok(scanned
         .filter(|scanned| scanned.end <= at)
         .map(|scanned| (at, scanned)))

@@ -48,31 +48,30 @@ pub(crate) const POINT_EVERY_BYTES: u64 = 16 << 10;
 impl SparseIndex {
     /// Adds the next entry, which is at file offset `at`.
     pub(crate) fn note(&mut self, header: &EntryHeader, at: u64, time_max: Option<Timestamp>) {
-        let running = self.time_max();
+        let time_max_before = self.time_max();
         if self.time_first.is_none() {
             self.time_first = time_max.map(|time| (header.id.index, time));
         }
 
-        if self
+        let is_point_due = self
             .points
             .last()
-            .is_none_or(|last| at - last.at >= POINT_EVERY_BYTES)
-        {
+            .is_none_or(|last| at - last.at >= POINT_EVERY_BYTES);
+        if is_point_due {
             let offset = header.base_offset;
             // An idle log's segment has only one point, so do not over-allocate.
             self.points
                 .reserve_exact(usize::from(self.points.is_empty()));
-
             self.points.push(Point {
                 index: header.id.index,
                 offset,
                 at,
-                time_max: running,
+                time_max: time_max_before,
             });
         }
 
         if let Some(last) = self.points.last_mut() {
-            last.time_max = running.max(time_max);
+            last.time_max = time_max_before.max(time_max);
         }
     }
 
@@ -109,10 +108,10 @@ impl SparseIndex {
         self.points.get(at).copied()
     }
 
-    /// Returns a copy of the sparse index that has only its first element and those in `kept`. A search with the copy
-    /// finds the same entries, but may read more of the segment to reach them.
-    pub(crate) fn thinned(&self, kept: &[Option<Point>]) -> Self {
-        let mut points: Vec<Point> = kept
+    /// Returns a copy of the sparse index that has only its first element and those in `required_points`. A search with
+    /// the copy finds the same entries, but may read more of the segment to reach them.
+    pub(crate) fn thinned(&self, required_points: &[Option<Point>]) -> Self {
+        let mut points: Vec<Point> = required_points
             .iter()
             .flatten()
             .chain(self.points.first())
@@ -140,12 +139,12 @@ impl SparseIndex {
     /// that entry and all later points. Returns the first removed point. The caller must read the entries from there up
     /// to `from`, and add them to the index again.
     pub(crate) fn truncate(&mut self, from: Index) -> Option<Point> {
-        let keep = self
+        let keep_count = self
             .points
             .partition_point(|point| point.index <= from)
             .saturating_sub(1);
-        let point = self.points.get(keep).copied();
-        self.points.truncate(keep);
+        let point = self.points.get(keep_count).copied();
+        self.points.truncate(keep_count);
         self.time_first = self
             .time_first
             .filter(|(index, _)| point.as_ref().is_some_and(|point| *index < point.index));
@@ -173,22 +172,21 @@ impl SparseIndex {
     pub(crate) fn decode(reader: &mut Reader<'_>) -> Result<Self, CursorError> {
         let time_first = get_timed(reader)?;
         let count = reader.u64()?;
-        let point = |_| {
+
+        let mut points = Vec::new();
+        for _ in 0..count {
             let index = Index(reader.u64()?);
             let offset = Offset(reader.u64()?);
             let at = reader.u64()?;
-            Ok(Point {
+            points.push(Point {
                 index,
                 offset,
                 at,
                 time_max: get_time(reader)?,
-            })
-        };
+            });
+        }
 
-        Ok(Self {
-            points: (0..count).map(point).collect::<Result<_, CursorError>>()?,
-            time_first,
-        })
+        Ok(Self { points, time_first })
     }
 
     fn last_where(&self, holds: impl Fn(&Point) -> bool) -> Option<Point> {

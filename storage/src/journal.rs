@@ -26,7 +26,7 @@ use crate::disk::Disk;
 use crate::sync::SyncTicket;
 use crate::tail::UnsyncedFile;
 use jobs::{JobOutcome, JournalTask};
-use layout::LapHeader;
+use layout::HalfHeader;
 use raftline_proto::group_map::GroupMap;
 use raftline_proto::ids::{GroupId, Incarnation};
 use raftline_proto::time::Monotonic;
@@ -45,21 +45,21 @@ pub(crate) const REDO_BYTES_MAX: u64 = 128 << 10;
 /// needs one fsync either way, and the journal would only write its data twice.
 const ROUND_LOGS_MIN: usize = 2;
 
-/// The limits on one of the journal file's two regions, which are filled alternately. When a limit is reached, the
-/// journal switches to the other region, and the segments that the full region covers are fsynced so that it can be
+/// The limits on each of the journal file's two halves, which are filled alternately. When a limit is reached, the
+/// journal switches to the other half, and the segments that the full half covers are fsynced so that it can be
 /// reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LapLimits {
-    /// The size of each of the two regions of a newly created journal file: a multiple of 8, at most 1 GiB.
+    /// The size of each of the two halves of a newly created journal file: a multiple of 8, at most 1 GiB.
     pub bytes: u64,
-    /// The size to which the regions are enlarged once many logs use the journal. A checkpoint costs one fsync per log,
+    /// The size to which the halves are enlarged once many logs use the journal. A checkpoint costs one fsync per log,
     /// so it must then be rarer.
     pub large_bytes: u64,
-    /// The number of segment files in one region from which the journal is enlarged.
+    /// The number of segment files in one half from which the journal is enlarged.
     pub large_from_files: usize,
-    /// How long one of the journal file's two regions accepts records, counted from its first record.
+    /// How long one half of the journal file accepts records, counted from its first record.
     pub age: Duration,
-    /// The maximum number of segment files that one of the journal file's two regions may hold appends for. The limit
+    /// The maximum number of segment files that one half of the journal file may hold appends for. The limit
     /// is needed because those files stay open until they are fsynced: the kernel may forget a closed file's write
     /// error.
     pub files: usize,
@@ -71,11 +71,11 @@ pub struct SharedJournal<D: Disk> {
     disk: D,
     dir: PathBuf,
     owner: Incarnation,
-    /// The limits at which the journal switches between the two regions of its file. They may be changed at any time.
+    /// The limits at which the journal switches between the two halves of its file. They may be changed at any time.
     pub limits: LapLimits,
     file: JournalFile<D>,
-    /// The state of the journal file's two regions, which are filled alternately. Empty if the file is not open.
-    laps: Vec<Lap<D>>,
+    /// The state of the journal file's two halves, which are filled alternately. Empty if the file is not open.
+    halves: Vec<JournalHalf<D>>,
     /// Set if the last write to the journal failed, which leaves an unwritten range in the file. No record may be
     /// written after that range, because replay would take the range for corruption or for the journal's end.
     has_hole: Arc<AtomicBool>,
@@ -103,40 +103,40 @@ enum JournalFile<D: Disk> {
     Open(Arc<D::File>),
 }
 
-/// The state of one of the journal file's two regions, from its first record until the segments that it covers are
+/// The state of one half of the journal file, from its first record until the segments that it covers are
 /// fsynced.
-struct Lap<D: Disk> {
-    header: LapHeader,
-    stage: LapStage,
-    /// The total size of the records in this region of the journal file.
+struct JournalHalf<D: Disk> {
+    header: HalfHeader,
+    stage: HalfStage,
+    /// The total size of the records in this half.
     end: u64,
-    /// The segment files whose appends this region of the journal file holds, by Raft group.
+    /// The segment files whose appends this half holds, by Raft group.
     files: GroupMap<Vec<UnsyncedFile<D::File>>>,
     file_count: usize,
-    /// Whether the region filled up so quickly that the other one may be full before a slow checkpoint has finished.
+    /// Whether the half filled up so quickly that the other one may be full before a slow checkpoint has finished.
     is_urgent: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum LapStage {
+enum HalfStage {
     Empty,
-    /// This region of the journal file accepts records until the given time. Invariant: only one of the two regions
+    /// This half accepts records until the given time. Invariant: only one of the two halves
     /// does so at a time.
     Open(Monotonic),
-    /// This region of the journal file accepts no more records, and waits for the segment files that it covers to be
+    /// This half accepts no more records, and waits for the segment files that it covers to be
     /// fsynced.
     Ended,
     InCheckpoint,
-    /// Writing the header that frees this region of the journal file for reuse has failed. It is retried at the given
+    /// Writing the header that frees this half for reuse has failed. It is retried at the given
     /// time.
     Refused(Monotonic),
 }
 
-impl<D: Disk> Lap<D> {
-    fn new(header: LapHeader) -> Self {
+impl<D: Disk> JournalHalf<D> {
+    fn new(header: HalfHeader) -> Self {
         Self {
             header,
-            stage: LapStage::Empty,
+            stage: HalfStage::Empty,
             end: 0,
             files: GroupMap::default(),
             file_count: 0,
@@ -145,23 +145,23 @@ impl<D: Disk> Lap<D> {
     }
 
     fn is_open(&self) -> bool {
-        matches!(self.stage, LapStage::Open(_))
+        matches!(self.stage, HalfStage::Open(_))
     }
 
-    /// Reserves space in this region of the journal for a record that belongs to the segment `file`. Returns false if
+    /// Reserves space in this half of the journal for a record that belongs to the segment `file`. Returns false if
     /// the record does not fit.
     fn take(&mut self, redo: &Appends, segment: &UnsyncedFile<D::File>, files_max: usize) -> bool {
         if self.end + redo.record_bytes() > self.header.bytes {
             return false;
         }
 
-        let held = self.files.get_mut(&redo.group).into_iter().flatten();
-        match held
+        let group_files = self.files.get_mut(&redo.group).into_iter().flatten();
+        match group_files
             .rev()
-            .find(|held| Arc::ptr_eq(&held.file, &segment.file))
+            .find(|unsynced| Arc::ptr_eq(&unsynced.file, &segment.file))
         {
             // A log replaces its tail only when that is empty.
-            Some(held) => held.tail.clone_from(&segment.tail),
+            Some(unsynced) => unsynced.tail.clone_from(&segment.tail),
             None if self.file_count >= files_max => return false,
             None => {
                 self.files
@@ -203,7 +203,7 @@ impl<D: Disk> SharedJournal<D> {
             owner,
             limits,
             file: JournalFile::Absent,
-            laps: Vec::new(),
+            halves: Vec::new(),
             has_hole: Arc::default(),
             growth: Growth::NotNeeded,
         };
@@ -214,22 +214,22 @@ impl<D: Disk> SharedJournal<D> {
         Ok((journal, replayed))
     }
 
-    fn begin(&mut self, file: Arc<D::File>, headers: [LapHeader; 2]) {
+    fn begin(&mut self, file: Arc<D::File>, headers: [HalfHeader; 2]) {
         self.file = JournalFile::Open(file);
-        self.laps = headers.map(Lap::new).into();
+        self.halves = headers.map(JournalHalf::new).into();
     }
 
     /// Replaces the pending fsyncs of several logs with one journal write, for the logs that appended only a little.
     /// Their fsync jobs (tickets) then have nothing left to do, and complete with the journal write. Only one such
     /// batch may be in flight.
     ///
-    /// If the journal file does not exist, schedules its creation if this batch would have benefited and `may_make`
+    /// If the journal file does not exist, schedules its creation if this batch would have benefited and `may_create`
     /// allows it.
     pub fn absorb_tickets<'t>(
         &mut self,
         now: Monotonic,
         tickets: impl ExactSizeIterator<Item = &'t mut SyncTicket<D>>,
-        may_make: impl FnOnce() -> bool,
+        may_create: impl FnOnce() -> bool,
     ) -> Option<JournalWrite<D>> {
         if self.has_hole.swap(false, Ordering::Relaxed) {
             self.end_lap();
@@ -238,18 +238,18 @@ impl<D: Disk> SharedJournal<D> {
         let JournalFile::Open(file) = &self.file else {
             if matches!(self.file, JournalFile::Absent)
                 && tickets.len() >= ROUND_LOGS_MIN
-                && may_make()
+                && may_create()
             {
                 self.file = JournalFile::Wanted;
             }
             return None;
         };
 
-        let mut small: Vec<_> = tickets.filter(|ticket| ticket.redo.is_some()).collect();
-        if small.len() >= ROUND_LOGS_MIN {
+        let mut small_tickets: Vec<_> = tickets.filter(|ticket| ticket.redo.is_some()).collect();
+        if small_tickets.len() >= ROUND_LOGS_MIN {
             // Also mark the tickets that will not fit. Otherwise their logs would start zero-filling just when the disk
             // is behind with a checkpoint.
-            for ticket in small.iter_mut() {
+            for ticket in small_tickets.iter_mut() {
                 ticket.through.is_for_journal = true;
             }
         }
@@ -260,32 +260,36 @@ impl<D: Disk> SharedJournal<D> {
 
         // An open lap also accepts a single log, because an fsync of that log's file would have to write all its
         // journaled bytes.
-        let half = self.laps.iter().position(Lap::is_open).or_else(|| {
-            let empty = self
-                .laps
-                .iter()
-                .position(|lap| lap.stage == LapStage::Empty);
-            empty.filter(|_| small.len() >= ROUND_LOGS_MIN)
-        })?;
-        let lap = &mut self.laps[half];
+        let nth = self
+            .halves
+            .iter()
+            .position(JournalHalf::is_open)
+            .or_else(|| {
+                let empty = self
+                    .halves
+                    .iter()
+                    .position(|half| half.stage == HalfStage::Empty);
+                empty.filter(|_| small_tickets.len() >= ROUND_LOGS_MIN)
+            })?;
+        let half = &mut self.halves[nth];
         let mut write = JournalWrite::new(
             Arc::clone(file),
-            lap.header,
-            lap.end,
+            half.header,
+            half.end,
             Arc::clone(&self.has_hole),
         );
 
         let mut is_full = false;
-        for ticket in small {
+        for ticket in small_tickets {
             let segment = UnsyncedFile {
                 file: Arc::clone(&ticket.files[0]),
                 tail: ticket.tail.clone(),
             };
 
-            match ticket
+            let accepted = ticket
                 .redo
-                .take_if(|redo| lap.take(redo, &segment, self.limits.files))
-            {
+                .take_if(|redo| half.take(redo, &segment, self.limits.files));
+            match accepted {
                 Some(redo) => {
                     write.push(*redo, segment);
                     ticket.files.clear();
@@ -296,18 +300,18 @@ impl<D: Disk> SharedJournal<D> {
         }
 
         // End the lap if another round of this size would not fit.
-        is_full |= lap.end + write.bytes() > lap.header.bytes;
-        if self.growth == Growth::NotNeeded && lap.is_too_small(&self.limits) {
+        is_full |= half.end + write.bytes() > half.header.bytes;
+        if self.growth == Growth::NotNeeded && half.is_too_small(&self.limits) {
             self.growth = Growth::Draining;
             is_full = true;
         }
 
-        lap.is_urgent = is_full
-            && !matches!(lap.stage, LapStage::Open(until) if until <= now + self.limits.age * 2 / 3);
-        lap.stage = match lap.stage {
-            _ if lap.end == 0 => LapStage::Empty,
-            _ if is_full => LapStage::Ended,
-            LapStage::Empty => LapStage::Open(now + self.limits.age),
+        half.is_urgent = is_full
+            && !matches!(half.stage, HalfStage::Open(until) if until <= now + self.limits.age * 2 / 3);
+        half.stage = match half.stage {
+            _ if half.end == 0 => HalfStage::Empty,
+            _ if is_full => HalfStage::Ended,
+            HalfStage::Empty => HalfStage::Open(now + self.limits.age),
             stage => stage,
         };
 
@@ -319,42 +323,45 @@ impl<D: Disk> SharedJournal<D> {
     /// 1. A replica is deleted and recreated, with a segment of the same name and header.
     /// 2. Replay writes the old replica's entries over the new one's.
     pub fn release(&mut self, group: GroupId) -> bool {
-        if self
-            .laps
+        let is_in_open_half = self
+            .halves
             .iter()
-            .any(|lap| lap.is_open() && lap.files.contains_key(&group))
-        {
+            .any(|half| half.is_open() && half.files.contains_key(&group));
+        if is_in_open_half {
             self.end_lap();
         }
-        !self.laps.iter().any(|lap| lap.files.contains_key(&group))
+        !self
+            .halves
+            .iter()
+            .any(|half| half.files.contains_key(&group))
     }
 
-    /// Stops adding records to the journal region that is being filled (the file has two), so that the segment files
+    /// Stops adding records to the journal half that is being filled (the file has two), so that the segment files
     /// whose appends it holds are fsynced and released now. Used when their file descriptors are needed or the process
     /// is stopping.
     pub fn end_lap(&mut self) {
-        for lap in self.laps.iter_mut().filter(|lap| lap.is_open()) {
-            lap.stage = LapStage::Ended;
+        for half in self.halves.iter_mut().filter(|half| half.is_open()) {
+            half.stage = HalfStage::Ended;
         }
     }
 
     /// Returns when [`SharedJournal::tick`] must be called next.
     #[must_use]
     pub fn deadline(&self) -> Option<Monotonic> {
-        let of_lap = |lap: &Lap<D>| match lap.stage {
-            LapStage::Open(until) | LapStage::Refused(until) => Some(until),
-            LapStage::Empty | LapStage::Ended | LapStage::InCheckpoint => None,
+        let deadline_of = |half: &JournalHalf<D>| match half.stage {
+            HalfStage::Open(until) | HalfStage::Refused(until) => Some(until),
+            HalfStage::Empty | HalfStage::Ended | HalfStage::InCheckpoint => None,
         };
-        self.laps.iter().filter_map(of_lap).min()
+        self.halves.iter().filter_map(deadline_of).min()
     }
 
     /// Runs the write-ahead journal's timers. If its oldest records have reached their age limit, schedules the fsync
     /// of the segments that they belong to. Also allows failed jobs to be retried.
     pub fn tick(&mut self, now: Monotonic) {
-        for lap in &mut self.laps {
-            if matches!(lap.stage, LapStage::Open(until) | LapStage::Refused(until) if until <= now)
+        for half in &mut self.halves {
+            if matches!(half.stage, HalfStage::Open(until) | HalfStage::Refused(until) if until <= now)
             {
-                lap.stage = LapStage::Ended;
+                half.stage = HalfStage::Ended;
             }
         }
         if matches!(self.file, JournalFile::Refused(until) if until <= now) {
@@ -363,13 +370,16 @@ impl<D: Disk> SharedJournal<D> {
     }
 
     /// Returns the journal's next job for another thread. The job either creates the journal file, or fsyncs the
-    /// segments that a full region covers (a checkpoint). Call this only while no batch of fsyncs is running.
+    /// segments that a full half covers (a checkpoint). Call this only while no batch of fsyncs is running.
     pub fn next_job(&mut self) -> Option<JournalJob<D>> {
         let bytes = if matches!(self.file, JournalFile::Wanted) {
             self.file = JournalFile::Creating;
             self.limits.bytes
         } else if self.growth == Growth::Draining
-            && self.laps.iter().all(|lap| lap.stage == LapStage::Empty)
+            && self
+                .halves
+                .iter()
+                .all(|half| half.stage == HalfStage::Empty)
         {
             self.growth = Growth::Creating;
             self.limits.large_bytes
@@ -379,7 +389,7 @@ impl<D: Disk> SharedJournal<D> {
 
         let task = JournalTask::Create {
             dir: self.dir.clone(),
-            headers: LapHeader::first(bytes, self.owner),
+            headers: HalfHeader::first(bytes, self.owner),
         };
 
         Some(JournalJob {
@@ -395,19 +405,19 @@ impl<D: Disk> SharedJournal<D> {
             return None;
         };
 
-        let lap = self
-            .laps
+        let half = self
+            .halves
             .iter_mut()
-            .find(|lap| lap.stage == LapStage::Ended)?;
-        lap.stage = LapStage::InCheckpoint;
+            .find(|half| half.stage == HalfStage::Ended)?;
+        half.stage = HalfStage::InCheckpoint;
 
-        let mut segments = Vec::with_capacity(lap.file_count);
-        lap.files.for_each_mut(|files| segments.append(files));
+        let mut segments = Vec::with_capacity(half.file_count);
+        half.files.for_each_mut(|files| segments.append(files));
         let task = JournalTask::Checkpoint {
             file: Arc::clone(file),
             segments,
-            next: lap.header.renewed(),
-            is_urgent: lap.is_urgent,
+            next: half.header.renewed(),
+            is_urgent: half.is_urgent,
         };
 
         Some(JournalJob {
@@ -421,7 +431,7 @@ impl<D: Disk> SharedJournal<D> {
     /// # Errors
     /// An fsync failed. Never retry: stop the process.
     pub fn done(&mut self, now: Monotonic, done: JournalJobDone<D>) -> io::Result<()> {
-        let later = now + self.limits.age;
+        let retry_at = now + self.limits.age;
         // No checkpoint runs while a larger file is created, so `done` is the result of creating it.
         let was_growing = self.growth == Growth::Creating;
         if was_growing {
@@ -431,9 +441,11 @@ impl<D: Disk> SharedJournal<D> {
         match done.0? {
             JobOutcome::NotCreated if was_growing => {}
             JobOutcome::Created(file, headers) => self.begin(file, headers),
-            JobOutcome::NotCreated => self.file = JournalFile::Refused(later),
-            JobOutcome::Renewed(header) => self.laps[header.half] = Lap::new(header),
-            JobOutcome::NotRenewed { half } => self.laps[half].stage = LapStage::Refused(later),
+            JobOutcome::NotCreated => self.file = JournalFile::Refused(retry_at),
+            JobOutcome::Renewed(header) => self.halves[header.half] = JournalHalf::new(header),
+            JobOutcome::NotRenewed { half } => {
+                self.halves[half].stage = HalfStage::Refused(retry_at)
+            }
         }
 
         Ok(())

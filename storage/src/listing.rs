@@ -56,11 +56,11 @@ impl<D: Disk> Log<D> {
     /// [`ReadError::Unreadable`] for the first missing file.
     pub fn check_listed(&self, group: GroupId, listing: &SegmentListing) -> Result<(), ReadError> {
         let listed = listing.sequences.get(&group).map_or(&[][..], Vec::as_slice);
-        for segment in self
+        let unlisted_segments = self
             .segments
             .iter()
-            .filter(|it| listed.binary_search(&it.header.sequence).is_err())
-        {
+            .filter(|segment| listed.binary_search(&segment.header.sequence).is_err());
+        for segment in unlisted_segments {
             let file = self.files.path(segment.header.sequence);
             if let Err(source) = self.files.disk.open(&file)
                 && source.kind() == io::ErrorKind::NotFound

@@ -213,7 +213,7 @@ impl<D: Disk> Log<D> {
     /// more than opening would, and changes nothing.
     #[must_use]
     pub fn ends_below(disk: &D, dir: &Path, group: GroupId, floor: Position) -> bool {
-        let found = recover::recover(
+        let result = recover::recover(
             disk,
             dir,
             group,
@@ -223,8 +223,7 @@ impl<D: Disk> Log<D> {
                 except: None,
             },
         );
-
-        matches!(found, Err(OpenError::Corrupt { .. }))
+        matches!(result, Err(OpenError::Corrupt { .. }))
     }
 
     fn scan(
@@ -336,11 +335,10 @@ impl<D: Disk> Log<D> {
 
         // A compacted segment was fsynced before its rename, but the rename may not be durable. It must be, before the
         // replaced files are removed and before a later output is installed.
-        let unsettled = |segment: &&Segment| {
+        let needs_resync = |segment: &&Segment| {
             segment.end_position() > floor && segment.header.compacted.is_none()
         };
-
-        for segment in self.segments.iter().filter(unsettled) {
+        for segment in self.segments.iter().filter(needs_resync) {
             let file = self.files.get(segment.header.sequence)?;
             let from = floor.since(segment.header.base_position);
             let mut reader = recover::Reader::new(&*file, segment.end);
@@ -365,9 +363,10 @@ impl<D: Disk> Log<D> {
         } else {
             1
         };
-        dir.ancestors()
-            .take(depth)
-            .try_for_each(|dir| self.files.disk.sync_dir(dir))
+        for ancestor in dir.ancestors().take(depth) {
+            self.files.disk.sync_dir(ancestor)?;
+        }
+        Ok(())
     }
 
     /// Fsyncs the header flag that marks the first segment as the start of the log, because the flag may exist only in
@@ -481,13 +480,12 @@ impl<D: Disk> Log<D> {
     /// Returns the size of the entries after `index`, overestimated by up to 16 KiB.
     #[must_use]
     pub fn bytes_after(&self, index: Index) -> u64 {
-        let later = self
+        let later_segments = self
             .segments
             .iter()
             .rev()
             .take_while(|segment| segment.up_to > index.next());
-
-        later
+        later_segments
             .map(|segment| {
                 segment.end
                     - segment
@@ -554,7 +552,9 @@ impl<D: Disk> Log<D> {
         self.stop_filling();
         self.drafts = SummaryDrafts::default();
         self.files.close();
-        self.tail.take_if(|tail| tail.bytes() == 0);
+        if self.tail.as_ref().is_some_and(|tail| tail.bytes() == 0) {
+            self.tail = None;
+        }
         self.write_buffer.shrink();
         self.durability.marks.shrink_to_fit();
         self.durability.files.shrink_to_fit();
@@ -625,26 +625,26 @@ impl<D: Disk> Log<D> {
     /// Returns the byte position after the last entry. While a truncation waits for disk space to create its new
     /// segment, this is still the position after the truncated entries.
     pub(crate) fn end_position(&self) -> Position {
-        let owed = self
+        let pending = self
             .pending_segment
             .as_ref()
-            .map_or(Position::ZERO, |owed| owed.end);
+            .map_or(Position::ZERO, |pending| pending.end);
         self.segments
             .last()
             .map_or(Position::ZERO, Segment::end_position)
-            .max(owed)
+            .max(pending)
     }
 
     /// Returns the byte position after everything ever written to the log, including truncated entries.
     pub(crate) fn written_position(&self) -> Position {
-        let owed = self
+        let pending = self
             .pending_segment
             .as_ref()
-            .map_or(Position::ZERO, |owed| owed.written);
+            .map_or(Position::ZERO, |pending| pending.written);
         self.segments
             .last()
             .map_or(Position::ZERO, Segment::written_position)
-            .max(owed)
+            .max(pending)
     }
 }
 

@@ -94,16 +94,16 @@ impl Map {
 
         // SAFETY: the range begins at a page of the map, ends within its last page, and `states` has a byte for each of its
         // pages. The call reads no memory of the range.
-        let asked = unsafe {
+        let status = unsafe {
             libc::mincore(
                 self.raw.as_mut_ptr().add(first).cast(),
                 up_to - first,
                 states.as_mut_ptr(),
             )
         };
-        let all = asked == 0 && states.iter().all(|state| state & 1 == 1);
+        let is_resident = status == 0 && states.iter().all(|state| state & 1 == 1);
 
-        all.then(|| {
+        is_resident.then(|| {
             Bytes::from_owner(Slice {
                 map: Arc::clone(self),
                 from,
@@ -200,23 +200,24 @@ impl SigbusGuard {
     fn new(from: *const u8, len: usize) -> io::Result<Self> {
         handle_signal()?;
         let mut free = FREE.lock();
-        let (places, last) = free.get_or_insert_with(|| (FIRST.places.iter().collect(), &FIRST));
-        if places.is_empty() {
+        let (free_slots, last) =
+            free.get_or_insert_with(|| (FIRST.places.iter().collect(), &FIRST));
+        if free_slots.is_empty() {
             let row: &'static Row = Box::leak(Box::new(Row::new()));
             last.next
                 .store((&raw const *row).cast_mut(), Ordering::Release);
-            places.extend(&row.places);
+            free_slots.extend(&row.places);
             *last = row;
         }
 
-        let Some(place) = places.pop() else {
+        let Some(slot) = free_slots.pop() else {
             return Err(io::ErrorKind::OutOfMemory.into());
         };
 
-        place.lost.store(0, Ordering::Relaxed);
-        place.from.store(from.addr(), Ordering::Release);
-        place.up_to.store(from.addr() + len, Ordering::Release);
-        Ok(Self(place))
+        slot.lost.store(0, Ordering::Relaxed);
+        slot.from.store(from.addr(), Ordering::Release);
+        slot.up_to.store(from.addr() + len, Ordering::Release);
+        Ok(Self(slot))
     }
 
     /// Returns true if none of the map's pages has been found unreadable so far.
@@ -228,8 +229,8 @@ impl SigbusGuard {
 impl Drop for SigbusGuard {
     fn drop(&mut self) {
         self.0.up_to.store(0, Ordering::Release);
-        if let Some((places, _)) = &mut *FREE.lock() {
-            places.push(self.0);
+        if let Some((free_slots, _)) = &mut *FREE.lock() {
+            free_slots.push(self.0);
         }
     }
 }
@@ -238,19 +239,19 @@ impl Drop for SigbusGuard {
 static BEFORE: OnceLock<Option<(libc::sigaction, usize)>> = OnceLock::new();
 
 fn handle_signal() -> io::Result<()> {
-    let before = BEFORE.get_or_init(|| {
+    let previous = BEFORE.get_or_init(|| {
         let handler: extern "C" fn(c_int, *mut libc::siginfo_t, *mut libc::c_void) = on_signal;
         // SAFETY: all zeros is a valid `sigaction`: no handler, no flags, an empty mask.
-        let (mut action, mut before): (libc::sigaction, libc::sigaction) =
-            unsafe { std::mem::zeroed() };
+        let mut action: libc::sigaction = unsafe { std::mem::zeroed() };
+        let mut previous = action;
         action.sa_sigaction = handler as usize;
         action.sa_flags = libc::SA_SIGINFO | libc::SA_ONSTACK;
         // SAFETY: the handler has the signature that SA_SIGINFO requires, and is async-signal-safe.
-        let set = unsafe { libc::sigaction(libc::SIGBUS, &raw const action, &raw mut before) };
-        (set == 0).then(|| (before, rustix::param::page_size()))
+        let status = unsafe { libc::sigaction(libc::SIGBUS, &raw const action, &raw mut previous) };
+        (status == 0).then(|| (previous, rustix::param::page_size()))
     });
 
-    if before.is_some() {
+    if previous.is_some() {
         Ok(())
     } else {
         Err(io::Error::other(
@@ -270,13 +271,13 @@ extern "C" fn on_signal(_: c_int, info: *mut libc::siginfo_t, _: *mut libc::c_vo
         return;
     };
 
-    if let Some(place) = slot_of(address) {
+    if let Some(slot) = slot_of(address) {
         let flags = MapFlags::PRIVATE | MapFlags::FIXED;
         let first = std::ptr::with_exposed_provenance_mut(address / page * page);
         // SAFETY: the page is in a map that is only read through pointers, and that is alive because it was just
         // accessed. The system call takes no lock and does not change `errno`.
         if unsafe { mmap_anonymous(first, *page, ProtFlags::READ, flags) }.is_ok() {
-            place.lost.fetch_add(1, Ordering::Release);
+            slot.lost.fetch_add(1, Ordering::Release);
             PAGES_LOST.fetch_add(1, Ordering::Release);
             return;
         }
@@ -289,14 +290,14 @@ extern "C" fn on_signal(_: c_int, info: *mut libc::siginfo_t, _: *mut libc::c_vo
 fn slot_of(address: usize) -> Option<&'static MapSlot> {
     let mut row = &FIRST;
     loop {
-        let has = |place: &&MapSlot| {
-            let up_to = place.up_to.load(Ordering::Acquire);
-            let inside = place.from.load(Ordering::Acquire) <= address && address < up_to;
+        let contains_address = |slot: &&MapSlot| {
+            let up_to = slot.up_to.load(Ordering::Acquire);
+            let inside = slot.from.load(Ordering::Acquire) <= address && address < up_to;
             // Check again, because another map may have taken the slot meanwhile.
-            inside && place.up_to.load(Ordering::Acquire) == up_to
+            inside && slot.up_to.load(Ordering::Acquire) == up_to
         };
-        if let Some(place) = row.places.iter().find(has) {
-            return Some(place);
+        if let Some(slot) = row.places.iter().find(contains_address) {
+            return Some(slot);
         }
 
         // SAFETY: a row that was published is never freed.

@@ -30,26 +30,29 @@ pub(crate) fn is_dedicated(dir: &Path) -> bool {
 }
 
 fn mount_id(dir: &Path) -> io::Result<String> {
-    let open = File::open(dir)?;
-    let info = std::fs::read_to_string(format!("/proc/self/fdinfo/{}", open.as_raw_fd()))?;
+    let directory = File::open(dir)?;
+    let info = std::fs::read_to_string(format!("/proc/self/fdinfo/{}", directory.as_raw_fd()))?;
     let id = info.lines().find_map(|line| line.strip_prefix("mnt_id:"));
     Ok(id.ok_or(io::ErrorKind::Unsupported)?.trim().to_owned())
 }
 
 fn is_dedicated_in(table: &str, id: &str, dir: &Path) -> bool {
     let mounts: Vec<Mount<'_>> = table.lines().filter_map(Mount::parse).collect();
-    let Some(own) = mounts.iter().find(|mount| mount.id == id) else {
+    let Some(data_mount) = mounts.iter().find(|mount| mount.id == id) else {
         return false;
     };
 
     let holds_the_system = mounts
         .iter()
-        .any(|mount| mount.device == own.device && mount.point == "/");
+        .any(|mount| mount.device == data_mount.device && mount.point == "/");
     let is_near = dir
         .ancestors()
         .take(2)
-        .any(|path| own.point == escaped(path));
-    TRUSTED.contains(&own.filesystem) && own.root == "/" && is_near && !holds_the_system
+        .any(|path| data_mount.point == escaped(path));
+    TRUSTED.contains(&data_mount.filesystem)
+        && data_mount.root == "/"
+        && is_near
+        && !holds_the_system
 }
 
 /// One line of `/proc/self/mountinfo`.

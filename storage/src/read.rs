@@ -139,8 +139,8 @@ impl<D: Disk> Log<D> {
 
         match self.read_entries_into(receiver, source, &mut read, up_to, bytes_max) {
             Err(error) if read.bytes == 0 => Err(error),
-            done => {
-                read.failed = done.err();
+            result => {
+                read.failed = result.err();
                 Ok(read)
             }
         }
@@ -158,11 +158,11 @@ impl<D: Disk> Log<D> {
         cursor.ahead(bytes_max);
         let mut part = None;
         let outcome = loop {
-            let step = match cursor.next() {
-                Ok(Some(step)) => step,
+            let location = match cursor.next() {
+                Ok(Some(location)) => location,
                 end => break end.map(drop),
             };
-            if let Some(gap) = &step.gap {
+            if let Some(gap) = &location.gap {
                 push_part(read, part.take());
                 push_gap(read, gap, up_to, bytes_max);
                 if read.up_to < gap.up_to() {
@@ -171,14 +171,16 @@ impl<D: Disk> Log<D> {
                 continue;
             }
 
-            let bytes = step.header.entry_bytes();
-            if step.header.id.index >= up_to || (read.bytes > 0 && read.bytes + bytes > bytes_max) {
+            let bytes = location.header.entry_bytes();
+            if location.header.id.index >= up_to
+                || (read.bytes > 0 && read.bytes + bytes > bytes_max)
+            {
                 break Ok(());
             }
 
             let frame = match receiver {
-                Receiver::Trusts => cursor.frame(&step),
-                Receiver::Checks => cursor.frame_for_peer(&step),
+                Receiver::Trusts => cursor.frame(&location),
+                Receiver::Checks => cursor.frame_for_peer(&location),
             };
             let window = match frame {
                 Ok(window) => window,
@@ -187,24 +189,24 @@ impl<D: Disk> Log<D> {
 
             match &mut part {
                 Some(Part {
-                    window: held,
+                    window: part_window,
                     up_to: end,
                     ..
-                }) if held.is(window) && *end == step.at => {
-                    *end = step.end();
+                }) if part_window.is(window) && *end == location.at => {
+                    *end = location.end();
                 }
                 _ => {
                     let next = Part {
                         window: window.clone(),
-                        from: step.at,
-                        up_to: step.end(),
+                        from: location.at,
+                        up_to: location.end(),
                     };
                     push_part(read, part.replace(next));
                 }
             }
 
             read.bytes += bytes;
-            read.up_to = step.header.id.index.next();
+            read.up_to = location.header.id.index.next();
         };
 
         push_part(read, part);
@@ -226,7 +228,7 @@ impl<D: Disk> Log<D> {
             return Ok(BatchesRead::default());
         };
         self.cursor_from(nth, point)
-            .read_batches((from, up_to), bytes_max)
+            .read_batches(from, up_to, bytes_max)
     }
 
     /// Returns the segment and the sparse index point from which reading forward reaches the record `offset`, or `None`
@@ -261,17 +263,17 @@ impl<D: Disk> Log<D> {
             }
 
             let mut cursor = self.cursor_from(nth, segment.index.by_time(timestamp));
-            while let Some(step) = cursor.next_below(up_to)? {
-                if step.nth != nth {
+            while let Some(location) = cursor.next_below(up_to)? {
+                if location.nth != nth {
                     break;
                 }
 
-                let payload = cursor.payload(&step)?;
-                if step.header.next_offset() > up_to {
+                let payload = cursor.payload(&location)?;
+                if location.header.next_offset() > up_to {
                     return Ok(None);
                 }
-                if batch_time_max(step.header.kind, [&payload, &[]]) >= Some(timestamp) {
-                    return Ok(Some(first_record_at(&step.header, &payload, timestamp)));
+                if batch_time_max(location.header.kind, [&payload, &[]]) >= Some(timestamp) {
+                    return Ok(Some(first_record_at(&location.header, &payload, timestamp)));
                 }
             }
         }
@@ -293,14 +295,14 @@ impl<D: Disk> Log<D> {
             }
 
             let mut cursor = self.cursor_from(nth, None);
-            while let Some(step) = cursor.next_below(up_to)?
-                && step.nth == nth
+            while let Some(location) = cursor.next_below(up_to)?
+                && location.nth == nth
             {
-                let payload = cursor.payload(&step)?;
-                if step.header.next_offset() > up_to {
+                let payload = cursor.payload(&location)?;
+                if location.header.next_offset() > up_to {
                     break;
                 }
-                newest = newest.max(batch_time_max(step.header.kind, [&payload, &[]]));
+                newest = newest.max(batch_time_max(location.header.kind, [&payload, &[]]));
             }
 
             break;
@@ -321,18 +323,18 @@ impl<D: Disk> Log<D> {
         up_to: Offset,
     ) -> Result<Option<(Term, Offset)>, ReadError> {
         let count = self.terms.partition_point(|start| start.term <= term);
-        let Some(found) = count.checked_sub(1).map(|nth| self.terms[nth].term) else {
+        let Some(floor_term) = count.checked_sub(1).map(|nth| self.terms[nth].term) else {
             return Ok(None);
         };
 
         let end = match self.terms.get(count) {
             None => self.next_offset(),
             Some(next) => match self.cursor_from_index(next.index).next()? {
-                Some(step) => step.header.base_offset,
+                Some(location) => location.header.base_offset,
                 None => self.next_offset(),
             },
         };
-        Ok(Some((found, end.min(up_to))))
+        Ok(Some((floor_term, end.min(up_to))))
     }
 
     /// Iterates over the header and payload of each entry from `from`, or from the start if that is later. Stops after
@@ -386,14 +388,15 @@ impl<D: Disk> EntryCursor<'_, D> {
     /// Performs [`Log::read_batches`] from the cursor's position.
     pub(crate) fn read_batches(
         mut self,
-        offsets: (Offset, Offset),
+        from: Offset,
+        up_to: Offset,
         bytes_max: u64,
     ) -> Result<BatchesRead, ReadError> {
         let mut read = BatchesRead::default();
-        match self.read_batches_into(&mut read, offsets, bytes_max) {
+        match self.read_batches_into(&mut read, from, up_to, bytes_max) {
             Err(error) if read.batches.is_empty() => Err(error),
-            done => {
-                read.failed = done.err();
+            result => {
+                read.failed = result.err();
                 Ok(read)
             }
         }
@@ -402,13 +405,14 @@ impl<D: Disk> EntryCursor<'_, D> {
     fn read_batches_into(
         &mut self,
         read: &mut BatchesRead,
-        (from, up_to): (Offset, Offset),
+        from: Offset,
+        up_to: Offset,
         bytes_max: u64,
     ) -> Result<(), ReadError> {
         self.ahead(bytes_max);
         let mut passed_over = 0;
-        while let Some(step) = self.next_below(up_to)? {
-            let header = step.header;
+        while let Some(location) = self.next_below(up_to)? {
+            let header = location.header;
             let bytes = u64::from(header.payload_bytes);
             if read.bytes > 0
                 && (read.bytes + bytes > bytes_max || passed_over > PASSED_OVER_BYTES_MAX)
@@ -417,7 +421,7 @@ impl<D: Disk> EntryCursor<'_, D> {
             }
 
             // Verify skipped entries too, because a corrupt record count would hide records.
-            let payload = self.payload(&step)?;
+            let payload = self.payload(&location)?;
             if header.next_offset() > up_to {
                 break;
             }
@@ -455,15 +459,15 @@ impl<D: Disk> Replay<'_, D> {
                 return Ok(Some((header, Bytes::new())));
             }
 
-            let Some(step) = self.cursor.next()? else {
+            let Some(location) = self.cursor.next()? else {
                 return Ok(None);
             };
-            if step.gap.is_none() {
+            if location.gap.is_none() {
                 self.gap = None;
-                return Ok(Some((step.header, self.cursor.payload(&step)?)));
+                return Ok(Some((location.header, self.cursor.payload(&location)?)));
             }
 
-            self.gap = step.gap;
+            self.gap = location.gap;
         }
     }
 }
@@ -482,19 +486,19 @@ fn push_part(read: &mut EntriesRead, part: Option<Part>) {
 /// Adds one placeholder entry to `read` for each compacted entry that `gap` replaces. Starts where `read` ends, and
 /// stops at `up_to` or `bytes_max`.
 fn push_gap(read: &mut EntriesRead, gap: &Gap, up_to: Index, bytes_max: u64) {
-    let mut made = Vec::new();
+    let mut frames = Vec::new();
     for header in gap.entries(read.up_to) {
         let bytes = header.entry_bytes();
         if header.id.index >= up_to || (read.bytes > 0 && read.bytes + bytes > bytes_max) {
             break;
         }
-        made.extend_from_slice(&header.encode(&[]));
+        frames.extend_from_slice(&header.encode(&[]));
         read.bytes += bytes;
         read.up_to = header.id.index.next();
     }
 
-    if !made.is_empty() {
-        read.parts.push(made.into());
+    if !frames.is_empty() {
+        read.parts.push(frames.into());
     }
 }
 
@@ -509,9 +513,9 @@ fn first_record_at(
     let Ok(view) = BatchView::open(batch) else {
         return first;
     };
-    let found = view
+    let first_match = view
         .records()
         .map_while(Result::ok)
         .find(|record| record.timestamp >= timestamp);
-    found.map_or(first, |record| (record.offset, record.timestamp))
+    first_match.map_or(first, |record| (record.offset, record.timestamp))
 }

@@ -29,7 +29,8 @@ pub enum BegunRead<D: Disk> {
 pub struct ReadView<D: Disk> {
     log: Log<D>,
     point: Option<Point>,
-    offsets: (Offset, Offset),
+    from: Offset,
+    up_to: Offset,
     bytes_max: u64,
 }
 
@@ -40,7 +41,9 @@ impl<D: Disk> ReadView<D> {
     #[must_use]
     pub fn read(self) -> Option<BatchesRead> {
         let cursor = self.log.cursor_from(0, self.point);
-        let read = cursor.read_batches(self.offsets, self.bytes_max).ok()?;
+        let read = cursor
+            .read_batches(self.from, self.up_to, self.bytes_max)
+            .ok()?;
         (read.failed.is_none() && !read.batches.is_empty()).then_some(read)
     }
 }
@@ -64,16 +67,13 @@ impl<D: Disk> Log<D> {
         self.has_consumers.store(true, Ordering::Relaxed);
         let last = self.segments.len() - 1;
         let first = &self.segments[nth];
-        let ahead = self.segments[last]
+        let bytes_ahead = self.segments[last]
             .end_position()
             .since(first.position(point.map_or(0, |point| point.at)));
 
-        if ahead.min(bytes_max) <= INLINE_READ_BYTES_MAX {
-            match self
-                .cursor_from(nth, point)
-                .within(Source::Memory)
-                .read_batches((from, up_to), bytes_max)
-            {
+        if bytes_ahead.min(bytes_max) <= INLINE_READ_BYTES_MAX {
+            let cursor = self.cursor_from(nth, point).within(Source::Memory);
+            match cursor.read_batches(from, up_to, bytes_max) {
                 Err(error)
                 | Ok(BatchesRead {
                     failed: Some(error),
@@ -87,7 +87,8 @@ impl<D: Disk> Log<D> {
         Ok(BegunRead::Deferred(Box::new(ReadView {
             log,
             point,
-            offsets: (from, up_to),
+            from,
+            up_to,
             bytes_max,
         })))
     }
@@ -103,18 +104,20 @@ impl<D: Disk> Log<D> {
             files.created(first.header.sequence, &file);
         }
 
-        let mut lacks = first.end.saturating_add(bytes);
-        let wanted = self.segments[nth..].iter().take_while(|segment| {
-            let is_wanted = lacks > 0;
-            lacks = lacks.saturating_sub(segment.end);
-            is_wanted
-        });
+        let mut bytes_left = first.end.saturating_add(bytes);
+        let mut segments = Vec::new();
+        for segment in &self.segments[nth..] {
+            if bytes_left == 0 {
+                break;
+            }
+            bytes_left = bytes_left.saturating_sub(segment.end);
+            segments.push(Segment {
+                index: SparseIndex::default(),
+                ..*segment
+            });
+        }
 
-        let unindexed = |segment: &Segment| Segment {
-            index: SparseIndex::default(),
-            ..*segment
-        };
-        self.with_only(files, wanted.map(unindexed).collect())
+        self.with_only(files, segments)
     }
 }
 

@@ -44,14 +44,14 @@ impl RealDisk {
     pub fn new(data_dir: &Path) -> io::Result<Self> {
         let directory = File::open(data_dir).map_err(|error| named(data_dir, &error))?;
         // On older kernels `syncfs` does not report past errors, so its success proves nothing.
-        let own = mounts::is_dedicated(data_dir);
-        let tells = syncfs_reports_errors();
-        let own_filesystem = (own && tells).then(|| Arc::new(directory));
+        let is_dedicated = mounts::is_dedicated(data_dir);
+        let reports_errors = syncfs_reports_errors();
+        let own_filesystem = (is_dedicated && reports_errors).then(|| Arc::new(directory));
 
         Ok(Self {
             own_filesystem,
             syncfs_failed: Arc::default(),
-            kernel_is_too_old: own && !tells,
+            kernel_is_too_old: is_dedicated && !reports_errors,
             held: BytesInMemory::default(),
             dirs: Arc::default(),
         })
@@ -92,11 +92,8 @@ impl Disk for RealDisk {
         let mut names = Vec::new();
         for entry in std::fs::read_dir(dir).map_err(|error| named(dir, &error))? {
             // A name that is not UTF-8 is not one of ours.
-            if let Ok(name) = entry
-                .map_err(|error| named(dir, &error))?
-                .file_name()
-                .into_string()
-            {
+            let file_name = entry.map_err(|error| named(dir, &error))?.file_name();
+            if let Ok(name) = file_name.into_string() {
                 names.push(name);
             }
         }
@@ -134,22 +131,22 @@ impl Disk for RealDisk {
             return Ok(directory);
         }
         let directory = Arc::new(File::open(dir).map_err(|error| named(dir, &error))?);
-        dirs.retain(|_, held| held.strong_count() > 0);
+        dirs.retain(|_, handle| handle.strong_count() > 0);
         dirs.insert(dir.to_path_buf(), Arc::downgrade(&directory));
         Ok(directory)
     }
 
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
-        let held = self.dirs.lock().get(dir).and_then(Weak::upgrade);
-        let directory = held.map_or_else(|| File::open(dir).map(Arc::new), Ok);
+        let open_dir = self.dirs.lock().get(dir).and_then(Weak::upgrade);
+        let directory = open_dir.map_or_else(|| File::open(dir).map(Arc::new), Ok);
         directory
             .and_then(|directory| directory.sync_all())
             .map_err(|error| named(dir, &error))
     }
 
     fn free_bytes(&self, dir: &Path) -> io::Result<u64> {
-        let facts = rustix::fs::statvfs(dir).map_err(|error| named(dir, &error.into()))?;
-        Ok(facts.f_bavail.saturating_mul(facts.f_frsize))
+        let stats = rustix::fs::statvfs(dir).map_err(|error| named(dir, &error.into()))?;
+        Ok(stats.f_bavail.saturating_mul(stats.f_frsize))
     }
 
     fn sync_filesystem(&self) -> Option<io::Result<()>> {
@@ -163,10 +160,13 @@ impl Disk for RealDisk {
 
         // Without a journal, ext4 writes inodes and extents after the flush in `syncfs`. The directory fsync flushes
         // again.
-        let synced = rustix::fs::syncfs(directory)
+        let result = rustix::fs::syncfs(directory)
             .map_err(io::Error::from)
             .and_then(|()| directory.sync_all());
-        Some(synced.inspect_err(|_| *failed = true))
+        if result.is_err() {
+            *failed = true;
+        }
+        Some(result)
     }
 
     fn can_sync_filesystem(&self) -> bool {
@@ -224,9 +224,13 @@ impl RealFile {
             *map = Some(Map::new(&self.file, len).map_err(|error| self.named(&error))?);
         }
 
-        let (Some(map), Ok(first), Ok(end)) =
-            (map.as_ref(), usize::try_from(from), usize::try_from(up_to))
-        else {
+        let Some(map) = map.as_ref() else {
+            return Ok(None);
+        };
+        let Ok(first) = usize::try_from(from) else {
+            return Ok(None);
+        };
+        let Ok(end) = usize::try_from(up_to) else {
             return Ok(None);
         };
 
@@ -302,16 +306,16 @@ impl DiskFile for RealFile {
     }
 
     fn birth(&self) -> io::Result<u64> {
-        let facts = self.file.metadata().map_err(|error| self.named(&error))?;
-        let since = facts
+        let metadata = self.file.metadata().map_err(|error| self.named(&error))?;
+        let since_epoch = metadata
             .created()
             .ok()
-            .and_then(|born| born.duration_since(UNIX_EPOCH).ok());
+            .and_then(|created| created.duration_since(UNIX_EPOCH).ok());
         // Inode numbers are reused, but not with the same birth time.
-        let born = since.map_or(0, |since| {
-            since.as_secs() << 30 | u64::from(since.subsec_nanos())
+        let created = since_epoch.map_or(0, |since_epoch| {
+            since_epoch.as_secs() << 30 | u64::from(since_epoch.subsec_nanos())
         });
-        Ok(facts.ino().rotate_left(32) ^ born)
+        Ok(metadata.ino().rotate_left(32) ^ created)
     }
 
     fn write_at(&self, parts: &[IoSlice<'_>], mut at: u64) -> io::Result<()> {
@@ -361,7 +365,7 @@ impl DiskFile for RealFile {
 
     fn start_write_back(&self) {
         // A sandbox may forbid the call, which is harmless.
-        let is_harm = |error: io::Error| {
+        let is_write_failure = |error: io::Error| {
             !matches!(
                 error.raw_os_error(),
                 Some(libc::ENOSYS | libc::EPERM | libc::EINVAL | libc::EOPNOTSUPP)
@@ -372,7 +376,7 @@ impl DiskFile for RealFile {
             return;
         };
 
-        if begin_write_back(&self.file).is_err_and(is_harm) {
+        if begin_write_back(&self.file).is_err_and(is_write_failure) {
             self.sync_failed.store(true, Ordering::Release);
         }
     }
@@ -389,10 +393,12 @@ impl DiskFile for RealFile {
         if self.sync_failed.load(Ordering::Acquire) {
             return Err(self.named(&io::Error::other("an earlier sync of this file failed")));
         }
-        self.file.sync_data().map_err(|error| {
+
+        if let Err(error) = self.file.sync_data() {
             self.sync_failed.store(true, Ordering::Release);
-            self.named(&error)
-        })
+            return Err(self.named(&error));
+        }
+        Ok(())
     }
 
     fn read_in_memory(&self, from: u64, up_to: u64) -> io::Result<Option<Bytes>> {
@@ -488,12 +494,12 @@ fn is_since_5_8(release: &str) -> bool {
 
 /// Prefixes the error with the path. Keeps its kind, except that `EMFILE` and `ENFILE` share one kind.
 fn named(path: &Path, error: &io::Error) -> io::Error {
-    let none_left =
+    let descriptor_codes =
         [rustix::io::Errno::MFILE, rustix::io::Errno::NFILE].map(rustix::io::Errno::raw_os_error);
-    let is_short = error
+    let lacks_descriptors = error
         .raw_os_error()
-        .is_some_and(|code| none_left.contains(&code));
-    let kind = if is_short {
+        .is_some_and(|code| descriptor_codes.contains(&code));
+    let kind = if lacks_descriptors {
         OUT_OF_DESCRIPTORS
     } else {
         error.kind()

@@ -111,8 +111,8 @@ pub(crate) fn recover<D: Disk>(
     };
 
     let is_damaged = |scan: &Scan| scan.state.is_err() && !scan.is_blank && scan.len > 0;
-    let behind = scans.iter().skip(live.last().map_or(0, |last| last + 1));
-    let damaged_behind = behind.into_iter().any(is_damaged);
+    let later_scans = scans.iter().skip(live.last().map_or(0, |last| last + 1));
+    let has_later_damage = later_scans.into_iter().any(is_damaged);
     for (nth, scan) in scans.into_iter().enumerate() {
         let path = dir.join(file_name(scan.sequence));
         recovered
@@ -135,7 +135,7 @@ pub(crate) fn recover<D: Disk>(
         }
     }
 
-    recovered.report.torn = damaged_behind || recovered.report.bytes_cut > 0;
+    recovered.report.torn = has_later_damage || recovered.report.bytes_cut > 0;
     Ok(recovered)
 }
 
@@ -171,10 +171,10 @@ fn push_live<D: Disk>(
     recovered: &mut Recovered,
 ) -> io::Result<()> {
     let base_index = scanned.header.base_index();
-    if let Some(before) = recovered.segments.last_mut() {
-        if before.up_to > base_index {
-            let path = path.with_file_name(before.header.file_name());
-            truncate(before, &*disk.open(&path)?, base_index)?;
+    if let Some(previous) = recovered.segments.last_mut() {
+        if previous.up_to > base_index {
+            let path = path.with_file_name(previous.header.file_name());
+            truncate(previous, &*disk.open(&path)?, base_index)?;
         }
         recovered.terms.retain(|start| start.index < base_index);
         recovered.memberships.truncate(base_index);
@@ -187,11 +187,11 @@ fn push_live<D: Disk>(
     }
 
     for start in scanned.terms {
-        if recovered
+        let is_new_term = recovered
             .terms
             .last()
-            .is_none_or(|last| last.term != start.term)
-        {
+            .is_none_or(|last| last.term != start.term);
+        if is_new_term {
             recovered.terms.push(start);
         }
     }
@@ -199,9 +199,9 @@ fn push_live<D: Disk>(
     // A compacted segment is never appended to, because its header records where its entries end.
     let is_compacted = scanned.header.compacted.is_some();
     recovered.tail_is_zero = scanned.tail_used == 0 && !is_compacted && !scanned.has_footer;
-    recovered
-        .summaries
-        .extend(Some(scanned.summary).filter(|outline| !outline.is_empty()));
+    if !scanned.summary.is_empty() {
+        recovered.summaries.push_back(scanned.summary);
+    }
     recovered.report.bytes_cut = scanned.tail_used;
     recovered.segments.push(Segment {
         header: scanned.header,
@@ -224,11 +224,11 @@ fn push_live<D: Disk>(
     Ok(())
 }
 
-fn newer(path: &Path, what: &'static str, found: u16, known: u16) -> OpenError {
+fn newer(path: &Path, what: &'static str, version: u16, version_max: u16) -> OpenError {
     OpenError::NewerVersion {
         file: path.to_path_buf(),
         what,
-        found,
-        known,
+        found: version,
+        known: version_max,
     }
 }

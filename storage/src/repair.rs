@@ -91,20 +91,20 @@ impl<D: Disk> Repair<D> {
             return Ok(None);
         };
 
-        let later: Vec<SegmentHeader> = scans[nth + 1..]
+        let later_headers: Vec<SegmentHeader> = scans[nth + 1..]
             .iter()
             .filter_map(|scan| Some(scan.state.as_ref().ok()?.header))
             .collect();
-        if later
+        let has_compacted = later_headers
             .iter()
             .chain([&last.header])
-            .any(|header| header.compacted.is_some())
-        {
+            .any(|header| header.compacted.is_some());
+        if has_compacted {
             return Ok(None);
         }
 
         let path = dir.join(last.header.file_name());
-        Self::hole_after(disk, &path, last, *len, later.first())
+        Self::hole_after(disk, &path, last, *len, later_headers.first())
             .map_err(|source| OpenError::Io { file: path, source })
     }
 
@@ -113,14 +113,14 @@ impl<D: Disk> Repair<D> {
     fn hole_after(
         disk: D,
         path: &Path,
-        sound: &Scanned,
+        intact: &Scanned,
         len: u64,
         next: Option<&SegmentHeader>,
     ) -> io::Result<Option<Self>> {
         let Scanned {
             header, up_to, end, ..
-        } = *sound;
-        let term = sound
+        } = *intact;
+        let term = intact
             .terms
             .last()
             .map_or(header.previous.term, |start| start.term);
@@ -134,16 +134,14 @@ impl<D: Disk> Repair<D> {
                 && entry.id.index >= up_to
                 && next.is_none_or(|next| entry.id.index <= next.previous.index)
         };
-        let (last, hole_end, headers_bytes, kept_up_to) = match (
-            find_frame(&mut Reader::new(&*file, len), end, is_later)?,
-            next,
-        ) {
+        let next_frame = find_frame(&mut Reader::new(&*file, len), end, is_later)?;
+        let (last, hole_end, headers_bytes, kept_up_to) = match (next_frame, next) {
             (Some((at, entry)), _) => (entry.id, at + entry.entry_bytes(), 0, len),
             (None, Some(next))
                 if next.previous.index >= up_to && next.base_position > header.position(end) =>
             {
                 let lost_files = next.sequence - header.sequence - 1;
-                if lost_files > 0 && sound.is_snapshot {
+                if lost_files > 0 && intact.is_snapshot {
                     return Ok(None);
                 }
 
@@ -157,21 +155,21 @@ impl<D: Disk> Repair<D> {
             (None, _) => return Ok(None),
         };
 
-        let lost = next
+        let lost_sequences = next
             .filter(|_| headers_bytes > 0)
             .into_iter()
             .flat_map(|next| header.sequence + 1..next.sequence);
-        let superseded = lost
+        let superseded = lost_sequences
             .map(|sequence| path.with_file_name(file_name(sequence)))
             .collect();
         let path = path.to_path_buf();
-        let lacks = EntryRange { previous, last };
+        let missing = EntryRange { previous, last };
 
         Ok(Some(Self {
             disk,
             path,
             group: header.group,
-            missing: lacks,
+            missing,
             hole: end..hole_end,
             at: end,
             headers_bytes,
@@ -197,35 +195,36 @@ impl<D: Disk> Repair<D> {
             return Ok(Patched::Missing(self.missing));
         };
 
-        let aside = temporary_path(&self.path);
+        let temporary = temporary_path(&self.path);
         let failed = |source| InstallError::Io {
-            file: aside.clone(),
+            file: temporary.clone(),
             source,
         };
         if self.at == self.hole.start {
-            self.copy_intact_parts(&aside).map_err(failed)?;
+            self.copy_intact_parts(&temporary).map_err(failed)?;
         }
 
-        let file = self.disk.open(&aside).map_err(failed)?;
+        let file = self.disk.open(&temporary).map_err(failed)?;
         file.write_at(&[IoSlice::new(entries)], self.at)
             .map_err(failed)?;
 
         if last == self.missing.last {
             // A file that was corrupt only in the page cache would truncate the log after a power cut. Opening the log
             // removes any that remain.
-            for lost in self.superseded.iter() {
-                drop(self.disk.remove(lost));
+            for path in self.superseded.iter() {
+                drop(self.disk.remove(path));
             }
             return swap_in(&self.disk, &*file, &self.path).map(|()| Patched::Complete);
         }
 
-        (self.missing.previous, self.at) = (last, self.at + entries.len() as u64);
+        self.missing.previous = last;
+        self.at += entries.len() as u64;
         Ok(Patched::Missing(self.missing))
     }
 
     /// Checks that `entries` are the next ones missing from the corrupt range, and returns the last one's id.
     fn check(&self, entries: &[u8]) -> Option<EntryId> {
-        let room_left = (self.hole.end - self.at).checked_sub(entries.len() as u64)?;
+        let bytes_left = (self.hole.end - self.at).checked_sub(entries.len() as u64)?;
         let mut rest = entries;
         let mut last = self.missing.previous;
         while !rest.is_empty() {
@@ -247,16 +246,17 @@ impl<D: Disk> Repair<D> {
             last = header.id;
         }
 
-        let fills =
-            room_left <= self.headers_bytes && room_left.is_multiple_of(SEGMENT_HEADER_BYTES);
-        (last.index < self.missing.last.index || last == self.missing.last && fills).then_some(last)
+        let fills_hole =
+            bytes_left <= self.headers_bytes && bytes_left.is_multiple_of(SEGMENT_HEADER_BYTES);
+        (last.index < self.missing.last.index || last == self.missing.last && fills_hole)
+            .then_some(last)
     }
 
     /// Copies the intact bytes before and after the corrupt range into the replacement file. Omits the footer, so that
     /// the next startup scans the whole file for further corruption.
-    fn copy_intact_parts(&self, aside: &Path) -> io::Result<()> {
+    fn copy_intact_parts(&self, temporary: &Path) -> io::Result<()> {
         let damaged = self.disk.open(&self.path)?;
-        let copy = create_replacing(&self.disk, aside)?;
+        let copy = create_replacing(&self.disk, temporary)?;
         copy.reserve(0, whole_pages(self.hole.end.max(self.kept_up_to)))?;
 
         for Range { start: mut at, end } in [0..self.hole.start, self.hole.end..self.kept_up_to] {
@@ -283,12 +283,9 @@ pub fn salvage<D: Disk>(
     range: EntryRange,
     bytes_max: u64,
 ) -> io::Result<Option<Bytes>> {
-    for name in disk
-        .list(dir)?
-        .iter()
-        .rev()
-        .filter(|name| sequence_of(name).is_some())
-    {
+    let names = disk.list(dir)?;
+    let segment_names = names.iter().filter(|name| sequence_of(name).is_some());
+    for name in segment_names.rev() {
         let file = disk.open(&dir.join(name))?;
         let len = file.len()?;
         let header = SegmentHeader::decode(&file.read(0, len.min(HEAD_BYTES_MAX))?);
@@ -335,7 +332,7 @@ pub fn discard<D: Disk>(
 ) -> Result<(), InstallError> {
     let begin = || {
         disk.create_dir_all(dir)?;
-        let held = dir
+        let dir_holds = dir
             .ancestors()
             .take(NEW_LOG_DIRS)
             .map(|dir| disk.hold_dir(dir))
@@ -346,9 +343,9 @@ pub fn discard<D: Disk>(
             .iter()
             .filter_map(|name| sequence_of(name))
             .collect();
-        sequences
-            .iter()
-            .try_for_each(|sequence| disk.remove(&dir.join(file_name(*sequence))))?;
+        for sequence in &sequences {
+            disk.remove(&dir.join(file_name(*sequence)))?;
+        }
 
         let header = SegmentHeader {
             group,
@@ -361,29 +358,28 @@ pub fn discard<D: Disk>(
             has_membership: false,
             compacted: None,
         };
+
         let path = dir.join(header.file_name());
         let file = create_replacing(disk, &temporary_path(&path))?;
-
         file.reserve(0, whole_pages(SEGMENT_HEADER_BYTES))?;
         file.write_at(&[IoSlice::new(&header.encode())], 0)?;
-        Ok((file, path, held))
+        Ok((file, path, dir_holds))
     };
 
-    let (file, path, _held) = begin().map_err(|source| InstallError::Io {
+    let (file, path, _dir_holds) = begin().map_err(|source| InstallError::Io {
         file: dir.to_path_buf(),
         source,
     })?;
 
     // The parent directories may be new too. Fsync them first, because a startup that finds the segment assumes they
     // are durable.
-    dir.ancestors()
-        .take(NEW_LOG_DIRS)
-        .skip(1)
-        .try_for_each(|above| disk.sync_dir(above))
-        .map_err(|source| InstallError::SyncFailed {
-            file: path.clone(),
-            source,
-        })?;
+    for ancestor in dir.ancestors().take(NEW_LOG_DIRS).skip(1) {
+        disk.sync_dir(ancestor)
+            .map_err(|source| InstallError::SyncFailed {
+                file: path.clone(),
+                source,
+            })?;
+    }
 
     swap_in(disk, &*file, &path)
 }
@@ -437,7 +433,7 @@ fn swap_in<D: Disk>(disk: &D, file: &D::File, path: &Path) -> Result<(), Install
     };
 
     let dir = path.parent().unwrap_or(path);
-    let _held = disk.hold_dir(dir).map_err(failed)?;
+    let _dir_hold = disk.hold_dir(dir).map_err(failed)?;
     file.sync_data().map_err(not_synced)?;
     disk.rename(&temporary_path(path), path).map_err(failed)?;
     disk.sync_dir(dir).map_err(not_synced)

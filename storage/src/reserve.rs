@@ -111,14 +111,14 @@ impl<D: Disk> Log<D> {
         if self.pending_segment.is_some() {
             return SpaceStatus::Unknown;
         }
-        let Some(lacking) = self.shortfall(demand) else {
+        let Some(shortfall) = self.shortfall(demand) else {
             return SpaceStatus::Available;
         };
-        if lacking != Shortfall::ActiveTooShort && self.creating_blank {
+        if shortfall != Shortfall::ActiveTooShort && self.creating_blank {
             return SpaceStatus::Allocating;
         }
 
-        self.begin_allocation(lacking, demand)
+        self.begin_allocation(shortfall, demand)
             .map_or(SpaceStatus::Unknown, |work| {
                 SpaceStatus::NeedsAllocation(Allocation::new(work))
             })
@@ -148,18 +148,18 @@ impl<D: Disk> Log<D> {
 
     fn begin_allocation(
         &mut self,
-        lacking: Shortfall,
+        shortfall: Shortfall,
         demand: SpaceDemand,
     ) -> Option<AllocationWork<D>> {
         let segment_bytes = self.options.segment_bytes;
         let step = self.first_step();
-        let in_next_file = whole_pages(
+        let next_file_bytes = whole_pages(
             demand
                 .needs(self.next_entries_at(), true, segment_bytes)
                 .max(step),
         );
 
-        Some(match lacking {
+        Some(match shortfall {
             Shortfall::ActiveTooShort => {
                 let active = self.segments.last()?;
                 let sequence = active.header.sequence;
@@ -183,10 +183,10 @@ impl<D: Disk> Log<D> {
                 AllocationWork::GrowBlank {
                     file,
                     blank,
-                    bytes: in_next_file,
+                    bytes: next_file_bytes,
                 }
             }
-            Shortfall::NoBlankFile => self.begin_blank(in_next_file, AllocationMode::Reserved),
+            Shortfall::NoBlankFile => self.begin_blank(next_file_bytes, AllocationMode::Reserved),
         })
     }
 
@@ -199,9 +199,8 @@ impl<D: Disk> Log<D> {
                 .filling
                 .as_ref()
                 .map_or(0, |progress| progress.filled_hint());
-            if demand.needs(active.end, active.is_empty(), segment_bytes)
-                > active.allocated.max(filled)
-            {
+            let needed = demand.needs(active.end, active.is_empty(), segment_bytes);
+            if needed > active.allocated.max(filled) {
                 return Some(Shortfall::ActiveTooShort);
             }
         }

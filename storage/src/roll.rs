@@ -16,7 +16,6 @@ use crate::write_buffer::EntryPlace;
 use raftline_proto::ids::{EntryId, Offset};
 use raftline_proto::time::Timestamp;
 use std::io::{self, IoSlice};
-use std::path::Path;
 use std::sync::Arc;
 
 impl<D: Disk> Log<D> {
@@ -34,38 +33,38 @@ impl<D: Disk> Log<D> {
         } = self.options;
         let fits = self.segments.last().is_some_and(|active| {
             let too_late = exceeds_segment_ms(active.index.time_first(), time_max, segment_ms);
-            let placed = place.allows(
+            let is_allowed = place.allows(
                 active.header.base_offset,
                 active.next_offset,
                 active.is_snapshot,
             );
             !self.sealed
-                && (active.is_empty() || active.end + bytes <= segment_bytes && !too_late && placed)
+                && (active.is_empty()
+                    || active.end + bytes <= segment_bytes && !too_late && is_allowed)
         });
-
         if fits {
             return Ok(());
         }
 
         // Replace an empty sealed segment, which is useless.
-        let used = self
+        let has_entries = self
             .segments
             .last()
             .is_some_and(|active| !active.is_empty());
-        let keep = if used {
+        let keep_count = if has_entries {
             self.segments.len()
         } else {
             self.segments.len().saturating_sub(1)
         };
 
-        self.open_segment(keep, self.last(), self.next_offset())
+        self.open_segment(keep_count, self.last(), self.next_offset())
     }
 
-    /// Creates a segment that continues after `previous`, and places it after the first `keep` segments. The other
-    /// segments leave the log, and their files are removed once the new one is durable.
+    /// Creates a segment that continues after `previous`, and places it after the first `keep_count` segments. The
+    /// other segments leave the log, and their files are removed once the new one is durable.
     pub(crate) fn open_segment(
         &mut self,
-        keep: usize,
+        keep_count: usize,
         previous: EntryId,
         base_offset: Offset,
     ) -> io::Result<()> {
@@ -85,14 +84,10 @@ impl<D: Disk> Log<D> {
         }
 
         let depth = if first_ever { NEW_LOG_DIRS } else { 1 };
-        let hold = |dir: &Path| Ok((dir.to_path_buf(), self.files.disk.hold_dir(dir)?));
-        let dirs = self
-            .files
-            .dir
-            .ancestors()
-            .take(depth)
-            .map(hold)
-            .collect::<io::Result<Vec<_>>>()?;
+        let mut dirs = Vec::new();
+        for dir in self.files.dir.ancestors().take(depth) {
+            dirs.push((dir.to_path_buf(), self.files.disk.hold_dir(dir)?));
+        }
 
         let BlankFile {
             sequence,
@@ -100,14 +95,14 @@ impl<D: Disk> Log<D> {
         } = self.blank_file()?;
 
         // If no segment is kept, the new one starts the log, which voids any older files that survive a power cut.
-        let start = if keep == 0 {
+        let start = if keep_count == 0 {
             SegmentStart::Begins
         } else {
             SegmentStart::Continues
         };
 
         let base_position = self.written_position();
-        let before = keep
+        let before = keep_count
             .checked_sub(1)
             .map(|nth| &self.segments[nth])
             .filter(|before| before.is_snapshot);
@@ -131,11 +126,15 @@ impl<D: Disk> Log<D> {
             compacted: None,
         };
         let entries_at = header.entries_at();
-        let file = self.files.get(sequence).inspect_err(|error| {
-            if error.kind() == io::ErrorKind::NotFound {
-                self.blank = None;
+        let file = match self.files.get(sequence) {
+            Ok(file) => file,
+            Err(error) => {
+                if error.kind() == io::ErrorKind::NotFound {
+                    self.blank = None;
+                }
+                return Err(error);
             }
-        })?;
+        };
 
         self.blank = None;
         let head = [header.encode(), membership.unwrap_or_default()];
@@ -145,7 +144,7 @@ impl<D: Disk> Log<D> {
             // appends to the previous one. So seal that one: the next segment gets a higher position and supersedes
             // this one.
             match (&mut self.pending_segment, self.segments.last_mut()) {
-                (Some(owed), _) => owed.written += entries_at,
+                (Some(pending), _) => pending.written += entries_at,
                 (None, Some(active)) => {
                     self.sealed = true;
                     active.written += entries_at;
@@ -163,15 +162,18 @@ impl<D: Disk> Log<D> {
         let position = header.base_position + entries_at;
         let dead = self
             .segments
-            .drain(keep..)
+            .drain(keep_count..)
             .map(|segment| (segment.header.sequence, position));
         self.durability.dead.extend(dead);
 
-        if let Some(owed) = self.pending_segment.take() {
-            self.durability
-                .dead
-                .extend(owed.dead.into_iter().map(|sequence| (sequence, position)));
-            if owed.is_reset {
+        if let Some(pending) = self.pending_segment.take() {
+            self.durability.dead.extend(
+                pending
+                    .dead
+                    .into_iter()
+                    .map(|sequence| (sequence, position)),
+            );
+            if pending.is_reset {
                 self.durability.marks.push_back((position, previous));
             }
         }
@@ -251,7 +253,7 @@ impl<D: Disk> Log<D> {
     /// Returns a job that grows the active segment, if it is nearly full. Zero-filling makes small fsyncs cheaper but
     /// writes every byte twice, so a log with large fsyncs only reserves space.
     fn growth_wanted(&mut self) -> Option<Allocation<D>> {
-        let made = self.allocation_mode();
+        let mode = self.allocation_mode();
         let active = self.segments.last_mut()?;
         if self.sealed || active.allocated >= self.options.segment_bytes {
             return None;
@@ -271,7 +273,7 @@ impl<D: Disk> Log<D> {
         Some(Allocation::new(AllocationWork::Grow {
             file,
             progress,
-            made,
+            mode,
         }))
     }
 
@@ -311,22 +313,22 @@ impl<D: Disk> Log<D> {
         }
 
         // Startup checks that the file is blank, which needs no disk read if the space is only reserved.
-        let made = if is_first && active.end < busy_from {
+        let mode = if is_first && active.end < busy_from {
             AllocationMode::Reserved
         } else {
             self.allocation_mode()
         };
-        Some(Allocation::new(self.begin_blank(self.first_step(), made)))
+        Some(Allocation::new(self.begin_blank(self.first_step(), mode)))
     }
 
-    pub(crate) fn begin_blank(&mut self, needed: u64, made: AllocationMode) -> AllocationWork<D> {
+    pub(crate) fn begin_blank(&mut self, needed: u64, mode: AllocationMode) -> AllocationWork<D> {
         let blank = self.next_blank(needed);
         self.creating_blank = true;
         AllocationWork::CreateBlank {
             disk: self.files.disk.clone(),
             path: self.files.path(blank.sequence),
             blank,
-            made,
+            mode,
         }
     }
 
@@ -334,10 +336,10 @@ impl<D: Disk> Log<D> {
     pub fn allocated(&mut self, allocation: Allocation<D>, result: io::Result<()>) {
         match allocation.work {
             AllocationWork::GrowBlank { blank, bytes, .. } => {
-                let made = if result.is_ok() { bytes } else { blank.bytes };
+                let length = if result.is_ok() { bytes } else { blank.bytes };
                 self.blank_created(
                     BlankFile {
-                        bytes: made,
+                        bytes: length,
                         ..blank
                     },
                     Ok(()),
@@ -358,7 +360,6 @@ impl<D: Disk> Log<D> {
         // 2. It is reset again without disk space, so its next segment is pending.
         // 3. That segment uses file 2, and a startup that still finds 3 starts the log there.
         let is_latest = blank.sequence + 1 == self.next_sequence;
-
         match result {
             Ok(()) if is_latest => self.blank = Some(blank),
             // A later file has superseded this one. If the removal fails, the next startup repeats it.
@@ -449,19 +450,19 @@ pub(crate) fn grow<D: Disk>(
     }
 
     let file = files.get(active.header.sequence)?;
-    let wanted = next_length(active.allocated, needed, cap);
-    let made = match file.reserve(active.allocated, wanted) {
-        Ok(()) => wanted,
+    let target_length = next_length(active.allocated, needed, cap);
+    let new_length = match file.reserve(active.allocated, target_length) {
+        Ok(()) => target_length,
         // On a nearly full disk, reserve only the minimum.
         Err(error) if error.kind() == io::ErrorKind::StorageFull => {
-            let least = whole_pages(needed);
-            file.reserve(active.allocated, least)?;
-            least
+            let length_min = whole_pages(needed);
+            file.reserve(active.allocated, length_min)?;
+            length_min
         }
         Err(error) => return Err(error),
     };
 
-    active.allocated = made;
+    active.allocated = new_length;
     Ok(())
 }
 

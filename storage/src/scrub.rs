@@ -89,12 +89,12 @@ impl<D: Disk> Scrub<D> {
         };
 
         let path = self.group_dir(group).join(file_name(sequence));
-        let (bytes, ended) = match self
+        let result = self
             .disk
             .open(&path)
-            .and_then(|file| check_frames(&*file, at, bytes_max))
-        {
-            Ok(looked) => looked,
+            .and_then(|file| check_frames(&*file, at, bytes_max));
+        let (bytes, ended) = match result {
+            Ok(progress) => progress,
             // The file was just removed or is unreadable. The log decides whether data is missing.
             Err(_) => (0, Ended::At(at)),
         };
@@ -142,7 +142,10 @@ impl<D: Disk> Scrub<D> {
             let names = listed(&self.disk, &self.group_dir(group))?;
             let from = self.place;
             let sequences = names.iter().filter_map(|name| sequence_of(name));
-            if let Some(sequence) = sequences.filter(|found| *found >= from.sequence).min() {
+            if let Some(sequence) = sequences
+                .filter(|sequence| *sequence >= from.sequence)
+                .min()
+            {
                 let at = if sequence == from.sequence {
                     from.at
                 } else {
@@ -152,7 +155,9 @@ impl<D: Disk> Scrub<D> {
             }
 
             self.place = ScrubPoint::default();
-            self.groups.as_mut().and_then(VecDeque::pop_front);
+            if let Some(groups) = &mut self.groups {
+                groups.pop_front();
+            }
         }
 
         self.groups = None;
@@ -187,12 +192,12 @@ fn check_frames<F: DiskFile>(file: &F, at: u64, bytes_max: u64) -> io::Result<(u
     }
 
     let bytes = file.read(at, end)?;
-    let mut read = end - at;
+    let mut bytes_read = end - at;
     let mut place = 0;
     if at == 0 {
         match SegmentHeader::decode(&bytes) {
             Ok(header) => place = header.entries_at(),
-            Err(_) => return Ok((read, Ended::At(0))),
+            Err(_) => return Ok((bytes_read, Ended::At(0))),
         }
     }
 
@@ -209,31 +214,30 @@ fn check_frames<F: DiskFile>(file: &F, at: u64, bytes_max: u64) -> io::Result<(u
             } else {
                 Ended::Not { next }
             };
-            return Ok((read, ended));
+            return Ok((bytes_read, ended));
         }
 
         let Ok(header) = EntryHeader::decode(rest) else {
-            return Ok((read, Ended::At(next)));
+            return Ok((bytes_read, Ended::At(next)));
         };
 
         let entry_bytes = header.entry_bytes();
-        let whole = usize::try_from(entry_bytes)
+        let frame = usize::try_from(entry_bytes)
             .ok()
             .and_then(|entry_bytes| rest.get(..entry_bytes));
-        let sound = match whole {
+        let is_intact = match frame {
             Some(entry) => EntryHeader::verify(entry).is_ok(),
             None if place > 0 && next + entry_bytes <= len => {
-                return Ok((read, Ended::Not { next }));
+                return Ok((bytes_read, Ended::Not { next }));
             }
             None if next + entry_bytes <= len => {
-                read += entry_bytes;
+                bytes_read += entry_bytes;
                 EntryHeader::verify(&file.read(next, next + entry_bytes)?).is_ok()
             }
             None => false,
         };
-
-        if !sound {
-            return Ok((read, Ended::At(next)));
+        if !is_intact {
+            return Ok((bytes_read, Ended::At(next)));
         }
 
         place += entry_bytes;
@@ -254,8 +258,8 @@ impl<D: Disk> Log<D> {
     /// # Errors
     /// Reports corruption like [`Log::read_entries`].
     pub fn examine(&self, sequence: u64, at: u64) -> Result<(), ReadError> {
-        let found = |segment: &crate::segment::Segment| segment.header.sequence == sequence;
-        let Some(nth) = self.segments.iter().position(found) else {
+        let has_sequence = |segment: &crate::segment::Segment| segment.header.sequence == sequence;
+        let Some(nth) = self.segments.iter().position(has_sequence) else {
             return Ok(());
         };
 
@@ -269,12 +273,12 @@ impl<D: Disk> Log<D> {
             cursor.segment_header()?;
         }
 
-        while let Some(step) = cursor.next()? {
-            if step.nth != nth {
+        while let Some(location) = cursor.next()? {
+            if location.nth != nth {
                 break;
             }
-            cursor.frame(&step)?;
-            if step.at > at {
+            cursor.frame(&location)?;
+            if location.at > at {
                 break;
             }
         }

@@ -272,7 +272,7 @@ impl SegmentHeader {
             COMPACTED_VERSION => (true, false),
             RAW_WITH_MEMBERSHIP => (false, true),
             SEGMENT_VERSION => (true, true),
-            found => return Err(HeaderError::Version { found }),
+            _ => return Err(HeaderError::Version { found: version }),
         };
         let compacted = if is_compacted {
             Some(CompactedRange::decode(whole)?)
@@ -289,8 +289,8 @@ impl SegmentHeader {
         let previous_index = base_index
             .previous()
             .ok_or(HeaderError::Range("base_index"))?;
-        let base_offset = Offset(u64_at(bytes, 40));
 
+        let base_offset = Offset(u64_at(bytes, 40));
         if base_offset.0 > i64::MAX as u64 {
             return Err(HeaderError::Range("base_offset"));
         }
@@ -330,9 +330,9 @@ impl SegmentHeader {
             return Ok(None);
         }
 
-        let [at, end] = [self.membership_at(), self.entries_at()].map(usize::try_from);
-        let range = at.unwrap_or(usize::MAX)..end.unwrap_or(usize::MAX);
-        let bytes = head.get(range).ok_or(HeaderError::Absent)?;
+        let at = usize::try_from(self.membership_at()).unwrap_or(usize::MAX);
+        let end = usize::try_from(self.entries_at()).unwrap_or(usize::MAX);
+        let bytes = head.get(at..end).ok_or(HeaderError::Absent)?;
         let stored = u32_at(bytes, 0);
         let computed = crc32(&bytes[4..]);
         if stored != computed {

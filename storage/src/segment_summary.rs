@@ -48,17 +48,17 @@ impl ProducerEntries {
         }
     }
 
-    /// Adds a marker, and moves the entries that no later ones can replace to `kept`.
-    fn note_marker(&mut self, entry: &Entry, marker: Marker, kept: &mut SegmentSummary) {
+    /// Adds a marker, and moves the entries that no later ones can replace to `summary`.
+    fn note_marker(&mut self, entry: &Entry, marker: Marker, summary: &mut SegmentSummary) {
         let aborted = self
             .first_of_open
             .take()
             .filter(|_| marker.outcome == Outcome::Abort);
         if aborted.is_some() || self.last_marker.is_none() {
-            kept.extend(aborted.into_iter().chain([entry.clone()]));
+            summary.extend(aborted.into_iter().chain([entry.clone()]));
         }
-        if let Some((_, after)) = self.recent.back_mut() {
-            after.get_or_insert_with(|| entry.clone());
+        if let Some((_, next_marker)) = self.recent.back_mut() {
+            next_marker.get_or_insert_with(|| entry.clone());
         }
 
         if marker.serial != Serial::NONE {
@@ -92,7 +92,8 @@ impl SummaryBuilder {
     }
 
     /// Adds an entry whose payload is the concatenation of both parts.
-    pub(crate) fn note_entry(&mut self, header: EntryHeader, [first, second]: [&[u8]; 2]) {
+    pub(crate) fn note_entry(&mut self, header: EntryHeader, parts: [&[u8]; 2]) {
+        let [first, second] = parts;
         let is_batch = header.kind == EntryKind::Data;
         let needed = if is_batch {
             marker::MARKER_BYTES
@@ -129,10 +130,10 @@ impl SummaryBuilder {
         ) = batch
         {
             let producer = self.producers.entry(stamp.id).or_default();
-            match attributes
+            let decoded_marker = attributes
                 .is_control()
-                .then(|| marker::decode(&batch, &entry.1))
-            {
+                .then(|| marker::decode(&batch, &entry.1));
+            match decoded_marker {
                 None => producer.note_batch(&entry, attributes.is_transactional()),
                 Some(Ok(marker)) => producer.note_marker(&entry, marker, &mut self.kept),
                 // The replay reports the invalid marker.
@@ -150,16 +151,16 @@ impl SummaryBuilder {
     }
 
     pub(crate) fn finish(self) -> SegmentSummary {
-        let mut outline = self.kept;
-        outline.extend(
+        let mut summary = self.kept;
+        summary.extend(
             self.producers
                 .into_values()
                 .flat_map(ProducerEntries::into_entries)
                 .chain(self.last),
         );
-        outline.sort_unstable_by_key(|(header, _)| header.id.index);
-        outline.dedup_by_key(|(header, _)| header.id.index);
-        outline
+        summary.sort_unstable_by_key(|(header, _)| header.id.index);
+        summary.dedup_by_key(|(header, _)| header.id.index);
+        summary
     }
 }
 

@@ -33,11 +33,12 @@ impl<D: Disk> Log<D> {
             last: EntryId::new(self.term_at(index)?, index),
         };
 
-        let named = sealed
+        let descriptions = sealed
             .iter()
             .filter(|segment| !segment.is_empty())
             .map(|segment| name(segment.header, segment.end));
-        (!sealed.iter().any(Segment::ends_before_its_range)).then(|| (range, named.collect()))
+        (!sealed.iter().any(Segment::ends_before_its_range))
+            .then(|| (range, descriptions.collect()))
     }
 
     /// Prepares a read of up to `bytes_max` raw bytes of a segment from `at`. The receiver must verify them. Returns
@@ -49,11 +50,12 @@ impl<D: Disk> Log<D> {
         at: u64,
         bytes_max: u64,
     ) -> Option<DeferredRead<Bytes>> {
-        let found = self
+        let local_segment = self
             .segment_of(segment.first)
             .map(|nth| &self.segments[nth]);
-        let found = found.filter(|found| name(found.header, found.end) == segment)?;
-        let file = self.files.get(found.header.sequence).ok()?;
+        let local_segment = local_segment
+            .filter(|local_segment| name(local_segment.header, local_segment.end) == segment)?;
+        let file = self.files.get(local_segment.header.sequence).ok()?;
 
         Some(DeferredRead(Box::new(move || {
             let mut chunk =
@@ -116,9 +118,8 @@ impl<D: Disk> Staging<D> {
         let mut stored = file.len().map_err(failed)?;
         if at == stored && at + chunk.len() as u64 <= segment.bytes {
             stored += chunk.len() as u64;
-            file.reserve(at, stored)
-                .and_then(|()| file.write_at(&[IoSlice::new(chunk)], at))
-                .map_err(failed)?;
+            file.reserve(at, stored).map_err(failed)?;
+            file.write_at(&[IoSlice::new(chunk)], at).map_err(failed)?;
             if at / SYNC_EVERY_BYTES < stored / SYNC_EVERY_BYTES {
                 self.sync(&file, &partial)?;
             }
@@ -164,7 +165,7 @@ impl<D: Disk> Staging<D> {
 
         // The log's directory may itself be new.
         let dirs = || self.dir.ancestors().take(crate::roll::NEW_LOG_DIRS);
-        let _held = dirs()
+        let _dir_holds = dirs()
             .map(|dir| self.disk.hold_dir(dir))
             .collect::<io::Result<Vec<_>>>()
             .map_err(failed)?;
@@ -198,9 +199,9 @@ impl<D: Disk> Staging<D> {
                 SegmentStart::Continues
             };
             let scanned =
-                rebase(&*file, segment.bytes, (sequence, position, start)).map_err(failed)?;
-
+                rebase(&*file, segment.bytes, sequence, position, start).map_err(failed)?;
             self.sync(&file, &path)?;
+
             let term = scanned
                 .terms
                 .last()
@@ -218,15 +219,17 @@ impl<D: Disk> Staging<D> {
             .ok_or_else(|| failed(misfit()))?;
 
         for step in [later, std::slice::from_ref(first)] {
-            step.iter()
-                .try_for_each(|(from, to)| self.disk.rename(from, to))
-                .map_err(failed)?;
-            dirs()
-                .try_for_each(|dir| self.disk.sync_dir(dir))
-                .map_err(|source| InstallError::SyncFailed {
-                    file: self.dir.clone(),
-                    source,
-                })?;
+            for (from, to) in step {
+                self.disk.rename(from, to).map_err(failed)?;
+            }
+            for dir in dirs() {
+                self.disk
+                    .sync_dir(dir)
+                    .map_err(|source| InstallError::SyncFailed {
+                        file: self.dir.clone(),
+                        source,
+                    })?;
+            }
         }
 
         Ok(position)
@@ -245,23 +248,23 @@ impl<D: Disk> Staging<D> {
     /// Scans a segment file that was received from the leader. Returns `None` unless it is the expected segment and all
     /// checksums match.
     fn verify(&self, file: &D::File, segment: SealedSegment) -> io::Result<Option<Scanned>> {
-        let is_it = |header: &SegmentHeader| {
+        let is_expected = |header: &SegmentHeader| {
             header.group == self.group && name(*header, segment.bytes) == segment
         };
-        let Some(header) = read_header(file, segment.bytes)?.filter(is_it) else {
+        let Some(header) = read_header(file, segment.bytes)?.filter(is_expected) else {
             return Ok(None);
         };
 
-        let mut outliner = SummaryBuilder::default();
+        let mut builder = SummaryBuilder::default();
         let scanned = scan_entries(
             &mut Reader::new(file, segment.bytes),
             header,
             None,
-            |frame| outliner.note(frame),
+            |frame| builder.note(frame),
         )?;
 
         Ok((scanned.end == segment.bytes).then(|| Scanned {
-            summary: outliner.finish(),
+            summary: builder.finish(),
             ..scanned
         }))
     }
@@ -269,13 +272,14 @@ impl<D: Disk> Staging<D> {
     /// Fsyncs a received segment file. On failure the file is removed, because the next process would otherwise read
     /// data from the page cache that never reached the disk.
     fn sync(&self, file: &D::File, path: &Path) -> Result<(), InstallError> {
-        file.sync_data().map_err(|source| {
+        if let Err(source) = file.sync_data() {
             drop(self.disk.remove(path));
-            InstallError::SyncFailed {
+            return Err(InstallError::SyncFailed {
                 file: path.to_path_buf(),
                 source,
-            }
-        })
+            });
+        }
+        Ok(())
     }
 
     fn path(&self, segment: SealedSegment, suffix: &str) -> PathBuf {
@@ -311,7 +315,9 @@ pub(crate) fn first_of(name: &str) -> Option<Index> {
 fn rebase<F: DiskFile>(
     file: &F,
     bytes: u64,
-    (sequence, base_position, start): (u64, Position, SegmentStart),
+    sequence: u64,
+    base_position: Position,
+    start: SegmentStart,
 ) -> io::Result<Scanned> {
     let old = read_header(file, bytes)?.ok_or_else(misfit)?;
     let moved = |range: CompactedRange| CompactedRange {
@@ -328,8 +334,11 @@ fn rebase<F: DiskFile>(
     };
 
     let scanned = match footer::read(file, file.len()?, old)? {
-        Some((at, told)) => {
-            let scanned = Scanned { header, ..told };
+        Some((at, from_footer)) => {
+            let scanned = Scanned {
+                header,
+                ..from_footer
+            };
             file.write_at(&[IoSlice::new(&footer::encode(&scanned))], at)?;
             scanned
         }

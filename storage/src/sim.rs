@@ -73,7 +73,7 @@ impl Shared {
             + self
                 .holds
                 .iter()
-                .filter(|(_, by)| by.strong_count() > 0)
+                .filter(|(_, hold)| hold.strong_count() > 0)
                 .count()
     }
 }
@@ -178,10 +178,10 @@ impl SimDisk {
 
     fn take_descriptor(&self, path: &Path) -> io::Result<()> {
         let mut shared = self.shared.lock();
-        if shared
+        let is_at_limit = shared
             .descriptors_max
-            .is_some_and(|most| shared.descriptors() >= most)
-        {
+            .is_some_and(|limit| shared.descriptors() >= limit);
+        if is_at_limit {
             shared.counters.shortages += 1;
             let error = format!("{}: too many open files", path.display());
             return Err(io::Error::new(OUT_OF_DESCRIPTORS, error));
@@ -212,8 +212,8 @@ impl SimDisk {
     ///
     /// # Errors
     /// Fails if the file is missing.
-    pub fn corrupt_live(&self, path: &Path, rot: LiveCorruption) -> io::Result<bool> {
-        Ok(self.tree.lock().file(path)?.lock().corrupt_live(rot))
+    pub fn corrupt_live(&self, path: &Path, corruption: LiveCorruption) -> io::Result<bool> {
+        Ok(self.tree.lock().file(path)?.lock().corrupt_live(corruption))
     }
 
     /// Returns a file's whole live content.
@@ -240,8 +240,8 @@ impl SimDisk {
         })
     }
 
-    fn release_space(&self, gone: Option<Node>) {
-        let bytes = gone.map_or(0, |node| node.bytes());
+    fn release_space(&self, removed_node: Option<Node>) {
+        let bytes = removed_node.map_or(0, |node| node.bytes());
         let mut shared = self.shared.lock();
         shared.used = shared.used.saturating_sub(bytes);
     }
@@ -282,15 +282,15 @@ impl Disk for SimDisk {
 
     fn remove(&self, path: &Path) -> io::Result<()> {
         self.count_name();
-        let gone = self.tree.lock().remove_file(path)?;
-        self.release_space(Some(gone));
+        let node = self.tree.lock().remove_file(path)?;
+        self.release_space(Some(node));
         Ok(())
     }
 
     fn remove_dir_all(&self, dir: &Path) -> io::Result<()> {
         self.count_name();
-        let gone = self.tree.lock().remove_dir(dir)?;
-        self.release_space(Some(gone));
+        let node = self.tree.lock().remove_dir(dir)?;
+        self.release_space(Some(node));
         Ok(())
     }
 
@@ -300,18 +300,18 @@ impl Disk for SimDisk {
         self.shared
             .lock()
             .holds
-            .retain(|(_, held)| held.strong_count() > 0);
+            .retain(|(_, hold)| hold.strong_count() > 0);
 
-        let held = Arc::new(());
+        let hold = Arc::new(());
         self.shared
             .lock()
             .holds
-            .push((dir.to_path_buf(), Arc::downgrade(&held)));
-        Ok(held)
+            .push((dir.to_path_buf(), Arc::downgrade(&hold)));
+        Ok(hold)
     }
 
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
-        let is_held = |(held, by): &(PathBuf, Weak<()>)| held == dir && by.strong_count() > 0;
+        let is_held = |(path, hold): &(PathBuf, Weak<()>)| path == dir && hold.strong_count() > 0;
         if !self.shared.lock().holds.iter().any(is_held) {
             self.take_descriptor(dir)?;
         }
@@ -349,17 +349,17 @@ impl Drop for SimFile {
 impl SimFile {
     /// Accounts for the disk space of a file that grows to `up_to`, or fails if the disk is full.
     fn charge_space(&self, bytes: &FileBytes, up_to: u64) -> io::Result<()> {
-        let more = up_to.saturating_sub(bytes.len());
+        let extra_bytes = up_to.saturating_sub(bytes.len());
         let mut shared = self.shared.lock();
-        if more > 0
+        if extra_bytes > 0
             && shared
                 .capacity
-                .is_some_and(|capacity| shared.used + more > capacity)
+                .is_some_and(|capacity| shared.used + extra_bytes > capacity)
         {
             return Err(self.error(io::ErrorKind::StorageFull, "no space left"));
         }
 
-        shared.used += more;
+        shared.used += extra_bytes;
         Ok(())
     }
 
@@ -377,24 +377,25 @@ impl DiskFile for SimFile {
 
     fn write_at(&self, parts: &[IoSlice<'_>], at: u64) -> io::Result<()> {
         let total: u64 = parts.iter().map(|part| part.len() as u64).sum();
-        let mut keep = self.shared.lock().next_write_keeps.take();
+        let mut bytes_left = self.shared.lock().next_write_keeps.take();
         let mut bytes = self.bytes.lock();
         self.charge_space(&bytes, at + total)?;
 
         let mut at = at;
         for part in parts {
-            let kept = keep.map_or(part.len(), |keep| {
-                part.len().min(usize::try_from(keep).unwrap_or(usize::MAX))
+            let count = bytes_left.map_or(part.len(), |bytes_left| {
+                part.len()
+                    .min(usize::try_from(bytes_left).unwrap_or(usize::MAX))
             });
-            bytes.write(at, &part[..kept]);
-            at += kept as u64;
-            keep = keep.map(|keep| keep - kept as u64);
-            if kept < part.len() {
+            bytes.write(at, &part[..count]);
+            at += count as u64;
+            bytes_left = bytes_left.map(|bytes_left| bytes_left - count as u64);
+            if count < part.len() {
                 break;
             }
         }
 
-        if keep.is_some() {
+        if bytes_left.is_some() {
             return Err(self.error(io::ErrorKind::Other, "the write failed half-way"));
         }
 
@@ -425,10 +426,10 @@ impl DiskFile for SimFile {
     fn read_at(&self, into: &mut [u8], at: u64) -> io::Result<()> {
         let bytes = self.bytes.lock();
         let up_to = at + into.len() as u64;
-        let found = bytes
+        let content = bytes
             .range(at, up_to)
             .ok_or_else(|| self.error(io::ErrorKind::UnexpectedEof, "too short"))?;
-        into.copy_from_slice(found);
+        into.copy_from_slice(content);
         Ok(())
     }
 
@@ -471,10 +472,10 @@ impl DiskFile for SimFile {
 
     fn read(&self, from: u64, up_to: u64) -> io::Result<Bytes> {
         let bytes = self.bytes.lock();
-        let found = bytes
+        let content = bytes
             .range(from, up_to)
             .ok_or_else(|| self.error(io::ErrorKind::UnexpectedEof, "too short"))?;
-        Ok(self.held.hold(found.to_vec()))
+        Ok(self.held.hold(content.to_vec()))
     }
 }
 

@@ -144,8 +144,8 @@ fn replace_with_gaps<D: Disk>(
         index = index.next();
     }
 
-    let made = temporary_path(name);
-    let file = create_replacing(disk, &made)?;
+    let temporary = temporary_path(name);
+    let file = create_replacing(disk, &temporary)?;
     let head = [
         header.encode(),
         membership.map(encode_membership).unwrap_or_default(),
@@ -155,7 +155,7 @@ fn replace_with_gaps<D: Disk>(
     file.sync_data()?;
 
     let dir = name.parent().unwrap_or(name);
-    let _held = disk.hold_dir(dir)?;
-    disk.rename(&made, name)?;
+    let _dir_hold = disk.hold_dir(dir)?;
+    disk.rename(&temporary, name)?;
     disk.sync_dir(dir)
 }

@@ -237,11 +237,11 @@ impl<D: Disk> StateFile<D> {
             disk.create_dir_all(dir).map_err(failed)?;
         }
 
-        let mut journal = SlotFile::after(&content, disk.clone(), dir.to_path_buf(), shard);
+        let mut file = SlotFile::after(&content, disk.clone(), dir.to_path_buf(), shard);
         let slot_file::Content {
             groups,
             stale,
-            deletions_through: followed,
+            deletions_through,
             recovery,
             ..
         } = content;
@@ -249,38 +249,35 @@ impl<D: Disk> StateFile<D> {
             .iter()
             .map(|(group, state)| StateChange::State(*group, *state));
         let states = states.chain(stale.iter().copied().map(StateChange::Removed));
-        let states: Vec<StateChange> = states.chain(deletions_record(followed)).collect();
+        let states: Vec<StateChange> = states.chain(deletions_record(deletions_through)).collect();
 
         // The data may have come from the page cache, either unsynced or marked clean by a failed fsync. Rewrite and
         // fsync it before it is acted on.
-        journal.begin_rewrite(states).run().map_err(failed)?;
-        journal.end_rewrite();
+        file.begin_rewrite(states).run().map_err(failed)?;
+        file.end_rewrite();
 
-        for dir in dir
-            .ancestors()
-            .skip(1)
-            .take(if recovery.created { 2 } else { 0 })
-        {
+        let new_dirs = if recovery.created { 2 } else { 0 };
+        for dir in dir.ancestors().skip(1).take(new_dirs) {
             disk.sync_dir(dir).map_err(failed)?;
         }
 
-        let last_vital = journal.last_sequence();
-        let known = groups
+        let last_critical_record = file.last_sequence();
+        let known_floors = groups
             .iter()
             .filter(|(_, state)| state.floor > Position::ZERO);
-        let known = known.map(|(group, state)| (*group, state.floor));
+        let known_floors = known_floors.map(|(group, state)| (*group, state.floor));
         let floors =
-            Floors::begin(disk, dir, journal.known_synced(), known, stale).map_err(failed)?;
+            Floors::begin(disk, dir, file.known_synced(), known_floors, stale).map_err(failed)?;
 
         Ok(Self {
-            slot_file: journal,
+            slot_file: file,
             floors,
             groups,
             due: BTreeSet::new(),
             lazily_due: BTreeSet::new(),
-            deletions_through: followed,
+            deletions_through,
             deletions_due: false,
-            last_critical_record: last_vital,
+            last_critical_record,
             recovery,
         })
     }
@@ -298,21 +295,21 @@ impl<D: Disk> StateFile<D> {
     ) -> Result<(), StateError> {
         let StateReplacement {
             mut groups,
-            deletions_through: followed,
+            deletions_through,
             generation,
             recorded,
         } = replacement;
 
-        let found = floors::read(&disk, dir).map_err(|source| StateError::Io {
+        let floors_read = floors::read(&disk, dir).map_err(|source| StateError::Io {
             file: dir.to_path_buf(),
             source,
         })?;
 
         let mut stale = BTreeSet::new();
-        for (group, floor) in found.floors {
+        for (group, floor) in floors_read.floors {
             match groups.get_mut(&group) {
                 Some(state) => state.floor = floor,
-                None if followed == GROUPS_UNKNOWN => {
+                None if deletions_through == GROUPS_UNKNOWN => {
                     let hard_state = GroupState::VOTES_UNKNOWN;
                     groups.insert(
                         group,
@@ -327,7 +324,7 @@ impl<D: Disk> StateFile<D> {
             }
         }
 
-        let generation = found
+        let generation = floors_read
             .state_synced
             .map_or(generation, |(last, _)| last.max(generation));
         let recovery = StateRecovery {
@@ -342,7 +339,7 @@ impl<D: Disk> StateFile<D> {
             slot_file::Content {
                 groups,
                 stale,
-                deletions_through: followed,
+                deletions_through,
                 recovery,
                 generation,
                 recorded,
@@ -421,7 +418,7 @@ impl<D: Disk> StateFile<D> {
     #[must_use]
     pub fn floors(disk: &D, dir: &Path) -> BTreeMap<GroupId, Position> {
         floors::read(disk, dir)
-            .map(|found| found.floors)
+            .map(|floors_read| floors_read.floors)
             .unwrap_or_default()
     }
 
@@ -499,16 +496,16 @@ impl<D: Disk> StateFile<D> {
         self.floors.write(self.slot_file.known_synced())
     }
 
-    /// Schedules the removal of a Raft group's state for the next [`StateFile::begin_sync`]. `followed` is the index of
-    /// a metadata version that includes the deletion; it is saved too, so that older metadata cannot recreate the
-    /// replica. The log's directory may be removed only after both are durable.
-    pub fn remove(&mut self, group: GroupId, followed: Index) {
+    /// Schedules the removal of a Raft group's state for the next [`StateFile::begin_sync`]. `deletions_through` is the
+    /// index of a metadata version that includes the deletion; it is saved too, so that older metadata cannot recreate
+    /// the replica. The log's directory may be removed only after both are durable.
+    pub fn remove(&mut self, group: GroupId, deletions_through: Index) {
         if self.groups.remove(&group).is_some() {
             self.lazily_due.remove(&group);
             self.floors.forget(group);
             self.due.insert(group);
         }
-        self.advance_deletions(followed);
+        self.advance_deletions(deletions_through);
     }
 
     /// Prepares for metadata entry `through` to create a new replica of a Raft group that was removed from this shard.
@@ -522,8 +519,9 @@ impl<D: Disk> StateFile<D> {
     /// Records that metadata older than entry `through` must no longer create replicas on this shard. The index is
     /// written to the file after the pending group states.
     pub fn advance_deletions(&mut self, through: Index) {
-        let followed = deletions_after(self.deletions_through, through);
-        self.deletions_due |= std::mem::replace(&mut self.deletions_through, followed) != followed;
+        let deletions_through = deletions_after(self.deletions_through, through);
+        self.deletions_due |= self.deletions_through != deletions_through;
+        self.deletions_through = deletions_through;
     }
 
     /// Returns the index of the last metadata entry whose replica deletions this shard has applied. Older metadata must
@@ -561,13 +559,15 @@ impl<D: Disk> StateFile<D> {
             return Ok(None);
         }
 
-        let mut writing = self.due.clone();
+        let mut due_groups = self.due.clone();
         if lazy == LazyWrites::Flush {
-            writing.extend(&self.lazily_due);
+            due_groups.extend(&self.lazily_due);
         }
 
-        let mut bodies = self.bodies(&writing);
-        bodies.extend(deletions_record(self.deletions_through).filter(|_| self.deletions_due));
+        let mut bodies = self.bodies(&due_groups);
+        if self.deletions_due {
+            bodies.extend(deletions_record(self.deletions_through));
+        }
         if bodies.is_empty() {
             bodies.push(StateChange::Mark);
         }
@@ -584,14 +584,12 @@ impl<D: Disk> StateFile<D> {
 
         self.due.clear();
         self.deletions_due = false;
-        self.lazily_due.retain(|group| !writing.contains(group));
+        self.lazily_due.retain(|group| !due_groups.contains(group));
 
         let written = self.slot_file.written();
-        let work = if self
-            .slot_file
-            .wants_rewrite(self.groups.len() + self.floors.stale.len())
-        {
-            let mut everything = self.bodies(
+        let group_count = self.groups.len() + self.floors.stale.len();
+        let work = if self.slot_file.wants_rewrite(group_count) {
+            let mut all_bodies = self.bodies(
                 &self
                     .groups
                     .keys()
@@ -599,8 +597,8 @@ impl<D: Disk> StateFile<D> {
                     .copied()
                     .collect(),
             );
-            everything.extend(deletions_record(self.deletions_through));
-            StateWork::Rewrite(self.slot_file.begin_rewrite(everything))
+            all_bodies.extend(deletions_record(self.deletions_through));
+            StateWork::Rewrite(self.slot_file.begin_rewrite(all_bodies))
         } else {
             StateWork::Sync(file)
         };
@@ -637,10 +635,10 @@ impl<D: Disk> StateFile<D> {
     }
 }
 
-/// Returns the record which says that replica deletions are applied through the metadata index `followed`. Returns
+/// Returns the record which says that replica deletions are applied through the metadata index `through`. Returns
 /// `None` if no deletion was ever applied.
-fn deletions_record(followed: Index) -> Option<StateChange> {
-    (followed > Index::ZERO).then_some(StateChange::DeletionsThrough(followed))
+fn deletions_record(through: Index) -> Option<StateChange> {
+    (through > Index::ZERO).then_some(StateChange::DeletionsThrough(through))
 }
 
 #[cfg(test)]

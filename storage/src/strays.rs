@@ -20,12 +20,12 @@ pub fn quarantine_strays<D: Disk>(
 ) -> io::Result<Vec<PathBuf>> {
     let mut strays = Vec::new();
     let mut foreign = Vec::new();
-    let mut has_own = false;
-    for name in disk
+    let mut has_group_segment = false;
+    let segment_names = disk
         .list(dir)?
         .into_iter()
-        .filter(|name| sequence_of(name).is_some())
-    {
+        .filter(|name| sequence_of(name).is_some());
+    for name in segment_names {
         let file = match disk.open(&dir.join(&name)) {
             Err(error) if error.kind() == io::ErrorKind::IsADirectory => {
                 strays.push(name);
@@ -35,25 +35,25 @@ pub fn quarantine_strays<D: Disk>(
         };
 
         match SegmentHeader::decode(&file.read(0, file.len()?.min(HEAD_BYTES_MAX))?) {
-            Ok(header) if header.group == group => has_own = true,
+            Ok(header) if header.group == group => has_group_segment = true,
             Ok(_) => foreign.push(name),
             Err(_) => {}
         }
     }
 
-    if has_own {
+    if has_group_segment {
         strays.append(&mut foreign);
     }
 
     let mut moved = Vec::new();
     for name in strays {
-        let aside = dir.with_added_extension(format!("{name}.stray"));
-        disk.rename(&dir.join(name), &aside)?;
-        moved.push(aside);
+        let stray_path = dir.with_added_extension(format!("{name}.stray"));
+        disk.rename(&dir.join(name), &stray_path)?;
+        moved.push(stray_path);
     }
 
-    dir.ancestors()
-        .take(2)
-        .try_for_each(|dir| disk.sync_dir(dir))?;
+    for ancestor in dir.ancestors().take(2) {
+        disk.sync_dir(ancestor)?;
+    }
     Ok(moved)
 }

@@ -38,10 +38,9 @@ impl SummaryDrafts {
 
         let sequence = segment.header.sequence;
         let at = segment.end;
-        let goes_on =
+        let can_extend =
             |draft: &Draft| draft.ends_with(segment) && draft.builder.count() < DRAFT_COUNT_MAX;
-
-        if !self.0.last().is_some_and(goes_on) {
+        if !self.0.last().is_some_and(can_extend) {
             self.0.retain(|draft| {
                 draft.sequence < sequence && sequence - draft.sequence < DRAFTS_MAX
             });

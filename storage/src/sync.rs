@@ -71,7 +71,7 @@ impl<D: Disk> SyncTicket<D> {
     /// Returns how many leading bytes of the last segment may be evicted from the page cache along with this fsync.
     #[must_use]
     pub fn evictable_bytes(&self) -> Option<u64> {
-        self.evictable.as_ref().map(|unread| unread.up_to)
+        self.evictable.as_ref().map(|evictable| evictable.up_to)
     }
 
     /// Returns the directories to fsync.
@@ -120,11 +120,12 @@ impl<D: Disk> SyncSet<D> {
     pub fn add(&mut self, ticket: &SyncTicket<D>) {
         // Logs share no files, but groups created in one turn share their parent directory.
         self.files.extend(ticket.unsynced());
-        self.evictable
-            .extend(ticket.evictable.iter().map(|it| Evictable {
-                file: Arc::clone(&it.file),
-                ..*it
-            }));
+        if let Some(evictable) = &ticket.evictable {
+            self.evictable.push(Evictable {
+                file: Arc::clone(&evictable.file),
+                ..*evictable
+            });
+        }
 
         for dir in &ticket.dirs {
             if !self.dirs.contains(dir) {
@@ -209,7 +210,10 @@ impl<D: Disk> SyncSet<D> {
     /// # Errors
     /// Returns the first failure, which names the file. Never retry: stop the process.
     pub fn run(self) -> io::Result<()> {
-        self.split(1).iter().try_for_each(SyncPart::run)
+        for part in &self.split(1) {
+            part.run()?;
+        }
+        Ok(())
     }
 }
 
@@ -231,17 +235,23 @@ impl<D: Disk> SyncPart<D> {
     pub fn run(&self) -> io::Result<()> {
         if self.files.iter().any(UnsyncedFile::is_direct) {
             // The disk can write the other files while this thread waits for its direct writes.
-            for it in self.files.iter().filter(|it| !it.is_direct()) {
-                it.file.start_write_back();
+            for unsynced in self.files.iter().filter(|unsynced| !unsynced.is_direct()) {
+                unsynced.file.start_write_back();
             }
         }
 
-        self.journal.iter().try_for_each(|write| write.run())?;
-        sync_files(&self.disk, &self.files, &self.dirs)?;
-        for unread in self.evictable.iter() {
-            unread.file.evict_from_cache(unread.up_to);
+        if let Some(write) = &self.journal {
+            write.run()?;
         }
-        self.rewrites.iter().try_for_each(|rewrite| rewrite.run())
+        sync_files(&self.disk, &self.files, &self.dirs)?;
+        for evictable in self.evictable.iter() {
+            evictable.file.evict_from_cache(evictable.up_to);
+        }
+
+        for rewrite in &self.rewrites {
+            rewrite.run()?;
+        }
+        Ok(())
     }
 }
 
@@ -253,9 +263,11 @@ pub(crate) fn sync_files<D: Disk>(
     dirs: &[PathBuf],
 ) -> io::Result<()> {
     if files.len() + dirs.len() > SYNC_EACH_MAX && disk.can_sync_filesystem() {
-        files.iter().try_for_each(UnsyncedFile::write_tail)?;
-        if let Some(synced) = disk.sync_filesystem() {
-            return synced;
+        for unsynced in files {
+            unsynced.write_tail()?;
+        }
+        if let Some(result) = disk.sync_filesystem() {
+            return result;
         }
     }
     sync_each(disk, files, dirs)
@@ -274,13 +286,17 @@ fn sync_each<D: Disk>(
     files: &[UnsyncedFile<D::File>],
     dirs: &[PathBuf],
 ) -> io::Result<()> {
-    for some in files.chunks(files.len().div_ceil(SYNC_STEPS).clamp(1, STEP_FILES_MAX)) {
-        some.iter().try_for_each(UnsyncedFile::write_tail)?;
-        for unsynced in some.iter().skip(1) {
+    let files_per_step = files.len().div_ceil(SYNC_STEPS).clamp(1, STEP_FILES_MAX);
+    for step in files.chunks(files_per_step) {
+        for unsynced in step {
+            unsynced.write_tail()?;
+        }
+        for unsynced in step.iter().skip(1) {
             unsynced.file.start_write_back();
         }
-        some.iter()
-            .try_for_each(|unsynced| unsynced.file.sync_data())?;
+        for unsynced in step {
+            unsynced.file.sync_data()?;
+        }
     }
 
     for dir in dirs {

@@ -46,7 +46,7 @@ impl TailBudget {
         } else {
             self.bytes_max
         };
-        let add = |held| Some(held + bytes).filter(|held| *held <= limit);
+        let add = |total| Some(total + bytes).filter(|total| *total <= limit);
         self.held
             .fetch_update(Ordering::Relaxed, Ordering::Relaxed, add)
             .is_ok()
@@ -142,11 +142,11 @@ impl<F: DiskFile> LogTail<F> {
         direct_bytes_min: u64,
     ) {
         let mut unwritten = self.unwritten.lock();
-        if !unwritten
+        let is_same_file = unwritten
             .file
             .as_ref()
-            .is_some_and(|held| Arc::ptr_eq(held, file))
-        {
+            .is_some_and(|current| Arc::ptr_eq(current, file));
+        if !is_same_file {
             unwritten.file = Some(Arc::clone(file));
         }
 
@@ -171,10 +171,8 @@ impl<F: DiskFile> LogTail<F> {
     /// Finds the byte at file offset `at`, which must belong to an entry of the segment.
     pub(crate) fn lookup(&self, at: u64) -> TailLookup {
         let chunks = &self.unwritten.lock().chunks;
-        match chunks
-            .partition_point(|chunk| chunk.at <= at)
-            .checked_sub(1)
-        {
+        let count = chunks.partition_point(|chunk| chunk.at <= at);
+        match count.checked_sub(1) {
             Some(nth) => TailLookup::Memory(chunks[nth].clone()),
             None => TailLookup::File {
                 up_to: chunks.front().map_or(u64::MAX, |first| first.at),
@@ -209,7 +207,10 @@ impl<F: DiskFile> LogTail<F> {
     fn write_with(&self, may_block: bool) -> io::Result<()> {
         let mut last_block = self.last_block.lock();
         let unwritten = self.unwritten.lock();
-        let (Some(file), Some(first)) = (unwritten.file.clone(), unwritten.chunks.front()) else {
+        let Some(file) = unwritten.file.clone() else {
+            return Ok(());
+        };
+        let Some(first) = unwritten.chunks.front() else {
             return Ok(());
         };
 
@@ -221,12 +222,11 @@ impl<F: DiskFile> LogTail<F> {
             .iter()
             .map(|chunk| chunk.bytes.clone())
             .collect();
-
         drop(unwritten);
 
-        let before = last_block.take().filter(|block| block.end() == at);
+        let previous_block = last_block.take().filter(|block| block.end() == at);
         if is_direct {
-            *last_block = write_direct(&*file, before, &chunks, at)?;
+            *last_block = write_direct(&*file, previous_block, &chunks, at)?;
         }
         if last_block.is_none() {
             file.write_at(&slices(&chunks), at)?;
@@ -251,24 +251,29 @@ impl<F> Drop for LogTail<F> {
 /// Writes `chunks` at `at` with direct I/O, and returns their incomplete last block. Returns `None` if direct I/O is not
 /// possible, in which case the caller must write them all.
 ///
-/// `before` holds the bytes between the start of the block and `at`, if they are known. Otherwise that block is
+/// `previous_block` holds the bytes between the start of the block and `at`, if they are known. Otherwise that block is
 /// completed through the page cache. A direct write therefore never covers the segment's header, which retention may
 /// change.
 fn write_direct<F: DiskFile>(
     file: &F,
-    before: Option<Chunk>,
+    previous_block: Option<Chunk>,
     chunks: &[Bytes],
     at: u64,
 ) -> io::Result<Option<Chunk>> {
     let end = at + chunks.iter().map(|chunk| chunk.len() as u64).sum::<u64>();
-    let start = before
+    let start = previous_block
         .as_ref()
         .map_or(at.next_multiple_of(F::BLOCK_BYTES), |block| block.at);
     if start >= end {
         return Ok(None);
     }
 
-    let mut parts = slices(before.iter().map(|block| &block.bytes).chain(chunks));
+    let mut parts = slices(
+        previous_block
+            .iter()
+            .map(|block| &block.bytes)
+            .chain(chunks),
+    );
     let mut parts = &mut parts[..];
     if start > at {
         let head = leading_bytes(parts, start - at);

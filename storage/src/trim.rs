@@ -64,55 +64,55 @@ impl<D: Disk> Log<D> {
         up_to: Index,
     ) -> Option<ExpiredPrefix> {
         let too_old = |time: Option<Timestamp>| older_than.is_some_and(|limit| time < Some(limit));
-        let mut left = self.bytes();
-        let mut outlived = None;
-        for segment in self
+        let mut bytes_left = self.bytes();
+        let mut prefix = None;
+        let candidates = self
             .segments
             .iter()
-            .take_while(|segment| segment.up_to <= up_to)
-        {
-            left -= segment.end;
+            .take_while(|segment| segment.up_to <= up_to);
+        for segment in candidates {
+            bytes_left -= segment.end;
             let time = segment.index.time_max();
             let is_last = segment.header.sequence == self.segments.last()?.header.sequence;
-            let too_much = !is_last && bytes_max.is_some_and(|bytes_max| left >= bytes_max);
+            let exceeds_size =
+                !is_last && bytes_max.is_some_and(|bytes_max| bytes_left >= bytes_max);
             let expired =
                 too_old(time) && (!is_last || time.is_some() && self.write_buffer.is_empty());
-            if !(expired || too_much) {
+            if !(expired || exceeds_size) {
                 break;
             }
 
             // If compaction left a segment without timestamps, its offsets expire with a later batch. A consumer
             // positioned there then does not go out of range early.
-            let timeless = time.is_none() && segment.next_offset > segment.header.base_offset;
+            let lacks_time = time.is_none() && segment.next_offset > segment.header.base_offset;
             let has_records = segment.next_offset > self.start.1;
-
-            if has_records && (too_much || !timeless) {
-                let reason = match outlived {
+            if has_records && (exceeds_size || !lacks_time) {
+                let reason = match prefix {
                     // This segment expires for a different reason, so report it after the earlier ones are deleted.
                     Some(ExpiredPrefix {
                         reason: TrimReason::Size,
                         ..
-                    }) if !too_much && !timeless => break,
+                    }) if !exceeds_size && !lacks_time => break,
                     // This segment may be too old, but not all earlier ones are.
                     Some(ExpiredPrefix {
                         reason: TrimReason::Size,
                         ..
-                    }) if too_much => TrimReason::Size,
+                    }) if exceeds_size => TrimReason::Size,
                     _ if expired && time.is_some() => TrimReason::Age,
-                    _ if too_much => TrimReason::Size,
+                    _ if exceeds_size => TrimReason::Size,
                     // A segment without records takes the reason of those before it.
                     Some(ExpiredPrefix { reason, .. }) => reason,
                     None => TrimReason::Age,
                 };
 
-                outlived = Some(ExpiredPrefix {
+                prefix = Some(ExpiredPrefix {
                     below: segment.next_offset,
                     reason,
                 });
             }
         }
 
-        outlived
+        prefix
     }
 
     /// Starts deleting the oldest segments that hold no record at or above `below` and no entry at or above `up_to`.
@@ -165,7 +165,7 @@ impl<D: Disk> Log<D> {
 
     /// Returns the combined effect of the deletions of old segments that have completed since the last call.
     pub fn take_trim_report(&mut self) -> Option<TrimReport> {
-        self.trim_report.take().map(|let_go| *let_go)
+        self.trim_report.take().map(|report| *report)
     }
 
     /// Removes the segments before `sequence`, now that its header durably marks it as the log's start. Recovery
@@ -212,13 +212,13 @@ impl<D: Disk> Log<D> {
     /// Returns how many leading segments hold no record at or above `below` and no entry at or above `up_to`. Never
     /// counts the last segment.
     fn trimmable_count(&self, below: Offset, up_to: Index) -> usize {
-        let goes = |segment: &crate::segment::Segment| {
+        let is_trimmable = |segment: &crate::segment::Segment| {
             segment.next_offset <= below && segment.up_to <= up_to
         };
         let count = self
             .segments
             .iter()
-            .take_while(|segment| goes(segment))
+            .take_while(|segment| is_trimmable(segment))
             .count();
         count.min(self.segments.len().saturating_sub(1))
     }
@@ -237,12 +237,12 @@ impl<D: Disk> Log<D> {
         match self.offset_at(timestamp, up_to)? {
             // The match is a deleted record. Timestamps need not be ordered, so search the remaining records.
             Some((offset, _)) if offset < from => self.search(from, up_to, |header, records| {
-                let found = (header.max_timestamp >= timestamp)
+                let first_match = (header.max_timestamp >= timestamp)
                     .then(|| records().find(|(_, time)| *time >= timestamp))
                     .flatten();
-                found.map_or(ControlFlow::Continue(()), ControlFlow::Break)
+                first_match.map_or(ControlFlow::Continue(()), ControlFlow::Break)
             }),
-            found => Ok(found),
+            first_match => Ok(first_match),
         }
     }
 
@@ -260,16 +260,14 @@ impl<D: Disk> Log<D> {
             Some((offset, _)) if offset < from => {
                 let mut newest: Option<(Offset, Timestamp)> = None;
                 let is_newer = |newest: Option<(Offset, Timestamp)>, time| {
-                    newest.is_none_or(|(_, of)| of < time)
+                    newest.is_none_or(|(_, newest_time)| newest_time < time)
                 };
                 self.search(from, up_to, |header, records| {
                     if is_newer(newest, header.max_timestamp) {
                         for record in records() {
-                            newest = if is_newer(newest, record.1) {
-                                Some(record)
-                            } else {
-                                newest
-                            };
+                            if is_newer(newest, record.1) {
+                                newest = Some(record);
+                            }
                         }
                     }
 
@@ -278,7 +276,7 @@ impl<D: Disk> Log<D> {
 
                 Ok(newest)
             }
-            found => Ok(found),
+            record_in_range => Ok(record_in_range),
         }
     }
 
@@ -294,17 +292,17 @@ impl<D: Disk> Log<D> {
         from: Offset,
         up_to: Offset,
     ) -> Result<Option<(Term, Offset)>, ReadError> {
-        let found = self.end_of_term(term, up_to)?;
-        Ok(found.filter(|(_, end)| *end >= from))
+        let term_end = self.end_of_term(term, up_to)?;
+        Ok(term_end.filter(|(_, end)| *end >= from))
     }
 
-    /// Calls `look` for each batch with records at or after `from`, passing its header and a function that decodes
+    /// Calls `visit` for each batch with records at or after `from`, passing its header and a function that decodes
     /// those records. Unreadable records are skipped.
     fn search(
         &self,
         from: Offset,
         up_to: Offset,
-        mut look: impl FnMut(
+        mut visit: impl FnMut(
             &BatchHeader,
             &dyn Fn() -> vec::IntoIter<OffsetAndTime>,
         ) -> ControlFlow<OffsetAndTime>,
@@ -317,18 +315,18 @@ impl<D: Disk> Log<D> {
         let mut cursor = self.cursor_from(nth, point);
         cursor.ahead(SEARCH_BYTES);
 
-        while let Some(step) = cursor.next_below(up_to)? {
-            let batch = cursor.payload(&step)?;
-            if step.header.next_offset() > up_to {
+        while let Some(location) = cursor.next_below(up_to)? {
+            let batch = cursor.payload(&location)?;
+            if location.header.next_offset() > up_to {
                 break;
             }
 
-            if step.header.kind == EntryKind::Data && step.header.next_offset() > from {
+            if location.header.kind == EntryKind::Data && location.header.next_offset() > from {
                 let Ok(header) = BatchHeader::decode(&batch) else {
                     break;
                 };
-                if let ControlFlow::Break(found) = look(&header, &|| records_from(&batch, from)) {
-                    return Ok(Some(found));
+                if let ControlFlow::Break(record) = visit(&header, &|| records_from(&batch, from)) {
+                    return Ok(Some(record));
                 }
             }
         }
@@ -349,7 +347,6 @@ fn records_from(batch: &Bytes, from: Offset) -> vec::IntoIter<OffsetAndTime> {
         .records()
         .map_while(Result::ok)
         .map(|record| (record.offset, record.timestamp));
-
     records
         .filter(|(offset, _)| *offset >= from)
         .collect::<Vec<_>>()

@@ -51,11 +51,13 @@ impl<D: Disk> Log<D> {
             "truncation from {from}, but the log is compacted through {clean_through}"
         );
 
-        let begins_at = self.pending_start.as_ref().map(|beginning| beginning.first);
-        assert!(
-            begins_at.is_none_or(|first| from > first),
-            "truncation from {from}, but the log is to begin with entry {begins_at:?}"
-        );
+        if let Some(pending) = &self.pending_start {
+            assert!(
+                from > pending.first,
+                "truncation from {from}, but the log is to begin with entry {}",
+                pending.first
+            );
+        }
 
         self.write_buffer.truncate(from);
         self.write()?;
@@ -85,15 +87,15 @@ impl<D: Disk> Log<D> {
         recover::truncate(&mut shortened, &*file, from)?;
 
         // If the truncation is at the segment's first entry, the segment is replaced entirely.
-        let keep = if shortened.is_empty() { nth } else { nth + 1 };
+        let keep_count = if shortened.is_empty() { nth } else { nth + 1 };
         let end = shortened.end_position();
-        match self.open_segment(keep, previous, shortened.next_offset) {
+        match self.open_segment(keep_count, previous, shortened.next_offset) {
             Ok(()) => {}
-            Err(error) if is_out_of_resources(&error) => self.defer_segment(keep, false),
+            Err(error) if is_out_of_resources(&error) => self.defer_segment(keep_count, false),
             Err(error) => return Err(error),
         }
 
-        if keep > nth {
+        if keep_count > nth {
             self.segments[nth] = shortened;
         }
         self.terms.retain(|start| start.index < from);
@@ -119,18 +121,18 @@ impl<D: Disk> Log<D> {
         membership: Option<Bytes>,
     ) -> Result<(), AppendError> {
         self.write_buffer.clear();
-        let before = std::mem::replace(
+        let old_memberships = std::mem::replace(
             &mut self.memberships,
             Memberships::starting_with(membership),
         );
-        let owes = match self.open_segment(0, previous, offset) {
+        let is_deferred = match self.open_segment(0, previous, offset) {
             Ok(()) => false,
             Err(error) if is_out_of_resources(&error) => {
                 self.defer_segment(0, true);
                 true
             }
             Err(source) => {
-                self.memberships = before;
+                self.memberships = old_memberships;
                 return Err(AppendError {
                     last: self.last(),
                     source,
@@ -146,8 +148,7 @@ impl<D: Disk> Log<D> {
         // `previous`.
         self.durability.last = EntryId::ZERO;
         self.durability.marks.clear();
-
-        if !owes {
+        if !is_deferred {
             self.durability
                 .marks
                 .push_back((self.end_position(), previous));
@@ -155,28 +156,28 @@ impl<D: Disk> Log<D> {
         Ok(())
     }
 
-    /// Truncates the log in memory to its first `keep` segments, when the segment that should follow them cannot be
-    /// created yet. The other files stay until it is, so a restart meanwhile undoes the truncation. That is safe,
+    /// Truncates the log in memory to its first `keep_count` segments, when the segment that should follow them cannot
+    /// be created yet. The other files stay until it is, so a restart meanwhile undoes the truncation. That is safe,
     /// because no entry has been acknowledged since.
-    fn defer_segment(&mut self, keep: usize, anew: bool) {
+    fn defer_segment(&mut self, keep_count: usize, is_reset: bool) {
         self.stop_filling();
         let written = self.written_position();
         let end = self.end_position();
-        let owed = self.pending_segment.get_or_insert_with(|| {
+        let pending = self.pending_segment.get_or_insert_with(|| {
             Box::new(PendingSegment {
                 dead: Vec::new(),
                 written,
                 end,
-                is_reset: anew,
+                is_reset,
             })
         });
 
-        owed.written = written;
-        owed.end = end;
-        owed.is_reset |= anew;
-        owed.dead.extend(
+        pending.written = written;
+        pending.end = end;
+        pending.is_reset |= is_reset;
+        pending.dead.extend(
             self.segments
-                .drain(keep..)
+                .drain(keep_count..)
                 .map(|segment| segment.header.sequence),
         );
 
@@ -205,11 +206,11 @@ impl<D: Disk> Log<D> {
     /// the first remaining term start at the log's first entry.
     pub(crate) fn move_first_term(&mut self) {
         let first_index = self.start.0.index.next();
-        let gone = self
+        let trimmed_count = self
             .terms
             .partition_point(|start| start.index <= first_index)
             .saturating_sub(1);
-        self.terms.drain(..gone);
+        self.terms.drain(..trimmed_count);
         if let Some(start) = self.terms.first_mut() {
             start.index = start.index.max(first_index);
         }

@@ -48,10 +48,10 @@ impl<D: Disk> Log<D> {
 
     fn write_within(&mut self, limits: Option<&TailLimits>) -> Result<(), AppendError> {
         while let Some((bytes, time_max, place)) = self.write_buffer.first() {
-            let written = self
+            let result = self
                 .roll_if_needed(bytes, time_max, place)
                 .and_then(|()| self.write_run(limits));
-            if let Err(source) = written {
+            if let Err(source) = result {
                 self.write_buffer.clear();
                 return Err(AppendError {
                     last: self.last(),
@@ -103,7 +103,11 @@ impl<D: Disk> Log<D> {
             .then(|| self.write_buffer.copy(&run));
         let chunk = copy.clone().map(|bytes| Chunk { at, bytes });
 
-        if !limits.is_some_and(|limits| self.keep_in_tail(limits, &file, &run, chunk)) {
+        let is_in_tail = match limits {
+            Some(limits) => self.keep_in_tail(limits, &file, &run, chunk),
+            None => false,
+        };
+        if !is_in_tail {
             self.write_to_file(&file, &run, copy.as_ref())?;
         }
         self.durability.note_appended(&header, at, copy);
@@ -169,19 +173,18 @@ impl<D: Disk> Log<D> {
             return Ok(());
         };
 
-        let written = match copy {
+        let result = match copy {
             Some(bytes) => file.write_at(&[IoSlice::new(bytes)], active.end),
             None => file.write_at(&self.write_buffer.slices(run), active.end),
         };
-
-        if written.is_err() {
+        if result.is_err() {
             // Some bytes may have been written. If other entries overwrote part of them, a later scan could mistake the
             // rest for entries, so seal the segment.
             self.sealed = true;
             active.written = active.end + run.bytes;
         }
 
-        written
+        result
     }
 
     /// Removes the run from the buffer, and adds its entries to the last segment's index.
@@ -201,11 +204,11 @@ impl<D: Disk> Log<D> {
             }
 
             active.index.note(&header, active.end, time_max);
-            if self
+            let is_new_term = self
                 .terms
                 .last()
-                .is_none_or(|last| last.term != header.id.term)
-            {
+                .is_none_or(|last| last.term != header.id.term);
+            if is_new_term {
                 self.terms.reserve_exact(1);
                 self.terms.push(header.id);
             }

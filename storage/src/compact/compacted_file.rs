@@ -2,6 +2,7 @@
 
 use super::{InputSegment, OutputSegment, Replaced, TempFiles};
 use crate::disk::{Disk, DiskFile};
+use crate::error::CompactionError;
 use crate::index::{SparseIndex, batch_time_max};
 use crate::recover::Frame;
 use crate::segment::{CompactedRange, Dirty, Segment, SegmentHeader, encode_membership};
@@ -44,9 +45,12 @@ impl<D: Disk> CompactedFile<D> {
         first: &InputSegment,
         round: u32,
         clean: (Index, Offset),
-    ) -> Result<Self, (PathBuf, io::Error)> {
+    ) -> Result<Self, CompactionError> {
         let path = files.path(first.header.sequence, round);
-        let file = files.create(&path).map_err(|error| (path.clone(), error))?;
+        let file = files.create(&path).map_err(|source| CompactionError::Io {
+            file: path.clone(),
+            source,
+        })?;
         let range = CompactedRange {
             last_sequence: first.header.last_sequence(),
             up_to: first.header.base_index(),
@@ -131,16 +135,20 @@ impl<D: Disk> CompactedFile<D> {
 
     /// Removes a stored entry, and leaves a placeholder (gap) that keeps its index and offsets.
     pub(super) fn drop_entries(&mut self, frame: &Frame<'_>) -> io::Result<()> {
-        match &frame.gap {
-            Some(gap) => gap
-                .entries(gap.first().index)
-                .try_for_each(|header| self.drop_entry(&header)),
-            None => self.drop_entry(&frame.header),
+        let Some(gap) = &frame.gap else {
+            return self.drop_entry(&frame.header);
+        };
+
+        for header in gap.entries(gap.first().index) {
+            self.drop_entry(&header)?;
         }
+        Ok(())
     }
 
     fn drop_entry(&mut self, header: &EntryHeader) -> io::Result<()> {
-        if self.gap.as_mut().is_some_and(|gap| gap.try_extend(header)) {
+        if let Some(gap) = &mut self.gap
+            && gap.try_extend(header)
+        {
             return Ok(());
         }
         self.write_gap()?;
@@ -185,20 +193,25 @@ impl<D: Disk> CompactedFile<D> {
         Ok(())
     }
 
-    /// Extends the range of entries that this file covers to the end of the input segment `piece`.
-    pub(super) fn end_input(&mut self, piece: &InputSegment) {
-        self.replaced.extend_from_slice(&piece.replaced);
-        self.range.last_sequence = self.range.last_sequence.max(piece.header.last_sequence());
-        self.range.up_to = piece.up_to;
-        self.range.next_offset = piece.next_offset;
-        self.range.end_position = piece.end_position;
+    /// Extends the range of entries that this file covers to the end of the input segment `input`.
+    pub(super) fn end_input(&mut self, input: &InputSegment) {
+        self.replaced.extend_from_slice(&input.replaced);
+        self.range.last_sequence = self.range.last_sequence.max(input.header.last_sequence());
+        self.range.up_to = input.up_to;
+        self.range.next_offset = input.next_offset;
+        self.range.end_position = input.end_position;
     }
 
     /// Writes the buffered entries and the header of the compacted file, and fsyncs it.
-    pub(super) fn finish(mut self) -> Result<(OutputSegment, PathBuf), (PathBuf, io::Error)> {
+    pub(super) fn finish(mut self) -> Result<(OutputSegment, PathBuf), CompactionError> {
         let header = match self.finish_file() {
             Ok(header) => header,
-            Err(error) => return Err((self.path, error)),
+            Err(source) => {
+                return Err(CompactionError::Io {
+                    file: self.path,
+                    source,
+                });
+            }
         };
         let segment = Segment {
             header,

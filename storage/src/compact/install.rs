@@ -34,7 +34,7 @@ enum Fit {
 /// it to [`Log::finish_install`].
 pub struct SegmentInstall<D: Disk> {
     files: Arc<TempFiles<D>>,
-    made: OutputSegment,
+    output: OutputSegment,
     /// The compacted file, opened in advance so that a lack of descriptors cannot cause a failure after the rename.
     file: Arc<D::File>,
     path: PathBuf,
@@ -68,7 +68,7 @@ impl<D: Disk> SegmentInstall<D> {
             self.file.sync_data().map_err(not_synced(&self.path))?;
         }
 
-        let _held = disk.hold_dir(dir).map_err(failed)?;
+        let _dir_hold = disk.hold_dir(dir).map_err(failed)?;
         disk.rename(&self.path, &self.name).map_err(failed)?;
         self.files.forget(&self.path);
         disk.sync_dir(dir).map_err(not_synced(dir))
@@ -76,8 +76,8 @@ impl<D: Disk> SegmentInstall<D> {
 }
 
 impl<D: Disk> Log<D> {
-    /// Returns the job that installs the next output of `done`, or `None` if no remaining output can be installed. If
-    /// the log was trimmed, truncated or reset after the compaction began, installation stops at the first stale
+    /// Returns the job that installs the next output of `compacted`, or `None` if no remaining output can be installed.
+    /// If the log was trimmed, truncated or reset after the compaction began, installation stops at the first stale
     /// output.
     ///
     /// [`Log::trim`] does nothing until the job is returned through [`Log::finish_install`].
@@ -86,20 +86,20 @@ impl<D: Disk> Log<D> {
     /// [`InstallError::Io`] if the old or the new file cannot be opened. Retry later.
     pub fn next_install(
         &mut self,
-        done: &mut Compacted<D>,
+        compacted: &mut Compacted<D>,
     ) -> Result<Option<SegmentInstall<D>>, InstallError> {
-        while let Some((mut made, path)) = done.pieces.pop_front() {
-            match self.fit(&made) {
+        while let Some((mut output, path)) = compacted.pieces.pop_front() {
+            match self.fit(&output) {
                 Fit::Trimmed => {}
                 Fit::No => return Ok(None),
                 Fit::Here { nth } => {
-                    let header = &mut made.segment.header;
+                    let header = &mut output.segment.header;
                     let name = self.files.path(header.sequence);
                     let start = self.segments[nth].header.start;
-                    let restart = header.start != start;
+                    let start_changed = header.start != start;
                     header.start = start;
 
-                    let header = restart.then_some(*header);
+                    let header = start_changed.then_some(*header);
                     let file = self
                         .files
                         .disk
@@ -110,15 +110,15 @@ impl<D: Disk> Log<D> {
                         })?;
 
                     self.files
-                        .pin(made.segment.header.sequence)
+                        .pin(output.segment.header.sequence)
                         .map_err(|source| InstallError::Io {
                             file: name.clone(),
                             source,
                         })?;
 
                     return Ok(Some(SegmentInstall {
-                        files: Arc::clone(&done.files),
-                        made,
+                        files: Arc::clone(&compacted.files),
+                        output,
                         file,
                         path,
                         name,
@@ -138,44 +138,46 @@ impl<D: Disk> Log<D> {
     /// cannot be read, in which case the next read reports corruption.
     pub fn finish_install(
         &mut self,
-        placement: SegmentInstall<D>,
+        install: SegmentInstall<D>,
         result: Result<(), InstallError>,
     ) -> Result<(), InstallError> {
         self.files.unpin();
         result?;
         let SegmentInstall {
-            mut made,
+            mut output,
             file,
             name,
             ..
-        } = placement;
-        let kept = made.segment.header.sequence;
+        } = install;
+        let output_sequence = output.segment.header.sequence;
         let Some(nth) = self
             .segments
             .iter()
-            .position(|segment| segment.header.sequence == kept)
+            .position(|segment| segment.header.sequence == output_sequence)
         else {
             // The log was reset or trimmed meanwhile, and the rename may have recreated a removed file. Remove it like
             // the other dead segments, once their replacement is durable.
             let after = self.written_position();
             match &mut self.pending_segment {
-                Some(owed) => owed.dead.push(kept),
-                None => self.durability.dead.push((kept, after)),
+                Some(pending) => pending.dead.push(output_sequence),
+                None => self.durability.dead.push((output_sequence, after)),
             }
             return Ok(());
         };
 
         // The last replaced segment may have been truncated meanwhile, after the compaction point.
-        let up_to = self.segments[nth + made.replaced.len() - 1].up_to;
-        crate::recover::truncate(&mut made.segment, &*file, up_to)
+        let up_to = self.segments[nth + output.replaced.len() - 1].up_to;
+        crate::recover::truncate(&mut output.segment, &*file, up_to)
             .map_err(|source| InstallError::Io { file: name, source })?;
 
-        let others = made.replaced.iter().map(|replaced| replaced.sequence);
-        let gone: Vec<u64> = others.filter(|sequence| *sequence != kept).collect();
+        let input_sequences = output.replaced.iter().map(|replaced| replaced.sequence);
+        let obsolete_sequences: Vec<u64> = input_sequences
+            .filter(|sequence| *sequence != output_sequence)
+            .collect();
         self.segments
-            .splice(nth..nth + made.replaced.len(), [made.segment]);
+            .splice(nth..nth + output.replaced.len(), [output.segment]);
 
-        for sequence in gone {
+        for sequence in obsolete_sequences {
             // A file that cannot be removed now is ignored anyway. Retry after the next fsync.
             if self.files.remove(sequence).is_err() {
                 self.durability.dead.push((sequence, Position::ZERO));
@@ -192,44 +194,44 @@ impl<D: Disk> Log<D> {
     /// process.
     pub fn install_all(
         &mut self,
-        mut done: Compacted<D>,
+        mut compacted: Compacted<D>,
     ) -> Result<CompactionExtent, InstallError> {
-        while let Some(placement) = self.next_install(&mut done)? {
-            let result = placement.run();
-            self.finish_install(placement, result)?;
+        while let Some(install) = self.next_install(&mut compacted)? {
+            let result = install.run();
+            self.finish_install(install, result)?;
         }
         Ok(self.compaction_extent())
     }
 
-    fn fit(&self, made: &OutputSegment) -> Fit {
-        let sequence = made.segment.header.sequence;
+    fn fit(&self, output: &OutputSegment) -> Fit {
+        let sequence = output.segment.header.sequence;
         let Some(nth) = self
             .segments
             .iter()
             .position(|segment| segment.header.sequence == sequence)
         else {
-            let trimmed = made.segment.up_to <= self.start.0.index.next();
+            let trimmed = output.segment.up_to <= self.start.0.index.next();
             return if trimmed { Fit::Trimmed } else { Fit::No };
         };
 
-        let count = made.replaced.len();
-        let now = self.segments[nth..].iter().take(count).map(Replaced::of);
+        let count = output.replaced.len();
+        let current_inputs = self.segments[nth..].iter().take(count).map(Replaced::of);
 
         // A pending trim has marked a segment on disk as the log's start. Only an output with the same start may
         // replace it.
-        let begins_within = self.pending_start.as_ref().is_some_and(|beginning| {
-            beginning.sequence != sequence
-                && made
+        let begins_within = self.pending_start.as_ref().is_some_and(|pending| {
+            pending.sequence != sequence
+                && output
                     .replaced
                     .iter()
-                    .any(|replaced| replaced.sequence == beginning.sequence)
+                    .any(|replaced| replaced.sequence == pending.sequence)
         });
         if begins_within {
             return Fit::No;
         }
 
         // Another segment must follow, because a compacted segment is never appended to.
-        if now.eq(made.replaced.iter().copied()) && nth + count < self.segments.len() {
+        if current_inputs.eq(output.replaced.iter().copied()) && nth + count < self.segments.len() {
             Fit::Here { nth }
         } else {
             Fit::No

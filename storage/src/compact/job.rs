@@ -22,7 +22,6 @@ use raftline_proto::transactions::AbortedSet;
 use std::cell::Cell;
 use std::io;
 use std::ops::ControlFlow;
-use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 impl<D: Disk> Compaction<D> {
@@ -41,11 +40,11 @@ impl<D: Disk> Compaction<D> {
             cancelled,
         } = self;
 
-        let reading = InputReader {
+        let reader = InputReader {
             disk: &files.disk,
             cancelled: &cancelled,
         };
-        let survey = Survey::of(&reading, &pieces, &rule, AbortedSet::new(&aborted))?;
+        let survey = Survey::of(&reader, &pieces, &rule, AbortedSet::new(&aborted))?;
         let run_pass = |number, target: Target<'_>, pieces| {
             let filter = Filter {
                 survey: &survey,
@@ -54,7 +53,7 @@ impl<D: Disk> Compaction<D> {
             };
 
             Pass {
-                reading: &reading,
+                reader: &reader,
                 files: &files,
                 options,
                 rule: &rule,
@@ -69,14 +68,14 @@ impl<D: Disk> Compaction<D> {
         let mut share = Some(0);
         let has_old_markers = Cell::new(false);
         while let Some(first) = share {
-            let keys = survey.keys(&reading, &pieces, &rule, before.0, first)?;
+            let keys = survey.keys(&reader, &pieces, &rule, before.0, first)?;
             share = keys.next_share();
             pieces = run_pass(round, Target::Records(&keys, &has_old_markers), pieces)?;
             round += 1;
         }
 
         if has_old_markers.get() {
-            let obsolete = survey.obsolete_markers(&reading, &pieces, &rule)?;
+            let obsolete = survey.obsolete_markers(&reader, &pieces, &rule)?;
             if !obsolete.is_empty() {
                 pieces = run_pass(round, Target::Markers(&obsolete), pieces)?;
             }
@@ -97,49 +96,49 @@ pub(super) struct InputReader<'a, D: Disk> {
 }
 
 impl<D: Disk> InputReader<'_, D> {
-    /// Calls `visit` with each stored entry of the segment `piece`, after verifying its checksum. Stops when `visit`
+    /// Calls `visit` with each stored entry of the segment `input`, after verifying its checksum. Stops when `visit`
     /// breaks.
     pub(super) fn for_each_frame(
         &self,
-        piece: &InputSegment,
+        input: &InputSegment,
         mut visit: impl FnMut(&Frame<'_>) -> Result<ControlFlow<()>, CompactionError>,
     ) -> Result<(), CompactionError> {
         let failed = |source| CompactionError::Io {
-            file: piece.file.clone(),
+            file: input.file.clone(),
             source,
         };
-        let file = match self.disk.open(&piece.file) {
+        let file = match self.disk.open(&input.file) {
             // Retention has removed the segment.
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Err(piece.changed()),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Err(input.changed()),
             file => file.map_err(failed)?,
         };
 
-        let header = piece.header;
-        let mut reader = Reader::new(&*file, piece.end);
+        let header = input.header;
+        let mut reader = Reader::new(&*file, input.end);
         let head = reader
             .bytes(0, header.entries_at())
             .map_err(failed)?
             .unwrap_or(&[]);
 
         match SegmentHeader::decode(head) {
-            Ok(found)
+            Ok(stored_header)
                 if (SegmentHeader {
                     start: header.start,
-                    ..found
+                    ..stored_header
                 }) == header => {}
-            Ok(_) => return Err(piece.changed()),
-            Err(error) => return Err(piece.corrupt(0, error.into())),
+            Ok(_) => return Err(input.changed()),
+            Err(error) => return Err(input.corrupt(0, error.into())),
         }
 
         let mut expected = ExpectedEntry::after(header.group, header.previous, header.base_offset);
         let mut at = header.entries_at();
-        while at < piece.end {
+        while at < input.end {
             if self.cancelled.load(Ordering::Relaxed) {
                 return Err(CompactionError::Cancelled);
             }
 
             let frame = next_entry(&mut reader, at, &expected).map_err(failed)?;
-            let frame = frame.map_err(|reason| piece.corrupt(at, reason))?;
+            let frame = frame.map_err(|reason| input.corrupt(at, reason))?;
             if visit(&frame)?.is_break() {
                 return Ok(());
             }
@@ -148,14 +147,14 @@ impl<D: Disk> InputReader<'_, D> {
             at += frame.header.entry_bytes();
         }
 
-        if expected.index == piece.up_to && expected.offset == piece.next_offset {
+        if expected.index == input.up_to && expected.offset == input.next_offset {
             return Ok(());
         }
 
-        Err(piece.corrupt(
+        Err(input.corrupt(
             at,
             Damage::Index {
-                expected: piece.up_to,
+                expected: input.up_to,
                 found: expected.index,
             },
         ))
@@ -164,7 +163,7 @@ impl<D: Disk> InputReader<'_, D> {
 
 /// One pass over all input segments, which compacts the keys in one range of hashes.
 struct Pass<'a, D: Disk> {
-    reading: &'a InputReader<'a, D>,
+    reader: &'a InputReader<'a, D>,
     files: &'a TempFiles<D>,
     options: LogOptions,
     rule: &'a CompactionRule,
@@ -174,131 +173,125 @@ struct Pass<'a, D: Disk> {
 }
 
 impl<D: Disk> Pass<'_, D> {
-    fn run(&self, pieces: Vec<InputSegment>) -> Result<Vec<InputSegment>, CompactionError> {
-        let mut done = Vec::new();
+    fn run(&self, inputs: Vec<InputSegment>) -> Result<Vec<InputSegment>, CompactionError> {
+        let mut results = Vec::new();
         let mut output: Option<CompactedFile<D>> = None;
-        let mut pieces = pieces.into_iter().peekable();
-        while let Some(piece) = pieces.next() {
-            let mut under_way = match output.take() {
-                Some(under_way)
-                    if self.can_merge(under_way.bytes(), under_way.time_first(), &piece) =>
-                {
-                    under_way
-                }
+        let mut inputs = inputs.into_iter().peekable();
+        while let Some(input) = inputs.next() {
+            let mut file = match output.take() {
+                Some(file) if self.can_merge(file.bytes(), file.time_first(), &input) => file,
                 other => {
                     if let Some(full) = other {
-                        done.push(finished(full)?);
+                        results.push(finished(full)?);
                     }
-                    if self.can_skip(&piece, pieces.peek())? {
-                        done.push(piece);
+                    if self.can_skip(&input, inputs.peek())? {
+                        results.push(input);
                         continue;
                     }
-                    CompactedFile::new(self.files, &piece, self.number, self.before)
-                        .map_err(io_error)?
+                    CompactedFile::new(self.files, &input, self.number, self.before)?
                 }
             };
 
-            self.rewrite(&piece, &mut under_way)?;
-            if piece.made.is_some() {
-                self.files.remove(&piece.file);
+            self.rewrite(&input, &mut file)?;
+            if input.rewritten.is_some() {
+                self.files.remove(&input.file);
             }
-            output = Some(under_way);
+            output = Some(file);
         }
 
         if let Some(last) = output {
-            done.push(finished(last)?);
+            results.push(finished(last)?);
         }
-        Ok(done)
+        Ok(results)
     }
 
-    /// Returns whether the input segment `piece` may be merged into a compacted file that has `bytes` so far, judging
+    /// Returns whether the input segment `input` may be merged into a compacted file that has `bytes` so far, judging
     /// by the segment's size before compaction. The merged file must also respect the segment time limit, because
     /// retention deletes only whole segments.
-    fn can_merge(&self, bytes: u64, time_first: Option<Timestamp>, piece: &InputSegment) -> bool {
-        bytes + piece.end <= self.options.segment_bytes
-            && !exceeds_segment_ms(time_first, piece.time_max, self.options.segment_ms)
+    fn can_merge(&self, bytes: u64, time_first: Option<Timestamp>, input: &InputSegment) -> bool {
+        bytes + input.end <= self.options.segment_bytes
+            && !exceeds_segment_ms(time_first, input.time_max, self.options.segment_ms)
     }
 
-    /// Returns whether `piece` needs no rewrite: it loses no record, and is not worth merging.
+    /// Returns whether `input` needs no rewrite: it loses no record, and is not worth merging.
     fn can_skip(
         &self,
-        piece: &InputSegment,
+        input: &InputSegment,
         next: Option<&InputSegment>,
     ) -> Result<bool, CompactionError> {
         // The last input is always rewritten, because its header records the compaction point.
-        if piece.holds(self.rule.through) && piece.made.is_none() {
+        if input.holds(self.rule.through) && input.rewritten.is_none() {
             return Ok(false);
         }
 
-        let is_small = piece.end <= self.options.segment_bytes / 2;
-        if is_small && next.is_some_and(|next| self.can_merge(piece.end, piece.time_first, next)) {
+        let is_small = input.end <= self.options.segment_bytes / 2;
+        if is_small && next.is_some_and(|next| self.can_merge(input.end, input.time_first, next)) {
             return Ok(false);
         }
 
-        let mut stays = true;
-        let mut before: Option<Gap> = None;
-        self.reading.for_each_frame(piece, |frame| {
+        let mut is_unchanged = true;
+        let mut previous_gap: Option<Gap> = None;
+        self.reader.for_each_frame(input, |frame| {
             match (self.filter.classify(frame), &frame.gap) {
-                (EntryAction::Keep, _) => before = None,
+                (EntryAction::Keep, _) => previous_gap = None,
                 // Adjacent single-entry gaps, as sent by a leader, are worth merging: each is about as large as a long
                 // gap.
                 (EntryAction::Remove, Some(gap)) => {
-                    let is_one = frame.header.payload_bytes == 0;
-                    stays = !(is_one
-                        && before
+                    let is_single_entry = frame.header.payload_bytes == 0;
+                    is_unchanged = !(is_single_entry
+                        && previous_gap
                             .as_mut()
-                            .is_some_and(|before| before.try_extend(&frame.header)));
-                    before = Some(gap.clone());
+                            .is_some_and(|previous_gap| previous_gap.try_extend(&frame.header)));
+                    previous_gap = Some(gap.clone());
                 }
-                (EntryAction::Remove | EntryAction::Rewrite(_), _) => stays = false,
+                (EntryAction::Remove | EntryAction::Rewrite(_), _) => is_unchanged = false,
             }
 
-            Ok(if stays {
+            Ok(if is_unchanged {
                 ControlFlow::Continue(())
             } else {
                 ControlFlow::Break(())
             })
         })?;
 
-        Ok(stays)
+        Ok(is_unchanged)
     }
 
     fn rewrite(
         &self,
-        piece: &InputSegment,
+        input: &InputSegment,
         output: &mut CompactedFile<D>,
     ) -> Result<(), CompactionError> {
-        if piece.holds(self.rule.through) {
+        if input.holds(self.rule.through) {
             output.set_clean(self.rule.through, self.rule.tombstones_before);
         }
 
-        self.reading.for_each_frame(piece, |frame| {
-            let written = match self.filter.classify(frame) {
+        self.reader.for_each_frame(input, |frame| {
+            let result = match self.filter.classify(frame) {
                 EntryAction::Keep => output.keep(frame),
                 EntryAction::Rewrite(batch) => output.shrink(&frame.header, &batch),
                 EntryAction::Remove => output.drop_entries(frame),
             };
-            written.map_err(|error| io_error((output.path().to_path_buf(), error)))?;
+            result.map_err(|source| CompactionError::Io {
+                file: output.path().to_path_buf(),
+                source,
+            })?;
             Ok(ControlFlow::Continue(()))
         })?;
 
-        output.end_input(piece);
+        output.end_input(input);
         Ok(())
     }
 }
 
 fn finished<D: Disk>(output: CompactedFile<D>) -> Result<InputSegment, CompactionError> {
     let membership = output.membership();
-    let (made, path) = output.finish().map_err(io_error)?;
-    let OutputSegment { segment, replaced } = made;
-    let piece = InputSegment::of(&segment, membership, path);
+    let (output_segment, path) = output.finish()?;
+    let OutputSegment { segment, replaced } = output_segment;
+    let input = InputSegment::of(&segment, membership, path);
     Ok(InputSegment {
         replaced,
-        made: Some((segment.index, segment.dirty)),
-        ..piece
+        rewritten: Some((segment.index, segment.dirty)),
+        ..input
     })
-}
-
-fn io_error((file, source): (PathBuf, io::Error)) -> CompactionError {
-    CompactionError::Io { file, source }
 }

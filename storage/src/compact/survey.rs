@@ -29,8 +29,8 @@ pub(super) struct Survey {
 impl Survey {
     /// Finds the last record batch among the entries to be compacted, searching the segments backwards.
     pub(super) fn of<D: Disk>(
-        reading: &InputReader<'_, D>,
-        pieces: &[InputSegment],
+        reader: &InputReader<'_, D>,
+        inputs: &[InputSegment],
         rule: &CompactionRule,
         aborted: AbortedSet,
     ) -> Result<Self, CompactionError> {
@@ -40,8 +40,8 @@ impl Survey {
             aborted,
         };
 
-        for piece in pieces.iter().rev() {
-            reading.for_each_frame(piece, |frame| {
+        for input in inputs.iter().rev() {
+            reader.for_each_frame(input, |frame| {
                 let header = &frame.header;
                 if header.kind == EntryKind::Data && header.id.index <= rule.through {
                     survey.last_batch = Some(header.id.index);
@@ -61,27 +61,27 @@ impl Survey {
     /// the key hashes from `first` upwards, as many as fit into the memory limit.
     pub(super) fn keys<D: Disk>(
         &self,
-        reading: &InputReader<'_, D>,
-        pieces: &[InputSegment],
+        reader: &InputReader<'_, D>,
+        inputs: &[InputSegment],
         rule: &CompactionRule,
         clean_through: Index,
         first: u64,
     ) -> Result<KeyTable, CompactionError> {
         let mut keys = KeyTable::from(first, rule.memory_bytes_max);
-        let mut noted = Vec::new();
-        for piece in pieces
+        let mut batch_keys = Vec::new();
+        let dirty_inputs = inputs
             .iter()
-            .filter(|piece| piece.up_to > clean_through.next())
-        {
-            reading.for_each_frame(piece, |frame| {
+            .filter(|input| input.up_to > clean_through.next());
+        for input in dirty_inputs {
+            reader.for_each_frame(input, |frame| {
                 let index = frame.header.id.index;
                 if frame.header.kind == EntryKind::Data
                     && index > clean_through
                     && index <= rule.through
                 {
-                    noted.clear();
-                    self.hash_keys(frame, &mut noted);
-                    for (hash, offset) in noted.iter() {
+                    batch_keys.clear();
+                    self.hash_keys(frame, &mut batch_keys);
+                    for (hash, offset) in batch_keys.iter() {
                         keys.note(*hash, *offset);
                     }
                 }
@@ -96,17 +96,17 @@ impl Survey {
     /// transaction has no batch left. Without its marker, a remaining batch would look like an open transaction.
     pub(super) fn obsolete_markers<D: Disk>(
         &self,
-        reading: &InputReader<'_, D>,
-        pieces: &[InputSegment],
+        reader: &InputReader<'_, D>,
+        inputs: &[InputSegment],
         rule: &CompactionRule,
     ) -> Result<Vec<Index>, CompactionError> {
         let mut obsolete = Vec::new();
         let mut with_batches = BTreeSet::new();
-        for piece in pieces
+        let old_inputs = inputs
             .iter()
-            .filter(|piece| piece.header.base_offset < rule.tombstones_before)
-        {
-            reading.for_each_frame(piece, |frame| {
+            .filter(|input| input.header.base_offset < rule.tombstones_before);
+        for input in old_inputs {
+            reader.for_each_frame(input, |frame| {
                 if frame.header.kind == EntryKind::Data
                     && frame.header.base_offset < rule.tombstones_before
                     && let Ok(BatchHeader {

@@ -1,7 +1,7 @@
 //! The journal's work for other threads: writing records, checkpointing, and creating the file.
 
 use super::appends::Appends;
-use super::layout::LapHeader;
+use super::layout::HalfHeader;
 use super::path;
 use super::replay::FILES_PER_THREAD_MIN;
 use crate::disk::{Disk, DiskFile};
@@ -17,8 +17,8 @@ use std::thread;
 /// One write and fsync of the shared journal, which makes the small appends of several logs durable.
 pub struct JournalWrite<D: Disk> {
     file: Arc<D::File>,
-    lap: LapHeader,
-    /// The offset of this write within a region of the journal file. The file has two regions, which are filled
+    header: HalfHeader,
+    /// The offset of this write within a half of the journal file. The file has two halves, which are filled
     /// alternately.
     at: u64,
     records: Vec<Appends>,
@@ -30,13 +30,13 @@ pub struct JournalWrite<D: Disk> {
 impl<D: Disk> JournalWrite<D> {
     pub(super) const fn new(
         file: Arc<D::File>,
-        lap: LapHeader,
+        header: HalfHeader,
         at: u64,
         is_refused: Arc<AtomicBool>,
     ) -> Self {
         Self {
             file,
-            lap,
+            header,
             at,
             records: Vec::new(),
             segments: Vec::new(),
@@ -67,21 +67,25 @@ impl<D: Disk> JournalWrite<D> {
     pub fn run(&self) -> io::Result<()> {
         let mut bytes = Vec::with_capacity(usize::try_from(self.bytes()).unwrap_or_default());
         for redo in self.records.iter() {
-            redo.encode(self.lap.lap, self.at, &mut bytes);
+            redo.encode(self.header.lap, self.at, &mut bytes);
         }
 
-        match self
-            .file
-            .write_at(&[IoSlice::new(&bytes)], self.lap.records_at() + self.at)
-        {
-            Ok(()) => self.file.sync_data().inspect(|()| self.write_behind()),
+        let position = self.header.records_at() + self.at;
+        match self.file.write_at(&[IoSlice::new(&bytes)], position) {
+            Ok(()) => {
+                self.file.sync_data()?;
+                self.write_behind();
+            }
             Err(_) => {
                 self.is_refused.store(true, Ordering::Relaxed);
-                self.segments
-                    .iter()
-                    .try_for_each(|it| it.write_tail().and_then(|()| it.file.sync_data()))
+                for segment in &self.segments {
+                    segment.write_tail()?;
+                    segment.file.sync_data()?;
+                }
             }
         }
+
+        Ok(())
     }
 
     /// Writes the tails of some segment files whose appends are durable only in the journal, and asks the kernel to
@@ -121,12 +125,12 @@ pub struct JournalJob<D: Disk> {
 pub(super) enum JournalTask<D: Disk> {
     Create {
         dir: PathBuf,
-        headers: [LapHeader; 2],
+        headers: [HalfHeader; 2],
     },
     Checkpoint {
         file: Arc<D::File>,
         segments: Vec<UnsyncedFile<D::File>>,
-        next: LapHeader,
+        next: HalfHeader,
         is_urgent: bool,
     },
 }
@@ -135,15 +139,15 @@ pub(super) enum JournalTask<D: Disk> {
 pub struct JournalJobDone<D: Disk>(pub(super) io::Result<JobOutcome<D>>);
 
 pub(super) enum JobOutcome<D: Disk> {
-    Created(Arc<D::File>, [LapHeader; 2]),
+    Created(Arc<D::File>, [HalfHeader; 2]),
     NotCreated,
-    Renewed(LapHeader),
+    Renewed(HalfHeader),
     NotRenewed { half: usize },
 }
 
 impl<D: Disk> JournalJob<D> {
-    /// Creates the write-ahead journal's file, or frees one of its two regions by fsyncing the segments whose appends
-    /// that region holds.
+    /// Creates the write-ahead journal's file, or frees one of its two halves by fsyncing the segments whose appends
+    /// that half holds.
     #[must_use]
     pub fn run(self) -> JournalJobDone<D> {
         JournalJobDone(match self.task {
@@ -173,32 +177,31 @@ fn sync_segments<D: Disk>(
         threads
     };
     let mut shares = segments.chunks(segments.len().div_ceil(threads).max(FILES_PER_THREAD_MIN));
-    let own = shares.next().unwrap_or_default();
+    let first_share = shares.next().unwrap_or_default();
 
     thread::scope(|scope| {
-        let start = |share| {
+        let mut workers = Vec::new();
+        for share in shares {
             let work = move || sync_files(disk, share, &[]);
-            thread::Builder::new()
-                .name("checkpoint".into())
-                .spawn_scoped(scope, work)
-                .map_err(|_| work)
-        };
-        let others: Vec<_> = shares.map(start).collect();
+            let builder = thread::Builder::new().name("checkpoint".into());
+            workers.push(builder.spawn_scoped(scope, work).map_err(|_| work));
+        }
 
-        others
-            .into_iter()
-            .fold(sync_files(disk, own, &[]), |result, other| {
-                result.and(match other {
-                    Ok(thread) => thread.join().unwrap_or_else(|panic| resume_unwind(panic)),
-                    Err(unstarted) => unstarted(),
-                })
-            })
+        let mut result = sync_files(disk, first_share, &[]);
+        for worker in workers {
+            let share_result = match worker {
+                Ok(thread) => thread.join().unwrap_or_else(|panic| resume_unwind(panic)),
+                Err(unstarted) => unstarted(),
+            };
+            result = result.and(share_result);
+        }
+        result
     })
 }
 
-/// Frees one of the journal file's two regions by giving it the header `next`. The segment files that the region covers
-/// must be durable, because the new header invalidates the region's records.
-fn renew<D: Disk>(file: &D::File, next: LapHeader) -> io::Result<JobOutcome<D>> {
+/// Frees one half of the journal file by giving it the header `next`. The segment files that the half covers
+/// must be durable, because the new header invalidates the half's records.
+fn renew<D: Disk>(file: &D::File, next: HalfHeader) -> io::Result<JobOutcome<D>> {
     if next.write(file).is_err() {
         return Ok(JobOutcome::NotRenewed { half: next.half });
     }
@@ -211,22 +214,26 @@ fn renew<D: Disk>(file: &D::File, next: LapHeader) -> io::Result<JobOutcome<D>> 
 fn create_journal<D: Disk>(
     disk: &D,
     dir: &Path,
-    headers: [LapHeader; 2],
+    headers: [HalfHeader; 2],
 ) -> io::Result<JobOutcome<D>> {
-    let aside = temporary_path(dir);
+    let temporary = temporary_path(dir);
     let len = headers[0].file_bytes();
     let refused = || {
-        drop(disk.remove(&aside));
+        drop(disk.remove(&temporary));
         Ok(JobOutcome::NotCreated)
     };
-    if !disk
+    let has_space = disk
         .free_bytes(dir)
-        .is_ok_and(|free| free / FREE_SPACE_DIVISOR >= len)
-    {
+        .is_ok_and(|free| free / FREE_SPACE_DIVISOR >= len);
+    if !has_space {
         return refused();
     }
 
-    let (Ok(_held), Ok(file)) = (disk.hold_dir(dir), disk.create(&aside)) else {
+    let dir_hold = disk.hold_dir(dir);
+    let Ok(file) = disk.create(&temporary) else {
+        return refused();
+    };
+    let Ok(_dir_hold) = dir_hold else {
         return refused();
     };
 
@@ -237,15 +244,16 @@ fn create_journal<D: Disk>(
         file.sync_data()?;
     }
 
-    if headers.iter().any(|header| header.write(&*file).is_err()) {
-        return refused();
+    for header in headers {
+        if header.write(&*file).is_err() {
+            return refused();
+        }
     }
-
     file.sync_data()?;
-    if disk.rename(&aside, &path(dir)).is_err() {
+
+    if disk.rename(&temporary, &path(dir)).is_err() {
         return refused();
     }
-
     disk.sync_dir(dir)?;
 
     // Reopen the file so that errors show its final name.

@@ -16,11 +16,11 @@ const MAGIC: u32 = 0x4c4e_4a52;
 const VERSION: u16 = 1;
 const HEADER_BYTES: usize = 64;
 /// The space for each of the two headers at the start of the journal file. Each header describes one of the two record
-/// regions that follow.
+/// halves that follow.
 const HEADER_PAGE_BYTES: u64 = PAGE_BYTES as u64;
 const PAGE_BYTES: usize = 4096;
 const READ_BYTES: u64 = 256 << 10;
-const LAP_BYTES_MAX: u64 = 1 << 30;
+const HALF_BYTES_MAX: u64 = 1 << 30;
 const RECORD_HEAD_BYTES: usize = 56;
 /// Records start at multiples of this.
 const ALIGN: usize = 8;
@@ -28,23 +28,23 @@ const ALIGN: usize = 8;
 /// largest record and many lost pages.
 const GAP_BYTES_MAX: u64 = 1 << 20;
 
-/// The header of one of the journal file's two regions. It determines which records in that region are valid.
+/// The header of one half of the journal file. It determines which records in that half are valid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct LapHeader {
-    /// The number of the journal file's region that this header describes: 0 or 1.
+pub(super) struct HalfHeader {
+    /// The number of the journal file's half that this header describes: 0 or 1.
     pub(super) half: usize,
-    /// The id of the current use of this journal region. Only records that carry this id are valid, because bytes from
+    /// The id of the current use of this journal half. Only records that carry this id are valid, because bytes from
     /// earlier uses remain in the file. The id is random so that a producer cannot predict it and embed a forged
     /// journal record in a batch.
     pub(super) lap: u64,
-    /// The size of each of the journal file's two regions, in bytes.
+    /// The size of each of the journal file's two halves, in bytes.
     pub(super) bytes: u64,
     /// The random id of the data directory that wrote the journal.
     pub(super) owner: Incarnation,
 }
 
-impl LapHeader {
-    /// Returns the headers of a new journal file, one for each of its two alternately filled regions.
+impl HalfHeader {
+    /// Returns the headers of a new journal file, one for each of its two alternately filled halves.
     pub(super) fn first(bytes: u64, owner: Incarnation) -> [Self; 2] {
         [0, 1].map(|half| {
             Self {
@@ -57,8 +57,8 @@ impl LapHeader {
         })
     }
 
-    /// Returns the header with which one of the journal file's two regions is reused. Writing it invalidates the
-    /// region's current records.
+    /// Returns the header with which one half of the journal file is reused. Writing it invalidates the
+    /// half's current records.
     pub(super) fn renewed(self) -> Self {
         Self {
             lap: RandomState::new().hash_one(self.lap) | 1,
@@ -66,7 +66,7 @@ impl LapHeader {
         }
     }
 
-    /// Returns the offset in the journal file at which this region's records start.
+    /// Returns the offset in the journal file at which this half's records start.
     pub(super) const fn records_at(self) -> u64 {
         2 * HEADER_PAGE_BYTES + self.half as u64 * self.bytes
     }
@@ -92,7 +92,7 @@ impl LapHeader {
         )
     }
 
-    /// Reads the header of one of the journal file's two regions; `half` is 0 or 1. Returns `None` if the header is
+    /// Reads the header of one half of the journal file; `half` is 0 or 1. Returns `None` if the header is
     /// corrupt.
     fn read(file: &impl DiskFile, half: usize) -> io::Result<Option<Self>> {
         let mut bytes = [0; HEADER_BYTES];
@@ -117,7 +117,7 @@ impl LapHeader {
             bytes: u64_at(&bytes, 24),
             owner: Incarnation(u64_at(&bytes, 32)),
         };
-        Ok((usize::from(bytes[10]) == half && header.bytes <= LAP_BYTES_MAX).then_some(header))
+        Ok((usize::from(bytes[10]) == half && header.bytes <= HALF_BYTES_MAX).then_some(header))
     }
 }
 
@@ -156,12 +156,12 @@ impl Redo {
                 == (self.group, self.sequence, self.base_position)
     }
 
-    /// Decodes a journal record, and the offset below which its region was durable when it was written. Returns `None`
+    /// Decodes a journal record, and the offset below which its half was durable when it was written. Returns `None`
     /// if the record is corrupt.
     fn decode(record: &[u8]) -> Option<(Self, u64)> {
-        let is_sound =
+        let is_intact =
             u32_at(record, 0) == crc32(&record[4..]) && u64_at(record, 48) <= POSITION_MAX;
-        is_sound.then(|| {
+        is_intact.then(|| {
             let redo = Self {
                 group: GroupId(u64_at(record, 24)),
                 sequence: u64_at(record, 32),
@@ -180,7 +180,7 @@ impl Appends {
         padded_record_bytes(self.end - self.at)
     }
 
-    /// Appends the encoded record. `synced` is the offset below which the record's region of the journal file is
+    /// Appends the encoded record. `synced` is the offset below which the record's half of the journal file is
     /// already durable.
     pub(super) fn encode(&self, lap: u64, synced: u64, into: &mut Vec<u8>) {
         let start = into.len();
@@ -220,9 +220,9 @@ const fn padded_record_bytes(entry_bytes: u64) -> u64 {
 /// The headers and records read from a journal file.
 #[derive(Default)]
 pub(super) struct JournalContent {
-    /// The headers of the journal file's two regions. `None` if a header, the file's length or an fsynced record is
+    /// The headers of the journal file's two halves. `None` if a header, the file's length or an fsynced record is
     /// corrupt.
-    pub(super) headers: Option<[LapHeader; 2]>,
+    pub(super) headers: Option<[HalfHeader; 2]>,
     /// All valid records in the journal file.
     pub(super) records: Vec<Redo>,
     /// Whether any record is invalid, usually because of an incomplete write.
@@ -234,9 +234,9 @@ impl JournalContent {
     pub(super) fn read(file: &impl DiskFile, owner: Option<Incarnation>) -> io::Result<Self> {
         let len = file.len()?;
         let mut content = Self::default();
-        let mut sound = Vec::new();
+        let mut intact_headers = Vec::new();
         for half in 0..2 {
-            let Some(header) = LapHeader::read(file, half)? else {
+            let Some(header) = HalfHeader::read(file, half)? else {
                 continue;
             };
 
@@ -247,21 +247,21 @@ impl JournalContent {
                 return Err(io::Error::new(io::ErrorKind::InvalidData, text));
             }
 
-            if content.read_lap(file, header)? && header.file_bytes() == len {
-                sound.push(header);
+            if content.read_half(file, header)? && header.file_bytes() == len {
+                intact_headers.push(header);
             }
         }
 
         Ok(Self {
-            headers: sound.try_into().ok(),
+            headers: intact_headers.try_into().ok(),
             ..content
         })
     }
 
-    /// Collects the valid records in one of the journal file's two regions. Reading continues after an invalid record,
-    /// because later records may belong to other logs. Returns true if the region is readable and any missing records
+    /// Collects the valid records in one half of the journal file. Reading continues after an invalid record,
+    /// because later records may belong to other logs. Returns true if the half is readable and any missing records
     /// are from the last write, which may simply have been incomplete.
-    fn read_lap(&mut self, file: &impl DiskFile, header: LapHeader) -> io::Result<bool> {
+    fn read_half(&mut self, file: &impl DiskFile, header: HalfHeader) -> io::Result<bool> {
         let mut half = HalfReader {
             file,
             header,
@@ -271,16 +271,16 @@ impl JournalContent {
         };
 
         let mut at = 0;
-        let mut sound_end = 0;
+        let mut intact_end = 0;
         let mut first_gap = None;
         let mut is_whole = true;
 
-        while at < sound_end + GAP_BYTES_MAX
+        while at < intact_end + GAP_BYTES_MAX
             && let Some(head) = half.bytes(at, RECORD_HEAD_BYTES as u64)?
         {
-            let is_of_lap = u64_at(head, 8) == header.lap;
+            let is_current = u64_at(head, 8) == header.lap;
             let count = RECORD_HEAD_BYTES as u64 + u64::from(u32_at(head, 4));
-            let record = if is_of_lap {
+            let record = if is_current {
                 half.bytes(at, count)?.and_then(Redo::decode)
             } else {
                 None
@@ -290,10 +290,10 @@ impl JournalContent {
                 self.is_torn |= first_gap.is_some();
                 is_whole &= first_gap.is_none_or(|gap| gap >= synced);
                 at += padded_record_bytes(redo.bytes.len() as u64);
-                sound_end = at;
+                intact_end = at;
                 self.records.push(redo);
             } else {
-                self.is_torn |= is_of_lap;
+                self.is_torn |= is_current;
                 first_gap.get_or_insert(at);
                 at = half.candidate_after(at);
             }
@@ -303,12 +303,12 @@ impl JournalContent {
     }
 }
 
-/// A reader that loads one of the journal file's two regions on demand. An unreadable page reads as zeros.
+/// A reader that loads one half of the journal file on demand. An unreadable page reads as zeros.
 struct HalfReader<'f, F> {
     file: &'f F,
-    header: LapHeader,
+    header: HalfHeader,
     bytes: Vec<u8>,
-    /// The offset of `bytes` in the region. Earlier bytes were dropped, because reading never moves backwards.
+    /// The offset of `bytes` in the half. Earlier bytes were dropped, because reading never moves backwards.
     start: u64,
     is_readable: bool,
 }
@@ -318,33 +318,37 @@ impl<F: DiskFile> HalfReader<'_, F> {
     fn candidate_after(&self, at: u64) -> u64 {
         // The lap number is a record's second word.
         let (words, _) = self.bytes.as_chunks::<ALIGN>();
-        let later = words
+        let later_words = words
             .iter()
             .skip(usize::try_from(at - self.start).unwrap_or(usize::MAX) / ALIGN + 2);
-        let others = later
+        let skipped_words = later_words
             .take_while(|word| u64::from_le_bytes(**word) != self.header.lap)
             .count();
-        at + ((1 + others) * ALIGN) as u64
+        at + ((1 + skipped_words) * ALIGN) as u64
     }
 
-    /// Returns `count` bytes at `at`, or `None` past the end of this region of the journal file.
+    /// Returns `count` bytes at `at`, or `None` past the end of this half.
     fn bytes(&mut self, at: u64, count: u64) -> io::Result<Option<&[u8]>> {
-        let place = |at: u64| usize::try_from(at).unwrap_or(usize::MAX);
-        let read = self.start + self.bytes.len() as u64;
+        let to_usize = |at: u64| usize::try_from(at).unwrap_or(usize::MAX);
+        let buffer_end = self.start + self.bytes.len() as u64;
         let up_to = at + count;
-        if read < up_to && up_to <= self.header.bytes {
-            self.bytes.drain(..place(at.min(read) - self.start));
-            self.start = at.min(read);
+        if buffer_end < up_to && up_to <= self.header.bytes {
+            self.bytes
+                .drain(..to_usize(at.min(buffer_end) - self.start));
+            self.start = at.min(buffer_end);
             self.bytes.resize(
-                place(up_to.next_multiple_of(READ_BYTES).min(self.header.bytes) - self.start),
+                to_usize(up_to.next_multiple_of(READ_BYTES).min(self.header.bytes) - self.start),
                 0,
             );
 
-            let new = &mut self.bytes[place(read - self.start)..];
-            let from = self.header.records_at() + read;
-            if none_if_lost(self.file.read_at(new, from))?.is_none() {
+            let unfilled = &mut self.bytes[to_usize(buffer_end - self.start)..];
+            let from = self.header.records_at() + buffer_end;
+            if none_if_lost(self.file.read_at(unfilled, from))?.is_none() {
                 self.is_readable = false;
-                for (page, at) in new.chunks_mut(PAGE_BYTES).zip((from..).step_by(PAGE_BYTES)) {
+                for (page, at) in unfilled
+                    .chunks_mut(PAGE_BYTES)
+                    .zip((from..).step_by(PAGE_BYTES))
+                {
                     none_if_lost(self.file.read_at(page, at))?;
                 }
             }
@@ -352,7 +356,7 @@ impl<F: DiskFile> HalfReader<'_, F> {
 
         Ok(self
             .bytes
-            .get(place(at - self.start)..place(up_to - self.start)))
+            .get(to_usize(at - self.start)..to_usize(up_to - self.start)))
     }
 }
 
@@ -371,16 +375,15 @@ pub(super) fn records_belong_to<F: DiskFile>(
     let len = file.len()?;
     let mut first_change = None::<u64>;
     for redo in records().filter(|redo| redo.at < len) {
-        let mut there =
+        let mut stored =
             vec![0; usize::try_from(redo.end().min(len) - redo.at).map_err(io::Error::other)?];
-        none_if_lost(file.read_at(&mut there, redo.at))?;
+        none_if_lost(file.read_at(&mut stored, redo.at))?;
 
         // Zeros are not a conflict: a write that never reached the disk leaves them.
-        let change = there
+        let change = stored
             .iter()
             .zip(&redo.bytes)
-            .position(|(there, byte)| *there != 0 && there != byte);
-
+            .position(|(stored, byte)| *stored != 0 && stored != byte);
         first_change = first_change
             .into_iter()
             .chain(change.map(|nth| redo.at + nth as u64))
@@ -391,13 +394,13 @@ pub(super) fn records_belong_to<F: DiskFile>(
         return Ok(true);
     };
 
-    let sound = none_if_lost(scan_entries(
+    let scanned = none_if_lost(scan_entries(
         &mut Reader::new(file, len),
         header,
         None,
         |_| {},
     ))?;
-    Ok(sound.is_some_and(|sound| sound.end <= at))
+    Ok(scanned.is_some_and(|scanned| scanned.end <= at))
 }
 
 /// Opens a segment file and decodes its header if that is valid. Returns `None` if the file is missing.

@@ -46,21 +46,24 @@ impl<D: Disk> Overlay<D> {
             } = JournalContent::read(&*file, owner).map_err(|error| {
                 io::Error::new(error.kind(), format!("{name}/journal: {error}"))
             })?;
-            damaged.extend(headers.is_none().then_some(path));
+            if headers.is_none() {
+                damaged.push(path);
+            }
 
             for redo in records {
                 by_file.entry(redo.path(data_dir)).or_default().push(redo);
             }
         }
 
-        let sorted = |(path, mut records): (PathBuf, Vec<Redo>)| {
+        let mut sorted = BTreeMap::new();
+        for (path, mut records) in by_file {
             records.sort_by_key(|redo| redo.at);
-            (path, records.into())
-        };
+            sorted.insert(path, records.into());
+        }
 
         Ok(Self {
             disk,
-            records: Arc::new(by_file.into_iter().map(sorted).collect()),
+            records: Arc::new(sorted),
             damaged: damaged.into(),
         })
     }
@@ -162,11 +165,11 @@ impl<F: DiskFile> DiskFile for OverlayFile<F> {
         }
 
         let count = |bytes: u64| usize::try_from(bytes).unwrap_or(usize::MAX);
-        let (there, beyond) = into.split_at_mut(count(self.file.len()?.clamp(at, up_to) - at));
-        if !there.is_empty() {
-            self.file.read_at(there, at)?;
+        let (in_file, past_end) = into.split_at_mut(count(self.file.len()?.clamp(at, up_to) - at));
+        if !in_file.is_empty() {
+            self.file.read_at(in_file, at)?;
         }
-        beyond.fill(0);
+        past_end.fill(0);
 
         let first = self.records.partition_point(|redo| redo.end() <= at);
         for redo in self.records[first..]

@@ -2,7 +2,7 @@
 
 use super::jobs::temporary_path;
 use super::layout::{
-    JournalContent, LapHeader, Redo, none_if_lost, open_segment, records_belong_to,
+    HalfHeader, JournalContent, Redo, none_if_lost, open_segment, records_belong_to,
 };
 use super::path;
 use crate::allocate::whole_pages;
@@ -81,10 +81,10 @@ pub fn mark_torn(disk: &impl Disk, dir: &Path) -> io::Result<()> {
 }
 
 /// A journal's file, with its headers unless it is corrupt.
-type FoundJournal<D> = (Arc<<D as Disk>::File>, Option<[LapHeader; 2]>);
+type FoundJournal<D> = (Arc<<D as Disk>::File>, Option<[HalfHeader; 2]>);
 
 /// The file and new headers of an emptied journal.
-type Renewed<D> = (Arc<<D as Disk>::File>, [LapHeader; 2]);
+type Renewed<D> = (Arc<<D as Disk>::File>, [HalfHeader; 2]);
 
 fn write_journal_back<D: Disk>(
     disk: &D,
@@ -114,7 +114,7 @@ fn write_journal_back<D: Disk>(
     } = JournalContent::read(&*file, Some(owner))?;
     let is_torn = !write_back(disk, data_dir, &records)? || is_torn || headers.is_none();
     let groups: BTreeSet<GroupId> = records.iter().map(|redo| redo.group).collect();
-    let homeless = groups
+    let missing_groups = groups
         .into_iter()
         .filter(|group| disk.list(&log_dir(data_dir, *group)).is_err())
         .collect();
@@ -131,7 +131,7 @@ fn write_journal_back<D: Disk>(
             records: records.len(),
             was_damaged,
             is_torn,
-            missing_groups: homeless,
+            missing_groups,
         },
         Some((file, headers)),
     ))
@@ -143,19 +143,21 @@ pub(super) fn replay_and_renew<D: Disk>(
     dir: &Path,
     owner: Incarnation,
 ) -> io::Result<(Replayed, Option<Renewed<D>>)> {
-    let (replayed, found) = write_journal_back(disk, data_dir, dir, owner)?;
+    let (replayed, journal) = write_journal_back(disk, data_dir, dir, owner)?;
     if replayed.is_torn {
         // If the marker survives or reappears, it only makes one more startup cautious.
         drop(disk.remove(&dir.join(TORN)));
     }
 
-    let Some((file, headers)) = found else {
+    let Some((file, headers)) = journal else {
         return Ok((replayed, None));
     };
 
     let renewed = if let Some(headers) = headers {
-        let headers = headers.map(LapHeader::renewed);
-        headers.iter().try_for_each(|header| header.write(&*file))?;
+        let headers = headers.map(HalfHeader::renewed);
+        for header in headers {
+            header.write(&*file)?;
+        }
         file.sync_data()?;
         Some((file, headers))
     } else {
@@ -182,35 +184,32 @@ pub fn write_back<D: Disk>(disk: &D, data_dir: &Path, records: &[Redo]) -> io::R
 
     let files: Vec<(PathBuf, Vec<&Redo>)> = by_file.into_iter().collect();
     let mut shares = files.chunks(files.len().div_ceil(THREADS_MAX).max(FILES_PER_THREAD_MIN));
-    let Some(own) = shares.next() else {
+    let Some(first_share) = shares.next() else {
         return Ok(true);
     };
 
     // Use threads because each file blocks on a read and an fsync, and concurrent fsyncs share the disk's flushes.
-    let are_taken = thread::scope(|scope| {
-        let begin = |share| {
-            thread::Builder::new()
-                .name("replay".into())
-                .spawn_scoped(scope, move || write_files(disk, share))
-        };
-        let others = shares.map(begin).collect::<io::Result<Vec<_>>>()?;
+    let all_written = thread::scope(|scope| {
+        let mut workers = Vec::new();
+        for share in shares {
+            let builder = thread::Builder::new().name("replay".into());
+            workers.push(builder.spawn_scoped(scope, move || write_files(disk, share))?);
+        }
 
-        others
-            .into_iter()
-            .try_fold(write_files(disk, own)?, |are_taken, other| {
-                io::Result::Ok(
-                    other.join().unwrap_or_else(|panic| resume_unwind(panic))? && are_taken,
-                )
-            })
+        let mut all_written = write_files(disk, first_share)?;
+        for worker in workers {
+            all_written &= worker.join().unwrap_or_else(|panic| resume_unwind(panic))?;
+        }
+        io::Result::Ok(all_written)
     })?;
 
     disk.sync_filesystem().transpose()?;
-    Ok(are_taken)
+    Ok(all_written)
 }
 
 /// Like [`write_back`], but leaves any `syncfs` to the caller.
 fn write_files<D: Disk>(disk: &D, files: &[(PathBuf, Vec<&Redo>)]) -> io::Result<bool> {
-    let mut are_taken = true;
+    let mut all_written = true;
     for (path, records) in files {
         // Retention, compaction and truncation remove files.
         let Some((file, header)) = open_segment(disk, path)? else {
@@ -221,14 +220,14 @@ fn write_files<D: Disk>(disk: &D, files: &[(PathBuf, Vec<&Redo>)]) -> io::Result
             && records_belong_to(records, &*file, header)?
         {
             for redo in records {
-                are_taken &= none_if_lost(write_one(&*file, redo))?.is_some();
+                all_written &= none_if_lost(write_one(&*file, redo))?.is_some();
             }
         } else {
             // Usually a compacted segment has taken the name. A power cut must not restore the old file, which lacks
             // these records.
-            path.parent()
-                .into_iter()
-                .try_for_each(|dir| disk.sync_dir(dir))?;
+            if let Some(dir) = path.parent() {
+                disk.sync_dir(dir)?;
+            }
         }
 
         if !disk.can_sync_filesystem() {
@@ -236,7 +235,7 @@ fn write_files<D: Disk>(disk: &D, files: &[(PathBuf, Vec<&Redo>)]) -> io::Result
         }
     }
 
-    Ok(are_taken)
+    Ok(all_written)
 }
 
 fn write_one(file: &impl DiskFile, redo: &Redo) -> io::Result<()> {
@@ -254,21 +253,20 @@ fn write_one(file: &impl DiskFile, redo: &Redo) -> io::Result<()> {
 /// An fsync failed.
 pub fn sync_logs(disk: &impl Disk, data_dir: &Path) -> io::Result<()> {
     let logs = logs_dir(data_dir);
-    disk.sync_filesystem().unwrap_or_else(|| {
-        for dir in disk
-            .list(&logs)
-            .unwrap_or_default()
-            .into_iter()
-            .map(|name| logs.join(name))
-        {
-            // A file that cannot be opened here is reported when its log is opened.
-            let names = disk.list(&dir).unwrap_or_default();
-            names
-                .iter()
-                .filter_map(|name| disk.open(&dir.join(name)).ok())
-                .try_for_each(|file| file.sync_data())?;
-        }
+    if let Some(result) = disk.sync_filesystem() {
+        return result;
+    }
 
-        Ok(())
-    })
+    for log_name in disk.list(&logs).unwrap_or_default() {
+        let dir = logs.join(log_name);
+        // A file that cannot be opened here is reported when its log is opened.
+        let names = disk.list(&dir).unwrap_or_default();
+        for name in names {
+            if let Ok(file) = disk.open(&dir.join(name)) {
+                file.sync_data()?;
+            }
+        }
+    }
+
+    Ok(())
 }

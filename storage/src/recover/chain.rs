@@ -23,12 +23,12 @@ pub(crate) fn chain(scans: &[Scan]) -> Vec<usize> {
             continue;
         }
 
-        let keep = match scanned.header.start {
+        let keep_count = match scanned.header.start {
             SegmentStart::Begins => Some(0),
             SegmentStart::Continues => joins(scans, &live, scanned),
         };
-        if let Some(keep) = keep {
-            live.truncate(keep);
+        if let Some(keep_count) = keep_count {
+            live.truncate(keep_count);
             live.push(nth);
             replaced_through = scanned.header.last_sequence();
         }
@@ -41,28 +41,28 @@ pub(crate) fn chain(scans: &[Scan]) -> Vec<usize> {
 /// `next` cannot be appended, because those segments lack the entry that precedes it.
 fn joins(scans: &[Scan], live: &[usize], next: &Scanned) -> Option<usize> {
     let previous = next.header.previous;
-    for keep in (1..=live.len()).rev() {
-        let Ok(before) = &scans[live[keep - 1]].state else {
+    for keep_count in (1..=live.len()).rev() {
+        let Ok(predecessor) = &scans[live[keep_count - 1]].state else {
             continue;
         };
-        if next.header.base_position < before.header.base_position + SEGMENT_HEADER_BYTES {
+        if next.header.base_position < predecessor.header.base_position + SEGMENT_HEADER_BYTES {
             return None;
         }
-        if before.header.previous.index > previous.index {
+        if predecessor.header.previous.index > previous.index {
             continue;
         }
 
-        if before.header.previous.index == previous.index {
-            return (before.header.previous == previous).then_some(keep - 1);
+        if predecessor.header.previous.index == previous.index {
+            return (predecessor.header.previous == previous).then_some(keep_count - 1);
         }
 
-        let term = before
+        let term = predecessor
             .terms
             .iter()
             .rev()
             .find(|start| start.index <= previous.index)?
             .term;
-        return (term == previous.term && previous.index < before.up_to).then_some(keep);
+        return (term == previous.term && previous.index < predecessor.up_to).then_some(keep_count);
     }
 
     None
@@ -131,10 +131,10 @@ pub(super) fn check_floor(
         return Err(corrupt(file_of(&scans[nth]), last.end, end, last.stop));
     }
 
-    if let Some(scan) = scans
+    let next_scan = scans
         .get(last_live.map_or(0, |(nth, _)| nth + 1))
-        .filter(|scan| !scan.is_blank)
-    {
+        .filter(|scan| !scan.is_blank);
+    if let Some(scan) = next_scan {
         let reason = match &scan.state {
             Ok(scanned) => Damage::Detached {
                 previous: scanned.header.previous,

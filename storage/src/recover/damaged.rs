@@ -43,14 +43,14 @@ pub(crate) fn find_damaged<D: Disk>(
 ) -> Result<Option<RedundantDamage>, OpenError> {
     let scans = scan_all(disk, dir, group, Footers::NONE)?;
     let live = chain(&scans);
-    let behind = live.last().map_or(0, |last| last + 1);
-    for (nth, scan) in scans.iter().enumerate().skip(behind) {
+    let first_detached = live.last().map_or(0, |last| last + 1);
+    for (nth, scan) in scans.iter().enumerate().skip(first_detached) {
         let Ok(scanned) = &scan.state else { continue };
 
         let is_committed = scanned.up_to <= committed.next();
-        let stands =
+        let is_usable_snapshot =
             scanned.is_whole_snapshot && is_followed_whole(&scans[nth + 1..], scanned.up_to);
-        if stands && is_committed {
+        if is_usable_snapshot && is_committed {
             return Ok(Some(RedundantDamage::Before {
                 snapshot: scanned.header,
             }));
@@ -67,11 +67,8 @@ pub(crate) fn find_damaged<D: Disk>(
 /// Returns whether the segment that follows a snapshot starts after the snapshot's last entry. If it starts earlier,
 /// the snapshot was truncated before it was committed, and other entries have reused its indexes.
 fn is_followed_whole(after: &[Scan], up_to: Index) -> bool {
-    match after
-        .iter()
-        .find(|scan| !scan.is_blank)
-        .map(|scan| &scan.state)
-    {
+    let next_scan = after.iter().find(|scan| !scan.is_blank);
+    match next_scan.map(|scan| &scan.state) {
         Some(Ok(next)) => next.header.base_index() == up_to,
         Some(Err(_)) => false,
         None => true,
@@ -98,28 +95,30 @@ fn snapshot_before(
     }
 
     // The valid beginning of the snapshot may be the last live segment.
-    let (at, before) = live.iter().rev().take(2).find_map(|at| {
-        let before = scans[*at].state.as_ref().ok()?;
-        (before.up_to == first && before.header.base_index() < first).then_some((*at, before))
+    let (at, predecessor) = live.iter().rev().take(2).find_map(|at| {
+        let predecessor = scans[*at].state.as_ref().ok()?;
+        (predecessor.up_to == first && predecessor.header.base_index() < first)
+            .then_some((*at, predecessor))
     })?;
 
     // Exactly one sequence must be missing. Otherwise another lost segment might have truncated the log's end.
     let sequence = next
         .sequence
         .checked_sub(1)
-        .filter(|own| *own == before.header.last_sequence() + 1)?;
-    let previous = EntryId::new(before.terms.last()?.term, first.previous()?);
-    let own = scans[at + 1..nth]
+        .filter(|sequence| *sequence == predecessor.header.last_sequence() + 1)?;
+    let previous = EntryId::new(predecessor.terms.last()?.term, first.previous()?);
+    let snapshot = scans[at + 1..nth]
         .iter()
         .find_map(|scan| scan.state.as_ref().ok());
-    let is_damaged =
-        own.is_none_or(|own| own.header.previous == previous && own.up_to < next.base_index());
+    let is_damaged = snapshot.is_none_or(|snapshot| {
+        snapshot.header.previous == previous && snapshot.up_to < next.base_index()
+    });
 
     (is_damaged && previous.term <= next.previous.term).then_some(RedundantDamage::Snapshot {
         sequence,
         previous,
-        offset: before.next_offset,
-        position: before.header.position(before.end),
+        offset: predecessor.next_offset,
+        position: predecessor.header.position(predecessor.end),
         next,
         membership: scanned.membership.clone(),
     })

@@ -124,8 +124,8 @@ pub(crate) fn scan_all<D: Disk>(
         }
     }
 
-    if let Some((_, before)) = scans.split_last_mut() {
-        for scan in before.iter_mut() {
+    if let Some((_, earlier_scans)) = scans.split_last_mut() {
+        for scan in earlier_scans.iter_mut() {
             scan.is_blank = false;
         }
     }
@@ -151,9 +151,9 @@ fn scan_file<D: Disk>(
         .bytes(0, first_bytes.len)
         .map_err(failed)?
         .unwrap_or(&[]);
-    let found =
+    let decoded =
         SegmentHeader::decode(head).and_then(|header| Ok((header, header.membership(head)?)));
-    let (header, membership) = match found {
+    let (header, membership) = match decoded {
         Ok((header, membership)) => (header, membership.map(Bytes::copy_from_slice)),
         Err(HeaderError::Version { found }) => {
             return Err(newer(path, "segment format", found, SEGMENT_VERSION));
@@ -193,8 +193,8 @@ fn scan_file<D: Disk>(
         });
     }
 
-    if let Some((footer_at, told)) = footer::read(&*file, len, header).map_err(failed)? {
-        if header.position(told.end) < footers.below && footers.except != Some(sequence) {
+    if let Some((footer_at, from_footer)) = footer::read(&*file, len, header).map_err(failed)? {
+        if header.position(from_footer.end) < footers.below && footers.except != Some(sequence) {
             return Ok(Scan {
                 sequence,
                 len,
@@ -202,7 +202,7 @@ fn scan_file<D: Disk>(
                 state: Ok(Scanned {
                     membership,
                     has_footer: true,
-                    ..told
+                    ..from_footer
                 }),
             });
         }
@@ -224,17 +224,17 @@ fn scan_file<D: Disk>(
     })
 }
 
-/// Scans a segment's entries until the bytes are not the next valid entry. Calls `seen` for each entry, and for each
+/// Scans a segment's entries until the bytes are not the next valid entry. Calls `visit` for each entry, and for each
 /// placeholder for compacted entries.
 pub(crate) fn scan_entries<F: DiskFile>(
     reader: &mut Reader<'_, F>,
     header: SegmentHeader,
     membership: Option<Bytes>,
-    mut seen: impl FnMut(&Frame<'_>),
+    mut visit: impl FnMut(&Frame<'_>),
 ) -> io::Result<Scanned> {
     let mut scanned = Scanned::empty(header, membership);
     let mut expected = ExpectedEntry::after(header.group, header.previous, header.base_offset);
-    let mut begins = false;
+    let mut has_first_part = false;
     loop {
         match next_entry(reader, scanned.end, &expected)? {
             Ok(frame) => {
@@ -245,15 +245,15 @@ pub(crate) fn scan_entries<F: DiskFile>(
 
                 if scanned.is_snapshot {
                     let head = SnapshotPart::head(frame.payload());
-                    begins |= matches!(head, Some((0, _)));
-                    scanned.is_whole_snapshot = begins && matches!(head, Some((_, true)));
+                    has_first_part |= matches!(head, Some((0, _)));
+                    scanned.is_whole_snapshot = has_first_part && matches!(head, Some((_, true)));
                 }
 
-                if scanned
+                let is_new_term = scanned
                     .terms
                     .last()
-                    .is_none_or(|last| last.term != header.id.term)
-                {
+                    .is_none_or(|last| last.term != header.id.term);
+                if is_new_term {
                     scanned.terms.push(header.id);
                 }
 
@@ -266,7 +266,7 @@ pub(crate) fn scan_entries<F: DiskFile>(
                 scanned
                     .dirty
                     .note(&scanned.header, header.id.index, scanned.end, time_max);
-                seen(&frame);
+                visit(&frame);
                 expected.advance(&frame);
             }
             Err(damage) => {
@@ -361,9 +361,9 @@ pub(crate) fn next_entry<'r, F: DiskFile>(
         Err(EntryError::Version { found }) if found > entry::VERSION => {
             let bytes_needed = entry::HEADER_BYTES as u64 + u64::from(u32_at(head, 36));
             let frame = reader.bytes(at, bytes_needed)?;
-            let good = frame.is_some_and(|frame| u32_at(frame, 0) == crc32(&frame[4..]));
+            let is_intact = frame.is_some_and(|frame| u32_at(frame, 0) == crc32(&frame[4..]));
             let damaged = EntryError::Version { found }.into();
-            return Ok(Err(if good {
+            return Ok(Err(if is_intact {
                 Damage::NewerEntry { found }
             } else {
                 damaged
@@ -530,9 +530,9 @@ impl<'a, F: DiskFile> Reader<'a, F> {
         let buffered =
             at >= self.buffer_at && at + count <= self.buffer_at + self.buffer.len() as u64;
         if !buffered {
-            let want = count.max(READ_BYTES).min(self.len - at);
+            let read_bytes = count.max(READ_BYTES).min(self.len - at);
             self.buffer
-                .resize(usize::try_from(want).map_err(io::Error::other)?, 0);
+                .resize(usize::try_from(read_bytes).map_err(io::Error::other)?, 0);
             self.buffer_at = at;
             self.file.read_at(&mut self.buffer, at)?;
         }

@@ -113,18 +113,18 @@ impl FileBytes {
 
     /// Corrupts the live bytes only, like a fault in the page cache. Unsynced sectors are spared. Returns whether the
     /// corruption was applied.
-    pub(super) fn corrupt_live(&mut self, rot: LiveCorruption) -> bool {
-        let spared = |at: u64| self.unsynced.contains_key(&(at / SECTOR_BYTES));
-        match rot {
-            LiveCorruption::Flip { at, bit } if at < self.len() && !spared(at) => {
+    pub(super) fn corrupt_live(&mut self, corruption: LiveCorruption) -> bool {
+        let is_unsynced = |at: u64| self.unsynced.contains_key(&(at / SECTOR_BYTES));
+        match corruption {
+            LiveCorruption::Flip { at, bit } if at < self.len() && !is_unsynced(at) => {
                 Arc::make_mut(&mut self.live)[index(at)] ^= 1 << (bit % 8);
             }
-            LiveCorruption::Lost { at } if at < self.len() && !spared(at) => {
+            LiveCorruption::Lost { at } if at < self.len() && !is_unsynced(at) => {
                 let from = index(at / SECTOR_BYTES * SECTOR_BYTES);
                 let up_to = (from + index(SECTOR_BYTES)).min(self.live.len());
                 Arc::make_mut(&mut self.live)[from..up_to].fill(0);
             }
-            LiveCorruption::Misdirected { at, meant } if at < self.len() && !spared(at) => {
+            LiveCorruption::Misdirected { at, meant } if at < self.len() && !is_unsynced(at) => {
                 let stray = sector_of(&self.live, meant / SECTOR_BYTES);
                 put_sector(grown(&mut self.live, 0), at / SECTOR_BYTES, &stray);
             }

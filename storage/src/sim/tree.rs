@@ -81,8 +81,8 @@ impl Tree {
 
     /// Returns the subdirectory `name`, creating it if necessary.
     fn child_dir(&mut self, name: &str) -> io::Result<Arc<Mutex<Self>>> {
-        let made = || Node::Dir(Arc::new(Mutex::new(Self::default())));
-        match self.live.entry(name.to_owned()).or_insert_with(made) {
+        let new_dir = || Node::Dir(Arc::new(Mutex::new(Self::default())));
+        match self.live.entry(name.to_owned()).or_insert_with(new_dir) {
             Node::Dir(dir) => Ok(Arc::clone(dir)),
             Node::File(_) => Err(io::ErrorKind::NotADirectory.into()),
         }
@@ -224,12 +224,13 @@ impl Tree {
                 continue;
             };
 
-            let same = live.map(Node::id) == durable.map(Node::id);
-            let outcome = if same || *happened.entry(decider.id()).or_insert_with(|| rng.coin()) {
-                live
-            } else {
-                durable
-            };
+            let is_unchanged = live.map(Node::id) == durable.map(Node::id);
+            let outcome =
+                if is_unchanged || *happened.entry(decider.id()).or_insert_with(|| rng.coin()) {
+                    live
+                } else {
+                    durable
+                };
             if let Some(node) = outcome {
                 survivors.insert(name.clone(), node.clone());
             }

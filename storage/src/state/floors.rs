@@ -110,9 +110,9 @@ fn path(dir: &Path) -> PathBuf {
 
 /// Reads the file that records how far each log was fsynced, ignoring corrupt records.
 pub(super) fn read<D: Disk>(disk: &D, dir: &Path) -> io::Result<FloorsRead> {
-    let mut found = FloorsRead::default();
+    let mut content = FloorsRead::default();
     let file = match disk.open(&path(dir)) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(found),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(content),
         file => file?,
     };
     let bytes = file.read(0, file.len()?)?;
@@ -120,15 +120,15 @@ pub(super) fn read<D: Disk>(disk: &D, dir: &Path) -> io::Result<FloorsRead> {
 
     for slot in slots.iter().filter_map(FloorSlot::decode) {
         match slot {
-            FloorSlot::StateSynced(synced, _) => found.state_synced = Some(synced),
+            FloorSlot::StateSynced(synced, _) => content.state_synced = Some(synced),
             FloorSlot::Floor(group, floor) => {
-                let known = found.floors.entry(group).or_default();
-                *known = floor.max(*known);
+                let highest = content.floors.entry(group).or_default();
+                *highest = floor.max(*highest);
             }
         }
     }
 
-    Ok(found)
+    Ok(content)
 }
 
 impl<D: Disk> Floors<D> {
@@ -137,16 +137,16 @@ impl<D: Disk> Floors<D> {
     pub(super) fn begin(
         disk: D,
         dir: &Path,
-        journal: Synced,
-        floors: impl Iterator<Item = (GroupId, Position)>,
+        state_synced: Synced,
+        initial_floors: impl Iterator<Item = (GroupId, Position)>,
         stale: BTreeSet<GroupId>,
     ) -> io::Result<Self> {
-        let mut begun = Self {
+        let mut floors = Self {
             disk,
             dir: dir.to_path_buf(),
             file: None,
             birth: 0,
-            slots: vec![Some(FloorSlot::StateSynced(journal, 0))],
+            slots: vec![Some(FloorSlot::StateSynced(state_synced, 0))],
             places: GroupMap::default(),
             free: Vec::new(),
             changed: BTreeSet::new(),
@@ -154,35 +154,35 @@ impl<D: Disk> Floors<D> {
             stale,
         };
 
-        for (group, floor) in floors {
-            begun.note(group, floor);
+        for (group, floor) in initial_floors {
+            floors.note(group, floor);
         }
 
-        begun.file = match begun.rewrite(journal) {
+        floors.file = match floors.rewrite(state_synced) {
             Ok(file) => Some(file),
             // Fall back to the state file's floors. Keep the old file, because the next startup would report it as
             // missing.
-            Err(error) if error.kind() == io::ErrorKind::StorageFull && begun.has_file()? => None,
+            Err(error) if error.kind() == io::ErrorKind::StorageFull && floors.has_file()? => None,
             Err(error) => return Err(error),
         };
-        begun.changed.clear();
-        Ok(begun)
+        floors.changed.clear();
+        Ok(floors)
     }
 
     fn has_file(&self) -> io::Result<bool> {
-        inspect(&self.disk, &self.dir).map(|found| found != FloorsFile::Missing)
+        inspect(&self.disk, &self.dir).map(|status| status != FloorsFile::Missing)
     }
 
-    fn rewrite(&mut self, journal: Synced) -> io::Result<Arc<D::File>> {
-        let aside = self.dir.join("floors.new");
-        match self.disk.remove(&aside) {
+    fn rewrite(&mut self, state_synced: Synced) -> io::Result<Arc<D::File>> {
+        let temporary = self.dir.join("floors.new");
+        match self.disk.remove(&temporary) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
             Ok(()) | Err(_) => {}
         }
 
-        let file = self.disk.create(&aside)?;
+        let file = self.disk.create(&temporary)?;
         let birth = file.birth()?;
-        let first = FloorSlot::StateSynced(journal, birth);
+        let first = FloorSlot::StateSynced(state_synced, birth);
         file.write_at(
             &[
                 IoSlice::new(&first.encode()),
@@ -192,9 +192,11 @@ impl<D: Disk> Floors<D> {
         )?;
 
         file.sync_data()?;
-        self.disk.rename(&aside, &path(&self.dir))?;
+        self.disk.rename(&temporary, &path(&self.dir))?;
         self.disk.sync_dir(&self.dir)?;
-        (self.birth, self.slots[0]) = (birth, Some(first));
+
+        self.birth = birth;
+        self.slots[0] = Some(first);
         self.stale.clear();
         Ok(file)
     }
@@ -240,8 +242,8 @@ impl<D: Disk> Floors<D> {
 
     /// Sets how far the shard's file of Raft terms and votes is fsynced, to be recorded by the next write of the
     /// `floors` file.
-    pub(super) fn note_state_synced(&mut self, journal: Synced) {
-        self.put(0, Some(FloorSlot::StateSynced(journal, self.birth)));
+    pub(super) fn note_state_synced(&mut self, state_synced: Synced) {
+        self.put(0, Some(FloorSlot::StateSynced(state_synced, self.birth)));
     }
 
     fn put(&mut self, place: usize, slot: Option<FloorSlot>) {
@@ -253,10 +255,13 @@ impl<D: Disk> Floors<D> {
 
     /// Writes the fsynced log positions that have changed, with one call for records that are close together in the
     /// file. If a replica is being recreated, durably erases the position of its old log.
-    pub(super) fn write(&mut self, journal: Synced) -> io::Result<()> {
+    pub(super) fn write(&mut self, state_synced: Synced) -> io::Result<()> {
         if self.is_outdated {
-            match (self.rewrite(journal), &self.file) {
-                (Ok(file), _) => (self.file, self.changed) = (Some(file), BTreeSet::new()),
+            match (self.rewrite(state_synced), &self.file) {
+                (Ok(file), _) => {
+                    self.file = Some(file);
+                    self.changed = BTreeSet::new();
+                }
                 // Erase in place: the new replica's vote is written regardless, and supersedes the state file's removal
                 // record.
                 (Err(_), Some(file)) => self.erase(file)?,
@@ -265,7 +270,7 @@ impl<D: Disk> Floors<D> {
             self.is_outdated = false;
         }
 
-        self.note_state_synced(journal);
+        self.note_state_synced(state_synced);
         let Some(file) = &self.file else {
             return Ok(());
         };

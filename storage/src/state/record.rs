@@ -212,11 +212,11 @@ impl SlotRecord {
             });
         }
 
-        let found = u32_at(slot, 60);
-        if found != generation {
+        let stored_generation = u32_at(slot, 60);
+        if stored_generation != generation {
             return Err(SlotError::Generation {
                 expected: generation,
-                found,
+                found: stored_generation,
             });
         }
 
@@ -238,7 +238,7 @@ impl SlotRecord {
             KIND_REMOVED => StateChange::Removed(group),
             KIND_MARK => StateChange::Mark,
             KIND_DELETIONS_THROUGH => StateChange::DeletionsThrough(Index(u64_at(slot, 40))),
-            found => return Err(SlotError::Kind { found }),
+            kind => return Err(SlotError::Kind { found: kind }),
         };
 
         Ok(Self {

@@ -63,25 +63,25 @@ impl<D: Disk> Rewrite<D> {
     }
 
     fn replace(&self) -> Result<Outcome<D>, Failure> {
-        let _held = self.disk.hold_dir(&self.dir)?;
-        let aside = self.dir.join("state.new");
-        self.remove(&aside)?;
+        let _dir_hold = self.disk.hold_dir(&self.dir)?;
+        let temporary = self.dir.join("state.new");
+        self.remove(&temporary)?;
 
-        let new = self.write(&aside).and_then(|new| {
-            self.disk.rename(&aside, &path(&self.dir))?;
-            Ok(new)
+        let outcome = self.write(&temporary).and_then(|outcome| {
+            self.disk.rename(&temporary, &path(&self.dir))?;
+            Ok(outcome)
         });
-        if let Err(Failure::Refused(_)) = new {
+        if let Err(Failure::Refused(_)) = outcome {
             // The temporary file may hold the last free space. If the removal fails, the next rewrite repeats it.
-            drop(self.remove(&aside));
+            drop(self.remove(&temporary));
         }
 
-        let new = new?;
+        let outcome = outcome?;
         self.disk.sync_dir(&self.dir).map_err(Failure::SyncFailed)?;
-        Ok(new)
+        Ok(outcome)
     }
 
-    fn write(&self, aside: &Path) -> Result<Outcome<D>, Failure> {
+    fn write(&self, temporary: &Path) -> Result<Outcome<D>, Failure> {
         let Header {
             generation,
             first,
@@ -90,7 +90,7 @@ impl<D: Disk> Rewrite<D> {
         } = self.header;
         let slots = encode(&self.bodies, generation, first, synced_through);
         let allocated = whole_pages(self.capacity_bytes);
-        let file = self.disk.create(aside)?;
+        let file = self.disk.create(temporary)?;
         file.allocate(0, allocated)?;
         file.write_at(
             &[IoSlice::new(&self.header.encode()), IoSlice::new(&slots)],

@@ -140,9 +140,9 @@ impl<D: Disk> SlotFile<D> {
         // A failed write may have left complete records with valid sequences. Pad with marks to overwrite them all, or
         // a crash could restore an older vote after a newer one.
         let mut bodies = bodies.to_vec();
-        let reach =
+        let dirty_count =
             usize::try_from(self.dirty_slots.saturating_sub(self.slots)).unwrap_or(usize::MAX);
-        bodies.resize(bodies.len().max(reach), StateChange::Mark);
+        bodies.resize(bodies.len().max(dirty_count), StateChange::Mark);
 
         let slots = encode(
             &bodies,
@@ -150,18 +150,18 @@ impl<D: Disk> SlotFile<D> {
             self.next_sequence,
             self.synced_through,
         );
-        let needed = at + slots.len() as u64;
 
+        let needed = at + slots.len() as u64;
         if needed > self.allocated {
             let up_to = whole_pages(needed.max(self.allocated + STEP_BYTES));
             file.allocate(self.allocated, up_to)?;
             self.allocated = up_to;
         }
 
-        let slots_then = self.slots + bodies.len() as u64;
-        self.dirty_slots = slots_then;
+        let slots_after = self.slots + bodies.len() as u64;
+        self.dirty_slots = slots_after;
         file.write_at(&[IoSlice::new(&slots)], at)?;
-        self.slots = slots_then;
+        self.slots = slots_after;
         self.next_sequence += bodies.len() as u64;
         self.recorded += bodies.len() as u64;
         self.marked_through = self.synced_through;
@@ -222,9 +222,9 @@ impl<D: Disk> SlotFile<D> {
     }
 
     /// Records that an fsync has completed, and has made the records up to the given counters durable.
-    pub(super) fn synced(&mut self, Written { through, recorded }: Written) {
-        self.recorded_synced = self.recorded_synced.max(recorded);
-        self.synced_through = self.synced_through.max(through);
+    pub(super) fn synced(&mut self, written: Written) {
+        self.recorded_synced = self.recorded_synced.max(written.recorded);
+        self.synced_through = self.synced_through.max(written.through);
     }
 }
 
@@ -263,7 +263,7 @@ pub(super) struct Content {
 /// result uses that position.
 pub(super) fn read<D: Disk>(disk: &D, dir: &Path, shard: u32) -> Result<Content, StateError> {
     let file = path(dir);
-    let found = floors::read(disk, dir).map_err(|source| StateError::Io {
+    let floors_read = floors::read(disk, dir).map_err(|source| StateError::Io {
         file: file.clone(),
         source,
     })?;
@@ -316,16 +316,16 @@ pub(super) fn read<D: Disk>(disk: &D, dir: &Path, shard: u32) -> Result<Content,
         return Err(StateError::Shortened { file, bytes });
     }
 
-    let left = found
+    let state_synced = floors_read
         .state_synced
         .filter(|(generation, _)| *generation == header.generation);
-    let synced_through = left
+    let synced_through = state_synced
         .map_or(0, |(_, synced_through)| synced_through)
         .max(header.synced_through);
     let Records {
         mut groups,
         removed,
-        deletions_through: followed,
+        deletions_through,
         recovery,
     } = read_records(&slots[1..], &header, synced_through).map_err(|(slot, reason)| {
         StateError::Damaged {
@@ -335,18 +335,18 @@ pub(super) fn read<D: Disk>(disk: &D, dir: &Path, shard: u32) -> Result<Content,
         }
     })?;
 
-    let stale = found
+    let stale = floors_read
         .floors
         .keys()
         .copied()
         .filter(|group| removed.contains(group))
         .collect();
 
-    for (group, floor) in found
+    let live_floors = floors_read
         .floors
         .into_iter()
-        .filter(|(group, _)| !removed.contains(group))
-    {
+        .filter(|(group, _)| !removed.contains(group));
+    for (group, floor) in live_floors {
         let state = groups.entry(group).or_default();
         state.floor = state.floor.max(floor);
     }
@@ -357,7 +357,7 @@ pub(super) fn read<D: Disk>(disk: &D, dir: &Path, shard: u32) -> Result<Content,
     Ok(Content {
         groups,
         stale,
-        deletions_through: followed,
+        deletions_through,
         recovery,
         generation: header.generation,
         recorded,
@@ -384,7 +384,7 @@ fn read_records(
     let Records {
         mut groups,
         mut removed,
-        deletions_through: mut followed,
+        mut deletions_through,
         mut recovery,
     } = Records::default();
 
@@ -420,7 +420,7 @@ fn read_records(
                     }
                     StateChange::Mark => {}
                     StateChange::DeletionsThrough(through) => {
-                        followed = super::deletions_after(followed, through)
+                        deletions_through = super::deletions_after(deletions_through, through)
                     }
                 }
             }
@@ -445,7 +445,7 @@ fn read_records(
     Ok(Records {
         groups,
         removed,
-        deletions_through: followed,
+        deletions_through,
         recovery,
     })
 }
