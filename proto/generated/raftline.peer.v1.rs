@@ -734,6 +734,9 @@ pub struct Refusal {
     /// A human-readable explanation that names both brokers and the remedy.
     #[prost(string, tag = "2")]
     pub message: ::prost::alloc::string::String,
+    /// With OLD_COPY, whether the sender was removed from the cluster. Older brokers say so only in the message.
+    #[prost(bool, tag = "3")]
+    pub is_removal: bool,
 }
 /// Messages for many groups, combined into one frame.
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -58,7 +58,7 @@ pub(crate) async fn set_user(
         Ok(AccessRecord::Credential {
             user: request.name.as_str().into(),
             mechanism,
-            credential: made.transpose()?,
+            credential: made.transpose().map_err(|error| error.to_string())?,
         })
     });
     let changes = changes.collect();

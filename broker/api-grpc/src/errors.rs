@@ -8,13 +8,14 @@ use raftline_proto::ids::NodeId;
 use raftline_services::admission::logins::LoginError;
 use raftline_services::admission::permissions::Denial;
 use raftline_services::cluster::{Reason, Refused, TopicError};
+use raftline_services::partitions::ReadOnlyTopic;
 use raftline_services::request::RequestContext;
 use raftline_shard::types::{ControllerError, DisplayName, FetchError, ProduceError};
 use std::fmt;
 
 /// Starts the last sentence of an error after which a change may have taken effect. The Rust client states that in
 /// its own words, so it cuts the message at this text.
-pub(crate) const OUTCOME_UNKNOWN: &str = "The outcome is unknown";
+pub(crate) const OUTCOME_UNKNOWN: &str = raftline_proto::released_texts::OUTCOME_UNKNOWN;
 
 /// A topic name and partition index from a request. Displays as `topic/partition`.
 #[derive(Clone, Copy, Debug)]
@@ -79,7 +80,9 @@ pub(crate) fn denial_status(Denial(why): Denial) -> tonic::Status {
 /// Converts a failed login to a gRPC status, which fails the whole call.
 pub(crate) fn login_status(found: LoginError) -> tonic::Status {
     match found {
-        LoginError::Refused(why) => tonic::Status::unauthenticated(why),
+        LoginError::WrongPassword | LoginError::Refused(_) => {
+            tonic::Status::unauthenticated(found.to_string())
+        }
         LoginError::Unavailable => tonic::Status::unavailable(found.to_string()),
     }
 }
@@ -141,9 +144,9 @@ pub(crate) fn internal_topic(name: &str, reason: &'static str) -> Error {
 }
 
 /// Builds the error for a write to an internal topic or a table. Both have the same error code.
-pub(crate) fn read_only(message: String) -> Error {
+pub(crate) fn read_only(found: ReadOnlyTopic) -> Error {
     Error {
-        message,
+        message: found.to_string(),
         ..internal_topic("", "")
     }
 }
@@ -201,13 +204,10 @@ pub(crate) fn denied(context: &RequestContext) -> Error {
 }
 
 pub(crate) fn unexpected(found: &impl fmt::Debug) -> Error {
-    error(
-        ErrorCode::StorageError,
-        format!(
-            "internal error: the request produced the wrong kind of result, `{found:?}`. This is a bug in \
-             Raftline. Please report it with `raftline debug bundle`"
-        ),
-    )
+    tracing::debug!(?found, "a request produced the wrong kind of result");
+    let text = "internal error: the request produced the wrong kind of result. This is a bug in \
+        Raftline. Please report it with `raftline debug bundle`";
+    error(ErrorCode::StorageError, text.to_owned())
 }
 
 pub(crate) fn batch(place: PartitionName<'_>, found: &BatchError) -> Error {

@@ -56,8 +56,8 @@ impl ReplyPieces {
             if bytes + piece.len() > REPLY_CHUNK_BYTES {
                 break;
             }
-            count = count + 1;
-            bytes = bytes + piece.len();
+            count += 1;
+            bytes += piece.len();
         }
 
         let mut chunk = Vec::with_capacity(bytes);

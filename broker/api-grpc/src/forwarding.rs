@@ -15,9 +15,9 @@ use raftline_proto::peer::{
     MachineReplies, MetadataPart, ReadEndsReply, ReadEndsRequest, ReadMetadataRequest,
     ReadTermsReply, ReadTermsRequest, TransferLeadershipReply, TransferLeadershipRequest,
 };
+use raftline_proto::released_texts::UNSUPPORTED_INQUIRY;
 use raftline_services::audit::{self, changes};
 use raftline_services::broker::Broker;
-use raftline_services::inquiry::OTHER_VERSION;
 use raftline_shard::controller::snapshots;
 use raftline_shard::image::MetadataImage;
 use raftline_shard::limits::MOVES_LEVEL;
@@ -36,7 +36,7 @@ impl ForwardingService {
         self.0
             .identity
             .check_cluster(cluster_name)
-            .map_err(Status::failed_precondition)
+            .map_err(|error| Status::failed_precondition(error.to_string()))
     }
 }
 
@@ -165,8 +165,8 @@ impl Forwarding for ForwardingService {
             inquiry,
         } = request.into_inner();
         self.check(&cluster_name)?;
-        let inquiry =
-            serde_json::from_str(&inquiry).map_err(|_| Status::invalid_argument(OTHER_VERSION))?;
+        let inquiry = serde_json::from_str(&inquiry)
+            .map_err(|_| Status::invalid_argument(UNSUPPORTED_INQUIRY))?;
         let (answer, batches) = self.0.inspection.answer_inquiry(inquiry).await;
         Ok(Response::new(InspectReply { answer, batches }))
     }

@@ -27,7 +27,7 @@ pub(crate) fn replies(
                 return Poll::Ready(None);
             };
             if let Err(why) = broker.identity.check_cluster(&batch.cluster_name) {
-                return Poll::Ready(Some(Err(Status::failed_precondition(why))));
+                return Poll::Ready(Some(Err(Status::failed_precondition(why.to_string()))));
             }
 
             for Call {

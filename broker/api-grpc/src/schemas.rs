@@ -19,8 +19,8 @@ type Deadline = Option<Monotonic>;
 fn schema_error(found: SchemaRefusal) -> Error {
     let code = match found {
         SchemaRefusal::Undecided(refused) => return errors::rejection(refused),
-        SchemaRefusal::Failed(why) if why.starts_with("internal error") => {
-            return errors::error(ErrorCode::StorageError, why);
+        SchemaRefusal::UnexpectedReply => {
+            return errors::error(ErrorCode::StorageError, found.to_string());
         }
         SchemaRefusal::Failed(why) => {
             let text = format!(

@@ -41,7 +41,7 @@ use raftline_services::admission::permissions::RequiredPermission::{
 };
 use raftline_services::broker::Broker;
 use raftline_services::groups::router::AllGroups;
-use raftline_services::inquiry::json_text;
+use raftline_services::inquiry::{InquiryError, json_text};
 use raftline_services::inspection::ReplicaLogState;
 use raftline_services::inspection::answer_cache::RecentAnswers;
 use raftline_services::request::RequestContext;
@@ -72,7 +72,7 @@ pub(crate) struct Console {
 }
 
 /// Each broker's response to a query about replicas: one state per requested Raft group, or an error.
-type ReplicaLogStates = BTreeMap<NodeId, Result<Vec<Option<ReplicaLogState>>, String>>;
+type ReplicaLogStates = BTreeMap<NodeId, Result<Vec<Option<ReplicaLogState>>, InquiryError>>;
 
 /// A console request that has passed authentication, ACLs and quotas, and the identity of its user.
 #[derive(Clone)]

@@ -195,7 +195,9 @@ impl From<SchemaRefusal> for HttpError {
                 };
                 (StatusCode::INTERNAL_SERVER_ERROR, code)
             }
-            SchemaRefusal::Failed(_) => (StatusCode::INTERNAL_SERVER_ERROR, 50001),
+            SchemaRefusal::UnexpectedReply | SchemaRefusal::Failed(_) => {
+                (StatusCode::INTERNAL_SERVER_ERROR, 50001)
+            }
         };
 
         Self::new(status, code, found.to_string())

@@ -417,15 +417,15 @@ fn not_logged_in(visitor: &ClientIdentity, error: LoginError) -> Response {
             HttpError::new(StatusCode::SERVICE_UNAVAILABLE, 503, error.to_string()).into_response()
         }
         // Sends no password challenge: the password would travel in plain text and be rejected anyway.
-        LoginError::Refused(why) if visitor.refusal.is_some() => {
-            HttpError::new(StatusCode::FORBIDDEN, 40301, why).into_response()
+        LoginError::WrongPassword | LoginError::Refused(_) if visitor.refusal.is_some() => {
+            HttpError::new(StatusCode::FORBIDDEN, 40301, error.to_string()).into_response()
         }
-        LoginError::Refused(why) => (
+        LoginError::WrongPassword | LoginError::Refused(_) => (
             [(
                 header::WWW_AUTHENTICATE,
                 r#"Basic realm="raftline", charset="UTF-8""#,
             )],
-            HttpError::new(StatusCode::UNAUTHORIZED, 401, why),
+            HttpError::new(StatusCode::UNAUTHORIZED, 401, error.to_string()),
         )
             .into_response(),
     }

@@ -477,7 +477,7 @@ fn done(answer: Result<GroupResponse, GroupError>) -> i16 {
 /// Logs a response of the wrong type, which is a bug in the coordinator, and returns a retriable code.
 pub(crate) fn unexpected(found: &GroupResponse) -> i16 {
     tracing::error!(
-        ?found,
+        found = found.name(),
         "internal error: a consumer group request failed, and the client can retry it. Please report it \
          with `raftline debug bundle`. Detail for developers:"
     );

@@ -202,7 +202,7 @@ async fn begin(
 
     let writable = match Writable::of(topic) {
         Ok(writable) => writable,
-        Err(why) => return refused(ErrorCode::InvalidTopicException, why),
+        Err(why) => return refused(ErrorCode::InvalidTopicException, why.to_string()),
     };
 
     let (record, is_here) = match listener.broker.partitions.find(topic, index) {

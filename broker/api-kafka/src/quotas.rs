@@ -156,7 +156,7 @@ fn changes(entry: &alter_client_quotas_request::EntryData) -> Result<Vec<AccessR
                 .transpose()?,
         };
 
-        check(&change)?;
+        check(&change).map_err(|error| error.to_string())?;
         if changes.insert(kind, change).is_some() {
             return Err(format!(
                 "the quota {kind} appears in the request more than once"

@@ -156,7 +156,7 @@ impl SaslSession {
             Body::SaslAuthenticate(asked) => {
                 let (answer, goes_on) = match self.step(&asked.auth_bytes).await {
                     Ok(message) => (self.success_response(message), Ok(())),
-                    Err(LoginError::Refused(why)) => (
+                    Err(why @ (LoginError::WrongPassword | LoginError::Refused(_))) => (
                         refusal(
                             ErrorCode::SaslAuthenticationFailed,
                             &format!("Authentication failed: {why}"),

@@ -15,7 +15,7 @@ use raftline_kafka::kafka_protocol::messages::{
 };
 use raftline_proto::access::{AccessRecord, ScramMechanism};
 use raftline_services::cluster::access::credential;
-use raftline_shard::controller::access::check;
+use raftline_shard::controller::access::{InvalidAccess, check};
 use raftline_shard::image::access::Access;
 use std::collections::BTreeMap;
 
@@ -155,7 +155,8 @@ fn changes(
     user: &str,
     asked: &[CredentialChange<'_>],
 ) -> Result<Vec<AccessRecord>, KafkaError> {
-    let unacceptable = |why| (ErrorCode::UnacceptableCredential, why);
+    let unacceptable =
+        |error: InvalidAccess| (ErrorCode::UnacceptableCredential, error.to_string());
     let changes = asked.iter().enumerate().map(|(at, &(code, new))| {
         let unknown = || {
             (

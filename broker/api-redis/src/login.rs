@@ -6,7 +6,7 @@ use crate::session::{Refusal, Session};
 use raftline_proto::resp::parse_integer;
 use raftline_proto::resp::reply::{Protocol, ReplyWriter};
 use raftline_security::Secret;
-use raftline_security::sasl::{Evidence, Mechanism, SaslError};
+use raftline_security::sasl::{Evidence, Mechanism};
 use raftline_services::admission::logins::LoginError;
 use raftline_services::request::RequestContext;
 use std::sync::Arc;
@@ -49,7 +49,7 @@ impl Session {
         let login =
             self.listener.broker.admission.log_in(&request, evidence).await.map_err(|error| match error {
                 // Redis's own text already says this.
-                LoginError::Refused(why) if why == SaslError::WrongPassword.to_string() => {
+                LoginError::WrongPassword => {
                     "WRONGPASS invalid username-password pair or user is disabled.".to_owned()
                 }
                 LoginError::Refused(_) if !has_plain => {

@@ -6,4 +6,5 @@ pub mod allocator;
 pub mod build;
 pub mod clock;
 pub mod limits;
+pub mod log_fields;
 pub mod log_limit;

@@ -14,7 +14,7 @@ mod token_keys;
 pub use certificates::{Certificates, ClientCertificate};
 pub use jwks_client::is_loopback;
 pub use peer_names::{CertifiedPeer, PeerName};
-pub use peer_tls::{PeerConnector, PeerProtocol};
+pub use peer_tls::{NoTlsAnswer, PeerConnector, PeerProtocol};
 pub use policy::{
     AclMode, ConnectionLimits, ListenerSecurity, OAuthConfig, PeerTls, SecurityConfig, TlsFiles,
     TlsMode,

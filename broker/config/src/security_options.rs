@@ -6,6 +6,7 @@ use crate::security::{
     AclMode, ConnectionLimits, ListenerSecurity, OAuthConfig, PeerName, PeerTls, SecurityConfig,
     TlsFiles, TlsMode, is_loopback,
 };
+use raftline_security::mapping::RuleSyntaxError;
 use raftline_security::sasl::Mechanism;
 use raftline_security::tokens::TokenRules;
 use std::collections::BTreeMap;
@@ -107,8 +108,9 @@ impl Reader<'_> {
                 PeerName::parse,
             )?,
             tls: self.tls_files(&listeners, peers)?,
-            principal_rules: rules
-                .map_err(|expected: String| self.invalid("tls-principal-rules", &expected))?,
+            principal_rules: rules.map_err(|error: RuleSyntaxError| {
+                self.invalid("tls-principal-rules", &error.expected)
+            })?,
             mechanisms: self.mechanisms()?,
             oauth: self.oauth()?,
             session_max: Some(self.duration("sasl-session-max-ms", 0, 7 * 86_400_000)?)

@@ -220,7 +220,7 @@ fn expand_paths(key: &Key, value: &mut Value, home: Option<&Path>) -> Result<(),
                 key: key.name,
                 value: text.clone(),
                 origin: value.origin.clone(),
-                expected: expected.to_owned(),
+                expected: expected.to_string(),
             })?;
         *text = expanded.display().to_string();
     }

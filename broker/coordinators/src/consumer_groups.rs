@@ -81,14 +81,15 @@ pub use snapshot::Cursor;
 pub use subscription::assignment_of;
 
 use alloc::collections::{BTreeMap, BTreeSet};
-use alloc::string::{String, ToString};
+use alloc::string::String;
 use alloc::vec::Vec;
 use consumer::{Topics, TopicsChange};
 use leader::{LeaderContext, LeaderState};
 use limits::GroupsConfig;
 use pending_log::{CallContext, CommitAction};
 use raftline_machines::machine::{
-    Abort, EncodedRecord, Expiry, Integrity, KeyValue, Machine, State, StatePart, TopicSummary,
+    Abort, EncodedRecord, Expiry, Integrity, KeyValue, LoadError, Machine, State, StatePart,
+    TopicSummary,
 };
 use raftline_proto::batch::Record;
 use raftline_proto::ids::Term;
@@ -143,21 +144,18 @@ impl Groups {
     }
 
     /// Applies a committed record, given as its key and value in the log.
-    fn load_encoded(&mut self, key: &[u8], value: Option<&[u8]>) -> Result<(), String> {
-        let unknown = |error: codec::RecordError| error.to_string();
+    fn load_encoded(&mut self, key: &[u8], value: Option<&[u8]>) -> Result<(), LoadError> {
         if !codec::earlier::is_earlier(key) {
-            match codec::decode_offset_commit(key, value).map_err(unknown)? {
+            match codec::decode_offset_commit(key, value)? {
                 Some((group, topic, partition, value)) => {
                     self.store.commit(group, topic, partition, value)
                 }
-                None => self
-                    .store
-                    .apply(&GroupRecord::decode(key, value).map_err(unknown)?),
+                None => self.store.apply(&GroupRecord::decode(key, value)?),
             }
             return Ok(());
         }
 
-        for record in codec::earlier::decode(key, value).map_err(unknown)? {
+        for record in codec::earlier::decode(key, value)? {
             self.store.apply(&record);
         }
 
@@ -208,11 +206,11 @@ impl Groups {
 }
 
 impl State for Groups {
-    fn load(&mut self, record: &Record<'_>) -> Result<(), String> {
+    fn load(&mut self, record: &Record<'_>) -> Result<(), LoadError> {
         self.load_encoded(record.key.unwrap_or_default(), record.value)
     }
 
-    fn restore(&mut self, part: &[u8]) -> Result<u64, String> {
+    fn restore(&mut self, part: &[u8]) -> Result<u64, LoadError> {
         self.load_snapshot_part(part)
     }
 

@@ -4,7 +4,7 @@ use alloc::borrow::ToOwned;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::fmt;
-use raftline_machines::machine::unreadable;
+use raftline_machines::machine::LoadError;
 use raftline_proto::cursor::{CursorError, Reader, Writer};
 
 pub(crate) type Read<T> = Result<T, RecordError>;
@@ -301,30 +301,24 @@ impl From<CursorError> for RecordError {
 impl fmt::Display for RecordError {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Malformed(error) => formatter.write_str(&unreadable(error)),
-            Self::Kind { found } => {
-                write!(
-                    formatter,
-                    "its stored data is in a newer format (unknown kind {found}): run a newer Raftline on \
-                     this broker"
-                )
-            }
-            Self::Version { found } => {
-                write!(
-                    formatter,
-                    "its stored data is in a newer format (unknown version {found}): run a newer Raftline \
-                     on this broker"
-                )
-            }
-            Self::Tag { found } => {
-                formatter.write_str(&unreadable(format_args!("unknown tag {found}")))
-            }
-            Self::Number { found } => {
-                formatter.write_str(&unreadable(format_args!("out-of-range number {found}")))
-            }
-            Self::NoTopicName { id } => formatter.write_str(&unreadable(format_args!(
-                "topic id {id:032x} has no topic name"
-            ))),
+            Self::Malformed(error) => write!(formatter, "{error}"),
+            Self::Kind { found } => write!(formatter, "unknown kind {found}"),
+            Self::Version { found } => write!(formatter, "unknown version {found}"),
+            Self::Tag { found } => write!(formatter, "unknown tag {found}"),
+            Self::Number { found } => write!(formatter, "out-of-range number {found}"),
+            Self::NoTopicName { id } => write!(formatter, "topic id {id:032x} has no topic name"),
+        }
+    }
+}
+
+impl From<RecordError> for LoadError {
+    fn from(error: RecordError) -> Self {
+        match error {
+            RecordError::Kind { .. } | RecordError::Version { .. } => Self::newer_format(error),
+            RecordError::Malformed(_)
+            | RecordError::Tag { .. }
+            | RecordError::Number { .. }
+            | RecordError::NoTopicName { .. } => Self::unreadable(error),
         }
     }
 }

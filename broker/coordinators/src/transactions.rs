@@ -19,12 +19,12 @@ mod transitions;
 pub mod types;
 
 use alloc::collections::BTreeMap;
-use alloc::string::{String, ToString};
+use alloc::string::String;
 use alloc::sync::Arc;
 use leader::{Coordinator, Leader};
 use limits::TransactionsConfig;
 use raftline_machines::machine::{
-    Abort, CallId, EncodedRecord, Expiry, Integrity, Machine, Outputs, State,
+    Abort, CallId, EncodedRecord, Expiry, Integrity, LoadError, Machine, Outputs, State,
 };
 use raftline_proto::batch::Record;
 use raftline_proto::ids::Term;
@@ -101,16 +101,14 @@ impl Transactions {
 }
 
 impl State for Transactions {
-    fn load(&mut self, record: &Record<'_>) -> Result<(), String> {
+    fn load(&mut self, record: &Record<'_>) -> Result<(), LoadError> {
         let decoded = TransactionRecord::decode(record.key.unwrap_or_default(), record.value);
-        self.store(decoded.map_err(|error| error.to_string())?);
+        self.store(decoded?);
         Ok(())
     }
 
-    fn restore(&mut self, _: &[u8]) -> Result<u64, String> {
-        Err("its stored data is in a format that this version cannot read: run a newer Raftline on this \
-            broker"
-            .into())
+    fn restore(&mut self, _: &[u8]) -> Result<u64, LoadError> {
+        Err(LoadError::newer_format("a snapshot"))
     }
 
     fn note_gap(&mut self) {

@@ -10,7 +10,9 @@ use raftline_proto::ids::{EntryId, GroupId, Incarnation, Index, NodeId, Offset, 
 use raftline_proto::time::{Now, Timestamp};
 use raftline_raft::types::Role;
 use raftline_shard::image::MetadataImage;
-use raftline_shard::types::{ControllerCommand, Effect, Event, LogConfig, RequestId, ShardAlarm};
+use raftline_shard::types::{
+    ControllerCommand, Effect, Event, FailureCause, LogConfig, RequestId, ShardAlarm,
+};
 use raftline_storage::{Allocation, Disk, SimDisk};
 
 use raftline_executor::payload::{OutReply, Payload, PeerMessage, SendOutcome};
@@ -85,7 +87,7 @@ impl Environment<SimDisk> for RoundCatcher {
     fn publish_image(&mut self, _: Arc<MetadataImage>) {}
     fn leader_changed(&mut self, _: GroupId, _: Term, _: Option<NodeId>, _: Role) {}
     fn alarm(&mut self, _: GroupId, _: ShardAlarm) {}
-    fn group_failed(&mut self, _: GroupId, _: &str) {}
+    fn group_failed(&mut self, _: GroupId, _: FailureCause, _: &str) {}
     fn report(&mut self, _: ControllerCommand) {}
     fn group_deleted(&mut self, _: GroupId) {}
     fn drained(&mut self) {}

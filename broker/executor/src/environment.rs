@@ -7,7 +7,9 @@ use raftline_proto::command::TrimReason;
 use raftline_proto::ids::{GroupId, Index, NodeId, Offset, Term};
 use raftline_raft::types::Role;
 use raftline_shard::image::MetadataImage;
-use raftline_shard::types::{ControllerCommand, CopyCheck, Event, RequestId, ShardAlarm};
+use raftline_shard::types::{
+    ControllerCommand, CopyCheck, Event, FailureCause, RequestId, ShardAlarm,
+};
 use raftline_storage::{Allocation, Disk};
 
 use super::compaction::CompactionJob;
@@ -105,7 +107,7 @@ pub trait Environment<D: Disk> {
     fn alarm(&mut self, group: GroupId, alarm: ShardAlarm);
 
     /// Reports to the operator that a replica has been taken offline after a storage error.
-    fn group_failed(&mut self, group: GroupId, reason: &str);
+    fn group_failed(&mut self, group: GroupId, cause: FailureCause, reason: &str);
 
     /// Reports that a replica's log lost data, and is eligible for automatic repair. Called before
     /// [`Environment::group_failed`].

@@ -595,7 +595,7 @@ impl<D: Disk> Executor<D> {
         }
         self.logs.close(group);
         self.logs.dirty.remove(&group);
-        outside.group_failed(group, &reason);
+        outside.group_failed(group, cause, &reason);
 
         answers.push(Event::Failed {
             group,

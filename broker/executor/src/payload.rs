@@ -154,6 +154,21 @@ pub enum OutReply {
     },
 }
 
+impl OutReply {
+    /// Returns a fixed label for the variant, for log lines.
+    #[must_use]
+    pub const fn name(&self) -> &'static str {
+        match self {
+            Self::Shard(_) => "shard",
+            Self::Fetched(_) => "fetched",
+            Self::Described { .. } => "described",
+            Self::Snapshot { .. } => "snapshot",
+            Self::EndOfTerm { .. } => "end_of_term",
+            Self::FoundOffset { .. } => "found_offset",
+        }
+    }
+}
+
 /// The records of a fetch.
 #[derive(Clone, Debug)]
 pub struct FetchedBatches {

@@ -76,7 +76,7 @@ impl ReplicaTerms {
     /// Adds one replica's term and log end to the answer that broker `own` sends to a peer that has lost its saved
     /// terms and votes.
     pub fn add(&mut self, own: NodeId, group: GroupId, replica: &ReplicaDescription) {
-        if replica.failure.as_deref() == Some(VOTES_LOST) {
+        if replica.has_lost_votes {
             return self.voteless.push(group);
         }
 
@@ -705,6 +705,7 @@ mod tests {
             end_offset: Offset::ZERO,
             followers: Vec::new(),
             failure: None,
+            has_lost_votes: false,
             oldest_transaction: None,
         };
 

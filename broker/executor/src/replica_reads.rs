@@ -448,6 +448,7 @@ impl<D: Disk> Executor<D> {
                     .max(self.state.get(description.group).hard_state.term);
                 if self.vote_recovery.groups.contains_key(&description.group) {
                     description.failure = Some(VOTES_LOST.to_owned());
+                    description.has_lost_votes = true;
                 }
 
                 for follower in &mut description.followers {

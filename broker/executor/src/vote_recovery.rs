@@ -93,7 +93,7 @@ impl<D: Disk> Executor<D> {
         *is_told = true;
         self.fail(
             group,
-            FailureCause::Other,
+            FailureCause::VotesLost,
             VOTES_LOST.to_owned(),
             outside,
             answers,

@@ -2,6 +2,7 @@
 
 use super::{file, rollback_marker};
 use raftline_proto::ids::{ClusterId, NodeId};
+use raftline_proto::released_texts::handshake_refusal_cause;
 use std::collections::BTreeSet;
 use std::io;
 use std::path::PathBuf;
@@ -131,12 +132,14 @@ pub enum IdentityError {
         "the data directory {} was rejected by the cluster earlier, so no broker may start on it. The \
          reason: {}",
         directory.display(),
-        without_refusing_broker(message)
+        handshake_refusal_cause(message)
     )]
     OldCopy {
         directory: PathBuf,
         /// The peer's refusal message.
         message: String,
+        /// Whether the broker was removed from the cluster.
+        is_removal: bool,
     },
     /// A copy overwrote the directory's files in place, or a part of the directory is missing.
     #[error(
@@ -193,12 +196,16 @@ pub enum IdentityError {
     },
 }
 
-/// Removes the prefix "broker 1 refuses connections from broker 2: " from a saved rejection.
-fn without_refusing_broker(message: &str) -> &str {
-    let parts = message
-        .split_once(": ")
-        .filter(|(prefix, _)| prefix.contains("refuses connections from"));
-    parts.map_or(message, |(_, reason)| reason)
+/// A request from a broker that has another cluster name.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "a broker with --cluster `{name}` contacted a broker of cluster `{ours}`. On the `{name}` \
+     broker, correct --cluster, or the addresses in --join or --peer",
+    name = theirs.escape_default()
+)]
+pub struct ClusterMismatch {
+    pub ours: String,
+    pub theirs: String,
 }
 
 fn io_advice(error: &io::Error) -> &'static str {

@@ -18,10 +18,11 @@ pub use copy_token::copy_token;
 pub use file::first_release_peers;
 pub use permissions::restrict_permissions;
 
-pub use error::IdentityError;
+pub use error::{ClusterMismatch, IdentityError};
 use file::IdentityRecord;
 use parking_lot::Mutex;
 use raftline_proto::ids::{BootId, ClusterId, Incarnation, Index, NodeId};
+use raftline_proto::released_texts;
 use raftline_shard::config::Joined;
 use raftline_shard::limits::FEATURE_LEVEL_MAX;
 use rustix::fs::{FlockOperation, flock};
@@ -156,6 +157,7 @@ impl Identity {
         if let Some(message) = facts.refused {
             return Err(IdentityError::OldCopy {
                 directory: directory.to_owned(),
+                is_removal: released_texts::reports_removal(&message, node),
                 message,
             });
         }
@@ -339,6 +341,20 @@ impl Identity {
         })
     }
 
+    /// Like [`Identity::mark_refused`], for a broker that was removed from the cluster.
+    ///
+    /// # Errors
+    /// Fails if the identity file cannot be written.
+    pub fn mark_removed(&self, message: &str) -> Result<(), IdentityError> {
+        // Released brokers take a file with an unknown field for damaged, so the marker is a frozen text.
+        if released_texts::reports_removal(message, self.node()) {
+            return self.mark_refused(message);
+        }
+
+        let removal = released_texts::removal_clause(self.node());
+        self.mark_refused(&format!("{removal}: {message}"))
+    }
+
     #[must_use]
     pub fn cluster_name(&self) -> String {
         self.facts.lock().cluster_name.clone()
@@ -347,17 +363,16 @@ impl Identity {
     /// Checks the cluster name in another broker's request.
     ///
     /// # Errors
-    /// Returns a message if the name is not this cluster's.
-    pub fn check_cluster(&self, theirs: &str) -> Result<(), String> {
+    /// Fails if the name is not this cluster's.
+    pub fn check_cluster(&self, theirs: &str) -> Result<(), ClusterMismatch> {
         let ours = self.cluster_name();
         if theirs == ours {
             return Ok(());
         }
-        Err(format!(
-            "a broker with --cluster `{0}` contacted a broker of cluster `{ours}`. On the `{0}` broker, \
-             correct --cluster, or the addresses in --join or --peer",
-            theirs.escape_default()
-        ))
+        Err(ClusterMismatch {
+            ours: ours.to_owned(),
+            theirs: theirs.to_owned(),
+        })
     }
 
     /// Returns the cluster's id, once it is known.

@@ -339,6 +339,22 @@ fn a_peer_with_a_lower_record_count_is_detected() {
 }
 
 #[test]
+fn a_removal_is_remembered_whatever_its_wording() {
+    let directory = tempfile::tempdir().unwrap();
+    let identity = claim(directory.path()).unwrap();
+    identity.mark_removed("any wording").unwrap();
+    drop(identity);
+
+    assert!(matches!(
+        claim(directory.path()),
+        Err(IdentityError::OldCopy {
+            is_removal: true,
+            ..
+        })
+    ));
+}
+
+#[test]
 fn a_directory_rejected_as_an_old_copy_never_starts_again() {
     let directory = tempfile::tempdir().unwrap();
     let identity = claim(directory.path()).unwrap();

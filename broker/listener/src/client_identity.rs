@@ -4,6 +4,7 @@
 use parking_lot::Mutex;
 use raftline_config::security::{AclMode, ListenerSecurity, PeerProtocol, SecurityConfig, TlsMode};
 use raftline_peer::PeerProof;
+use raftline_proto::released_texts::LOGIN_REQUIRED;
 use raftline_security::Secret;
 use raftline_security::sasl::Evidence;
 use raftline_services::admission::clients::ClientActivity;
@@ -133,9 +134,7 @@ impl ClientIdentity {
             header.is_none() && self.needs_login() && right != RequiredPermission::Public;
         let refusal = match is_of_brokers {
             true => (self.peer == PeerProof::Missing).then_some(PeerProof::MISSING),
-            false => self
-                .refusal
-                .or(lacks_login.then_some("this listener needs a login")),
+            false => self.refusal.or(lacks_login.then_some(LOGIN_REQUIRED)),
         };
 
         if let Some(why) = refusal {

@@ -4,7 +4,7 @@
 use crate::limits;
 use raftline_common::clock::Clock;
 use raftline_common::log_limit::LogLimit;
-use raftline_proto::PROTOCOL_MISMATCH_PREFIX;
+use raftline_proto::released_texts::{KAFKA_PORT_PREFIX, WrongPort, wrong_port_message};
 use std::net::SocketAddr;
 
 /// The addresses of a broker's listeners, used to explain a connection to the wrong one.
@@ -124,9 +124,7 @@ impl ListenerHints {
     pub fn at_kafka(&self, caller: ClientProtocol) -> Option<String> {
         let Self { grpc, kafka, .. } = self;
         match caller {
-            ClientProtocol::Grpc => Some(format!(
-                "{PROTOCOL_MISMATCH_PREFIX} {kafka}: use the gRPC port {grpc}"
-            )),
+            ClientProtocol::Grpc => Some(wrong_port_message(WrongPort::Kafka, kafka, grpc)),
             ClientProtocol::Tls => Some(format!(
                 "a client requested TLS at Kafka's port {kafka}, which has no TLS: set the client's \
                  security.protocol to PLAINTEXT, or prefix the --kafka address with tls://"
@@ -145,12 +143,7 @@ impl ListenerHints {
         let Self { grpc, kafka, .. } = self;
         let http = self.http.as_deref().unwrap_or_default();
         match caller {
-            ClientProtocol::Grpc => {
-                // The Rust client recognises this text by its beginning.
-                Some(format!(
-                    "a gRPC client connected to the HTTP port {http}: use the gRPC port {grpc}"
-                ))
-            }
+            ClientProtocol::Grpc => Some(wrong_port_message(WrongPort::Http, http, grpc)),
             ClientProtocol::Kafka if kafka.is_empty() => Some(format!(
                 "a Kafka client connected to the HTTP port {http}, but there is no Kafka listener: start the broker with --kafka"
             )),
@@ -183,7 +176,7 @@ impl ListenerHints {
     pub fn warn_at_kafka(&self, from: Option<SocketAddr>, why: &str) {
         // Clients match on the prefix, so it is reworded only for the log.
         let why = why.replace(
-            PROTOCOL_MISMATCH_PREFIX,
+            KAFKA_PORT_PREFIX,
             "a gRPC client connected to the Kafka port",
         );
         self.warn(&self.kafka_lines, from, &why);

@@ -1,7 +1,7 @@
 //! The traits that a state machine implements, and the types that it exchanges with the runtime.
 
 use alloc::collections::BTreeMap;
-use alloc::string::String;
+use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use core::fmt;
 use core::time::Duration;
@@ -19,15 +19,15 @@ pub trait State {
     /// Applies the next committed record. A batch is always passed whole, with no request in between.
     ///
     /// # Errors
-    /// A human-readable reason if this broker cannot hold the record, for example because it cannot decode it. The
+    /// Fails if this broker cannot hold the record, for example because it cannot decode it. The
     /// runtime then clears the state, and tries again later.
-    fn load(&mut self, record: &Record<'_>) -> Result<(), String>;
+    fn load(&mut self, record: &Record<'_>) -> Result<(), LoadError>;
 
     /// Loads one part of a snapshot, and returns the number of log records that the part stands for.
     ///
     /// # Errors
     /// The same as [`State::load`].
-    fn restore(&mut self, part: &[u8]) -> Result<u64, String>;
+    fn restore(&mut self, part: &[u8]) -> Result<u64, LoadError>;
 
     /// Reports that compaction removed the records before the next one.
     fn note_gap(&mut self);
@@ -217,6 +217,9 @@ pub enum Output<A, R> {
     Call(CallId, Call),
     /// Logs a sentence for the operator. Text from clients in it must be escaped.
     Notice(String),
+    /// Like [`Output::Notice`], for a failed self-check that the machine recovers from. The simulator
+    /// treats it as a bug.
+    Anomaly(String),
 }
 
 /// A number that a state machine chooses to recognise the completion of a call.
@@ -300,10 +303,41 @@ pub enum Expiry {
     Paused,
 }
 
-/// Explains why a state machine cannot load its log, and what the operator can do.
-pub fn unreadable(detail: impl core::fmt::Display) -> alloc::string::String {
-    alloc::format!(
-        "its stored data is corrupt or comes from a newer Raftline. If other brokers run a newer version, \
-         upgrade this one. Otherwise report this with `raftline debug bundle`. Detail: {detail}"
-    )
+/// The reason why a state machine cannot load its log.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum LoadError {
+    /// The data is corrupt, or in a format that cannot be told from corruption.
+    Unreadable { detail: String },
+    /// The data is of a kind or version that this release does not know.
+    NewerFormat { detail: String },
+    /// The state does not fit into the broker's memory for tables.
+    OutOfMemory { limit_bytes: u64 },
+}
+
+impl fmt::Display for LoadError {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Unreadable { detail } => write!(formatter, "unreadable data: {detail}"),
+            Self::NewerFormat { detail } => write!(formatter, "data in a newer format: {detail}"),
+            Self::OutOfMemory { limit_bytes } => {
+                write!(formatter, "the state does not fit into {limit_bytes} bytes")
+            }
+        }
+    }
+}
+
+impl core::error::Error for LoadError {}
+
+impl LoadError {
+    pub fn unreadable(detail: impl fmt::Display) -> Self {
+        Self::Unreadable {
+            detail: detail.to_string(),
+        }
+    }
+
+    pub fn newer_format(detail: impl fmt::Display) -> Self {
+        Self::NewerFormat {
+            detail: detail.to_string(),
+        }
+    }
 }

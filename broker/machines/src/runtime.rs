@@ -33,7 +33,8 @@ pub use log::{LoadedPart, LogReply, LogRequest, LogState, Ticket};
 
 use crate::limits::{CLOCK_JUMP_MS, CLOCK_JUMP_PAUSE};
 use crate::machine::{
-    Abort, Call, Expiry, Freshness, Machine, Output, Outputs, RuntimeConfig, TopicSummary,
+    Abort, Call, Expiry, Freshness, LoadError, Machine, Output, Outputs, RuntimeConfig,
+    TopicSummary,
 };
 use alloc::collections::BTreeMap;
 use alloc::string::String;
@@ -106,11 +107,13 @@ pub enum RuntimeEvent {
     /// The state was cleared, and the log is loaded again for the given reason.
     Reloads(&'static str),
     /// The log cannot be loaded, for this human-readable reason. The runtime keeps trying.
-    CannotLoad(String),
+    CannotLoad(LoadError),
     /// The log was loaded after a failure.
     LoadsAgain,
     /// A sentence from the state machine.
     Notice(String),
+    /// A sentence about a failed self-check of the state machine.
+    Anomaly(String),
 }
 
 impl<M: Machine> Runtime<M> {
@@ -324,6 +327,7 @@ impl<M: Machine> Runtime<M> {
                     }
                 }
                 Output::Notice(text) => actions.push(Action::Report(RuntimeEvent::Notice(text))),
+                Output::Anomaly(text) => actions.push(Action::Report(RuntimeEvent::Anomaly(text))),
                 Output::Call(id, call) => self.begin_call(now, (id, call), actions),
             }
         }

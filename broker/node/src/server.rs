@@ -413,8 +413,8 @@ async fn run(
     };
     let ended = tokio::select! {
         () = asked.graceful.cancelled() => Ok(()),
-        message = peers.wait_for_rejection() => Err(ServeError::Rejected(message)),
-        message = registering => Err(ServeError::Rejected(message)),
+        rejection = peers.wait_for_rejection() => Err(ServeError::of_rejection(rejection)),
+        message = registering => Err(ServeError::of_registration(message, config.node)),
         Err(error) = Box::pin(arriving) => Err(error),
         error = persist_cluster_identity(own.identity, engine.view()) => Err(error.into()),
         error = directory_watch::wait_for_identity_loss(own.identity) => Err(error.into()),

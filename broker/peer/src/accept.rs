@@ -167,6 +167,7 @@ impl PeerService {
             Some(Frame::Hello(hello)) => self.check_hello(hello, proof).await?,
             Some(Frame::Batch(_)) | None => Err(Refusal {
                 reason: RefusalReason::Malformed.into(),
+                is_removal: false,
                 message:
                     "the connecting side did not identify itself. If it is a broker, run the same version \
                     of Raftline on all brokers"
@@ -240,6 +241,7 @@ impl PeerService {
             );
             return Ok(Err(Refusal {
                 reason: RefusalReason::Certificate.into(),
+                is_removal: false,
                 message,
             }));
         }
@@ -277,7 +279,7 @@ impl PeerService {
             .local
             .identity
             .check_cluster(&request.cluster_name)
-            .map_err(refused)?;
+            .map_err(|error| refused(error.to_string()))?;
 
         let command = controller_requests::decode_command(request).ok_or_else(|| {
             refused(
@@ -370,6 +372,7 @@ impl InboundConnection {
             let message = format!("{summary}. Detail: {why}");
             let refusal = Refusal {
                 reason: RefusalReason::Malformed.into(),
+                is_removal: false,
                 message,
             };
             drop(self.verdicts.try_send(PeerVerdict {

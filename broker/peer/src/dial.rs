@@ -5,7 +5,7 @@ mod connection;
 
 pub use connection::error_chain;
 
-use super::handshake::Remote;
+use super::handshake::{Remote, is_removal};
 use super::known::KnownPeer;
 use super::outbox::{ConnectionClass, PeerQueue};
 use super::{Rejection, SharedPeers, convert};
@@ -76,9 +76,6 @@ enum LinkFailure {
     Broke(String),
 }
 
-const HANDSHAKE_TIMED_OUT: &str = "the handshake timed out";
-const UNKNOWN_REPLY: &str = "the other broker sent an unknown kind of reply to the handshake";
-
 /// What a failed connection attempt revealed about the peer's address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum AddressState {
@@ -91,6 +88,18 @@ enum AddressState {
     /// The process at the address closed the connection, or replied in a protocol other than the one between brokers.
     /// It may be an older broker.
     NoFrames,
+    /// The TLS handshake failed, usually because this broker rejected the other's certificate.
+    TlsFailure,
+    /// The process rejected this broker's certificate, which TLS 1.3 reports after the handshake.
+    CertificateRejected,
+    /// The process did not answer the TLS handshake.
+    NoTls,
+    /// The process did not answer the brokers' handshake in time.
+    Silent,
+    /// A broker sent a kind of reply that this version does not know.
+    UnknownReply,
+    /// A broker of the first release, which cannot take part in a rolling upgrade.
+    FirstRelease,
 }
 
 impl LinkFailure {
@@ -98,7 +107,10 @@ impl LinkFailure {
     fn is_wrong_address(&self) -> bool {
         match self {
             Self::NotReached { found, .. } => {
-                matches!(found, AddressState::Nothing | AddressState::ClosedPort)
+                matches!(
+                    found,
+                    AddressState::Nothing | AddressState::ClosedPort | AddressState::TlsFailure
+                )
             }
             Self::Refused(refusal) => refusal.reason() == RefusalReason::NotTheReceiver,
             Self::PeerRejected(_) | Self::Broke(_) => false,
@@ -278,10 +290,9 @@ impl Dialler {
         )
         .await
         else {
-            let error = HANDSHAKE_TIMED_OUT.to_owned();
             return Err(LinkFailure::NotReached {
-                error,
-                found: AddressState::Listener,
+                error: "the handshake timed out".to_owned(),
+                found: AddressState::Silent,
             });
         };
 
@@ -290,10 +301,10 @@ impl Dialler {
             Some(Verdict::Welcome(welcome)) => welcome,
             Some(Verdict::Refusal(refusal)) => return Err(LinkFailure::Refused(refusal)),
             None => {
-                let error = UNKNOWN_REPLY.to_owned();
                 return Err(LinkFailure::NotReached {
-                    error,
-                    found: AddressState::Listener,
+                    error: "the other broker sent an unknown kind of reply to the handshake"
+                        .to_owned(),
+                    found: AddressState::UnknownReply,
                 });
             }
         };
@@ -347,14 +358,15 @@ impl Dialler {
                 _ => false,
             };
 
-            if refusal.reason() == RefusalReason::OldCopy {
-                self.shared.refuse_directory(refusal.message.clone());
+            let rejection = Rejection {
+                message: refusal.message.clone(),
+                is_removal: is_removal(refusal, identity.node()),
+                is_old_copy: refusal.reason() == RefusalReason::OldCopy,
+            };
+            if rejection.is_old_copy {
+                self.shared.refuse_directory(rejection);
             } else if own_fault && !self.shared.was_accepted.load(Ordering::Acquire) {
-                let message = refusal.message.clone();
-                self.shared.refused.send_replace(Some(Rejection {
-                    message,
-                    is_old_copy: false,
-                }));
+                self.shared.refused.send_replace(Some(rejection));
             }
         }
     }
@@ -382,17 +394,19 @@ impl Dialler {
             // Warn once per outage, whatever the errors. The heartbeat thread reports a peer that was reachable before.
             LinkFailure::NotReached { found, .. } if self.reach == Reach::Never => {
                 let check = match found {
-                    _ if text.contains("certificate") => "both brokers' TLS certificates",
-                    _ if text.contains(connection::FIRST_RELEASE) => "its version",
+                    AddressState::TlsFailure | AddressState::CertificateRejected => {
+                        "both brokers' TLS certificates"
+                    }
+                    AddressState::FirstRelease => "its version",
                     AddressState::Nothing => "its address and the network",
                     AddressState::ClosedPort => "that it is running",
-                    _ if text.contains("TLS handshake") => {
+                    AddressState::NoTls => {
                         "that it is running, with the same --peer-tls as this broker"
                     }
-                    _ if text == HANDSHAKE_TIMED_OUT => {
+                    AddressState::Silent => {
                         "that it is not overloaded, and that the address is its gRPC listener"
                     }
-                    _ if text == UNKNOWN_REPLY => {
+                    AddressState::UnknownReply => {
                         "that both brokers run the same version of Raftline"
                     }
                     AddressState::Listener | AddressState::NoFrames => {

@@ -8,6 +8,7 @@ use super::known::KnownPeers;
 use raftline_identity::{Identity, PeerDiskStatus, Rollback, StartStamp};
 use raftline_proto::ids::{BootId, ClusterId, Incarnation, NodeId};
 use raftline_proto::peer::{Hello, Refusal, RefusalReason, Welcome};
+use raftline_proto::released_texts;
 use raftline_shard::limits::FEATURE_LEVEL_MAX;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -187,7 +188,10 @@ impl Local {
 
         if self.members.was_removed(from, found) {
             let text = removed_disk(from, found);
-            return Err(self.refusal(RefusalReason::OldCopy, hello, text));
+            return Err(Refusal {
+                is_removal: true,
+                ..self.refusal(RefusalReason::OldCopy, hello, text)
+            });
         }
 
         if self.members.get(from).is_none() {
@@ -261,11 +265,12 @@ impl Local {
         } else {
             format!("broker {from}")
         };
-        let message = format!("broker {own} refuses connections from {caller}: {why}");
+        let message = released_texts::handshake_refusal(own, &caller, &why);
 
         Refusal {
             reason: reason.into(),
             message,
+            is_removal: false,
         }
     }
 
@@ -367,18 +372,17 @@ fn format_versions(versions: &RangeInclusive<u32>) -> String {
 
 /// Returns the refusal message for a broker that was removed from the cluster and returns with the same data directory.
 pub(crate) fn removed_disk(node: NodeId, disk: Incarnation) -> String {
+    let removal = released_texts::removal_clause(node);
     format!(
-        "broker {node} was removed from the cluster, together with its data directory (id {disk}). To add \
-         it again, start it with an empty data directory and --join. Keep the old directory if it has the \
-         last copy of any records: `raftline cluster restore` can read them"
+        "{removal}, together with its data directory (id {disk}). To add it again, start it with an \
+         empty data directory and --join. Keep the old directory if it has the last copy of any \
+         records: `raftline cluster restore` can read them"
     )
 }
 
-/// Returns whether a rejection says that `node` was removed from the cluster. The handshake and the identity file give a
-/// removal and an outdated copy the same code, so only the message distinguishes them.
-#[must_use]
-pub fn reports_removal(message: &str, node: NodeId) -> bool {
-    message.contains(&format!("broker {node} was removed from the cluster"))
+/// Returns whether a peer of any release refuses `node` because it was removed from the cluster.
+pub(crate) fn is_removal(refusal: &Refusal, node: NodeId) -> bool {
+    refusal.is_removal || released_texts::reports_removal(&refusal.message, node)
 }
 
 fn other_disk(node: NodeId, known: Incarnation, found: Incarnation) -> String {
@@ -431,6 +435,7 @@ fn printable(text: &str) -> String {
 mod tests {
     use super::*;
     use bytes::Bytes;
+    use raftline_proto::released_texts::reports_removal;
 
     fn local(node: u32, cluster: &str, incarnation: u64) -> (tempfile::TempDir, Local) {
         let directory = tempfile::tempdir().unwrap();
@@ -634,6 +639,23 @@ mod tests {
             &old_copy(node, Rollback::Started { known: 2, found: 1 }),
             node
         ));
+    }
+
+    #[test]
+    fn a_removal_is_recognised_by_its_flag_or_by_a_released_text() {
+        let sent_by_0887b714 = "node 4 was removed from the cluster with its disk a4";
+        for (flag, message, expected) in [
+            (true, "any wording", true),
+            (false, sent_by_0887b714, true),
+            (false, "any wording", false),
+        ] {
+            let refusal = Refusal {
+                reason: RefusalReason::OldCopy.into(),
+                message: message.to_owned(),
+                is_removal: flag,
+            };
+            assert_eq!(is_removal(&refusal, NodeId(4)), expected, "{message}");
+        }
     }
 
     #[test]

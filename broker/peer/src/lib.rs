@@ -52,7 +52,6 @@ use tokio_util::sync::CancellationToken;
 pub use accept::PeerProof;
 pub use accept::PeerService;
 pub use dial::error_chain;
-pub use handshake::reports_removal;
 pub use outbox::Outbox;
 pub use wire::FIRST_BYTE;
 
@@ -79,8 +78,10 @@ struct SharedPeers {
 
 /// A peer's rejection of this node's identity.
 #[derive(Clone, Debug)]
-struct Rejection {
-    message: String,
+pub struct Rejection {
+    pub message: String,
+    /// Whether this broker was removed from the cluster.
+    pub is_removal: bool,
     /// Whether the peer found this broker's data directory to be an outdated copy. Such a rejection is final, even if
     /// another peer with less recent records accepts this broker.
     is_old_copy: bool,
@@ -266,11 +267,11 @@ impl Peers {
         self.shared.was_accepted.load(Ordering::Acquire)
     }
 
-    /// Waits until the cluster has rejected this node, and returns the peer's message.
+    /// Waits until the cluster has rejected this node.
     ///
     /// That is the case if a peer identifies the directory as an old copy. It is also the case if a peer rejects the
     /// node's identity and no peer has accepted it by the end of a grace period.
-    pub async fn wait_for_rejection(&self) -> String {
+    pub async fn wait_for_rejection(&self) -> Rejection {
         let mut refused = self.shared.refused.subscribe();
         let is_old_copy =
             |refused: &Option<Rejection>| refused.as_ref().is_some_and(|one| one.is_old_copy);
@@ -288,13 +289,13 @@ impl Peers {
             let knows_better =
                 tokio::time::timeout(limits::PEER_REFUSED_GRACE, refused.wait_for(is_old_copy));
             if let Ok(Ok(known)) = knows_better.await
-                && let Some(Rejection { message, .. }) = &*known
+                && let Some(rejection) = &*known
             {
-                return message.clone();
+                return rejection.clone();
             }
 
             if !self.shared.was_accepted.load(Ordering::Acquire) {
-                return unwanted.message;
+                return unwanted;
             }
 
             self.shared.refused.send_if_modified(|refused| {
@@ -418,7 +419,11 @@ impl SharedPeers {
         self.known.set_removed(&image.removed);
 
         if image.removed.contains(&own) {
-            self.refuse_directory(removed_disk(own.0, own.1));
+            self.refuse_directory(Rejection {
+                message: removed_disk(own.0, own.1),
+                is_removal: true,
+                is_old_copy: true,
+            });
         }
 
         let disks = image
@@ -472,21 +477,24 @@ impl SharedPeers {
     }
 
     /// Marks this node's directory as permanently rejected, and stops the process.
-    fn refuse_directory(self: &Arc<Self>, message: String) {
+    fn refuse_directory(self: &Arc<Self>, rejection: Rejection) {
         let shared = Arc::clone(self);
         // The write blocks, so it runs on another thread. The process stops only after the mark is written.
         tokio::task::spawn_blocking(move || {
-            if let Err(error) = shared.local.identity.mark_refused(&message) {
+            let identity = &shared.local.identity;
+            let marked = if rejection.is_removal {
+                identity.mark_removed(&rejection.message)
+            } else {
+                identity.mark_refused(&rejection.message)
+            };
+            if let Err(error) = marked {
                 tracing::error!(%error, "do not restart this broker on its current data directory: \
                     acknowledged records could be lost. The cluster rejected the directory, and the broker \
                     failed to save the marker that blocks a restart. The next error gives the reason for the \
                     rejection");
             }
 
-            shared.refused.send_replace(Some(Rejection {
-                message,
-                is_old_copy: true,
-            }));
+            shared.refused.send_replace(Some(rejection));
         });
     }
 

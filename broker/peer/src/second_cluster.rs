@@ -44,6 +44,7 @@ impl SharedPeers {
 
         self.refused.send_replace(Some(Rejection {
             message,
+            is_removal: false,
             is_old_copy: true,
         }));
     }

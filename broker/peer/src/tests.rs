@@ -507,7 +507,8 @@ async fn a_node_of_another_cluster_is_rejected_and_stops() {
     let two = Node::start(2, "orders", &addresses, two);
     let text = tokio::time::timeout(WAIT_MAX, two.peers.wait_for_rejection())
         .await
-        .unwrap();
+        .unwrap()
+        .message;
     assert!(
         text.contains("`payments`") && text.contains("`orders`"),
         "{text}"

@@ -5,7 +5,7 @@
 //! The reassignment continues once every remaining broker that is up reports an intact log.
 
 use super::forward::Forwarder;
-use super::inquiry::{Inquiry, OTHER_VERSION};
+use super::inquiry::{Inquiry, InquiryError};
 use super::local_node::LocalNode;
 use parking_lot::Mutex;
 use raftline_engine::threads::handle::Shards;
@@ -89,7 +89,7 @@ impl CopyChecks {
                 match self.scrub_state_on(node, group, assignment).await {
                     Ok(ScrubState::Intact) => {}
                     // Moves have to keep working during a rolling upgrade.
-                    Err(why) if why == OTHER_VERSION => {
+                    Err(InquiryError::Unsupported) => {
                         tracing::warn!(
                         %node, partition = self.view.name_of(group),
                             "the reassignment continues without verifying the checksums of broker {node}'s \
@@ -123,7 +123,7 @@ impl CopyChecks {
         node: NodeId,
         group: GroupId,
         assignment: u64,
-    ) -> Result<ScrubState, String> {
+    ) -> Result<ScrubState, InquiryError> {
         if node == self.identity.node() {
             return Ok(self.scrub_state(group, assignment).await);
         }

@@ -1,6 +1,6 @@
 //! Finds the broker that must handle a request, and keeps a connection to each other broker.
 
-use super::inquiry::{Inquiry, decoded, json_text};
+use super::inquiry::{Inquiry, InquiryError, decoded, json_text};
 use super::local_node::LocalNode;
 use crate::limits;
 use bytes::Bytes;
@@ -136,34 +136,27 @@ impl Forwarder {
         }
     }
 
-    /// Asks another broker about its state, with a JSON query. Returns the answer and any record batches, or an error
-    /// message for operators.
+    /// Asks another broker about its state, with a JSON query. Returns the answer and any record batches.
     pub(crate) async fn inquire<T: DeserializeOwned>(
         &self,
         node: NodeId,
         inquiry: &Inquiry,
-    ) -> Result<(T, Vec<Bytes>), String> {
-        let down = || {
-            format!(
-                "broker {node} is down. Try again when it is back or another broker has taken over"
-            )
-        };
+    ) -> Result<(T, Vec<Bytes>), InquiryError> {
         let asked = async {
             if !self.view.is_alive(node) {
-                return Err(down());
+                return Err(InquiryError::Down(node));
             }
 
-            let other = self.connection(node).await.map_err(|_| {
-                format!(
-                    "the connection to broker {node} failed. Check the network between the brokers"
-                )
-            })?;
+            let other = self
+                .connection(node)
+                .await
+                .map_err(|_| InquiryError::Unreachable(node))?;
             let answer = self
                 .unless_down(node, other.inspect(json_text(inquiry)))
                 .await;
             answer
-                .ok_or_else(down)?
-                .map_err(|status| status.message().to_owned())
+                .ok_or(InquiryError::Down(node))?
+                .map_err(InquiryError::from)
         };
 
         decoded(inquiry.timeout(), asked).await

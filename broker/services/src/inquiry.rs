@@ -2,9 +2,11 @@
 
 use crate::limits::INQUIRY_WAIT;
 use bytes::Bytes;
+use raftline_proto::ids::NodeId;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
+use tonic::{Code, Status};
 
 /// A query to a broker. The variant and field names are part of the protocol between brokers.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -73,8 +75,35 @@ pub enum BrowseFrom {
     Time(i64),
 }
 
-/// The error text for a broker that does not understand a query, or whose answer this broker does not understand.
-pub const OTHER_VERSION: &str = "the broker runs a different version of Raftline";
+/// The reason why an [`Inquiry`] has no answer.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum InquiryError {
+    /// The other broker does not understand the query, or this broker does not understand the answer.
+    #[error("the broker runs a different version of Raftline")]
+    Unsupported,
+    #[error("broker {0} is down")]
+    Down(NodeId),
+    #[error("the connection to broker {0} failed")]
+    Unreachable(NodeId),
+    #[error("the request timed out")]
+    TimedOut,
+    /// The call failed with another gRPC status.
+    #[error("{message}")]
+    Failed { code: Code, message: String },
+}
+
+impl From<Status> for InquiryError {
+    fn from(status: Status) -> Self {
+        match status.code() {
+            // Releases word this answer differently, but all use this code, and for nothing else.
+            Code::InvalidArgument => Self::Unsupported,
+            code => Self::Failed {
+                code,
+                message: status.message().to_owned(),
+            },
+        }
+    }
+}
 
 /// Serialises `value` as JSON. Pass long lists as typed structs, because this runs on a thread that serves clients. A
 /// `Value` tree is slower: it allocates for each field, and `json!` copies it at each nesting level.
@@ -104,16 +133,35 @@ impl Inquiry {
     }
 }
 
-/// Waits for an answer in JSON and parses it. An error is a message for operators.
+/// Waits for an answer in JSON and parses it.
 pub(crate) async fn decoded<T: DeserializeOwned>(
     timeout: Duration,
-    asked: impl Future<Output = Result<(String, Vec<Bytes>), String>>,
-) -> Result<(T, Vec<Bytes>), String> {
+    asked: impl Future<Output = Result<(String, Vec<Bytes>), InquiryError>>,
+) -> Result<(T, Vec<Bytes>), InquiryError> {
     let (answer, batches) = tokio::time::timeout(timeout, Box::pin(asked))
         .await
-        .map_err(|_| "the request timed out")??;
+        .map_err(|_| InquiryError::TimedOut)??;
     Ok((
-        serde_json::from_str(&answer).map_err(|_| OTHER_VERSION)?,
+        serde_json::from_str(&answer).map_err(|_| InquiryError::Unsupported)?,
         batches,
     ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unknown_inquiry_is_recognised_by_its_code() {
+        let sent_by_0887b714 = "it is of another version";
+        let sent_by_35f1a8a0 = "the broker runs a different version of Raftline";
+
+        for message in [sent_by_0887b714, sent_by_35f1a8a0] {
+            let unknown = InquiryError::from(Status::invalid_argument(message));
+            assert_eq!(unknown, InquiryError::Unsupported);
+
+            let other = InquiryError::from(Status::failed_precondition(message));
+            assert!(matches!(other, InquiryError::Failed { .. }));
+        }
+    }
 }

@@ -15,7 +15,7 @@ use super::broker_liveness::BrokerLiveness;
 use super::copy_checks::CopyChecks;
 use super::forward::Forwarder;
 use super::health::Health;
-use super::inquiry::{Inquiry, decoded, json_text};
+use super::inquiry::{Inquiry, InquiryError, decoded, json_text};
 use super::local_node::LocalNode;
 use super::partitions::Partitions;
 use super::recovery_checks::RecoveryCheck;
@@ -108,13 +108,12 @@ impl Inspection {
         }
     }
 
-    /// Sends a query to any broker, including this one. Returns the answer with any record batches, or an error message
-    /// for operators.
+    /// Sends a query to any broker, including this one. Returns the answer with any record batches.
     pub async fn inquire<T: DeserializeOwned>(
         self: &Arc<Self>,
         node: NodeId,
         inquiry: Inquiry,
-    ) -> Result<(T, Vec<Bytes>), String> {
+    ) -> Result<(T, Vec<Bytes>), InquiryError> {
         if node != self.identity.node() {
             return self.forwarder.inquire(node, &inquiry).await;
         }
@@ -129,7 +128,7 @@ impl Inspection {
         self: &Arc<Self>,
         nodes: impl IntoIterator<Item = NodeId>,
         inquiry: &Inquiry,
-    ) -> BTreeMap<NodeId, Result<T, String>> {
+    ) -> BTreeMap<NodeId, Result<T, InquiryError>> {
         let mut asked = JoinSet::new();
         let mut answers = BTreeMap::new();
         for node in nodes {

@@ -48,6 +48,18 @@ pub struct Partitions {
     pub(crate) traffic: Traffic,
 }
 
+/// A topic, by name, whose records only brokers write.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ReadOnlyTopic {
+    #[error("`{0}` is an internal topic: only brokers can write to it")]
+    Internal(String),
+    #[error(
+        "`{0}` is a table of keys and values, so its records are read-only: change it with \
+         `raftline table put`, or with an etcd or Redis client"
+    )]
+    Table(String),
+}
+
 /// A topic that has been checked to be writable. Clients may not write to internal topics or tables. Every method that changes
 /// records takes this type, so the check cannot be skipped.
 #[derive(Clone, Copy, Debug)]
@@ -58,17 +70,12 @@ impl<'a> Writable<'a> {
     ///
     /// # Errors
     /// Returns the reason for an internal topic or a table, whose records only brokers write.
-    pub fn of(topic: &'a TopicImage) -> Result<Self, String> {
+    pub fn of(topic: &'a TopicImage) -> Result<Self, ReadOnlyTopic> {
         let name = &topic.name;
         if is_internal(name) {
-            Err(format!(
-                "`{name}` is an internal topic: only brokers can write to it"
-            ))
+            Err(ReadOnlyTopic::Internal(name.clone()))
         } else if is_table(&topic.configs) {
-            Err(format!(
-                "`{name}` is a table of keys and values, so its records are read-only: change it with \
-                 `raftline table put`, or with an etcd or Redis client"
-            ))
+            Err(ReadOnlyTopic::Table(name.clone()))
         } else {
             Ok(Self(topic))
         }
@@ -605,7 +612,7 @@ fn fetch_error(reply: OutReply) -> FetchError {
 
 fn unexpected(reply: &OutReply) {
     tracing::error!(
-        ?reply,
+        reply = reply.name(),
         "internal error: one request failed, because a partition returned an unexpected reply. Please \
          report this bug with `raftline debug bundle`"
     );

@@ -6,7 +6,7 @@
 use super::audit::{self, changes};
 use super::cluster::Cluster;
 use super::forward::Forwarder;
-use super::inquiry::{Inquiry, OTHER_VERSION};
+use super::inquiry::{Inquiry, InquiryError};
 use super::local_node::LocalNode;
 use super::replicas::{ReplicaQueries, ReplicaReport};
 use raftline_engine::threads::controller::Refused;
@@ -123,7 +123,7 @@ impl RecoveryCheck {
                 .await
             {
                 Ok((objection, _)) => objection,
-                Err(why) if why == OTHER_VERSION => check_here().await,
+                Err(InquiryError::Unsupported) => check_here().await,
                 Err(_) => return Err(ControllerError::Busy.into()),
             }
         };
@@ -167,7 +167,7 @@ impl RecoveryCheck {
                     match answer {
                         Ok((state, _)) => state,
                         Err(_) if self.view.is_closed_on(node, record.group) => CopyState::Unusable,
-                        Err(why) if why == OTHER_VERSION => CopyState::Unsupported,
+                        Err(InquiryError::Unsupported) => CopyState::Unsupported,
                         Err(_) => CopyState::Unknown,
                     },
                 );

@@ -2,6 +2,7 @@
 
 use super::cluster::Cluster;
 use crate::limits;
+use raftline_common::log_fields::comma_separated;
 use raftline_identity::Identity;
 use raftline_proto::metadata::BrokerRecord;
 use raftline_shard::limits::MOVES_LEVEL;
@@ -63,7 +64,7 @@ pub async fn register(cluster: &Cluster, addresses: &Addresses) -> String {
         {
             Ok(_) => tracing::info!(
                 grpc = addresses.grpc,
-                kafka = ?addresses.kafka,
+                kafka = %kafka_listeners(addresses),
                 "registered with the controller"
             ),
             Err(refused) if refused.is_retriable() => {
@@ -91,6 +92,11 @@ pub async fn registered(cluster: &Cluster, addresses: &Addresses) {
 async fn wait_until(cluster: &Cluster, addresses: &Addresses) {
     let mut changes = cluster.view.changes();
     while !is_registered(cluster, addresses) && changes.changed().await.is_ok() {}
+}
+
+fn kafka_listeners(addresses: &Addresses) -> String {
+    let listeners = addresses.kafka.iter();
+    comma_separated(listeners.map(|(name, address)| format!("{name}={address}")))
 }
 
 fn is_registered(cluster: &Cluster, addresses: &Addresses) -> bool {

@@ -30,7 +30,7 @@ pub(crate) async fn follow_controller(view: Arc<NodeView>, forwarder: Arc<Forwar
                 }
                 Ok(_) => {}
                 Err(reason) => tracing::debug!(
-                    reason,
+                    %reason,
                     "failed to decode the controller's metadata: keeping the previous metadata, and \
                      retrying"
                 ),

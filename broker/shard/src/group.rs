@@ -132,6 +132,7 @@ pub(crate) struct Replayed {
 /// The state of a replica that is offline after a storage error or a broken invariant.
 #[derive(Debug)]
 pub(crate) struct Closed {
+    cause: FailureCause,
     /// The progress of the replica's repair. `None` unless the replica went offline because of corruption.
     repair: Option<Box<RepairProgress>>,
     /// The value of the partition's reassignment counter (assignment epoch) when this replica last told the controller
@@ -511,6 +512,7 @@ impl Group {
             repair: (cause == FailureCause::Damage)
                 .then(|| Box::new(RepairProgress::begin(self.id, turn))),
             reported: None,
+            cause,
             reason: reason.to_owned(),
             term,
             membership,
@@ -637,6 +639,8 @@ impl Group {
         let start_offset = self.tail.start_offset();
         let high_watermark = self.tail.high_watermark();
         let end_offset = self.tail.end_offset();
+        let has_lost_votes =
+            matches!(&self.stage, Stage::Closed(closed) if closed.cause == FailureCause::VotesLost);
         let unopened = |term, membership, failure| ReplicaDescription {
             group: self.id,
             partition,
@@ -655,6 +659,7 @@ impl Group {
             oldest_transaction: None,
             followers: Vec::new(),
             failure,
+            has_lost_votes,
         };
 
         match &self.stage {
@@ -689,6 +694,7 @@ impl Group {
                     })
                     .collect(),
                 failure: None,
+                has_lost_votes,
             },
         }
     }

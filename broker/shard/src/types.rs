@@ -19,8 +19,8 @@ pub use client::{
 };
 pub use condition::Condition;
 pub use controller::{
-    ConfigFault, ControllerCommand, ControllerError, ControllerReply, DisplayName, Pinning,
-    RebuildStep, Removal, ReplicaFate, SchemaChange, SplitPhase,
+    ConfigFault, ControllerCommand, ControllerError, ControllerReply, DisplayName, LimitUnit,
+    Pinning, RebuildStep, Removal, ReplicaFate, SchemaChange, SplitPhase,
 };
 pub use effect::{CopyCheck, Effect};
 pub use event::{Event, FailureCause};

@@ -29,7 +29,6 @@ pub use execution::{TRANSACTION_END, fixed_reply, transaction_start};
 pub use raftline_proto::redis::region_reply::Outcome;
 pub use raftline_proto::redis::region_request::Operation;
 pub use record::RegionRecord;
-pub use transfer::COPY_MISMATCH;
 
 use crate::tables::limits::is_nearly_full;
 use crate::tables::memory::MemoryShare;
@@ -43,7 +42,7 @@ use core::ops::Range;
 use database::Database;
 use leader::{Proof, RegionLeader};
 use raftline_machines::machine::{
-    Abort, EncodedRecord, Expiry, Freshness, Integrity, Machine, Output, State,
+    Abort, EncodedRecord, Expiry, Freshness, Integrity, LoadError, Machine, Output, State,
 };
 use raftline_proto::batch::Record;
 use raftline_proto::ids::{PartitionIndex, Term};
@@ -53,6 +52,7 @@ use raftline_shard::topic_configs::regions::RegionMap;
 use raftline_shard::topic_configs::tables::quota_bytes;
 use raftline_shard::types::RequestId;
 use record::RegionUpdate;
+use transfer::SplitRestart;
 
 /// The result of an [`Operation`]. It is never `Ok(Outcome::Error)`, which exists for forwarding.
 pub type RegionAnswer = Result<Outcome, TableError>;
@@ -194,7 +194,7 @@ impl Region {
 }
 
 impl State for Region {
-    fn load(&mut self, record: &Record<'_>) -> Result<(), String> {
+    fn load(&mut self, record: &Record<'_>) -> Result<(), LoadError> {
         let record = RegionRecord::decode(record)?;
         self.changes.push(&record);
         match record.0 {
@@ -220,10 +220,8 @@ impl State for Region {
         Ok(())
     }
 
-    fn restore(&mut self, _: &[u8]) -> Result<u64, String> {
-        Err(raftline_machines::machine::unreadable(
-            "unexpected snapshot in the log",
-        ))
+    fn restore(&mut self, _: &[u8]) -> Result<u64, LoadError> {
+        Err(LoadError::unreadable("unexpected snapshot in the log"))
     }
 
     fn note_gap(&mut self) {
@@ -292,7 +290,10 @@ impl Machine for Region {
             false => Proof::Missing,
         };
 
-        outputs.extend(self.db.notice.take().map(Output::Notice));
+        outputs.extend(self.db.split_restart.take().map(|cause| match cause {
+            SplitRestart::CopyMismatch => Output::Anomaly(cause.notice()),
+            SplitRestart::TooSlow => Output::Notice(cause.notice()),
+        }));
         match &mut self.leader {
             Some(leader) if answer.is_ok() => leader.respond(id, answer, proof, outputs),
             _ => outputs.push(Output::Respond {

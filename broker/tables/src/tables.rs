@@ -39,7 +39,7 @@ use leader::{Planner, TableLeader};
 use memory::MemoryShare;
 use polls::Polls;
 use raftline_machines::machine::{
-    Abort, EncodedRecord, Expiry, Freshness, Integrity, Machine, Output, State,
+    Abort, EncodedRecord, Expiry, Freshness, Integrity, LoadError, Machine, Output, State,
 };
 use raftline_proto::batch::Record;
 use raftline_proto::ids::Term;
@@ -133,7 +133,7 @@ impl Table {
 }
 
 impl State for Table {
-    fn load(&mut self, record: &Record<'_>) -> Result<(), String> {
+    fn load(&mut self, record: &Record<'_>) -> Result<(), LoadError> {
         let record = TableRecord::decode(record)?;
         let before = self.store.bytes();
         self.store.load(record);
@@ -144,10 +144,8 @@ impl State for Table {
         Ok(())
     }
 
-    fn restore(&mut self, _: &[u8]) -> Result<u64, String> {
-        Err(raftline_machines::machine::unreadable(
-            "unexpected snapshot in the log",
-        ))
+    fn restore(&mut self, _: &[u8]) -> Result<u64, LoadError> {
+        Err(LoadError::unreadable("unexpected snapshot in the log"))
     }
 
     fn note_gap(&mut self) {

@@ -45,13 +45,22 @@ pub fn read_text(path: &Path) -> Result<String, FileError> {
     text::decode(&read(path)?).map_err(|error| FileError::new(path, error))
 }
 
+/// The reason why a path cannot be expanded. The text completes "expected ...".
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ExpansionError {
+    #[error("a full path: ~ cannot be expanded, because HOME is not set")]
+    NoHome,
+    #[error("a full path: only a leading ~/ is expanded, not ~USER or $VARIABLE")]
+    Unsupported,
+}
+
 /// Expands a leading `~` in a path that no shell has seen. A path that exists as written is returned unchanged, because
 /// it may already hold data.
 ///
 /// # Errors
 /// Fails if the path starts with another user's `~NAME` or with `$VARIABLE`, or `home` is unknown. The error describes
 /// the expected form.
-pub fn expand_home(path: &str, home: Option<&Path>) -> Result<PathBuf, &'static str> {
+pub fn expand_home(path: &str, home: Option<&Path>) -> Result<PathBuf, ExpansionError> {
     if !path.starts_with(['~', '$']) || Path::new(path).exists() {
         return Ok(path.into());
     }
@@ -61,8 +70,8 @@ pub fn expand_home(path: &str, home: Option<&Path>) -> Result<PathBuf, &'static 
         home.filter(|home| home.is_absolute()),
     ) {
         (Ok(rest), Some(home)) => Ok(home.join(rest)),
-        (Ok(_), None) => Err("a full path: ~ cannot be expanded, because HOME is not set"),
-        (Err(_), _) => Err("a full path: only a leading ~/ is expanded, not ~USER or $VARIABLE"),
+        (Ok(_), None) => Err(ExpansionError::NoHome),
+        (Err(_), _) => Err(ExpansionError::Unsupported),
     }
 }
 

@@ -93,11 +93,18 @@ impl Replacement {
     }
 }
 
-impl FromStr for PrincipalRules {
+/// A mistake in the text of [`PrincipalRules`].
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("expected {expected}")]
+pub struct RuleSyntaxError {
     /// A description of the expected syntax.
-    type Err = String;
+    pub expected: String,
+}
 
-    fn from_str(written: &str) -> Result<Self, String> {
+impl FromStr for PrincipalRules {
+    type Err = RuleSyntaxError;
+
+    fn from_str(written: &str) -> Result<Self, RuleSyntaxError> {
         let mut rules = Vec::new();
         let mut rest = written;
         loop {
@@ -110,12 +117,14 @@ impl FromStr for PrincipalRules {
                 });
             }
 
-            let (rule, after) = rule(rest)?;
+            let (rule, after) = rule(rest).map_err(|expected| RuleSyntaxError { expected })?;
             rules.push(rule);
             rest = after.trim_start();
 
             if !rest.is_empty() && !rest.starts_with(',') {
-                return Err(GRAMMAR.to_owned());
+                return Err(RuleSyntaxError {
+                    expected: GRAMMAR.to_owned(),
+                });
             }
         }
     }

@@ -114,6 +114,16 @@ pub fn without_prefix(error: io::Error) -> io::Error {
     }
 }
 
+/// Returns whether the other side ended the connection with a TLS alert. At the first read, that means
+/// that it rejected this side's certificate.
+#[must_use]
+pub fn is_alert(error: &io::Error) -> bool {
+    let of_tls = error
+        .get_ref()
+        .and_then(|cause| cause.downcast_ref::<rustls::Error>());
+    matches!(of_tls, Some(rustls::Error::AlertReceived(_)))
+}
+
 /// Returns whether [`connect`] failed as it does at a listener without TLS, which closes the connection or replies in
 /// its own protocol.
 #[must_use]

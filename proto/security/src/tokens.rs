@@ -63,6 +63,17 @@ pub enum TokenError {
     ReservedUser,
 }
 
+/// The reason why a document is not a JWKS.
+#[derive(Debug, thiserror::Error)]
+pub enum KeySetError {
+    #[error("{0}")]
+    NotText(String),
+    #[error("expected a JWKS, but this is not valid JSON: {0}")]
+    NotJson(serde_json::Error),
+    #[error("expected a JWKS (JSON Web Key Set), but the JSON has no `keys` array")]
+    NoKeys,
+}
+
 /// The public keys of an issuer.
 #[derive(Default)]
 pub struct KeySet(Vec<PublishedKey>);
@@ -79,13 +90,11 @@ impl KeySet {
     ///
     /// # Errors
     /// Fails if the text is not a JWKS. A JWKS without a usable key gives an empty set, which rejects every token.
-    pub fn parse(json: &[u8]) -> Result<Self, String> {
-        let text = crate::text::decode(json).map_err(|error| error.to_string())?;
-        let set: Value = serde_json::from_str(&text)
-            .map_err(|error| format!("expected a JWKS, but this is not valid JSON: {error}"))?;
-        let keys = set["keys"]
-            .as_array()
-            .ok_or("expected a JWKS (JSON Web Key Set), but the JSON has no `keys` array")?;
+    pub fn parse(json: &[u8]) -> Result<Self, KeySetError> {
+        let text =
+            crate::text::decode(json).map_err(|error| KeySetError::NotText(error.to_string()))?;
+        let set: Value = serde_json::from_str(&text).map_err(KeySetError::NotJson)?;
+        let keys = set["keys"].as_array().ok_or(KeySetError::NoKeys)?;
         Ok(Self(keys.iter().filter_map(PublishedKey::of).collect()))
     }
 

@@ -169,10 +169,10 @@ impl Auth for EtcdService {
                 header: Some(broker_header(&self.0)),
                 token,
             })),
-            Err(LoginError::Refused(why)) => Err(errors::status(
+            Err(why @ (LoginError::WrongPassword | LoginError::Refused(_))) => Err(errors::status(
                 Code::InvalidArgument,
                 "etcdserver: authentication failed, invalid user ID or password",
-                &why,
+                &why.to_string(),
             )),
             Err(unavailable) => Err(crate::errors::login_status(unavailable)),
         }

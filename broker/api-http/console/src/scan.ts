@@ -57,6 +57,8 @@ export class Scan {
   readonly failures = new Map<number, string>();
   offsetsRead = 0;
   offsetsTotal = 0;
+  /** The partitions whose failure is that their leader did not report its offsets. */
+  private readonly unanswered = new Set<number>();
   private lanes: Lane[] = [];
   private topicId?: string;
   private readonly ends = new Map<number, number>();
@@ -84,9 +86,13 @@ export class Scan {
     const added: Lane[] = [];
     rows.forEach((range, partition) => {
       if (only != null && only !== partition) return;
-      if (!range) return void this.failures.set(partition, "its leader did not answer");
-      if (!this.ends.has(partition) || this.failures.get(partition) === "its leader did not answer")
-        this.failures.delete(partition);
+      if (!range) {
+        this.unanswered.add(partition);
+        this.failures.set(partition, "its leader did not answer");
+        return;
+      }
+      const wasUnanswered = this.unanswered.delete(partition);
+      if (wasUnanswered || !this.ends.has(partition)) this.failures.delete(partition);
       const [start, upTo] = [Math.max(range[0], this.ends.get(partition) ?? 0), range[1]];
       this.ends.set(partition, Math.max(start, upTo));
       if (start < upTo) added.push({ partition, from: start, upTo, span: 0, frontier: -Infinity });
@@ -146,6 +152,7 @@ export class Scan {
     const window = lane.window!;
     if (error) {
       this.failures.set(lane.partition, error);
+      this.unanswered.delete(lane.partition);
       lane.from = lane.upTo;
       return;
     }

@@ -14,7 +14,7 @@ use bytes::Bytes;
 use raftline_proto::access::{Operation, QuotaKind};
 use raftline_proto::batch::{BatchError, BatchHeader, BatchView, Codec};
 use raftline_proto::ids::NodeId;
-use raftline_services::inquiry::{BrowseFrom, Inquiry, OTHER_VERSION};
+use raftline_services::inquiry::{BrowseFrom, Inquiry};
 use raftline_services::inspection::excerpts::Excerpt;
 use serde::Serialize;
 use serde_json::json;
@@ -349,10 +349,7 @@ async fn scan_first(
         .inspection
         .inquire(leader, inquiry)
         .await
-        .map_err(|why| match &*why {
-            OTHER_VERSION => super::writes::other_version(leader),
-            _ => why,
-        })?;
+        .map_err(|error| super::writes::explain(&error, leader))?;
 
     if !(1..=scans.len()).contains(&excerpts.len()) {
         return Err(

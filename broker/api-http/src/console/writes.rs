@@ -14,7 +14,7 @@ use raftline_proto::metadata::PartitionRecord;
 use raftline_services::audit::{self, Outcome, changes};
 use raftline_services::batches::scan::ScanBudget;
 use raftline_services::batches::{BatchRefusal, OVER_BUDGET, SCHEMAS_UNDECIDED};
-use raftline_services::inquiry::{Inquiry, OTHER_VERSION};
+use raftline_services::inquiry::{Inquiry, InquiryError};
 use raftline_services::inspection::writes::{WriteFailure, WriteOutcome};
 use raftline_services::partitions::Writable;
 use raftline_shard::image::TopicImage;
@@ -46,7 +46,7 @@ pub(super) async fn produce(Action(viewer, query): Action, body: Body<NewRecord>
     } = &viewer;
     let topic = viewer.topic(Operation::Write, &query.name)?;
     let JsonBody(record) = body?;
-    let writable = Writable::of(&topic).map_err(invalid)?;
+    let writable = Writable::of(&topic).map_err(|error| invalid(error.to_string()))?;
     let partition = find_partition(&topic, record.partition)?;
     let key = decode(record.key.as_ref())?;
     let value = decode(record.value.as_ref())?;
@@ -132,7 +132,7 @@ pub(super) async fn delete_records(
     let topic = viewer.topic(Operation::Delete, &query.name)?;
     let id = query.topic_id()?;
     let wanted = body?.0.up_to;
-    Writable::of(&topic).map_err(invalid)?;
+    Writable::of(&topic).map_err(|error| invalid(error.to_string()))?;
 
     if id.is_some_and(|id| id != topic.id) {
         return Err(invalid(
@@ -221,18 +221,28 @@ async fn forward<T: DeserializeOwned>(
     let answer = viewer.broker.inspection.inquire(leader, write).await;
     answer
         .map(|(outcome, _)| outcome)
-        .map_err(|why| match &*why {
-            OTHER_VERSION => WriteFailure::Rejected(other_version(leader)),
-            _ => WriteFailure::Unknown,
+        .map_err(|error| match error {
+            InquiryError::Unsupported => WriteFailure::Rejected(explain(&error, leader)),
+            InquiryError::Down(_)
+            | InquiryError::Unreachable(_)
+            | InquiryError::TimedOut
+            | InquiryError::Failed { .. } => WriteFailure::Unknown,
         })
 }
 
-/// Explains [`OTHER_VERSION`], whose text brokers match on.
-pub(super) fn other_version(leader: NodeId) -> String {
-    format!(
-        "the partition's leader, broker {leader}, runs another version of Raftline, which is incompatible \
-         with this request. Try again when all brokers run the same version"
-    )
+/// Explains why a partition's leader did not answer, and what the user can do.
+pub(super) fn explain(error: &InquiryError, leader: NodeId) -> String {
+    match error {
+        InquiryError::Unsupported => format!(
+            "the partition's leader, broker {leader}, runs another version of Raftline, which is \
+             incompatible with this request. Try again when all brokers run the same version"
+        ),
+        InquiryError::Down(_) => {
+            format!("{error}. Try again when it is back or another broker has taken over")
+        }
+        InquiryError::Unreachable(_) => format!("{error}. Check the network between the brokers"),
+        InquiryError::TimedOut | InquiryError::Failed { .. } => error.to_string(),
+    }
 }
 
 fn find_partition(topic: &TopicImage, index: usize) -> Result<&PartitionRecord, HttpError> {

@@ -112,7 +112,7 @@ pub(super) async fn admit(
                 .await
             }
             (Ok(_), Err(why)) => {
-                PendingPartition::refused(index, ErrorCode::InvalidTopicException, why)
+                PendingPartition::refused(index, ErrorCode::InvalidTopicException, why.to_string())
             }
             (Err(Refusal::Participant(error)), _) => {
                 PendingPartition::Decided(Box::new(failed(listener, index, &record, &error)))

@@ -72,11 +72,7 @@ impl PeerConnector {
         ) {
             (false, _) => secured,
             (true, PeerTls::Optional) => tls::connect(address, None).await,
-            (true, _) => Err(io::Error::new(
-                io::ErrorKind::ConnectionReset,
-                "the other broker did not answer the TLS handshake: it has stopped, or runs without \
-                 --peer-tls",
-            )),
+            (true, _) => Err(io::Error::new(io::ErrorKind::ConnectionReset, NoTlsAnswer)),
         }
     }
 
@@ -101,6 +97,13 @@ impl PeerConnector {
         endpoint.connect_with_connector(dial).await
     }
 }
+
+/// The cause inside the I/O error for a peer that does not speak TLS.
+#[derive(Clone, Copy, Debug, thiserror::Error)]
+#[error(
+    "the other broker did not answer the TLS handshake: it has stopped, or runs without --peer-tls"
+)]
+pub struct NoTlsAnswer;
 
 fn client_config(
     certificates: &Certificates,

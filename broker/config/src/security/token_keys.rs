@@ -144,7 +144,7 @@ async fn fetch(
         spawn_blocking(move || tls::client_config(jwks_authorities.as_deref(), None)).await??;
     let proxy = Proxy::from_environment(|name| std::env::var(name).ok());
     let json = jwks_client::download(&jwks, tls.into(), proxy.as_ref()).await?;
-    KeySet::parse(&json).map_err(anyhow::Error::msg)
+    Ok(KeySet::parse(&json)?)
 }
 
 const NO_KEYS: &str = "the JWKS has no public key for signatures (RSA, EC or Ed25519)";

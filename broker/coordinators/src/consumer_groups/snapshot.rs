@@ -11,11 +11,11 @@
 
 use super::Groups;
 use super::record::{GroupRecord, OffsetValue, PendingKey};
-use alloc::string::{String, ToString};
+use alloc::string::String;
 use alloc::vec::Vec;
 use core::ops::Bound::{Excluded, Included, Unbounded};
-use raftline_machines::machine::{KeyValue, StatePart};
-use raftline_proto::cursor::{CursorError, Reader, Writer};
+use raftline_machines::machine::{KeyValue, LoadError, StatePart};
+use raftline_proto::cursor::{Reader, Writer};
 use raftline_proto::time::Timestamp;
 
 /// The last item of a snapshot part. The next part resumes after it.
@@ -189,19 +189,16 @@ impl Groups {
     }
 
     /// Loads a snapshot part, overwriting existing entries. Returns the number of log records that the part stands for.
-    pub(super) fn load_snapshot_part(&mut self, part: &[u8]) -> Result<u64, String> {
+    pub(super) fn load_snapshot_part(&mut self, part: &[u8]) -> Result<u64, LoadError> {
         let mut reader = Reader::new(part);
         let mut records = 0;
-        let failed = |error: CursorError| {
-            raftline_machines::machine::unreadable(format_args!("in the snapshot, {error}"))
-        };
 
         while reader.remaining() > 0 {
-            match reader.u8().map_err(failed)? {
+            match reader.u8().map_err(unreadable)? {
                 OFFSETS => {
                     let group = text(&mut reader)?;
                     let topic = text(&mut reader)?;
-                    let count = reader.count(usize::MAX, OFFSET_BYTES).map_err(failed)?;
+                    let count = reader.count(usize::MAX, OFFSET_BYTES).map_err(unreadable)?;
                     let mut offsets = Vec::with_capacity(count);
                     for _ in 0..count {
                         offsets.push(offset(&mut reader)?);
@@ -223,7 +220,7 @@ impl Groups {
                     self.load_encoded(key, Some(value))?;
                 }
                 found => {
-                    return Err(raftline_machines::machine::unreadable(format_args!(
+                    return Err(LoadError::unreadable(format_args!(
                         "snapshot item of unknown kind {found}"
                     )));
                 }
@@ -311,26 +308,28 @@ fn rank(record: &GroupRecord) -> (u8, &str) {
     }
 }
 
-fn offset(reader: &mut Reader<'_>) -> Result<(i32, OffsetValue), String> {
-    let failed = |error: CursorError| error.to_string();
-    let partition = reader.u32().map_err(failed)?.cast_signed();
+fn unreadable(error: impl core::fmt::Display) -> LoadError {
+    LoadError::unreadable(format_args!("in the snapshot, {error}"))
+}
+
+fn offset(reader: &mut Reader<'_>) -> Result<(i32, OffsetValue), LoadError> {
+    let partition = reader.u32().map_err(unreadable)?.cast_signed();
     let value = OffsetValue {
-        offset: reader.u64().map_err(failed)?.cast_signed(),
-        leader_epoch: reader.u32().map_err(failed)?.cast_signed(),
-        commit_timestamp: Timestamp(reader.u64().map_err(failed)?.cast_signed()),
+        offset: reader.u64().map_err(unreadable)?.cast_signed(),
+        leader_epoch: reader.u32().map_err(unreadable)?.cast_signed(),
+        commit_timestamp: Timestamp(reader.u64().map_err(unreadable)?.cast_signed()),
         metadata: text(reader)?,
     };
     Ok((partition, value))
 }
 
-fn bytes<'a>(reader: &mut Reader<'a>) -> Result<&'a [u8], String> {
-    let failed = |error: CursorError| error.to_string();
-    let size = reader.u32().map_err(failed)?;
-    reader.bytes(size as usize).map_err(failed)
+fn bytes<'a>(reader: &mut Reader<'a>) -> Result<&'a [u8], LoadError> {
+    let size = reader.u32().map_err(unreadable)?;
+    reader.bytes(size as usize).map_err(unreadable)
 }
 
-fn text(reader: &mut Reader<'_>) -> Result<String, String> {
+fn text(reader: &mut Reader<'_>) -> Result<String, LoadError> {
     core::str::from_utf8(bytes(reader)?)
         .map(String::from)
-        .map_err(|error| error.to_string())
+        .map_err(unreadable)
 }

@@ -138,6 +138,26 @@ pub enum GroupResponse {
     ConsumerDescribed(ConsumerDescription),
 }
 
+impl GroupResponse {
+    /// Returns a fixed label for the variant, for log lines.
+    #[must_use]
+    pub const fn name(&self) -> &'static str {
+        match self {
+            Self::Joined(_) => "joined",
+            Self::Synced(_) => "synced",
+            Self::Done => "done",
+            Self::Left(_) => "left",
+            Self::Partitions(_) => "partitions",
+            Self::Offsets(_) => "offsets",
+            Self::Described(_) => "described",
+            Self::Listed(_) => "listed",
+            Self::PendingProducers(_) => "pending_producers",
+            Self::ConsumerHeartbeat(_) => "consumer_heartbeat",
+            Self::ConsumerDescribed(_) => "consumer_described",
+        }
+    }
+}
+
 /// A response to send or a batch to append. The runtime performs outputs in order.
 pub type GroupOutput = raftline_machines::machine::Output<Answer, GroupRecord>;
 

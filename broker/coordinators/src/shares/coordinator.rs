@@ -11,7 +11,8 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 use raftline_machines::machine::{
-    Abort, EncodedRecord, Expiry, Integrity, Machine, Output, Outputs, State, TopicSummary,
+    Abort, EncodedRecord, Expiry, Integrity, LoadError, Machine, Output, Outputs, State,
+    TopicSummary,
 };
 use raftline_proto::batch::Record;
 use raftline_proto::ids::{Term, TopicId};
@@ -231,7 +232,7 @@ impl ShareCoordinator {
 }
 
 impl State for ShareCoordinator {
-    fn load(&mut self, record: &Record<'_>) -> Result<(), String> {
+    fn load(&mut self, record: &Record<'_>) -> Result<(), LoadError> {
         self.store.apply(ShareRecord::decode(
             record.key.unwrap_or_default(),
             record.value,
@@ -239,10 +240,8 @@ impl State for ShareCoordinator {
         Ok(())
     }
 
-    fn restore(&mut self, _: &[u8]) -> Result<u64, String> {
-        Err("its stored data is in a format that this version cannot read: run a newer Raftline on this \
-            broker"
-            .into())
+    fn restore(&mut self, _: &[u8]) -> Result<u64, LoadError> {
+        Err(LoadError::newer_format("a snapshot"))
     }
 
     fn note_gap(&mut self) {

@@ -7,10 +7,10 @@ use crate::fields::{
     Read, RecordError, int16, int32, put_int16, put_int32, put_text, put_uuid, text, uuid,
 };
 use alloc::collections::BTreeMap;
-use alloc::string::{String, ToString};
+use alloc::string::String;
 use alloc::vec::Vec;
 use bytes::Bytes;
-use raftline_machines::machine::EncodedRecord;
+use raftline_machines::machine::{EncodedRecord, LoadError};
 use raftline_proto::cursor::{Reader, Writer};
 use raftline_proto::ids::TopicId;
 use raftline_proto::shares::{Group, Head, Member, Message, Topic};
@@ -211,8 +211,8 @@ impl ShareRecord {
         (key.into_bytes(), self.value.as_ref().map(Value::encode)).into()
     }
 
-    pub(super) fn decode(key: &[u8], value: Option<&[u8]>) -> Result<Self, String> {
-        let (group, item) = decode_key(key).map_err(|error| error.to_string())?;
+    pub(super) fn decode(key: &[u8], value: Option<&[u8]>) -> Result<Self, LoadError> {
+        let (group, item) = decode_key(key)?;
         let value = value.map(|bytes| match item {
             Item::Group => Group::decode(bytes).map(Value::Group),
             Item::Member(_) => Member::decode(bytes).map(Value::Member),
@@ -222,7 +222,7 @@ impl ShareRecord {
         });
 
         Ok(Self {
-            value: value.transpose().map_err(|error| error.to_string())?,
+            value: value.transpose().map_err(LoadError::unreadable)?,
             group,
             item,
         })

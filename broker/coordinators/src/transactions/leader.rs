@@ -135,7 +135,10 @@ impl Leader {
                 Output::Respond { request, .. } | Output::RespondIfLeader { request, .. } => {
                     Some(request)
                 }
-                Output::Append { .. } | Output::Call(..) | Output::Notice(_) => None,
+                Output::Append { .. }
+                | Output::Call(..)
+                | Output::Notice(_)
+                | Output::Anomaly(_) => None,
             });
 
         let held = core::mem::take(&mut self.held)
@@ -309,8 +312,9 @@ impl Coordinator<'_> {
                 (TransactionState::Ongoing, _) => {
                     let aborted = transitions::force_abort(current, self.now.wall);
                     self.outputs.push(Output::Notice(format!(
-                        "aborting the transaction of transactional id {id:?}, because it has outlasted its timeout of \
+                        "aborting the transaction of transactional id \"{}\", because it has outlasted its timeout of \
                          {} ms. If this repeats, raise the producer's transaction.timeout.ms",
+                        id.escape_debug(),
                         aborted.timeout.as_millis()
                     )));
                     self.write(&id, aborted);

@@ -70,6 +70,7 @@ impl World {
                 Output::RespondIfLeader { request, answer } => {
                     assert!(self.answers.insert(request.0, (answer, false)).is_none());
                 }
+                Output::Anomaly(text) => panic!("{text}"),
                 Output::Notice(text) => {
                     assert!(
                         text.contains(r#""id""#) && text.contains("10000 ms"),

@@ -1,6 +1,7 @@
 //! The timed stages of one sampled request, recorded as `tracing` spans and as a list.
 
 use parking_lot::Mutex;
+use raftline_common::log_fields::milliseconds;
 use raftline_proto::ids::NodeId;
 use raftline_proto::time::Monotonic;
 use std::sync::Arc;
@@ -136,7 +137,7 @@ impl Drop for Trace {
                 let node = node.map(|node| format!(" ({node})")).unwrap_or_default();
                 let took = up_to.map_or_else(
                     || "unfinished".to_owned(),
-                    |end| format!("{:?}", end.saturating_sub(*from)),
+                    |end| milliseconds(end.saturating_sub(*from)),
                 );
                 format!("{name}{node} {took}")
             },

@@ -3,6 +3,7 @@
 //! It is separate from the shard threads, does no I/O and never waits for another thread. Neither a busy shard nor a
 //! hung disk can therefore delay sending or receiving heartbeats.
 
+use raftline_common::log_fields::comma_separated;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -383,7 +384,7 @@ fn log_own(before: &Condition, now: &Condition) {
         (_, true) => {}
         ([], _) => tracing::info!("all partition threads (shards) are making progress again"),
         (stuck, _) => tracing::error!(
-            shards = ?stuck,
+            shards = %comma_separated(stuck),
             "some of this broker's partition threads (shards) are stalled. Other brokers take over as \
              leaders of the affected partitions. Check the disk"
         ),

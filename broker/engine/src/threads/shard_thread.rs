@@ -9,6 +9,7 @@
 
 mod environment;
 
+use raftline_common::log_fields::milliseconds;
 use std::io;
 use std::sync::Arc;
 use std::thread::{Builder, JoinHandle, Thread};
@@ -165,7 +166,7 @@ impl<S: PeerSender> ShardThread<S> {
         if took >= limits::SLOW_TURN {
             tracing::warn!(
                 shard,
-                ?took,
+                took = %milliseconds(took),
                 "a thread that serves partitions (a shard) was slow, which delays their requests. Check the \
                  CPU load and the disk"
             );

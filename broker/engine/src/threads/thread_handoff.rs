@@ -204,7 +204,7 @@ mod tests {
                 is_out &= ended == 0;
                 for value in values {
                     assert_eq!(value, next);
-                    next = next + 1;
+                    next += 1;
                     is_owed = is_owed || value % 3 == 0;
                     took.send(()).unwrap();
                 }

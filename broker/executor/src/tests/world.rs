@@ -8,7 +8,7 @@ use raftline_proto::transactions::Isolation;
 use raftline_raft::types::Role;
 use raftline_shard::image::MetadataImage;
 use raftline_shard::types::{
-    ControllerCommand, FetchRequest, LogRead, OpenedGroup, ServedBy, ShardAlarm,
+    ControllerCommand, FailureCause, FetchRequest, LogRead, OpenedGroup, ServedBy, ShardAlarm,
 };
 use std::sync::Arc;
 
@@ -115,7 +115,7 @@ impl Environment<SimDisk> for World {
         panic!("group {group}: {alarm:?}");
     }
 
-    fn group_failed(&mut self, group: GroupId, _: &str) {
+    fn group_failed(&mut self, group: GroupId, _: FailureCause, _: &str) {
         self.failed.push(group);
     }
 

@@ -4,8 +4,7 @@ use super::{
     Action, Actions, LoadedPart, LogReply, LogRequest, LogState, Runtime, RuntimeEvent, Ticket,
 };
 use crate::limits::{FAILURE_PAUSE, RETRY_PAUSE_MAX, SETTLE_PAUSE};
-use crate::machine::{Integrity, Machine};
-use alloc::string::String;
+use crate::machine::{Integrity, LoadError, Machine};
 use core::time::Duration;
 use raftline_proto::batch::Record;
 use raftline_proto::ids::{Offset, Term};
@@ -35,7 +34,7 @@ pub(super) struct Feed {
     /// The last pause after a failed request. It doubles with each failure.
     pause: Duration,
     /// The reason why loading last failed, until it succeeds.
-    failure: Option<String>,
+    failure: Option<LoadError>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -112,7 +111,7 @@ impl<M: Machine> Runtime<M> {
             ) => self
                 .load(records, next)
                 .map(|()| self.read_on(now, high_watermark, actions)),
-            (_, LogReply::Unreadable(why)) => Err(why),
+            (_, LogReply::Unreadable(detail)) => Err(LoadError::Unreadable { detail }),
             _ => {
                 self.retry_later(now);
                 Ok(())
@@ -169,7 +168,7 @@ impl<M: Machine> Runtime<M> {
         part: u32,
         found: Option<LoadedPart<'_>>,
         actions: &mut Actions<M>,
-    ) -> Result<(), String> {
+    ) -> Result<(), LoadError> {
         match found {
             Some(LoadedPart {
                 state,
@@ -194,7 +193,7 @@ impl<M: Machine> Runtime<M> {
         Ok(())
     }
 
-    fn load(&mut self, records: &[Record<'_>], next: Offset) -> Result<(), String> {
+    fn load(&mut self, records: &[Record<'_>], next: Offset) -> Result<(), LoadError> {
         for record in records {
             self.skip_to(record.offset);
             if record.offset == self.feed.position {

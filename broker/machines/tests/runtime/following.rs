@@ -120,9 +120,9 @@ fn an_unreadable_record_is_reported_once_and_retried_later() {
     world.records(1, &[(b"?", b"")]);
     assert_eq!(
         world.take(),
-        [Report(RuntimeEvent::CannotLoad(
-            "a question mark".to_owned()
-        ))]
+        [Report(RuntimeEvent::CannotLoad(LoadError::unreadable(
+            "a question mark"
+        )))]
     );
 
     world.elect(None);

@@ -5,8 +5,8 @@ mod leading;
 
 use raftline_machines::limits::{CLOCK_JUMP_PAUSE, FAILURE_PAUSE, RETRY_PAUSE_MAX, SETTLE_PAUSE};
 use raftline_machines::machine::{
-    Abort, EncodedRecord, Expiry, Freshness, Integrity, KeyValue, Machine, Output, Outputs,
-    RuntimeConfig, State, StatePart,
+    Abort, EncodedRecord, Expiry, Freshness, Integrity, KeyValue, LoadError, Machine, Output,
+    Outputs, RuntimeConfig, State, StatePart,
 };
 use raftline_machines::runtime::{
     Action, LoadedPart, LogReply, LogRequest, LogState, Runtime, RuntimeEvent, Ticket,
@@ -42,9 +42,9 @@ enum Reply {
 }
 
 impl State for CountingMachine {
-    fn load(&mut self, record: &Record<'_>) -> Result<(), String> {
+    fn load(&mut self, record: &Record<'_>) -> Result<(), LoadError> {
         match record.key.unwrap_or_default() {
-            b"?" => return Err("a question mark".to_owned()),
+            b"?" => return Err(LoadError::unreadable("a question mark")),
             b"old" => self
                 .old
                 .push((b"new".to_vec(), record.value.map(<[u8]>::to_vec))),
@@ -54,9 +54,9 @@ impl State for CountingMachine {
         Ok(())
     }
 
-    fn restore(&mut self, part: &[u8]) -> Result<u64, String> {
+    fn restore(&mut self, part: &[u8]) -> Result<u64, LoadError> {
         let [committed] = part else {
-            return Err("a part of another kind".to_owned());
+            return Err(LoadError::unreadable("a part of another kind"));
         };
         self.committed += u64::from(*committed);
         Ok((*committed).into())

@@ -3,7 +3,9 @@
 use raftline_engine::EngineError;
 use raftline_executor::shard_dirs::ShardDirsError;
 use raftline_identity::IdentityError;
+use raftline_peer::Rejection;
 use raftline_proto::ids::NodeId;
+use raftline_proto::released_texts;
 use raftline_security::files::FileError;
 use raftline_storage::CORRUPTION_ADVICE;
 
@@ -111,6 +113,9 @@ pub enum ServeError {
     /// The cluster rejected this node.
     #[error("refused by the cluster: {0}")]
     Rejected(String),
+    /// This node was removed from the cluster.
+    #[error("refused by the cluster: {0}")]
+    Removed(String),
     /// A listener failed, or a file in the data directory could not be written.
     #[error("{action}: {error}")]
     Io {
@@ -135,6 +140,25 @@ pub enum ServeError {
         raftline_peer::error_chain(.0)
     )]
     Transport(#[from] tonic::transport::Error),
+}
+
+impl ServeError {
+    /// Classifies the controller's final refusal to register `node`.
+    pub(super) fn of_registration(message: String, node: NodeId) -> Self {
+        if released_texts::reports_removal(&message, node) {
+            Self::Removed(message)
+        } else {
+            Self::Rejected(message)
+        }
+    }
+
+    pub(super) fn of_rejection(rejection: Rejection) -> Self {
+        if rejection.is_removal {
+            Self::Removed(rejection.message)
+        } else {
+            Self::Rejected(rejection.message)
+        }
+    }
 }
 
 /// Replaces the promise of an automatic repair. Corrupt metadata stops a broker only if it has no peer to repair from.

@@ -214,7 +214,9 @@ impl Registrant<'_> {
                             break;
                         }
                     }
-                    Ok(Err(refused)) => return Err(ServeError::Rejected(refused.text)),
+                    Ok(Err(refused)) => {
+                        return Err(ServeError::of_registration(refused.text, identity.node()));
+                    }
                     Err(error) => {
                         let error = describe(&error);
                         tracing::debug!(
@@ -245,7 +247,8 @@ async fn until_registered(node: NodeId, view: &NodeView, is_so: impl Fn(&BrokerR
 /// broker's own metadata replica has caught up.
 async fn read_metadata(broker: RemoteBroker, view: &NodeView) -> Result<(), Status> {
     let (applied, parts) = broker.read_metadata().await?;
-    let told = snapshots::restored(&view.image(), &parts).map_err(Status::unknown)?;
+    let told = snapshots::restored(&view.image(), &parts)
+        .map_err(|error| Status::unknown(error.to_string()))?;
     view.set_image(Arc::new(MetadataImage { applied, ..told }));
     Ok(())
 }

@@ -5,7 +5,7 @@ use super::{ServeError, claim, io};
 use crate::shutdown::Stop;
 use raftline_config::Config;
 use raftline_identity::{Identity, IdentityError};
-use raftline_peer::{Peers, reports_removal};
+use raftline_peer::Peers;
 use std::fs::File;
 use std::io::ErrorKind;
 use std::path::Path;
@@ -14,7 +14,13 @@ use std::path::Path;
 /// switches `config` to joining.
 pub(super) fn claim_or_replace(config: &mut Config) -> Result<Identity, ServeError> {
     let claimed = claim(config);
-    let is_removed = matches!(&claimed, Err(IdentityError::OldCopy { message, .. }) if reports_removal(message, config.node));
+    let is_removed = matches!(
+        &claimed,
+        Err(IdentityError::OldCopy {
+            is_removal: true,
+            ..
+        })
+    );
     let others = config
         .peers
         .iter()
@@ -83,7 +89,7 @@ pub(super) async fn wait_if_removed(
 /// removal before the transport has recorded it.
 pub(super) fn record_removal(ended: &Result<(), ServeError>, config: &Config, identity: &Identity) {
     if let Some(Err(error)) =
-        removal_message(ended, config).map(|message| identity.mark_refused(message))
+        removal_message(ended, config).map(|message| identity.mark_removed(message))
     {
         tracing::warn!(%error, "failed to record in the data directory that this broker was removed from \
             the cluster. This matters only if you want the broker to rejoin: fix the reported error, and \
@@ -92,10 +98,10 @@ pub(super) fn record_removal(ended: &Result<(), ServeError>, config: &Config, id
 }
 
 fn removal_message<'a>(ended: &'a Result<(), ServeError>, config: &Config) -> Option<&'a str> {
-    let Err(ServeError::Rejected(message)) = ended else {
+    let Err(ServeError::Removed(message)) = ended else {
         return None;
     };
-    (config.rejoins_after_removal && reports_removal(message, config.node)).then_some(message)
+    config.rejoins_after_removal.then_some(message)
 }
 
 /// Renames the directory instead of deleting it: after `raftline cluster replace`, it may hold the last copy of records.

@@ -5,11 +5,11 @@ use crate::frame_writer::FrameWriter;
 use crate::limits;
 use crate::outbox::ConnectionClass;
 use crate::wire::{FrameReader, KeepAliveTimer, SendBuffer};
-use raftline_config::security::{PeerConnector, PeerProtocol};
+use raftline_config::security::{NoTlsAnswer, PeerConnector, PeerProtocol};
 use raftline_proto::ids::NodeId;
 use raftline_proto::peer::peer_client::PeerClient;
 use raftline_proto::peer::{CoordinateRequest, PeerVerdict};
-use raftline_security::tls::Duplex;
+use raftline_security::tls::{self, Duplex};
 use std::error::Error;
 use std::io;
 use std::sync::Arc;
@@ -34,7 +34,7 @@ pub(super) async fn connect(
 }
 
 /// The error for a peer that cannot take part in a rolling upgrade.
-pub(super) const FIRST_RELEASE: &str = "the other broker runs the first release of Raftline (0.1.0), which \
+const FIRST_RELEASE: &str = "the other broker runs the first release of Raftline (0.1.0), which \
     cannot be mixed with this version: stop all brokers, then start all of them with this version";
 
 /// Finds out why a peer closed a Raft connection without a reply, by sending it an empty gRPC request.
@@ -55,15 +55,16 @@ pub(super) async fn diagnose(
             .coordinate(CoordinateRequest::default())
             .await
             .err()?;
-        let error = if status.code() == Code::Unimplemented {
-            FIRST_RELEASE.to_owned()
-        } else {
-            // The status's own `Display` would add the debug form of its cause.
-            with_causes(status.message().to_owned(), status.source())
-        };
+        if status.code() == Code::Unimplemented {
+            return Some(LinkFailure::NotReached {
+                error: FIRST_RELEASE.to_owned(),
+                found: AddressState::FirstRelease,
+            });
+        }
 
         Some(LinkFailure::NotReached {
-            error,
+            // The status's own `Display` would add the debug form of its cause.
+            error: with_causes(status.message().to_owned(), status.source()),
             found: AddressState::Listener,
         })
     };
@@ -112,7 +113,11 @@ impl OutboundConnection {
         };
         answered.map_err(|error| LinkFailure::NotReached {
             error: error.to_string(),
-            found: AddressState::NoFrames,
+            found: if tls::is_alert(&error) {
+                AddressState::CertificateRejected
+            } else {
+                AddressState::NoFrames
+            },
         })?;
 
         let mut line = Self {
@@ -178,14 +183,39 @@ fn with_causes(mut text: String, mut source: Option<&(dyn Error + 'static)>) -> 
 /// Classifies the address from the error of a failed connection attempt.
 fn address_state(error: &(dyn Error + 'static)) -> AddressState {
     let mut causes = std::iter::successors(Some(error), |cause| (*cause).source());
-    match causes
-        .find_map(|cause| cause.downcast_ref::<io::Error>())
-        .map(io::Error::kind)
-    {
-        Some(io::ErrorKind::ConnectionRefused) => AddressState::ClosedPort,
-        Some(io::ErrorKind::ConnectionReset | io::ErrorKind::BrokenPipe) | None => {
-            AddressState::Listener
+    let Some(cause) = causes.find_map(|cause| cause.downcast_ref::<io::Error>()) else {
+        return AddressState::Listener;
+    };
+    if matches!(cause.get_ref(), Some(inner) if inner.is::<NoTlsAnswer>()) {
+        return AddressState::NoTls;
+    }
+
+    match cause.kind() {
+        io::ErrorKind::ConnectionRefused => AddressState::ClosedPort,
+        io::ErrorKind::ConnectionReset | io::ErrorKind::BrokenPipe => AddressState::Listener,
+        io::ErrorKind::InvalidData => AddressState::TlsFailure,
+        _ => AddressState::Nothing,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use io::ErrorKind::{ConnectionRefused, ConnectionReset, InvalidData, TimedOut};
+
+    #[test]
+    fn a_failed_connection_is_classified_by_type_and_not_by_text() {
+        for (kind, expected) in [
+            (ConnectionRefused, AddressState::ClosedPort),
+            (ConnectionReset, AddressState::Listener),
+            (InvalidData, AddressState::TlsFailure),
+            (TimedOut, AddressState::Nothing),
+        ] {
+            let error = io::Error::new(kind, "certificate, TLS handshake");
+            assert_eq!(address_state(&error), expected);
         }
-        Some(_) => AddressState::Nothing,
+
+        let plaintext = io::Error::new(ConnectionReset, NoTlsAnswer);
+        assert_eq!(address_state(&plaintext), AddressState::NoTls);
     }
 }

@@ -41,7 +41,10 @@ struct UserCredential {
 /// The reason why a client was not authenticated.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LoginError {
-    /// The login failed, and a retry would fail too. The text never quotes the client's input.
+    /// The user is unknown, or the password is wrong.
+    #[error("{}", SaslError::WrongPassword)]
+    WrongPassword,
+    /// The login failed otherwise, and a retry would fail too. The text never quotes the client's input.
     #[error("{0}")]
     Refused(String),
     #[error("authentication is temporarily unavailable: try again")]
@@ -132,7 +135,11 @@ impl Drop for LoginAttempt<'_> {
 
 impl From<SaslError> for LoginError {
     fn from(error: SaslError) -> Self {
-        Self::Refused(error.to_string())
+        if matches!(error, SaslError::WrongPassword) {
+            Self::WrongPassword
+        } else {
+            Self::Refused(error.to_string())
+        }
     }
 }
 

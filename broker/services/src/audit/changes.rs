@@ -9,7 +9,7 @@ use raftline_proto::ids::NodeId;
 use raftline_shard::controller::broker_configs::BROKER_CONFIG_KEYS;
 use raftline_shard::controller::group_configs::GROUP_CONFIG_KEYS;
 use raftline_shard::topic_configs::ConfigKey;
-use raftline_shard::types::{ControllerCommand, SchemaChange};
+use raftline_shard::types::{ControllerCommand, Removal, SchemaChange};
 use serde::Serialize;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -70,11 +70,14 @@ pub(crate) fn of_command(command: &ControllerCommand) -> Vec<AuditedChange> {
             one("move-partition", topic(name), details)
         }
 
-        Command::RemoveBroker { node, removal, .. } => one(
-            "remove-broker",
-            broker(node),
-            json!({ "removal": format!("{removal:?}") }),
-        ),
+        Command::RemoveBroker { node, removal, .. } => {
+            let removal = match removal {
+                Removal::Drained => "Drained",
+                Removal::Lost => "Lost",
+                Removal::LostWithRecords => "LostWithRecords",
+            };
+            one("remove-broker", broker(node), json!({ "removal": removal }))
+        }
         Command::SetVoterCount { wanted } => {
             one("count-voters", "cluster", json!({ "wanted": wanted }))
         }

@@ -5,7 +5,7 @@ use crate::request::RequestContext;
 use raftline_engine::threads::controller::{Reason, Refused};
 use raftline_proto::access::{AccessRecord, ScramCredential, ScramMechanism};
 use raftline_security::scram;
-use raftline_shard::controller::access::check;
+use raftline_shard::controller::access::{InvalidAccess, check};
 use raftline_shard::image::access::Access;
 use raftline_shard::limits::{ACCESS_CHANGES_MAX, ACCESS_LEVEL};
 use raftline_shard::types::{ControllerCommand, ControllerError};
@@ -28,11 +28,14 @@ impl Cluster {
         request: &RequestContext,
         changes: &[AccessRecord],
     ) -> Result<(), Refused> {
-        changes.iter().try_for_each(check).map_err(|text| Refused {
-            reason: Reason::InvalidRequest,
-            text,
-            leader: None,
-        })?;
+        changes
+            .iter()
+            .try_for_each(check)
+            .map_err(|error| Refused {
+                reason: Reason::InvalidRequest,
+                text: error.to_string(),
+                leader: None,
+            })?;
 
         for part in changes.chunks(ACCESS_CHANGES_MAX) {
             let command = ControllerCommand::ChangeAccess(part.to_vec());
@@ -53,13 +56,12 @@ pub fn credential(
     salted: &[u8],
     salt: &[u8],
     iterations: u32,
-) -> Result<ScramCredential, String> {
+) -> Result<ScramCredential, InvalidAccess> {
     if salted.len() != mechanism.key_bytes() {
-        return Err(format!(
-            "a salted password for {mechanism} must have {} bytes, but this one has {}",
-            mechanism.key_bytes(),
-            salted.len()
-        ));
+        return Err(InvalidAccess::SaltedPasswordLength {
+            mechanism,
+            bytes: salted.len(),
+        });
     }
     Ok(scram::credential(mechanism, salted, salt, iterations))
 }

@@ -393,6 +393,7 @@ fn description(end: Offset) -> ReplicaDescription {
         end_offset: end,
         followers: Vec::new(),
         failure: None,
+        has_lost_votes: false,
         oldest_transaction: None,
     }
 }

@@ -4,6 +4,7 @@ use super::Inspection;
 use super::answer_cache::RecentAnswers;
 use crate::broker_liveness::PARTITIONS_AT_ONCE;
 use crate::host;
+use crate::inquiry::InquiryError;
 use crate::inquiry::{Inquiry, json_text};
 use crate::limits::VERDICT_AGE_MAX;
 use raftline_engine::view::TROUBLE_KEPT;
@@ -96,7 +97,7 @@ impl Inspection {
         for (node, report) in reports {
             match &report {
                 _ if !outlook.is_up(node) => problems.insert(0, format!("broker {node} is down")),
-                Err(why) if why == crate::inquiry::OTHER_VERSION => warnings.push(format!(
+                Err(InquiryError::Unsupported) => warnings.push(format!(
                     "the status of broker {node} cannot be shown, because it runs a different version of \
                      Raftline than the broker that serves this page. This is normal during an upgrade"
                 )),

@@ -37,7 +37,7 @@ impl Inspection {
         batch: &str,
     ) -> WriteOutcome {
         let topic = self.topic_with(topic, group)?;
-        let writable = Writable::of(&topic).map_err(WriteFailure::Rejected)?;
+        let writable = Writable::of(&topic).map_err(rejected)?;
         let bytes = Bytes::from(STANDARD.decode(batch).map_err(rejected)?);
         let append = Append {
             group,
@@ -103,7 +103,7 @@ impl Inspection {
     async fn delete_one(&self, topic: &str, group: GroupId, up_to: Offset) -> WriteOutcome {
         let topic = self.topic_with(topic, group)?;
         let deadline = self.clock.after(FORWARD_TIMEOUT / 2);
-        let writable = Writable::of(&topic).map_err(WriteFailure::Rejected)?;
+        let writable = Writable::of(&topic).map_err(rejected)?;
         let deleted = self
             .partitions
             .delete_records(writable, group, DeleteUpTo::Offset(up_to), deadline)

@@ -4,11 +4,12 @@
 use super::{Caller, EngineHandles, MachineKind};
 use crate::limits::MACHINE_REQUESTS_AT_ONCE;
 use parking_lot::Mutex;
+use raftline_common::log_fields::milliseconds;
 use raftline_engine::threads::handle::ReplySink;
 use raftline_engine::view::GroupLeader;
 use raftline_executor::machine_log;
 use raftline_executor::payload::OutReply;
-use raftline_machines::machine::{Freshness, Machine};
+use raftline_machines::machine::{Freshness, LoadError, Machine};
 use raftline_machines::runtime::{Action, LogReply, LogRequest, Runtime, RuntimeEvent, Ticket};
 use raftline_proto::ids::{GroupId, TopicId};
 use raftline_raft::types::Role;
@@ -236,7 +237,7 @@ impl<M: Machine> MachineDriver<M> {
                 term,
                 restored,
                 records,
-                ?took,
+                took = %milliseconds(took),
                 "the {name} has loaded its state, and this broker now leads the partition. It read \
                  {restored} records from a snapshot and {records} from the log"
             ),
@@ -254,7 +255,9 @@ impl<M: Machine> MachineDriver<M> {
                 "the {name} cannot write to its log. Until writing works again, requests that change its \
                  state fail with a retriable error"
             ),
-            RuntimeEvent::Notice(text) => tracing::info!(partition, "{text}"),
+            RuntimeEvent::Notice(text) | RuntimeEvent::Anomaly(text) => {
+                tracing::info!(partition, "{text}")
+            }
             RuntimeEvent::WritesAgain => {
                 tracing::info!(partition, term, "the {name} can write again")
             }
@@ -264,7 +267,8 @@ impl<M: Machine> MachineDriver<M> {
                     "the {name} is loading its state again, because {why}"
                 );
             }
-            RuntimeEvent::CannotLoad(why) => {
+            RuntimeEvent::CannotLoad(error) => {
+                let why = explain(&error);
                 tracing::error!(
                     partition,
                     "the {name} cannot serve requests on this broker, because {why}"
@@ -317,6 +321,44 @@ impl<M: Machine> MachineDriver<M> {
         if !changed.is_empty() {
             self.runtime
                 .topics_changed(self.links.clock.now(), changed, &mut self.actions);
+        }
+    }
+}
+
+/// Explains why a state machine cannot load its log, and what the operator can do.
+fn explain(error: &LoadError) -> String {
+    match error {
+        LoadError::Unreadable { detail } => format!(
+            "its stored data is corrupt or comes from a newer Raftline. If other brokers run a \
+             newer version, upgrade this one. Otherwise report this with `raftline debug bundle`. \
+             Detail: {detail}"
+        ),
+        LoadError::NewerFormat { detail } => format!(
+            "its stored data is in a newer format ({detail}): run a newer Raftline on this broker"
+        ),
+        LoadError::OutOfMemory { limit_bytes } => format!(
+            "the broker's Redis and etcd keys do not fit into their {} MiB of memory. Raise \
+             --table-memory, or move partitions to another broker with `raftline partition move`",
+            limit_bytes >> 20
+        ),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_load_error_gets_the_advice_for_its_kind() {
+        for (error, advice) in [
+            (LoadError::unreadable("a record"), "raftline debug bundle"),
+            (
+                LoadError::newer_format("unknown kind 16"),
+                "(unknown kind 16): run a newer Raftline",
+            ),
+            (LoadError::OutOfMemory { limit_bytes: 1 }, "--table-memory"),
+        ] {
+            assert!(explain(&error).contains(advice), "{error}");
         }
     }
 }

@@ -54,7 +54,14 @@ pub enum SchemaRefusal {
     /// The controller is unavailable, or a limit is reached.
     #[error("{}", .0.text)]
     Undecided(Refused),
-    /// An internal error, which indicates a bug.
+    /// The controller answered a registration with the wrong kind of reply, which indicates a bug.
+    #[error(
+        "internal error: the controller sent an unexpected reply, so the schema may or may not be \
+         registered. Registering it again is safe. If this repeats, report it with `raftline debug \
+         bundle`"
+    )]
+    UnexpectedReply,
+    /// Another internal error, which indicates a bug.
     #[error("{0}")]
     Failed(String),
 }

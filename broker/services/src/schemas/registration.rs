@@ -99,12 +99,7 @@ impl SchemaRegistry {
                         schema: kept,
                     });
                 }
-                Ok(_) => {
-                    let why = "internal error: the controller sent an unexpected reply, so the schema may \
-                        or may not be registered. Registering it again is safe. If this repeats, report it \
-                        with `raftline debug bundle`";
-                    return Err(SchemaRefusal::Failed(why.to_owned()));
-                }
+                Ok(_) => return Err(SchemaRefusal::UnexpectedReply),
                 // The subject changed concurrently, or the schema may already be registered. Check again.
                 Err(refused)
                     if matches!(

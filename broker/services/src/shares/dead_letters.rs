@@ -54,7 +54,7 @@ impl ShareGroups {
                  errors.deadletterqueue.group.enable=true"
             )
         })?;
-        check_dead_letter_topic(&topic)?;
+        check_dead_letter_topic(&topic).map_err(|error| error.to_string())?;
 
         let mut source = Vec::new();
         if settings.copies_records {
@@ -121,9 +121,8 @@ impl ShareGroups {
     ) -> Result<(), Failure> {
         let invalid = |why: String| Failure::new(Code::InvalidRequest, why);
         let (topic, group) = self.locate(partition.unwrap_or_default())?;
-        let writable = check_dead_letter_topic(&topic)
-            .and_then(|()| Writable::of(&topic))
-            .map_err(invalid)?;
+        check_dead_letter_topic(&topic).map_err(|error| invalid(error.to_string()))?;
+        let writable = Writable::of(&topic).map_err(|error| invalid(error.to_string()))?;
 
         let append = Append {
             group,

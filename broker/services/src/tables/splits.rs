@@ -4,6 +4,7 @@ use super::Tables;
 use super::pipeline::RedisTable;
 use crate::cluster::Refused;
 use crate::limits::{REGION_CHECK_INTERVAL, REPEATED_LOG_INTERVAL, SPLIT_PAUSE};
+use raftline_common::log_fields::milliseconds;
 use raftline_common::log_limit::LogLimit;
 use raftline_machines::machine::Freshness;
 use raftline_proto::ids::{GroupId, PartitionIndex};
@@ -194,7 +195,7 @@ impl Tables {
                         tracing::info!(
                             partition,
                             slot,
-                            ?took,
+                            took = %milliseconds(took),
                             "finished splitting a partition with Redis keys"
                         );
                     }

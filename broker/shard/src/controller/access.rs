@@ -6,12 +6,15 @@ use crate::image::MetadataImage;
 use crate::limits::{ACCESS_CHANGES_MAX, ACCESS_LEVEL, ACCESS_RECORDS_MAX};
 use crate::types::{ControllerError, ControllerReply};
 use alloc::format;
-use alloc::string::{String, ToString};
+use alloc::string::ToString;
 use alloc::vec::Vec;
-use raftline_proto::access::{AccessRecord, QuotaEntity, QuotaKind, ScramCredential};
+use core::fmt;
+use raftline_proto::access::{
+    AccessRecord, QuotaEntity, QuotaKind, ScramCredential, ScramMechanism,
+};
 use raftline_proto::limits::SCRAM_ITERATIONS;
 use raftline_proto::metadata::MetadataRecord;
-use raftline_proto::payload::encode_metadata;
+use raftline_proto::payload::{PayloadError, encode_metadata};
 
 /// Validates the changes to users, ACLs and quotas, and returns their records as one entry. One invalid change rejects
 /// them all.
@@ -33,7 +36,9 @@ pub(super) fn plan(image: &MetadataImage, changes: &[AccessRecord]) -> Plan {
 
     let mut after = image.access.clone();
     for change in changes {
-        check(change).map_err(|why| ControllerError::InvalidAccess { why })?;
+        check(change).map_err(|error| ControllerError::InvalidAccess {
+            why: error.to_string(),
+        })?;
         after.apply(change);
     }
 
@@ -52,11 +57,69 @@ pub(super) fn plan(image: &MetadataImage, changes: &[AccessRecord]) -> Plan {
     Ok((records, ControllerReply::Done))
 }
 
+/// The reason why a change to a user, an ACL or a quota is invalid.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum InvalidAccess {
+    UserName,
+    Iterations(u32),
+    SaltLength(usize),
+    SaltedPasswordLength {
+        mechanism: ScramMechanism,
+        bytes: usize,
+    },
+    QuotaEntity,
+    QuotaOnlyForAddresses(QuotaKind),
+    QuotaOnlyForClients(QuotaKind),
+    Encoding(PayloadError),
+}
+
+impl fmt::Display for InvalidAccess {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::UserName => write!(
+                formatter,
+                "a user's name cannot be empty, * or ANONYMOUS, or contain control characters"
+            ),
+            Self::Iterations(count) => write!(
+                formatter,
+                "the SCRAM credential has {count} iterations: the number must be from {} to {}",
+                SCRAM_ITERATIONS.start(),
+                SCRAM_ITERATIONS.end()
+            ),
+            Self::SaltLength(bytes) => write!(
+                formatter,
+                "the SCRAM credential has a salt of {bytes} bytes: the length must be from 1 to 255"
+            ),
+            Self::SaltedPasswordLength { mechanism, bytes } => write!(
+                formatter,
+                "a salted password for {mechanism} must have {} bytes, but this one has {bytes}",
+                mechanism.key_bytes()
+            ),
+            Self::QuotaEntity => write!(
+                formatter,
+                "a quota must name a user, a client id or an ip address. A user and a client id \
+                 can be combined, but an ip address must stand alone"
+            ),
+            Self::QuotaOnlyForAddresses(kind) => write!(
+                formatter,
+                "the quota {kind} is for an ip, not for a user or a client id"
+            ),
+            Self::QuotaOnlyForClients(kind) => write!(
+                formatter,
+                "the quota {kind} is for a user or a client id, not for an ip"
+            ),
+            Self::Encoding(error) => write!(formatter, "{error}"),
+        }
+    }
+}
+
+impl core::error::Error for InvalidAccess {}
+
 /// Validates one change, independently of the cluster's state.
 ///
 /// # Errors
 /// Returns the reason why the change is invalid.
-pub fn check(change: &AccessRecord) -> Result<(), String> {
+pub fn check(change: &AccessRecord) -> Result<(), InvalidAccess> {
     match change {
         AccessRecord::Credential {
             user,
@@ -71,7 +134,7 @@ pub fn check(change: &AccessRecord) -> Result<(), String> {
 
     encode_metadata(&[MetadataRecord::Access(change.clone())])
         .map(drop)
-        .map_err(|error| error.to_string())
+        .map_err(InvalidAccess::Encoding)
 }
 
 fn check_credential(
@@ -79,46 +142,31 @@ fn check_credential(
     ScramCredential {
         iterations, salt, ..
     }: &ScramCredential,
-) -> Result<(), String> {
+) -> Result<(), InvalidAccess> {
     if ["", "*", "ANONYMOUS"].contains(&user) || user.contains(char::is_control) {
-        return Err(
-            "a user's name cannot be empty, * or ANONYMOUS, or contain control characters".into(),
-        );
+        return Err(InvalidAccess::UserName);
     }
 
     if !SCRAM_ITERATIONS.contains(iterations) {
-        return Err(format!(
-            "the SCRAM credential has {iterations} iterations: the number must be from {} to {}",
-            SCRAM_ITERATIONS.start(),
-            SCRAM_ITERATIONS.end()
-        ));
+        return Err(InvalidAccess::Iterations(*iterations));
     }
 
     if !(1..=255).contains(&salt.len()) {
-        return Err(format!(
-            "the SCRAM credential has a salt of {} bytes: the length must be from 1 to 255",
-            salt.len()
-        ));
+        return Err(InvalidAccess::SaltLength(salt.len()));
     }
 
     Ok(())
 }
 
-fn check_quota(entity: &QuotaEntity, kind: QuotaKind) -> Result<(), String> {
+fn check_quota(entity: &QuotaEntity, kind: QuotaKind) -> Result<(), InvalidAccess> {
     let is_client = entity.user.is_some() || entity.client_id.is_some();
     if is_client == entity.ip.is_some() {
-        return Err("a quota must name a user, a client id or an ip address. A user and a client id can be \
-            combined, but an ip address must stand alone"
-            .into());
+        return Err(InvalidAccess::QuotaEntity);
     }
 
     match (kind, is_client) {
-        (QuotaKind::Connections, true) => Err(format!(
-            "the quota {kind} is for an ip, not for a user or a client id"
-        )),
+        (QuotaKind::Connections, true) => Err(InvalidAccess::QuotaOnlyForAddresses(kind)),
         (QuotaKind::Connections, false) | (_, true) => Ok(()),
-        (_, false) => Err(format!(
-            "the quota {kind} is for a user or a client id, not for an ip"
-        )),
+        (_, false) => Err(InvalidAccess::QuotaOnlyForClients(kind)),
     }
 }

@@ -9,15 +9,46 @@ use crate::image::{MetadataImage, MetadataVoters, TopicImage};
 use crate::limits::FEATURE_LEVEL_MAX;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
+use core::fmt;
 use raftline_proto::ids::{GroupId, NodeId, PartitionIndex};
 use raftline_proto::limits::VOTERS_MAX;
 use raftline_proto::metadata::{MetadataRecord, PartitionRecord};
+
+/// The reason why a metadata record or snapshot cannot be applied.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ApplyError {
+    /// This broker is too old for the cluster.
+    NewerFeatureLevel,
+    /// The record breaks this rule, which indicates a bug.
+    Invalid(&'static str),
+}
+
+impl fmt::Display for ApplyError {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::NewerFeatureLevel => write!(
+                formatter,
+                "the cluster uses a higher feature level than this broker's version supports. Its \
+                 metadata is now incomplete: run a newer Raftline"
+            ),
+            Self::Invalid(rule) => write!(formatter, "{rule}"),
+        }
+    }
+}
+
+impl core::error::Error for ApplyError {}
+
+impl From<&'static str> for ApplyError {
+    fn from(rule: &'static str) -> Self {
+        Self::Invalid(rule)
+    }
+}
 
 /// Applies one record to the image.
 ///
 /// # Errors
 /// Returns the reason why the record is invalid. The image is then unchanged.
-pub fn apply(image: &mut MetadataImage, record: &MetadataRecord) -> Result<(), &'static str> {
+pub fn apply(image: &mut MetadataImage, record: &MetadataRecord) -> Result<(), ApplyError> {
     match record {
         MetadataRecord::Cluster {
             id,
@@ -25,10 +56,12 @@ pub fn apply(image: &mut MetadataImage, record: &MetadataRecord) -> Result<(), &
             feature_level,
         } => {
             if image.cluster.is_some() {
-                return Err("the change sets the cluster id, but the cluster already has an id");
+                return Err(
+                    "the change sets the cluster id, but the cluster already has an id".into(),
+                );
             }
             if *feature_level > FEATURE_LEVEL_MAX {
-                return Err(crate::types::ShardAlarm::NEWER_FEATURE_LEVEL);
+                return Err(ApplyError::NewerFeatureLevel);
             }
             image.cluster = Some((*id, name.clone()));
             image.feature_level = *feature_level;
@@ -38,13 +71,15 @@ pub fn apply(image: &mut MetadataImage, record: &MetadataRecord) -> Result<(), &
             let known = image.brokers.get(&broker.node);
             if known.is_some_and(|known| known.incarnation != broker.incarnation) {
                 return Err(
-                    "the change registers a broker that already has a different data directory",
+                    "the change registers a broker that already has a different data directory"
+                        .into(),
                 );
             }
 
             if image.removed.contains(&(broker.node, broker.incarnation)) {
                 return Err(
-                    "the change registers a removed broker again with its old data directory",
+                    "the change registers a removed broker again with its old data directory"
+                        .into(),
                 );
             }
 
@@ -53,7 +88,7 @@ pub fn apply(image: &mut MetadataImage, record: &MetadataRecord) -> Result<(), &
         MetadataRecord::BrokerRemoved { node, incarnation } => {
             if !Arc::make_mut(&mut image.removed).insert((*node, *incarnation)) {
                 return Err(
-                    "the change removes a broker that was already removed from the cluster",
+                    "the change removes a broker that was already removed from the cluster".into(),
                 );
             }
 
@@ -97,7 +132,7 @@ pub fn apply(image: &mut MetadataImage, record: &MetadataRecord) -> Result<(), &
             configs,
         } => {
             if image.topics.get(*id).is_some() || image.topics.named(name).is_some() {
-                return Err("the topic to create already exists");
+                return Err("the topic to create already exists".into());
             }
             take_groups(image, partitions)?;
             let topic = TopicImage::new(*id, name.clone(), partitions.clone(), configs.clone());
@@ -167,19 +202,19 @@ pub fn apply(image: &mut MetadataImage, record: &MetadataRecord) -> Result<(), &
         }
         MetadataRecord::FeatureLevel { level } => {
             if *level <= image.feature_level {
-                return Err("the new feature level is not higher than the current one");
+                return Err("the new feature level is not higher than the current one".into());
             }
             if *level > FEATURE_LEVEL_MAX {
-                return Err(crate::types::ShardAlarm::NEWER_FEATURE_LEVEL);
+                return Err(ApplyError::NewerFeatureLevel);
             }
             image.feature_level = *level;
         }
         MetadataRecord::Groups { .. } => {
-            return Err("this type of change is valid only inside a metadata snapshot");
+            return Err("this type of change is valid only inside a metadata snapshot".into());
         }
         MetadataRecord::ProducerIds { next } => {
             if *next < image.next_producer {
-                return Err("producer ids would be allocated twice");
+                return Err("producer ids would be allocated twice".into());
             }
             image.next_producer = *next;
         }
@@ -207,7 +242,7 @@ pub fn apply(image: &mut MetadataImage, record: &MetadataRecord) -> Result<(), &
             image.schemas.configure(subject, configs)
         }
         MetadataRecord::SchemaIds { .. } => {
-            return Err("this type of change is valid only inside a metadata snapshot");
+            return Err("this type of change is valid only inside a metadata snapshot".into());
         }
     }
 

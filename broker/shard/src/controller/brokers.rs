@@ -5,7 +5,7 @@ use super::broker_configs::{cordon, is_cordoned};
 use super::feature_levels::upgrade_hint;
 use super::rebuilds;
 pub use super::situation::Quorum;
-use super::situation::{Plan, Situation, at_most};
+use super::situation::{Plan, Situation, at_most, at_most_bytes};
 use crate::config::Joined;
 use crate::image::MetadataVoters;
 use crate::limits::{METADATA_VOTERS, MOVES_LEVEL};
@@ -38,8 +38,8 @@ pub(super) fn register(situation: Situation<'_>, broker: &BrokerRecord) -> Plan 
         .chain(listeners)
         .chain(&broker.rack)
     {
-        at_most(
-            "length of a broker's address or rack in bytes",
+        at_most_bytes(
+            "length of a broker's address or rack",
             text.len(),
             limits::TEXT_BYTES_MAX,
             "Shorten the overlong --advertise-grpc, --advertise-kafka or --rack",

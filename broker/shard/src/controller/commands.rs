@@ -13,7 +13,9 @@ use crate::limits::{
     ADDING_REPLICA_WAIT_TIMEOUTS, ADDING_REPLICAS_LEVEL, PARKED_COMMANDS_MAX, PENDING_ENTRIES_MAX,
     PREFERRED_CHECKS_PER_WAIT,
 };
-use crate::types::{ControllerCommand, ControllerError, ControllerReply, Removal, RequestId};
+use crate::types::{
+    ControllerCommand, ControllerError, ControllerReply, LimitUnit, Removal, RequestId,
+};
 use alloc::collections::BTreeSet;
 use alloc::vec;
 use alloc::vec::Vec;
@@ -117,8 +119,13 @@ impl Controller {
         let (records, reply) = plan(situation(image, context), command)?;
         // Reject records that cannot be encoded before proposing them: an unreadable entry would stop every replica.
         encode_metadata(&records).map_err(|error| {
+            let unit = if matches!(error, PayloadError::TooLong { .. }) {
+                LimitUnit::Bytes
+            } else {
+                LimitUnit::Items
+            };
             let (what, asked, max) = if let PayloadError::TooLong { what, found, max } = error {
-                (alloc::format!("length of the {what} in bytes"), found, max)
+                (alloc::format!("length of the {what}"), found, max)
             } else if let PayloadError::Limit { what, found, max } = error {
                 (alloc::format!("number of {what}"), found, max)
             } else {
@@ -128,6 +135,7 @@ impl Controller {
 
             ControllerError::LimitExceeded {
                 what,
+                unit,
                 asked,
                 max,
                 advice: "Reduce it and try again",

@@ -1,7 +1,7 @@
 //! The configs of share groups. They are stored in the metadata, so they can be set before the group exists.
 
 use super::feature_levels::upgrade_hint;
-use super::situation::{Plan, at_most, check_value_length};
+use super::situation::{Plan, at_most, at_most_bytes, check_value_length};
 use super::topic_names::check_topic_name;
 use crate::image::{MetadataImage, TopicImage};
 use crate::limits::{
@@ -12,7 +12,8 @@ use crate::topic_configs::{Cleanup, ConfigDefault, ConfigKey, ConfigKind, ValidV
 use crate::types::{ConfigFault, ControllerReply};
 use alloc::collections::BTreeMap;
 use alloc::format;
-use alloc::string::String;
+use alloc::string::{String, ToString};
+use core::fmt;
 use core::time::Duration;
 use raftline_proto::metadata::MetadataRecord;
 use raftline_proto::transactions::Isolation;
@@ -101,11 +102,37 @@ impl ShareSettings {
     }
 }
 
+/// A topic, by name, that cannot hold dead-letter records.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum UnfitDeadLetterTopic {
+    NotEnabled(String),
+    Compacted(String),
+}
+
+impl fmt::Display for UnfitDeadLetterTopic {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::NotEnabled(name) => write!(
+                formatter,
+                "the topic {name} does not accept dead-letter records: set its config {} to true",
+                DEAD_LETTERS_ENABLE.name
+            ),
+            Self::Compacted(name) => write!(
+                formatter,
+                "the topic {name} is compacted, which would lose dead-letter records: set its \
+                 cleanup.policy to delete"
+            ),
+        }
+    }
+}
+
+impl core::error::Error for UnfitDeadLetterTopic {}
+
 /// Checks that share groups may write dead letters to a topic.
 ///
 /// # Errors
 /// Returns the cause and the next step.
-pub fn check_dead_letter_topic(topic: &TopicImage) -> Result<(), String> {
+pub fn check_dead_letter_topic(topic: &TopicImage) -> Result<(), UnfitDeadLetterTopic> {
     let name = &topic.name;
     let key = DEAD_LETTERS_ENABLE.name;
     if !topic
@@ -113,14 +140,9 @@ pub fn check_dead_letter_topic(topic: &TopicImage) -> Result<(), String> {
         .get(key)
         .is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
     {
-        Err(format!(
-            "the topic {name} does not accept dead-letter records: set its config {key} to true"
-        ))
+        Err(UnfitDeadLetterTopic::NotEnabled(name.clone()))
     } else if Cleanup::of(&topic.configs).compacts() {
-        Err(format!(
-            "the topic {name} is compacted, which would lose dead-letter records: set its cleanup.policy to \
-             delete"
-        ))
+        Err(UnfitDeadLetterTopic::Compacted(name.clone()))
     } else {
         Ok(())
     }
@@ -132,8 +154,8 @@ pub(super) fn alter(
     group: &str,
     changes: &BTreeMap<String, Option<String>>,
 ) -> Plan {
-    at_most(
-        "length of a share group's id in bytes",
+    at_most_bytes(
+        "length of a share group's id",
         group.len(),
         SHARE_GROUP_ID_BYTES_MAX,
         "Use a shorter id",
@@ -219,7 +241,7 @@ fn check(image: &MetadataImage, group: &str, key: &ConfigKey, value: &str) -> Re
     }
 
     if *key == DEAD_LETTER_TOPIC && !value.is_empty() {
-        check_topic_name(value)?;
+        check_topic_name(value).map_err(|error| error.to_string())?;
         if !value.starts_with(DEAD_LETTER_PREFIX) {
             return Err(format!(
                 "the name of a dead-letter topic must start with `{DEAD_LETTER_PREFIX}`"
@@ -229,7 +251,8 @@ fn check(image: &MetadataImage, group: &str, key: &ConfigKey, value: &str) -> Re
         image
             .topics
             .named(value)
-            .map_or(Ok(()), |topic| check_dead_letter_topic(topic))?;
+            .map_or(Ok(()), |topic| check_dead_letter_topic(topic))
+            .map_err(|error| error.to_string())?;
     }
 
     Ok(())

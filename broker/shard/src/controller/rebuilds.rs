@@ -15,6 +15,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use raftline_proto::ids::{NodeId, PartitionIndex};
 use raftline_proto::metadata::{MetadataRecord, PartitionRecord};
+use raftline_proto::released_texts::ACCEPT_LOSS_OPTION;
 
 /// Plans the next step of replacing a lost or corrupt replica. Does nothing if the broker's request refers to outdated
 /// metadata, or if the Raft group needs the replica for its majority.
@@ -293,7 +294,7 @@ pub(super) fn why_needed(image: &MetadataImage, node: NodeId, removal: Removal) 
     (!alone.is_empty() && removal != Removal::LostWithRecords).then(|| {
         format!(
             "the broker has the only copy of {alone}. Start it with its data directory, or accept the loss \
-             of these records with `raftline cluster replace {node} --accept-loss`"
+             of these records with `raftline cluster replace {node} {ACCEPT_LOSS_OPTION}`"
         )
     })
 }

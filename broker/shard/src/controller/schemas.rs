@@ -3,7 +3,7 @@
 //! stay consistent.
 
 use super::feature_levels;
-use super::situation::{Plan, at_most, check_value_length};
+use super::situation::{Plan, at_most, at_most_bytes, check_value_length};
 use crate::image::MetadataImage;
 use crate::image::schemas::{
     Schemas, SubjectImage, VERSION_BYTES, context_of, qualified, schema_bytes, subject_bytes,
@@ -11,7 +11,7 @@ use crate::image::schemas::{
 use crate::limits::{
     SCHEMA_CONTEXTS_MAX, SCHEMAS_BYTES_MAX, SCHEMAS_LEVEL, SUBJECT_VERSIONS_MAX, SUBJECTS_MAX,
 };
-use crate::types::{ControllerError, ControllerReply, SchemaChange};
+use crate::types::{ControllerError, ControllerReply, LimitUnit, SchemaChange};
 use alloc::borrow::ToOwned;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
@@ -235,9 +235,10 @@ fn check_subject_count(schemas: &Schemas) -> Result<(), ControllerError> {
 fn check_memory(schemas: &Schemas, added_bytes: u64) -> Result<(), ControllerError> {
     let asked = schemas.bytes() + added_bytes;
     if added_bytes > 0 && asked > SCHEMAS_BYTES_MAX {
-        let what = "total size of the schema registry in bytes".into();
+        let what = "total size of the schema registry".into();
         let advice = "Permanently delete unused subjects or versions first";
         return Err(ControllerError::LimitExceeded {
+            unit: LimitUnit::Bytes,
             what,
             asked,
             max: SCHEMAS_BYTES_MAX,
@@ -312,8 +313,8 @@ fn check_unreferenced(
 }
 
 fn check_name(subject: &str) -> Result<(), ControllerError> {
-    at_most(
-        "length of a subject's name in bytes",
+    at_most_bytes(
+        "length of a subject's name",
         subject.len(),
         TEXT_BYTES_MAX,
         "Use a shorter name",

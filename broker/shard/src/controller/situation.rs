@@ -3,7 +3,7 @@
 
 use crate::config::TopicDefaults;
 use crate::image::{MetadataImage, TopicImage};
-use crate::types::{Condition, ControllerError, ControllerReply, DisplayName};
+use crate::types::{Condition, ControllerError, ControllerReply, DisplayName, LimitUnit};
 use alloc::borrow::ToOwned;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
@@ -50,17 +50,37 @@ pub(super) fn find_topic<'a>(
         })
 }
 
-/// Checks a length or a count against its limit. `advice` is the user's next step.
+/// Checks a count against its limit. `advice` is the user's next step.
 pub(super) fn at_most(
     what: &str,
     asked: usize,
     max: usize,
     advice: &'static str,
 ) -> Result<(), ControllerError> {
+    check_limit(what, LimitUnit::Items, asked, max, advice)
+}
+
+/// Like [`at_most`], for a length in bytes.
+pub(super) fn at_most_bytes(
+    what: &str,
+    asked: usize,
+    max: usize,
+    advice: &'static str,
+) -> Result<(), ControllerError> {
+    check_limit(what, LimitUnit::Bytes, asked, max, advice)
+}
+
+fn check_limit(
+    what: &str,
+    unit: LimitUnit,
+    asked: usize,
+    max: usize,
+    advice: &'static str,
+) -> Result<(), ControllerError> {
     if asked > max {
-        let what = what.into();
         return Err(ControllerError::LimitExceeded {
-            what,
+            what: what.into(),
+            unit,
             asked: asked as u64,
             max: max as u64,
             advice,
@@ -75,6 +95,6 @@ pub(super) fn check_value_length(
     value: &str,
     max: usize,
 ) -> Result<(), ControllerError> {
-    let what = alloc::format!("length of the value of {} in bytes", DisplayName(name));
-    at_most(&what, value.len(), max, "Use a shorter value")
+    let what = alloc::format!("length of the value of {}", DisplayName(name));
+    at_most_bytes(&what, value.len(), max, "Use a shorter value")
 }

@@ -2,7 +2,7 @@
 //! one, how a replica restores one, and how much of the log can then be trimmed.
 
 use super::Controller;
-use super::apply::{apply, place_partition};
+use super::apply::{ApplyError, apply, place_partition};
 use crate::group::context::Context;
 use crate::group::tail::{TailBody, TailEntry};
 use crate::group_ranges::GroupRanges;
@@ -66,7 +66,7 @@ pub(super) fn apply_entry(
     image: &mut MetadataImage,
     snapshots: &mut Snapshots,
     entry: &TailEntry,
-    mut ignored: impl FnMut(&'static str),
+    mut ignored: impl FnMut(ApplyError),
 ) {
     let follows = entry.id.index == image.applied.next();
     match &entry.body {
@@ -437,7 +437,7 @@ fn record_bytes(record: &MetadataRecord) -> usize {
 pub fn restored(
     before: &MetadataImage,
     parts: &[SnapshotPart],
-) -> Result<MetadataImage, &'static str> {
+) -> Result<MetadataImage, ApplyError> {
     let mut image = MetadataImage {
         topics: before.topics.clone(),
         ..MetadataImage::default()
@@ -454,7 +454,7 @@ pub fn restored(
                 feature_level,
             } => {
                 if *feature_level > FEATURE_LEVEL_MAX {
-                    return Err(crate::types::ShardAlarm::NEWER_FEATURE_LEVEL);
+                    return Err(ApplyError::NewerFeatureLevel);
                 }
                 image.cluster = Some((*id, name.clone()));
                 image.feature_level = *feature_level;
@@ -530,7 +530,7 @@ pub fn restored(
             | MetadataRecord::TopicConfigured { .. }
             | MetadataRecord::PartitionsAdded { .. }
             | MetadataRecord::FeatureLevel { .. } => {
-                return Err("a metadata snapshot contains an unexpected kind of record");
+                return Err("a metadata snapshot contains an unexpected kind of record".into());
             }
         }
     }

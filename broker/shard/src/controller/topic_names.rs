@@ -1,30 +1,57 @@
 //! Validates topic names by Kafka's rules, which make them safe as file names, metric names and path segments.
 
+use core::fmt;
 use raftline_proto::limits::TOPIC_NAME_BYTES_MAX;
+
+/// The rule that a topic name violates.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum InvalidTopicName {
+    Empty,
+    Reserved,
+    TooLong,
+    IllegalCharacter,
+}
+
+impl fmt::Display for InvalidTopicName {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Empty => write!(formatter, "a topic name must have at least one character"),
+            Self::Reserved => write!(
+                formatter,
+                "Kafka reserves `.` and `..`, because they refer to directories in file paths. \
+                 Choose another name"
+            ),
+            Self::TooLong => write!(formatter, "a topic name has at most 249 characters"),
+            Self::IllegalCharacter => write!(
+                formatter,
+                "a topic name may contain only the characters a-z, A-Z, 0-9, '.', '_' and '-'"
+            ),
+        }
+    }
+}
+
+impl core::error::Error for InvalidTopicName {}
 
 /// Checks that `name` is a legal topic name.
 ///
 /// # Errors
 /// Returns the rule that the name violates.
-pub fn check_topic_name(name: &str) -> Result<(), &'static str> {
+pub fn check_topic_name(name: &str) -> Result<(), InvalidTopicName> {
     if name.is_empty() {
-        return Err("a topic name must have at least one character");
+        return Err(InvalidTopicName::Empty);
     }
 
     if name == "." || name == ".." {
-        return Err(
-            "Kafka reserves `.` and `..`, because they refer to directories in file paths. Choose another \
-            name",
-        );
+        return Err(InvalidTopicName::Reserved);
     }
 
     if name.len() > TOPIC_NAME_BYTES_MAX {
-        return Err("a topic name has at most 249 characters");
+        return Err(InvalidTopicName::TooLong);
     }
 
     let legal = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_' | b'-');
     if !name.bytes().all(legal) {
-        return Err("a topic name may contain only the characters a-z, A-Z, 0-9, '.', '_' and '-'");
+        return Err(InvalidTopicName::IllegalCharacter);
     }
 
     Ok(())

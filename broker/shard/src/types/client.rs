@@ -379,6 +379,8 @@ pub struct ReplicaDescription {
     pub followers: Vec<FollowerDescription>,
     /// The reason why the replica was taken offline, if it was.
     pub failure: Option<String>,
+    /// Whether the replica is offline because its saved term and vote were lost.
+    pub has_lost_votes: bool,
 }
 
 impl ReplicaDescription {

@@ -1,6 +1,7 @@
 //! The controller's commands, replies and errors.
 
 use crate::config::Joined;
+use crate::controller::topic_names::InvalidTopicName;
 use crate::image::schemas::SubjectImage;
 use alloc::collections::BTreeMap;
 use alloc::string::String;
@@ -12,6 +13,7 @@ use raftline_proto::ids::{
     Incarnation, Index, NodeId, PartitionIndex, ProducerId, SchemaId, Term, TopicId,
 };
 use raftline_proto::metadata::{BrokerRecord, Schema};
+use raftline_proto::released_texts::removal_clause;
 
 /// A request for the controller to change or confirm the metadata.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -268,6 +270,13 @@ pub enum SplitPhase {
     Commit,
 }
 
+/// The unit of a quantity that has a limit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LimitUnit {
+    Items,
+    Bytes,
+}
+
 /// Why a controller command failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ControllerError {
@@ -299,7 +308,7 @@ pub enum ControllerError {
     InvalidTopicName {
         name: String,
         /// The rule that the name violates.
-        reason: &'static str,
+        reason: InvalidTopicName,
     },
     /// The operation is not allowed on an internal topic.
     InternalTopic {
@@ -396,8 +405,9 @@ pub enum ControllerError {
     },
     /// A length or a count exceeds its limit.
     LimitExceeded {
-        /// The quantity, as a noun phrase. For a size, it ends in " in bytes".
+        /// The quantity, as a noun phrase.
         what: String,
+        unit: LimitUnit,
         /// The length or count that the request would lead to.
         asked: u64,
         max: u64,
@@ -530,8 +540,9 @@ impl fmt::Display for ControllerError {
             ),
             Self::DiskRemoved { node, incarnation } => write!(
                 formatter,
-                "broker {node} was removed from the cluster together with its data directory (id \
-                 {incarnation}): start it with an empty data directory to join again"
+                "{} together with its data directory (id {incarnation}): start it with an empty \
+                 data directory to join again",
+                removal_clause(*node)
             ),
             Self::UnknownBroker { node } => {
                 write!(formatter, "there is no broker {node}: `raftline cluster nodes` lists the brokers")
@@ -571,9 +582,11 @@ impl fmt::Display for ControllerError {
             Self::SchemaIdTaken { id } => {
                 write!(formatter, "another schema has the id {id}. Choose an unused id, or omit the id")
             }
-            Self::LimitExceeded { what, asked, max, advice } => {
-                let (what, unit) =
-                    what.strip_suffix(" in bytes").map_or((&**what, ""), |what| (what, " bytes"));
+            Self::LimitExceeded { what, unit, asked, max, advice } => {
+                let unit = match unit {
+                    LimitUnit::Items => "",
+                    LimitUnit::Bytes => " bytes",
+                };
                 write!(formatter, "the {what} would be {asked}{unit}, but the limit is {max}. {advice}")
             }
         }

@@ -253,6 +253,8 @@ pub enum Event<P> {
 pub enum FailureCause {
     /// Durable bytes are missing, altered or unreadable. The replica is repaired or rebuilt from the others.
     Damage,
+    /// The replica's saved term and vote were lost. It reopens once the other replicas report their terms.
+    VotesLost,
     /// A failure that copying the data again would not fix, or whose files must be kept for diagnosis. Examples are
     /// another version's file format, an unwritable directory, or a bug.
     Other,

@@ -3,6 +3,7 @@
 #[cfg(doc)]
 use super::Effect;
 use super::condition::Condition;
+use crate::controller::apply::ApplyError;
 use alloc::vec::Vec;
 use core::fmt;
 use raftline_proto::command::TrimReason;
@@ -142,7 +143,7 @@ pub enum ShardAlarm {
     RecordIgnored {
         /// The entry that holds the record.
         entry: EntryId,
-        reason: &'static str,
+        reason: ApplyError,
     },
     /// Another broken invariant, described by the text.
     Unexpected(&'static str),
@@ -151,10 +152,6 @@ pub enum ShardAlarm {
 impl ShardAlarm {
     /// All values that [`kind`](Self::kind) can return.
     pub const KINDS: [&str; 4] = ["raft", "offset_gap", "record_ignored", "unexpected"];
-
-    /// The only reason for skipping a metadata record that is not a bug. It includes its own advice.
-    pub(crate) const NEWER_FEATURE_LEVEL: &str = "the cluster uses a higher feature level than this \
-        broker's version supports. Its metadata is now incomplete: run a newer Raftline";
 
     /// Returns a short, fixed label for this alarm's variant.
     #[must_use]
@@ -184,7 +181,7 @@ impl fmt::Display for ShardAlarm {
                  files, and report it with `raftline debug bundle`",
                 entry.index, entry.term
             ),
-            Self::RecordIgnored { entry, reason } if *reason == Self::NEWER_FEATURE_LEVEL => {
+            Self::RecordIgnored { entry, reason } if *reason == ApplyError::NewerFeatureLevel => {
                 write!(
                     formatter,
                     "this broker skipped a metadata change in log entry {} of term {}, because {reason}",
@@ -261,7 +258,7 @@ mod tests {
             },
             ShardAlarm::RecordIgnored {
                 entry: entry(9),
-                reason: "the topic is there",
+                reason: ApplyError::Invalid("the topic is there"),
             },
             ShardAlarm::Unexpected("an entry of another group"),
         ];

@@ -4,6 +4,7 @@
 use super::cell::{Cell, CollectionId, KeyInfo, Kind, hash};
 use super::record::{Cause, CellChange, RegionSummary};
 use super::store::{Collection, RegionStore};
+use super::transfer::SplitRestart;
 use super::watches::Watches;
 use crate::tables::limits::CHANGE_BYTES_MAX;
 use alloc::borrow::Cow;
@@ -11,16 +12,47 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::mem;
 
-/// The text of an error reply.
-pub(super) type Failure = Cow<'static, str>;
+/// The reason why a command gets an error reply.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Failure {
+    /// The command wrote too much. This also fails the transaction that contains it.
+    ChangeTooLarge,
+    /// Only this command fails, with this text.
+    Command(Cow<'static, str>),
+}
+
+impl Failure {
+    pub(super) const fn fixed(text: &'static str) -> Self {
+        Self::Command(Cow::Borrowed(text))
+    }
+
+    /// Returns the text of the error reply.
+    pub(super) fn text(&self) -> &str {
+        match self {
+            Self::ChangeTooLarge => {
+                "ERR nothing was changed, because one command or transaction may write at most 10 \
+                 MiB. Each key or element counts as its size plus 100 bytes. Change fewer elements \
+                 at a time"
+            }
+            Self::Command(text) => text,
+        }
+    }
+}
+
+impl From<&'static str> for Failure {
+    fn from(text: &'static str) -> Self {
+        Self::fixed(text)
+    }
+}
+
+impl From<String> for Failure {
+    fn from(text: String) -> Self {
+        Self::Command(text.into())
+    }
+}
 
 pub(super) const WRONG_TYPE: Failure =
-    Cow::Borrowed("WRONGTYPE Operation against a key holding the wrong kind of value");
-
-pub(super) const CHANGE_TOO_LARGE: Failure = Cow::Borrowed(
-    "ERR nothing was changed, because one command or transaction may write at most 10 MiB. Each key or \
-     element counts as its size plus 100 bytes. Change fewer elements at a time",
-);
+    Failure::fixed("WRONGTYPE Operation against a key holding the wrong kind of value");
 
 /// A store with its changes that have not been logged yet.
 #[derive(Debug, Default)]
@@ -29,8 +61,8 @@ pub(super) struct Database {
     pub watches: Watches,
     /// The wall clock during the current request, in milliseconds since 1970.
     pub now: i64,
-    /// A sentence for the operator's log.
-    pub notice: Option<String>,
+    /// A restart of a split that has not been reported yet.
+    pub split_restart: Option<SplitRestart>,
     random: u64,
     pending: ChangeSet,
     /// The summary before the pending changes.
@@ -340,7 +372,7 @@ impl Database {
 
     fn change_within_limit(&mut self, change: CellChange) -> Result<bool, Failure> {
         if self.pending.cost - self.step_start + change.cost() > CHANGE_BYTES_MAX {
-            return Err(CHANGE_TOO_LARGE);
+            return Err(Failure::ChangeTooLarge);
         }
         Ok(self.change(change))
     }

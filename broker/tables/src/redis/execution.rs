@@ -4,7 +4,7 @@
 
 use super::cell::{key_position, slot_of_cursor};
 use super::commands::{self, Access, CommandCall, CommandSpec, KeySpec};
-use super::database::{CHANGE_TOO_LARGE, Failure};
+use super::database::Failure;
 use super::limits::{REPLY_BYTES_MAX, REQUEST_OUTPUT_BYTES};
 use super::{Region, slots_message};
 use crate::tables::TableError;
@@ -119,7 +119,7 @@ impl Region {
             Err(failure) => {
                 self.db.undo(savepoint);
                 out.truncate(start);
-                out.error(&failure);
+                out.error(failure.text());
             }
         }
 
@@ -214,11 +214,11 @@ impl Region {
             match self.run_command(*command, out) {
                 Ok(()) if out.has_overflowed() => break,
                 Ok(()) => {}
-                Err(failure) if failure == CHANGE_TOO_LARGE => return Err(failure),
+                Err(failure @ Failure::ChangeTooLarge) => return Err(failure),
                 Err(failure) => {
                     self.db.undo(savepoint);
                     out.truncate(start);
-                    out.error(&failure);
+                    out.error(failure.text());
                 }
             }
         }

@@ -4,11 +4,11 @@
 use super::cell::{Cell, CollectionId, KeyInfo};
 use crate::tables::limits::ENTRY_OVERHEAD_BYTES;
 use alloc::format;
-use alloc::string::{String, ToString};
+use alloc::string::ToString;
 use alloc::vec;
 use alloc::vec::Vec;
 use core::ops::Range;
-use raftline_machines::machine::EncodedRecord;
+use raftline_machines::machine::{EncodedRecord, LoadError};
 use raftline_proto::batch::Record;
 use raftline_proto::redis::Cursor;
 use raftline_proto::resp::slots::SLOTS;
@@ -152,9 +152,9 @@ impl RegionRecord {
         }
     }
 
-    pub(super) fn decode(record: &Record<'_>) -> Result<Self, String> {
+    pub(super) fn decode(record: &Record<'_>) -> Result<Self, LoadError> {
         decode(record).map(Self).ok_or_else(|| {
-            raftline_machines::machine::unreadable(format_args!(
+            LoadError::unreadable(format_args!(
                 "cannot read the record at offset {}",
                 record.offset
             ))

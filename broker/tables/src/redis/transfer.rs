@@ -146,7 +146,7 @@ impl Region {
                 break;
             }
             place = (id, cell.position);
-            bytes = bytes + cell.cost();
+            bytes += cell.cost();
             page.cells.push(message(id, cell.name(), Some(cell)));
         }
     }
@@ -178,14 +178,10 @@ impl Region {
         summary.slots = Some(slots).filter(|_| is_verified == Some(true));
 
         if summary.cursor.is_none() && summary.slots.is_none() {
-            let cause = match is_verified {
-                Some(_) => COPY_MISMATCH,
-                None => "copying could not keep up with new writes",
-            };
-            self.db.notice = Some(alloc::format!(
-                "the split of a partition with Redis keys is starting over, because {cause}. No data is \
-                 lost, and no action is needed unless this repeats"
-            ));
+            self.db.split_restart = Some(match is_verified {
+                Some(_) => SplitRestart::CopyMismatch,
+                None => SplitRestart::TooSlow,
+            });
         }
 
         Some(())
@@ -216,5 +212,22 @@ fn message(id: CollectionId, name: &[u8], current: Option<&Cell>) -> page::Cell 
     }
 }
 
-/// The cause in the notice about a split whose copy failed verification. The simulator treats it as a bug.
-pub const COPY_MISMATCH: &str = "the copied keys did not match the original";
+/// The reason why a split starts over.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum SplitRestart {
+    CopyMismatch,
+    TooSlow,
+}
+
+impl SplitRestart {
+    pub(super) fn notice(self) -> alloc::string::String {
+        let cause = match self {
+            Self::CopyMismatch => "the copied keys did not match the original",
+            Self::TooSlow => "copying could not keep up with new writes",
+        };
+        alloc::format!(
+            "the split of a partition with Redis keys is starting over, because {cause}. No data \
+             is lost, and no action is needed unless this repeats"
+        )
+    }
+}

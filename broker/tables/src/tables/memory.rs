@@ -3,11 +3,10 @@
 //! Keys and leases may use seven eighths of it, and the histories share the rest. A history therefore never takes
 //! memory that a write needs, and deleting keys always makes space.
 
-use alloc::format;
-use alloc::string::String;
 use alloc::sync::Arc;
 use core::sync::atomic::AtomicU64;
 use core::sync::atomic::Ordering::Relaxed;
+use raftline_machines::machine::LoadError;
 
 /// The memory that a broker's table replicas share.
 #[derive(Debug)]
@@ -94,15 +93,13 @@ impl MemoryShare {
     }
 
     /// Checks that the broker can hold this replica.
-    pub fn check_replica(&self) -> Result<(), String> {
+    pub fn check_replica(&self) -> Result<(), LoadError> {
         if self.budget.content_bytes() <= self.budget.limit_bytes / 8 * 7 {
             return Ok(());
         }
-        Err(format!(
-            "the broker's Redis and etcd keys do not fit into their {} MiB of memory. Raise --table-memory, \
-             or move partitions to another broker with `raftline partition move`",
-            self.budget.limit_bytes >> 20
-        ))
+        Err(LoadError::OutOfMemory {
+            limit_bytes: self.budget.limit_bytes,
+        })
     }
 }
 

@@ -3,9 +3,9 @@
 
 use super::entry::{Entry, Stamps};
 use alloc::format;
-use alloc::string::{String, ToString};
+use alloc::string::ToString;
 use alloc::vec::Vec;
-use raftline_machines::machine::EncodedRecord;
+use raftline_machines::machine::{EncodedRecord, LoadError};
 use raftline_proto::batch::Record;
 
 /// One change to a table's state.
@@ -132,9 +132,9 @@ impl TableRecord {
         }
     }
 
-    pub(super) fn decode(record: &Record<'_>) -> Result<Self, String> {
+    pub(super) fn decode(record: &Record<'_>) -> Result<Self, LoadError> {
         decode(record).map(Self).ok_or_else(|| {
-            raftline_machines::machine::unreadable(format_args!(
+            LoadError::unreadable(format_args!(
                 "cannot read the record at offset {}",
                 record.offset
             ))

@@ -9,7 +9,7 @@ mod watches;
 
 use bytes::Bytes;
 use raftline_machines::machine::{
-    Abort, EncodedRecord, Expiry, Integrity, Machine, Output, Outputs, State,
+    Abort, EncodedRecord, Expiry, Integrity, LoadError, Machine, Output, Outputs, State,
 };
 use raftline_proto::batch::{BatchView, Builder, Codec, Header};
 use raftline_proto::etcdserverpb::compare::{CompareTarget, TargetUnion};
@@ -44,7 +44,7 @@ fn empty_table(cluster: u128) -> Table {
 }
 
 /// Feeds a part of a log to a follower.
-fn feed(table: &mut Table, log: &[Option<EncodedRecord>]) -> Result<Outputs<Table>, String> {
+fn feed(table: &mut Table, log: &[Option<EncodedRecord>]) -> Result<Outputs<Table>, LoadError> {
     for record in log {
         let Some(EncodedRecord {
             key,
@@ -127,7 +127,9 @@ impl World {
                 Output::Respond { request, answer } => {
                     assert_eq!(self.answers.insert(request.0, answer), None)
                 }
-                Output::Call(..) | Output::Notice(_) => panic!("tables neither call nor log"),
+                Output::Call(..) | Output::Notice(_) | Output::Anomaly(_) => {
+                    panic!("tables neither call nor log")
+                }
                 Output::RespondIfLeader { request, answer } => {
                     drop(self.unconfirmed.insert(request.0, answer))
                 }

@@ -129,7 +129,7 @@ impl Leader {
                 Output::Respond { answer, .. } => self.answers.push((answer, false)),
                 Output::RespondIfLeader { answer, .. } => self.answers.push((answer, true)),
                 Output::Append { records } => self.planned.extend(records),
-                Output::Call(..) | Output::Notice(_) => {}
+                Output::Call(..) | Output::Notice(_) | Output::Anomaly(_) => {}
             }
         }
     }
@@ -368,7 +368,7 @@ fn only_answers_that_show_a_planned_change_wait_for_it() {
 fn an_expired_key_is_absent_only_after_its_deletion_commits_and_never_by_a_doubted_clock() {
     let mut leader = Leader::new(0, "0");
     leader.run("SET a 1 PX 10");
-    leader.now.wall.0 = leader.now.wall.0 + 10;
+    leader.now.wall.0 += 10;
     leader.expiry = Expiry::Paused;
     leader.settle();
     assert_eq!(

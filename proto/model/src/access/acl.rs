@@ -101,26 +101,22 @@ impl Acl {
             );
         }
 
-        let none = |what: &str, code: i32| {
-            let choices = if what == "pattern type" {
-                " (LITERAL or PREFIXED)"
-            } else {
-                ""
-            };
-            let cause = match (what, code) {
-                (_, 1) => "ANY is valid only in filters".into(),
-                ("pattern type", 2) => "MATCH is valid only in filters".into(),
-                _ => format!("code {code} is unknown"),
-            };
-
-            format!("an ACL needs a specific {what}{choices}: {cause}")
+        let none = |what: &str, code: i32| match code {
+            1 => format!("an ACL needs a specific {what}: ANY is valid only in filters"),
+            _ => format!("an ACL needs a specific {what}: code {code} is unknown"),
+        };
+        let no_pattern_type = || {
+            let what = "pattern type (LITERAL or PREFIXED)";
+            match pattern_type {
+                2 => format!("an ACL needs a specific {what}: MATCH is valid only in filters"),
+                code => none(what, code),
+            }
         };
 
         let pattern = ResourcePattern {
             resource_type: ResourceType::from_code(resource_type)
                 .ok_or_else(|| none("resource type", resource_type))?,
-            pattern_type: PatternType::from_code(pattern_type)
-                .ok_or_else(|| none("pattern type", pattern_type))?,
+            pattern_type: PatternType::from_code(pattern_type).ok_or_else(no_pattern_type)?,
             name: name.into(),
         };
 

@@ -99,7 +99,7 @@ impl RedisUser {
             if self.table.is_none() || around.faults_ended || around.rng.hit(Odds::percent(25)) {
                 self.table.clone_from(&around.redis_table);
             }
-            self.tag = self.tag + 1;
+            self.tag += 1;
             self.in_flight = None;
 
             let Some((group, ask)) = self

@@ -74,7 +74,7 @@ impl ShareConsumer {
 
         let to = around.node_or_any(self.leader);
         let deadline = around.now + around.timeout;
-        self.tag = self.tag + 1;
+        self.tag += 1;
         self.leader = Some(to);
         self.deadline = Some(deadline);
         output.calls.push(Call {

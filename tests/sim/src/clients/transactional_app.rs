@@ -131,7 +131,7 @@ impl TransactionalApp {
     /// Starts a new producer, and returns the previous one.
     fn restart(&mut self) -> TransactionalProducer {
         let next = TransactionalProducer::new(Arc::clone(&self.settings), self.started);
-        self.started = self.started + 1;
+        self.started += 1;
         self.crash_at = None;
         std::mem::replace(&mut self.current, next)
     }

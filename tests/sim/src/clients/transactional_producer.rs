@@ -220,7 +220,7 @@ impl TransactionalProducer {
 
     /// Plans a transaction of a few batches, and often of an offset.
     fn begin(&mut self, producer: Producer, around: &mut ClientEnv<'_>, wishes: &mut ClientOutput) {
-        self.transaction = self.transaction + 1;
+        self.transaction += 1;
         self.began_calm = around.faults_ended;
         let settings = Arc::clone(&self.settings);
         wishes.facts.push((

@@ -1,6 +1,6 @@
 //! Injects the faults of the plan, and schedules their end.
 
-use raftline_executor::readmission::VOTES_LOST;
+use raftline_shard::types::FailureCause;
 use std::time::Duration;
 
 use raftline_proto::ids::{GroupId, NodeId};
@@ -347,7 +347,13 @@ impl World {
 
     /// Handles a replica that went offline. The run fails unless an injected fault on this log, or a failed fsync,
     /// explains it.
-    pub(super) fn group_failed(&mut self, life: Life, group: GroupId, reason: &str) {
+    pub(super) fn group_failed(
+        &mut self,
+        life: Life,
+        group: GroupId,
+        cause: FailureCause,
+        reason: &str,
+    ) {
         self.trace(Place::at(life.node, group), "closed", 0, || {
             reason.to_owned()
         });
@@ -360,7 +366,7 @@ impl World {
             });
         }
 
-        let is_voteless = reason == VOTES_LOST
+        let is_voteless = cause == FailureCause::VotesLost
             && self
                 .awaiting_terms
                 .is_some_and(|(node, _)| node == life.node);

@@ -11,7 +11,7 @@ use raftline_proto::ids::{GroupId, Index, NodeId, Term};
 use raftline_proto::time::Monotonic;
 use raftline_raft::types::{Message, Role};
 use raftline_shard::image::MetadataImage;
-use raftline_shard::types::{ControllerCommand, RequestId, ShardAlarm};
+use raftline_shard::types::{ControllerCommand, FailureCause, RequestId, ShardAlarm};
 use raftline_storage::{Allocation, SimDisk};
 
 use crate::network::{Delivery, Network, StreamClass};
@@ -57,7 +57,7 @@ pub enum Out {
     /// A broken invariant.
     Alarm(GroupId, ShardAlarm),
     /// A replica went offline, for the given reason.
-    Failed(GroupId, String),
+    Failed(GroupId, FailureCause, String),
     /// An fsync failed, so the process must exit.
     SyncFailed(String),
     /// A corrupt log was repaired or discarded.
@@ -143,8 +143,8 @@ impl Environment<SimDisk> for Port<'_> {
         self.out.push(Out::Alarm(group, alarm));
     }
 
-    fn group_failed(&mut self, group: GroupId, reason: &str) {
-        self.out.push(Out::Failed(group, reason.to_owned()));
+    fn group_failed(&mut self, group: GroupId, cause: FailureCause, reason: &str) {
+        self.out.push(Out::Failed(group, cause, reason.to_owned()));
     }
 
     fn segments_installed(&mut self, group: GroupId, _: Index) {

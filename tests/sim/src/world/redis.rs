@@ -14,7 +14,7 @@ use raftline_shard::topic_configs::regions::RegionMap;
 use raftline_shard::topic_configs::tables::TableKind;
 use raftline_shard::types::{ControllerCommand, RequestId, SplitPhase};
 use raftline_tables::redis::split::SCAN_ENDED;
-use raftline_tables::redis::{COPY_MISMATCH, Operation, Outcome, Region, RegionAnswer, freshness};
+use raftline_tables::redis::{Operation, Outcome, Region, RegionAnswer, freshness};
 use raftline_tables::tables::MemoryBudget;
 
 use super::machines::{HostedMachine, Machines, Simulated};
@@ -83,7 +83,7 @@ impl Simulated for Region {
 
     fn mark(world: &mut World, event: &RuntimeEvent) {
         // The digest would hide a wrong copy from the checker, by starting the copy again.
-        if matches!(event, RuntimeEvent::Notice(text) if text.contains(COPY_MISMATCH)) {
+        if matches!(event, RuntimeEvent::Anomaly(_)) {
             world.judge.fact(&Fact::NotLive {
                 what: "a split's copy differs from its source",
             });
@@ -147,7 +147,7 @@ impl World {
             }
         };
 
-        for step in step {
+        if let Some(step) = step {
             self.maybe_fail_split(life, group, step);
         }
 

@@ -144,7 +144,7 @@ impl World {
             return;
         };
 
-        for holder in call.closed {
+        if let Some(holder) = call.closed {
             queue.release_all(now, holder);
         }
 

@@ -322,7 +322,7 @@ impl World {
                 });
             }
             Out::Report(command) => self.report(command),
-            Out::Failed(group, reason) => self.group_failed(life, group, &reason),
+            Out::Failed(group, cause, reason) => self.group_failed(life, group, cause, &reason),
             Out::SyncFailed(reason) => {
                 if self.nodes.get(&id).is_none_or(|node| !node.sync_fails) {
                     let reason = format!("no sync failed, and the process ends: {reason}");

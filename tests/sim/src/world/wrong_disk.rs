@@ -282,7 +282,7 @@ impl World {
                     .nodes
                     .get_mut(&node)
                     .and_then(|node| node.process.as_mut());
-                for process in process {
+                if let Some(process) = process {
                     process.heartbeat.add_peers([other]);
                 }
             }

@@ -10,6 +10,7 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec;
 use alloc::vec::Vec;
+use raftline_machines::machine::LoadError;
 use raftline_proto::time::Timestamp;
 
 fn text(rng: &mut Random) -> String {
@@ -485,7 +486,10 @@ fn unknown_tags_are_skipped_and_unknown_versions_rejected() {
 
     let kind = RecordError::Kind { found: 16 };
     assert_eq!(GroupRecord::decode(&[0, 16, 0, 1, b'g'], None), Err(kind));
-    assert!(format!("{kind}").contains("(unknown kind 16): run a newer Raftline"));
+    assert_eq!(
+        LoadError::from(kind),
+        LoadError::newer_format("unknown kind 16")
+    );
 }
 
 /// Kafka's own coordinator writes records that have a topic id but no topic name.

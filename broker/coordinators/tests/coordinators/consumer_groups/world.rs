@@ -132,7 +132,7 @@ impl World {
         };
 
         if let Some((left, is_begun)) = self.batches.front_mut() {
-            *left = *left - 1;
+            *left -= 1;
             *is_begun = true;
             if *left == 0 {
                 self.batches.pop_front();
@@ -294,7 +294,7 @@ impl World {
     fn take_outputs(&mut self, outputs: Vec<GroupOutput>) {
         for output in outputs {
             match output {
-                GroupOutput::Call(..) | GroupOutput::Notice(_) => {
+                GroupOutput::Call(..) | GroupOutput::Notice(_) | GroupOutput::Anomaly(_) => {
                     panic!("groups neither call nor log")
                 }
                 GroupOutput::RespondIfLeader { .. } => {

@@ -1,5 +1,6 @@
 //! The environment in which a shard's executor (its I/O layer) runs in production.
 
+use raftline_common::log_fields::milliseconds;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -10,7 +11,9 @@ use raftline_proto::time::Monotonic;
 use raftline_raft::types::Role;
 use raftline_shard::image::MetadataImage;
 use raftline_shard::limits::{JOURNAL_LEVEL, LAZY_WRITES_LEVEL};
-use raftline_shard::types::{ControllerCommand, CopyCheck, Event, RequestId, ShardAlarm};
+use raftline_shard::types::{
+    ControllerCommand, CopyCheck, Event, FailureCause, RequestId, ShardAlarm,
+};
 use raftline_storage::{Allocation, RealDisk};
 
 use super::ShardLinks;
@@ -89,7 +92,7 @@ impl<S: PeerSender> ShardEnvironment<S> {
         if took >= limits::SLOW_SYNC {
             tracing::warn!(
                 shard = self.links.shard,
-                ?took,
+                took = %milliseconds(took),
                 "an fsync was slow: check the disk"
             );
             self.links.view.note_slow_sync(took, now);
@@ -311,7 +314,7 @@ impl<S: PeerSender> Environment<RealDisk> for ShardEnvironment<S> {
         self.links.view.note_alarm(group, &alarm);
     }
 
-    fn group_failed(&mut self, group: GroupId, reason: &str) {
+    fn group_failed(&mut self, group: GroupId, _: FailureCause, reason: &str) {
         let partition = self.links.view.name_of(group);
         tracing::error!(
             partition,

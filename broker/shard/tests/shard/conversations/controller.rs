@@ -349,6 +349,7 @@ fn a_replication_factor_above_the_voter_limit_is_rejected() {
         let max = 9;
         let expected = ControllerError::LimitExceeded {
             what,
+            unit: raftline_shard::types::LimitUnit::Items,
             asked: u64::from(asked),
             max,
             advice: "Ask for fewer replicas",

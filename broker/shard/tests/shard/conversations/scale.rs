@@ -40,7 +40,7 @@ fn ten_clients_of_random_nodes_read_their_own_writes() {
             match world.fetched(request) {
                 Ok((texts, _)) => {
                     assert_eq!(texts.first(), Some(&text), "round {round}");
-                    *sequence = *sequence + 1;
+                    *sequence += 1;
                     *unread = None;
                 }
                 Err(why) => assert!(

@@ -7,10 +7,10 @@ use alloc::string::String;
 use core::ops::Range;
 use raftline_proto::resp::{parse_integer, signed};
 
-pub(super) const SYNTAX: Failure = Cow::Borrowed("ERR syntax error");
+pub(super) const SYNTAX: Failure = Failure::fixed("ERR syntax error");
 pub(super) const NOT_INTEGER: Failure =
-    Cow::Borrowed("ERR value is not an integer or out of range");
-pub(super) const NO_SUCH_KEY: Failure = Cow::Borrowed("ERR no such key");
+    Failure::fixed("ERR value is not an integer or out of range");
+pub(super) const NO_SUCH_KEY: Failure = Failure::fixed("ERR no such key");
 pub(super) const NOT_POSITIVE: &str = "ERR value is out of range, must be positive";
 
 /// An end of a list (left or right) or of a sorted set (minimum or maximum).

@@ -1,11 +1,10 @@
 //! Floating-point numbers as Redis parses, adds and prints them.
 
 use crate::redis::database::Failure;
-use alloc::borrow::Cow;
 use alloc::format;
 use alloc::string::String;
 
-pub(super) const NOT_FLOAT: Failure = Cow::Borrowed("ERR value is not a valid float");
+pub(super) const NOT_FLOAT: Failure = Failure::fixed("ERR value is not a valid float");
 
 /// Parses a number or an infinity. Rejects NaN, and numbers that overflow or underflow.
 pub(super) fn parse_float(text: &[u8]) -> Option<f64> {
@@ -18,7 +17,7 @@ pub(super) fn parse_float(text: &[u8]) -> Option<f64> {
     (!number.is_nan() && !is_out_of_range).then_some(number)
 }
 
-/// Prints a score with the fewest digits that identify it. Very large and very small scores get an exponent.
+/// Prints a score as Redis does. Very large and very small scores get an exponent.
 pub(super) fn format_score(score: f64) -> String {
     #[expect(
         clippy::cast_possible_truncation,
@@ -29,26 +28,46 @@ pub(super) fn format_score(score: f64) -> String {
         return format!("{integer}");
     }
 
-    let scientific = format!("{score:e}");
-    let Some((mantissa, exponent)) = scientific.split_once('e') else {
-        return scientific;
-    };
-
-    let exponent: i32 = exponent.parse().unwrap_or(0);
-    let digits = mantissa
-        .bytes()
-        .filter(u8::is_ascii_digit)
-        .fold(0, |count, _| count + 1);
-    let is_plain = match exponent + 1 - digits {
-        0.. => exponent < digits + 7,
-        last_digit => last_digit > -7 || exponent.abs() < 4,
-    };
-
-    if is_plain {
-        format!("{score}")
-    } else {
-        format!("{mantissa}e{exponent:+}")
+    if !score.is_finite() {
+        return format!("{score}");
     }
+
+    let sign = if score < 0.0 { "-" } else { "" };
+    let (digits, exponent) = significant_digits(score.abs());
+    let last_digit_exponent = exponent + 1 - digits.len().cast_signed();
+    let places = last_digit_exponent.unsigned_abs();
+
+    if (0..8).contains(&last_digit_exponent) {
+        return format!("{sign}{digits}{}", "0".repeat(places));
+    }
+
+    if last_digit_exponent < 0 && (places < 7 || exponent.abs() < 4) {
+        let padded = format!("{digits:0>width$}", width = places + 1);
+        let (whole, fraction) = padded.split_at(padded.len() - places);
+        return format!("{sign}{whole}.{fraction}");
+    }
+
+    let (first, rest) = digits.split_at(1);
+    let point = if rest.is_empty() { "" } else { "." };
+    format!("{sign}{first}{point}{rest}e{exponent:+}")
+}
+
+/// Returns the digits of a positive, finite number, and the power of ten of the first digit.
+///
+/// Redis uses the Grisu2 algorithm, as `dtoa` does. Rust's own formatting finds other digits for a
+/// few numbers, such as 9.9e21.
+fn significant_digits(number: f64) -> (String, isize) {
+    let mut buffer = dtoa::Buffer::new();
+    let text = buffer.format_finite(number);
+    let (mantissa, exponent) = text.split_once('e').unwrap_or((text, "0"));
+    let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
+
+    let padded = format!("{whole}{fraction}");
+    let digits = padded.trim_start_matches('0');
+    let shift = digits.len().cast_signed() - fraction.len().cast_signed() - 1;
+    let exponent = exponent.parse().unwrap_or(0) + shift;
+
+    (digits.trim_end_matches('0').into(), exponent)
 }
 
 /// Adds two numbers for `INCRBYFLOAT`, and prints the sum without an exponent. Returns `None` if it is not finite.
@@ -103,6 +122,9 @@ mod tests {
             "1.5e-10",
             "0.000001",
             "1152921504606846976",
+            "9900000000000001000000",
+            "-0.00125",
+            "5e-324",
         ] {
             assert_eq!(
                 parse_float(text.as_bytes()).map(format_score).as_deref(),

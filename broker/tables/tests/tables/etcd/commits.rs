@@ -160,7 +160,10 @@ fn a_broker_without_memory_rejects_growth_as_leader_and_fails_as_follower() {
     world.run((0..20).map(|number| put(&number.to_string(), "")));
     let budget = Arc::new(MemoryBudget::new(2000));
     let mut follower = Table::new(CLUSTER, Arc::clone(&budget));
-    assert!(feed(&mut follower, &world.log).is_err_and(|why| why.contains("--table-memory")));
+    assert!(matches!(
+        feed(&mut follower, &world.log),
+        Err(LoadError::OutOfMemory { .. })
+    ));
 
     drop(follower);
     assert_eq!(budget.used_bytes(), 0);
