@@ -6,6 +6,7 @@ use raftline_client::{
     ErrorCode, GroupConsumerConfig, NewTopic, OutOfRange, ProducerConfig, Record, StartAt,
 };
 use raftline_client::{Offset, PartitionIndex};
+use raftline_wait::eventually_async;
 use std::time::Duration;
 
 const ZERO: PartitionIndex = PartitionIndex(0);
@@ -218,20 +219,11 @@ async fn unauthorized_member_keeps_the_heartbeat_interval() {
     let config = GroupConsumerConfig::default().heartbeat_interval_max(INTERVAL);
     let _member = client.group_consumer("g", ["t"], config);
 
-    let heard = async {
-        loop {
-            let changed = mock.shared.changed.notified();
-            let heartbeats = mock.shared.heartbeats.lock().clone();
-            if heartbeats.len() > 5 {
-                return heartbeats;
-            }
-            changed.await;
-        }
-    };
-
-    let heartbeats = tokio::time::timeout(Duration::from_secs(30), heard)
-        .await
-        .expect("heartbeats continue");
+    let heartbeats = eventually_async("six heartbeats", async || {
+        let heartbeats = mock.shared.heartbeats.lock().clone();
+        (heartbeats.len() > 5).then_some(heartbeats)
+    })
+    .await;
     let shortest = heartbeats.windows(2).map(|pair| pair[1] - pair[0]).min();
     assert!(
         shortest >= Some(INTERVAL),

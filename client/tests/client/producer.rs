@@ -8,6 +8,7 @@ use raftline_client::{
     SendError, Ticket,
 };
 use raftline_proto::api;
+use raftline_wait::eventually_async;
 use std::time::Duration;
 
 fn record(value: usize) -> Record {
@@ -202,9 +203,10 @@ async fn send_waits_at_the_in_flight_limit() {
 }
 
 async fn held(mock: &Mock, count: usize) {
-    while mock.shared.state.lock().held < count {
-        tokio::task::yield_now().await;
-    }
+    eventually_async("the mock to hold the requests", async || {
+        mock.shared.state.lock().held >= count
+    })
+    .await;
 }
 
 #[tokio::test]

@@ -9,7 +9,8 @@ use raftline_proto::api::MetadataRequest;
 use raftline_proto::api::broker_client::BrokerClient;
 use raftline_proto::ids::{GroupId, NodeId, Offset, PartitionIndex};
 use raftline_proto::time::Timestamp;
-use raftline_tests::cluster::{Cluster, TEST_TIMEOUT, wait_for};
+use raftline_tests::cluster::{Cluster, TEST_TIMEOUT};
+use raftline_wait::eventually_async;
 use tonic::transport::Endpoint;
 
 use crate::PROGRAM;
@@ -122,12 +123,12 @@ impl Fixture {
         let heals = |log: String| {
             log.contains("replica repaired") || log.contains("rebuilding the replica from")
         };
-        wait_for("a repair or a new copy", async || {
+        eventually_async("a repair or a new copy", async || {
             heals(self.cluster.log(damaged)).then_some(())
         })
         .await;
 
-        wait_for("the new copy to vote", async || {
+        eventually_async("the new copy to vote", async || {
             let status = self.client.admin().node_status(damaged).await.ok()?;
             let replica = status
                 .replicas
@@ -271,21 +272,18 @@ async fn a_corrupt_last_entry_is_resent_after_a_power_cut() {
     let (floors, segment) = loop {
         let before = read("state");
         story.produce(TOPIC, 1).await;
-        wait_for("the follower's notes", async || {
-            (read("state") != before).then_some(())
-        })
-        .await;
+        eventually_async("the follower's notes", async || read("state") != before).await;
 
         let state = read("state");
         let floors = read("floors");
         story.produce(TOPIC, 1).await;
-        wait_for("the follower's disk to have it", async || {
-            (read("floors") != floors).then_some(())
+        eventually_async("the follower's disk to have it", async || {
+            read("floors") != floors
         })
         .await;
 
         // Otherwise the acknowledgement could be lost with the follower, and no acknowledged entry would be missing.
-        wait_for("the leader to have heard so", async || {
+        eventually_async("the leader to have heard so", async || {
             let status = story.client.admin().node_status(leader).await.ok()?;
             let replica = status
                 .replicas
@@ -339,7 +337,7 @@ async fn a_corrupt_last_entry_is_resent_after_a_power_cut() {
         Some((replica.durable_index, replica.end_offset))
     };
 
-    wait_for("the follower to have it again", async || {
+    eventually_async("the follower to have it again", async || {
         let held = end(follower).await?;
         let wanted = end(leader).await?;
         (held == wanted).then_some(())
@@ -386,7 +384,7 @@ async fn a_broker_with_a_corrupt_metadata_replica_reports_new_topics() {
     file.write_all_at(b"W", name as u64)
         .expect("it can be written");
     cluster.start_broker(absent);
-    wait_for("the closed copy", async || {
+    eventually_async("the closed copy", async || {
         cluster
             .log(coordinator)
             .contains("replica closed")
@@ -405,7 +403,7 @@ async fn a_broker_whose_metadata_replica_stays_closed_reports_new_topics() {
     cluster.wait_until_ready(&client, &[]).await;
 
     let closed = NodeId(3);
-    wait_for("a copy to lose", async || {
+    eventually_async("a copy to lose", async || {
         cluster
             .log(closed)
             .contains("joined the cluster")
@@ -416,7 +414,7 @@ async fn a_broker_whose_metadata_replica_stays_closed_reports_new_topics() {
     cluster.stop(closed);
     std::fs::remove_dir_all(cluster.data_dir(closed).join("groups/0")).expect("it is there");
     cluster.start_with(closed, &["--election-timeout-max-ms=120000"]);
-    wait_for("the closed copy", async || {
+    eventually_async("the closed copy", async || {
         cluster.log(closed).contains("replica closed").then_some(())
     })
     .await;
@@ -435,7 +433,7 @@ fn topic(name: &str) -> NewTopic {
 async fn assert_reports_new_topics(cluster: &Cluster, client: &Client, closed: NodeId) {
     // The controller avoids a broker that cannot open partitions once it learns of that. A repair may finish sooner.
     let mut made = 0;
-    let later = wait_for("a topic that is placed elsewhere", async || {
+    let later = eventually_async("a topic that is placed elsewhere", async || {
         let name = format!("later-{made}");
         client
             .admin()
@@ -471,7 +469,7 @@ async fn assert_reports_new_topics(cluster: &Cluster, client: &Client, closed: N
         Some(told.topics[0].partitions.len())
     };
 
-    wait_for("the topic at the broker without a copy", async || {
+    eventually_async("the topic at the broker without a copy", async || {
         (there(&later).await? == 6).then_some(())
     })
     .await;

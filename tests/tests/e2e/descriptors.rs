@@ -2,7 +2,6 @@
 //! in the error, and serve the topics that fit.
 
 use std::net::TcpStream;
-use std::os::unix::fs::PermissionsExt;
 
 use raftline_client::{GroupConsumerConfig, NewTopic, ProducerConfig, Record};
 use raftline_proto::ids::{NodeId, PartitionIndex};
@@ -14,23 +13,14 @@ use crate::PROGRAM;
 #[tokio::test(flavor = "multi_thread")]
 async fn a_topic_over_the_descriptor_limit_is_rejected_and_smaller_ones_work() {
     let dir = TempDir::with_prefix("raftline-descriptors-").expect("a temporary directory");
-    let program = dir.path().join("with-few-descriptors");
-    std::fs::write(
-        &program,
-        format!("#!/bin/sh\nulimit -n 256\nexec '{PROGRAM}' \"$@\"\n"),
-    )
-    .expect("a script");
-    std::fs::set_permissions(&program, std::fs::Permissions::from_mode(0o755))
-        .expect("it may be run");
-
-    let program = program.to_str().expect("a plain path");
     let mut cluster = Cluster::prepare(
-        program,
+        PROGRAM,
         "descriptors",
         3,
         dir.path(),
         &["--kafka", "127.0.0.1:0"],
     );
+    cluster.limit_descriptors(256);
     cluster.start_all();
 
     let client = cluster.client().await;

@@ -6,7 +6,8 @@ use std::process::Command;
 
 use raftline_client::{Client, ConsumerConfig, NewTopic, ProducerConfig, Record, StartAt};
 use raftline_proto::ids::NodeId;
-use raftline_tests::cluster::{Cluster, TEST_TIMEOUT, wait_for};
+use raftline_tests::cluster::{Cluster, TEST_TIMEOUT};
+use raftline_wait::eventually_async;
 
 use crate::PROGRAM;
 
@@ -44,7 +45,7 @@ async fn produce(client: &Client, count: usize) {
 async fn assert_start_fails(cluster: &mut Cluster, node: NodeId, words: &[&str]) {
     let said_before = cluster.log(node).len();
     cluster.start_broker(node);
-    let status = wait_for("the broker's end", async || cluster.exit_status(node)).await;
+    let status = eventually_async("the broker's end", async || cluster.exit_status(node)).await;
     assert!(!status.success());
     let log = cluster.log(node).split_off(said_before);
     assert!(
@@ -135,7 +136,7 @@ async fn an_old_backup_copied_over_the_directory_is_rejected() {
     for _ in 0..2 {
         let before = recorded();
         produce(&client, 100).await;
-        wait_for("a note of what is on record", async || {
+        eventually_async("a note of what is on record", async || {
             recorded().filter(|now| Some(now) != before.as_ref())
         })
         .await;
@@ -195,7 +196,7 @@ async fn an_old_copy_of_a_directory_is_rejected() {
 
     // With `--adopt-copy` the broker starts, but peers that have seen its later state reject it.
     cluster.start_with(node, &["--adopt-copy"]);
-    let status = wait_for("the broker's end", async || cluster.exit_status(node)).await;
+    let status = eventually_async("the broker's end", async || cluster.exit_status(node)).await;
     let log = cluster.log(node);
     assert!(!status.success() && log.contains("old copy"), "{log}");
     assert_start_fails(
@@ -285,7 +286,7 @@ async fn a_disk_rolled_back_to_a_snapshot_is_rejected_and_no_record_is_lost() {
     for _ in 0..2 {
         produce(&client, 100).await;
         acknowledged += 100;
-        before = wait_for("a flush of the state file", async || {
+        before = eventually_async("a flush of the state file", async || {
             Some(state(&dir)).filter(|now| *now != before)
         })
         .await;

@@ -3,7 +3,8 @@
 
 use raftline_client::NewTopic;
 use raftline_proto::ids::NodeId;
-use raftline_tests::cluster::{Cluster, wait_for};
+use raftline_tests::cluster::Cluster;
+use raftline_wait::eventually_async;
 
 use crate::PROGRAM;
 
@@ -20,7 +21,7 @@ async fn a_broker_of_another_cluster_is_rejected_with_both_cluster_names() {
 
     // On its existing directory but with another cluster name, the broker exits before changing anything.
     cluster.start_as(THIRD, "theirs");
-    let status = wait_for("an end", async || cluster.exit_status(THIRD)).await;
+    let status = eventually_async("an end", async || cluster.exit_status(THIRD)).await;
     assert!(!status.success());
 
     let log = cluster.log(THIRD)[earlier..].to_owned();
@@ -37,9 +38,9 @@ async fn a_broker_of_another_cluster_is_rejected_with_both_cluster_names() {
 
     let earlier = cluster.log(THIRD).len();
     cluster.start_as(THIRD, "theirs");
-    wait_for("a refusal that names both clusters", async || {
+    eventually_async("a refusal that names both clusters", async || {
         let log = &cluster.log(THIRD)[earlier..];
-        (log.contains("ours") && log.contains("theirs")).then_some(())
+        log.contains("ours") && log.contains("theirs")
     })
     .await;
     cluster.kill(THIRD);
@@ -74,7 +75,7 @@ async fn a_broker_with_an_emptied_directory_is_rejected() {
     let earlier = cluster.log(THIRD).len();
     cluster.start_broker(THIRD);
 
-    wait_for("a refusal that names the disk known", async || {
+    eventually_async("a refusal that names the disk known", async || {
         let log = &cluster.log(THIRD)[earlier..];
         log.contains(&known.incarnation).then_some(())
     })
@@ -101,7 +102,7 @@ async fn brokers_with_swapped_directories_refuse_to_start() {
     for node in [second, third] {
         let earlier = cluster.log(node).len();
         cluster.start_broker(node);
-        let status = wait_for("an end", async || cluster.exit_status(node)).await;
+        let status = eventually_async("an end", async || cluster.exit_status(node)).await;
         assert!(
             !status.success(),
             "node {node} runs on another node's directory"

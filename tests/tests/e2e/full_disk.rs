@@ -11,8 +11,9 @@ use raftline_client::{
     ProducerConfig, Record, StartAt, TopicPartition,
 };
 use raftline_proto::ids::{Offset, PartitionIndex};
-use raftline_tests::cluster::{Cluster, TEST_TIMEOUT, wait_for};
+use raftline_tests::cluster::{Cluster, TEST_TIMEOUT};
 use raftline_tests::skipped;
+use raftline_wait::{eventually, eventually_async};
 use tempfile::TempDir;
 
 use crate::PROGRAM;
@@ -95,9 +96,10 @@ async fn restart_on_full_disk(disk: &SmallDisk, name: &str, starts: Starts) {
         fill_completely(&filler);
 
         // Brokers may free some space in the meantime.
-        while disk.free_bytes() > 0 {
+        eventually("the disk to be full", || {
             fill_completely(&filler);
-        }
+            disk.free_bytes() == 0
+        });
         cluster.kill_all();
 
         for node in cluster.nodes() {
@@ -105,10 +107,7 @@ async fn restart_on_full_disk(disk: &SmallDisk, name: &str, starts: Starts) {
             let before = started(&cluster);
             cluster.start_broker(node);
             if starts == Starts::InTurn {
-                wait_for("the broker to start", async || {
-                    (started(&cluster) > before).then_some(())
-                })
-                .await;
+                eventually_async("the broker to start", async || started(&cluster) > before).await;
             }
         }
 
@@ -191,12 +190,13 @@ async fn a_broker_with_a_full_disk_accepts_a_restarted_peer() {
         .await
         .expect("there is room");
 
-    while disk.free_bytes() > 0 {
+    eventually("the disk to be full", || {
         fill_completely(&disk.path().join("filler"));
-    }
+        disk.free_bytes() == 0
+    });
     cluster.kill(second);
     cluster.start_broker(second);
-    wait_for("the two to be connected again", async || {
+    eventually_async("the two to be connected again", async || {
         let peers = client.admin().node_status(third).await.ok()?.peers;
         peers
             .iter()
@@ -225,9 +225,10 @@ async fn topics_can_be_altered_and_deleted_on_a_completely_full_disk() {
         .expect("there is room");
 
     let filler = disk.path().join("filler");
-    while disk.free_bytes() > 0 {
+    eventually("the disk to be full", || {
         fill_completely(&filler);
-    }
+        disk.free_bytes() == 0
+    });
 
     // Make more changes than fit into the metadata log's preallocated space.
     for change in 0..400 {
@@ -316,7 +317,7 @@ async fn a_group_keeps_consuming_on_a_full_disk() {
 
     // Each broker checks its free space once a second, and the coordinator's broker may be the last to notice.
     for node in cluster.nodes() {
-        wait_for("the broker to see that its disk is full", async || {
+        eventually_async("the broker to see that its disk is full", async || {
             let condition = client.admin().node_status(node).await.ok()?.condition?;
             condition.disk_full.then_some(())
         })
@@ -353,10 +354,7 @@ async fn a_group_keeps_consuming_on_a_full_disk() {
     std::fs::remove_file(&filler).expect("the filler goes");
     assert_reads(&mut consumer, 3 * first..RECORDS).await;
 
-    let committing = async { while consumer.commit().await.is_err() {} };
-    tokio::time::timeout(TEST_TIMEOUT, committing)
-        .await
-        .expect("there is room again");
+    eventually_async("a commit to succeed", async || consumer.commit().await).await;
     assert_eq!(committed(&client).await, Some(Offset(RECORDS)));
     assert_eq!(
         members_now(&client).await,
@@ -405,17 +403,13 @@ const LEFT_BYTES: u64 = 4 << 20;
 /// Produces until a write is rejected, and returns the error. Brokers check their free space about once a second. A
 /// timeout on a busy machine does not count as a rejection.
 async fn write_until_rejected(client: &Client) -> String {
-    let writing = async {
-        loop {
-            match write(client, "meanwhile", Duration::from_secs(2)).await {
-                Err(refusal) if !refusal.contains("the broker did not answer") => return refusal,
-                Ok(()) | Err(_) => {}
-            }
-        }
-    };
-    tokio::time::timeout(TEST_TIMEOUT, writing)
-        .await
-        .expect("a full disk refuses writes")
+    eventually_async("the full disk to reject a write", async || {
+        let result = write(client, "meanwhile", Duration::from_secs(2)).await;
+        result
+            .err()
+            .filter(|refusal| !refusal.contains("the broker did not answer"))
+    })
+    .await
 }
 
 async fn write(client: &Client, value: &str, patience: Duration) -> Result<(), String> {

@@ -2,8 +2,9 @@
 
 use raftline_client::{Client, NewTopic, ProducerConfig, Record};
 use raftline_proto::ids::{NodeId, PartitionIndex};
-use raftline_tests::cluster::{Cluster, TEST_TIMEOUT, wait_for};
+use raftline_tests::cluster::{Cluster, TEST_TIMEOUT};
 use raftline_tests::skipped;
+use raftline_wait::eventually_async;
 use tempfile::TempDir;
 
 use crate::PROGRAM;
@@ -64,7 +65,7 @@ async fn all_partitions_stay_writable_while_one_disk_hangs() {
 
     drop(frozen);
     assert!(
-        wait_for("its end", async || cluster.exit_status(VICTIM))
+        eventually_async("its end", async || cluster.exit_status(VICTIM))
             .await
             .success()
     );

@@ -3,7 +3,8 @@
 
 use raftline_client::{Client, ClientConfig, NewTopic};
 use raftline_proto::ids::NodeId;
-use raftline_tests::cluster::{Cluster, wait_for};
+use raftline_tests::cluster::Cluster;
+use raftline_wait::eventually_async;
 
 use crate::PROGRAM;
 
@@ -46,7 +47,7 @@ async fn every_broker_knows_every_leader() {
     cluster.wait_until_ready(&client, &[TOPIC]).await;
 
     for node in cluster.nodes() {
-        wait_for("all leaders", async || leaders(&cluster, node).await).await;
+        eventually_async("all leaders", async || leaders(&cluster, node).await).await;
     }
 
     // New leaders must become known too, even to a broker that was down during the election.
@@ -57,7 +58,7 @@ async fn every_broker_knows_every_leader() {
     cluster.start_broker(away);
 
     for node in [NodeId(2), NodeId(3), away] {
-        wait_for("leaders that live", async || {
+        eventually_async("leaders that live", async || {
             let leaders = leaders(&cluster, node).await?;
             (!leaders.contains(&victim.0)).then_some(())
         })

@@ -10,6 +10,7 @@ use raftline_client::{
 };
 use raftline_proto::ids::{Offset, PartitionIndex};
 use raftline_tests::cluster::{Cluster, TEST_TIMEOUT};
+use raftline_wait::eventually_async;
 
 use crate::PROGRAM;
 
@@ -134,8 +135,8 @@ async fn end(client: &Client, partition: u32) -> Offset {
 }
 
 async fn wait_until_past(client: &Client, partition: u32, offset: Offset) {
-    raftline_tests::cluster::wait_for("more records", async || {
-        (end(client, partition).await > offset + 20).then_some(())
+    eventually_async("more records", async || {
+        end(client, partition).await > offset + 20
     })
     .await;
 }

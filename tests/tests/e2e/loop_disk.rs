@@ -1,8 +1,9 @@
 //! A real file system that a test can freeze, or cut off from its power.
 
+use raftline_wait::eventually;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 /// A loop-mounted ext4 image that is unmounted on drop.
 pub struct LoopDisk {
@@ -37,22 +38,18 @@ impl LoopDisk {
                 .arg(&self.path)),
             "ext4 can be shut down"
         );
+        self.unmount();
         assert!(
-            self.unmount() && attach(&self.image, &self.path),
+            attach(&self.image, &self.path),
             "the disk can be mounted again"
         );
     }
 
-    fn unmount(&self) -> bool {
+    fn unmount(&self) {
         // A process that was killed on a frozen disk exits only shortly after the thaw.
-        let until = wall_clock() + Duration::from_secs(10);
-        while !run(Command::new("umount").arg(&self.path)) {
-            if wall_clock() >= until {
-                return false;
-            }
-            std::thread::yield_now();
-        }
-        true
+        eventually("the disk to be unmounted", || {
+            run(Command::new("umount").arg(&self.path))
+        });
     }
 
     pub fn freeze(&self) -> Frozen<'_> {
@@ -84,7 +81,8 @@ impl Drop for Frozen<'_> {
 
 impl Drop for LoopDisk {
     fn drop(&mut self) {
-        self.unmount();
+        // A lazy unmount completes when the last killed broker has exited.
+        run(Command::new("umount").arg("--lazy").arg(&self.path));
     }
 }
 

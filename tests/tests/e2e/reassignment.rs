@@ -6,7 +6,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use raftline_client::descriptions::PartitionInfo;
 use raftline_client::{Client, ConsumerConfig, NewTopic, ProducerConfig, Record, StartAt};
 use raftline_proto::ids::{NodeId, PartitionIndex};
-use raftline_tests::cluster::{Cluster, wait_for};
+use raftline_tests::cluster::Cluster;
+use raftline_wait::eventually_async;
 
 use crate::PROGRAM;
 
@@ -23,11 +24,11 @@ async fn partition(client: &Client) -> PartitionInfo {
 
 /// Waits until the reassignment to `replicas` has finished and all of them are in sync.
 async fn wait_for_replicas(client: &Client, replicas: &[u32]) {
-    wait_for("the replicas where they are wanted", async || {
+    eventually_async("the replicas where they are wanted", async || {
         let partition = partition(client).await;
         let is_there = partition.replicas == replicas && partition.adding.is_empty();
         let all = replicas.iter().all(|node| partition.in_sync.contains(node));
-        (is_there && partition.removing.is_empty() && all).then_some(())
+        is_there && partition.removing.is_empty() && all
     })
     .await;
 }
@@ -121,8 +122,5 @@ async fn a_partition_is_reassigned_under_load_without_losing_records() {
         .join("groups")
         .join(group.to_string());
 
-    wait_for("the old replica's end", async || {
-        (!dir.exists()).then_some(())
-    })
-    .await;
+    eventually_async("the old replica's end", async || !dir.exists()).await;
 }

@@ -5,7 +5,8 @@ use std::path::Path;
 use raftline_client::{Client, NewTopic, ProducerConfig, Record, StartAt};
 use raftline_proto::ids::{GroupId, Index, NodeId, PartitionIndex, Position};
 use raftline_storage::{Log, RealDisk};
-use raftline_tests::cluster::{Cluster, wait_for};
+use raftline_tests::cluster::Cluster;
+use raftline_wait::eventually_async;
 
 use crate::PROGRAM;
 
@@ -47,7 +48,7 @@ async fn a_paused_follower_catches_up_to_an_identical_log() {
         .expect("a leader");
     assert_eq!(end.0, 2400);
 
-    let last = wait_for("three equal replicas", async || {
+    let last = eventually_async("three equal replicas", async || {
         let mut seen = Vec::new();
         for node in cluster.nodes() {
             let status = client.admin().node_status(node).await.ok()?;

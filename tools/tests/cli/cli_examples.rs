@@ -1,7 +1,7 @@
 //! Tests the examples in docs/cli.md, the long-running commands, and the generated files.
 
-use crate::common::Broker;
-use crate::common::three::{WAIT_MAX, until_said};
+use crate::common::{Broker, eventually_contains};
+use raftline_wait::TEST_TIMEOUT;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use std::io::{BufRead, BufReader, Write};
@@ -98,9 +98,7 @@ fn generated_files_are_current_and_use_existing_metrics() {
 
 #[test]
 fn until_end_stops_after_compaction_removed_the_last_records() {
-    let mut broker = Broker::start();
-    broker.kill();
-    broker.start_again(&["--cleanup-interval-ms=100"]);
+    let broker = Broker::start_with(&["--cleanup-interval-ms=100"]);
 
     let run = |line: &str, typed: &[u8]| broker.text(&line.split(' ').collect::<Vec<_>>(), typed);
     run(
@@ -108,7 +106,7 @@ fn until_end_stops_after_compaction_removed_the_last_records() {
         b"",
     );
     run("produce t -K \\t -Z", b"a\t1\nz\t1\nz\t");
-    until_said("[a]", || {
+    eventually_contains("[a]", || {
         format!("[{}]", run("consume t --until-end -f %k", b""))
     });
 }
@@ -142,7 +140,7 @@ impl Background {
 
     /// Waits for the next output line that contains `words`.
     fn until(&self, words: &str) -> String {
-        std::iter::repeat_with(|| self.lines.recv_timeout(WAIT_MAX).expect(words))
+        std::iter::repeat_with(|| self.lines.recv_timeout(TEST_TIMEOUT).expect(words))
             .find(|line| line.contains(words))
             .unwrap()
     }
@@ -250,7 +248,7 @@ fn brokers_exit_when_dev_is_killed() {
 
     dev.child.kill().unwrap();
     for address in ready["brokers"].as_str().unwrap().split(',') {
-        until_said("ConnectionRefused", || {
+        eventually_contains("ConnectionRefused", || {
             format!("{:?}", std::net::TcpStream::connect(address))
         });
     }

@@ -17,6 +17,7 @@ mod examples {
 use crate::common::Broker;
 use metrics::{Counter, Gauge, Histogram, Key, KeyName, Metadata, Recorder, SharedString, Unit};
 use raftline_client::*;
+use raftline_wait::eventually_async;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
@@ -129,9 +130,7 @@ async fn readme_example_runs() -> anyhow::Result<()> {
 
 #[test]
 fn restarted_static_member_waits_for_the_crashed_ones_session() {
-    let mut broker = Broker::start();
-    broker.kill();
-    broker.start_again(&[
+    let broker = Broker::start_with(&[
         "--group-consumer-heartbeat-interval-ms=500",
         "--group-consumer-session-timeout-ms=4000",
     ]);
@@ -186,13 +185,12 @@ async fn secured_example_runs() {
     .map(|(key, name)| format!("--tls-{key}={out}/{name}"));
     broker.start_no_wait(&files.each_ref().map(String::as_str));
 
-    let deadline = tokio::time::Instant::now() + TEST_TIMEOUT;
-    while let Err(error) = examples::secured::run(&address, folder.path()).await {
-        assert!(
-            error.is::<ConnectError>() && tokio::time::Instant::now() < deadline,
-            "{error}"
-        );
-    }
+    eventually_async("the example to connect", async || {
+        examples::secured::run(&address, folder.path())
+            .await
+            .inspect_err(|error| assert!(error.is::<ConnectError>(), "{error}"))
+    })
+    .await;
 }
 
 #[tokio::test]
@@ -233,9 +231,7 @@ async fn commit_never_passes_an_unacknowledged_record() {
 /// long-polling the coordinator.
 #[tokio::test]
 async fn partition_moves_between_heartbeats_after_the_revoke_wait() {
-    let mut broker = Broker::start();
-    broker.kill();
-    broker.start_again(&[
+    let broker = Broker::start_with(&[
         "--group-consumer-heartbeat-interval-ms=60000",
         "--group-consumer-session-timeout-ms=400000",
     ]);
@@ -350,15 +346,16 @@ async fn rebalance_hook_sets_positions_and_does_not_block_next_within() {
         });
 
     let mut member = client.group_consumer("g", ["t"], config);
-    while member
-        .assignment()
-        .is_none_or(|partitions| partitions.is_empty())
-    {
+    eventually_async("an assignment", async || {
         assert_eq!(
             member.next_within(Duration::from_millis(10)).await,
             Ok(None)
         );
-    }
+        member
+            .assignment()
+            .is_some_and(|partitions| !partitions.is_empty())
+    })
+    .await;
 
     drop(closed);
     assert_eq!(member.next().await.unwrap().offset, Offset(3));

@@ -1,82 +1,71 @@
 //! Tests what orchestrators rely on: one configuration for every broker, `cluster scale`, rejoining after a removal, and
 //! `user import`.
 
-use crate::common::Broker;
-use crate::common::three::until_said;
-use raftline_broker::free_addresses::free_addresses;
+use crate::common::{Broker, RAFTLINE, eventually_contains};
 use raftline_proto::ids::NodeId;
 use raftline_proto::time::Timestamp;
 use raftline_security::dev::Authority;
-use rustix::process::{Pid, Signal, kill_process};
+use raftline_tests::cluster::Cluster;
 use serde_json::{Value, json};
-use std::collections::BTreeMap;
 use std::os::unix::fs::PermissionsExt;
-use std::process::{Child, Command, Output};
-
-const RAFTLINE: &str = env!("CARGO_BIN_EXE_raftline");
+use std::process::{Command, Output};
 
 /// Up to three brokers that share one configuration file, in which only the first is an initial broker.
 struct Deployment {
-    directory: tempfile::TempDir,
-    addresses: Vec<String>,
-    processes: BTreeMap<usize, Child>,
+    brokers: Cluster,
 }
 
 impl Deployment {
     fn new(more: &str) -> Self {
-        let directory = tempfile::tempdir().unwrap();
-        let addresses = free_addresses(3).unwrap();
+        let brokers = Cluster::unstarted(RAFTLINE, "deployment", 3);
         let config = format!(
             "cluster = 'c'\nhostname-pattern = 'pod-{{id-1}}'\ndata-dir = 'data-{{id}}'\npeer = ['1={}']\n\
              shards = 1\nrejoin-after-removal = true\n{more}",
-            addresses[0]
+            brokers.address(NodeId(1))
         );
-        std::fs::write(directory.path().join("raftline.toml"), config).unwrap();
+        std::fs::write(brokers.root().join("raftline.toml"), config).unwrap();
 
-        Self {
-            directory,
-            addresses,
-            processes: BTreeMap::new(),
-        }
+        Self { brokers }
     }
 
-    fn broker(&self, node: usize) -> Command {
-        let mut command = Command::new(RAFTLINE);
+    fn broker(&self, node: u32) -> Command {
+        let mut command = self.brokers.broker_command();
         command.args([
-            "broker",
             "--config",
             "raftline.toml",
             "--grpc",
-            &self.addresses[node - 1],
+            &self.brokers.address(NodeId(node)),
         ]);
 
         command
             .env("RAFTLINE_HOSTNAME", format!("pod-{}", node - 1))
-            .current_dir(&self.directory);
+            .current_dir(self.brokers.root());
         command
     }
 
-    fn start(&mut self, node: usize) {
-        let log = std::fs::File::create(self.directory.path().join(format!("{node}.log"))).unwrap();
-        self.processes
-            .insert(node, self.broker(node).stderr(log).spawn().unwrap());
+    fn start(&mut self, node: u32) {
+        let mut command = self.broker(node);
+        self.brokers.clear_log(NodeId(node));
+        self.brokers.launch(NodeId(node), &mut command);
     }
 
-    fn stop(&mut self, node: usize) {
-        let mut process = self.processes.remove(&node).unwrap();
-        kill_process(Pid::from_child(&process), Signal::TERM).unwrap();
-        assert!(process.wait().unwrap().success(), "{}", self.log(node));
+    fn stop(&mut self, node: u32) {
+        assert!(
+            self.brokers.stop(NodeId(node)).success(),
+            "{}",
+            self.log(node)
+        );
     }
 
-    fn log(&self, node: usize) -> String {
-        std::fs::read_to_string(self.directory.path().join(format!("{node}.log"))).unwrap()
+    fn log(&self, node: u32) -> String {
+        self.brokers.log(NodeId(node))
     }
 
     fn run(&self, line: &str) -> Output {
         let mut command = Command::new(RAFTLINE);
         command
             .args(line.split(' '))
-            .env("RAFTLINE_BROKERS", &self.addresses[0])
+            .env("RAFTLINE_BROKERS", self.brokers.address(NodeId(1)))
             .output()
             .unwrap()
     }
@@ -104,7 +93,7 @@ impl Deployment {
     }
 
     fn renamed_directories(&self) -> usize {
-        let entries = self.directory.path().read_dir().unwrap();
+        let entries = self.brokers.root().read_dir().unwrap();
         entries
             .filter(|entry| {
                 entry
@@ -116,15 +105,6 @@ impl Deployment {
                     .contains(".removed-")
             })
             .count()
-    }
-}
-
-impl Drop for Deployment {
-    fn drop(&mut self) {
-        for process in self.processes.values_mut() {
-            let _ = process.kill();
-            let _ = process.wait();
-        }
     }
 }
 
@@ -174,7 +154,7 @@ fn a_cluster_grows_shrinks_and_grows_again_on_the_old_directories() {
         json!([2, 3])
     );
 
-    until_said("waits to be stopped", || cluster.log(2));
+    eventually_contains("waits to be stopped", || cluster.log(2));
     cluster.stop(2);
     assert_eq!(
         (cluster.nodes("node"), cluster.renamed_directories()),
@@ -196,40 +176,48 @@ fn a_cluster_grows_shrinks_and_grows_again_on_the_old_directories() {
 
 #[test]
 fn brokers_identify_each_other_by_dns_name() {
-    for (name, files) in [("pod-{id-1}.test", "node-{id}"), ("*.test", "node-9")] {
-        let mut cluster = Deployment::new(&format!(
-            "peer-tls = 'required'\npeer-tls-name = '{name}'\ntls-ca = 'ca.pem'\ntls-cert = '{files}.pem'\n\
+    assert_peers_connect("pod-{id-1}.test", "node-{id}");
+}
+
+#[test]
+fn brokers_identify_each_other_by_a_wildcard_name() {
+    assert_peers_connect("*.test", "node-9");
+}
+
+/// Asserts that brokers accept the certificates in `files` under the peer name `name`, and reject another.
+fn assert_peers_connect(name: &str, files: &str) {
+    let mut cluster = Deployment::new(&format!(
+        "peer-tls = 'required'\npeer-tls-name = '{name}'\ntls-ca = 'ca.pem'\ntls-cert = '{files}.pem'\n\
              tls-key = '{files}.key'\n"
-        ));
-        let now = std::time::UNIX_EPOCH
-            .elapsed()
-            .unwrap()
-            .as_millis()
-            .try_into()
+    ));
+    let now = std::time::UNIX_EPOCH
+        .elapsed()
+        .unwrap()
+        .as_millis()
+        .try_into()
+        .unwrap();
+    let authority = Authority::create(cluster.brokers.root(), Timestamp(now), 30).unwrap();
+
+    // The URIs name another cluster, so only the DNS names count.
+    for (node, host) in [(1, "pod-0.test"), (2, "pod-1.test"), (9, "*.test")] {
+        authority
+            .issue_node("other", NodeId(node), &[host.to_owned()])
             .unwrap();
-        let authority = Authority::create(cluster.directory.path(), Timestamp(now), 30).unwrap();
-
-        // The URIs name another cluster, so only the DNS names count.
-        for (node, host) in [(1, "pod-0.test"), (2, "pod-1.test"), (9, "*.test")] {
-            authority
-                .issue_node("other", NodeId(node), &[host.to_owned()])
-                .unwrap();
-        }
-
-        cluster.start(1);
-        cluster.start(2);
-        cluster.json("cluster scale 2");
-        cluster.json("topic create t --replication 2");
-        cluster.json("cluster health --wait");
-
-        let others = ["--check", "--tls-cert=node-2.pem", "--tls-key=node-2.key"];
-        let message =
-            String::from_utf8(cluster.broker(3).args(others).output().unwrap().stderr).unwrap();
-        assert!(
-            message.contains(&format!("DNS:{}", name.replace("{id-1}", "2"))),
-            "{message}"
-        );
     }
+
+    cluster.start(1);
+    cluster.start(2);
+    cluster.json("cluster scale 2");
+    cluster.json("topic create t --replication 2");
+    cluster.json("cluster health --wait");
+
+    let others = ["--check", "--tls-cert=node-2.pem", "--tls-key=node-2.key"];
+    let message =
+        String::from_utf8(cluster.broker(3).args(others).output().unwrap().stderr).unwrap();
+    assert!(
+        message.contains(&format!("DNS:{}", name.replace("{id-1}", "2"))),
+        "{message}"
+    );
 }
 
 #[test]

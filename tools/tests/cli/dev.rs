@@ -1,26 +1,19 @@
 //! Tests `raftlined --dev`: it prints a banner, the suggested commands work unchanged, and it logs nothing.
 
+use crate::common::RAFTLINE;
+use raftline_proto::ids::NodeId;
+use raftline_tests::cluster::Cluster;
 use std::io::{BufRead, BufReader};
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
-
-struct Killed(Child);
-
-impl Drop for Killed {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
+use std::process::{Command, Stdio};
 
 #[test]
 fn dev_broker_prints_a_banner_whose_commands_work() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let log = folder.path().join("log");
-    let program = Path::new(env!("CARGO_BIN_EXE_raftline"));
-    let child = Command::new(program)
+    let mut cluster = Cluster::unstarted(RAFTLINE, "dev", 1);
+    let program = Path::new(RAFTLINE);
+    let mut command = cluster.broker_command();
+    command
         .args([
-            "broker",
             "--dev",
             "--grpc",
             "127.0.0.1:0",
@@ -30,15 +23,10 @@ fn dev_broker_prints_a_banner_whose_commands_work() {
             "127.0.0.1:0",
             "--data-dir",
         ])
-        .arg(folder.path().join("data"))
+        .arg(cluster.root().join("data"))
         .env_remove("RAFTLINE_LOG_LEVEL")
-        .stdin(Stdio::null())
-        .stdout(Stdio::piped())
-        .stderr(std::fs::File::create(&log).expect("made"))
-        .spawn()
-        .expect("the binary runs");
-    let mut broker = Killed(child);
-    let stdout = BufReader::new(broker.0.stdout.take().expect("piped"));
+        .stdout(Stdio::piped());
+    let stdout = BufReader::new(cluster.launch(NodeId(1), &mut command).expect("piped"));
 
     let mut greeting = Vec::new();
     for line in stdout.lines() {
@@ -50,7 +38,8 @@ fn dev_broker_prints_a_banner_whose_commands_work() {
         }
     }
 
-    let kafka = std::fs::read_to_string(folder.path().join("data/kafka.addr")).expect("it listens");
+    let kafka =
+        std::fs::read_to_string(cluster.root().join("data/kafka.addr")).expect("it listens");
     assert!(
         greeting.iter().any(|line| line.contains("is ready")),
         "{greeting:?}"
@@ -89,6 +78,5 @@ fn dev_broker_prints_a_banner_whose_commands_work() {
     }
 
     assert_eq!(read, 1000, "{greeting:?}");
-    let log = std::fs::read_to_string(log).expect("there");
-    assert_eq!(log, "", "nothing was wrong");
+    assert_eq!(cluster.log(NodeId(1)), "", "nothing was wrong");
 }

@@ -1,7 +1,7 @@
 //! Tests `cluster clients`, `cluster log-level` and `top`.
 
-use crate::common::Broker;
-use crate::common::three::{ThreeBrokers, until_said};
+use crate::common::three::ThreeBrokers;
+use crate::common::{Broker, eventually_contains};
 use serde_json::{Value, json};
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
@@ -24,7 +24,7 @@ fn a_client_is_listed_until_it_disconnects() {
 
     let list = |flags: &str| broker.json(&words(&format!("cluster clients {flags}")), b"");
     let sent = format!(r#""sent_bytes":{}"#, u32::from_be_bytes(size) + 4);
-    let listed: Value = until_said(&sent, || list("--client-id bill").to_string())
+    let listed: Value = eventually_contains(&sent, || list("--client-id bill").to_string())
         .parse()
         .unwrap();
     assert_eq!(listed.as_array().unwrap().len(), 1, "{listed}");
@@ -49,7 +49,7 @@ fn a_client_is_listed_until_it_disconnects() {
     );
 
     drop(kafka);
-    until_said("[]", || list("--client-id bill").to_string());
+    eventually_contains("[]", || list("--client-id bill").to_string());
 }
 
 #[test]
@@ -84,7 +84,7 @@ fn the_log_level_changes_at_run_time() {
     assert!(!is_logged());
     assert_eq!(level("info --for 1s")[0]["level"], "info");
 
-    until_said(r#""level":"error""#, || level("").to_string());
+    eventually_contains(r#""level":"error""#, || level("").to_string());
     assert!(!is_logged());
 }
 
@@ -100,7 +100,7 @@ fn each_broker_is_asked_and_a_change_is_audited() {
         ["info", "warn", "info"]
     );
 
-    let audit = until_said("set-log-level", || {
+    let audit = eventually_contains("set-log-level", || {
         three.text(&words("consume __audit --until-end"))
     });
     assert!(
@@ -145,6 +145,6 @@ fn top_sorts_and_filters_its_output() {
             .map(|topic| topic["name"].as_str().unwrap());
         names.collect::<Vec<_>>().join(" ")
     };
-    until_said("web-b other web-a", || topics("--sort size"));
+    eventually_contains("web-b other web-a", || topics("--sort size"));
     assert_eq!(topics("--sort name --filter WEB"), "web-a web-b");
 }

@@ -1,6 +1,7 @@
 //! Follows the advice in the broker's messages literally, and checks that it works.
 
 use crate::common::Broker;
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 const RECORDS: &[u8] = b"one\ntwo\nthree\n";
@@ -172,6 +173,7 @@ fn every_quoted_command_exists_with_its_flags() {
     let named = named_commands();
     assert!(named.len() > 30, "{named:?}");
 
+    let mut help_pages = BTreeMap::new();
     for (file, command) in named {
         let words: Vec<&str> = command.split_whitespace().collect();
         let is_name = |word: &&&str| {
@@ -181,7 +183,9 @@ fn every_quoted_command_exists_with_its_flags() {
         let names: Vec<&str> = words.iter().take(2).take_while(is_name).copied().collect();
 
         // The second word may be an argument rather than a subcommand, as in `consume t`.
-        let text = help(&names).or_else(|| help(&names[..names.len().min(1)]));
+        let text = help_pages
+            .entry(names.join(" "))
+            .or_insert_with(|| help(&names).or_else(|| help(&names[..names.len().min(1)])));
         let Some(text) = text else {
             panic!("{}: `raftline {command}`: no such command", file.display())
         };

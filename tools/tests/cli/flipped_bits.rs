@@ -1,18 +1,30 @@
 //! Tests that a broker recovers by itself from one flipped bit in any file of its data directory, while a majority is
 //! intact.
 
-use crate::common::three::{ThreeBrokers, until_said};
+use crate::common::eventually_contains;
+use crate::common::three::ThreeBrokers;
+use raftline_wait::eventually;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 #[test]
-fn a_broker_recovers_from_a_flipped_bit_in_any_file_after_a_crash() {
-    flip_a_bit_in_each_file(Outage::Crash);
+fn a_broker_recovers_from_a_flipped_bit_at_the_start_of_any_file_after_a_crash() {
+    flip_a_bit_in_each_file(Outage::Crash, Edge::Start);
 }
 
 #[test]
-fn a_broker_recovers_from_a_flipped_bit_in_any_file_after_a_power_cut() {
-    flip_a_bit_in_each_file(Outage::PowerCut);
+fn a_broker_recovers_from_a_flipped_bit_at_the_end_of_any_file_after_a_crash() {
+    flip_a_bit_in_each_file(Outage::Crash, Edge::End);
+}
+
+#[test]
+fn a_broker_recovers_from_a_flipped_bit_at_the_start_of_any_file_after_a_power_cut() {
+    flip_a_bit_in_each_file(Outage::PowerCut, Edge::Start);
+}
+
+#[test]
+fn a_broker_recovers_from_a_flipped_bit_at_the_end_of_any_file_after_a_power_cut() {
+    flip_a_bit_in_each_file(Outage::PowerCut, Edge::End);
 }
 
 /// The last entry is damaged beyond the position that the follower knows to be fsynced, so it looks like an unfinished
@@ -32,7 +44,7 @@ fn a_damaged_last_entry_is_replicated_again_and_leaves_only_a_warning() {
 
         let find_record =
             || find_in_files(&directory.join("groups/1"), number.to_string().as_bytes());
-        until_said("true", || find_record().is_some().to_string());
+        eventually("the record to reach broker 3", find_record);
         three.until_healthy();
         three.kill(3);
         std::fs::write(&floors, synced_floors).expect("written");
@@ -45,7 +57,7 @@ fn a_damaged_last_entry_is_replicated_again_and_leaves_only_a_warning() {
         segment.write_all_at(b"0", at).expect("written");
         three.start_one(3, &["--shards", "1"]);
 
-        until_said("\"healthy\":true", || {
+        eventually_contains("\"healthy\":true", || {
             three.run(&["cluster", "health"]).1.to_string()
         })
         .contains("damaged log tail")
@@ -64,7 +76,14 @@ enum Outage {
     PowerCut,
 }
 
-fn flip_a_bit_in_each_file(outage: Outage) {
+/// The part of a file's data in which a bit is flipped.
+#[derive(Clone, Copy)]
+enum Edge {
+    Start,
+    End,
+}
+
+fn flip_a_bit_in_each_file(outage: Outage, edge: Edge) {
     let seed = std::env::var("SEED").map_or_else(
         |_| u64::from(std::process::id()),
         |seed| seed.parse().expect("a number"),
@@ -76,12 +95,12 @@ fn flip_a_bit_in_each_file(outage: Outage) {
     let floors = directory.join("shard-0/floors");
 
     // The journal is created by the first fsync that covers two logs.
-    until_said("true", || {
+    eventually("a journal", || {
         three.typing(
             &["produce", "t", "-K", ":"],
             &(0..20).map(|key| format!("{key}:-\n")).collect::<String>(),
         );
-        directory.join("shard-0/journal").exists().to_string()
+        directory.join("shard-0/journal").exists()
     });
 
     let files = crate::common::files_below(&directory);
@@ -100,9 +119,7 @@ fn flip_a_bit_in_each_file(outage: Outage) {
     }
 
     let mut written = Vec::new();
-    for (round, (file, is_at_end)) in
-        (seed..).zip(files.iter().flat_map(|file| [(file, false), (file, true)]))
-    {
+    for (round, file) in (seed..).zip(&files) {
         let synced_floors = std::fs::read(&floors).expect("readable");
         written.push(u32::try_from(written.len()).expect("few"));
         three.write("t", &format!("{}\n", written.len() - 1));
@@ -114,14 +131,11 @@ fn flip_a_bit_in_each_file(outage: Outage) {
             std::fs::write(&floors, synced_floors).expect("written");
         }
 
-        let flipped = flip(file, is_at_end, round);
+        let flipped = flip(file, edge, round);
         println!("{}: flipped byte {flipped:?}", file.display());
         three.start_one(3, &["--shards", "1"]);
-        until_said("\"healthy\":true", || {
-            let ended = three.brokers[2]
-                .as_ref()
-                .is_some_and(|child| has_ended(child.id()));
-            assert!(!ended, "{}", three.log(3));
+        eventually_contains("\"healthy\":true", || {
+            assert_eq!(three.exit_status(3), None, "{}", three.log(3));
             three.run(&["cluster", "health"]).1.to_string()
         });
     }
@@ -140,13 +154,9 @@ fn find_in_files(directory: &Path, wanted: &[u8]) -> Option<(PathBuf, u64)> {
         })
 }
 
-fn has_ended(process: u32) -> bool {
-    std::fs::read_to_string(format!("/proc/{process}/stat")).is_ok_and(|stat| stat.contains(") Z "))
-}
-
 /// Flips a bit in the first or the last 48 bytes of a file's data, and returns its position. Returns `None` if the file
 /// is missing, since a broker deletes some files itself.
-fn flip(path: &Path, is_at_end: bool, seed: u64) -> Option<u64> {
+fn flip(path: &Path, edge: Edge, seed: u64) -> Option<u64> {
     let bytes = std::fs::read(path).ok()?;
     let used = bytes
         .iter()
@@ -155,10 +165,9 @@ fn flip(path: &Path, is_at_end: bool, seed: u64) -> Option<u64> {
     let distance = usize::try_from(seed.wrapping_mul(31) % 48)
         .expect("small")
         .checked_rem(used)?;
-    let at = if is_at_end {
-        used - 1 - distance
-    } else {
-        distance
+    let at = match edge {
+        Edge::Start => distance,
+        Edge::End => used - 1 - distance,
     };
 
     let file = std::fs::File::options()

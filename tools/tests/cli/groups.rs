@@ -6,6 +6,7 @@ use raftline_client::{
     GroupConsumer, GroupConsumerConfig, ProducerConfig, Record,
 };
 use raftline_proto::ids::PartitionIndex;
+use raftline_wait::eventually_async;
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader};
@@ -379,10 +380,12 @@ async fn only_uncommitted_records_are_redelivered() {
     // The background commit covers every record, because requesting the next one marks them as processed.
     assert_eq!(read(&mut consumer).await, 9);
 
-    while committed(&broker, "g")[0].0 != 10 {
+    eventually_async("the background commit", async || {
         let nothing = tokio::time::timeout(Duration::from_millis(20), consumer.next()).await;
         assert!(nothing.is_err(), "{nothing:?}");
-    }
+        committed(&broker, "g")[0].0 == 10
+    })
+    .await;
 
     // The member survives a restart of its coordinator.
     broker.kill_and_restart();

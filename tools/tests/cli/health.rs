@@ -1,8 +1,8 @@
 //! Tests `cluster health` and the brokers' diagnostic logs on three brokers. Each problem must be reported once, and
 //! must name its topic and partition.
 
-use crate::common::three::{ThreeBrokers, WAIT_MAX};
-use raftline_tools::clock::monotonic;
+use crate::common::three::ThreeBrokers;
+use raftline_wait::eventually;
 use serde_json::Value;
 
 /// The topic's partition count. It is large enough for the test to notice if a broker logs one line per partition.
@@ -26,10 +26,9 @@ fn broker_failure_logs_a_few_lines_and_health_reports_its_effects() {
     );
     assert_eq!(three.under_replicated(), PARTITIONS);
 
-    let began = monotonic();
-    while !three.log(1)[before..].contains("leaders changed") {
-        assert!(began.elapsed() < WAIT_MAX, "{}", three.log(1));
-    }
+    eventually("a log line about the new leaders", || {
+        three.log(1)[before..].contains("leaders changed")
+    });
 
     let log = three.log(1)[before..].to_owned();
     let lines = |what: &str| log.lines().filter(|line| line.contains(what)).count();
@@ -53,11 +52,11 @@ fn broker_failure_logs_a_few_lines_and_health_reports_its_effects() {
     three.kill(3);
     three.start_one(3, &[]);
 
-    let began = monotonic();
     let said = |log: &str| log.matches("cannot be reached").count();
-    while said(&three.log(3)[before..]) < 2 {
-        assert!(began.elapsed() < WAIT_MAX, "{}", three.log(3));
-    }
+    eventually("a log line about each peer", || {
+        said(&three.log(3)[before..]) >= 2
+    });
+
     three.start_one(1, &[]);
     three.start_one(2, &[]);
     three.until_healthy();
@@ -115,7 +114,7 @@ fn health_reports_each_problem_of_a_broker() {
     );
 
     // Leave one free file descriptor, which the health request's connection takes.
-    let pid = rustix::process::Pid::from_child(three.brokers[0].as_ref().expect("it runs"));
+    let pid = three.pid(1);
     let nofile = rustix::process::Resource::Nofile;
     let own = rustix::process::getrlimit(nofile);
     let limit = |current| {
@@ -161,14 +160,11 @@ fn health_reports_each_problem_of_a_broker() {
         "3",
     ]);
 
-    let began = monotonic();
     let waits = |log: &str| {
         log.contains("logs cannot be opened because no file descriptor")
             || log.contains("failed to append to the log")
     };
-    while !waits(&three.log(1)) {
-        assert!(began.elapsed() < WAIT_MAX, "{}", three.log(1));
-    }
+    eventually("a log to wait for a descriptor", || waits(&three.log(1)));
 
     limit(own.maximum);
     three.until_named(
@@ -182,14 +178,14 @@ fn health_reports_each_problem_of_a_broker() {
 
 #[test]
 fn health_warns_if_one_broker_leads_all_partitions() {
-    let three = ThreeBrokers::start(PARTITIONS);
+    // On a busy machine, the first leaderships would otherwise return before the last has moved.
+    let three = ThreeBrokers::start_all_with(PARTITIONS, &["--preferred-leader-after-ms=0"]);
     for partition in 0..PARTITIONS {
         let place = format!("t/{partition}");
-        let began = monotonic();
-        while three.run(&["partition", "transfer", &place, "--to", "1"]).0 != Some(0) {
-            // Another transfer was in progress. A transfer to the current leader succeeds.
-            assert!(began.elapsed() < WAIT_MAX);
-        }
+        // Another transfer may be in progress. A transfer to the current leader succeeds.
+        eventually("the transfer", || {
+            three.run(&["partition", "transfer", &place, "--to", "1"]).0 == Some(0)
+        });
     }
 
     let (code, health) = three.run(&["cluster", "health"]);

@@ -1,7 +1,8 @@
 //! Tests records that survive only in the brokers' write-ahead journals and not in their segments, as after a power
 //! failure.
 
-use crate::common::three::{ThreeBrokers, until_said};
+use crate::common::eventually_contains;
+use crate::common::three::ThreeBrokers;
 use raftline_storage::{Overlay, RealDisk};
 use std::fs::File;
 use std::io::Write;
@@ -121,7 +122,7 @@ fn killed_brokers_restart_with_a_different_shard_count() {
         cluster.kill(node);
         lose_unsynced(&cluster.data_dir(node));
         cluster.start_one(node, &["--shards", "3"]);
-        until_said("the number of shards has changed", || cluster.log(node));
+        eventually_contains("the number of shards has changed", || cluster.log(node));
         cluster.until_healthy();
         assert!(cluster.data_dir(node).join("shard-2/state").exists());
     }
@@ -160,8 +161,8 @@ fn killed_brokers_restart_with_a_different_shard_count() {
     cluster.kill(1);
     std::fs::remove_file(dir.join("shard-0/state")).expect("removed");
     cluster.start_one(1, &["--shards", "1"]);
-    until_said("rebuilt a lost Raft state file", || cluster.log(1));
-    until_said("3", || {
+    eventually_contains("rebuilt a lost Raft state file", || cluster.log(1));
+    eventually_contains("3", || {
         cluster
             .log(1)
             .matches("the number of shards has changed")

@@ -1,7 +1,8 @@
 //! Tests operator mistakes. A command or broker start that would destroy healthy data must be rejected, or must verify
 //! the data first.
 
-use crate::common::three::{ThreeBrokers, until_said};
+use crate::common::eventually_contains;
+use crate::common::three::ThreeBrokers;
 use raftline_client::descriptions::PartitionRecovery;
 use raftline_client::{Client, ClientConfig};
 use std::os::unix::fs::FileExt;
@@ -13,7 +14,7 @@ use std::process::Command;
 fn controller_refuses_to_empty_a_partition_with_a_live_replica() {
     let mut three = ThreeBrokers::start(1);
     three.write("t", "1\n2\n");
-    until_said(" now", || {
+    eventually_contains(" now", || {
         three.text(&["partition", "move", "t/0", "--replicas", "1,2"])
     });
 
@@ -39,13 +40,13 @@ fn controller_refuses_to_empty_a_partition_with_a_live_replica() {
             .expect_err("the records would be lost")
             .to_string()
     };
-    until_said("because it has a leader", refusal);
+    eventually_contains("because it has a leader", refusal);
 
     // Without a leader, the one reachable copy still blocks the request.
     three.kill(2);
     three.kill(1);
     three.start_one(1, &[]);
-    until_said("broker 1 has a more complete copy", refusal);
+    eventually_contains("broker 1 has a more complete copy", refusal);
     three.start_one(2, &[]);
     three.until_healthy();
     assert_eq!(three.numbers(), [1, 2]);
@@ -63,7 +64,7 @@ fn with_a_flipped_bit(at: u64) -> ThreeBrokers {
     );
 
     // Node 1 must not read its log for a client or a follower, which would find the corruption.
-    until_said("led by broker 2", || {
+    eventually_contains("led by broker 2", || {
         three.text(&["partition", "transfer", "t/0", "--to", "2"])
     });
 
@@ -95,7 +96,7 @@ fn the_remaining_copy_is_repaired_before_the_others_are_deleted() {
     // In a record, and in the segment's header.
     for at in [300_000, 20] {
         let three = with_a_flipped_bit(at);
-        until_said(" now", || {
+        eventually_contains(" now", || {
             three.text(&["partition", "move", "t/0", "--replicas", "1"])
         });
         three.until_healthy();
@@ -107,7 +108,7 @@ fn the_remaining_copy_is_repaired_before_the_others_are_deleted() {
 #[test]
 fn move_to_an_unrepairable_copy_stalls_and_keeps_the_other() {
     let mut three = ThreeBrokers::start(1);
-    until_said(" now", || {
+    eventually_contains(" now", || {
         three.text(&["partition", "move", "t/0", "--replicas", "1,2"])
     });
     three.write("t", "1\n2\n");
@@ -130,7 +131,7 @@ fn move_to_an_unrepairable_copy_stalls_and_keeps_the_other() {
         "{repeated}"
     );
 
-    until_said("recovered: 1 of 1", || {
+    eventually_contains("recovered: 1 of 1", || {
         three.typing(&["partition", "recover", "t/0"], "accept data loss")
     });
     assert_eq!(three.numbers(), [1, 2]);
@@ -145,7 +146,7 @@ fn a_lone_founder_with_an_empty_disk_does_not_start_a_second_cluster() {
         cluster.join(node, 1);
     }
 
-    until_said("3 vote", || {
+    eventually_contains("3 vote", || {
         format!(
             "{} vote",
             cluster
@@ -164,7 +165,7 @@ fn a_lone_founder_with_an_empty_disk_does_not_start_a_second_cluster() {
     // The second time it is a supervisor's restart, which is refused before the broker listens.
     for refusals in 1..=2 {
         cluster.start_with(1, &alone, &[]);
-        until_said(&format!("({refusals})"), || {
+        eventually_contains(&format!("({refusals})"), || {
             format!(
                 "({})",
                 cluster
@@ -173,20 +174,13 @@ fn a_lone_founder_with_an_empty_disk_does_not_start_a_second_cluster() {
                     .count()
             )
         });
-        assert!(
-            !cluster.brokers[0]
-                .take()
-                .expect("started")
-                .wait()
-                .expect("ended")
-                .success()
-        );
+        assert!(!cluster.wait_for_exit(1).success());
     }
 
     assert_eq!(cluster.log(1).matches("formatted=").count(), 2);
 
     // The message's advice works.
-    until_said("Some(0)", || {
+    eventually_contains("Some(0)", || {
         format!(
             "{:?}",
             cluster.run(&["cluster", "replace", "1", "--no-wait"]).0
@@ -195,7 +189,7 @@ fn a_lone_founder_with_an_empty_disk_does_not_start_a_second_cluster() {
     std::fs::remove_dir_all(cluster.data_dir(1)).expect("removed");
     cluster.join(1, 2);
 
-    until_said("3 up", || {
+    eventually_contains("3 up", || {
         format!(
             "{} up",
             cluster.text(&["cluster", "nodes"]).matches(" up ").count()
@@ -260,7 +254,7 @@ fn a_token_adopts_one_copy_once() {
 fn adopt_copy_flag_logs_a_warning() {
     let mut cluster = ThreeBrokers::unstarted();
     cluster.start_one(1, &["--adopt-copy"]);
-    until_said("--adopt-copy disables the check", || cluster.log(1));
+    eventually_contains("--adopt-copy disables the check", || cluster.log(1));
 }
 
 #[test]

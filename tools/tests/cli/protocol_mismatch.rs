@@ -106,9 +106,7 @@ fn short(text: &str) -> Vec<u8> {
 /// may show its user only an error code.
 #[test]
 fn clients_that_request_transactions_are_named_in_the_log() {
-    let mut broker = Broker::start();
-    broker.kill();
-    std::fs::remove_dir_all(broker.data().join("data")).expect("removed");
+    let mut broker = Broker::unstarted();
 
     let older_data =
         flate2::read::GzDecoder::new(&include_bytes!("../released/0887b714.tar.gz")[..]);

@@ -1,7 +1,6 @@
 //! Tests `raftline consume --share`, `raftline share` and `raftline dlq`, and their permissions.
 
-use crate::common::Broker;
-use crate::common::three::until_said;
+use crate::common::{Broker, eventually_contains};
 use serde_json::{Value, json};
 use std::process::Command;
 
@@ -168,7 +167,7 @@ fn list_shows_delayed_records_and_waiting_dead_letters() {
     );
     assert_eq!(warning(), "");
 
-    until_said(r#""pending_dead_letters":0"#, || {
+    eventually_contains(r#""pending_dead_letters":0"#, || {
         json(&broker, "share list").to_string()
     });
 
@@ -363,7 +362,7 @@ fn commands_need_their_permissions_and_are_audited() {
         )
     };
 
-    until_said("\ng ", || run_as("root", "share list").1);
+    eventually_contains("\ng ", || run_as("root", "share list").1);
     assert_eq!(run_as("ann", "share list -o json"), (true, "[]\n".into()));
 
     let alter = format!("share alter g -c {DEAD_LETTERS}=dlq.t");
@@ -391,7 +390,7 @@ fn commands_need_their_permissions_and_are_audited() {
     }
 
     for action in ["alter-configs", "delete-group"] {
-        until_said(
+        eventually_contains(
             &format!(r#""{action}" "group:g" "User:ann" "done""#),
             || {
                 let said = run_as("root", "consume __audit --until-end").1;

@@ -1,12 +1,14 @@
 //! Tests the client's queue consumer and conditional appends against real brokers.
 
 use crate::common::Broker;
-use crate::common::three::{ThreeBrokers, WAIT_MAX};
+use crate::common::three::ThreeBrokers;
 use futures_util::future::join_all;
 use raftline_client::descriptions::ShareGroupDescription;
 use raftline_client::*;
 use raftline_proto::queues::{self as pb, queue_request::Request, queues_client::QueuesClient};
 use raftline_tools::clock::{monotonic, wall_ms};
+use raftline_wait::TEST_TIMEOUT;
+use raftline_wait::eventually_async;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::Duration;
@@ -15,9 +17,12 @@ use tonic::transport::Channel;
 
 /// Connects, creates topic `t` with one partition unless it exists, and configures group `g`.
 async fn connect(addresses: &[String], configs: &[(&str, &str)]) -> Client {
-    let client = Client::connect(addresses, ClientConfig::default().request_timeout(WAIT_MAX))
-        .await
-        .unwrap();
+    let client = Client::connect(
+        addresses,
+        ClientConfig::default().request_timeout(TEST_TIMEOUT),
+    )
+    .await
+    .unwrap();
     drop(
         client
             .admin()
@@ -63,7 +68,7 @@ async fn join(client: &Client, in_flight_max: usize) -> QueueConsumer {
 }
 
 async fn send(client: &Client, numbers: Range<u32>) {
-    let producer = client.producer(ProducerConfig::default().delivery_timeout(WAIT_MAX));
+    let producer = client.producer(ProducerConfig::default().delivery_timeout(TEST_TIMEOUT));
     for number in numbers {
         drop(
             producer
@@ -81,7 +86,10 @@ async fn send(client: &Client, numbers: Range<u32>) {
 }
 
 async fn next(consumer: &mut QueueConsumer) -> QueueDelivery {
-    timeout(WAIT_MAX, consumer.next()).await.unwrap().unwrap()
+    timeout(TEST_TIMEOUT, consumer.next())
+        .await
+        .unwrap()
+        .unwrap()
 }
 
 async fn take(consumer: &mut QueueConsumer, count: usize) -> Vec<QueueDelivery> {
@@ -102,15 +110,12 @@ fn seen(delivery: &QueueDelivery) -> (u32, u32) {
     )
 }
 
-async fn until(client: &Client, is_reached: impl Fn(&ShareGroupDescription) -> bool) {
-    let began = monotonic();
-    loop {
-        let described = client.admin().describe_share_group("g").await.unwrap();
-        if is_reached(&described) {
-            return;
-        }
-        assert!(began.elapsed() < WAIT_MAX, "{described:#?}");
-    }
+async fn wait_for_group(client: &Client, is_reached: impl Fn(&ShareGroupDescription) -> bool) {
+    eventually_async("the share group's state", async || {
+        let group = client.admin().describe_share_group("g").await.unwrap();
+        is_reached(&group).then_some(()).ok_or(group)
+    })
+    .await;
 }
 
 fn is_drained(described: &ShareGroupDescription) -> bool {
@@ -129,7 +134,7 @@ async fn each_verdict_has_its_effect() {
         [(0, 1), (1, 1), (2, 1), (3, 1)]
     );
 
-    until(&client, |group| {
+    wait_for_group(&client, |group| {
         group.members.len() == 1 && group.partitions[0].in_flight == 4
     })
     .await;
@@ -170,7 +175,7 @@ async fn record_is_not_delivered_before_its_due_time() {
 
     let due = next(&mut consumer).await;
     assert!(seen(&due) == (1, 1) && wall_ms() >= due.due_time().unwrap().get());
-    until(&client, |group| group.partitions[0].delayed == 1).await;
+    wait_for_group(&client, |group| group.partitions[0].delayed == 1).await;
 }
 
 #[tokio::test]
@@ -212,7 +217,7 @@ async fn prefetched_records_keep_their_delivery_count() {
     send(&client, 0..3).await;
 
     let held = next(&mut first).await;
-    until(&client, |group| group.partitions[0].in_flight == 3).await;
+    wait_for_group(&client, |group| group.partitions[0].in_flight == 3).await;
     first.close().await.unwrap();
     assert!(matches!(
         held.ack().await,
@@ -233,7 +238,7 @@ async fn stalled_member_gives_its_prefetched_records_back() {
     let mut stalled = join(&client, 10).await;
     send(&client, 0..2).await;
     next(&mut stalled).await.ack().await.unwrap();
-    until(&client, |group| group.partitions[0].in_flight == 1).await;
+    wait_for_group(&client, |group| group.partitions[0].in_flight == 1).await;
     assert_eq!(seen(&next(&mut join(&client, 10).await).await), (1, 1));
     assert_eq!(stalled.prefetched(), 0);
 }
@@ -250,13 +255,15 @@ async fn extended_lock_outlasts_one_that_expires() {
     send(&client, 0..2).await;
     let [extended, expired] = take(&mut consumer, 2).await.try_into().unwrap();
     let renewing = async {
+        let mut pace = tokio::time::interval(Duration::from_millis(20));
         loop {
+            pace.tick().await;
             extended.extend().await.unwrap();
         }
     };
 
     tokio::select! {
-        () = until(&client, |group| group.partitions[0].delayed == 1) => {}
+        () = wait_for_group(&client, |group| group.partitions[0].delayed == 1) => {}
         () = renewing => {}
     }
     assert!(extended.lock_time_left() > expired.lock_time_left());
@@ -277,7 +284,7 @@ async fn broken_connection_releases_its_records() {
     // The consumer blocks while it prints a record that exceeds the pipe's buffer.
     let format = "%s".repeat(100) + &"x".repeat(100_000);
     let mut child = broker.spawn(&["consume", "t", "--share", "g", "-f", &format]);
-    until(&client, |group| group.partitions[0].in_flight == 1).await;
+    wait_for_group(&client, |group| group.partitions[0].in_flight == 1).await;
     child.kill().unwrap();
     child.wait().unwrap();
     assert_eq!(seen(&next(&mut survivor).await), (0, 2));
@@ -328,11 +335,9 @@ async fn consumer_survives_a_transfer_and_a_killed_leader() {
         }
     };
 
-    let drained = async {
-        while !is_drained(&admin.describe_share_group("g").await.unwrap()) {
-            tokio::time::sleep(Duration::from_millis(100)).await;
-        }
-    };
+    let drained = eventually_async("an empty backlog", async || {
+        is_drained(&admin.describe_share_group("g").await.unwrap())
+    });
     tokio::select! {
         () = working => {}
         () = drained => {}

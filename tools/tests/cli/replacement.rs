@@ -1,11 +1,13 @@
 //! Tests replacing, removing and recovering brokers after lost or corrupt data.
 
-use crate::common::three::{ThreeBrokers, until_said};
+use crate::common::eventually_contains;
+use crate::common::three::ThreeBrokers;
 use raftline_client::{AdminError, Client, ClientConfig, Removal};
 use raftline_executor::readmission::{WaitingLog, floors_of};
 use raftline_proto::ids::GroupId;
 use raftline_storage::RealDisk;
-use rustix::process::{Pid, Signal, kill_process};
+use raftline_wait::eventually;
+use rustix::process::Signal;
 use std::io::{BufRead, BufReader};
 
 #[test]
@@ -28,12 +30,10 @@ fn a_lost_data_directory_is_replaced_by_one_command() {
     std::fs::remove_dir_all(three.data_dir(3)).expect("removed");
 
     // Retry until the other brokers have noticed that it is down.
-    let given_up = loop {
+    let given_up = eventually("broker 3 to count as down", || {
         let said = three.text(&["cluster", "replace", "3", "--no-wait"]);
-        if !said.contains("the broker is up") {
-            break said;
-        }
-    };
+        (!said.contains("the broker is up")).then_some(said)
+    });
     assert!(
         given_up.contains("start broker 3 with an empty data directory"),
         "{given_up}"
@@ -94,7 +94,7 @@ fn a_disk_with_an_only_copy_is_replaced_once_the_loss_is_accepted() {
     std::fs::remove_dir_all(three.data_dir(3)).expect("removed");
 
     let accept = ["cluster", "replace", "3", "--accept-loss", "--no-wait"];
-    let refused = until_said("too few replicas of double/", || {
+    let refused = eventually_contains("too few replicas of double/", || {
         three.typing(&accept, "accept data loss")
     });
     assert!(
@@ -102,14 +102,14 @@ fn a_disk_with_an_only_copy_is_replaced_once_the_loss_is_accepted() {
         "it asks in vain: {refused}"
     );
 
-    until_said("Deleted topic", || {
+    eventually_contains("Deleted topic", || {
         three.text(&["topic", "delete", "double"])
     });
-    until_said("moved, because too few replicas of single/", || {
+    eventually_contains("moved, because too few replicas of single/", || {
         three.text(&["cluster", "drain", "3"])
     });
 
-    let refused = until_said("only copy of single/", || {
+    let refused = eventually_contains("only copy of single/", || {
         three.text(&["cluster", "replace", "3"])
     });
     assert!(
@@ -117,7 +117,7 @@ fn a_disk_with_an_only_copy_is_replaced_once_the_loss_is_accepted() {
         "{refused}"
     );
 
-    until_said("the answer was not `accept data loss`", || {
+    eventually_contains("the answer was not `accept data loss`", || {
         three.typing(&accept, "yes")
     });
 
@@ -129,7 +129,7 @@ fn a_disk_with_an_only_copy_is_replaced_once_the_loss_is_accepted() {
     );
 
     three.start_one(3, &[]);
-    until_said("recovered: 1 of 1", || {
+    eventually_contains("recovered: 1 of 1", || {
         three.typing(&["partition", "recover", "--all"], "accept data loss")
     });
     three.until_healthy();
@@ -158,11 +158,7 @@ fn broker_is_removed_once_others_have_its_replicas() {
         "{removed}"
     );
 
-    let ended = three.brokers[1]
-        .take()
-        .expect("started")
-        .wait()
-        .expect("ours");
+    let ended = three.wait_for_exit(2);
     assert_eq!(ended.code(), Some(1));
     assert!(
         three
@@ -185,17 +181,16 @@ fn drain_waits_for_replicas_that_are_already_moving() {
     let mut three = ThreeBrokers::start(1);
     three.write("t", "1\n");
     three.join(4, 1);
-    until_said("broker 4 is uncordoned", || {
+    eventually_contains("broker 4 is uncordoned", || {
         three.text(&["cluster", "uncordon", "4"])
     });
     three.until_healthy();
 
     // A frozen broker still counts as alive for a moment, but copies nothing.
-    let pid = Pid::from_child(three.brokers[3].as_ref().expect("it runs"));
     let moves = || {
-        kill_process(pid, Signal::CONT).expect("it runs");
+        three.signal(4, Signal::CONT);
         three.until_healthy();
-        kill_process(pid, Signal::STOP).expect("it runs");
+        three.signal(4, Signal::STOP);
         three.text(&[
             "partition",
             "move",
@@ -206,8 +201,8 @@ fn drain_waits_for_replicas_that_are_already_moving() {
         ])
     };
 
-    until_said("Moving the replicas of t/0 to brokers 1, 2 and 4", moves);
-    until_said("1 moving", || three.text(&["topic", "list"]));
+    eventually_contains("Moving the replicas of t/0 to brokers 1, 2 and 4", moves);
+    eventually_contains("1 moving", || three.text(&["topic", "list"]));
     let mut drain = three.spawn(&["cluster", "drain", "3"]);
     let mut progress = BufReader::new(drain.stderr.take().expect("piped")).lines();
     let first = progress.next().expect("a line").expect("text");
@@ -216,7 +211,7 @@ fn drain_waits_for_replicas_that_are_already_moving() {
         "{first}"
     );
 
-    kill_process(pid, Signal::CONT).expect("it runs");
+    three.signal(4, Signal::CONT);
     assert!(drain.wait().expect("ours").success());
     assert_eq!(
         three.run(&["partition", "list"]).1[0]["replicas"],
@@ -271,11 +266,10 @@ fn a_cordoned_broker_gets_no_new_replicas() {
 /// Waits until every replica of t/0 has a high watermark of `records`.
 fn until_all_hold(three: &ThreeBrokers, records: u64) {
     let holds = |replica: &serde_json::Value| replica["high_watermark"] == records;
-    until_said("true", || {
+    eventually("all replicas to catch up", || {
         three.run(&["partition", "describe", "t/0"]).1["replicas"]
             .as_array()
             .is_some_and(|all| all.iter().all(holds))
-            .to_string()
     });
 }
 
@@ -297,7 +291,7 @@ fn last_of_three_brokers_is_recovered_and_the_others_rejoin_empty() {
     until_all_hold(&three, 2);
     three.kill(2);
     three.kill(3);
-    until_said(
+    eventually_contains(
         "t/0: the copy on broker 1 will be kept (offsets 0 up to 2",
         || three.text(&["cluster", "recover", "--dry-run"]),
     );
@@ -307,10 +301,10 @@ fn last_of_three_brokers_is_recovered_and_the_others_rejoin_empty() {
             .contains("the answer was not `accept data loss`")
     );
 
-    until_said("Recovered the metadata", || {
+    eventually_contains("Recovered the metadata", || {
         three.typing(&["cluster", "recover", "--to", "1"], "accept data loss")
     });
-    until_said("recovered: 1 of 1", || {
+    eventually_contains("recovered: 1 of 1", || {
         three.typing(
             &["partition", "recover", "t/0", "--to", "1"],
             "accept data loss",
@@ -325,7 +319,7 @@ fn last_of_three_brokers_is_recovered_and_the_others_rejoin_empty() {
     }
 
     for node in [2, 3] {
-        until_said("refused by the cluster", || three.log(node));
+        eventually_contains("refused by the cluster", || three.log(node));
         three.kill(node);
         std::fs::remove_dir_all(three.data_dir(node)).expect("removed");
     }
@@ -411,7 +405,7 @@ fn broker_with_corrupt_votes_or_metadata_recovers_by_itself() {
         three.kill(node);
         flip(&three, node, file, |_| Some(20));
         three.start_one(node, &[]);
-        until_said(says, || three.log(node));
+        eventually_contains(says, || three.log(node));
         three.until_healthy();
 
         // The response is sent once all brokers have applied the change.
@@ -435,7 +429,7 @@ fn broker_with_corrupt_votes_or_metadata_recovers_by_itself() {
 fn broker_without_its_votes_is_readmitted_while_another_is_down() {
     let mut three = ThreeBrokers::start(2);
     three.join(4, 1);
-    until_said(" now", || {
+    eventually_contains(" now", || {
         three.text(&["partition", "move", "t/1", "--replicas", "1,2,4"])
     });
     three.write("t", "1\n2\n");
@@ -445,7 +439,7 @@ fn broker_without_its_votes_is_readmitted_while_another_is_down() {
     }
     std::fs::remove_dir_all(three.data_dir(1).join("shard-0")).expect("removed");
     three.start_one(1, &[]);
-    until_said("replicas vote in leader elections again", || three.log(1));
+    eventually_contains("replicas vote in leader elections again", || three.log(1));
     three.join(4, 2);
     three.until_healthy();
     assert_eq!(three.numbers(), [1, 2]);
@@ -494,14 +488,14 @@ fn partition_whose_replicas_all_lost_their_votes_is_recovered_without_loss() {
     }
 
     for node in 1..=3 {
-        drop(until_said(
+        drop(eventually_contains(
             "replicas vote in leader elections again",
             || three.log(node),
         ))
     }
 
     three.until_named(&["t/0 has no leader"], &["t/0"]);
-    until_said("recovered: 1 of 1", || {
+    eventually_contains("recovered: 1 of 1", || {
         three.typing(&["partition", "recover", "t/0"], "accept data loss")
     });
     three.until_healthy();
@@ -512,7 +506,7 @@ fn partition_whose_replicas_all_lost_their_votes_is_recovered_without_loss() {
 fn voteless_replica_blocks_no_other_and_keeps_waiting_after_a_restart() {
     let mut three = ThreeBrokers::start(2);
     three.join(4, 1);
-    until_said(" now", || {
+    eventually_contains(" now", || {
         three.text(&["partition", "move", "t/1", "--replicas", "1,4"])
     });
     three.write("t", "1\n2\n");
@@ -532,7 +526,7 @@ fn voteless_replica_blocks_no_other_and_keeps_waiting_after_a_restart() {
     }
 
     three.start_one(1, &[]);
-    until_said("records this replica's votes", || {
+    eventually_contains("records this replica's votes", || {
         three.text(&["cluster", "health"])
     });
     three.join(4, 2);
@@ -545,7 +539,7 @@ fn voteless_replica_blocks_no_other_and_keeps_waiting_after_a_restart() {
 fn voteless_replica_that_waits_for_a_lost_broker_can_be_recovered() {
     let mut three = ThreeBrokers::start(1);
     three.join(4, 1);
-    until_said(" now", || {
+    eventually_contains(" now", || {
         three.text(&["partition", "move", "t/0", "--replicas", "1,4"])
     });
     three.write("t", "1\n2\n");
@@ -555,12 +549,12 @@ fn voteless_replica_that_waits_for_a_lost_broker_can_be_recovered() {
     }
     flip(&three, 1, "shard-0/state", |_| Some(20));
     three.start_one(1, &[]);
-    until_said(
+    eventually_contains(
         "the copy on broker 1 will be kept (offsets 0 up to 2",
         || three.text(&["partition", "recover", "t/0", "--dry-run"]),
     );
 
-    until_said("recovered: 1 of 1", || {
+    eventually_contains("recovered: 1 of 1", || {
         three.typing(&["partition", "recover", "t/0"], "accept data loss")
     });
     three.write("t", "3\n");
@@ -601,7 +595,7 @@ fn replicas_corrupted_at_different_places_repair_each_other() {
 fn corrupt_voteless_log_is_not_offered_for_recovery() {
     let mut three = ThreeBrokers::start(1);
     three.join(4, 1);
-    until_said(" now", || {
+    eventually_contains(" now", || {
         three.text(&["partition", "move", "t/0", "--replicas", "1,4"])
     });
 
@@ -625,7 +619,7 @@ fn corrupt_voteless_log_is_not_offered_for_recovery() {
     assert!(read(Some(floors[&GroupId(1)])).is_none() && read(None).is_none());
 
     three.start_one(1, &[]);
-    until_said("OFFLINE COPY ON BROKER 1", || {
+    eventually_contains("OFFLINE COPY ON BROKER 1", || {
         three.text(&["partition", "recover", "t/0", "--dry-run"])
     });
 }
@@ -662,7 +656,7 @@ fn leave_a_copy_behind(three: &mut ThreeBrokers) -> [usize; 3] {
 
     three.kill(first);
     three.write("w", "with the witness\n");
-    until_said("one more failure loses data", || {
+    eventually_contains("one more failure loses data", || {
         three.text(&["cluster", "health"])
     });
     [first, second, witness]
@@ -675,7 +669,7 @@ fn disk_with_the_last_copy_beside_a_witness_cannot_be_replaced() {
     three.kill(whole);
     three.start_one(behind, &[]);
     let replace = ["cluster", "replace", &whole.to_string(), "--no-wait"];
-    until_said("no other broker leads w/0", || three.text(&replace));
+    eventually_contains("no other broker leads w/0", || three.text(&replace));
     three.start_one(whole, &[]);
     three.until_healthy();
 }
@@ -685,20 +679,18 @@ fn disk_with_the_last_copy_beside_a_witness_cannot_be_replaced() {
 fn broker_with_stale_metadata_does_not_allow_replacing_a_needed_disk() {
     let mut three = ThreeBrokers::start(1);
     three.join(4, 1);
-    until_said("broker 4 is uncordoned", || {
+    eventually_contains("broker 4 is uncordoned", || {
         three.text(&["cluster", "uncordon", "4"])
     });
     three.run(&["cluster", "cordon", "3"]);
     three.run(&["topic", "delete", "t"]);
-    until_said("deleted: true", || {
+    eventually_contains("deleted: true", || {
         format!("deleted: {}", !three.data_dir(3).join("groups/1").exists())
     });
 
     // A graceful shutdown records the commit index.
-    let mut third = three.brokers[2].take().expect("it runs");
-    kill_process(Pid::from_child(&third), Signal::TERM).expect("it runs");
-    third.wait().expect("ended");
-    until_said("Created topic w", || {
+    three.stop(3);
+    eventually_contains("Created topic w", || {
         three.text(&["topic", "create", "w", "--replication", "3"])
     });
     three.write("w", "acknowledged\n");
@@ -709,7 +701,7 @@ fn broker_with_stale_metadata_does_not_allow_replacing_a_needed_disk() {
 
     let logged = three.log(3).len();
     three.start_one(3, &[]);
-    until_said("clients may receive outdated topic metadata", || {
+    eventually_contains("clients may receive outdated topic metadata", || {
         three.log(3).split_off(logged)
     });
 
@@ -739,7 +731,7 @@ fn broker_with_stale_metadata_does_not_allow_replacing_a_needed_disk() {
     let early = ask();
     three.start_one(2, &[]);
     refusal(early);
-    until_said("no other broker leads w/0", || refusal(ask()));
+    eventually_contains("no other broker leads w/0", || refusal(ask()));
 }
 
 #[test]
@@ -806,7 +798,7 @@ fn only_copy_is_not_truncated_when_its_floor_and_votes_are_lost() {
         bytes.windows(5).position(|it| it == b"first")
     });
     three.start_one(node, &[]);
-    until_said("in data that was already fsynced", || three.log(node));
+    eventually_contains("in data that was already fsynced", || three.log(node));
 }
 
 #[test]
@@ -845,7 +837,7 @@ fn only_copy_keeps_the_state_files_floor_when_the_floors_file_is_lost() {
         bytes[64..].fill(0);
         std::fs::write(&segment, bytes).expect("written");
         three.start_one(node, &shards);
-        until_said("in data that was already fsynced", || three.log(node));
+        eventually_contains("in data that was already fsynced", || three.log(node));
     }
 }
 
@@ -868,10 +860,10 @@ fn partition_that_lost_all_replicas_stays_leaderless_until_recovered() {
         std::fs::remove_dir_all(three.data_dir(node)).expect("removed");
     }
 
-    until_said("Recovered the metadata", || {
+    eventually_contains("Recovered the metadata", || {
         three.typing(&["cluster", "recover"], "accept data loss")
     });
-    until_said("recovered: 1 of 3", || {
+    eventually_contains("recovered: 1 of 3", || {
         three.typing(&["partition", "recover", "--all"], "accept data loss")
     });
 
@@ -879,7 +871,7 @@ fn partition_that_lost_all_replicas_stays_leaderless_until_recovered() {
         three.start_one(node, &[]);
     }
 
-    until_said("(2)", || {
+    eventually_contains("(2)", || {
         format!(
             "({})",
             three
@@ -892,7 +884,7 @@ fn partition_that_lost_all_replicas_stays_leaderless_until_recovered() {
 
     let listed = three.text(&["partition", "list", "--topic", "single"]);
     assert_eq!(listed.matches("no leader").count(), 2, "{listed}");
-    until_said("partitions recovered", || {
+    eventually_contains("partitions recovered", || {
         three.typing(&["partition", "recover", "--all"], "accept data loss")
     });
     three.until_healthy();
@@ -910,7 +902,7 @@ fn with_a_damaged_last_copy() -> ThreeBrokers {
         three.kill(node);
     }
 
-    until_said("Recovered the metadata", || {
+    eventually_contains("Recovered the metadata", || {
         three.typing(&["cluster", "recover"], "accept data loss")
     });
     three.kill(1);
@@ -922,7 +914,7 @@ fn with_a_damaged_last_copy() -> ThreeBrokers {
     );
 
     three.start_one(1, &[]);
-    until_said("took its replica of t/0 offline", || {
+    eventually_contains("took its replica of t/0 offline", || {
         three.text(&["cluster", "health"])
     });
 
@@ -936,11 +928,11 @@ fn with_a_damaged_last_copy() -> ThreeBrokers {
 #[test]
 fn partition_with_a_corrupt_last_copy_is_recreated_only_with_empty() {
     let three = with_a_damaged_last_copy();
-    until_said("--empty to recreate a partition", || {
+    eventually_contains("--empty to recreate a partition", || {
         three.typing(&["partition", "recover", "--all"], "accept data loss")
     });
 
-    let said = until_said("recovered: 1 of 1", || {
+    let said = eventually_contains("recovered: 1 of 1", || {
         three.typing(
             &["partition", "recover", "--all", "--empty"],
             "accept data loss",
@@ -959,12 +951,12 @@ fn partition_with_a_corrupt_last_copy_is_recreated_only_with_empty() {
 #[test]
 fn replace_warns_of_an_only_copy_even_if_other_replicas_are_awaited() {
     let mut three = with_a_damaged_last_copy();
-    until_said("voters: 3", || {
+    eventually_contains("voters: 3", || {
         let nodes = three.run(&["cluster", "nodes"]).1.to_string();
         format!("voters: {}", nodes.matches(r#""voter":true"#).count())
     });
     three.kill(1);
-    until_said(
+    eventually_contains(
         "ALL records of t/0 will be lost, because broker 1 had the only copy\n",
         || three.typing(&["cluster", "replace", "1", "--accept-loss"], "no"),
     );

@@ -1,11 +1,10 @@
 //! Tests brokers that restart under changed conditions: all at once, at new addresses, or with parts of their data
 //! directory missing.
 
-use crate::common::three::{ThreeBrokers, until_said};
-use raftline_broker::free_addresses::free_addresses;
+use crate::common::eventually_contains;
+use crate::common::three::ThreeBrokers;
 use raftline_client::{Client, ClientConfig};
 use raftline_proto::ids::NodeId;
-use rustix::process::{Pid, Signal, kill_process};
 
 /// Returns a cluster of nodes 4, 5 and 6, from which the three initial brokers have been removed.
 fn without_founders() -> ThreeBrokers {
@@ -13,7 +12,7 @@ fn without_founders() -> ThreeBrokers {
     cluster.write("t", "1\n");
     for node in 4..=6 {
         cluster.join(node, 1);
-        until_said(&format!("broker {node} is uncordoned"), || {
+        eventually_contains(&format!("broker {node} is uncordoned"), || {
             cluster.text(&["cluster", "uncordon", &node.to_string()])
         });
     }
@@ -24,7 +23,7 @@ fn without_founders() -> ThreeBrokers {
     }
 
     for node in 1..=3 {
-        until_said("Removed broker", || {
+        eventually_contains("Removed broker", || {
             cluster.text(&["cluster", "remove", &node.to_string()])
         });
     }
@@ -53,7 +52,7 @@ fn joined_brokers_restart_at_new_addresses() {
     // Move two of the three voters, so that no new address can be committed until they are connected.
     for node in [4, 5] {
         cluster.kill(node);
-        cluster.addresses[node - 1] = free_addresses(1).expect("a free port").remove(0);
+        cluster.addresses[node - 1] = cluster.reserve_address();
     }
 
     // Restart the third too, so that it is not a leader that contacts them.
@@ -62,7 +61,7 @@ fn joined_brokers_restart_at_new_addresses() {
         cluster.join(node, 6);
     }
 
-    until_said(&cluster.addresses[3], || {
+    eventually_contains(&cluster.addresses[3], || {
         cluster
             .text(&["cluster", "nodes"])
             .lines()
@@ -80,11 +79,11 @@ fn founder_restarts_at_an_address_that_no_peer_has_configured() {
     let mut cluster = ThreeBrokers::start(1);
     cluster.write("t", "1\n");
     let before = cluster.addresses[2].clone();
-    let now = free_addresses(1).expect("a free port").remove(0);
+    let now = cluster.reserve_address();
     cluster.kill(3);
     cluster.addresses[2].clone_from(&now);
     cluster.start_one(3, &[]);
-    until_said(&now, || {
+    eventually_contains(&now, || {
         cluster
             .text(&["cluster", "nodes"])
             .lines()
@@ -128,7 +127,7 @@ fn recovery_survivor_rebuilds_its_metadata_from_a_log_that_starts_with_it_as_sol
         cluster.kill(node);
     }
 
-    until_said("Recovered the metadata", || {
+    eventually_contains("Recovered the metadata", || {
         cluster.typing(&["cluster", "recover"], "accept data loss")
     });
     cluster.run(&["topic", "delete", "t"]);
@@ -148,7 +147,7 @@ fn recovery_survivor_rebuilds_its_metadata_from_a_log_that_starts_with_it_as_sol
         cluster.join(node, 3);
     }
 
-    until_said("3 vote", || {
+    eventually_contains("3 vote", || {
         format!(
             "{} vote",
             cluster
@@ -164,7 +163,7 @@ fn recovery_survivor_rebuilds_its_metadata_from_a_log_that_starts_with_it_as_sol
     cluster.kill(3);
     std::fs::remove_dir_all(cluster.data_dir(3).join("groups/0")).expect("removed");
     cluster.start_one(3, &[]);
-    until_said("replica repaired", || cluster.log(3));
+    eventually_contains("replica repaired", || cluster.log(3));
     cluster.until_healthy();
     cluster.kill(1);
 
@@ -176,7 +175,7 @@ fn recovery_survivor_rebuilds_its_metadata_from_a_log_that_starts_with_it_as_sol
         "1",
         "--if-not-exists",
     ];
-    until_said("Some(0)", || format!("{:?}", cluster.run(&create)));
+    eventually_contains("Some(0)", || format!("{:?}", cluster.run(&create)));
 }
 
 /// A broker that lost its stored Raft terms and votes cannot vote, although it still has all records. The leaders of
@@ -191,7 +190,7 @@ fn no_broker_is_safe_to_stop_while_another_has_lost_its_votes() {
     let client = Client::connect([cluster.addresses[0].clone()], ClientConfig::default());
     let admin = runtime.block_on(client).expect("it is up").admin();
     let until_it_is = |safe: bool| {
-        until_said(&format!("safe: {safe}"), || {
+        eventually_contains(&format!("safe: {safe}"), || {
             let health = runtime
                 .block_on(admin.node_health(NodeId(1)))
                 .ok()
@@ -264,10 +263,10 @@ fn founder_that_lost_its_votes_finds_its_peers_through_join() {
         cluster.join(node, 1);
         cluster.until_healthy();
 
-        if cluster.brokers.len() == 3 {
+        if cluster.addresses.len() == 3 {
             // The next broker to restart then has this one as its only remembered peer.
             cluster.join(4, 1);
-            until_said("broker 4 is uncordoned", || {
+            eventually_contains("broker 4 is uncordoned", || {
                 cluster.text(&["cluster", "uncordon", "4"])
             });
             cluster.until_healthy();
@@ -339,13 +338,13 @@ fn former_leader_without_a_majority_is_not_reported_as_leader() {
     for loses_votes in [false, true] {
         let mut cluster = ThreeBrokers::start(1);
         cluster.join(4, 1);
-        until_said("broker 4 is uncordoned", || {
+        eventually_contains("broker 4 is uncordoned", || {
             cluster.text(&["cluster", "uncordon", "4"])
         });
-        until_said(" now", || {
+        eventually_contains(" now", || {
             cluster.text(&["partition", "move", "t/0", "--replicas", "3,4"])
         });
-        until_said("led by broker 3", || {
+        eventually_contains("led by broker 3", || {
             cluster.text(&["partition", "transfer", "t/0", "--to", "3"])
         });
         cluster.write("t", "1\n");
@@ -358,7 +357,7 @@ fn former_leader_without_a_majority_is_not_reported_as_leader() {
         }
 
         cluster.start_one(3, &[]);
-        until_said(&cluster.addresses[2], || {
+        eventually_contains(&cluster.addresses[2], || {
             cluster
                 .text(&["cluster", "nodes"])
                 .lines()
@@ -368,7 +367,7 @@ fn former_leader_without_a_majority_is_not_reported_as_leader() {
 
         // Query each broker separately, as a client would.
         for (address, node) in cluster.addresses.iter().zip(1..=3) {
-            until_said(&format!("({node}, None)"), || {
+            eventually_contains(&format!("({node}, None)"), || {
                 format!("{:?}", leader_reported_by(address))
             });
         }
@@ -408,13 +407,11 @@ fn recovery_plan_counts_the_logs_of_a_shard_without_votes() {
     }
 
     // Stop it gracefully, so that it records the metadata's commit index.
-    let mut last = cluster.brokers[2].take().expect("it runs");
-    kill_process(Pid::from_child(&last), Signal::TERM).expect("it runs");
-    last.wait().expect("ended");
+    cluster.stop(3);
     std::fs::remove_file(cluster.data_dir(3).join("shard-1/state")).expect("removed");
     cluster.start_one(3, &shards);
 
-    until_said(
+    eventually_contains(
         "t/0: the copy on broker 3 will be kept (offsets 0 up to",
         || cluster.text(&["cluster", "recover", "--dry-run"]),
     );
@@ -448,11 +445,11 @@ fn original_replica_that_lost_its_log_does_not_lead_alone() {
     std::fs::remove_file(cluster.data_dir(founder).join("shard-0/floors")).expect("removed");
     std::fs::remove_dir_all(cluster.data_dir(founder).join("groups/2")).expect("removed");
     cluster.start_one(founder, &[]);
-    until_said("replicas vote in leader elections again", || {
+    eventually_contains("replicas vote in leader elections again", || {
         cluster.log(founder)
     });
     cluster.until_named(&["one/0 has no leader"], &["one/0"]);
-    until_said("recovered: 1 of 1", || {
+    eventually_contains("recovered: 1 of 1", || {
         cluster.typing(&["partition", "recover", "one/0"], "accept data loss")
     });
     cluster.until_healthy();
@@ -467,7 +464,7 @@ fn original_replica_that_lost_its_log_does_not_lead_alone() {
 fn stale_copy_is_not_elected_by_a_replica_that_lost_its_log() {
     let mut cluster = ThreeBrokers::start(1);
     cluster.join(4, 1);
-    until_said(" now", || {
+    eventually_contains(" now", || {
         cluster.text(&[
             "partition",
             "move",
@@ -489,11 +486,11 @@ fn stale_copy_is_not_elected_by_a_replica_that_lost_its_log() {
     for node in [2, 1] {
         cluster.start_one(node, &[]);
     }
-    until_said("replicas vote in leader elections again", || cluster.log(1));
+    eventually_contains("replicas vote in leader elections again", || cluster.log(1));
 
     let written = cluster.typing(&["--timeout", "3", "produce", "t"], "3");
     assert!(written.contains("no acknowledgement"), "{written}");
-    until_said("the copy on broker 2 will be kept (offsets 0 up to", || {
+    eventually_contains("the copy on broker 2 will be kept (offsets 0 up to", || {
         cluster.text(&["partition", "recover", "t/0", "--dry-run"])
     });
 }
@@ -509,20 +506,13 @@ fn restored_shard_copy_without_its_state_file_is_not_readmitted() {
     std::fs::rename(shard.join("copy"), shard.join("floors")).expect("renamed");
     std::fs::remove_file(shard.join("state")).expect("removed");
     cluster.start_one(3, &[]);
-    until_said("shard-0/state", || cluster.log(3));
+    eventually_contains("shard-0/state", || cluster.log(3));
     assert!(
         !cluster.log(3).contains("Rebuilding the file"),
         "{}",
         cluster.log(3)
     );
-    assert!(
-        !cluster.brokers[2]
-            .take()
-            .expect("started")
-            .wait()
-            .expect("ended")
-            .success()
-    );
+    assert!(!cluster.wait_for_exit(3).success());
 }
 
 #[test]
@@ -543,7 +533,7 @@ fn files_deleted_under_a_running_broker_are_detected_and_rebuilt() {
         .expect("it is there");
 
     for node in [2, 3] {
-        until_said("replica closed", || three.log(node));
+        eventually_contains("replica closed", || three.log(node));
     }
     three.until_healthy();
     three.kill(1);
@@ -553,20 +543,12 @@ fn files_deleted_under_a_running_broker_are_detected_and_rebuilt() {
 #[test]
 fn broker_with_an_emptied_directory_exits_with_advice() {
     let mut three = ThreeBrokers::start(1);
-    until_said("disappeared while the broker was running", || {
+    eventually_contains("disappeared while the broker was running", || {
         // Repeat the deletion, since a broker that has just started may write the file again.
         drop(std::fs::remove_file(three.data_dir(3).join("identity")));
         three.log(3)
     });
-    assert_eq!(
-        three.brokers[2]
-            .take()
-            .expect("started")
-            .wait()
-            .expect("ours")
-            .code(),
-        Some(1)
-    );
+    assert_eq!(three.wait_for_exit(3).code(), Some(1));
 
     three.kill(2);
     for part in ["groups", "shard-0"] {
@@ -574,7 +556,7 @@ fn broker_with_an_emptied_directory_exits_with_advice() {
     }
     three.start_one(2, &[]);
 
-    until_said(
+    eventually_contains(
         "has been emptied. Restore its contents. If they are lost, run `raftline cluster replace",
         || three.log(2),
     );

@@ -1,7 +1,6 @@
 //! Tests input files in the forms that editors, spreadsheets and Windows tools save.
 
 use crate::common::Broker;
-use raftline_broker::free_addresses::free_addresses;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -277,27 +276,7 @@ fn passwords_come_from_files_and_a_wrong_one_is_not_a_health_problem() {
     }
 
     broker.kill();
-    broker.address = free_addresses(1).unwrap().remove(0);
-    let mut command = Command::new(env!("CARGO_BIN_EXE_raftline"));
-    command.args([
-        "broker",
-        "--dev",
-        "--data-dir=data",
-        "--kafka=127.0.0.1:0",
-        "--http=127.0.0.1:0",
-    ]);
-
-    command
-        .arg(format!("--grpc=sasl://{}", broker.address))
-        .current_dir(broker.data());
-
-    let _secured = KillOnDrop(
-        command
-            .stdout(Stdio::null())
-            .stderr(Stdio::null())
-            .spawn()
-            .unwrap(),
-    );
+    broker.start_with_sasl(&[]);
 
     for (user, _) in users {
         run(
@@ -322,14 +301,6 @@ fn passwords_come_from_files_and_a_wrong_one_is_not_a_health_problem() {
             &format!("cluster {flags} --username ann --password-file wrong.txt"),
         )
         .says(1, &["wrong user name or password"]);
-    }
-}
-
-struct KillOnDrop(std::process::Child);
-
-impl Drop for KillOnDrop {
-    fn drop(&mut self) {
-        drop(self.0.kill().and_then(|()| self.0.wait()));
     }
 }
 

@@ -1,12 +1,13 @@
 //! Tests security from an operator's view: enabling it in a cluster under load, and the commands that manage it.
 
-use crate::common::three::{ThreeBrokers, WAIT_MAX, until_said};
-use raftline_broker::free_addresses::free_addresses;
+use crate::common::eventually_contains;
+use crate::common::three::ThreeBrokers;
 use raftline_client::{
     Client, ClientConfig, Credentials, ProducerConfig, Record, Secret, TlsConfig,
 };
 use raftline_proto::access::ScramMechanism;
-use rustix::process::{Pid, Signal, kill_process};
+use raftline_wait::eventually;
+use rustix::process::Signal;
 use std::io::{Read, Write};
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
@@ -50,14 +51,6 @@ impl SecuredCluster {
         line.replace('@', self.folder.to_str().unwrap())
     }
 
-    fn signal(&self, node: usize, signal: Signal) {
-        kill_process(
-            Pid::from_child(self.three.brokers[node - 1].as_ref().unwrap()),
-            signal,
-        )
-        .unwrap();
-    }
-
     fn flags(&self, node: usize, scheme: &str, more: &str) -> String {
         self.expand(&format!(
             "--grpc={scheme}://{} --kafka={scheme}://127.0.0.1:0 --http=127.0.0.1:0 --tls-ca=@/ca.pem --tls-cert=@/node-{node}.pem \
@@ -80,14 +73,14 @@ impl SecuredCluster {
     /// Repeats a command as the super user, confirming any prompt, until its output contains `words`.
     fn until(&self, line: &str, words: &str) -> String {
         let line = self.expand(&format!("{line} {ADMIN}"));
-        until_said(words, || {
+        eventually_contains(words, || {
             self.three
                 .typing(&line.split(' ').collect::<Vec<_>>(), "accept data loss")
         })
     }
 
     fn until_audited(&self, action: &str, resource: &str) {
-        until_said(&format!(r#""{action}" "{resource}" "done""#), || {
+        eventually_contains(&format!(r#""{action}" "{resource}" "done""#), || {
             let said = self.until("consume __audit --until-end", "action");
             let events = said.lines().flat_map(str::parse::<serde_json::Value>);
             events
@@ -100,15 +93,7 @@ impl SecuredCluster {
     /// two can still talk to each other.
     fn roll(&mut self, load: &Load, (scheme, more): (&str, &str), asking: &str) {
         for node in 1..=3 {
-            self.signal(node, Signal::TERM);
-            assert!(
-                self.three.brokers[node - 1]
-                    .take()
-                    .unwrap()
-                    .wait()
-                    .unwrap()
-                    .success()
-            );
+            assert!(self.three.stop(node).success());
 
             load.wait_for_progress();
             self.three.start_one(
@@ -119,7 +104,7 @@ impl SecuredCluster {
                     .collect::<Vec<_>>(),
             );
 
-            until_said(r#""healthy":true"#, || {
+            eventually_contains(r#""healthy":true"#, || {
                 self.run(format!("cluster health -o json {asking}").trim())
             });
         }
@@ -170,7 +155,12 @@ impl Load {
                 .unwrap()
                 .producer(ProducerConfig::default());
 
+            // Limit the rate, because the brokers share this machine.
+            let mut pace = tokio::time::interval(std::time::Duration::from_millis(20));
+            pace.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+
             while !is_over.load(Ordering::Relaxed) {
+                pace.tick().await;
                 producer
                     .send(Record::to("t").value(next.to_string()))
                     .await
@@ -193,14 +183,10 @@ impl Load {
     }
 
     fn wait_for_progress(&self) {
-        let mut acknowledged = self.acknowledged.clone();
         let before = *self.acknowledged.borrow();
-        self.runtime.block_on(async {
-            tokio::time::timeout(WAIT_MAX, acknowledged.wait_for(|now| *now > before + 20))
-                .await
-                .unwrap()
-                .map(drop)
-                .unwrap()
+        eventually("more acknowledgements", || {
+            assert!(!self.task.is_finished(), "a send failed");
+            *self.acknowledged.borrow() > before + 20
         });
     }
 
@@ -222,7 +208,7 @@ fn security_is_enabled_under_load_without_leaking_secrets() {
     load.wait_for_progress();
     assert!(cluster.kafka_is_open());
 
-    until_said(
+    eventually_contains(
         r#""outcome":"would-be-denied","principal":"User:ANONYMOUS","resource":"topic:t""#,
         || cluster.run(&format!("consume __audit --until-end {ADMIN}")),
     );
@@ -252,8 +238,8 @@ fn security_is_enabled_under_load_without_leaking_secrets() {
     cluster.roll(&load, ("sasl+tls", "--peer-tls=required --acls=log"), ADMIN);
     assert!(!cluster.kafka_is_open());
     cluster.roll(&load, ("sasl+tls", "--acls=enforce"), ADMIN);
-    cluster.signal(1, Signal::HUP);
-    until_said("certificates reloaded", || cluster.three.log(1));
+    cluster.three.signal(1, Signal::HUP);
+    eventually_contains("certificates reloaded", || cluster.three.log(1));
     load.wait_for_progress();
 
     let expected: String = (0..load.end())
@@ -271,7 +257,7 @@ fn security_is_enabled_under_load_without_leaking_secrets() {
     cluster
         .three
         .start_one(1, &flags.split(' ').collect::<Vec<_>>());
-    until_said(r#""healthy":true"#, || {
+    eventually_contains(r#""healthy":true"#, || {
         cluster.run(&format!("cluster health -o json {ADMIN}"))
     });
 
@@ -520,8 +506,7 @@ fn permissions_survive_join_recovery_and_restore_which_are_audited() {
     };
     let before = lists(&cluster);
 
-    cluster.three.addresses.extend(free_addresses(1).unwrap());
-    cluster.three.brokers.push(None);
+    cluster.three.add_broker();
     cluster.start_enforcing(4, &[format!("--join={}", cluster.three.addresses[0])]);
     cluster.until_audited("admit-broker", "broker:4");
     cluster.until("cluster remove 4", "Removed broker 4");

@@ -15,10 +15,10 @@ mod locks;
 mod redis;
 
 use crate::common::Broker;
-use crate::common::three::WAIT_MAX;
 use raftline_client::{
     Client, ClientConfig, KeyRange, KeyValue, NewTable, Revision, Table, Watch, WatchEvent,
 };
+use raftline_wait::TEST_TIMEOUT;
 use std::time::Duration;
 
 /// A time to live that outlasts any test, so that a lock can pass on only by being released.
@@ -28,7 +28,7 @@ const LONG_TTL: Duration = Duration::from_secs(600);
 fn in_time<T>(future: impl Future<Output = T>) -> impl Future<Output = T> {
     let future = Box::pin(future);
     async {
-        tokio::time::timeout(WAIT_MAX, future)
+        tokio::time::timeout(TEST_TIMEOUT, future)
             .await
             .expect("done in time")
     }

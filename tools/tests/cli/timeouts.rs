@@ -146,6 +146,15 @@ fn every_command_times_out_without_a_majority() {
 
 #[test]
 fn joining_a_group_that_cannot_write_times_out_with_the_cause() {
+    assert_join_times_out(&["consume", "t", "-g", "g"]);
+}
+
+#[test]
+fn reading_to_the_end_in_a_group_that_cannot_write_times_out_with_the_cause() {
+    assert_join_times_out(&["consume", "t", "-g", "g", "--until-end"]);
+}
+
+fn assert_join_times_out(join: &[&str]) {
     let mut broker = Broker::start();
     broker.ok(&["topic", "create", "t"], b"");
     broker.ok(&["produce", "t"], b"one\ntwo\n");
@@ -154,19 +163,12 @@ fn joining_a_group_that_cannot_write_times_out_with_the_cause() {
     broker.start_no_wait(&["--disk-reserve", "1024TiB"]);
     broker.unhealthy("it rejects produce requests");
 
-    let joins: [&[&str]; 2] = [
-        &["consume", "t", "-g", "g"],
-        &["consume", "t", "-g", "g", "--until-end"],
-    ];
-
-    for join in joins {
-        // With a slow disk, the coordinator takes up to 4 s to report that it cannot write.
-        let text = fail_within("6", &broker.address, [join].iter(), 1);
-        assert!(
-            text.contains("consumer could not join group") && text.contains("disks are full"),
-            "{text}"
-        );
-    }
+    // With a slow disk, the coordinator takes up to 4 s to report that it cannot write.
+    let text = fail_within("6", &broker.address, [join].iter(), 1);
+    assert!(
+        text.contains("consumer could not join group") && text.contains("disks are full"),
+        "{text}"
+    );
 }
 
 #[test]

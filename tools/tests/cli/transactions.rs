@@ -9,18 +9,19 @@ mod producer;
 mod protocol;
 
 use crate::common::Broker;
-use crate::common::three::WAIT_MAX;
 use raftline_client::{
     Client, ClientConfig, ConsumerConfig, Isolation, NewTopic, Offset, PartitionIndex, Record,
     StartAt, Transaction, TransactionConfig, TransactionalProducer,
 };
+use raftline_wait::TEST_TIMEOUT;
+use raftline_wait::eventually_async;
 use std::time::Duration;
 
 /// The wait of one poll for records. No result depends on it.
 const POLL: Duration = Duration::from_millis(50);
 
 async fn in_time<T>(future: impl Future<Output = T>) -> T {
-    tokio::time::timeout(2 * WAIT_MAX, Box::pin(future))
+    tokio::time::timeout(2 * TEST_TIMEOUT, Box::pin(future))
         .await
         .expect("the test ends in time")
 }
@@ -99,9 +100,12 @@ async fn read(
 
 /// Waits until no transaction is open in a partition, and returns its committed values.
 async fn committed(client: &Client, place: (&str, u32)) -> Vec<String> {
-    while end(client, place, Isolation::ReadCommitted).await
-        < end(client, place, Isolation::ReadUncommitted).await
-    {}
+    eventually_async("all transactions to end", async || {
+        end(client, place, Isolation::ReadCommitted).await
+            >= end(client, place, Isolation::ReadUncommitted).await
+    })
+    .await;
+
     read(client, place, Isolation::ReadCommitted).await
 }
 

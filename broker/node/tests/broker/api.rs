@@ -22,6 +22,7 @@ use raftline_proto::ids::ProducerId;
 use raftline_proto::peer;
 use raftline_proto::peer::forwarding_client::ForwardingClient;
 use raftline_proto::time::Timestamp;
+use raftline_wait::eventually_async;
 use std::collections::BTreeMap;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tonic::transport::Endpoint;
@@ -912,14 +913,7 @@ async fn clock_jump_while_stopped_is_flagged_until_the_operator_trusts_the_clock
     };
 
     let mut broker = start_single_broker(directory.path(), &[]).await;
-    let noted = async {
-        while !note.exists() {
-            tokio::task::yield_now().await;
-        }
-    };
-    tokio::time::timeout(TEST_TIMEOUT, noted)
-        .await
-        .expect("the broker writes its clock file");
+    eventually_async("the clock file", async || note.exists()).await;
     assert!(!doubted(&mut broker).await);
 
     broker.stop().await.unwrap();
@@ -948,10 +942,10 @@ async fn clock_jump_while_stopped_is_flagged_until_the_operator_trusts_the_clock
         .await
         .unwrap();
 
-    let trusted = async { while doubted(&mut broker).await {} };
-    tokio::time::timeout(TEST_TIMEOUT, trusted)
-        .await
-        .expect("TrustClock clears the flag");
+    eventually_async("TrustClock to clear the flag", async || {
+        !doubted(&mut broker).await
+    })
+    .await;
     broker.stop().await.unwrap();
 }
 

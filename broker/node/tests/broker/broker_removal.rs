@@ -6,6 +6,7 @@ use raftline_broker::server;
 use raftline_broker::shutdown::Stop;
 use raftline_proto::api::fetch_request::From;
 use raftline_proto::api::{FetchRequest, MetadataRequest, PartitionInfo, RemoveBrokerRequest};
+use raftline_wait::eventually_async;
 
 async fn remove(client: &mut Client, node: u32, is_lost: bool) -> Result<(), String> {
     let found = client
@@ -32,56 +33,42 @@ async fn remove(client: &mut Client, node: u32, is_lost: bool) -> Result<(), Str
 }
 
 /// Waits until `is_so` holds for the topic's first partition.
-async fn until(client: &mut Client, topic: &str, is_so: impl Fn(&PartitionInfo) -> bool) {
-    let looking = async {
-        loop {
-            let request = MetadataRequest {
-                topics: vec![topic.to_owned()],
-                auto_create: false,
-                consistency: 0,
-            };
-            let found = client
-                .metadata(request)
-                .await
-                .unwrap()
-                .into_inner()
-                .topics
-                .remove(0);
+async fn wait_for_partition(
+    client: &mut Client,
+    topic: &str,
+    is_so: impl Fn(&PartitionInfo) -> bool,
+) {
+    eventually_async("the expected replicas", async || {
+        let request = MetadataRequest {
+            topics: vec![topic.to_owned()],
+            auto_create: false,
+            consistency: 0,
+        };
+        let found = client
+            .metadata(request)
+            .await
+            .unwrap()
+            .into_inner()
+            .topics
+            .remove(0);
 
-            if is_so(&found.partitions[0]) {
-                return;
-            }
-
-            tokio::task::yield_now().await;
-        }
-    };
-
-    tokio::time::timeout(TEST_TIMEOUT, looking)
-        .await
-        .expect("the replicas are there");
+        is_so(&found.partitions[0])
+    })
+    .await;
 }
 
 /// Waits until the metadata lists `count` brokers, and returns their ids.
 async fn brokers(client: &mut Client, count: usize) -> Vec<u32> {
-    let looking = async {
-        loop {
-            let found = client
-                .metadata(MetadataRequest::default())
-                .await
-                .unwrap()
-                .into_inner()
-                .brokers;
-            if found.len() == count {
-                return found.iter().map(|broker| broker.node).collect();
-            }
-
-            tokio::task::yield_now().await;
-        }
-    };
-
-    tokio::time::timeout(TEST_TIMEOUT, looking)
-        .await
-        .expect("as many brokers")
+    eventually_async("the expected brokers", async || {
+        let found = client
+            .metadata(MetadataRequest::default())
+            .await
+            .unwrap()
+            .into_inner()
+            .brokers;
+        (found.len() == count).then(|| found.iter().map(|broker| broker.node).collect())
+    })
+    .await
 }
 
 /// Starts a broker that must be rejected, and returns its error message.
@@ -116,14 +103,14 @@ async fn broker_that_lost_its_data_directory_rejoins_with_an_empty_one() {
     assert!(told.contains("cluster replace 3"), "{told}");
 
     // Retry until the broker is known to be down.
-    let removed = async {
-        while let Err(why) = remove(&mut cluster.client(2), 3, true).await {
-            assert!(why.contains("the broker is up"), "{why}");
-        }
-    };
-    tokio::time::timeout(TEST_TIMEOUT, removed).await.unwrap();
+    eventually_async("the removal", async || {
+        remove(&mut cluster.client(2), 3, true)
+            .await
+            .inspect_err(|why| assert!(why.contains("the broker is up"), "{why}"))
+    })
+    .await;
     cluster.start_node(3).await;
-    until(&mut cluster.client(1), "t", |found| {
+    wait_for_partition(&mut cluster.client(1), "t", |found| {
         found.in_sync.len() == 3 && found.adding.is_empty()
     })
     .await;

@@ -13,6 +13,7 @@ use raftline_proto::api::{
 };
 use raftline_proto::batch::{BatchHeader, BatchView, Builder, Codec};
 use raftline_proto::time::Timestamp;
+use raftline_wait::eventually_async;
 use std::collections::BTreeSet;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -125,7 +126,10 @@ async fn three_brokers_form_a_cluster_and_each_serves_admin_requests() {
         .into_inner();
     assert_eq!(reply.error, None, "any broker forwards the transfer");
 
-    while leaders(&mut clients[other - 1], "topic-1").await[0] != led[1] {}
+    eventually_async("the transfer", async || {
+        leaders(&mut clients[other - 1], "topic-1").await[0] == led[1]
+    })
+    .await;
 
     let mut producing = ProduceStream::open(&mut clients[other - 1]).await;
     assert_eq!(producing.produce("topic-1", 0, batch(0, &["c"])).await, 2);
@@ -148,10 +152,11 @@ async fn restarted_broker_catches_up() {
 
     let survivor = leader % 3 + 1;
     let mut client = cluster.client(survivor);
-    let mut led = leaders(&mut client, "t").await[0] as usize;
-    while led == leader {
-        led = leaders(&mut client, "t").await[0] as usize;
-    }
+    let led = eventually_async("another leader", async || {
+        let led = leaders(&mut client, "t").await[0] as usize;
+        (led != leader).then_some(led)
+    })
+    .await;
 
     let mut producing = ProduceStream::open(&mut cluster.client(led)).await;
     assert_eq!(producing.produce("t", 0, batch(0, &["meanwhile"])).await, 1);
@@ -169,26 +174,18 @@ async fn restarted_broker_catches_up() {
         .partitions[0]
         .group;
 
-    let caught_up = async {
-        loop {
-            let request = NodeStatusRequest {
-                groups: vec![group],
-                without_safe_to_stop: true,
-            };
-            let status = back.node_status(request).await.unwrap().into_inner();
-            if status
-                .replicas
-                .first()
-                .is_some_and(|replica| replica.high_watermark == 3)
-            {
-                return;
-            }
-        }
-    };
-
-    tokio::time::timeout(crate::common::TEST_TIMEOUT, caught_up)
-        .await
-        .expect("it catches up");
+    eventually_async("the broker to catch up", async || {
+        let request = NodeStatusRequest {
+            groups: vec![group],
+            without_safe_to_stop: true,
+        };
+        let status = back.node_status(request).await.unwrap().into_inner();
+        status
+            .replicas
+            .first()
+            .is_some_and(|replica| replica.high_watermark == 3)
+    })
+    .await;
 
     let request = FetchRequest {
         topic: "t".to_owned(),
@@ -328,13 +325,11 @@ async fn compacted_topic_keeps_the_last_record_of_each_key() {
         let cluster = &cluster;
 
         async move {
-            let read = async { while records(cluster, "state").await != kept {} };
-            if tokio::time::timeout(crate::common::TEST_TIMEOUT, read)
-                .await
-                .is_err()
-            {
-                panic!("{:?}, not {kept:?}", records(cluster, "state").await);
-            }
+            eventually_async(&format!("compaction to leave {kept:?}"), async || {
+                let stored = records(cluster, "state").await;
+                (stored == kept).then_some(()).ok_or(stored)
+            })
+            .await;
         }
     };
 
@@ -345,7 +340,10 @@ async fn compacted_topic_keeps_the_last_record_of_each_key() {
     // Stop the leader: the new leader has compacted too. Then restart it and transfer the leadership back.
     cluster.stop_node(leader).await;
     let mut other = cluster.client(leader % 3 + 1);
-    while leaders(&mut other, "state").await[0] as usize == leader {}
+    eventually_async("another leader", async || {
+        leaders(&mut other, "state").await[0] as usize != leader
+    })
+    .await;
 
     assert_eq!(
         records(&cluster, "state").await,
@@ -369,26 +367,19 @@ async fn compacted_topic_keeps_the_last_record_of_each_key() {
     ];
     assert_eq!(records(&cluster, "state").await, last);
 
-    let back = async {
-        loop {
-            let mut client = cluster.client(led);
-            let to_node = u32::try_from(leader).ok();
-            let transfer = TransferRequest {
-                topic: "state".to_owned(),
-                partition: 0,
-                to_node,
-            };
-            client.transfer(transfer).await.unwrap();
+    eventually_async("the broker to lead again", async || {
+        let mut client = cluster.client(led);
+        let to_node = u32::try_from(leader).ok();
+        let transfer = TransferRequest {
+            topic: "state".to_owned(),
+            partition: 0,
+            to_node,
+        };
+        client.transfer(transfer).await.unwrap();
 
-            if leaders(&mut client, "state").await[0] as usize == leader {
-                return;
-            }
-        }
-    };
-
-    tokio::time::timeout(crate::common::TEST_TIMEOUT, back)
-        .await
-        .expect("it takes the lead again");
+        leaders(&mut client, "state").await[0] as usize == leader
+    })
+    .await;
     assert_eq!(records(&cluster, "state").await, last);
 
     cluster.stop().await;
@@ -415,30 +406,27 @@ async fn any_broker_serves_every_consumer_group() {
         };
 
         let client = &mut clients[usize::try_from(number).unwrap() % 3];
-        let committed = async {
-            loop {
-                let reply = client
-                    .commit_offsets(request.clone())
-                    .await
-                    .unwrap()
-                    .into_inner();
+        eventually_async("the commit", async || {
+            let reply = client
+                .commit_offsets(request.clone())
+                .await
+                .unwrap()
+                .into_inner();
 
-                match reply.error.map(|error| error.code()) {
-                    None => return,
-                    // The group's coordinator is still starting.
-                    Some(code) => {
-                        assert!(
-                            matches!(code, ErrorCode::Busy | ErrorCode::NotCoordinator),
-                            "{code:?}"
-                        );
-                    }
+            match reply.error.map(|error| error.code()) {
+                None => return true,
+                // The group's coordinator is still starting.
+                Some(code) => {
+                    assert!(
+                        matches!(code, ErrorCode::Busy | ErrorCode::NotCoordinator),
+                        "{code:?}"
+                    );
                 }
             }
-        };
 
-        tokio::time::timeout(crate::common::TEST_TIMEOUT, committed)
-            .await
-            .expect("it is committed");
+            false
+        })
+        .await;
     }
 
     let mut coordinators = BTreeSet::new();

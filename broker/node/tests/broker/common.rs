@@ -14,6 +14,8 @@ use raftline_proto::api::{
 };
 use raftline_proto::batch::{Builder, Codec};
 use raftline_proto::time::Timestamp;
+use raftline_wait::eventually_async;
+use rustix::process::{Resource, getrlimit, setrlimit};
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::path::Path;
@@ -27,7 +29,7 @@ use tonic::transport::{Channel, Endpoint};
 /// A loopback address with an ephemeral port.
 pub const ANY: &str = "127.0.0.1:0";
 
-/// The timeout for every wait. Nothing in these tests takes long, so reaching it is a failure.
+/// The timeout for a reply. Nothing in these tests takes long, so reaching it is a failure.
 pub const TEST_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub type Client = BrokerClient<Channel>;
@@ -80,22 +82,18 @@ impl RunningBroker {
 
     /// Starts a broker like `start`, with an admission hook that sees every request.
     pub async fn start_with_gate(gate: Arc<dyn Gate>, config: Config) -> Self {
+        raise_descriptor_limit();
+
         let address_file = config.data_dir.join(ADDRESS_FILE);
         let http_file = config.data_dir.join(HTTP_ADDRESS_FILE);
         let stop = Stop::default();
         let mut serving = tokio::spawn(server::serve_behind(gate, config, stop.clone(), |_| {}));
 
-        let listening = async {
-            loop {
-                match std::fs::read_to_string(&address_file) {
-                    Ok(address) => return address.trim().to_owned(),
-                    Err(_) => tokio::task::yield_now().await,
-                }
-            }
-        };
-
+        let listening = eventually_async("the broker to listen", async move || {
+            std::fs::read_to_string(&address_file)
+        });
         let address = tokio::select! {
-            address = tokio::time::timeout(TEST_TIMEOUT, listening) => address.expect("the broker starts"),
+            address = listening => address.trim().to_owned(),
             ended = &mut serving => panic!("the broker ended: {ended:?}"),
         };
         let client = connect(&address).await;
@@ -130,6 +128,13 @@ impl RunningBroker {
     }
 }
 
+/// Raises this process's limit on open files, as `raftlined` does. The brokers of all running tests share it.
+pub fn raise_descriptor_limit() {
+    let mut limit = getrlimit(Resource::Nofile);
+    limit.current = limit.maximum;
+    setrlimit(Resource::Nofile, limit).unwrap();
+}
+
 pub async fn connect(address: &str) -> Client {
     let endpoint = Endpoint::from_shared(format!("http://{address}")).unwrap();
     let channel = endpoint.connect().await.unwrap();
@@ -160,31 +165,23 @@ pub async fn create(client: &mut Client, name: &str, partitions: u32, configs: &
 
 /// Waits until every partition has a leader, and returns the leaders.
 pub async fn leaders(client: &mut Client, topic: &str) -> Vec<u32> {
-    let known = async {
-        loop {
-            let request = MetadataRequest {
-                topics: vec![topic.to_owned()],
-                auto_create: false,
-                consistency: 0,
-            };
-            let mut reply = client.metadata(request).await.unwrap().into_inner();
-            let topic = reply.topics.pop().unwrap();
-            let leaders: Option<Vec<u32>> = topic
-                .partitions
-                .iter()
-                .map(|found| found.leader_node)
-                .collect();
+    eventually_async("a leader for every partition", async || {
+        let request = MetadataRequest {
+            topics: vec![topic.to_owned()],
+            auto_create: false,
+            consistency: 0,
+        };
+        let mut reply = client.metadata(request).await.unwrap().into_inner();
+        let topic = reply.topics.pop().unwrap();
+        let leaders: Option<Vec<u32>> = topic
+            .partitions
+            .iter()
+            .map(|found| found.leader_node)
+            .collect();
 
-            match leaders {
-                Some(leaders) if topic.error.is_none() => return leaders,
-                _ => tokio::task::yield_now().await,
-            }
-        }
-    };
-
-    tokio::time::timeout(TEST_TIMEOUT, known)
-        .await
-        .expect("every partition gets a leader")
+        leaders.filter(|_| topic.error.is_none())
+    })
+    .await
 }
 
 /// Builds a batch of these values, with timestamps one millisecond apart from `timestamp`.

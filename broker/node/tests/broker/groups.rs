@@ -1,12 +1,13 @@
 //! Consumer groups over the gRPC API: membership, offset commits by members and non-members, listing and deletion.
 
-use crate::common::{Client, TEST_TIMEOUT, create, start_single_broker};
+use crate::common::{Client, create, start_single_broker};
 use raftline_proto::api::{
     CommitOffsetsRequest, CommittedOffset, ConsumerGroupHeartbeatReply,
     ConsumerGroupHeartbeatRequest, DeleteConsumerGroupRequest, DeleteOffsetsRequest,
     DescribeConsumerGroupReply, DescribeConsumerGroupRequest, Error, ErrorCode,
     FetchOffsetsRequest, ListConsumerGroupsRequest, TopicPartitions,
 };
+use raftline_wait::eventually_async;
 
 fn of(topic: &str, partitions: &[u32]) -> Vec<TopicPartitions> {
     vec![TopicPartitions {
@@ -38,22 +39,15 @@ async fn heartbeat(
         ..ConsumerGroupHeartbeatRequest::default()
     };
 
-    let answered = async {
-        loop {
-            let reply = client
-                .consumer_group_heartbeat(request.clone())
-                .await
-                .unwrap()
-                .into_inner();
-            if !is_starting(reply.error.as_ref().map(Error::code)) {
-                return reply;
-            }
-        }
-    };
-
-    tokio::time::timeout(TEST_TIMEOUT, answered)
-        .await
-        .expect("the coordinator answers")
+    eventually_async("the coordinator", async || {
+        let reply = client
+            .consumer_group_heartbeat(request.clone())
+            .await
+            .unwrap()
+            .into_inner();
+        (!is_starting(reply.error.as_ref().map(Error::code))).then_some(reply)
+    })
+    .await
 }
 
 async fn commit(
@@ -77,25 +71,18 @@ async fn commit(
         offsets: vec![offset],
     };
 
-    let answered = async {
-        loop {
-            let reply = client
-                .commit_offsets(request.clone())
-                .await
-                .unwrap()
-                .into_inner();
-            assert_eq!(reply.failures, []);
+    eventually_async("the coordinator", async || {
+        let reply = client
+            .commit_offsets(request.clone())
+            .await
+            .unwrap()
+            .into_inner();
+        assert_eq!(reply.failures, []);
 
-            let code = reply.error.map(|error| error.code());
-            if !is_starting(code) {
-                return code;
-            }
-        }
-    };
-
-    tokio::time::timeout(TEST_TIMEOUT, answered)
-        .await
-        .expect("the coordinator answers")
+        let code = reply.error.map(|error| error.code());
+        (!is_starting(code)).then_some(code)
+    })
+    .await
 }
 
 async fn committed(

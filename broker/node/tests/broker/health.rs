@@ -2,10 +2,11 @@
 
 use crate::common::cluster::Cluster;
 use crate::common::http::{HttpClient, HttpResponse};
-use crate::common::{ANY, RunningBroker, TEST_TIMEOUT, configured, create, start_single_broker};
+use crate::common::{ANY, RunningBroker, configured, create, start_single_broker};
 use raftline_broker::gate::{Denied, Gate, RequestContext};
 use raftline_broker::shutdown::Stop;
 use raftline_proto::api::{CreateTopicRequest, MovePartitionRequest, NodeStatusRequest};
+use raftline_wait::eventually_async;
 use serde_json::{Value, json};
 use std::sync::{Arc, OnceLock};
 use tokio::net::TcpStream;
@@ -15,7 +16,7 @@ use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::health_client::HealthClient;
 
 /// Polls a path until it returns `status`, and returns the body.
-async fn until(door: &HttpClient, path: &str, status: u16) -> Value {
+async fn wait_for_status(door: &HttpClient, path: &str, status: u16) -> Value {
     until_body_contains(door, path, status, "").await.json()
 }
 
@@ -25,20 +26,18 @@ async fn until_body_contains(
     status: u16,
     words: &str,
 ) -> HttpResponse {
-    let mut last = None;
-    let said = async {
-        loop {
+    eventually_async(
+        &format!("status {status} with {words:?} at {path}"),
+        async || {
             let answer = door.get(path).await;
             if answer.status == status && answer.body.contains(words) {
-                return answer;
+                Ok(answer)
+            } else {
+                Err(answer)
             }
-            last = Some(answer);
-            tokio::task::yield_now().await;
-        }
-    };
-    let said = tokio::time::timeout(TEST_TIMEOUT, said).await;
-
-    said.unwrap_or_else(|_| panic!("{path} never has status {status} with {words:?}: {last:?}"))
+        },
+    )
+    .await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -52,7 +51,7 @@ async fn health_checks_follow_brokers_that_stop_and_restart() {
     for node in &cluster.nodes {
         let door = node.as_ref().unwrap().http.clone().unwrap();
         for path in ["/health/live", "/health/ready", "/health/safe-to-stop"] {
-            assert_eq!(until(&door, path, 200).await, well);
+            assert_eq!(wait_for_status(&door, path, 200).await, well);
         }
     }
 
@@ -69,7 +68,7 @@ async fn health_checks_follow_brokers_that_stop_and_restart() {
     .await
     .json();
     assert_eq!(
-        until(&door, "/health/ready", 200).await,
+        wait_for_status(&door, "/health/ready", 200).await,
         well,
         "it serves all the same"
     );
@@ -100,8 +99,8 @@ async fn health_checks_follow_brokers_that_stop_and_restart() {
     cluster.start_node(2).await;
     cluster.start_node(3).await;
     let back = cluster.nodes[2].as_ref().unwrap().http.clone().unwrap();
-    until(&back, "/health/ready", 200).await;
-    until(&door, "/health/safe-to-stop", 200).await;
+    wait_for_status(&back, "/health/ready", 200).await;
+    wait_for_status(&door, "/health/safe-to-stop", 200).await;
     cluster.stop().await;
 }
 
@@ -112,7 +111,7 @@ async fn failed_health_checks_give_their_reasons() {
     let directory = tempfile::tempdir().unwrap();
     let broker = start_single_broker(directory.path(), &[]).await;
     let door = broker.http.clone().unwrap();
-    until(&door, "/health/ready", 200).await;
+    wait_for_status(&door, "/health/ready", 200).await;
 
     let told = door.get("/health/safe-to-stop").await;
     assert_eq!(told.status, 503);
@@ -203,7 +202,7 @@ async fn stopping_broker_is_not_ready() {
 async fn grpc_health_service_reports_serving_and_unknown_services() {
     let directory = tempfile::tempdir().unwrap();
     let broker = start_single_broker(directory.path(), &[]).await;
-    until(broker.http.as_ref().unwrap(), "/health/ready", 200).await;
+    wait_for_status(broker.http.as_ref().unwrap(), "/health/ready", 200).await;
 
     let channel = Endpoint::from_shared(format!("http://{}", broker.address))
         .unwrap()
@@ -249,7 +248,7 @@ async fn idle_connections_do_not_block_health_probes() {
     let directory = tempfile::tempdir().unwrap();
     let broker = start_single_broker(directory.path(), &[]).await;
     let door = broker.http.clone().unwrap();
-    until(&door, "/health/live", 200).await;
+    wait_for_status(&door, "/health/live", 200).await;
 
     let mut silent = Vec::new();
     let metric = |text: &str, name: &str| -> usize {
@@ -268,16 +267,12 @@ async fn idle_connections_do_not_block_health_probes() {
         silent.push(TcpStream::connect(&door.0).await.unwrap());
     }
 
-    let asked = async {
-        while !door
-            .raw(b"GET /health/live HTTP/1.1\r\nConnection: close\r\nHost: x\r\n\r\n")
+    eventually_async("the eviction of an idle connection", async || {
+        door.raw(b"GET /health/live HTTP/1.1\r\nConnection: close\r\nHost: x\r\n\r\n")
             .await
             .contains(" 200 ")
-        {}
-    };
-    tokio::time::timeout(TEST_TIMEOUT, asked)
-        .await
-        .expect("an idle connection is evicted");
+    })
+    .await;
     assert_eq!(
         door.get("/health/live").await.status,
         200,
@@ -333,7 +328,7 @@ async fn reassignment_does_not_keep_a_restarted_broker_from_being_ready() {
     cluster.stop_node(2).await;
     for node in [2, 3] {
         cluster.start_node(node).await;
-        until(
+        wait_for_status(
             cluster.nodes[node - 1]
                 .as_ref()
                 .unwrap()

@@ -14,6 +14,7 @@ use raftline_proto::api::{
     FetchRequest, MetadataRequest, MovePartitionRequest, NodeStatusRequest, ReplicaStatus,
 };
 use raftline_proto::ids::NodeId;
+use raftline_wait::eventually_async;
 use std::path::Path;
 
 /// Builds the configuration of a broker that joins through the addresses in `by`.
@@ -47,32 +48,23 @@ async fn move_to(client: &mut Client, topic: &str, replicas: &[u32]) {
     let reply = client.move_partition(request).await.unwrap().into_inner();
     assert_eq!(reply.error, None);
 
-    let moved = async {
-        loop {
-            let request = MetadataRequest {
-                topics: vec![topic.to_owned()],
-                auto_create: false,
-                consistency: 0,
-            };
-            let found = client
-                .metadata(request)
-                .await
-                .unwrap()
-                .into_inner()
-                .topics
-                .remove(0);
+    eventually_async("the replicas to move", async || {
+        let request = MetadataRequest {
+            topics: vec![topic.to_owned()],
+            auto_create: false,
+            consistency: 0,
+        };
+        let found = client
+            .metadata(request)
+            .await
+            .unwrap()
+            .into_inner()
+            .topics
+            .remove(0);
 
-            if found.partitions[0].replicas == replicas {
-                return;
-            }
-
-            tokio::task::yield_now().await;
-        }
-    };
-
-    tokio::time::timeout(TEST_TIMEOUT, moved)
-        .await
-        .expect("the replicas move");
+        found.partitions[0].replicas == replicas
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -183,11 +175,10 @@ async fn single_broker_is_safe_to_stop_only_once_the_new_brokers_are_voters() {
             .unwrap()
             .into_inner()
     };
-    let safe = async { while !status().await.health.unwrap().not_safe_to_stop.is_empty() {} };
-
-    tokio::time::timeout(TEST_TIMEOUT, safe)
-        .await
-        .expect("the new brokers become voters");
+    eventually_async("the new brokers to become voters", async || {
+        status().await.health.unwrap().not_safe_to_stop.is_empty()
+    })
+    .await;
 
     let coordinator = status().await.replicas.remove(0);
     assert_eq!(
@@ -250,27 +241,21 @@ async fn returning_broker_learns_of_brokers_that_joined_while_it_was_down() {
     // of all brokers that way.
     let second = RunningBroker::start(config(2)).await;
     let registered = metadata_replica(&first).await.commit_index;
-    let copied = async { while metadata_replica(&second).await.commit_index < registered {} };
-    tokio::time::timeout(TEST_TIMEOUT, copied)
-        .await
-        .expect("it has a copy of the metadata");
+    eventually_async("a copy of the metadata", async || {
+        metadata_replica(&second).await.commit_index >= registered
+    })
+    .await;
     second.stop().await.unwrap();
 
     let third = RunningBroker::start(config(3)).await;
     let fourth = RunningBroker::start(config(4)).await;
     create(&mut fourth.client.clone(), "t", 1, &[]).await;
 
-    let decide = async {
-        loop {
-            let replica = metadata_replica(&first).await;
-            if replica.voters == [1, 3, 4] && replica.voters_before.is_empty() {
-                return;
-            }
-        }
-    };
-    tokio::time::timeout(TEST_TIMEOUT, decide)
-        .await
-        .expect("the metadata group has three voters");
+    eventually_async("three voters in the metadata group", async || {
+        let replica = metadata_replica(&first).await;
+        replica.voters == [1, 3, 4] && replica.voters_before.is_empty()
+    })
+    .await;
 
     // Make one of the new brokers the controller.
     first.stop().await.unwrap();

@@ -1,13 +1,12 @@
 //! `/metrics`: every documented metric is exported, and has the expected value.
 
 use crate::common::cluster::Cluster;
-use crate::common::{
-    ANY, ProduceStream, TEST_TIMEOUT, batch, create, leaders, start_single_broker,
-};
+use crate::common::{ANY, ProduceStream, batch, create, leaders, start_single_broker};
 use raftline_proto::api::{
     self, CommitOffsetsRequest, CommittedOffset, CreateTopicRequest, Replicas,
 };
 use raftline_shard::limits::GROUP_PARTITIONS;
+use raftline_wait::eventually_async;
 use std::collections::BTreeMap;
 
 /// Parses an exposition. Returns the samples by name and labels, and the names that have a `# TYPE` line.
@@ -56,20 +55,16 @@ async fn documented_metrics_are_exported_and_count_activity() {
             };
 
             let client = &mut broker.client;
-            let committed = async {
-                while client
+            eventually_async("the coordinator", async || {
+                client
                     .commit_offsets(commit.clone())
                     .await
                     .unwrap()
                     .into_inner()
                     .error
-                    .is_some()
-                {}
-            };
-
-            tokio::time::timeout(TEST_TIMEOUT, committed)
-                .await
-                .expect("the coordinator starts");
+                    .is_none()
+            })
+            .await;
         }
     }
 
@@ -237,35 +232,28 @@ async fn a_traced_record_is_the_exemplar_of_its_bucket() {
 }
 
 /// Scrapes the given brokers until `is_so` holds for their samples.
-async fn until(
+async fn wait_for_samples(
     cluster: &Cluster,
     nodes: &[usize],
     what: &str,
     is_so: impl Fn(&[BTreeMap<&str, f64>]) -> bool,
 ) {
-    let asked = async {
-        loop {
-            let mut bodies = Vec::new();
-            for node in nodes {
-                let door = cluster.nodes[node - 1]
-                    .as_ref()
-                    .unwrap()
-                    .http
-                    .as_ref()
-                    .unwrap();
-                bodies.push(door.get("/metrics").await.body);
-            }
-
-            let told: Vec<_> = bodies.iter().map(|body| read(body).0).collect();
-            if is_so(&told) {
-                return;
-            }
+    eventually_async(&format!("metrics to show that {what}"), async || {
+        let mut bodies = Vec::new();
+        for node in nodes {
+            let door = cluster.nodes[node - 1]
+                .as_ref()
+                .unwrap()
+                .http
+                .as_ref()
+                .unwrap();
+            bodies.push(door.get("/metrics").await.body);
         }
-    };
 
-    tokio::time::timeout(TEST_TIMEOUT, asked)
-        .await
-        .unwrap_or_else(|_| panic!("{what}"));
+        let told: Vec<_> = bodies.iter().map(|body| read(body).0).collect();
+        is_so(&told)
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -313,27 +301,23 @@ async fn group_and_replica_lag_are_reported_across_brokers() {
         ..CommitOffsetsRequest::default()
     };
 
-    let committed = async {
-        while client
+    eventually_async("the coordinator", async || {
+        client
             .commit_offsets(commit.clone())
             .await
             .unwrap()
             .into_inner()
             .error
-            .is_some()
-        {}
-    };
-
-    tokio::time::timeout(TEST_TIMEOUT, committed)
-        .await
-        .expect("the coordinator starts");
+            .is_none()
+    })
+    .await;
 
     let lag = r#"raftline_group_lag_records{group="g"}"#;
-    until(&cluster, &[1, 2, 3], "one broker reports the lag", |told| {
+    wait_for_samples(&cluster, &[1, 2, 3], "one broker reports the lag", |told| {
         told.iter().filter_map(|of_one| of_one.get(lag)).eq([&4.0])
     })
     .await;
-    until(
+    wait_for_samples(
         &cluster,
         &[1, 2, 3],
         "each peer's round trip is measured",
@@ -357,25 +341,19 @@ async fn group_and_replica_lag_are_reported_across_brokers() {
     let still_up: Vec<usize> = (1..=3).filter(|node| *node != away).collect();
     // Leaders may have changed when the broker stopped.
     let mut client = cluster.client(still_up[0]);
-    let produced = async {
-        for value in ["one", "two", "three"] {
-            loop {
-                let leader = leaders(&mut client, "r").await[0] as usize;
-                let mut producing = ProduceStream::open(&mut cluster.client(leader)).await;
-                producing.send(1, "r", 0, batch(0, &[value])).await;
-                if matches!(
-                    producing.reply().await.result,
-                    Some(api::produce_reply::Result::Produced(_))
-                ) {
-                    break;
-                }
-            }
-        }
-    };
 
-    tokio::time::timeout(TEST_TIMEOUT, produced)
-        .await
-        .expect("two of three are enough");
+    for value in ["one", "two", "three"] {
+        eventually_async("two of three brokers to accept a record", async || {
+            let leader = leaders(&mut client, "r").await[0] as usize;
+            let mut producing = ProduceStream::open(&mut cluster.client(leader)).await;
+            producing.send(1, "r", 0, batch(0, &[value])).await;
+            matches!(
+                producing.reply().await.result,
+                Some(api::produce_reply::Result::Produced(_))
+            )
+        })
+        .await;
+    }
 
     let lacks = format!(r#"raftline_peer_lag_entries{{peer="{away}"}}"#);
     let lacks = |told: &[BTreeMap<&str, f64>]| {
@@ -383,18 +361,18 @@ async fn group_and_replica_lag_are_reported_across_brokers() {
             .filter_map(|of_one| of_one.get(&*lacks))
             .sum::<f64>()
     };
-    until(&cluster, &still_up, "the stopped broker lags", |told| {
+    wait_for_samples(&cluster, &still_up, "the stopped broker lags", |told| {
         lacks(told) >= 3.0
     })
     .await;
 
     let in_r = format!(r#"raftline_follower_lag_entries{{partition="r/0",peer="{away}"}}"#);
-    until(&cluster, &still_up, "the partition is named", |told| {
+    wait_for_samples(&cluster, &still_up, "the partition is named", |told| {
         told.iter().any(|of_one| of_one.get(&*in_r) >= Some(&3.0))
     })
     .await;
     cluster.start_node(away).await;
-    until(&cluster, &still_up, "it has caught up", |told| {
+    wait_for_samples(&cluster, &still_up, "it has caught up", |told| {
         lacks(told) == 0.0
     })
     .await;

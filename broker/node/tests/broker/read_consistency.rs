@@ -1,11 +1,12 @@
 //! Read consistency levels of the gRPC API, on leaders and followers.
 
 use crate::common::cluster::Cluster;
-use crate::common::{Client, ProduceStream, TEST_TIMEOUT, batch, create, leaders, values};
+use crate::common::{Client, ProduceStream, batch, create, leaders, values};
 use raftline_proto::api::{
     Consistency, FetchReply, FetchRequest, ListOffsetReply, ListOffsetRequest, MetadataRequest,
     fetch_request, list_offset_request,
 };
+use raftline_wait::eventually_async;
 
 async fn fetch(client: &mut Client, consistency: Consistency) -> FetchReply {
     let request = FetchRequest {
@@ -30,10 +31,10 @@ async fn end(client: &mut Client, consistency: Consistency) -> ListOffsetReply {
 
 /// Repeats an offset query until the reply provides this consistency level.
 async fn until_fresh(client: &mut Client, consistency: Consistency) {
-    let asked = async { while end(client, consistency).await.freshness() != consistency {} };
-    tokio::time::timeout(TEST_TIMEOUT, asked)
-        .await
-        .expect("the broker reaches the level");
+    eventually_async("the consistency level", async || {
+        end(client, consistency).await.freshness() == consistency
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

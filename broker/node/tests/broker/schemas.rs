@@ -5,6 +5,7 @@ use crate::common::http::HttpClient;
 use crate::common::{ANY, RunningBroker, configured, create, start_single_broker};
 use raftline_broker::gate::{Denied, Gate, RequestContext};
 use raftline_proto::api::MetadataRequest;
+use raftline_wait::eventually_async;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
@@ -885,9 +886,10 @@ async fn stopping_broker_finishes_requests_in_progress() {
     assert_eq!(&said, heard);
 
     stopping.stop.graceful.cancel();
-    while TcpStream::connect(&door.0).await.is_ok() {
-        tokio::task::yield_now().await;
-    }
+    eventually_async("the listener to close", async || {
+        TcpStream::connect(&door.0).await.is_err()
+    })
+    .await;
     asking.write_all(rest.as_bytes()).await.unwrap();
 
     let mut answer = String::new();

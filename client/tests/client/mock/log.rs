@@ -38,7 +38,6 @@ pub struct State {
     pub metadata_requests: usize,
     /// The number of responses held by `Fault::Hold`.
     pub held: usize,
-    pub auto_create: bool,
     /// Whether ProduceAt fails as it does on an older broker.
     pub lacks_conditional_appends: bool,
 }

@@ -1,33 +1,19 @@
-//! Test helpers that run a cluster of three broker processes and CLI commands against it.
+//! A preset of [`Cluster`] with three brokers and a topic `t`.
 
-use raftline_broker::free_addresses::free_addresses;
-use raftline_tools::clock::monotonic;
+use super::RAFTLINE;
+use raftline_proto::ids::NodeId;
+use raftline_tests::cluster::{Cli, Cluster};
+use raftline_wait::eventually;
+use rustix::process::{Pid, Signal};
 use serde_json::Value;
-use std::io::Write;
 use std::path::PathBuf;
-use std::process::{Child, Command, Stdio};
-use std::time::Duration;
+use std::process::{Child, ExitStatus, Output};
 
-/// The longest that a test waits for a condition. It is generous, so that only a failing test reaches it.
-pub const WAIT_MAX: Duration = Duration::from_secs(60);
-
-/// Calls `ask` until its result contains `words`, and returns that result.
-pub fn until_said(words: &str, ask: impl Fn() -> String) -> String {
-    let began = monotonic();
-    loop {
-        let said = ask();
-        if said.contains(words) {
-            return said;
-        }
-        assert!(began.elapsed() < WAIT_MAX, "not `{words}`, but: {said}");
-    }
-}
-
-/// Three broker processes, plus any that join later. Dropping the value kills them.
+/// Three brokers, plus any that join later.
 pub struct ThreeBrokers {
-    folder: tempfile::TempDir,
+    cluster: Cluster,
+    /// The addresses that the CLI contacts, and that brokers are given from their next start.
     pub addresses: Vec<String>,
-    pub brokers: Vec<Option<Child>>,
 }
 
 impl ThreeBrokers {
@@ -62,12 +48,21 @@ impl ThreeBrokers {
 
     /// Creates a temporary directory and reserves three addresses, without starting any broker.
     pub fn unstarted() -> Self {
-        let folder = tempfile::tempdir().expect("a folder");
+        let cluster = Cluster::unstarted(RAFTLINE, "three", 3);
         Self {
-            folder,
-            addresses: free_addresses(3).expect("free ports"),
-            brokers: vec![None, None, None],
+            addresses: cluster.addresses(),
+            cluster,
         }
+    }
+
+    /// Configures one more broker, without starting it.
+    pub fn add_broker(&mut self) {
+        let node = self.cluster.add_broker();
+        self.addresses.push(self.cluster.address(node));
+    }
+
+    pub fn reserve_address(&mut self) -> String {
+        self.cluster.reserve_address()
     }
 
     /// Starts one of the cluster's three initial brokers.
@@ -83,11 +78,10 @@ impl ThreeBrokers {
 
     /// Starts a new or stopped broker, which joins the cluster by contacting the broker with id `by`.
     pub fn join(&mut self, node: usize, by: usize) {
-        if node > self.brokers.len() {
-            self.addresses
-                .extend(free_addresses(1).expect("a free port"));
-            self.brokers.push(None);
+        if node > self.addresses.len() {
+            self.add_broker();
         }
+
         let place = [
             format!("--grpc={}", self.addresses[node - 1]),
             format!("--join={}", self.addresses[by - 1]),
@@ -97,56 +91,57 @@ impl ThreeBrokers {
 
     /// Starts a broker. `place` holds the flags with which it finds its peers.
     pub fn start_with(&mut self, node: usize, place: &[String], more: &[&str]) {
-        let log = std::fs::File::options()
-            .create(true)
-            .append(true)
-            .open(self.log_file(node))
-            .expect("a log");
-        let mut command = Command::new(env!("CARGO_BIN_EXE_raftline"));
-        command.args([
-            "broker",
-            "--node-id",
-            &node.to_string(),
-            "--cluster",
-            "health",
-        ]);
-
-        command.arg("--data-dir").arg(self.data_dir(node));
-        let child = command
+        let mut command = self.cluster.broker_command();
+        command
+            .args(["--node-id", &node.to_string(), "--cluster", "health"])
+            .arg("--data-dir")
+            .arg(self.data_dir(node))
             .args(place)
-            .args(more)
-            .stdin(Stdio::null())
-            .stderr(log)
-            .spawn()
-            .expect("the binary runs");
-        self.brokers[node - 1] = Some(child);
+            .args(more);
+
+        self.cluster.launch(node_id(node), &mut command);
     }
 
     pub fn kill(&mut self, node: usize) {
-        let mut child = self.brokers[node - 1].take().expect("it runs");
-        child.kill().expect("it runs");
-        child.wait().expect("ended");
+        self.cluster.kill(node_id(node));
+    }
+
+    pub fn stop(&mut self, node: usize) -> ExitStatus {
+        self.cluster.stop(node_id(node))
+    }
+
+    pub fn signal(&self, node: usize, signal: Signal) {
+        self.cluster.signal(node_id(node), signal);
+    }
+
+    #[track_caller]
+    pub fn wait_for_exit(&mut self, node: usize) -> ExitStatus {
+        self.cluster.wait_for_exit(node_id(node))
+    }
+
+    pub fn exit_status(&mut self, node: usize) -> Option<ExitStatus> {
+        self.cluster.exit_status(node_id(node))
+    }
+
+    pub fn pid(&self, node: usize) -> Pid {
+        let id = self
+            .cluster
+            .process_id(node_id(node))
+            .expect("the broker runs");
+        Pid::from_raw(id.cast_signed()).expect("a process id is positive")
     }
 
     pub fn data_dir(&self, node: usize) -> PathBuf {
-        self.folder.path().join(format!("n{node}"))
-    }
-
-    pub fn log_file(&self, node: usize) -> PathBuf {
-        self.folder.path().join(format!("n{node}.log"))
+        self.cluster.data_dir(node_id(node)).to_owned()
     }
 
     pub fn log(&self, node: usize) -> String {
-        std::fs::read_to_string(self.log_file(node)).expect("readable")
+        self.cluster.log(node_id(node))
     }
 
     /// Runs a command with JSON output, and returns its exit code and document.
     pub fn run(&self, args: &[&str]) -> (Option<i32>, Value) {
-        let output = Command::new(env!("CARGO_BIN_EXE_raftline"))
-            .args(["-o", "json", "--brokers", &self.addresses.join(",")])
-            .args(args)
-            .output()
-            .expect("the binary runs");
+        let output = self.cli().run(&[&["-o", "json"], args].concat(), b"");
         (
             output.status.code(),
             serde_json::from_slice(&output.stdout).unwrap_or(Value::Null),
@@ -155,38 +150,17 @@ impl ThreeBrokers {
 
     /// Runs a command with text output, and returns its stdout and stderr.
     pub fn text(&self, args: &[&str]) -> String {
-        let output = Command::new(env!("CARGO_BIN_EXE_raftline"))
-            .args(["--brokers", &self.addresses.join(",")])
-            .args(args)
-            .output()
-            .expect("the binary runs");
-        format!(
-            "{}{}",
-            String::from_utf8_lossy(&output.stdout),
-            String::from_utf8_lossy(&output.stderr)
-        )
+        printed_text(self.cli().run(args, b""))
     }
 
     /// Starts a command with piped stdin, stdout and stderr.
     pub fn spawn(&self, arguments: &[&str]) -> Child {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_raftline"));
-        command
-            .args(["--brokers", &self.addresses.join(",")])
-            .args(arguments);
-        command
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .stderr(Stdio::piped());
-        command.spawn().expect("the binary runs")
+        self.cli().spawn(arguments)
     }
 
     /// Runs a command with `typed` as its input line, and returns its stdout and stderr.
     pub fn typing(&self, args: &[&str], typed: &str) -> String {
-        let mut child = self.spawn(args);
-        // A command that fails early does not read its input.
-        let _ = writeln!(child.stdin.take().expect("piped"), "{typed}");
-        let output = child.wait_with_output().expect("ended");
-        String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned()
+        printed_text(self.cli().run(args, format!("{typed}\n").as_bytes()))
     }
 
     /// Reads all records of topic `t`, and returns their values as sorted numbers.
@@ -199,21 +173,15 @@ impl ThreeBrokers {
 
     /// Writes lines to a topic.
     pub fn write(&self, topic: &str, lines: &str) {
-        let mut child = self.spawn(&["produce", topic]);
-        child
-            .stdin
-            .take()
-            .expect("piped")
-            .write_all(lines.as_bytes())
-            .expect("it reads them");
-        assert!(child.wait().expect("ended").success());
+        let output = self.cli().run(&["produce", topic], lines.as_bytes());
+        assert!(output.status.success(), "{output:?}");
     }
 
     /// Waits until `cluster health` reports the expected problems, and returns them. Each text in `named` must occur in
     /// some problem. Each problem must contain a text from `named` or `beside`.
+    #[track_caller]
     pub fn until_named(&self, named: &[&str], beside: &[&str]) -> Vec<String> {
-        let began = monotonic();
-        loop {
+        eventually(&format!("the problems to be {named:?}"), || {
             let (code, health) = self.run(&["cluster", "health"]);
             let problems: Vec<String> =
                 serde_json::from_value(health["problems"].clone()).unwrap_or_default();
@@ -228,16 +196,14 @@ impl ThreeBrokers {
             if named.iter().all(is_named) && problems.iter().all(|problem| is_expected(&problem)) {
                 assert_eq!(code, Some(if named.is_empty() { 0 } else { 10 }));
                 assert_eq!(health["healthy"], named.is_empty());
-                return problems;
+                return Ok(problems);
             }
 
-            assert!(
-                began.elapsed() < WAIT_MAX,
-                "{named:?} is not what is wrong: {problems:#?}"
-            );
-        }
+            Err(problems)
+        })
     }
 
+    #[track_caller]
     pub fn until_healthy(&self) {
         self.until_named(&[], &[]);
     }
@@ -250,13 +216,16 @@ impl ThreeBrokers {
             .filter(|partition| partition["under_replicated"] == true)
             .count()
     }
+
+    fn cli(&self) -> Cli {
+        self.cluster.cli(&self.addresses.join(","))
+    }
 }
 
-impl Drop for ThreeBrokers {
-    fn drop(&mut self) {
-        for child in self.brokers.iter_mut().flatten() {
-            let _ = child.kill();
-            let _ = child.wait();
-        }
-    }
+fn node_id(node: usize) -> NodeId {
+    NodeId(u32::try_from(node).expect("few brokers"))
+}
+
+fn printed_text(output: Output) -> String {
+    String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned()
 }

@@ -1,7 +1,9 @@
 //! The Redis listener, and the CLI for Redis tables.
 
-use crate::common::Broker;
-use crate::common::three::{ThreeBrokers, WAIT_MAX, until_said};
+use crate::common::three::ThreeBrokers;
+use crate::common::{Broker, eventually_contains};
+use raftline_wait::TEST_TIMEOUT;
+use raftline_wait::eventually;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{Shutdown, TcpStream};
 use std::path::{Path, PathBuf};
@@ -25,8 +27,8 @@ fn address(data_dir: &Path) -> String {
 fn exchange(data_dir: &Path, input: impl AsRef<[u8]>) -> String {
     let mut socket = TcpStream::connect(address(data_dir)).unwrap();
     let mut replies = Vec::new();
-    socket.set_read_timeout(Some(WAIT_MAX)).unwrap();
-    socket.set_write_timeout(Some(WAIT_MAX)).unwrap();
+    socket.set_read_timeout(Some(TEST_TIMEOUT)).unwrap();
+    socket.set_write_timeout(Some(TEST_TIMEOUT)).unwrap();
     socket.write_all(input.as_ref()).unwrap();
     socket.shutdown(Shutdown::Write).unwrap();
     socket.read_to_end(&mut replies).unwrap();
@@ -38,10 +40,7 @@ fn exchange(data_dir: &Path, input: impl AsRef<[u8]>) -> String {
 }
 
 fn start() -> Broker {
-    let mut broker = Broker::start();
-    broker.kill();
-    broker.start_again(&["--redis", "127.0.0.1:0"]);
-    broker
+    Broker::start_with(&["--redis", "127.0.0.1:0"])
 }
 
 #[test]
@@ -171,8 +170,9 @@ fn the_table_commands_work_for_both_kinds_of_redis_table() {
         );
 
         let mut watch = broker.spawn(&words(&line("watch @ b -n 1")));
-        until_said("true", || {
-            (run("put @ b seen"), watch_has_ended(&watch)).1.to_string()
+        eventually("the watch to see a put", || {
+            run("put @ b seen");
+            watch_has_ended(&watch)
         });
 
         let mut row = String::new();
@@ -227,12 +227,11 @@ fn regions_split_by_size_and_clients_are_redirected_to_their_leaders() {
     let three = ThreeBrokers::start_all_with(1, &["--redis", "127.0.0.1:0"]);
     three.text(&words("table create redis --sharded --region-size 100KiB"));
     three.text(&words("bench table --table redis --keys 700 --duration 0"));
-    until_said("2 regions", || three.text(&words("table list")));
-    until_said("false", || {
-        three
+    eventually_contains("2 regions", || three.text(&words("table list")));
+    eventually("the split to end", || {
+        !three
             .text(&words("table describe redis"))
             .contains("splitting")
-            .to_string()
     });
     assert!(
         three
@@ -241,7 +240,7 @@ fn regions_split_by_size_and_clients_are_redirected_to_their_leaders() {
     );
     assert_eq!(three.run(&words("table describe redis")).1["keys"], 700);
 
-    until_said("one owner", || {
+    eventually_contains("one owner", || {
         let replies = [1, 2, 3].map(|node| exchange(&three.data_dir(node), "SET a 1\n"));
         let owner = replies
             .iter()

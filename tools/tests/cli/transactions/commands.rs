@@ -1,7 +1,7 @@
 //! Tests the commands and console views that show or end transactions.
 
-use crate::common::Broker;
-use crate::common::three::{ThreeBrokers, until_said};
+use crate::common::three::ThreeBrokers;
+use crate::common::{Broker, eventually_contains};
 use crate::transactions::{committed, in_time, producer, start, write};
 use raftline_client::*;
 use serde_json::{Value, json};
@@ -100,7 +100,7 @@ async fn readers_pass_markers_and_stop_at_an_open_transaction() {
         assert_eq!((&row["stable"], &row["end"]), (&json!(4), &json!(5)));
 
         let mut member = broker.spawn(&words("consume t --group g --isolation read-committed"));
-        let said = until_said("open-transaction", || {
+        let said = eventually_contains("open-transaction", || {
             run("explain lag g --window 1 -o json")
         });
         member.kill().unwrap();
@@ -272,14 +272,14 @@ async fn transaction_that_an_unsafe_recovery_lost_is_found_and_aborted() {
         );
 
         three.kill(3);
-        until_said("recovered: 1 of 1", || {
+        eventually_contains("recovered: 1 of 1", || {
             three.typing(
                 &["partition", "recover", &used, "--empty"],
                 "accept data loss",
             )
         });
 
-        let found = until_said("To abort", || {
+        let found = eventually_contains("To abort", || {
             three.text(&words("transaction find-hanging"))
         });
         let commands: Vec<_> = found

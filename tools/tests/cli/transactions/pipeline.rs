@@ -1,8 +1,10 @@
 //! Tests that consume-transform-produce loops write each result exactly once.
 
-use crate::common::three::{ThreeBrokers, WAIT_MAX};
+use crate::common::three::ThreeBrokers;
 use crate::transactions::{POLL, committed, in_time, producer, record, start, write};
 use raftline_client::*;
+use raftline_wait::TEST_TIMEOUT;
+use raftline_wait::eventually_async;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -54,18 +56,18 @@ async fn run_member(client: Client, id: &str, stop: Arc<AtomicBool>) {
 
 /// Waits until the group's offsets add up to `sum`.
 async fn until_committed(client: &Client, sum: u64) {
-    while client
-        .admin()
-        .committed_offsets("g", &[])
-        .await
-        .unwrap()
-        .iter()
-        .filter_map(|it| it.offset)
-        .sum::<u64>()
-        < sum
-    {
-        tokio::time::sleep(POLL).await;
-    }
+    eventually_async("the group's commits", async || {
+        client
+            .admin()
+            .committed_offsets("g", &[])
+            .await
+            .unwrap()
+            .iter()
+            .filter_map(|it| it.offset)
+            .sum::<u64>()
+            >= sum
+    })
+    .await;
 
     println!("the group has committed {sum} records");
 }
@@ -140,7 +142,7 @@ async fn copy_is_exact_despite_aborts_a_crash_a_rebalance_and_a_killed_broker() 
             assert_eq!(committed(&client, ("out", partition)).await, values);
         }
     });
-    let ended = tokio::time::timeout(2 * WAIT_MAX, scenario).await;
+    let ended = tokio::time::timeout(2 * TEST_TIMEOUT, scenario).await;
 
     assert!(ended.is_ok(), "the copy stalled:\n{}", diagnosis(&three));
 }

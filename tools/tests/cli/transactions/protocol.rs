@@ -8,6 +8,7 @@ use raftline_proto::batch::{self, BatchHeader, Builder, Codec};
 use raftline_proto::entry::ProducerBatch;
 use raftline_proto::ids::ProducerId;
 use raftline_proto::time::Timestamp;
+use raftline_wait::eventually_async;
 
 fn request(id: &str, producer: Option<ProducerIdentity>, base_sequence: u32) -> ProduceRequest {
     let mut builder = Builder::new(Codec::None);
@@ -49,17 +50,15 @@ async fn batches_keep_their_order_and_markers_are_hidden() {
             timeout_ms: 900_000,
             resumes: None,
         };
-        let producer = loop {
-            if let Some(producer) = stub
-                .init_transactions(init.clone())
+        let producer = eventually_async("a producer id", async || {
+            stub.init_transactions(init.clone())
                 .await
                 .unwrap()
                 .into_inner()
                 .producer
-            {
-                break Some(producer);
-            }
-        };
+        })
+        .await;
+        let producer = Some(producer);
 
         for (invalid, code) in [
             (request("", producer, 0), ErrorCode::InvalidBatch),

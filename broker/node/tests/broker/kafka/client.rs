@@ -1,7 +1,8 @@
 //! A low-level Kafka test client. It sends raw frames, or messages that the `kafka-protocol` crate encodes and decodes.
 #![allow(dead_code, reason = "every test takes what it needs")]
 
-use crate::common::{RunningBroker, TEST_TIMEOUT, configured};
+use crate::common::cluster::Cluster;
+use crate::common::{RunningBroker, TEST_TIMEOUT};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::fetch_response::PartitionData;
@@ -18,6 +19,7 @@ use raftline_broker::server::KAFKA_ADDRESS_FILE;
 use raftline_kafka::uuid::Uuid;
 use raftline_proto::batch::BatchHeader;
 use raftline_security::tls::{Duplex, connect};
+use std::fmt::Debug;
 use std::path::Path;
 use std::time::Duration;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
@@ -65,14 +67,7 @@ impl SingleBroker {
     /// Restarts the broker on the same data, and waits until every partition of `topic` has a leader.
     pub async fn restart(self, topic: &str) -> Self {
         self.broker.stop().await.unwrap();
-        let data_dir = self.directory.path().to_str().unwrap();
-        let addresses = ["--grpc", "127.0.0.1:0", "--kafka", "127.0.0.1:0"];
-        let args = [
-            &["--dev", "--data-dir", data_dir, "--http", "127.0.0.1:0"],
-            &addresses[..],
-        ]
-        .concat();
-        let mut broker = RunningBroker::start(configured(&args)).await;
+        let mut broker = crate::common::start_single_broker(self.directory.path(), &[]).await;
         crate::common::leaders(&mut broker.client, topic).await;
 
         let kafka = kafka_address(self.directory.path());
@@ -81,6 +76,26 @@ impl SingleBroker {
             kafka,
             directory: self.directory,
         }
+    }
+}
+
+impl Cluster {
+    /// Starts `size` brokers with Kafka listeners.
+    pub async fn start_kafka(directory: &Path, size: usize, more: &'static [&'static str]) -> Self {
+        Self::unstarted(directory, size, more)
+            .with_kafka()
+            .start_all()
+            .await
+    }
+
+    /// Returns a broker's Kafka address. Its id may have Kafka's signed type.
+    pub fn kafka(&self, node: impl TryInto<usize, Error: Debug>) -> String {
+        kafka_address(&self.directories[node.try_into().unwrap() - 1])
+    }
+
+    /// Opens a Kafka connection to a broker.
+    pub async fn connect(&self, node: impl TryInto<usize, Error: Debug>) -> Connection {
+        Connection::open(&self.kafka(node)).await
     }
 }
 

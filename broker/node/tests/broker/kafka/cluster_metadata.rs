@@ -1,8 +1,9 @@
 //! Tests that every broker returns accurate Metadata: a broker without a replica, a broker whose replica is offline, a
 //! broker that has just started, and the brokers on either side of a network partition.
 
-use crate::common::{RunningBroker, TEST_TIMEOUT, batch, configured};
-use crate::kafka::client::{Connection, kafka_address, name, only_produced, produce, text};
+use crate::common::batch;
+use crate::common::cluster::Cluster;
+use crate::kafka::client::{name, only_produced, produce, text};
 use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use kafka_protocol::messages::create_topics_request::{CreatableReplicaAssignment, CreatableTopic};
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
@@ -15,11 +16,11 @@ use kafka_protocol::messages::{
     DescribeConfigsRequest, IncrementalAlterConfigsRequest, InitProducerIdRequest, MetadataRequest,
     ProduceRequest,
 };
-use raftline_broker::free_addresses::free_addresses;
 use raftline_proto::api;
+use raftline_wait::eventually_async;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::copy_bidirectional;
@@ -82,113 +83,37 @@ impl LinkProxy {
     }
 }
 
-/// How the brokers reach each other.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Links {
-    Direct,
-    CanBeCut,
-}
+/// The proxies for all links between a cluster's brokers.
+struct Network(Vec<LinkProxy>);
 
-/// A cluster of brokers numbered from 1.
-struct Cluster {
-    directories: Vec<PathBuf>,
-    grpc: Vec<String>,
-    /// The proxies between the brokers. If this is empty, the brokers connect directly.
-    proxies: Vec<LinkProxy>,
-    extra_args: &'static [&'static str],
-    brokers: Vec<Option<RunningBroker>>,
-}
+impl Network {
+    /// Routes the links of a cluster through proxies. The cluster must not have started yet.
+    async fn interpose(cluster: &mut Cluster) -> Self {
+        let size = cluster.nodes.len();
+        let mut proxies = Vec::new();
 
-impl Cluster {
-    async fn start(directory: &Path, size: usize, more: &'static [&'static str]) -> Self {
-        Self::start_with_links(directory, size, more, Links::Direct).await
-    }
-
-    async fn start_with_links(
-        directory: &Path,
-        size: usize,
-        more: &'static [&'static str],
-        links: Links,
-    ) -> Self {
-        let grpc = free_addresses(size).unwrap();
-        let mut ways = Vec::new();
-        for from in (1..=size).filter(|_| links == Links::CanBeCut) {
+        for from in 1..=size {
             for to in (1..=size).filter(|to| *to != from) {
-                ways.push(LinkProxy::new(from, to, grpc[to - 1].clone()).await);
+                let proxy = LinkProxy::new(from, to, cluster.addresses[to - 1].clone()).await;
+                cluster.routes.insert((from, to), proxy.address.to_string());
+                proxies.push(proxy);
             }
         }
 
-        let directories = (1..=size)
-            .map(|node| directory.join(format!("n{node}")))
-            .collect();
-        let mut cluster = Self {
-            directories,
-            grpc,
-            proxies: ways,
-            extra_args: more,
-            brokers: Vec::new(),
-        };
-
-        for node in 1..=size {
-            cluster.brokers.push(None);
-            cluster.start_one(node).await;
-        }
-        cluster
-    }
-
-    async fn start_one(&mut self, node: usize) {
-        let id = node.to_string();
-        let address = |to: usize| match self
-            .proxies
-            .iter()
-            .find(|way| (way.from, way.to) == (node, to))
-        {
-            Some(way) => way.address.to_string(),
-            None => self.grpc[to - 1].clone(),
-        };
-
-        let size = self.grpc.len();
-        let peers: Vec<String> = (1..=size)
-            .map(|to| format!("--peer={to}={}", address(to)))
-            .collect();
-        let mut args = vec!["--cluster", "test", "--node-id", &id, "--workers", "1"];
-        args.extend([
-            "--kafka",
-            "127.0.0.1:0",
-            "--data-dir",
-            self.directories[node - 1].to_str().unwrap(),
-        ]);
-
-        args.extend(self.extra_args);
-        args.extend(peers.iter().map(String::as_str));
-        self.brokers[node - 1] = Some(RunningBroker::start(configured(&args)).await);
-    }
-
-    async fn stop_one(&mut self, node: usize) {
-        self.brokers[node - 1].take().unwrap().stop().await.unwrap();
-    }
-
-    async fn stop(mut self) {
-        for broker in self.brokers.iter_mut().filter_map(Option::take) {
-            broker.stop().await.unwrap();
-        }
+        Self(proxies)
     }
 
     /// Cuts every link between `side` and the other brokers.
     fn cut(&self, side: &BTreeSet<usize>) {
-        for way in self
-            .proxies
-            .iter()
-            .filter(|way| side.contains(&way.from) != side.contains(&way.to))
-        {
-            way.is_cut.send_replace(true);
+        for proxy in &self.0 {
+            if side.contains(&proxy.from) != side.contains(&proxy.to) {
+                proxy.is_cut.send_replace(true);
+            }
         }
     }
+}
 
-    async fn connect(&self, node: usize) -> Connection {
-        Connection::open(&kafka_address(&self.directories[node - 1])).await
-    }
-
+impl Cluster {
     /// Creates a topic. Returns its partitions once all brokers agree on each leader and report all replicas as in
     /// sync.
     async fn create(
@@ -197,7 +122,7 @@ impl Cluster {
         partitions: i32,
         replicas: i16,
     ) -> Vec<MetadataResponsePartition> {
-        let size = i32::try_from(self.brokers.len()).unwrap();
+        let size = i32::try_from(self.nodes.len()).unwrap();
         let placed = |partition: i32| {
             let replicas =
                 (0..i32::from(replicas)).map(|nth| BrokerId((partition + nth) % size + 1));
@@ -213,26 +138,19 @@ impl Cluster {
         let request = CreateTopicsRequest::default()
             .with_topics(vec![wanted])
             .with_timeout_ms(10_000);
-        let made = async {
-            loop {
-                let made = self
-                    .connect(1)
-                    .await
-                    .ask(7, &request)
-                    .await
-                    .topics
-                    .remove(0);
+        let made = eventually_async("all brokers to be known", async || {
+            let made = self
+                .connect(1)
+                .await
+                .ask(7, &request)
+                .await
+                .topics
+                .remove(0);
 
-                // `INVALID_REPLICA_ASSIGNMENT`: a broker has just started, and is not known everywhere yet.
-                if made.error_code != 39 {
-                    return made;
-                }
-            }
-        };
-
-        let made = timeout(TEST_TIMEOUT, made)
-            .await
-            .expect("all brokers are there");
+            // `INVALID_REPLICA_ASSIGNMENT`: a broker has just started, and is not known everywhere yet.
+            (made.error_code != 39).then_some(made)
+        })
+        .await;
         assert_eq!(made.error_code, 0, "{made:?}");
 
         self.agreed(topic, |partition| {
@@ -247,30 +165,23 @@ impl Cluster {
         topic: &str,
         holds: impl Fn(&MetadataResponsePartition) -> bool,
     ) -> Vec<MetadataResponsePartition> {
-        let mut last = Vec::new();
-        let agreed = async {
-            loop {
-                let mut seen = Vec::new();
-                for node in
-                    (1..=self.brokers.len()).filter(|node| self.brokers[*node - 1].is_some())
-                {
-                    seen.push(self.connect(node).await.described(topic).await.partitions);
-                }
-
-                let first = &seen[0];
-                if !first.is_empty()
-                    && seen.iter().all(|other| other == first)
-                    && first.iter().all(&holds)
-                {
-                    return first.clone();
-                }
-
-                last = seen;
+        eventually_async("the brokers to agree", async || {
+            let mut seen = Vec::new();
+            for node in (1..=self.nodes.len()).filter(|node| self.nodes[*node - 1].is_some()) {
+                seen.push(self.connect(node).await.described(topic).await.partitions);
             }
-        };
-        let found = timeout(TEST_TIMEOUT, agreed).await;
 
-        found.unwrap_or_else(|_| panic!("the brokers never agree: {last:#?}"))
+            let first = &seen[0];
+            if !first.is_empty()
+                && seen.iter().all(|other| other == first)
+                && first.iter().all(&holds)
+            {
+                return Ok(first.clone());
+            }
+
+            Err(seen)
+        })
+        .await
     }
 }
 
@@ -313,7 +224,7 @@ fn misplace_segment(directory: &Path) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn closed_replica_is_reported_offline_and_its_broker_still_knows_the_leader() {
     let directory = tempfile::tempdir().unwrap();
-    let mut cluster = Cluster::start(directory.path(), 3, &[]).await;
+    let mut cluster = Cluster::start_kafka(directory.path(), 3, &[]).await;
     let led = cluster.create("t", 1, 3).await.remove(0);
     let leader = usize::try_from(led.leader_id.0).unwrap();
 
@@ -329,9 +240,9 @@ async fn closed_replica_is_reported_offline_and_its_broker_still_knows_the_leade
     }
 
     let damaged = leader % 3 + 1;
-    cluster.stop_one(damaged).await;
+    cluster.stop_node(damaged).await;
     misplace_segment(&cluster.directories[damaged - 1]);
-    cluster.start_one(damaged).await;
+    cluster.start_node(damaged).await;
 
     let others: Vec<usize> = (1..=3).filter(|node| *node != damaged).collect();
     let told = cluster
@@ -351,13 +262,13 @@ async fn closed_replica_is_reported_offline_and_its_broker_still_knows_the_leade
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn restarted_broker_reports_no_guessed_leader_and_no_older_epoch() {
     let directory = tempfile::tempdir().unwrap();
-    let mut cluster = Cluster::start(directory.path(), 3, &[]).await;
+    let mut cluster = Cluster::start_kafka(directory.path(), 3, &[]).await;
     let led = cluster.create("alone", 3, 1).await;
     for node in [3, 2, 1] {
-        cluster.stop_one(node).await;
+        cluster.stop_node(node).await;
     }
     for node in [1, 2] {
-        cluster.start_one(node).await;
+        cluster.start_node(node).await;
     }
 
     let mut connection = cluster.connect(1).await;
@@ -396,13 +307,13 @@ async fn restarted_broker_reports_no_guessed_leader_and_no_older_epoch() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn isolated_broker_answers_metadata_without_waiting_for_leaders() {
     let directory = tempfile::tempdir().unwrap();
-    let mut cluster = Cluster::start(directory.path(), 3, &[]).await;
+    let mut cluster = Cluster::start_kafka(directory.path(), 3, &[]).await;
     cluster.create("t", 1, 3).await;
     for node in [3, 2, 1] {
-        cluster.stop_one(node).await;
+        cluster.stop_node(node).await;
     }
 
-    cluster.start_one(1).await;
+    cluster.start_node(1).await;
     cluster.connect(1).await.described("t").await;
 
     // Five seconds is kcat's default timeout.
@@ -426,10 +337,10 @@ async fn isolated_broker_answers_metadata_without_waiting_for_leaders() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn restarted_broker_learns_leader_epochs_from_its_peers() {
     let directory = tempfile::tempdir().unwrap();
-    let mut cluster = Cluster::start(directory.path(), 3, &[]).await;
+    let mut cluster = Cluster::start_kafka(directory.path(), 3, &[]).await;
     cluster.create("alone", 3, 1).await;
-    cluster.stop_one(3).await;
-    cluster.start_one(3).await;
+    cluster.stop_node(3).await;
+    cluster.start_node(3).await;
 
     let led = cluster
         .agreed("alone", |partition| partition.leader_id.0 > 0)
@@ -439,9 +350,9 @@ async fn restarted_broker_learns_leader_epochs_from_its_peers() {
         .find(|led| ids(&led.replica_nodes) == [3])
         .expect("broker 3 has one");
 
-    cluster.stop_one(3).await;
-    cluster.stop_one(1).await;
-    cluster.start_one(1).await;
+    cluster.stop_node(3).await;
+    cluster.stop_node(1).await;
+    cluster.start_node(1).await;
 
     // Broker 2 stayed up, and passes the epochs that it knows to broker 1.
     let told = cluster.agreed("alone", |partition| {
@@ -468,7 +379,9 @@ async fn restarted_broker_learns_leader_epochs_from_its_peers() {
 async fn clients_are_directed_to_a_majority_that_is_cut_off_from_the_other_brokers() {
     let directory = tempfile::tempdir().unwrap();
     let more = &["--broker-session-timeout-ms", "2000"];
-    let cluster = Cluster::start_with_links(directory.path(), 5, more, Links::CanBeCut).await;
+    let mut cluster = Cluster::unstarted(directory.path(), 5, more).with_kafka();
+    let network = Network::interpose(&mut cluster).await;
+    let cluster = cluster.start_all().await;
     let all = cluster.create("t", 5, 3).await;
 
     // Cut off the two followers. They form a majority, so the old leader has to step down.
@@ -480,53 +393,50 @@ async fn clients_are_directed_to_a_majority_that_is_cut_off_from_the_other_broke
         .collect();
     assert_eq!(side.len(), 2, "{led:?}");
 
-    cluster.cut(&side);
+    network.cut(&side);
     let others: Vec<usize> = (1..=5).filter(|node| !side.contains(node)).collect();
     let mut epochs = BTreeMap::new();
 
     // Act as a client that gets metadata only from the larger side, and follows it.
-    let led_there = async {
-        loop {
-            for by in &others {
-                let told = cluster
-                    .connect(*by)
-                    .await
-                    .described("t")
-                    .await
-                    .partitions
-                    .remove(0);
-                let before = epochs
-                    .insert(*by, told.leader_epoch)
-                    .unwrap_or(led.leader_epoch);
-                assert!(
-                    told.leader_epoch >= before,
-                    "broker {by} reported epoch {before}, then {told:?}"
+    eventually_async("the client to reach the majority", async || {
+        for by in &others {
+            let told = cluster
+                .connect(*by)
+                .await
+                .described("t")
+                .await
+                .partitions
+                .remove(0);
+            let before = epochs
+                .insert(*by, told.leader_epoch)
+                .unwrap_or(led.leader_epoch);
+            assert!(
+                told.leader_epoch >= before,
+                "broker {by} reported epoch {before}, then {told:?}"
+            );
+
+            let Ok(leader) = usize::try_from(told.leader_id.0) else {
+                continue;
+            };
+
+            let mut connection = cluster.connect(leader).await;
+            let request =
+                produce(-1, "t", led.partition_index, batch(0, &["a"])).with_timeout_ms(500);
+            let answer = only_produced(connection.ask::<ProduceRequest>(10, &request).await);
+            if answer.error_code == 0 {
+                assert!(side.contains(&leader), "{leader} has a majority");
+                assert_eq!(
+                    ids(&told.isr_nodes),
+                    [leader],
+                    "the larger side cannot know the leader's followers"
                 );
-
-                let Ok(leader) = usize::try_from(told.leader_id.0) else {
-                    continue;
-                };
-
-                let mut connection = cluster.connect(leader).await;
-                let request =
-                    produce(-1, "t", led.partition_index, batch(0, &["a"])).with_timeout_ms(500);
-                let answer = only_produced(connection.ask::<ProduceRequest>(10, &request).await);
-                if answer.error_code == 0 {
-                    assert!(side.contains(&leader), "{leader} has a majority");
-                    assert_eq!(
-                        ids(&told.isr_nodes),
-                        [leader],
-                        "the larger side cannot know the leader's followers"
-                    );
-                    return;
-                }
+                return true;
             }
         }
-    };
 
-    timeout(TEST_TIMEOUT, led_there)
-        .await
-        .expect("the client is led to the majority");
+        false
+    })
+    .await;
 
     // Idempotent producers can start on both sides, although only one side can reach the controller.
     let mut given = BTreeSet::new();
@@ -542,7 +452,10 @@ async fn clients_are_directed_to_a_majority_that_is_cut_off_from_the_other_broke
 
     // The cut-off brokers stay advertised for the whole network partition, even beyond the session timeout.
     let told_of = async {
+        let mut pace = tokio::time::interval(Duration::from_millis(50));
         loop {
+            pace.tick().await;
+
             for by in &others {
                 let mut connection = cluster.connect(*by).await;
                 let answer = connection
@@ -567,7 +480,7 @@ async fn clients_are_directed_to_a_majority_that_is_cut_off_from_the_other_broke
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn acknowledged_admin_change_is_visible_on_every_broker() {
     let directory = tempfile::tempdir().unwrap();
-    let cluster = Cluster::start(directory.path(), 3, &[]).await;
+    let cluster = Cluster::start_kafka(directory.path(), 3, &[]).await;
     cluster.create("t", 1, 3).await;
 
     let mut connections = Vec::new();
@@ -662,12 +575,12 @@ async fn acknowledged_admin_change_is_visible_on_every_broker() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn restarted_broker_knows_the_topics_created_while_it_was_down() {
     let directory = tempfile::tempdir().unwrap();
-    let mut cluster = Cluster::start(directory.path(), 3, &[]).await;
+    let mut cluster = Cluster::start_kafka(directory.path(), 3, &[]).await;
     cluster.create("t", 1, 3).await;
 
     for round in 0..6 {
         let away = round % 3 + 1;
-        cluster.stop_one(away).await;
+        cluster.stop_node(away).await;
         let topic = format!("made-{round}");
         let wanted = CreatableTopic::default()
             .with_name(name(&topic))
@@ -686,7 +599,7 @@ async fn restarted_broker_knows_the_topics_created_while_it_was_down() {
             .remove(0);
         assert_eq!(made.error_code, 0, "{made:?}");
 
-        cluster.start_one(away).await;
+        cluster.start_node(away).await;
 
         // Ask immediately after the start. Rounds alternate between describing the topic and committing an offset for
         // it.
@@ -702,7 +615,7 @@ async fn restarted_broker_knows_the_topics_created_while_it_was_down() {
                 auto_create: false,
                 consistency: 0,
             };
-            let broker = cluster.brokers[away - 1].as_mut().unwrap();
+            let broker = cluster.nodes[away - 1].as_mut().unwrap();
             let told = broker
                 .client
                 .metadata(request)
@@ -729,31 +642,28 @@ async fn restarted_broker_knows_the_topics_created_while_it_was_down() {
             ..api::CommitOffsetsRequest::default()
         };
 
-        let client = &mut cluster.brokers[away - 1].as_mut().unwrap().client;
-        let committed = async {
-            loop {
-                let committed = client
-                    .commit_offsets(request.clone())
-                    .await
-                    .unwrap()
-                    .into_inner();
-                assert_eq!(
-                    committed.failures,
-                    [],
-                    "round {round}: unknown to broker {away}"
-                );
+        let client = &mut cluster.nodes[away - 1].as_mut().unwrap().client;
+        eventually_async("the commit", async || {
+            let committed = client
+                .commit_offsets(request.clone())
+                .await
+                .unwrap()
+                .into_inner();
+            assert_eq!(
+                committed.failures,
+                [],
+                "round {round}: unknown to broker {away}"
+            );
 
-                // The group's coordinator may still be starting.
-                match committed.error.map(|error| error.code()) {
-                    None => return,
-                    Some(code) => assert_eq!(code, api::ErrorCode::Busy, "round {round}"),
-                }
+            // The group's coordinator may still be starting.
+            match committed.error.map(|error| error.code()) {
+                None => return true,
+                Some(code) => assert_eq!(code, api::ErrorCode::Busy, "round {round}"),
             }
-        };
 
-        timeout(TEST_TIMEOUT, committed)
-            .await
-            .expect("it is committed");
+            false
+        })
+        .await;
     }
 
     cluster.stop().await;

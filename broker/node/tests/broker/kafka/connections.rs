@@ -1,6 +1,6 @@
 //! Kafka connections: the order of responses, and the invalid input that closes a connection without affecting others.
 
-use crate::common::{TEST_TIMEOUT, batch, create};
+use crate::common::{batch, create};
 use crate::kafka::client::{Connection, SingleBroker, fetch, frame, name, produce, sized};
 use bytes::{BufMut, BytesMut};
 use kafka_protocol::messages::delete_topics_request::DeleteTopicState;
@@ -10,6 +10,7 @@ use kafka_protocol::messages::{
     ProduceRequest,
 };
 use raftline_kafka::limits::{FRAME_BYTES_MAX, REQUEST_ELEMENTS_MAX};
+use raftline_wait::eventually_async;
 use std::time::Duration;
 
 /// A well-behaved connection, used to check that the broker still works.
@@ -393,13 +394,11 @@ async fn multi_topic_change_completes_after_its_client_disconnects() {
     leaving.send(6, &request).await;
     drop(leaving);
     let mut connection = lone.connect().await;
-    let all_gone = async {
-        let all = MetadataRequest::default().with_topics(None);
-        while !connection.ask(9, &all).await.topics.is_empty() {}
-    };
-    tokio::time::timeout(TEST_TIMEOUT, all_gone)
-        .await
-        .expect("every topic of the request is deleted");
+    let all = MetadataRequest::default().with_topics(None);
+    eventually_async("the deletion of all topics", async || {
+        connection.ask(9, &all).await.topics.is_empty()
+    })
+    .await;
 
     // The same applies to topics that a Metadata request auto-creates.
     let wanted = topics
@@ -410,13 +409,10 @@ async fn multi_topic_change_completes_after_its_client_disconnects() {
     leaving.send(9, &request).await;
     drop(leaving);
 
-    let all_there = async {
-        let all = MetadataRequest::default().with_topics(None);
-        while connection.ask(9, &all).await.topics.len() < topics.len() {}
-    };
-    tokio::time::timeout(TEST_TIMEOUT, all_there)
-        .await
-        .expect("every topic of the request is created");
+    eventually_async("the creation of all topics", async || {
+        connection.ask(9, &all).await.topics.len() >= topics.len()
+    })
+    .await;
     lone.stop().await;
 }
 

@@ -1,6 +1,6 @@
 //! DeleteRecords: which records are deleted, what consumers and producers then see, and which requests are rejected.
 
-use crate::common::{TEST_TIMEOUT, batch, create};
+use crate::common::{batch, create};
 use crate::kafka::client::{Connection, SingleBroker, name, text};
 use kafka_protocol::messages::delete_records_request::{
     DeleteRecordsPartition, DeleteRecordsTopic,
@@ -9,7 +9,7 @@ use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListO
 use kafka_protocol::messages::{
     BrokerId, DeleteRecordsRequest, FindCoordinatorRequest, ListOffsetsRequest,
 };
-use tokio::time::timeout;
+use raftline_wait::eventually_async;
 
 /// Deletes the records below an offset in each partition. Returns each partition's error code and low watermark.
 async fn delete(
@@ -133,14 +133,13 @@ async fn invalid_deletions_are_rejected() {
         );
     }
 
-    let internal = async {
-        let request = FindCoordinatorRequest::default().with_key(text("group"));
-        while connection.ask(1, &request).await.error_code != 0 {}
-        delete(&mut connection, 2, "__consumer_offsets", &[(0, -1)]).await
-    };
-    let refused = timeout(TEST_TIMEOUT, internal)
-        .await
-        .expect("the internal topic is created");
+    let request = FindCoordinatorRequest::default().with_key(text("group"));
+    eventually_async("the internal topic", async || {
+        connection.ask(1, &request).await.error_code == 0
+    })
+    .await;
+
+    let refused = delete(&mut connection, 2, "__consumer_offsets", &[(0, -1)]).await;
     assert_eq!(refused, [(17, -1)]);
     assert_eq!(earliest(&mut connection).await, 0, "nothing was deleted");
 

@@ -1,7 +1,7 @@
 //! The consumer group APIs in every version. The test runs once per set of API versions, each time with a new group
 //! whose only member joins, commits and leaves.
 
-use crate::common::{TEST_TIMEOUT, create};
+use crate::common::create;
 use crate::kafka::client::{Connection, SingleBroker, name, text};
 use crate::kafka::every_version::served;
 use bytes::Bytes;
@@ -19,7 +19,7 @@ use kafka_protocol::messages::offset_fetch_request::{
 use kafka_protocol::messages::sync_group_request::SyncGroupRequestAssignment;
 use kafka_protocol::messages::*;
 use kafka_protocol::protocol::{Request, StrBytes};
-use tokio::time::timeout;
+use raftline_wait::eventually_async;
 
 /// The only member of a consumer group. Its `round` field selects the API versions that it uses.
 struct Member {
@@ -56,34 +56,31 @@ impl Member {
             request = request.with_coordinator_keys(vec![self.group.0.clone()]);
         }
 
-        let found = async {
-            loop {
-                let answer = self.connection.ask(version, &request).await;
-                let (error, node, port) = match answer.coordinators.first() {
-                    Some(found) => (found.error_code, found.node_id, found.port),
-                    None => (answer.error_code, answer.node_id, answer.port),
-                };
+        eventually_async("a coordinator", async || {
+            let answer = self.connection.ask(version, &request).await;
+            let (error, node, port) = match answer.coordinators.first() {
+                Some(found) => (found.error_code, found.node_id, found.port),
+                None => (answer.error_code, answer.node_id, answer.port),
+            };
+            assert_eq!(
+                answer.coordinators.len(),
+                usize::from(version >= 4),
+                "version {version}"
+            );
+
+            // Right after startup, no coordinator is available yet.
+            if error != 15 {
                 assert_eq!(
-                    answer.coordinators.len(),
-                    usize::from(version >= 4),
+                    (error, node, port > 0),
+                    (0, BrokerId(1), true),
                     "version {version}"
                 );
-
-                // Right after startup, no coordinator is available yet.
-                if error != 15 {
-                    assert_eq!(
-                        (error, node, port > 0),
-                        (0, BrokerId(1), true),
-                        "version {version}"
-                    );
-                    return;
-                }
+                return true;
             }
-        };
 
-        timeout(TEST_TIMEOUT, found)
-            .await
-            .expect("the group gets a coordinator");
+            false
+        })
+        .await;
     }
 
     /// Retries a request until the coordinator is available and has loaded its log.
@@ -93,17 +90,11 @@ impl Member {
         request: &R,
         error: impl Fn(&R::Response) -> i16,
     ) -> R::Response {
-        let answered = async {
-            loop {
-                let answer = self.connection.ask(version, request).await;
-                if !matches!(error(&answer), 14..=16) {
-                    return answer;
-                }
-            }
-        };
-        timeout(TEST_TIMEOUT, answered)
-            .await
-            .expect("the coordinator becomes available")
+        eventually_async("the coordinator", async || {
+            let answer = self.connection.ask(version, request).await;
+            (!matches!(error(&answer), 14..=16)).then_some(answer)
+        })
+        .await
     }
 
     async fn join(&mut self) {
@@ -503,17 +494,14 @@ async fn commit_may_use_the_epoch_before_a_concurrent_heartbeat() {
     assert_eq!((answer.error_code, answer.member_epoch), (0, 1));
 
     create(&mut lone.broker.client, "u", 1, &[]).await;
-    let moved = async {
-        while member
+    eventually_async("the new topic to advance the epoch", async || {
+        member
             .ask_until_available(1, &beat(1), |answer| answer.error_code)
             .await
             .member_epoch
-            == 1
-        {}
-    };
-    timeout(TEST_TIMEOUT, moved)
-        .await
-        .expect("the new topic advances the epoch");
+            != 1
+    })
+    .await;
     member.id = text("AAAAAAAAAAAAAAAAAAAAAQ");
 
     let one = OffsetCommitRequestPartition::default()

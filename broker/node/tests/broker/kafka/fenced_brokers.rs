@@ -1,98 +1,35 @@
 //! Tests fencing. A broker that is down disappears from clients' metadata after the session timeout, and reappears as
 //! soon as it is back. Also, a waiting fetch fails when the partition's leader epoch changes.
 
-use crate::common::{RunningBroker, TEST_TIMEOUT, batch, configured, create};
-use crate::kafka::client::{Connection, fetch, kafka_address, only_fetched, text};
+use crate::common::cluster::Cluster;
+use crate::common::{batch, create};
+use crate::kafka::client::{Connection, fetch, only_fetched, text};
 use kafka_protocol::messages::create_topics_request::CreatableTopic;
 use kafka_protocol::messages::{
     CreateTopicsRequest, DescribeClusterRequest, FetchRequest, FindCoordinatorRequest,
     MetadataRequest, MetadataResponse,
 };
-use raftline_broker::free_addresses::free_addresses;
 use raftline_proto::api;
+use raftline_wait::eventually_async;
 use std::collections::BTreeSet;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
-use tokio::time::timeout;
 
-/// Three brokers that can be stopped and restarted.
-struct RestartableCluster {
-    peers: Vec<String>,
-    directories: Vec<PathBuf>,
-    session_timeout_ms: &'static str,
-    brokers: Vec<Option<RunningBroker>>,
+/// Starts three brokers, each in a rack that is named after its id.
+async fn start_in_racks(directory: &Path, session_timeout_ms: &str) -> Cluster {
+    Cluster::unstarted(directory, 3, &[])
+        .with_kafka()
+        .with_args(|node| {
+            vec![
+                format!("--broker-session-timeout-ms={session_timeout_ms}"),
+                format!("--rack={node}"),
+            ]
+        })
+        .start_all()
+        .await
 }
 
-impl RestartableCluster {
-    async fn start(directory: &Path, session_timeout_ms: &'static str) -> Self {
-        let addresses = free_addresses(3).unwrap();
-        let peers = addresses
-            .iter()
-            .zip(1..)
-            .map(|(address, node)| format!("--peer={node}={address}"))
-            .collect();
-
-        let directories = (1..=3)
-            .map(|node| directory.join(format!("n{node}")))
-            .collect();
-        let brokers = vec![None, None, None];
-
-        let mut three = Self {
-            peers,
-            directories,
-            session_timeout_ms,
-            brokers,
-        };
-        for node in 1..=3 {
-            three.start_one(node).await;
-        }
-
-        three
-    }
-
-    async fn start_one(&mut self, node: usize) {
-        let id = node.to_string();
-        let mut args = vec!["--cluster", "test", "--node-id", &id, "--workers", "1"];
-        args.extend([
-            "--kafka",
-            "127.0.0.1:0",
-            "--data-dir",
-            self.directories[node - 1].to_str().unwrap(),
-        ]);
-
-        args.extend([
-            "--broker-session-timeout-ms",
-            self.session_timeout_ms,
-            "--rack",
-            &id,
-        ]);
-        args.extend(self.peers.iter().map(String::as_str));
-        self.brokers[node - 1] = Some(RunningBroker::start(configured(&args)).await);
-    }
-
-    async fn stop_one(&mut self, node: usize) {
-        self.brokers[node - 1].take().unwrap().stop().await.unwrap();
-    }
-
-    async fn stop(mut self) {
-        for broker in self.brokers.iter_mut().filter_map(Option::take) {
-            broker.stop().await.unwrap();
-        }
-    }
-
-    /// Returns a broker's Kafka address.
-    fn kafka(&self, node: usize) -> String {
-        kafka_address(&self.directories[node - 1])
-    }
-
-    async fn connect(&self, node: usize) -> Connection {
-        Connection::open(&self.kafka(node)).await
-    }
-
-    fn client(&self, node: usize) -> api::broker_client::BrokerClient<tonic::transport::Channel> {
-        self.brokers[node - 1].as_ref().unwrap().client.clone()
-    }
-
+impl Cluster {
     /// Polls broker `by` until its Metadata lists exactly the brokers `wanted`, at their current addresses.
     async fn listed(&self, by: usize, wanted: &[usize]) -> MetadataResponse {
         let wanted: BTreeSet<String> = wanted
@@ -100,18 +37,11 @@ impl RestartableCluster {
             .map(|node| format!("{node}={}", self.kafka(*node)))
             .collect();
         let mut connection = self.connect(by).await;
-        let listed = async {
-            loop {
-                let answer = metadata(&mut connection).await;
-                if advertised(&answer) == wanted {
-                    return answer;
-                }
-            }
-        };
-
-        timeout(TEST_TIMEOUT, listed)
-            .await
-            .unwrap_or_else(|_| panic!("broker {by} never lists {wanted:?}"))
+        eventually_async(&format!("broker {by} to list {wanted:?}"), async || {
+            let answer = metadata(&mut connection).await;
+            (advertised(&answer) == wanted).then_some(answer)
+        })
+        .await
     }
 }
 
@@ -155,7 +85,7 @@ async fn described(
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn broker_that_is_down_is_not_advertised_until_it_returns() {
     let directory = tempfile::tempdir().unwrap();
-    let mut three = RestartableCluster::start(directory.path(), "2000").await;
+    let mut three = start_in_racks(directory.path(), "2000").await;
     three.listed(1, &[1, 2, 3]).await;
     create(&mut three.client(1), "t", 3, &[]).await;
 
@@ -170,40 +100,28 @@ async fn broker_that_is_down_is_not_advertised_until_it_returns() {
         .with_timeout_ms(10_000);
     assert_eq!(connection.ask(7, &request).await.topics[0].error_code, 0);
 
-    let led = async {
-        loop {
-            let topic = connection.described("alone").await;
-            let leaders: BTreeSet<i32> =
-                topic.partitions.iter().map(|led| led.leader_id.0).collect();
-            if leaders == BTreeSet::from([1, 2, 3]) {
-                return;
-            }
-        }
-    };
-
-    timeout(TEST_TIMEOUT, led)
-        .await
-        .expect("each broker leads one");
+    eventually_async("each broker to lead a partition", async || {
+        let topic = connection.described("alone").await;
+        let leaders: BTreeSet<i32> = topic.partitions.iter().map(|led| led.leader_id.0).collect();
+        leaders == BTreeSet::from([1, 2, 3])
+    })
+    .await;
 
     let groups: Vec<_> = (0..50)
         .map(|group| text(&format!("group-{group}")))
         .collect();
     let coordinators = FindCoordinatorRequest::default().with_coordinator_keys(groups);
-    let found = async {
-        while connection
+    eventually_async("all coordinators", async || {
+        connection
             .ask(4, &coordinators)
             .await
             .coordinators
             .iter()
-            .any(|found| found.error_code != 0)
-        {}
-    };
+            .all(|found| found.error_code == 0)
+    })
+    .await;
 
-    timeout(TEST_TIMEOUT, found)
-        .await
-        .expect("all groups have coordinators");
-
-    three.stop_one(3).await;
+    three.stop_node(3).await;
     for by in [1, 2] {
         let answer = three.listed(by, &[1, 2]).await;
         assert!(
@@ -276,7 +194,7 @@ async fn broker_that_is_down_is_not_advertised_until_it_returns() {
     }
 
     // The broker returns on a different port.
-    three.start_one(3).await;
+    three.start_node(3).await;
     for by in 1..=3 {
         three.listed(by, &[1, 2, 3]).await;
         let brokers = described(&mut three.connect(by).await, 2, true).await;
@@ -289,27 +207,20 @@ async fn broker_that_is_down_is_not_advertised_until_it_returns() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn broker_without_a_majority_advertises_all_known_brokers() {
     let directory = tempfile::tempdir().unwrap();
-    let mut three = RestartableCluster::start(directory.path(), "2000").await;
+    let mut three = start_in_racks(directory.path(), "2000").await;
     let all = advertised(&three.listed(1, &[1, 2, 3]).await);
-    three.stop_one(3).await;
+    three.stop_node(3).await;
     three.listed(1, &[1, 2]).await;
-    three.stop_one(2).await;
+    three.stop_node(2).await;
 
     // Broker 2 may still return within its session. After that, broker 1 cannot know whether the others are down or it
     // is cut off itself.
     let mut connection = three.connect(1).await;
-    let cut_off = async {
-        loop {
-            let answer = metadata(&mut connection).await;
-            if advertised(&answer) == all {
-                return answer;
-            }
-        }
-    };
-
-    let answer = timeout(TEST_TIMEOUT, cut_off)
-        .await
-        .expect("broker 1 advertises all brokers again");
+    let answer = eventually_async("broker 1 to advertise all brokers", async || {
+        let answer = metadata(&mut connection).await;
+        (advertised(&answer) == all).then_some(answer)
+    })
+    .await;
     assert_eq!(
         answer.controller_id.0, 1,
         "without a controller, broker 1 names itself"
@@ -322,13 +233,13 @@ async fn broker_without_a_majority_advertises_all_known_brokers() {
 async fn restarted_broker_advertises_peers_that_it_has_not_heard_from_yet() {
     let directory = tempfile::tempdir().unwrap();
     // The session timeout is longer than any test, so a peer that has been silent since startup is not fenced.
-    let mut three = RestartableCluster::start(directory.path(), "600000").await;
+    let mut three = start_in_racks(directory.path(), "600000").await;
     let all = advertised(&three.listed(1, &[1, 2, 3]).await);
     for node in 1..=3 {
-        three.stop_one(node).await;
+        three.stop_node(node).await;
     }
     for node in 1..=2 {
-        three.start_one(node).await;
+        three.start_node(node).await;
     }
 
     let mut connection = three.connect(1).await;
@@ -350,7 +261,7 @@ async fn a_fetch_that_waits_on_a_follower_is_fenced_when_the_leader_changes() {
     const FENCED_LEADER_EPOCH: i16 = 74;
 
     let directory = tempfile::tempdir().unwrap();
-    let mut three = RestartableCluster::start(directory.path(), "9000").await;
+    let mut three = start_in_racks(directory.path(), "9000").await;
     three.listed(1, &[1, 2, 3]).await;
     create(&mut three.client(1), "t", 1, &[]).await;
 
@@ -368,41 +279,34 @@ async fn a_fetch_that_waits_on_a_follower_is_fenced_when_the_leader_changes() {
     let mut request = fetch("t", &[(0, 0, i32::MAX)]).with_rack_id(text(&follower.to_string()));
 
     request.topics[0].partitions[0].current_leader_epoch = led.leader_epoch;
-    let serves = async {
-        while only_fetched(consumer.ask(12, &request.clone().with_max_wait_ms(0)).await).error_code
-            != 0
-        {}
-    };
-    timeout(TEST_TIMEOUT, serves)
-        .await
-        .expect("the follower serves its rack");
+    eventually_async("the follower to serve its rack", async || {
+        only_fetched(consumer.ask(12, &request.clone().with_max_wait_ms(0)).await).error_code == 0
+    })
+    .await;
 
     let waiting = consumer
         .send(12, &request.with_min_bytes(1).with_max_wait_ms(30_000))
         .await;
     assert!(consumer.is_silent_for(Duration::from_millis(50)).await);
 
-    three.stop_one(leader).await;
-    let written = async {
-        loop {
-            let now = usize::try_from(producer.described("t").await.partitions[0].leader_id.0);
-            if let Some(now) = now.ok().filter(|now| *now != leader)
-                && three
-                    .connect(now)
-                    .await
-                    .produce(9, "t", 0, batch(0, &["a"]))
-                    .await
-                    .error_code
-                    == 0
-            {
-                break;
-            }
+    three.stop_node(leader).await;
+    eventually_async("another leader", async || {
+        let now = usize::try_from(producer.described("t").await.partitions[0].leader_id.0);
+        if let Some(now) = now.ok().filter(|now| *now != leader)
+            && three
+                .connect(now)
+                .await
+                .produce(9, "t", 0, batch(0, &["a"]))
+                .await
+                .error_code
+                == 0
+        {
+            return true;
         }
-    };
 
-    timeout(TEST_TIMEOUT, written)
-        .await
-        .expect("another broker leads");
+        false
+    })
+    .await;
 
     let answer = only_fetched(consumer.answer::<FetchRequest>(12, waiting).await);
     assert_eq!(answer.error_code, FENCED_LEADER_EPOCH, "{answer:?}");
@@ -419,13 +323,13 @@ async fn broker_with_stale_metadata_does_not_report_topics_as_unknown() {
     const NOT_LEADER_OR_FOLLOWER: i16 = 6;
 
     let directory = tempfile::tempdir().unwrap();
-    let mut three = RestartableCluster::start(directory.path(), "9000").await;
+    let mut three = start_in_racks(directory.path(), "9000").await;
     three.listed(1, &[1, 2, 3]).await;
     for node in 1..=3 {
-        three.stop_one(node).await;
+        three.stop_node(node).await;
     }
 
-    three.start_one(1).await;
+    three.start_node(1).await;
     let mut connection = three.connect(1).await;
     assert_eq!(
         connection

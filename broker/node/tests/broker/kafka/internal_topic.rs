@@ -1,6 +1,6 @@
 //! The internal topic `__consumer_offsets`. Clients can describe and read it, but cannot damage it.
 
-use crate::common::{ProduceStream, TEST_TIMEOUT, batch};
+use crate::common::{ProduceStream, batch};
 use crate::kafka::client::{Connection, SingleBroker, name, produce, produce_by_id, text};
 use crate::kafka::every_version::served;
 use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
@@ -21,7 +21,7 @@ use kafka_protocol::messages::*;
 use raftline_kafka::uuid::Uuid;
 use raftline_proto::api::{self, ErrorCode};
 use raftline_shard::limits::GROUP_PARTITIONS;
-use tokio::time::timeout;
+use raftline_wait::eventually_async;
 
 pub const INTERNAL: &str = "__consumer_offsets";
 const TOPIC: i8 = 2;
@@ -133,14 +133,12 @@ async fn client_writes_to_the_internal_topic_are_rejected_and_coordinators_reloa
     let lone = SingleBroker::with_topic("t", 1).await;
     let mut connection = lone.connect().await;
     let partitions = i32::try_from(named(&mut connection).await.partitions.len()).unwrap();
-    let coordinated = async {
-        for group in groups() {
-            while commit(&mut connection, &group, 7).await != 0 {}
-        }
-    };
-    timeout(TEST_TIMEOUT, coordinated)
-        .await
-        .expect("every group has a coordinator");
+    for group in groups() {
+        eventually_async("the commit", async || {
+            commit(&mut connection, &group, 7).await == 0
+        })
+        .await;
+    }
 
     let id = connection.topic_id(INTERNAL).await;
     for version in 3..=13 {
@@ -175,19 +173,17 @@ async fn client_writes_to_the_internal_topic_are_rejected_and_coordinators_reloa
 
     let lone = lone.restart("t").await;
     let mut connection = lone.connect().await;
-    let everywhere = async {
-        for group in groups() {
-            // Codes 14 to 16: the coordinator is loading its log, or has no leader yet.
-            while let Err(error) = committed(&mut connection, &group).await {
-                assert!(matches!(error, 14..=16), "{group}: {error}");
-            }
-            assert_eq!(committed(&mut connection, &group).await, Ok(7), "{group}");
-        }
-    };
 
-    timeout(TEST_TIMEOUT, everywhere)
-        .await
-        .expect("every coordinator has read its log");
+    for group in groups() {
+        // Codes 14 to 16: the coordinator is loading its log, or has no leader yet.
+        let offset = eventually_async("the coordinator to load its log", async || {
+            committed(&mut connection, &group)
+                .await
+                .inspect_err(|error| assert!(matches!(error, 14..=16), "{group}: {error}"))
+        })
+        .await;
+        assert_eq!(offset, 7, "{group}");
+    }
     lone.stop().await;
 }
 

@@ -1,101 +1,43 @@
 //! Leader hints in `NOT_LEADER_OR_FOLLOWER` and `FENCED_LEADER_EPOCH` errors (KIP-951), on three brokers.
 
-use crate::common::{RunningBroker, TEST_TIMEOUT, batch, configured, create};
-use crate::kafka::client::{
-    Connection, fetch, fetch_by_id, kafka_address, only_produced, produce, produce_by_id, text,
-};
+use crate::common::cluster::Cluster;
+use crate::common::{batch, create};
+use crate::kafka::client::{fetch, fetch_by_id, only_produced, produce, produce_by_id, text};
 use kafka_protocol::messages::{BrokerId, FetchRequest, OffsetFetchRequest, ProduceRequest};
-use raftline_broker::free_addresses::free_addresses;
 use raftline_kafka::uuid::Uuid;
 use raftline_proto::api::{CommitOffsetsRequest, CommittedOffset, TransferRequest};
-use std::path::{Path, PathBuf};
-use tokio::time::timeout;
+use raftline_wait::eventually_async;
 
-/// Three brokers with Kafka listeners.
-pub struct ThreeBrokers {
-    pub brokers: Vec<RunningBroker>,
-    /// Each broker's Kafka address.
-    kafka: Vec<String>,
-}
-
-impl ThreeBrokers {
-    pub async fn start(directory: &Path) -> Self {
-        let addresses = free_addresses(3).unwrap();
-        let peers: Vec<String> = addresses
-            .iter()
-            .zip(1..)
-            .map(|(address, node)| format!("--peer={node}={address}"))
-            .collect();
-
-        let directories: Vec<PathBuf> = (1..=3)
-            .map(|node| directory.join(format!("n{node}")))
-            .collect();
-        let mut brokers = Vec::new();
-        let mut kafka = Vec::new();
-
-        for (data_dir, node) in directories.iter().zip(1..) {
-            let id = i32::to_string(&node);
-            let mut args = vec!["--cluster", "test", "--node-id", &id, "--workers", "1"];
-            args.extend([
-                "--kafka",
-                "127.0.0.1:0",
-                "--data-dir",
-                data_dir.to_str().unwrap(),
-            ]);
-
-            args.extend(peers.iter().map(String::as_str));
-            brokers.push(RunningBroker::start(configured(&args)).await);
-            kafka.push(kafka_address(data_dir));
-        }
-
-        Self { brokers, kafka }
-    }
-
+impl Cluster {
     /// Waits until all brokers agree on the leader of partition 0 of `t`. Returns the leader, its epoch and the topic's
     /// id.
     pub async fn leader(&self) -> (i32, i32, Uuid) {
-        let agreed = async {
-            loop {
-                let mut seen = Vec::new();
-                for address in &self.kafka {
-                    let topic = Connection::open(address).await.described("t").await;
-                    let partition = topic.partitions.first();
-                    seen.push(
-                        partition.map(|led| (led.leader_id.0, led.leader_epoch, topic.topic_id)),
-                    );
-                }
-
-                if let Some(leader) = seen[0]
-                    && leader.0 > 0
-                    && seen.iter().all(|other| *other == Some(leader))
-                {
-                    return leader;
-                }
+        eventually_async("agreement on a leader", async || {
+            let mut seen = Vec::new();
+            for node in 1..=self.nodes.len() {
+                let topic = self.connect(node).await.described("t").await;
+                let partition = topic.partitions.first();
+                seen.push(partition.map(|led| (led.leader_id.0, led.leader_epoch, topic.topic_id)));
             }
-        };
 
-        timeout(TEST_TIMEOUT, agreed)
-            .await
-            .expect("all agree on a leader")
-    }
+            if let Some(leader) = seen[0]
+                && leader.0 > 0
+                && seen.iter().all(|other| *other == Some(leader))
+            {
+                return Some(leader);
+            }
 
-    /// Opens a Kafka connection to a broker.
-    pub async fn connect(&self, node: i32) -> Connection {
-        Connection::open(&self.kafka[usize::try_from(node).unwrap() - 1]).await
-    }
-
-    pub async fn stop(self) {
-        for broker in self.brokers {
-            broker.stop().await.unwrap();
-        }
+            None
+        })
+        .await
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn follower_names_the_leader_and_its_endpoint() {
     let directory = tempfile::tempdir().unwrap();
-    let three = ThreeBrokers::start(directory.path()).await;
-    let mut client = three.brokers[0].client.clone();
+    let three = Cluster::start_kafka(directory.path(), 3, &[]).await;
+    let mut client = three.client(1);
     create(&mut client, "t", 1, &[]).await;
 
     let (leader, epoch, id) = three.leader().await;
@@ -146,18 +88,11 @@ async fn follower_names_the_leader_and_its_endpoint() {
         None
     );
 
-    let moved = async {
-        loop {
-            let (leader, later, _) = three.leader().await;
-            if leader == to {
-                return later;
-            }
-        }
-    };
-
-    let later = timeout(TEST_TIMEOUT, moved)
-        .await
-        .expect("it is handed over");
+    let later = eventually_async("the transfer", async || {
+        let (leader, later, _) = three.leader().await;
+        (leader == to).then_some(later)
+    })
+    .await;
     assert!(later > epoch);
 
     let mut connection = three.connect(to).await;
@@ -174,26 +109,22 @@ async fn follower_names_the_leader_and_its_endpoint() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn partition_without_a_majority_has_no_leader() {
     let directory = tempfile::tempdir().unwrap();
-    let mut three = ThreeBrokers::start(directory.path()).await;
-    create(&mut three.brokers[0].client.clone(), "t", 1, &[]).await;
+    let mut three = Cluster::start_kafka(directory.path(), 3, &[]).await;
+    create(&mut three.client(1), "t", 1, &[]).await;
 
     let (_, epoch, id) = three.leader().await;
-    for _ in 0..2 {
-        three.brokers.pop().unwrap().stop().await.unwrap();
+    for node in [3, 2] {
+        three.stop_node(node).await;
     }
 
     let mut connection = three.connect(1).await;
-    let unled = async {
-        loop {
-            let partition = connection.described("t").await.partitions.remove(0);
-            // The broker may remain leader for a while. The epoch never decreases.
-            assert!(partition.leader_epoch >= epoch);
-            if partition.leader_id.0 == -1 {
-                return partition;
-            }
-        }
-    };
-    let partition = timeout(TEST_TIMEOUT, unled).await.expect("it notices");
+    let partition = eventually_async("the partition to lose its leader", async || {
+        let partition = connection.described("t").await.partitions.remove(0);
+        // The broker may remain leader for a while. The epoch never decreases.
+        assert!(partition.leader_epoch >= epoch);
+        (partition.leader_id.0 == -1).then_some(partition)
+    })
+    .await;
 
     assert_eq!(
         (partition.error_code, partition.replica_nodes.len()),
@@ -224,8 +155,8 @@ async fn partition_without_a_majority_has_no_leader() {
     three.stop().await;
 }
 
-fn expected(three: &ThreeBrokers, leader: i32, is_told: bool) -> Vec<String> {
-    let address = &three.kafka[usize::try_from(leader).unwrap() - 1];
+fn expected(three: &Cluster, leader: i32, is_told: bool) -> Vec<String> {
+    let address = &three.kafka(leader);
     if is_told {
         vec![format!("{leader}={address}")]
     } else {
@@ -234,7 +165,7 @@ fn expected(three: &ThreeBrokers, leader: i32, is_told: bool) -> Vec<String> {
 }
 
 fn assert_refused(
-    three: &ThreeBrokers,
+    three: &Cluster,
     version: i16,
     answer: &kafka_protocol::messages::FetchResponse,
     error: i16,
@@ -274,8 +205,8 @@ fn assert_refused(
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn out_of_range_error_is_returned_together_with_available_records() {
     let directory = tempfile::tempdir().unwrap();
-    let three = ThreeBrokers::start(directory.path()).await;
-    create(&mut three.brokers[0].client.clone(), "t", 1, &[]).await;
+    let three = Cluster::start_kafka(directory.path(), 3, &[]).await;
+    create(&mut three.client(1), "t", 1, &[]).await;
 
     let mut connection = three.connect(three.leader().await.0).await;
     assert_eq!(
@@ -304,8 +235,8 @@ async fn out_of_range_error_is_returned_together_with_available_records() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn any_broker_serves_offset_fetch() {
     let directory = tempfile::tempdir().unwrap();
-    let mut three = ThreeBrokers::start(directory.path()).await;
-    create(&mut three.brokers[0].client, "t", 1, &[]).await;
+    let three = Cluster::start_kafka(directory.path(), 3, &[]).await;
+    create(&mut three.client(1), "t", 1, &[]).await;
     three.leader().await;
 
     let offsets = vec![CommittedOffset {
@@ -322,31 +253,29 @@ async fn any_broker_serves_offset_fetch() {
     let fetch = OffsetFetchRequest::default()
         .with_group_id(text("g").into())
         .with_topics(None);
-    let told = async {
-        while three.brokers[0]
-            .client
+    eventually_async("the commit", async || {
+        three
+            .client(1)
             .commit_offsets(commit.clone())
             .await
             .unwrap()
             .into_inner()
             .error
-            .is_some()
-        {}
+            .is_none()
+    })
+    .await;
 
-        for node in 1..=3 {
-            let mut connection = three.connect(node).await;
-            let mut answer = connection.ask(7, &fetch).await;
-            // The coordinator is loading, or this broker does not know the offsets topic yet.
-            while [14, 15].contains(&answer.error_code) {
-                answer = connection.ask(7, &fetch).await;
-            }
-            assert_eq!(answer.error_code, 0, "node {node}");
-            assert_eq!(answer.topics[0].partitions[0].committed_offset, 7);
-        }
-    };
-
-    timeout(TEST_TIMEOUT, told).await.unwrap();
-    for broker in three.brokers {
-        broker.stop().await.unwrap();
+    for node in 1..=3 {
+        let mut connection = three.connect(node).await;
+        // The coordinator is loading, or this broker does not know the offsets topic yet.
+        let answer = eventually_async("the coordinator", async || {
+            let answer = connection.ask(7, &fetch).await;
+            (![14, 15].contains(&answer.error_code)).then_some(answer)
+        })
+        .await;
+        assert_eq!(answer.error_code, 0, "node {node}");
+        assert_eq!(answer.topics[0].partitions[0].committed_offset, 7);
     }
+
+    three.stop().await;
 }

@@ -1,63 +1,40 @@
 //! Multiple listeners: every response that contains broker addresses gives those of the listener that the client used.
 
-use crate::common::{RunningBroker, TEST_TIMEOUT, batch, configured, create};
+use crate::common::cluster::Cluster;
+use crate::common::{batch, create};
 use crate::kafka::client::{Connection, only_produced, produce, text};
 use kafka_protocol::messages::{
     DescribeClusterRequest, FindCoordinatorRequest, MetadataRequest, MetadataResponse,
     ProduceRequest,
 };
-use raftline_broker::free_addresses::free_addresses;
 use raftline_proto::api::TransferRequest;
+use raftline_wait::eventually_async;
 use std::collections::BTreeSet;
-use std::path::{Path, PathBuf};
-use tokio::time::timeout;
-
-/// Three brokers with an `inside` listener. Only the first two also have an `outside` listener, which advertises
-/// another host name.
-struct TwoListenerCluster {
-    brokers: Vec<RunningBroker>,
-    directories: Vec<PathBuf>,
-}
+use std::path::Path;
 
 const OUTSIDE_ALSO: [usize; 2] = [1, 2];
 
-impl TwoListenerCluster {
-    async fn start(directory: &Path) -> Self {
-        let addresses = free_addresses(3).unwrap();
-        let peers: Vec<String> = addresses
-            .iter()
-            .zip(1..)
-            .map(|(address, node)| format!("--peer={node}={address}"))
-            .collect();
-
-        let directories: Vec<PathBuf> = (1..=3)
-            .map(|node| directory.join(format!("n{node}")))
-            .collect();
-        let mut brokers = Vec::new();
-
-        for (data_dir, node) in directories.iter().zip(1_usize..) {
-            let id = node.to_string();
-            let told = format!("outside=node{node}.example:1{node}092");
-            let mut args = vec!["--cluster", "test", "--node-id", &id, "--workers", "1"];
-            args.extend(["--data-dir", data_dir.to_str().unwrap()]);
-
-            if OUTSIDE_ALSO.contains(&node) {
-                let both = "inside=127.0.0.1:0,OUTSIDE=PLAINTEXT://127.0.0.1:0";
-                args.extend(["--kafka", both, "--advertise-kafka", &told]);
-            } else {
-                args.extend(["--kafka", "INSIDE=127.0.0.1:0"]);
-            }
-
-            args.extend(peers.iter().map(String::as_str));
-            brokers.push(RunningBroker::start(configured(&args)).await);
+/// Starts three brokers with an `inside` listener. Only the first two also have an `outside` listener, which advertises
+/// another host name.
+async fn start_with_two_listeners(directory: &Path) -> Cluster {
+    let listeners = |node| {
+        if OUTSIDE_ALSO.contains(&node) {
+            vec![
+                "--kafka=inside=127.0.0.1:0,OUTSIDE=PLAINTEXT://127.0.0.1:0".to_owned(),
+                format!("--advertise-kafka=outside=node{node}.example:1{node}092"),
+            ]
+        } else {
+            vec!["--kafka=INSIDE=127.0.0.1:0".to_owned()]
         }
+    };
 
-        Self {
-            brokers,
-            directories,
-        }
-    }
+    Cluster::unstarted(directory, 3, &[])
+        .with_args(listeners)
+        .start_all()
+        .await
+}
 
+impl Cluster {
     /// Returns the address that a broker's listener is bound to.
     fn bound(&self, node: usize, listener: &str) -> String {
         let file = if OUTSIDE_ALSO.contains(&node) {
@@ -71,7 +48,7 @@ impl TwoListenerCluster {
             .to_owned()
     }
 
-    async fn connect(&self, node: usize, listener: &str) -> Connection {
+    async fn connect_to_listener(&self, node: usize, listener: &str) -> Connection {
         Connection::open(&self.bound(node, listener)).await
     }
 
@@ -105,8 +82,8 @@ fn advertised(answer: &MetadataResponse) -> BTreeSet<String> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn client_gets_the_addresses_of_the_listener_that_it_used() {
     let directory = tempfile::tempdir().unwrap();
-    let three = TwoListenerCluster::start(directory.path()).await;
-    let mut client = three.brokers[0].client.clone();
+    let three = start_with_two_listeners(directory.path()).await;
+    let mut client = three.client(1);
     create(&mut client, "t", 1, &[]).await;
 
     for (node, listener) in [
@@ -117,19 +94,12 @@ async fn client_gets_the_addresses_of_the_listener_that_it_used() {
         (2, "outside"),
     ] {
         let all = three.all(listener);
-        let mut connection = three.connect(node, listener).await;
-        let complete = async {
-            loop {
-                let answer = metadata(&mut connection, 12).await;
-                if advertised(&answer) == all {
-                    return;
-                }
-            }
-        };
-
-        timeout(TEST_TIMEOUT, complete)
-            .await
-            .unwrap_or_else(|_| panic!("{node} {listener}: never {all:?}"));
+        let mut connection = three.connect_to_listener(node, listener).await;
+        eventually_async(&format!("{node} {listener} to list {all:?}"), async || {
+            let answer = metadata(&mut connection, 12).await;
+            advertised(&answer) == all
+        })
+        .await;
 
         let described = connection
             .ask(1, &DescribeClusterRequest::default().with_endpoint_type(1))
@@ -141,45 +111,35 @@ async fn client_gets_the_addresses_of_the_listener_that_it_used() {
             .collect();
         assert_eq!(described, all, "{node} {listener}");
 
-        let found = async {
-            loop {
-                let request =
-                    FindCoordinatorRequest::default().with_coordinator_keys(vec![text("g")]);
-                let found = connection.ask(4, &request).await.coordinators.remove(0);
-                if found.error_code == 0 {
-                    let found = format!("{}={}:{}", found.node_id.0, &*found.host, found.port);
-                    assert!(all.contains(&found), "{node} {listener}: {found}");
-                    return;
-                }
-
-                // The internal topic has no leaders yet. From outside, this is permanent if broker 3 leads the group's
-                // partition.
-                assert_eq!(found.error_code, 15);
-
-                if listener == "outside" {
-                    return;
-                }
+        eventually_async("a coordinator", async || {
+            let request = FindCoordinatorRequest::default().with_coordinator_keys(vec![text("g")]);
+            let found = connection.ask(4, &request).await.coordinators.remove(0);
+            if found.error_code == 0 {
+                let found = format!("{}={}:{}", found.node_id.0, &*found.host, found.port);
+                assert!(all.contains(&found), "{node} {listener}: {found}");
+                return true;
             }
-        };
 
-        timeout(TEST_TIMEOUT, found)
-            .await
-            .expect("a coordinator is found");
+            // The internal topic has no leaders yet. From outside, this is permanent if broker 3 leads the group's
+            // partition.
+            assert_eq!(found.error_code, 15);
+
+            listener == "outside"
+        })
+        .await;
     }
 
     check_leader_visibility(&three).await;
-    for broker in three.brokers {
-        broker.stop().await.unwrap();
-    }
+    three.stop().await;
 }
 
 /// Moves the leadership to the broker that lacks the `outside` listener, and then to a broker that has it. Checks the
 /// responses on both listeners each time.
-async fn check_leader_visibility(three: &TwoListenerCluster) {
+async fn check_leader_visibility(three: &Cluster) {
     for to in [3_usize, 1] {
         lead(three, to).await;
         for (node, listener) in [(2, "inside"), (2, "outside")] {
-            let mut connection = three.connect(node, listener).await;
+            let mut connection = three.connect_to_listener(node, listener).await;
             let is_reached = listener == "inside" || OUTSIDE_ALSO.contains(&to);
             for version in [5, 6, 12] {
                 let answer = metadata(&mut connection, version).await;
@@ -221,27 +181,20 @@ async fn check_leader_visibility(three: &TwoListenerCluster) {
 }
 
 /// Transfers partition 0 of `t` to broker `to`, and waits until broker 2 knows the new leader.
-async fn lead(three: &TwoListenerCluster, to: usize) {
+async fn lead(three: &Cluster, to: usize) {
     let to_node = Some(u32::try_from(to).unwrap());
-    let mut inside = three.connect(2, "inside").await;
-    let moved = async {
-        loop {
-            for broker in &three.brokers {
-                let request = TransferRequest {
-                    topic: "t".to_owned(),
-                    partition: 0,
-                    to_node,
-                };
-                drop(broker.client.clone().transfer(request).await.unwrap());
-            }
-
-            if inside.described("t").await.partitions[0].leader_id.0 == i32::try_from(to).unwrap() {
-                return;
-            }
+    let mut inside = three.connect_to_listener(2, "inside").await;
+    eventually_async("the transfer", async || {
+        for broker in three.nodes.iter().flatten() {
+            let request = TransferRequest {
+                topic: "t".to_owned(),
+                partition: 0,
+                to_node,
+            };
+            drop(broker.client.clone().transfer(request).await.unwrap());
         }
-    };
 
-    timeout(TEST_TIMEOUT, moved)
-        .await
-        .expect("the leadership moves");
+        inside.described("t").await.partitions[0].leader_id.0 == i32::try_from(to).unwrap()
+    })
+    .await;
 }

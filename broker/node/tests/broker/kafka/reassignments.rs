@@ -1,10 +1,10 @@
 //! Partition reassignments and leader elections through the Kafka API, and related admin APIs.
 
-use crate::common::{TEST_TIMEOUT, create};
+use crate::common::cluster::Cluster;
+use crate::common::create;
 use crate::kafka::client::{Connection, SingleBroker, name, text};
 use crate::kafka::every_version::served;
 use crate::kafka::internal_topic::{INTERNAL, commit, committed};
-use crate::kafka::leader_hints::ThreeBrokers;
 use kafka_protocol::messages::alter_partition_reassignments_request::{
     ReassignablePartition, ReassignableTopic,
 };
@@ -16,7 +16,7 @@ use kafka_protocol::messages::{
     UnregisterBrokerRequest, elect_leaders_request, elect_leaders_response,
 };
 use raftline_proto::api::PrioritizeBrokerRequest;
-use tokio::time::timeout;
+use raftline_wait::eventually_async;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn unregister_broker_rejects_unknown_brokers_and_brokers_with_replicas() {
@@ -273,11 +273,11 @@ async fn move_to(connection: &mut Connection, topic: &str, partitions: i32, repl
         "{answer:?}"
     );
 
-    let moved = async {
-        let request = ListPartitionReassignmentsRequest::default().with_topics(None);
-        while !connection.ask(0, &request).await.topics.is_empty() {}
-    };
-    timeout(TEST_TIMEOUT, moved).await.expect("they get there");
+    let request = ListPartitionReassignmentsRequest::default().with_topics(None);
+    eventually_async("the reassignments to end", async || {
+        connection.ask(0, &request).await.topics.is_empty()
+    })
+    .await;
 
     for partition in connection.described(topic).await.partitions {
         assert_eq!(partition.replica_nodes, wanted);
@@ -303,8 +303,8 @@ async fn move_to(connection: &mut Connection, topic: &str, partitions: i32, repl
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn elect_leaders_picks_the_preferred_replica_after_each_reassignment() {
     let directory = tempfile::tempdir().unwrap();
-    let three = ThreeBrokers::start(directory.path()).await;
-    create(&mut three.brokers[0].client.clone(), "t", 1, &[]).await;
+    let three = Cluster::start_kafka(directory.path(), 3, &[]).await;
+    create(&mut three.client(1), "t", 1, &[]).await;
 
     let (leader, _, _) = three.leader().await;
     let mut connection = three.connect(leader).await;
@@ -321,21 +321,14 @@ async fn elect_leaders_picks_the_preferred_replica_after_each_reassignment() {
             .with_topic(name("t"))
             .with_partitions(vec![0]);
         let request = ElectLeadersRequest::default().with_topic_partitions(Some(vec![topic]));
-        let elected = async {
-            loop {
-                let answer = connection.ask(2, &request).await;
-                let error = answer.replica_election_results[0].partition_result[0].error_code;
-                // `PREFERRED_LEADER_NOT_AVAILABLE` (80): the replica lags briefly, or there is no leader.
-                assert!(matches!(error, 0 | 80 | 84), "{answer:?}");
-                if error == 84 {
-                    return;
-                }
-            }
-        };
-
-        timeout(TEST_TIMEOUT, elected)
-            .await
-            .expect("the preferred replica leads");
+        eventually_async("the preferred replica to lead", async || {
+            let answer = connection.ask(2, &request).await;
+            let error = answer.replica_election_results[0].partition_result[0].error_code;
+            // `PREFERRED_LEADER_NOT_AVAILABLE` (80): the replica lags briefly, or there is no leader.
+            assert!(matches!(error, 0 | 80 | 84), "{answer:?}");
+            error == 84
+        })
+        .await;
         assert_eq!(
             three.leader().await.0,
             replicas[0],
@@ -349,8 +342,8 @@ async fn elect_leaders_picks_the_preferred_replica_after_each_reassignment() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn elect_leaders_skips_a_broker_with_leader_priority_zero() {
     let directory = tempfile::tempdir().unwrap();
-    let three = ThreeBrokers::start(directory.path()).await;
-    let mut client = three.brokers[0].client.clone();
+    let three = Cluster::start_kafka(directory.path(), 3, &[]).await;
+    let mut client = three.client(1);
     create(&mut client, "t", 1, &[]).await;
 
     let mut connection = three.connect(1).await;
@@ -367,42 +360,31 @@ async fn elect_leaders_skips_a_broker_with_leader_priority_zero() {
         .with_topic(name("t"))
         .with_partitions(vec![0]);
     let request = ElectLeadersRequest::default().with_topic_partitions(Some(vec![topic]));
-    let elected = async {
-        loop {
-            let answer = connection.ask(2, &request).await;
-            let leader = connection.described("t").await.partitions[0].leader_id.0;
-            if (
-                answer.replica_election_results[0].partition_result[0].error_code,
-                leader,
-            ) == (84, 2)
-            {
-                return;
-            }
-        }
-    };
-
-    timeout(TEST_TIMEOUT, elected)
-        .await
-        .expect("the next replica is the preferred one");
+    eventually_async("the next replica to be preferred", async || {
+        let answer = connection.ask(2, &request).await;
+        let leader = connection.described("t").await.partitions[0].leader_id.0;
+        (
+            answer.replica_election_results[0].partition_result[0].error_code,
+            leader,
+        ) == (84, 2)
+    })
+    .await;
     three.stop().await;
 }
 
 /// Waits until the group has a coordinator, and returns its broker id.
 async fn coordinator(connection: &mut Connection, group: &str) -> i32 {
     let request = FindCoordinatorRequest::default().with_key(text(group));
-    let found = async {
-        loop {
-            let answer = connection.ask(3, &request).await;
-            if answer.error_code == 0 {
-                return answer.node_id.0;
-            }
-            assert_eq!(answer.error_code, 15, "{answer:?}");
+    eventually_async("a coordinator", async || {
+        let answer = connection.ask(3, &request).await;
+        if answer.error_code == 0 {
+            return Some(answer.node_id.0);
         }
-    };
+        assert_eq!(answer.error_code, 15, "{answer:?}");
 
-    timeout(TEST_TIMEOUT, found)
-        .await
-        .expect("it has a coordinator")
+        None
+    })
+    .await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -410,8 +392,8 @@ async fn group_coordinator_moves_with_its_offsets_partition() {
     const GROUP: &str = "g";
 
     let directory = tempfile::tempdir().unwrap();
-    let three = ThreeBrokers::start(directory.path()).await;
-    create(&mut three.brokers[0].client.clone(), "t", 1, &[]).await;
+    let three = Cluster::start_kafka(directory.path(), 3, &[]).await;
+    create(&mut three.client(1), "t", 1, &[]).await;
 
     let mut any = three.connect(1).await;
     let first = coordinator(&mut any, GROUP).await;
@@ -422,32 +404,27 @@ async fn group_coordinator_moves_with_its_offsets_partition() {
     for node in [other, first, other] {
         let before = coordinator(&mut any, GROUP).await;
         let mut at = three.connect(before).await;
-        let committing = async { while commit(&mut at, GROUP, offset + 1).await != 0 {} };
-        timeout(TEST_TIMEOUT, committing)
-            .await
-            .expect("the coordinator takes it");
+        eventually_async("the commit", async || {
+            commit(&mut at, GROUP, offset + 1).await == 0
+        })
+        .await;
         offset += 1;
         move_to(&mut any, INTERNAL, partitions, &[node]).await;
 
-        let moved = async { while coordinator(&mut any, GROUP).await != node {} };
-        timeout(TEST_TIMEOUT, moved)
-            .await
-            .expect("the coordinator is where the partition is");
+        eventually_async("the coordinator to follow its partition", async || {
+            coordinator(&mut any, GROUP).await == node
+        })
+        .await;
 
         let mut there = three.connect(node).await;
-        let read = async {
-            loop {
-                match committed(&mut there, GROUP).await {
-                    Ok(found) => return found,
-                    // The coordinator is loading, or has not confirmed its leadership yet.
-                    Err(error) => assert!(matches!(error, 14..=16), "{error}"),
-                }
-            }
-        };
-        assert_eq!(
-            timeout(TEST_TIMEOUT, read).await.expect("it answers"),
-            offset
-        );
+        let stored = eventually_async("the committed offset", async || {
+            // The coordinator is loading, or has not confirmed its leadership yet.
+            committed(&mut there, GROUP)
+                .await
+                .inspect_err(|error| assert!(matches!(error, 14..=16), "{error}"))
+        })
+        .await;
+        assert_eq!(stored, offset);
     }
 
     three.stop().await;

@@ -1,6 +1,6 @@
 //! Subscriptions by regular expression (KIP-848), in version 1 of ConsumerGroupHeartbeat.
 
-use crate::common::{TEST_TIMEOUT, create};
+use crate::common::create;
 use crate::kafka::client::{Connection, SingleBroker, name, text};
 use crate::kafka::secure::SecuredBroker;
 use kafka_protocol::messages::consumer_group_heartbeat_request::TopicPartitions;
@@ -11,8 +11,8 @@ use kafka_protocol::messages::{
 };
 use raftline_kafka::uuid::Uuid;
 use raftline_proto::access::Permission;
+use raftline_wait::eventually_async;
 use std::collections::BTreeMap;
-use tokio::time::timeout;
 
 const VERSION: i16 = 1;
 
@@ -36,11 +36,10 @@ impl Member {
         // This creates the offsets topic.
         let request =
             FindCoordinatorRequest::default().with_coordinator_keys(vec![group.0.clone()]);
-        let found =
-            async { while connection.ask(4, &request).await.coordinators[0].error_code == 15 {} };
-        timeout(TEST_TIMEOUT, found)
-            .await
-            .expect("the group gets a coordinator");
+        eventually_async("a coordinator", async || {
+            connection.ask(4, &request).await.coordinators[0].error_code != 15
+        })
+        .await;
 
         Self {
             connection,
@@ -77,17 +76,11 @@ impl Member {
         request: &ConsumerGroupHeartbeatRequest,
     ) -> ConsumerGroupHeartbeatResponse {
         let connection = &mut self.connection;
-        let answered = async {
-            loop {
-                let answer = connection.ask(VERSION, request).await;
-                if !matches!(answer.error_code, 14..=16) {
-                    return answer;
-                }
-            }
-        };
-        timeout(TEST_TIMEOUT, answered)
-            .await
-            .expect("the coordinator becomes available")
+        eventually_async("the coordinator", async || {
+            let answer = connection.ask(VERSION, request).await;
+            (!matches!(answer.error_code, 14..=16)).then_some(answer)
+        })
+        .await
     }
 
     /// Sends a heartbeat that must succeed, and applies its response.
@@ -109,19 +102,12 @@ impl Member {
             .iter()
             .map(|(topic, count)| ((*topic).to_owned(), *count))
             .collect();
-        let owned = async {
-            loop {
-                let request = self.request();
-                self.heartbeat(&request).await;
-                if self.named().await == expected {
-                    return;
-                }
-            }
-        };
-
-        timeout(TEST_TIMEOUT, owned)
-            .await
-            .expect("the member gets what it is subscribed to");
+        eventually_async("the member's assignment", async || {
+            let request = self.request();
+            self.heartbeat(&request).await;
+            self.named().await == expected
+        })
+        .await;
     }
 
     /// Returns the number of partitions that the member owns, by topic name.

@@ -3,7 +3,6 @@
 use crate::common::http::HttpClient;
 use crate::common::{ANY, ProduceStream, TEST_TIMEOUT, connect, create};
 use crate::kafka::client::{Connection, kafka_address, produce};
-use crate::kafka::secure::until;
 use bytes::Bytes;
 use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Frame;
@@ -11,6 +10,7 @@ use raftline_broker::server::{ADDRESS_FILE, HTTP_ADDRESS_FILE};
 use raftline_proto::api;
 use raftline_proto::batch::{Builder, Codec};
 use raftline_proto::time::Timestamp;
+use raftline_wait::eventually_async;
 use std::process::{Child, Command, Stdio};
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
@@ -69,10 +69,12 @@ impl Capped {
     }
 
     async fn address(&self, file: &str) -> String {
-        until(async || std::fs::read_to_string(self.directory.path().join(file)).ok())
-            .await
-            .trim()
-            .to_owned()
+        eventually_async("the address file", async || {
+            std::fs::read_to_string(self.directory.path().join(file)).ok()
+        })
+        .await
+        .trim()
+        .to_owned()
     }
 
     async fn kafka(&self) -> Connection {
@@ -209,7 +211,7 @@ async fn unfinished_http_bodies_share_a_budget() {
     let await_used = async |bytes: usize| {
         let line = format!("raftline_memory_budget_used_bytes{{budget=\"http_bodies\"}} {bytes}");
         let scrape = b"GET /metrics HTTP/1.1\r\nConnection: close\r\n\r\n";
-        until(async || {
+        eventually_async("the metric", async || {
             http.raw(scrape)
                 .await
                 .lines()
@@ -250,17 +252,7 @@ async fn many_connections_decompress_only_a_few_batches_at_a_time() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn max_connections_can_exceed_the_default() {
-    use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-
-    let limit = getrlimit(Resource::Nofile);
-    setrlimit(
-        Resource::Nofile,
-        Rlimit {
-            current: limit.maximum,
-            ..limit
-        },
-    )
-    .unwrap();
+    crate::common::raise_descriptor_limit();
 
     let broker = Capped::start(&["--max-connections", "2200"]).await;
     let mut open = Vec::new();

@@ -8,7 +8,7 @@ mod permissions;
 mod quotas;
 mod tls;
 
-use crate::common::{RunningBroker, TEST_TIMEOUT, configured};
+use crate::common::{RunningBroker, configured};
 use crate::kafka::client::{Connection, text};
 use bytes::Bytes;
 use kafka_protocol::messages::{
@@ -23,9 +23,9 @@ use raftline_proto::api;
 use raftline_proto::ids::NodeId;
 use raftline_security::dev::{Authority, TokenIssuer};
 use raftline_security::{Secret, scram};
+use raftline_wait::eventually_async;
 use serde_json::json;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 use tokio::net::TcpStream;
 
 /// A broker that enforces ACLs for everyone except `root`. gRPC, HTTP and the Kafka listener `sasl` require a login.
@@ -139,7 +139,7 @@ impl SecuredBroker {
             partitions: 1,
             ..<_>::default()
         };
-        let made = until(async || {
+        let made = eventually_async("the topic", async || {
             self.grpc()
                 .create_topic(self.request_as("root", request.clone()))
                 .await
@@ -309,20 +309,4 @@ pub fn with_header<T>(authorization: &str, message: T) -> tonic::Request<T> {
         .metadata_mut()
         .insert("authorization", authorization.parse().unwrap());
     request
-}
-
-/// Polls `ask` until it returns a value.
-pub async fn until<T>(mut ask: impl AsyncFnMut() -> Option<T>) -> T {
-    let began = tokio::time::Instant::now();
-    let mut ticks = tokio::time::interval(Duration::from_millis(20));
-    loop {
-        if let Some(answer) = ask().await {
-            return answer;
-        }
-        ticks.tick().await;
-        assert!(
-            began.elapsed() < TEST_TIMEOUT,
-            "the condition was not met in time"
-        );
-    }
 }

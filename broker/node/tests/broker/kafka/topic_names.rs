@@ -5,6 +5,7 @@ use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::metadata_response::MetadataResponseTopic;
 use kafka_protocol::messages::{FindCoordinatorRequest, MetadataRequest};
 use raftline_kafka::uuid::Uuid;
+use raftline_wait::eventually_async;
 
 /// Returns the Metadata of one topic, with auto-creation allowed.
 async fn ask(connection: &mut Connection, version: i16, topic: &str) -> MetadataResponseTopic {
@@ -67,8 +68,7 @@ async fn metadata_auto_creates_an_unknown_topic() {
     let mut connection = lone.connect().await;
     for version in 0..=13 {
         let topic = format!("made-{version}");
-        let mut tries = 0;
-        let found = loop {
+        let found = eventually_async("the topic's leaders", async || {
             let found = ask(&mut connection, version, &topic).await;
             // A new topic may have no leader yet.
             if found.error_code == 0
@@ -77,16 +77,17 @@ async fn metadata_auto_creates_an_unknown_topic() {
                     .iter()
                     .all(|partition| partition.error_code == 0)
             {
-                break found;
+                return Ok(found);
             }
 
             assert!(
-                matches!(found.error_code, 0 | 3 | 5) && tries < 100,
+                matches!(found.error_code, 0 | 3 | 5),
                 "version {version}: {found:?}"
             );
 
-            tries += 1;
-        };
+            Err(found)
+        })
+        .await;
 
         assert!(!found.partitions.is_empty(), "version {version}");
         assert_eq!(

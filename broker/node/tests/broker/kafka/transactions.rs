@@ -10,8 +10,8 @@ use kafka_protocol::protocol::Request;
 use raftline_proto::batch::{self, BatchView, Builder, Codec};
 use raftline_proto::entry::ProducerBatch;
 use raftline_proto::time::Timestamp;
+use raftline_wait::eventually_async;
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 /// A producer's id and epoch.
 type Identity = (i64, i16);
@@ -21,23 +21,16 @@ const V1: (i16, i16) = (11, 4);
 const V2: (i16, i16) = (12, 5);
 
 /// Repeats a request while a coordinator is loading, or `is_done` is false.
-async fn until<R: Request>(
+async fn ask_until<R: Request>(
     connection: &mut Connection,
     (version, request): (i16, &R),
     is_done: impl Fn(&R::Response) -> bool,
 ) -> R::Response {
-    let asking = async {
-        loop {
-            let answer = connection.ask(version, request).await;
-            if is_done(&answer) {
-                return answer;
-            }
-            tokio::task::yield_now().await;
-        }
-    };
-    tokio::time::timeout(Duration::from_secs(60), asking)
-        .await
-        .expect("the broker reaches the state in time")
+    eventually_async("the expected response", async || {
+        let answer = connection.ask(version, request).await;
+        is_done(&answer).then_some(answer)
+    })
+    .await
 }
 
 fn is_final(code: i16) -> bool {
@@ -50,7 +43,7 @@ pub async fn init(connection: &mut Connection, id: &str) -> Identity {
 
 async fn init_with_timeout(connection: &mut Connection, id: &str, timeout_ms: i32) -> Identity {
     let request = InitProducerIdRequest::default().with_transactional_id(Some(text(id).into()));
-    let answer = until(
+    let answer = ask_until(
         connection,
         (5, &request.with_transaction_timeout_ms(timeout_ms)),
         |it| is_final(it.error_code),
@@ -176,7 +169,7 @@ impl Writer {
 
         let request = add_request(self.id, self.identity, topics);
         codes(
-            &until(&mut self.connection, (3, &request), |it| {
+            &ask_until(&mut self.connection, (3, &request), |it| {
                 is_final(codes(it)[0])
             })
             .await,
@@ -185,8 +178,9 @@ impl Writer {
 
     async fn send(&mut self, request: &ProduceRequest) -> i16 {
         let is_done = |it: &ProduceResponse| only_produced(it.clone()).error_code != 19;
-        let produced =
-            only_produced(until(&mut self.connection, (self.versions.0, request), is_done).await);
+        let produced = only_produced(
+            ask_until(&mut self.connection, (self.versions.0, request), is_done).await,
+        );
         assert!(
             produced.error_code == 0 || produced.base_offset == -1,
             "an error carries no offset"
@@ -204,11 +198,11 @@ impl Writer {
 
     async fn commit_offset(&mut self, identity: Identity, offset: i64) -> i16 {
         let finding = FindCoordinatorRequest::default().with_key(text("g"));
-        until(&mut self.connection, (3, &finding), |it| it.error_code == 0).await;
+        ask_until(&mut self.connection, (3, &finding), |it| it.error_code == 0).await;
         let code = |answer: &TxnOffsetCommitResponse| answer.topics[0].partitions[0].error_code;
         let request = offsets_request(self.id, identity, offset);
         code(
-            &until(&mut self.connection, (self.versions.1, &request), |it| {
+            &ask_until(&mut self.connection, (self.versions.1, &request), |it| {
                 is_final(code(it))
             })
             .await,
@@ -222,7 +216,7 @@ impl Writer {
         let request = request
             .with_producer_id(producer.into())
             .with_producer_epoch(epoch);
-        until(&mut self.connection, (self.versions.1, &request), |it| {
+        ask_until(&mut self.connection, (self.versions.1, &request), |it| {
             is_final(it.error_code)
         })
         .await
@@ -242,7 +236,7 @@ impl Writer {
     async fn completed(&mut self) {
         let request = DescribeTransactionsRequest::default()
             .with_transactional_ids(vec![text(self.id).into()]);
-        until(&mut self.connection, (0, &request), |it| {
+        ask_until(&mut self.connection, (0, &request), |it| {
             it.transaction_states[0]
                 .transaction_state
                 .starts_with("Complete")
@@ -256,7 +250,7 @@ impl Writer {
             .with_group_id(text("g").into())
             .with_require_stable(true);
         let request = request.with_topics(Some(vec![topic.with_partition_indexes(vec![0])]));
-        let answer = until(&mut self.connection, (7, &request), |it| {
+        let answer = ask_until(&mut self.connection, (7, &request), |it| {
             is_final(it.error_code)
         })
         .await;
@@ -277,7 +271,7 @@ async fn read(broker: &SingleBroker, mut from: i64, bytes_max: i32) -> Vec<Strin
             .with_isolation_level(1)
             .with_max_wait_ms(0);
         let found = only_fetched(
-            until(&mut connection, (11, &request), |it| {
+            ask_until(&mut connection, (11, &request), |it| {
                 only_fetched(it.clone()).error_code == 0
             })
             .await,
@@ -515,7 +509,7 @@ async fn compaction_removes_aborted_records_and_then_markers_but_stays_below_an_
     };
 
     let everything = fetch("t", &[(0, 0, i32::MAX)]).with_max_wait_ms(0);
-    until(&mut writer.connection, (11, &everything), |it| {
+    ask_until(&mut writer.connection, (11, &everything), |it| {
         offsets(it) == [0, 1, 6, 7, 8]
     })
     .await;
@@ -555,7 +549,7 @@ async fn an_operator_can_find_and_abort_a_transaction_but_not_commit_it() {
         ),
         (all.clone().with_duration_filter(3_600_000), &[]),
     ] {
-        let answer = until(&mut admin, (2, &request), |it| is_final(it.error_code)).await;
+        let answer = ask_until(&mut admin, (2, &request), |it| is_final(it.error_code)).await;
         assert_eq!(
             answer
                 .transaction_states
@@ -621,7 +615,7 @@ async fn a_transaction_commits_in_every_version() {
             };
             assert_eq!(
                 code(
-                    &until(connection, (version.min(3), &request), |it| is_final(code(
+                    &ask_until(connection, (version.min(3), &request), |it| is_final(code(
                         it
                     )))
                     .await
@@ -635,7 +629,7 @@ async fn a_transaction_commits_in_every_version() {
                 .with_producer_id(identity.0.into())
                 .with_producer_epoch(identity.1);
             assert_eq!(
-                until(connection, (version, &request), |it| is_final(
+                ask_until(connection, (version, &request), |it| is_final(
                     it.error_code
                 ))
                 .await

@@ -1,7 +1,7 @@
 //! The events in the `__audit` topic.
 
+use super::SecuredBroker;
 use super::admin_apis::quota;
-use super::{SecuredBroker, until};
 use crate::common::{batch, values};
 use crate::kafka::client::{Connection, text};
 use crate::kafka::samples::samples;
@@ -9,6 +9,7 @@ use kafka_protocol::messages::AlterUserScramCredentialsRequest;
 use kafka_protocol::messages::alter_user_scram_credentials_request::ScramCredentialDeletion;
 use raftline_proto::access::Permission::Allow;
 use raftline_proto::api;
+use raftline_wait::eventually_async;
 use serde_json::Value;
 
 /// Returns all audit events so far. Events are written in order, so this causes one more event and waits for it, which
@@ -21,7 +22,7 @@ async fn events(secured: &SecuredBroker) -> Vec<Value> {
         ..<_>::default()
     };
 
-    until(async || {
+    eventually_async("the audit events", async || {
         let found = values(
             secured
                 .grpc()

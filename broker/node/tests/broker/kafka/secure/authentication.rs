@@ -1,7 +1,7 @@
 //! Authentication with SASL, and its equivalents on gRPC and HTTP: successful, skipped, repeated, altered midway and
 //! expired logins.
 
-use super::{SecuredBroker, bearer, until, with_header};
+use super::{SecuredBroker, bearer, with_header};
 use crate::common::{TEST_TIMEOUT, batch};
 use crate::kafka::client::{Connection, frame, produce, sized, text};
 use kafka_protocol::messages::{ApiVersionsRequest, SaslAuthenticateRequest, SaslHandshakeRequest};
@@ -10,6 +10,7 @@ use raftline_proto::api::{self, authentication_client::AuthenticationClient};
 use raftline_security::Secret;
 use raftline_security::dev::TokenIssuer;
 use raftline_security::scram::{ScramClient, nonce};
+use raftline_wait::eventually_async;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{Instant, timeout};
@@ -336,8 +337,11 @@ async fn login_expires_unless_it_is_renewed() {
         );
     }
 
-    until(async || (!lapsing.is_served().await).then_some(())).await;
-    until(async || {
+    eventually_async("the Kafka session to expire", async || {
+        !lapsing.is_served().await
+    })
+    .await;
+    eventually_async("the token to expire", async || {
         secured
             .grpc()
             .metadata(with_header(&short, <_>::default()))
@@ -566,7 +570,7 @@ async fn an_emptied_jwks_revokes_every_key() {
     for emptied in [r#"{"keys": []}"#, ""] {
         for (jwks, expected) in [(emptied, 58), (&secured.issuer.jwks(), 0)] {
             std::fs::write(secured.path("jwks"), jwks).unwrap();
-            until(async || (code().await == expected).then_some(())).await;
+            eventually_async("the keys to be reloaded", async || code().await == expected).await;
         }
     }
 

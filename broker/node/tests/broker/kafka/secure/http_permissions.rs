@@ -1,10 +1,10 @@
 //! Tests the permissions of every HTTP route, in the four ways that `permissions` describes.
 
 use super::permissions::{SCHEMA, start_with_resources, users};
-use super::until;
 use crate::kafka::client::{name, text};
 use kafka_protocol::messages as m;
 use raftline_proto::api as pb;
+use raftline_wait::eventually_async;
 
 /// One line per route: its API name, a request, and the permissions that it needs. A denied listing omits `t-value`
 /// instead of failing.
@@ -165,8 +165,8 @@ async fn every_http_route_requires_its_permissions() {
         .with_group_id(text("workers").into())
         .with_member_id(text("worker"))
         .with_subscribed_topic_names(Some(vec![name("t")]));
-    until(async || {
-        (secured.connect("root").await.ask(1, &join).await.error_code == 0).then_some(())
+    eventually_async("the member to join", async || {
+        secured.connect("root").await.ask(1, &join).await.error_code == 0
     })
     .await;
 

@@ -3,7 +3,7 @@
 //! required. The lists of APIs come from the server's own definitions, so a new API fails this test until it has an
 //! entry here.
 
-use super::{SecuredBroker, until};
+use super::SecuredBroker;
 use crate::common::batch;
 use crate::kafka::client::{Connection, fetch, name, only_fetched, produce, text};
 use crate::kafka::gate::methods;
@@ -13,6 +13,7 @@ use prost::Message;
 use raftline_kafka::api::Api;
 use raftline_proto::access::Permission::{Allow, Deny};
 use raftline_proto::api as pb;
+use raftline_wait::eventually_async;
 use tokio_stream::StreamExt;
 use tower::ServiceExt;
 
@@ -29,7 +30,7 @@ pub(super) async fn start_with_resources() -> SecuredBroker {
     };
 
     // Retry until the coordinators have started.
-    until(async || {
+    eventually_async("the commit", async || {
         secured
             .grpc()
             .commit_offsets(secured.request_as("root", commit.clone()))
@@ -39,7 +40,7 @@ pub(super) async fn start_with_resources() -> SecuredBroker {
     })
     .await;
 
-    until(async || {
+    eventually_async("the list of groups", async || {
         secured
             .grpc()
             .list_consumer_groups(secured.request_as("root", <_>::default()))
@@ -610,7 +611,7 @@ async fn resources_without_describe_permission_are_hidden() {
     let joining = joining
         .with_subscribed_topic_regex(Some(text(".*")))
         .with_topic_partitions(Some(Vec::new()));
-    let joined = until(async || {
+    let joined = eventually_async("an assignment", async || {
         Some(ann.ask(1, &joining).await).filter(|it| {
             it.assignment
                 .as_ref()

@@ -1,12 +1,13 @@
 //! Quotas throttle the right clients, and connection limits apply. The accuracy of throttling is measured in
 //! `benches/security`.
 
+use super::SecuredBroker;
 use super::admin_apis::quota;
-use super::{SecuredBroker, until};
 use crate::common::{TEST_TIMEOUT, batch};
 use crate::kafka::client::{Connection, fetch, produce};
 use kafka_protocol::messages::MetadataRequest;
 use raftline_proto::api;
+use raftline_wait::eventually_async;
 use std::time::Duration;
 use tokio::time::timeout;
 
@@ -135,10 +136,15 @@ async fn connections_are_limited_per_listener_and_address() {
         silent.push(Connection::open_from("127.0.0.9", &secured.broker.address).await);
     }
 
-    until(async || (secured.metric("quota_connections_closed_total").await == 3.0).then_some(()))
-        .await;
+    eventually_async("three closed connections", async || {
+        secured.metric("quota_connections_closed_total").await == 3.0
+    })
+    .await;
     drop(silent);
-    until(async || served("127.0.0.2", "open").await).await;
+    eventually_async("a free connection slot", async || {
+        served("127.0.0.2", "open").await
+    })
+    .await;
 
     secured
         .connect("root")

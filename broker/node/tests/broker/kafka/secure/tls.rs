@@ -1,6 +1,6 @@
 //! TLS certificates of listeners, clients and brokers.
 
-use super::{SecuredBroker, config, until};
+use super::{SecuredBroker, config};
 use crate::common::RunningBroker;
 use crate::kafka::client::Connection;
 use hyper_util::rt::TokioIo;
@@ -10,6 +10,7 @@ use raftline_proto::peer::{
     CoordinateRequest, Hello, PeerFrame, PeerVerdict, peer_client::PeerClient, peer_frame::Frame,
 };
 use raftline_security::tls::{Duplex, client_config, connect};
+use raftline_wait::eventually_async;
 use std::os::unix::fs::PermissionsExt;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
@@ -136,7 +137,7 @@ async fn certificates_are_reloaded_without_closing_connections() {
     let before = secured.metric(expiry).await;
     assert!(!health().await.contains("certificate"));
     std::fs::rename(secured.path("other/node-1.pem"), secured.path("node-1.pem")).unwrap();
-    until(async || {
+    eventually_async("a warning about the certificate", async || {
         health()
             .await
             .contains("the former ones stay in use")
@@ -146,7 +147,7 @@ async fn certificates_are_reloaded_without_closing_connections() {
 
     let mut earlier = Connection::over(dial(&secured, &address, ["ca.pem", "", ""]).await.unwrap());
     std::fs::rename(secured.path("other/node-1.key"), secured.path("node-1.key")).unwrap();
-    until(async || {
+    eventually_async("the new certificate", async || {
         dial(&secured, &address, ["other/ca.pem", "", ""])
             .await
             .ok()
@@ -259,7 +260,7 @@ async fn peer_identity_comes_only_from_its_certificate() {
         );
         let mut third = RunningBroker::start(config(&secured.path(""), &flags)).await;
 
-        until(async || {
+        eventually_async("the rejection of the peer", async || {
             format!(
                 "{:?}",
                 third
