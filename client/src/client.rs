@@ -1,12 +1,12 @@
 //! The crate's entry point: a connection to a cluster, which creates producers, consumers and admin clients.
 
 use crate::admin::Admin;
+use crate::attempt::AttemptKind;
 use crate::clock::{self, format_duration};
 use crate::cluster::{Backoff, Cluster, time_left};
 use crate::config::{
     ClientConfig, ConsumerConfig, GroupConsumerConfig, MissingTopic, ProducerConfig,
 };
-use crate::connection::{NOT_AUTHENTICATED, WRONG_PORT_PREFIXES};
 use crate::consumer::Consumer;
 use crate::error::{Attempt, Attempts, ConnectError};
 use crate::group_consumer::GroupConsumer;
@@ -54,6 +54,7 @@ impl Client {
 
         let silent = |address: &String| Attempt {
             address: address.clone(),
+            kind: AttemptKind::Other,
             reason: format!("no answer within {}", format_duration(waited)),
         };
 
@@ -63,19 +64,11 @@ impl Client {
                 Ok(Ok(_)) => return Ok(Self { cluster }),
                 Ok(Err(attempts)) => {
                     tried = attempts;
-                    if tried.0.iter().all(|attempt| {
-                        WRONG_PORT_PREFIXES
-                            .iter()
-                            .any(|it| attempt.reason.starts_with(it))
-                    }) {
+                    if tried.all(AttemptKind::is_wrong_port) {
                         return Err(ConnectError::WrongPort { tried });
                     }
 
-                    if tried
-                        .0
-                        .iter()
-                        .all(|attempt| attempt.reason.starts_with(NOT_AUTHENTICATED))
-                    {
+                    if tried.all(AttemptKind::is_not_authenticated) {
                         return Err(ConnectError::NotAuthenticated { tried });
                     }
 

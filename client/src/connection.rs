@@ -11,9 +11,9 @@ use crate::limits::{
 use crate::session::Session;
 use crate::wire::ErrorCode;
 use parking_lot::Mutex;
-use raftline_proto::PROTOCOL_MISMATCH_PREFIX;
 use raftline_proto::api::broker_client::BrokerClient;
 use raftline_proto::limits::MESSAGE_BYTES_MAX;
+use raftline_proto::released_texts::find_wrong_port;
 use std::collections::HashMap;
 use std::sync::Arc;
 use tonic::transport::Endpoint;
@@ -172,14 +172,6 @@ pub(crate) fn broker_stub(session: Session) -> Stub {
         .max_encoding_message_size(MESSAGE_BYTES_MAX)
 }
 
-/// The message for a call that a broker rejected unexecuted, because it no longer accepts the SCRAM ticket.
-pub(crate) const LOGIN_EXPIRED: &str = "this client's login was no longer valid, usually after a broker \
-    restart. The client logs in again by itself, so try again";
-
-/// The message for a call that was never sent, because the SCRAM exchange before it did not finish.
-pub(crate) const LOGIN_INTERRUPTED: &str = "the broker ended the SCRAM login before it was complete. Try \
-    again, and check that the broker is running";
-
 /// The failure reason for a streaming call that the broker ended without an error.
 pub(crate) const BROKER_DISCONNECTED: &str =
     "the broker disconnected, possibly because it is shutting down";
@@ -200,12 +192,6 @@ pub(crate) fn final_refusal(status: &tonic::Status) -> Option<Refusal> {
     })
 }
 
-/// The beginning of the explanation that a broker's HTTP listener sends to a gRPC client.
-pub(crate) const HTTP_MISMATCH_PREFIX: &str = "a gRPC client connected to the HTTP port";
-
-/// The beginnings of the explanations that a broker's Kafka and HTTP listeners send to a gRPC client.
-pub(crate) const WRONG_PORT_PREFIXES: [&str; 2] = [PROTOCOL_MISMATCH_PREFIX, HTTP_MISMATCH_PREFIX];
-
 /// Returns a readable message for a failed call. tonic nests the real cause one or two errors deep.
 pub(crate) fn describe_status(status: &tonic::Status) -> String {
     let mut text = status.message().to_owned();
@@ -219,11 +205,8 @@ pub(crate) fn describe_status(status: &tonic::Status) -> String {
     }
 
     // Two libraries wrap the broker's message in their own text.
-    if let Some(at) = WRONG_PORT_PREFIXES
-        .iter()
-        .find_map(|prefix| text.find(prefix))
-    {
-        return text[at..].trim_end_matches(['"', ')']).to_owned();
+    if let Some((_, message)) = find_wrong_port(&text) {
+        return message.trim_end_matches(['"', ')']).to_owned();
     }
 
     if status.code() == tonic::Code::Unauthenticated {

@@ -1,8 +1,10 @@
 //! Fetches metadata from the first broker that responds. If that broker does not know some leaders, other brokers are
 //! asked for them.
 
+use crate::attempt::{AttemptError, AttemptKind};
+use crate::clock::format_duration;
 use crate::cluster::{Cluster, NO_TOPIC};
-use crate::connection::{Purpose, describe_status};
+use crate::connection::Purpose;
 use crate::error::{Attempt, Attempts};
 use crate::limits::{METADATA_ATTEMPT_TIMEOUT, METADATA_HEDGE_DELAY, SILENCE_MAX};
 use raftline_proto::api;
@@ -72,7 +74,7 @@ impl Cluster {
             async {
                 Some(reply.await?)
                     .filter(|reply| !reply.cluster_id.is_empty())
-                    .ok_or_else(String::new)
+                    .ok_or_else(|| AttemptError::new(AttemptKind::Other, "no cluster id"))
             }
         });
 
@@ -87,15 +89,18 @@ impl Cluster {
         &self,
         address: &str,
         request: api::MetadataRequest,
-    ) -> Result<api::MetadataReply, String> {
+    ) -> Result<api::MetadataReply, AttemptError> {
         let mut stub = self
             .connections
             .stub(Purpose::Requests, address)
             .map_err(|error| error.to_string())?;
         match tokio::time::timeout(METADATA_ATTEMPT_TIMEOUT, stub.metadata(request)).await {
             Ok(Ok(reply)) => Ok(reply.into_inner()),
-            Ok(Err(status)) => Err(describe_status(&status)),
-            Err(_) => Err(format!("no answer within {METADATA_ATTEMPT_TIMEOUT:?}")),
+            Ok(Err(status)) => Err(AttemptError::of(&status)),
+            Err(_) => {
+                let waited = format_duration(METADATA_ATTEMPT_TIMEOUT);
+                Err(format!("no answer within {waited}").into())
+            }
         }
     }
 
@@ -149,12 +154,13 @@ impl Cluster {
 
 /// Sends a request to the candidate addresses in order, and moves on to the next as soon as one fails or is slow.
 /// Returns the first successful response and its address.
-pub(crate) async fn first_response<T: Send + 'static, F>(
+pub(crate) async fn first_response<T: Send + 'static, E, F>(
     candidates: Vec<String>,
     ask: impl Fn(String) -> F,
 ) -> Result<(T, String), Attempts>
 where
-    F: Future<Output = Result<T, String>> + Send + 'static,
+    E: Into<AttemptError> + Send + 'static,
+    F: Future<Output = Result<T, E>> + Send + 'static,
 {
     let mut attempts = Attempts::default();
     let mut candidates = candidates.into_iter();
@@ -170,12 +176,17 @@ where
         tokio::select! {
             Some(answer) = asked.join_next() => match answer {
                 Ok((Ok(reply), address)) => return Ok((reply, address)),
-                Ok((Err(reason), address)) => {
+                Ok((Err(error), address)) => {
+                    let AttemptError { kind, reason } = error.into();
                     tracing::debug!(address, reason, "a request to a broker failed");
-                    attempts.0.push(Attempt { address, reason });
+                    attempts.0.push(Attempt { address, kind, reason });
                 }
                 // The task was aborted because the runtime is shutting down.
-                Err(error) => attempts.0.push(Attempt { address: "?".into(), reason: error.to_string() }),
+                Err(error) => attempts.0.push(Attempt {
+                    address: "?".into(),
+                    kind: AttemptKind::Other,
+                    reason: error.to_string(),
+                }),
             },
             () = tokio::time::sleep(METADATA_HEDGE_DELAY), if candidates.len() > 0 => {}
         }

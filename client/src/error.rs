@@ -1,9 +1,10 @@
 //! The client's errors, with one enum per kind of operation. A message states the request, the cause and the next step.
 //! Each variant also carries those values, so that programs need not parse the message.
 
+use crate::attempt::AttemptKind;
 use crate::clock::format_duration;
-use crate::connection::LOGIN_INTERRUPTED;
 use raftline_proto::ids::{Offset, PartitionIndex};
+use raftline_proto::released_texts::{OUTCOME_UNKNOWN, grpc_address};
 use std::fmt;
 use std::time::Duration;
 
@@ -26,6 +27,8 @@ pub struct Refusal {
 pub struct Attempt {
     /// The broker's address, as `host:port`.
     pub address: String,
+    /// The machine-readable cause.
+    pub kind: AttemptKind,
     /// What went wrong.
     pub reason: String,
 }
@@ -33,6 +36,18 @@ pub struct Attempt {
 /// The failed attempts to reach a broker, one for each broker that was tried.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Attempts(pub Vec<Attempt>);
+
+impl Attempts {
+    /// Returns true if any attempt failed with this cause.
+    #[must_use]
+    pub fn has(&self, kind: AttemptKind) -> bool {
+        self.0.iter().any(|attempt| attempt.kind == kind)
+    }
+
+    pub(crate) fn all(&self, matches: impl Fn(AttemptKind) -> bool) -> bool {
+        self.0.iter().all(|attempt| matches(attempt.kind))
+    }
+}
 
 impl fmt::Display for Attempts {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -415,6 +430,10 @@ pub enum AdminError {
     },
 }
 
+/// The first word of the `question` of a request to abort a transaction. Applications match [`AdminError::TimedOut`]
+/// exhaustively, so it cannot gain a field for the kind of request.
+pub(crate) const ABORT_VERB: &str = "abort";
+
 const MAY_BE_DONE: &str = ", and may or may not have taken effect. Before you retry, check the current state \
     and `raftline cluster health`";
 
@@ -452,7 +471,7 @@ impl AdminError {
 /// messages state that already, with advice that suits the call.
 pub(crate) fn cause_only(failure: &str) -> &str {
     failure
-        .split_once(". The outcome is unknown")
+        .split_once(&format!(". {OUTCOME_UNKNOWN}"))
         .map_or(failure, |(cause, _)| cause)
 }
 
@@ -477,16 +496,9 @@ fn not_joined(group: &str, refusal: &Refusal) -> String {
 
 /// Suggests checking the addresses, unless a broker did answer. That attempt's reason has its own advice.
 fn address_advice(tried: &Attempts) -> &'static str {
-    let answered = |it: &Attempt| {
-        it.reason.contains(LOGIN_INTERRUPTED) || it.reason.contains("does not answer in TLS")
-    };
-    if tried.0.iter().any(answered) {
+    if tried.has(AttemptKind::LoginInterrupted) || tried.has(AttemptKind::PlaintextListener) {
         ""
-    } else if tried
-        .0
-        .iter()
-        .all(|it| it.reason.contains("cannot resolve"))
-    {
+    } else if tried.all(|kind| kind == AttemptKind::UnresolvedHost) {
         ". Check the host names"
     } else {
         ". Check that the brokers are running, and that these are their gRPC addresses"
@@ -495,11 +507,13 @@ fn address_advice(tried: &Attempts) -> &'static str {
 
 /// Explains each connection to a Kafka or HTTP port, with the gRPC address that the broker suggested.
 fn wrong_ports(tried: &Attempts) -> String {
-    let each = tried.0.iter().map(|Attempt { address, reason }| {
-        let grpc = reason
-            .rsplit_once(": use ")
-            .map_or("the broker's gRPC port", |(_, port)| port);
-        let kind = if reason.starts_with(crate::connection::HTTP_MISMATCH_PREFIX) {
+    let each = tried.0.iter().map(|attempt| {
+        let address = &attempt.address;
+        let grpc = match grpc_address(&attempt.reason) {
+            Some(grpc) => format!("the gRPC port {grpc}"),
+            None => "the broker's gRPC port".to_owned(),
+        };
+        let kind = if attempt.kind == AttemptKind::HttpPort {
             "an HTTP"
         } else {
             "a Kafka"

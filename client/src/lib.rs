@@ -52,6 +52,7 @@ macro_rules! setters {
 }
 
 mod admin;
+mod attempt;
 #[cfg(feature = "blocking")]
 pub mod blocking;
 mod client;
@@ -84,6 +85,7 @@ pub use admin::{
     Admin, GroupDescription, GroupPartition, MoveOptions, NewTable, NewTopic, OffsetReset, Removal,
     SchemaName, TableKind,
 };
+pub use attempt::AttemptKind;
 pub use client::Client;
 pub use config::{
     Assignor, AutoCommit, ClientConfig, Compression, ConsumerConfig, Durability,

@@ -44,7 +44,11 @@ pub(crate) fn committed<E>(group: &str, result: &Result<(), E>) {
 pub(crate) fn rebalanced(group: &str, kind: RebalanceKind) {
     #[cfg(feature = "metrics")]
     {
-        let kind = format!("{kind:?}").to_lowercase();
+        let kind = match kind {
+            RebalanceKind::Assigned => "assigned",
+            RebalanceKind::Revoking => "revoking",
+            RebalanceKind::Lost => "lost",
+        };
         counter!("raftline_client_rebalances_total", "group" => group.to_owned(), "kind" => kind)
             .increment(1);
     }

@@ -1,7 +1,8 @@
 //! TLS connections, and the authentication of each call with SCRAM or a token.
 
+use crate::attempt::{AttemptError, AttemptKind};
 use crate::clock;
-use crate::connection::{LOGIN_EXPIRED, LOGIN_INTERRUPTED, NOT_AUTHENTICATED};
+use crate::connection::NOT_AUTHENTICATED;
 use crate::task::in_own_task;
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
@@ -9,6 +10,7 @@ use raftline_proto::access::ScramMechanism;
 use raftline_proto::api::AuthenticateRequest;
 use raftline_proto::api::authentication_client::AuthenticationClient;
 use raftline_security::files::FileError;
+use raftline_security::resolver::UnresolvedHost;
 use raftline_security::sasl::SaslError;
 use raftline_security::scram::{self, ScramClient};
 use raftline_security::{Secret, rustls, tls};
@@ -56,12 +58,7 @@ impl TlsConfig {
         endpoint.connect_with_connector_lazy(tower::service_fn(move |_| {
             let config = Arc::clone(&config);
             let address = address.clone();
-            async move {
-                connect(&address, config)
-                    .await
-                    .map(TokioIo::new)
-                    .map_err(explain_tls_error)
-            }
+            async move { connect(&address, config).await.map(TokioIo::new) }
         }))
     }
 }
@@ -150,7 +147,8 @@ impl Login {
             self.ticket
                 .lock()
                 .take_if(|(ticket, _)| Some(&*ticket) == shown.as_ref());
-            return Err(Status::unavailable(LOGIN_EXPIRED).into());
+            let expired = AttemptError::new(AttemptKind::LoginExpired, LOGIN_EXPIRED);
+            return Err(Status::from(expired).into());
         }
 
         Ok(response)
@@ -215,7 +213,12 @@ impl Login {
             }))
         };
 
-        let ended = || Status::unavailable(LOGIN_INTERRUPTED);
+        let ended = || {
+            Status::from(AttemptError::new(
+                AttemptKind::LoginInterrupted,
+                LOGIN_INTERRUPTED,
+            ))
+        };
         let failed = |error: SaslError| Status::unauthenticated(error.to_string());
         let (client, first) = ScramClient::begin(mechanism, user, scram::nonce());
         send(first);
@@ -247,13 +250,17 @@ impl Login {
 async fn connect(
     address: &str,
     config: Arc<rustls::ClientConfig>,
-) -> io::Result<BufReader<Box<dyn tls::Duplex>>> {
+) -> Result<BufReader<Box<dyn tls::Duplex>>, AttemptError> {
     /// The longest wait for the broker's first HTTP/2 frame. A broker sends it at once, so the limit is reached only
     /// behind a proxy that waits for the client to send first.
     const FIRST_FRAME_WAIT: Duration = Duration::from_millis(200);
 
+    let stream = tls::connect(address, Some(config))
+        .await
+        .map_err(classify_tls_error)?;
+
     // Later reads are larger than this buffer, and bypass it.
-    let mut stream = BufReader::with_capacity(1, tls::connect(address, Some(config)).await?);
+    let mut stream = BufReader::with_capacity(1, stream);
     if let Ok(Err(error)) = tokio::time::timeout(FIRST_FRAME_WAIT, stream.fill_buf()).await
         && error.kind() == io::ErrorKind::InvalidData
     {
@@ -263,8 +270,13 @@ async fn connect(
             }
             _ => format!(" ({error}). The broker's log says why it rejected this connection"),
         };
-        let message = format!("the broker requires a valid client certificate{detail}");
-        return Err(io::Error::new(io::ErrorKind::InvalidData, message));
+        let message = format!(
+            "{NOT_AUTHENTICATED}TLS: the broker requires a valid client certificate{detail}"
+        );
+        return Err(AttemptError::new(
+            AttemptKind::ClientCertificateRequired,
+            message,
+        ));
     }
 
     Ok(stream)
@@ -277,21 +289,75 @@ fn sensitive(scheme: &str, secret: &str) -> Result<HeaderValue, Status> {
     Ok(value)
 }
 
-fn explain_tls_error(error: io::Error) -> io::Error {
-    match error.kind() {
-        _ if raftline_security::tls::is_plaintext_listener(&error) => io::Error::other(
+fn classify_tls_error(error: io::Error) -> AttemptError {
+    if tls::is_plaintext_listener(&error) {
+        return AttemptError::new(
+            AttemptKind::PlaintextListener,
             "the broker does not answer in TLS, so its listener is probably plaintext. Connect without TLS. \
              If the listener does use TLS, check the broker's log for refused connections",
-        ),
-        io::ErrorKind::InvalidData => io::Error::other(format!("{NOT_AUTHENTICATED}TLS: {error}")),
-        _ => error,
+        );
     }
+
+    let cause = error.get_ref();
+    if cause.is_some_and(|cause| cause.is::<UnresolvedHost>()) {
+        return AttemptError::new(AttemptKind::UnresolvedHost, error.to_string());
+    }
+    if error.kind() != io::ErrorKind::InvalidData {
+        return AttemptError::new(AttemptKind::Other, error.to_string());
+    }
+
+    let kind = match cause.and_then(|cause| cause.downcast_ref()) {
+        Some(rustls::Error::InvalidCertificate(rustls::CertificateError::UnknownIssuer)) => {
+            AttemptKind::UnknownIssuer
+        }
+        _ => AttemptKind::NotAuthenticated,
+    };
+    AttemptError::new(kind, format!("{NOT_AUTHENTICATED}TLS: {error}"))
 }
+
+/// The message for a call that a broker rejected unexecuted, because it no longer accepts the SCRAM ticket.
+const LOGIN_EXPIRED: &str = "this client's login was no longer valid, usually after a broker \
+    restart. The client logs in again by itself, so try again";
+
+/// The message for a call that was never sent, because the SCRAM exchange before it did not finish.
+const LOGIN_INTERRUPTED: &str = "the broker ended the SCRAM login before it was complete. Try \
+    again, and check that the broker is running";
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use futures_util::FutureExt;
+
+    #[tokio::test]
+    async fn tls_errors_are_classified_by_type() {
+        let resolver = raftline_security::resolver::Resolver::new(|_| Ok(Vec::new()));
+        let unresolved = resolver.resolve("broker:1").await.expect_err("no address");
+        let invalid = |cause| {
+            io::Error::new(
+                io::ErrorKind::InvalidData,
+                rustls::Error::InvalidCertificate(cause),
+            )
+        };
+
+        for (error, kind) in [
+            (unresolved, AttemptKind::UnresolvedHost),
+            (
+                invalid(rustls::CertificateError::UnknownIssuer),
+                AttemptKind::UnknownIssuer,
+            ),
+            (
+                invalid(rustls::CertificateError::Expired),
+                AttemptKind::NotAuthenticated,
+            ),
+            (
+                io::ErrorKind::UnexpectedEof.into(),
+                AttemptKind::PlaintextListener,
+            ),
+            (io::Error::other("cannot resolve"), AttemptKind::Other),
+        ] {
+            assert_eq!(classify_tls_error(error).kind, kind);
+        }
+    }
 
     #[tokio::test]
     async fn suspended_login_does_not_block_the_next() {

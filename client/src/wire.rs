@@ -194,3 +194,12 @@ mirrored! {
         RecordNotLocked,
     }
 }
+
+impl ErrorCode {
+    /// Returns the code's name in the gRPC API, such as `TOPIC_EXISTS`.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        let code: api::ErrorCode = self.convert();
+        code.as_str_name()
+    }
+}

@@ -1,9 +1,10 @@
 //! Sends a table's requests, and decides from the gRPC status whether a failed request may be sent again.
 
 use super::{Table, TableError};
+use crate::attempt::AttemptError;
 use crate::clock;
 use crate::cluster::{Backoff, time_left};
-use crate::connection::{LOGIN_EXPIRED, LOGIN_INTERRUPTED, Purpose, describe_status};
+use crate::connection::{Purpose, describe_status};
 use crate::error::{ErrorCode, Refusal};
 use crate::limits::{TABLE_RESPONSE_BYTES_MAX, TABLE_RETRY_TIME_MIN};
 use crate::session::Session;
@@ -172,7 +173,8 @@ pub(super) fn classify(table: &str, status: &Status) -> CallFailure {
     );
 
     let mut causes = std::iter::successors(status.source(), |&error| error.source());
-    if causes.any(<dyn Error>::is::<tonic::ConnectError>) {
+    if causes.any(<dyn Error>::is::<tonic::ConnectError>) || AttemptError::find_in(status).is_some()
+    {
         return CallFailure::NotExecuted(reason);
     }
     if status.source().is_some() {
@@ -182,10 +184,7 @@ pub(super) fn classify(table: &str, status: &Status) -> CallFailure {
 
     let table = table.to_owned();
     CallFailure::Final(match status.message() {
-        "etcdserver: no leader"
-        | "etcdserver: too many requests"
-        | LOGIN_EXPIRED
-        | LOGIN_INTERRUPTED => {
+        "etcdserver: no leader" | "etcdserver: too many requests" => {
             return CallFailure::NotExecuted(reason);
         }
         "etcdserver: table not found" => TableError::NotFound { table },
@@ -234,7 +233,7 @@ mod tests {
         for status in [
             unreachable,
             Status::unavailable("etcdserver: no leader"),
-            Status::unavailable(LOGIN_EXPIRED),
+            AttemptError::new(crate::AttemptKind::LoginExpired, "expired").into(),
         ] {
             assert!(
                 matches!(classify("t", &status), CallFailure::NotExecuted(_)),

@@ -2,7 +2,8 @@
 
 use crate::clock::format_duration;
 use crate::error::{
-    AdminError, CommitError, DeliveryError, ErrorCode, GroupConsumeError, SendError, cause_only,
+    ABORT_VERB, AdminError, CommitError, DeliveryError, ErrorCode, GroupConsumeError, SendError,
+    cause_only,
 };
 use std::time::Duration;
 
@@ -68,7 +69,7 @@ fn request_failure(error: &AdminError) -> String {
         } => format!(
             "the request to {question} timed out after {}. {}. Last attempt: {}",
             format_duration(*waited),
-            if question.starts_with("abort") {
+            if question.starts_with(ABORT_VERB) {
                 "The next `begin` retries the abort"
             } else {
                 "Try again"

@@ -17,6 +17,14 @@ pub struct Resolver {
     hosts: Arc<Mutex<HashMap<String, Host>>>,
 }
 
+/// The cause inside the I/O error of a failed look-up.
+#[derive(Debug, thiserror::Error)]
+#[error("cannot resolve {host}: {why}")]
+pub struct UnresolvedHost {
+    host: String,
+    why: String,
+}
+
 type LookUp = dyn Fn(&str) -> io::Result<Vec<SocketAddr>> + Send + Sync;
 
 /// The addresses that a look-up found, or its error message.
@@ -69,8 +77,12 @@ impl Resolver {
             .ok_or_else(|| io::Error::new(io::ErrorKind::InvalidInput, "expected HOST:PORT"))?;
         let found = self.resolve_host(&host.to_ascii_lowercase()).await;
 
-        let mut found =
-            found.map_err(|why| io::Error::other(format!("cannot resolve {host}: {why}")))?;
+        let mut found = found.map_err(|why| {
+            io::Error::other(UnresolvedHost {
+                host: host.to_owned(),
+                why,
+            })
+        })?;
         for address in found.iter_mut() {
             address.set_port(port);
         }
