@@ -1,8 +1,8 @@
 //! `raftline acl`: creates, lists, deletes and tests ACLs.
 
+use crate::failure::{Code, failure, require};
 use crate::global_options::GlobalOptions;
 use crate::output::table;
-use anyhow::ensure;
 use clap::{Args, Subcommand};
 use raftline_proto::access::Resource;
 use raftline_proto::access::{
@@ -100,8 +100,9 @@ pub async fn run(common: &GlobalOptions, command: AclCommand) -> anyhow::Result<
         AclCommand::Delete(args) => {
             let there = std::mem::replace(&mut acls, args.acls()?);
             for acl in &acls {
-                ensure!(
+                require!(
                     there.contains(acl),
+                    Code::NotFound,
                     "ACL `{acl}` does not exist, so nothing was deleted: see `raftline acl list`"
                 );
             }
@@ -192,7 +193,7 @@ impl AclArgs {
 
         acls.into_iter()
             .collect::<Result<_, _>>()
-            .map_err(anyhow::Error::msg)
+            .map_err(|why| failure!(Code::InvalidArgument, "{why}"))
     }
 }
 
@@ -200,8 +201,9 @@ impl AclArgs {
 /// rule with it would look effective but deny nothing.
 fn check_wildcard(Acl { pattern, .. }: &Acl) -> anyhow::Result<()> {
     let is_wildcard = pattern.name == "*" && pattern.pattern_type == PatternType::Literal;
-    ensure!(
+    require!(
         is_wildcard || !pattern.name.contains('*'),
+        Code::InvalidArgument,
         "`{}` would be matched literally, because * is a wildcard only on its own. To match all names, use * \
          alone. To match a prefix, leave out the * and add --prefixed",
         pattern.name

@@ -22,6 +22,7 @@ mod table;
 mod timer;
 
 use self::disk::DiskRate;
+use crate::failure::{Code, fail, failure};
 use crate::global_options::GlobalOptions;
 use crate::produce::{Acks, CompressionArg};
 use anyhow::{Context as _, bail};
@@ -121,13 +122,24 @@ pub enum ValueContent {
     Text,
 }
 
+impl ValueContent {
+    /// Returns the name used in JSON output.
+    pub(crate) const fn name(self) -> &'static str {
+        match self {
+            Self::Random => "random",
+            Self::Text => "text",
+        }
+    }
+}
+
 impl LoadArgs {
     /// Creates the generator of record values. Each value is `less` bytes shorter than the requested size, so that the
     /// caller can prepend a header.
     fn values(&self, less: usize) -> anyhow::Result<load::Values> {
         let size_max = self.size_max.unwrap_or(self.size);
         if size_max < self.size {
-            bail!(
+            fail!(
+                Code::InvalidArgument,
                 "--size-max {size_max} is less than --size {}: give the larger one as --size-max",
                 self.size
             );
@@ -230,7 +242,10 @@ async fn ensure_topic(client: &Client, name: &str, args: &LoadArgs) -> anyhow::R
 fn creation_error(what: &str, error: AdminError) -> anyhow::Error {
     match error {
         AdminError::TimedOut { .. } => {
-            anyhow::anyhow!("{error}.\nCheck `raftline cluster health`, then retry")
+            failure!(
+                Code::TimedOut,
+                "{error}.\nCheck `raftline cluster health`, then retry"
+            )
         }
         other => anyhow::Error::new(other).context(format!("cannot create the benchmark {what}")),
     }
@@ -239,11 +254,10 @@ fn creation_error(what: &str, error: AdminError) -> anyhow::Error {
 async fn partitions_of(client: &Client, topic: &str) -> anyhow::Result<u32> {
     let metadata = client.admin().cluster(vec![topic.to_owned()]).await?;
     match metadata.topics.into_iter().next() {
-        Some(found) if found.error.is_none() => Ok(u32::try_from(found.partitions.len())?),
-        Some(found) => bail!(
-            "{}",
-            found.error.map(|error| error.message).unwrap_or_default()
-        ),
+        Some(found) => match found.error {
+            Some(refusal) => Err(refusal.into()),
+            None => Ok(u32::try_from(found.partitions.len())?),
+        },
         None => bail!(
             "internal error: the broker's reply has neither metadata nor an error for topic `{topic}`. \
              Check that this CLI and the brokers run the same Raftline version"

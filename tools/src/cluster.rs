@@ -4,6 +4,7 @@
 pub mod backlog;
 mod broker_health;
 mod diagnostics;
+pub mod finding;
 pub mod health;
 mod health_command;
 mod membership;
@@ -14,6 +15,7 @@ mod restore;
 mod scale;
 pub mod upgrade;
 
+use crate::failure::{Code, require};
 use crate::global_options::GlobalOptions;
 use crate::output::{self, OutputFormat, print, print_json, table};
 use crate::{time, timeouts};
@@ -35,7 +37,11 @@ use upgrade::UpgradeCommand;
 /// # Errors
 /// The cluster has no id yet.
 pub fn ensure_formed(metadata: &ClusterMetadata) -> anyhow::Result<()> {
-    anyhow::ensure!(!metadata.cluster_id.is_empty(), "{NOT_FORMED}");
+    require!(
+        !metadata.cluster_id.is_empty(),
+        Code::NotFormed,
+        "{NOT_FORMED}"
+    );
     Ok(())
 }
 
@@ -491,8 +497,10 @@ fn status_json(sight: &ClusterSnapshot) -> Value {
         "partitions_without_leader": leaderless,
         "nodes": nodes_json(sight),
         "healthy": problems.is_empty(),
-        "problems": problems,
-        "warnings": warnings,
+        "problems": finding::messages(&problems),
+        "problem_details": problems,
+        "warnings": finding::messages(&warnings),
+        "warning_details": warnings,
     })
 }
 

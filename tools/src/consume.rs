@@ -7,6 +7,7 @@ mod range;
 mod share;
 mod topics;
 
+use crate::failure::{Code, OrCode as _};
 use crate::global_options::GlobalOptions;
 
 use crate::format::{self, Format, record_json};
@@ -300,7 +301,11 @@ impl Printer {
                          exactly {needed}. To see the raw bytes, use --{name}-decoder hex"
                     )
                 };
-                *bytes = decoder.decode(bytes).with_context(misfit)?.into();
+                *bytes = decoder
+                    .decode(bytes)
+                    .with_context(misfit)
+                    .or_code(Code::WrongType)?
+                    .into();
             }
         }
 

@@ -2,10 +2,11 @@
 //! holds the paths of credential files, but no secrets.
 
 use crate::cli::Cli;
+use crate::failure::{Code, OrCode as _, failure, require};
 use crate::global_options::GlobalOptions;
 use crate::login::LoginArgs;
 use crate::output::{note, table};
-use anyhow::{Context as _, ensure};
+use anyhow::Context as _;
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args as _, CommandFactory as _, Subcommand};
 use raftline_security::{files, text};
@@ -116,7 +117,7 @@ pub fn run(
             let name = name.or(named(common)).or(file.current.clone()).context(
                 "there is no current context: give a context name, or select one with `raftline \
                     context use NAME`",
-            )?;
+            ).or_code(Code::NotFound)?;
             let flags = file.find(&name)?;
             let text: String = flags
                 .iter()
@@ -125,14 +126,16 @@ pub fn run(
             return common.print(&text, &json!({ "context": name, "flags": flags }));
         }
         ContextCommand::Create { name } => {
-            ensure!(
+            require!(
                 !file.contexts.contains_key(&name),
+                Code::AlreadyExists,
                 "context `{name}` already exists: change it with `raftline context set`"
             );
 
             let flags = flags_from_command_line(matches)?;
-            ensure!(
+            require!(
                 flags.contains_key(BROKERS),
+                Code::InvalidArgument,
                 "a context needs the cluster's address: add --brokers HOST:PORT"
             );
 
@@ -144,8 +147,9 @@ pub fn run(
         }
         ContextCommand::Set { name, mut unset } => {
             let flags = flags_from_command_line(matches)?;
-            ensure!(
+            require!(
                 flags.len() + unset.len() > 0,
+                Code::NothingToDo,
                 "nothing to change: give --brokers, a security flag, or --unset"
             );
 
@@ -225,7 +229,8 @@ pub fn command_with_defaults(
         {
             let expanded =
                 files::expand_home(path, std::env::home_dir().as_deref()).map_err(|expected| {
-                    anyhow::anyhow!(
+                    failure!(
+                        Code::InvalidInput,
                         "context `{name}` has the invalid --{flag} `{path}`. Expected {expected}"
                     )
                 })?;
@@ -240,8 +245,9 @@ pub fn command_with_defaults(
         });
     }
 
-    ensure!(
+    require!(
         flags.is_empty(),
+        Code::InvalidInput,
         "context `{name}` has unsupported keys. Remove `{}` from {}",
         flags
             .keys()
@@ -265,7 +271,8 @@ impl ContextFile {
             bytes => {
                 let text = text::decode(&bytes?)?;
                 toml::from_str(&text).map_err(|error| {
-                    anyhow::anyhow!(
+                    failure!(
+                        Code::InvalidInput,
                         "{}{}",
                         error.to_string().trim_end(),
                         text::pasted_character_hint(&text)
@@ -297,9 +304,12 @@ impl ContextFile {
     }
 
     fn find(&mut self, name: &str) -> anyhow::Result<&mut SavedFlags> {
-        self.contexts.get_mut(name).with_context(|| {
-            format!("context `{name}` does not exist: see `raftline context list`")
-        })
+        self.contexts
+            .get_mut(name)
+            .with_context(|| {
+                format!("context `{name}` does not exist: see `raftline context list`")
+            })
+            .or_code(Code::NotFound)
     }
 
     fn list(&self, common: &GlobalOptions) -> anyhow::Result<()> {

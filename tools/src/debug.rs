@@ -104,7 +104,7 @@ impl Bundle {
     async fn add_brokers(&mut self, common: &GlobalOptions, admin: &Admin) -> anyhow::Result<()> {
         let sight = take_snapshot(admin, common.deadline()).await?;
         self.files
-            .push(("health.txt".to_owned(), described(Health::of(&sight))));
+            .push(("health.txt".to_owned(), Health::of(&sight).report().text));
         self.files
             .push(("cluster.txt".to_owned(), described(&sight.metadata)));
 

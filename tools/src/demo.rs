@@ -354,7 +354,8 @@ impl Scenario<'_> {
                 cluster::take_snapshot(&client.admin(), tokio::time::Instant::now() + CATCH_UP_MAX)
                     .await?;
 
-            let mut problems = cluster::health::Health::of(&sight).problems;
+            let health = cluster::health::Health::of(&sight);
+            let mut problems = cluster::finding::messages(&health.problems);
             if problems.is_empty() && sight.nodes.len() == self.nodes as usize {
                 problems.extend(lagging(&sight));
                 if problems.is_empty() {
@@ -364,8 +365,9 @@ impl Scenario<'_> {
 
             if since.elapsed() > CATCH_UP_MAX {
                 bail!(
-                    "the cluster has not recovered within {CATCH_UP_MAX:?} of the restart. The machine may be \
+                    "the cluster has not recovered within {}s of the restart. The machine may be \
                      overloaded, so run the demo again.\nRemaining problems: {}",
+                    CATCH_UP_MAX.as_secs(),
                     problems.join("; ")
                 );
             }

@@ -108,6 +108,7 @@ async fn of_partition(
 
 fn unhealthy(sight: &ClusterSnapshot) -> Explanation {
     let Health { problems, warnings } = Health::of(sight);
+    let problems = crate::cluster::finding::messages(&problems);
     let all: Vec<_> = sight
         .metadata
         .topics

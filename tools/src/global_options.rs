@@ -1,10 +1,10 @@
 //! The options that every command accepts, and the client connection that they configure.
 
+use crate::failure::{Code, failure};
 use crate::login::LoginArgs;
 use crate::output::{OutputFormat, print, print_json};
-use anyhow::anyhow;
 use clap::Args;
-use raftline_client::{AdminError, Client, ConnectError, ErrorCode};
+use raftline_client::{AttemptKind, Attempts, Client, ConnectError};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -95,55 +95,53 @@ impl GlobalOptions {
         let config = usual
             .request_timeout(request_timeout(timeout))
             .connect_timeout(connect_timeout);
-        let problem = || {
-            self.login
-                .certificate_problem()
-                .map(|problem| format!("\n{problem}"))
-                .unwrap_or_default()
+
+        Client::connect(self.brokers.clone(), config)
+            .await
+            .map_err(|error| self.with_advice(error))
+    }
+
+    /// Rewords a failure to connect in terms of the CLI's options.
+    fn with_advice(&self, error: ConnectError) -> anyhow::Error {
+        let message = match &error {
+            ConnectError::Unreachable { tried } => self.explain_unreachable(tried),
+            ConnectError::NotAuthenticated { tried } => self.login.explain(tried),
+            _ => return error.into(),
         };
 
-        Client::connect(self.brokers.clone(), config).await.map_err(|error| match error {
-            // The broker is up in this case, and the message has its own advice.
-            ConnectError::Unreachable { tried } if tried.to_string().contains("does not answer in TLS") => {
-                anyhow!("{tried}{}", problem())
-            }
-            ConnectError::Unreachable { tried } if self.brokers.iter().any(|it| it.contains("://")) => {
-                anyhow!("no broker answered. Give --brokers as HOST:PORT, not as a URL.\nTried {tried}")
-            }
-            ConnectError::Unreachable { tried } if tried.to_string().contains("cannot resolve") => anyhow!(
-                "no broker answered. If the address is wrong, set it with --brokers or \
-                 RAFTLINE_BROKERS.\nTried {tried}{}",
-                problem()
-            ),
-            ConnectError::Unreachable { tried } => anyhow!(
-                "no broker answered: is the cluster up? To try another broker, give its gRPC address with \
-                 --brokers or RAFTLINE_BROKERS. For a local test broker, run `raftline broker --dev`.\nTried \
-                 {tried}{}",
-                problem()
-            ),
-            ConnectError::NotAuthenticated { tried } => {
-                anyhow!(LoginFailed(format!("{}{}", self.login.explain(&tried.to_string()), problem())))
-            }
-            other => other.into(),
-        })
+        let code = Code::of(&error);
+        match self.login.certificate_problem() {
+            Some(problem) => failure!(code, "{message}\n{problem}"),
+            None => failure!(code, "{message}"),
+        }
     }
-}
 
-/// The error of [`GlobalOptions::client`] when the brokers answer, but authentication fails.
-#[derive(Debug)]
-struct LoginFailed(String);
+    fn explain_unreachable(&self, tried: &Attempts) -> String {
+        if tried.has(AttemptKind::PlaintextListener) {
+            // The broker is up in this case, and the message has its own advice.
+            return tried.to_string();
+        }
 
-impl std::fmt::Display for LoginFailed {
-    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        formatter.write_str(&self.0)
+        let summary = if self.brokers.iter().any(|address| address.contains("://")) {
+            "no broker answered. Give --brokers as HOST:PORT, not as a URL"
+        } else if tried.has(AttemptKind::UnresolvedHost) {
+            "no broker answered. If the address is wrong, set it with --brokers or RAFTLINE_BROKERS"
+        } else {
+            "no broker answered: is the cluster up? To try another broker, give its gRPC address with \
+             --brokers or RAFTLINE_BROKERS. For a local test broker, run `raftline broker --dev`"
+        };
+
+        format!("{summary}.\nTried {tried}")
     }
 }
 
 /// Returns true if a command failed because of its credentials or permissions. Such a failure does not mean that the
 /// cluster is unhealthy.
 pub(crate) fn is_access_error(error: &anyhow::Error) -> bool {
-    error.is::<LoginFailed>()
-        || error.downcast_ref().and_then(AdminError::code) == Some(ErrorCode::NotAuthorized)
+    matches!(
+        Code::of(error.as_ref()),
+        Code::NotAuthenticated | Code::NotAuthorized
+    )
 }
 
 fn parse_timeout(text: &str) -> Result<f64, String> {

@@ -4,11 +4,11 @@
 mod offset_file;
 pub(crate) mod offsets;
 
+use crate::failure::{Code, fail};
 use crate::global_options::GlobalOptions;
 
 use crate::cluster::ensure_formed;
 use crate::output::{self, OutputFormat, print, print_json, table};
-use anyhow::bail;
 use clap::{Args, Subcommand};
 use raftline_client::descriptions::{ConsumerGroupInfo, ConsumerGroupMember, TopicPartitions};
 use raftline_proto::ids::{Offset, PartitionIndex};
@@ -191,7 +191,8 @@ async fn delete(common: &GlobalOptions, admin: &Admin, args: DeleteArgs) -> anyh
         .map(|offset| TopicPartition::new(offset.topic, PartitionIndex(offset.partition)))
         .collect();
     if of_topic.is_empty() {
-        bail!(
+        fail!(
+            Code::NotFound,
             "group `{group}` has no offsets in topic `{topic}`: see `raftline group describe {group}`"
         );
     }

@@ -1,7 +1,8 @@
 //! Reads a whole text file, or stdin, for commands that take one, and asks for confirmations.
 
+use crate::failure::{Code, require};
 use crate::output::note;
-use anyhow::{Context as _, ensure};
+use anyhow::Context as _;
 use raftline_security::text;
 use std::io::{self, IsTerminal as _, Read as _};
 use std::path::Path;
@@ -47,8 +48,9 @@ pub(crate) fn read_line() -> anyhow::Result<String> {
 
 /// Shows what a command is about to delete, and fails unless the user agrees on a terminal.
 pub(crate) async fn confirm_deletion(summary: &str) -> anyhow::Result<()> {
-    ensure!(
+    require!(
         io::stdin().is_terminal() && io::stderr().is_terminal(),
+        Code::NotConfirmed,
         "nothing was deleted, because there is no terminal on which to confirm: add --yes, or preview with --dry-run"
     );
 
@@ -57,8 +59,9 @@ pub(crate) async fn confirm_deletion(summary: &str) -> anyhow::Result<()> {
     ));
 
     let answer = tokio::task::spawn_blocking(read_line).await??;
-    ensure!(
+    require!(
         ["y", "yes"].contains(&&*answer.trim().to_ascii_lowercase()),
+        Code::NotConfirmed,
         "nothing was deleted, because the answer was not y. To skip the question, add --yes"
     );
 

@@ -23,6 +23,7 @@ pub mod dev;
 pub mod dlq;
 mod escape;
 pub mod explain;
+mod failure;
 pub mod format;
 pub mod generate;
 pub mod global_options;
@@ -54,7 +55,9 @@ pub mod user;
 use anyhow::Context as _;
 use clap::{ArgMatches, CommandFactory as _, FromArgMatches as _};
 use cli::{Cli, Command};
+use failure::{Code, OrCode as _};
 use global_options::GlobalOptions;
+use output::OutputFormat;
 use partition::PartitionCommand;
 use std::io::{self, IsTerminal};
 use std::process::ExitCode;
@@ -70,6 +73,9 @@ pub fn run() -> ExitCode {
     let matches = Cli::command()
         .try_get_matches()
         .unwrap_or_else(|error| cli::with_kafka_hint(error).exit());
+    let format = matches.get_one("output").copied().unwrap_or_default();
+    let fail = |error: &anyhow::Error| report_failure(error, format);
+
     let Cli { common, command } = match parse(&matches) {
         Ok(cli) => cli,
         Err(error) => return fail(&error),
@@ -212,7 +218,7 @@ async fn run_bounded(
 /// The exit code after a broken pipe, as shells show it (128 + SIGPIPE).
 const BROKEN_PIPE: u8 = 141;
 
-fn fail(error: &anyhow::Error) -> ExitCode {
+fn report_failure(error: &anyhow::Error, format: OutputFormat) -> ExitCode {
     let gone = |cause: &(dyn std::error::Error + 'static)| {
         cause
             .downcast_ref::<io::Error>()
@@ -221,7 +227,12 @@ fn fail(error: &anyhow::Error) -> ExitCode {
     if error.chain().any(gone) {
         return ExitCode::from(BROKEN_PIPE);
     }
+
     output::note(&format!("error: {error:#}"));
+    if format == OutputFormat::Json {
+        output::note(&failure::document(error).to_string());
+    }
+
     ExitCode::FAILURE
 }
 
@@ -229,7 +240,7 @@ fn log_to_stderr() -> anyhow::Result<()> {
     let wanted = std::env::var("RAFTLINE_LOG").unwrap_or_else(|_| "warn".to_owned());
     let filter = raftline_broker::logging::filter(&wanted).with_context(|| {
         format!("RAFTLINE_LOG is `{wanted}`, which is not a log filter such as `info` or `raftline_client=debug,warn`")
-    })?;
+    }).or_code(Code::InvalidArgument)?;
     let subscriber = tracing_subscriber::fmt()
         .with_max_level(raftline_broker::logging::max_level(&filter))
         .with_ansi(io::stderr().is_terminal())

@@ -3,6 +3,7 @@
 mod process_tree;
 mod signals;
 
+use crate::failure::{Code, failure};
 use crate::global_options::GlobalOptions;
 use crate::output::{note, printable};
 use anyhow::Context as _;
@@ -103,7 +104,8 @@ async fn ensure_table(client: &Client, table: &str) -> anyhow::Result<()> {
     match client.table(table).revision().await {
         Err(TableError::NotFound { .. }) => {
             match client.admin().create_table(&NewTable::new(table)).await {
-                Err(error) if error.code() != Some(ErrorCode::TopicExists) => Err(anyhow::anyhow!(
+                Err(error) if error.code() != Some(ErrorCode::TopicExists) => Err(failure!(
+                    Code::of(&error),
                     "the command was not run, because the setup of topic `{table}` failed. Locks are stored in \
                  that topic. It is safe to try again.\nCause: {error}"
                 )),

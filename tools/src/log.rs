@@ -6,8 +6,10 @@
 pub mod diff;
 pub mod disk;
 pub mod location;
+mod metadata;
 pub mod verify;
 
+use crate::failure::{Code, failure};
 use crate::global_options::GlobalOptions;
 use crate::output::{self, OutputFormat, print, print_json, table};
 use clap::{Args, Subcommand};
@@ -113,7 +115,8 @@ fn dump_entries(
     for entry in entries.take(args.number.unwrap_or(usize::MAX)) {
         let (header, payload) = entry?;
         let info = EntryInfo::decode(header, &payload).map_err(|error| {
-            anyhow::anyhow!(
+            failure!(
+                Code::CorruptData,
                 "cannot decode {}. {}. Detail: {error}",
                 entry_name(&header),
                 error.advice()
@@ -121,7 +124,8 @@ fn dump_entries(
         })?;
         let has_records = matches!(info.body, EntryBody::Data(batch) if !matches!(batch.role, BatchRole::Marker(_)));
         let view = has_records.then(|| BatchView::open(&payload)).transpose();
-        let view = view.map_err(|error| anyhow::anyhow!("{}: {error:#}", entry_name(&header)))?;
+        let view = view
+            .map_err(|error| failure!(Code::CorruptData, "{}: {error:#}", entry_name(&header)))?;
 
         match common.output {
             OutputFormat::Json => {
@@ -138,8 +142,9 @@ fn dump_entries(
                 writeln!(out, "{}", entry_text(&header, &info.body, view.as_ref()))?;
                 if let Some(view) = view.as_ref().filter(|_| args.records) {
                     for record in view.records() {
-                        let record = record
-                            .map_err(|error| anyhow::anyhow!("{}: {error}", entry_name(&header)))?;
+                        let record = record.map_err(|error| {
+                            failure!(Code::CorruptData, "{}: {error}", entry_name(&header))
+                        })?;
                         let lossy = |bytes: Option<&[u8]>| {
                             bytes.map_or("null".into(), |bytes| {
                                 format!("{:?}", String::from_utf8_lossy(bytes))
@@ -231,7 +236,7 @@ fn entry_text(header: &EntryHeader, body: &EntryBody, view: Option<&BatchView>) 
             )
         }
         EntryBody::Metadata(records) => {
-            let records: Vec<String> = records.iter().map(|record| format!("{record:?}")).collect();
+            let records: Vec<String> = records.iter().map(metadata::describe).collect();
             format!("{place} {}", records.join("; "))
         }
         EntryBody::Snapshot(SnapshotPart {
@@ -324,10 +329,38 @@ fn last_sequence(producer: &ProducerState) -> impl std::fmt::Display {
 
 /// Returns the value of the JSON field `command`. Scripts may parse it, so its format must not change.
 fn command_json(command: &Command) -> String {
-    let Command::Producers { producers } = command else {
-        return format!("{command:?}");
-    };
+    match command {
+        Command::Compact {
+            through,
+            end_offset,
+            tombstones_before,
+            start_offset,
+        } => format!(
+            "Compact {{ through: Index({through}), end_offset: Offset({end_offset}), \
+             tombstones_before: Offset({tombstones_before}), start_offset: Offset({start_offset}) }}"
+        ),
+        Command::TrimTo { offset, reason } => {
+            let reason = match reason {
+                TrimReason::Asked => "Asked",
+                TrimReason::Age => "Age",
+                TrimReason::Size => "Size",
+            };
+            format!("TrimTo {{ offset: Offset({offset}), reason: {reason} }}")
+        }
+        Command::Producers { producers } => producers_json(producers),
+        Command::MachineSnapshot {
+            part,
+            is_last,
+            state,
+        } => {
+            let bytes: Vec<String> = state.iter().map(u8::to_string).collect();
+            let state = bytes.join(", ");
+            format!("MachineSnapshot {{ part: {part}, is_last: {is_last}, state: [{state}] }}")
+        }
+    }
+}
 
+fn producers_json(producers: &[ProducerState]) -> String {
     let last = |producer: &ProducerState| {
         format!(
             "{} epoch {} through sequence {}",
@@ -379,7 +412,8 @@ fn entry_json(header: &EntryHeader, body: &EntryBody) -> Value {
         }
         EntryBody::Metadata(records) => {
             document["kind"] = "metadata".into();
-            document["records"] = records.iter().map(|record| format!("{record:?}")).collect();
+            document["records"] = records.iter().map(metadata::released_form).collect();
+            document["descriptions"] = records.iter().map(metadata::describe).collect();
         }
         EntryBody::Command(command) => {
             document["kind"] = "command".into();
@@ -393,7 +427,8 @@ fn entry_json(header: &EntryHeader, body: &EntryBody) -> Value {
             document["kind"] = "snapshot".into();
             document["part"] = (*part).into();
             document["is_last"] = (*is_last).into();
-            document["records"] = records.iter().map(|record| format!("{record:?}")).collect();
+            document["records"] = records.iter().map(metadata::released_form).collect();
+            document["descriptions"] = records.iter().map(metadata::describe).collect();
         }
         EntryBody::Gap { .. } => document["kind"] = "gap".into(),
     }
@@ -404,7 +439,7 @@ fn entry_json(header: &EntryHeader, body: &EntryBody) -> Value {
 fn records_json(view: &BatchView) -> anyhow::Result<Value> {
     let mut documents = Vec::new();
     for record in view.records() {
-        let record = record.map_err(|error| anyhow::anyhow!("{error}"))?;
+        let record = record.map_err(|error| failure!(Code::CorruptData, "{error}"))?;
         let lossy = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
         documents.push(json!({
             "offset": record.offset.get(),

@@ -1,9 +1,10 @@
 //! The TLS and authentication options of every command. No flag takes a secret, because other users could see it in the
 //! process list.
 
+use crate::failure::{Code, OrCode as _};
 use anyhow::Context;
 use clap::Args;
-use raftline_client::{ClientConfig, Credentials, Secret, TlsConfig};
+use raftline_client::{AttemptKind, Attempts, ClientConfig, Credentials, Secret, TlsConfig};
 use raftline_proto::access::ScramMechanism;
 use raftline_security::files::{read_certificates, read_secret};
 use raftline_security::trust;
@@ -75,24 +76,23 @@ impl LoginArgs {
 
     /// Describes an authentication failure in terms of the CLI's options, and names the option that fixes it if one is
     /// known to help.
-    pub(crate) fn explain(&self, failure: &str) -> String {
-        let hint = if failure.contains("needs a login") {
+    pub(crate) fn explain(&self, tried: &Attempts) -> String {
+        let hint = if tried.has(AttemptKind::LoginRequired) {
             "\nLog in with --username, --token-file or --client-cert"
-        } else if failure.contains("requires a valid client certificate") {
+        } else if tried.has(AttemptKind::ClientCertificateRequired) {
             if self.client_cert.is_none() {
                 "\nGive a client certificate with --client-cert"
             } else {
                 ""
             }
-        } else if failure.contains("UnknownIssuer") {
+        } else if tried.has(AttemptKind::UnknownIssuer) {
             "\n--ca-cert must name a file with the broker's certificate, or with the CA that issued it"
         } else {
             ""
         };
 
-        // "other error" is rustls's prefix for a custom certificate error.
-        failure
-            .replace("other error: ", "")
+        tried
+            .to_string()
             .replace("the trust file", "the --ca-cert file")
             + hint
     }
@@ -106,9 +106,11 @@ impl LoginArgs {
                 .map(read_secret)
                 .transpose()?
                 .or_else(|| variable("RAFTLINE_PASSWORD"));
-            let password = password.context(
-                "--username needs a password: set RAFTLINE_PASSWORD, or give --password-file",
-            )?;
+            let password = password
+                .context(
+                    "--username needs a password: set RAFTLINE_PASSWORD, or give --password-file",
+                )
+                .or_code(Code::InvalidArgument)?;
 
             return Ok(Some(Credentials::Scram {
                 user,

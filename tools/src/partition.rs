@@ -9,10 +9,10 @@ pub(crate) use stalled::StalledMoves;
 
 use crate::cluster::backlog::{Backlog, Backlogs, backlog_suffix};
 use crate::cluster::{ClusterSnapshot, ensure_formed, group_name, recovery, take_snapshot};
+use crate::failure::{Code, fail};
 use crate::global_options::GlobalOptions;
 use crate::output::{self, OutputFormat, print, print_json, table};
 use crate::topic::is_under_replicated;
-use anyhow::bail;
 use clap::{Args, Subcommand};
 use raftline_client::descriptions::{PartitionInfo, ReplicaStatus};
 use raftline_client::{Admin, StartAt, TopicPartition};
@@ -140,7 +140,7 @@ async fn list(common: &GlobalOptions, admin: &Admin, topic: Option<String>) -> a
         .iter()
         .find_map(|topic| topic.error.as_ref())
     {
-        bail!("{}", error.message);
+        return Err(error.clone().into());
     }
 
     let backlogs = Backlogs::fetch(admin, &metadata).await;
@@ -234,7 +234,8 @@ fn find(sight: &ClusterSnapshot, wanted: &PartitionArg) -> anyhow::Result<Partit
         .iter()
         .find(|topic| topic.name == wanted.topic);
     let Some(topic) = topic else {
-        bail!(
+        fail!(
+            Code::UnknownTopic,
             "topic `{}` does not exist: see `raftline topic list`",
             wanted.topic
         );
@@ -246,7 +247,8 @@ fn find(sight: &ClusterSnapshot, wanted: &PartitionArg) -> anyhow::Result<Partit
         .find(|partition| partition.partition == wanted.partition.get())
     {
         Some(partition) => Ok(partition.clone()),
-        None => bail!(
+        None => fail!(
+            Code::UnknownPartition,
             "topic `{}` has no partition {}: it has {}, numbered from 0",
             wanted.topic,
             wanted.partition,
@@ -427,7 +429,8 @@ async fn transfer(
             && term > term_before
             && begun.elapsed() >= TRANSFER_WAIT
         {
-            bail!(
+            fail!(
+                Code::Incomplete,
                 "leadership of {topic}/{partition} moved to broker {now} instead of broker {to}. Try again \
                  once `raftline partition describe {topic}/{partition}` shows the replica on broker {to} \
                  online and caught up"
@@ -435,7 +438,8 @@ async fn transfer(
         }
 
         if Instant::now() >= common.deadline() {
-            bail!(
+            fail!(
+                Code::TimedOut,
                 "the leadership transfer of {topic}/{partition} began, but after {} s broker {} still \
                  leads: try again, or see `raftline partition describe {topic}/{partition}`",
                 common.timeout,
@@ -467,7 +471,7 @@ async fn lookup(admin: &Admin, wanted: &PartitionArg) -> anyhow::Result<Partitio
         .iter()
         .find_map(|topic| topic.error.as_ref())
     {
-        bail!("{}", error.message);
+        return Err(error.clone().into());
     }
 
     find(&sight, wanted)

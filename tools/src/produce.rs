@@ -9,6 +9,7 @@ mod template;
 mod text_lines;
 
 use crate::clock;
+use crate::failure::{Code, OrCode as _};
 use crate::global_options::GlobalOptions;
 
 use crate::output::{self, OutputFormat, print, print_json};
@@ -75,6 +76,18 @@ pub enum Acks {
     None,
 }
 
+impl Acks {
+    /// Returns the name used in JSON output.
+    pub(crate) const fn name(self) -> &'static str {
+        match self {
+            Self::Quorum => "quorum",
+            Self::Memory => "memory",
+            Self::Leader => "leader",
+            Self::None => "none",
+        }
+    }
+}
+
 impl From<Acks> for Durability {
     fn from(acks: Acks) -> Self {
         match acks {
@@ -95,6 +108,19 @@ pub enum CompressionArg {
     Snappy,
     Lz4,
     Zstd,
+}
+
+impl CompressionArg {
+    /// Returns the name used in JSON output.
+    pub(crate) const fn name(self) -> &'static str {
+        match self {
+            Self::None => "none",
+            Self::Gzip => "gzip",
+            Self::Snappy => "snappy",
+            Self::Lz4 => "lz4",
+            Self::Zstd => "zstd",
+        }
+    }
 }
 
 impl From<CompressionArg> for Compression {
@@ -176,7 +202,7 @@ pub async fn run(common: &GlobalOptions, args: ProduceArgs) -> anyhow::Result<()
             })).collect();
             print_json(&json!({
                 "topic": args.topic, "records": settled.records, "bytes": settled.bytes, "seconds": seconds,
-                "acks": format!("{:?}", args.acks).to_lowercase(), "partitions": partitions,
+                "acks": args.acks.name(), "partitions": partitions,
             }))?;
         }
         OutputFormat::Text => {
@@ -238,7 +264,7 @@ async fn send_all(
             ""
         };
         let not_sent = || format!("{} was not sent{earlier}", place());
-        let line = bytes.with_context(not_sent)?;
+        let line = bytes.with_context(not_sent).or_code(Code::InvalidInput)?;
         if args.shape.skips(&line, codec) {
             continue;
         }
@@ -255,7 +281,8 @@ async fn send_all(
         let record = args
             .shape
             .record(&topic, line, &args.input, codec)
-            .with_context(not_sent)?;
+            .with_context(not_sent)
+            .or_code(Code::InvalidInput)?;
         if !has_warned_of_time && let Some(doubt) = args.shape.timestamp_warning(&record) {
             has_warned_of_time = true;
             output::note(&format!("warning: {}: {doubt}", place()));

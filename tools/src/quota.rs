@@ -1,8 +1,8 @@
 //! `raftline quota`: creates, lists and deletes the client quotas that each broker enforces.
 
+use crate::failure::{Code, failure, require};
 use crate::global_options::GlobalOptions;
 use crate::output::table;
-use anyhow::ensure;
 use clap::{Args, Subcommand};
 use raftline_client::descriptions::Quota;
 use raftline_proto::access::{QuotaEntity, QuotaKind, QuotaRate};
@@ -85,8 +85,9 @@ pub async fn run(common: &GlobalOptions, command: QuotaCommand) -> anyhow::Resul
             quotas.retain(|quota| {
                 quota.entity == entity && (keys.is_empty() || keys.contains(&quota.kind))
             });
-            ensure!(
+            require!(
                 !quotas.is_empty(),
+                Code::NotFound,
                 "no such quota is set for {entity}: see `raftline quota list`"
             );
 
@@ -129,7 +130,8 @@ impl EntityArgs {
             .default
             .iter()
             .map(|entity_type| (entity_type.as_str(), None));
-        QuotaEntity::from_parts(named.chain(defaults)).map_err(anyhow::Error::msg)
+        QuotaEntity::from_parts(named.chain(defaults))
+            .map_err(|why| failure!(Code::InvalidArgument, "{why}"))
     }
 }
 

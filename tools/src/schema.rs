@@ -6,10 +6,10 @@ mod avro_limits;
 pub mod codec;
 mod incompatibility;
 
+use crate::failure::{Code, fail, failure};
 use crate::global_options::GlobalOptions;
 use crate::input;
 use crate::output::{OutputFormat, print, print_json, printable, table};
-use anyhow::bail;
 use clap::{Args, Subcommand, ValueEnum};
 use futures_util::TryFutureExt as _;
 use raftline_client::descriptions::{
@@ -233,14 +233,18 @@ impl SchemaArgs {
                 SchemaType::Json => "the extension .json selects JSON Schema",
                 SchemaType::Protobuf => "the extension .proto selects Protobuf",
             };
-            anyhow::anyhow!("{name}: this looks like {language}, but {reason}: add --type {flag}")
+            failure!(
+                Code::SchemaRefused,
+                "{name}: this looks like {language}, but {reason}: add --type {flag}"
+            )
         })
     }
 
     fn read(&self) -> anyhow::Result<SchemaText> {
         let text = input::read_text(&self.file)?;
         if text.trim().is_empty() {
-            bail!(
+            fail!(
+                Code::InvalidInput,
                 "there is no schema in {}, because it is empty",
                 input::name(&self.file)
             );
@@ -322,7 +326,11 @@ pub async fn run(common: &GlobalOptions, command: SchemaCommand) -> anyhow::Resu
                 if common.output == OutputFormat::Json {
                     print_json(&document)?;
                 }
-                bail!(incompatibility::describe(&subject, &misfits.join(", ")));
+                fail!(
+                    Code::SchemaRefused,
+                    "{}",
+                    incompatibility::describe(&subject, &misfits.join(", "))
+                );
             }
 
             (

@@ -3,12 +3,12 @@
 mod configs;
 
 use crate::cluster::ensure_formed;
+use crate::failure::{Code, require};
 use crate::global_options::GlobalOptions;
 use crate::group::offsets::{reset_json, reset_text};
 use crate::output::{self, table};
 use crate::timeouts::{self, bounded};
 use crate::{time, units};
-use anyhow::ensure;
 use clap::{Args, Subcommand};
 use futures_util::{StreamExt, stream};
 use raftline_client::descriptions::{ShareGroupDescription, ShareGroupPartition};
@@ -266,8 +266,9 @@ async fn reset(common: &GlobalOptions, admin: &Admin, args: ShareResetArgs) -> a
     let (members, progress) = match admin.describe_share_group(&group).await {
         Err(error) if error.code() == Some(ErrorCode::GroupNotFound) => {
             // A mistyped name would otherwise create a group.
-            ensure!(
+            require!(
                 new,
+                Code::of(&error),
                 "{error}. To create the group with these offsets, add --new"
             );
             (0, Vec::new())
@@ -288,8 +289,9 @@ async fn reset(common: &GlobalOptions, admin: &Admin, args: ShareResetArgs) -> a
             .filter(|_| all_topics)
             .map(|found| found.partition.topic.to_string()),
     );
-    ensure!(
+    require!(
         !topics.is_empty(),
+        Code::InvalidArgument,
         "share group `{group}` has not read any topic: name one with --topic"
     );
 
@@ -330,13 +332,14 @@ async fn delete(
         );
     };
 
-    ensure!(
+    require!(
         admin
             .describe_share_group(group)
             .await?
             .partitions
             .iter()
             .any(|found| *found.partition.topic == topic),
+        Code::NotFound,
         "share group `{group}` has no progress in topic `{topic}`: see `raftline share describe {group}`"
     );
 

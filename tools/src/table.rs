@@ -8,12 +8,13 @@ mod selection;
 mod writes;
 
 use crate::cluster::ensure_formed;
+use crate::failure::{Code, fail, failure, require};
 use crate::global_options::GlobalOptions;
 use crate::output;
 use crate::partition::destination;
 use crate::timeouts::bounded;
 use crate::topic::parse_config;
-use anyhow::{bail, ensure};
+use anyhow::ensure;
 use clap::{Args, Subcommand};
 use raftline_client::descriptions::TopicInfo;
 use raftline_client::{ErrorCode, KeyRange, NewTable, NodeId, TableError, TableKind};
@@ -176,7 +177,8 @@ fn either(
         match first.await {
             Err(error) if matches!(error.downcast_ref(), Some(TableError::NotATable { .. })) => {
                 second.await.map_err(|error| match error.downcast_ref() {
-                    Some(TableError::NotATable { table }) => anyhow::anyhow!(
+                    Some(TableError::NotATable { table }) => failure!(
+                        Code::WrongType,
                         "`{table}` is an ordinary topic, not a table: see `raftline table list`"
                     ),
                     _ => error,
@@ -226,15 +228,17 @@ async fn create(common: &GlobalOptions, args: CreateTableArgs) -> anyhow::Result
         Err(error) if if_not_exists && error.code() == Some(ErrorCode::TopicExists) => {
             let topics = client.admin().overview(vec![name.clone()]).await?.topics;
             let Some(found) = topics.first().and_then(TableKind::of) else {
-                bail!(
+                fail!(
+                    Code::AlreadyExists,
                     "cannot create table `{name}`: an ordinary topic has that name. Choose another name"
                 );
             };
 
             let found = found.name();
             let wanted = kind.name();
-            ensure!(
+            require!(
                 found == wanted,
+                Code::AlreadyExists,
                 "table `{name}` already exists, but its kind is {found}, not {wanted}: choose another name"
             );
 

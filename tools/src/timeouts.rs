@@ -3,8 +3,8 @@
 //! Short commands end within it. Long-running ones (`produce`, `consume`, `bench`) end once the cluster has been
 //! unreachable for that long.
 
+use crate::failure::{Code, fail, failure};
 use crate::global_options::GlobalOptions;
-use anyhow::{anyhow, bail};
 
 use raftline_client::{Admin, AdminError, StartAt, TopicPartition};
 use std::future::Future;
@@ -22,7 +22,8 @@ pub async fn bounded<T>(
 ) -> anyhow::Result<T> {
     match within(common, command).await {
         Some(result) => result,
-        None => bail!(
+        None => fail!(
+            Code::TimedOut,
             "the command was not done within --timeout {} s: check `raftline cluster health`, or increase --timeout",
             common.timeout
         ),
@@ -103,7 +104,8 @@ pub async fn wait_until_unreachable(
         tokio::time::sleep_until(since + timeout / 2).await;
         if let (true, Source::Existing(partitions)) = (answered, source()) {
             let places: Vec<String> = partitions.iter().map(ToString::to_string).collect();
-            return anyhow!(
+            return failure!(
+                Code::TimedOut,
                 "no record arrived within --timeout {} s, although {} should have more records: check `raftline \
                  cluster health`",
                 common.timeout,
@@ -122,7 +124,8 @@ pub async fn wait_until_unreachable(
             Err(_) => "no answer from the brokers".to_owned(),
         };
 
-        return anyhow!(
+        return failure!(
+            Code::TimedOut,
             "could not read any record within --timeout {} s (see `raftline cluster health`). Cause: {failure}",
             common.timeout
         );

@@ -7,6 +7,7 @@ mod usage;
 
 use crate::cluster::backlog::{Backlogs, backlog_suffix};
 use crate::cluster::{ensure_formed, reassign};
+use crate::failure::{Code, fail};
 use crate::global_options::GlobalOptions;
 use crate::output::{self, OutputFormat, print, print_json, table};
 use crate::partition::{destination, is_moving};
@@ -484,7 +485,8 @@ async fn alter(common: &GlobalOptions, admin: &Admin, args: AlterArgs) -> anyhow
         no_wait,
     } = args;
     if configs.is_empty() && reset.is_empty() && partitions.is_none() && replication.is_none() {
-        bail!(
+        fail!(
+            Code::NothingToDo,
             "nothing to change: give --config NAME=VALUE, --reset NAME, --partitions N or --replication R"
         );
     }

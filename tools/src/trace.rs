@@ -1,10 +1,10 @@
 //! `raftline trace`: writes one record, and prints a chart of the time that the partition's leader spent on each stage
 //! of the request.
 
+use crate::failure::{Code, require};
 use crate::global_options::GlobalOptions;
 use crate::output::{OutputFormat, note, table};
 use crate::{input, timeouts};
-use anyhow::ensure;
 use clap::Subcommand;
 use raftline_client::descriptions::TraceStage;
 use raftline_client::{PartitionIndex, Record};
@@ -133,8 +133,9 @@ async fn confirm(common: &GlobalOptions, topic: &str) -> anyhow::Result<()> {
 
     note(&format!("warning: {warning}.\nWrite the record? [y/N]"));
     let answer = tokio::task::spawn_blocking(input::read_line).await??;
-    ensure!(
+    require!(
         ["y", "yes"].contains(&&*answer.trim().to_ascii_lowercase()),
+        Code::NotConfirmed,
         "no record was written, because the answer was not y. To skip the question, add --yes"
     );
 

@@ -2,10 +2,10 @@
 
 mod hanging;
 
+use crate::failure::{Code, fail};
 use crate::global_options::GlobalOptions;
 use crate::output::{self, printable, table};
 use crate::time::format_time;
-use anyhow::bail;
 use clap::{Args, Subcommand};
 use raftline_client::descriptions::TransactionInfo;
 use raftline_client::{Admin, PartitionIndex};
@@ -215,7 +215,10 @@ async fn abort(common: &GlobalOptions, admin: &Admin, args: AbortArgs) -> anyhow
             )
         }
         AbortArgs { .. } => {
-            bail!("name a transactional id, or give --topic, --partition and --producer-id")
+            fail!(
+                Code::InvalidArgument,
+                "name a transactional id, or give --topic, --partition and --producer-id"
+            )
         }
     }
 }

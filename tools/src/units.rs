@@ -1,7 +1,7 @@
 //! Parses durations such as `7d` and sizes such as `1GB`, in flags and in topic configs. A number without a unit is in
 //! the unit that the flag or config names.
 
-use anyhow::anyhow;
+use crate::failure::{Code, failure};
 use raftline_broker::config::units;
 use raftline_shard::topic_configs::ConfigKey;
 use std::collections::BTreeMap;
@@ -86,8 +86,12 @@ pub(crate) fn topic_configs(
         } else {
             ""
         };
-        let number = number
-            .map_err(|why| anyhow!("`{value}` is not a valid value for {name}: {why}{hint}"))?;
+        let number = number.map_err(|why| {
+            failure!(
+                Code::InvalidArgument,
+                "`{value}` is not a valid value for {name}: {why}{hint}"
+            )
+        })?;
         Ok((name, number.to_string()))
     };
 

@@ -1,10 +1,11 @@
 //! `raftline user`: manages the users who log in with a password.
 
+use crate::failure::{Code, OrCode as _, failure, require};
 use crate::global_options::GlobalOptions;
 use crate::input;
 use crate::output::{note, table};
 use crate::timeouts::bounded;
-use anyhow::{Context, ensure};
+use anyhow::Context;
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args, Subcommand};
 use raftline_client::descriptions::UserInfo;
@@ -94,8 +95,9 @@ impl PasswordArgs {
     ) -> anyhow::Result<Option<Secret>> {
         if self.password_stdin {
             let line = input::read_line()?;
-            ensure!(
+            require!(
                 !line.is_empty(),
+                Code::InvalidInput,
                 "--password-stdin: there is no password on stdin"
             );
             return Ok(Some(Secret::new(line)));
@@ -137,6 +139,7 @@ async fn execute(
             .iter()
             .find(|user| user.name == name)
             .with_context(|| format!("user `{name}` does not exist: see `raftline user list`"))
+            .or_code(Code::NotFound)
     };
     let (args, done) = match command {
         UserCommand::Import { directory } => return import(common, &admin, &directory).await,
@@ -154,8 +157,9 @@ async fn execute(
             find(&args.name).map(|_| (args, "Set the password of"))?
         }
         UserCommand::Create(args) => {
-            ensure!(
+            require!(
                 find(&args.name).is_err(),
+                Code::AlreadyExists,
                 "user `{}` already exists: change its password with `raftline user set-password`",
                 args.name
             );
@@ -198,8 +202,9 @@ async fn import(common: &GlobalOptions, admin: &Admin, directory: &Path) -> anyh
         }
     }
 
-    ensure!(
+    require!(
         !passwords.is_empty(),
+        Code::InvalidInput,
         "{} has no files. Add one file per user: the file's name is the user name, and its content is the password",
         directory.display()
     );
@@ -207,7 +212,8 @@ async fn import(common: &GlobalOptions, admin: &Admin, directory: &Path) -> anyh
     for (name, password) in &passwords {
         let stored = admin.set_password(name, password, ITERATIONS).await;
         stored.map_err(|error| {
-            anyhow::anyhow!(
+            failure!(
+                Code::of(&error),
                 "the import stopped at user {}. It is safe to run the command again.\nCause: {error}",
                 name.escape_debug()
             )

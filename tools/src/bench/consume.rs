@@ -4,8 +4,8 @@ use super::partitions_of;
 use super::produce::show_progress;
 use super::report::{BenchResult, print_result};
 use crate::clock;
+use crate::failure::{Code, fail};
 use crate::global_options::GlobalOptions;
-use anyhow::bail;
 use clap::Args;
 use raftline_client::{
     Client, ConsumedRecord, ConsumerConfig, GroupConsumer, GroupConsumerConfig, StartAt,
@@ -118,7 +118,8 @@ pub async fn run(common: &GlobalOptions, args: &ConsumeBenchArgs) -> anyhow::Res
 
     let wanted = args.number.unwrap_or(there).min(there);
     if wanted == 0 {
-        bail!(
+        fail!(
+            Code::InvalidState,
             "topic `{}` has no records: fill it first (`raftline bench produce --topic {}`)",
             args.topic,
             args.topic

@@ -7,8 +7,9 @@ use super::produce::{schedule, settings, show_progress};
 use super::report::{BenchResult, Latencies, print_result};
 use super::{LoadArgs, costs, ensure_topics};
 use crate::clock;
+use crate::failure::{Code, fail, failure};
 use crate::global_options::GlobalOptions;
-use anyhow::{Context as _, bail};
+use anyhow::Context as _;
 use bytes::{Bytes, BytesMut};
 use raftline_client::{Consumer, ConsumerConfig, StartAt};
 use raftline_proto::ids::PartitionIndex;
@@ -29,7 +30,8 @@ const MARK_BYTES: usize = 16;
 /// The cluster is unreachable, or records did not arrive.
 pub async fn run(common: &GlobalOptions, args: LoadArgs) -> anyhow::Result<()> {
     if args.size < MARK_BYTES {
-        bail!(
+        fail!(
+            Code::InvalidArgument,
             "--size has to be at least {MARK_BYTES} for `bench e2e`, which needs that many bytes in each record \
              for a run id and the send time"
         );
@@ -105,7 +107,8 @@ pub async fn run(common: &GlobalOptions, args: LoadArgs) -> anyhow::Result<()> {
     let _ = total.send(Some(acknowledged));
     let read = tokio::time::timeout(common.timeout(), reader).await;
     let (latencies, bytes) = read.map_err(|_| {
-        anyhow::anyhow!(
+        failure!(
+            Code::TimedOut,
             "the consumer had read only {} of {acknowledged} acknowledged records when --timeout {} s \
              expired. It is probably lagging: lower --rate or raise --timeout",
             arrived.load(Ordering::Relaxed),

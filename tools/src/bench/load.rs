@@ -214,10 +214,10 @@ pub async fn run(
         log,
         ..LoadResult::default()
     }));
-    let mut sent = 0_u64;
     let mut timer = Timer::new()?;
 
-    for (nth, topic) in targets.topics.iter().enumerate().cycle() {
+    let topics = targets.topics.iter().enumerate().cycle();
+    for (sent, (nth, topic)) in (0_u64..).zip(topics) {
         let now = clock::monotonic();
         let due = match schedule.rate {
             None => now,
@@ -265,7 +265,6 @@ pub async fn run(
 
         // Cannot fail: the task receives until this sender is dropped.
         let _ = settler.tickets.send((due, bytes, ticket));
-        sent += 1;
     }
 
     for TicketCollector { tickets, task } in settlers.into_values() {

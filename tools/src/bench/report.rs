@@ -3,9 +3,10 @@
 use super::costs::Costs;
 use super::disk::DiskRate;
 use super::html;
+use crate::failure::{Code, fail};
 use crate::global_options::GlobalOptions;
 use crate::output::{OutputFormat, count, print, print_json};
-use anyhow::{Context as _, bail};
+use anyhow::Context as _;
 use hdrhistogram::Histogram;
 use indicatif::{ProgressBar, ProgressStyle};
 use serde::Serialize;
@@ -147,7 +148,8 @@ pub fn print_result(
     }
 
     match &measured.failure {
-        Some(failure) => bail!(
+        Some(failure) => fail!(
+            Code::Incomplete,
             "{} records failed, so the benchmark result is not valid.\nFirst error: {failure}",
             count(measured.failed)
         ),

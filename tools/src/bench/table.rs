@@ -4,6 +4,7 @@ use super::load::Schedule;
 use super::report::{BenchResult, Latencies, print_result};
 use super::{costs, parse_seconds, parse_size};
 use crate::clock;
+use crate::failure::{Code, require};
 use crate::global_options::GlobalOptions;
 use anyhow::{Context as _, bail};
 use bytes::Bytes;
@@ -198,8 +199,9 @@ impl AnyTable {
                     .await?
                 {
                     if let RedisReply::Error(text) = reply {
-                        anyhow::ensure!(
+                        require!(
                             !text.starts_with("WRONGTYPE"),
+                            Code::WrongType,
                             "the benchmark needs string keys, but a `bench:*` key in table `{}` has \
                              another Redis type (WRONGTYPE). Use an empty table",
                             table.name()

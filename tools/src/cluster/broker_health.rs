@@ -1,5 +1,6 @@
 //! `raftline cluster health --broker`: checks one broker, before stopping it or while waiting for it to return.
 
+use super::finding::{Finding, FindingCode, messages};
 use super::health::{Health, HealthReport};
 use crate::global_options::{GlobalOptions, is_access_error};
 
@@ -33,9 +34,11 @@ pub(super) async fn health(common: &GlobalOptions, node: NodeId) -> anyhow::Resu
         "safe_to_stop": judged.not_safe_to_stop.is_empty(),
         "not_live": judged.not_live,
         "not_ready": judged.not_ready,
-        "warnings": judged.warnings,
+        "warnings": messages(&judged.warnings),
+        "warning_details": judged.warnings,
         "not_safe_to_stop": judged.not_safe_to_stop,
-        "problems": judged.problems,
+        "problems": messages(&judged.problems),
+        "problem_details": judged.problems,
     });
 
     Ok(HealthReport {
@@ -50,8 +53,8 @@ struct BrokerChecks {
     not_live: Vec<String>,
     not_ready: Vec<String>,
     not_safe_to_stop: Vec<String>,
-    problems: Vec<String>,
-    warnings: Vec<String>,
+    problems: Vec<Finding>,
+    warnings: Vec<Finding>,
 }
 
 impl BrokerChecks {
@@ -75,13 +78,15 @@ impl BrokerChecks {
             }
         };
         let problems = Health::of_broker(&status);
+        let warning =
+            |message: String| Finding::new(FindingCode::BrokerWarning, message).broker(status.node);
 
         match status.health {
             Some(told) => Self {
                 not_live: told.not_live,
                 not_ready: told.not_ready,
                 not_safe_to_stop: told.not_safe_to_stop,
-                warnings: told.warnings,
+                warnings: told.warnings.into_iter().map(warning).collect(),
                 problems,
             },
             None => {

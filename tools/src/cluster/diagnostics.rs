@@ -1,9 +1,9 @@
 //! `raftline cluster clients` and `raftline cluster log-level`, which send a request to each broker.
 
+use crate::failure::{Code, fail, require};
 use crate::global_options::GlobalOptions;
 use crate::output::{self, note, table};
 use crate::{timeouts, units};
-use anyhow::{bail, ensure};
 use clap::Args;
 use futures_util::future::join_all;
 use raftline_client::descriptions::{ClientConnection, LogLevel};
@@ -169,8 +169,9 @@ pub(super) async fn log_level(common: &GlobalOptions, args: LogLevelArgs) -> any
         ),
         &answers.iter().map(document).collect(),
     )?;
-    ensure!(
+    require!(
         !is_change || failed.is_empty(),
+        Code::Incomplete,
         "{} did not confirm the new log level; the warnings above say why. Try again with --broker {}",
         output::brokers(&failed),
         output::nodes(&failed)
@@ -200,7 +201,8 @@ async fn ask_brokers<T>(
     let (brokers, admin) = timeouts::bounded(common, connect).await?;
     let mut nodes: Vec<u32> = brokers.iter().map(|broker| broker.node).collect();
     if let Some(unknown) = selected.iter().find(|node| !nodes.contains(node)) {
-        bail!(
+        fail!(
+            Code::UnknownBroker,
             "there is no broker {unknown}: choose from {}",
             output::nodes(&nodes)
         );

@@ -3,27 +3,28 @@
 //! A finding is either a problem or a warning. A problem makes the cluster unhealthy: data is lost or unavailable, or
 //! will be after one more failure. With only warnings the cluster is healthy: it serves everything, but not optimally.
 
+use super::finding::{Finding, FindingCode, messages};
 use super::upgrade::Levels;
 use super::{ClusterSnapshot, NOT_FORMED, group_name};
 use crate::cluster::backlog::{Backlogs, backlog_suffix};
 use crate::output;
-use raftline_client::AdminError;
 use raftline_client::descriptions::{NodeStatus, PartitionInfo, ReplicaStatus};
+use raftline_client::{AdminError, PartitionIndex, TopicPartition};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The problems and warnings found in a cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Health {
     /// The findings that make the cluster unhealthy.
-    pub problems: Vec<String>,
+    pub problems: Vec<Finding>,
     /// The findings that leave the cluster healthy.
-    pub warnings: Vec<String>,
+    pub warnings: Vec<Finding>,
 }
 
 /// The health of a cluster or of a broker, ready to be printed.
-pub(super) struct HealthReport {
+pub(crate) struct HealthReport {
     pub(super) is_healthy: bool,
-    pub(super) text: String,
+    pub(crate) text: String,
     pub(super) document: serde_json::Value,
 }
 
@@ -48,25 +49,32 @@ impl Health {
     pub fn of(sight: &ClusterSnapshot) -> Self {
         let mut problems = Vec::new();
         if sight.metadata.cluster_id.is_empty() {
-            problems.push(NOT_FORMED.into());
+            problems.push(Finding::new(FindingCode::NotFormed, NOT_FORMED));
         }
 
         if sight.metadata.coordinator_node.is_none() {
-            problems.push(
+            problems.push(Finding::new(
+                FindingCode::NoController,
                 "the metadata group has no leader (controller), so topics and settings cannot be changed. \
                  Start the brokers that are down. If none is down, look below for a broker whose copy of the \
-                 metadata is offline"
-                    .into(),
-            );
+                 metadata is offline",
+            ));
         }
 
         for (node, status) in &sight.nodes {
             match status {
-                Err(error @ AdminError::NodeSilent { .. }) => problems.push(error.to_string()),
-                Err(error) => problems.push(format!(
-                    "broker {node} was not checked. If it was just added or removed, run the command again. \
-                     Looking up its address failed: {error}"
-                )),
+                Err(error @ AdminError::NodeSilent { .. }) => {
+                    let finding = Finding::new(FindingCode::BrokerDown, error.to_string());
+                    problems.push(finding.broker(*node));
+                }
+                Err(error) => {
+                    let message = format!(
+                        "broker {node} was not checked. If it was just added or removed, run the command again. \
+                         Looking up its address failed: {error}"
+                    );
+                    problems
+                        .push(Finding::new(FindingCode::BrokerNotChecked, message).broker(*node));
+                }
                 Ok(status) => {
                     problems.extend(of_peers(sight, status));
                     let own = Self::of_broker(status);
@@ -87,7 +95,8 @@ impl Health {
         if problems.len() > PROBLEMS_LISTED {
             let more = problems.len() - PROBLEMS_LISTED;
             problems.truncate(PROBLEMS_LISTED);
-            problems.push(format!("and {more} more"));
+            let message = format!("and {more} more");
+            problems.push(Finding::new(FindingCode::MoreProblems, message).count(more as u64));
         }
 
         let warnings = [
@@ -106,9 +115,11 @@ impl Health {
                 .iter()
                 .filter(|it| !it.condition.as_ref().is_some_and(|it| it.disk_slow))
                 .filter_map(slow_sync);
-            own.cloned()
-                .chain(slow)
-                .map(move |warning| format!("broker {node}: {warning}"))
+            own.map(move |warning| {
+                let message = format!("broker {node}: {warning}");
+                Finding::new(FindingCode::BrokerWarning, message).broker(*node)
+            })
+            .chain(slow)
         });
 
         Self {
@@ -117,7 +128,7 @@ impl Health {
         }
     }
 
-    pub(super) fn report(self) -> HealthReport {
+    pub(crate) fn report(self) -> HealthReport {
         let Self { problems, warnings } = self;
         let is_healthy = problems.is_empty();
         let mut text = if is_healthy {
@@ -133,7 +144,13 @@ impl Health {
                 .map(|warning| format!("warning: {warning}\n")),
         );
 
-        let document = serde_json::json!({ "healthy": is_healthy, "problems": problems, "warnings": warnings });
+        let document = serde_json::json!({
+            "healthy": is_healthy,
+            "problems": messages(&problems),
+            "problem_details": problems,
+            "warnings": messages(&warnings),
+            "warning_details": warnings,
+        });
         HealthReport {
             is_healthy,
             text,
@@ -142,7 +159,7 @@ impl Health {
     }
 
     /// Returns the problems that one broker reports about itself and its replicas.
-    pub(super) fn of_broker(status: &NodeStatus) -> Vec<String> {
+    pub(super) fn of_broker(status: &NodeStatus) -> Vec<Finding> {
         let mut problems = of_node(status);
         problems.extend(closed(status));
         problems.extend(joining(status));
@@ -152,22 +169,23 @@ impl Health {
 
 /// Reports brokers that were chosen as voters of the metadata group but are not voting yet. Until they are, the cluster
 /// tolerates fewer failures than its voter count suggests.
-fn pending_voters(sight: &ClusterSnapshot) -> Option<String> {
+fn pending_voters(sight: &ClusterSnapshot) -> Option<Finding> {
     let now = sight.voters();
     let wanted = sight.voters_wanted();
     wanted.iter().any(|node| !now.contains(node)).then(|| {
         let now = output::nodes(&now);
         let wanted = output::nodes(&wanted);
-        format!(
+        let message = format!(
             "the cluster metadata's Raft voters are changing from brokers {now} to brokers {wanted}. Until the change \
              completes, keep a majority of the old voters and a majority of the new voters running"
-        )
+        );
+        Finding::new(FindingCode::VotersChanging, message)
     })
 }
 
 /// Warns if the metadata group has too few voters to survive the loss of one, although the cluster has enough brokers
 /// for more.
-fn few_voters(sight: &ClusterSnapshot) -> Option<String> {
+fn few_voters(sight: &ClusterSnapshot) -> Option<Finding> {
     let wanted = sight.voters_wanted();
     let brokers = sight.metadata.brokers.len();
     (matches!(wanted.len(), 1 | 2) && brokers >= 3).then(|| {
@@ -182,23 +200,25 @@ fn few_voters(sight: &ClusterSnapshot) -> Option<String> {
             "To have three voters, run `raftline cluster voters 3`".to_owned()
         };
 
-        format!(
+        let message = format!(
             "the cluster has {brokers} brokers, but only {} can vote on metadata changes. If one voter \
              goes down, topics and settings cannot be changed. {remedy}",
             output::brokers(&wanted)
-        )
+        );
+        Finding::new(FindingCode::FewVoters, message).count(wanted.len() as u64)
     })
 }
 
 /// Reports a broker's own reasons for not being ready for clients.
-fn unready(status: &NodeStatus) -> Option<String> {
+fn unready(status: &NodeStatus) -> Option<Finding> {
     let reasons = &status.health.as_ref()?.not_ready;
     (!reasons.is_empty()).then(|| {
-        format!(
+        let message = format!(
             "broker {} is not ready: {}",
             status.node,
             reasons.join("; ")
-        )
+        );
+        Finding::new(FindingCode::BrokerNotReady, message).broker(status.node)
     })
 }
 
@@ -206,7 +226,7 @@ fn unready(status: &NodeStatus) -> Option<String> {
 /// needs at least two files.
 const FREE_INODES_MIN: u64 = 1000;
 
-fn of_node(status: &NodeStatus) -> Vec<String> {
+fn of_node(status: &NodeStatus) -> Vec<Finding> {
     let node = status.node;
     let mut problems = Vec::new();
     let free = status.disk_free_bytes;
@@ -215,26 +235,29 @@ fn of_node(status: &NodeStatus) -> Vec<String> {
 
     if free < reserve {
         let reserve = output::bytes(reserve);
-        problems.push(format!(
+        let message = format!(
             "{}, less than its reserve of {reserve}, so it rejects produce requests. Below half the reserve, it \
              also stops replicating. Delete topics, lower their retention.bytes, or free disk space",
             left()
-        ));
+        );
+        problems.push(Finding::new(FindingCode::DiskFull, message).broker(node));
     } else if free < reserve + reserve / 2 {
         let reserve = output::bytes(reserve);
-        problems.push(format!(
+        let message = format!(
             "{}: it will reject produce requests once less than {reserve} is free",
             left()
-        ));
+        );
+        problems.push(Finding::new(FindingCode::DiskLow, message).broker(node));
     }
 
     let files_free = status.files_free;
     let files_max = status.files_max;
     if files_free < FREE_INODES_MIN && files_free * 10 < files_max {
-        problems.push(format!(
+        let message = format!(
             "broker {node}: its disk has only {files_free} of {files_max} inodes free. Delete topics or other \
              files on that disk"
-        ));
+        );
+        problems.push(Finding::new(FindingCode::InodesLow, message).broker(node));
     }
 
     let condition = status.condition.clone().unwrap_or_default();
@@ -248,43 +271,47 @@ fn of_node(status: &NodeStatus) -> Vec<String> {
                 output::nodes(shards)
             ),
         };
-        problems.push(format!(
-            "broker {node}: {what} make no progress on this broker. {STALL_ADVICE}"
-        ));
+        let message =
+            format!("broker {node}: {what} make no progress on this broker. {STALL_ADVICE}");
+        problems.push(
+            Finding::new(FindingCode::ShardStalled, message)
+                .broker(node)
+                .count(condition.stuck_shards.len() as u64),
+        );
     }
 
     if condition.clock_off {
-        problems.push(format!(
+        let message = format!(
             "broker {node}: its wall clock jumped or differs from the other brokers', so time-based \
              retention is paused. Correct the clock. If the cluster has fewer than three brokers, also run \
              `raftline cluster trust-clock {node}`"
-        ));
+        );
+        problems.push(Finding::new(FindingCode::ClockSkew, message).broker(node));
     }
 
-    problems.extend(
-        slow_sync(status)
-            .filter(|_| condition.disk_slow)
-            .map(|text| format!("broker {node}: {text}")),
-    );
+    problems.extend(slow_sync(status).filter(|_| condition.disk_slow));
 
     let open = status.descriptors_open;
     let max = status.descriptors_max;
     if status.descriptors_short {
-        problems.push(format!(
+        let message = format!(
             "broker {node}: partitions had to wait for a free file descriptor in the last minute (limit {max}). \
              Raise the limit (ulimit -n) and restart the broker"
-        ));
+        );
+        problems.push(Finding::new(FindingCode::FileDescriptorsExhausted, message).broker(node));
     } else if open * 10 > max * 9 {
-        problems.push(format!(
+        let message = format!(
             "broker {node} has {open} of {max} file descriptors open: raise its limit (ulimit -n) and restart it"
-        ));
+        );
+        problems.push(Finding::new(FindingCode::FileDescriptorsLow, message).broker(node));
     }
 
     if status.connections_refused {
-        problems.push(format!(
+        let message = format!(
             "broker {node} rejected connections in the last minute because it reached its connection limit. \
              Close idle clients, or raise the broker option --max-connections. If the broker's `ulimit -n` is below 16384, raise that too"
-        ));
+        );
+        problems.push(Finding::new(FindingCode::ConnectionLimit, message).broker(node));
     }
 
     if status.alarm_count > 0 {
@@ -308,9 +335,12 @@ fn of_node(status: &NodeStatus) -> Vec<String> {
         } else {
             ". This indicates a bug or corrupt data. Please report it with `raftline debug bundle`"
         };
-        problems.push(format!(
-            "broker {node} has raised {raised} since it started{advice}{last}"
-        ));
+        let message = format!("broker {node} has raised {raised} since it started{advice}{last}");
+        problems.push(
+            Finding::new(FindingCode::Alarm, message)
+                .broker(node)
+                .count(status.alarm_count),
+        );
     }
 
     problems
@@ -318,17 +348,19 @@ fn of_node(status: &NodeStatus) -> Vec<String> {
 
 /// Returns a warning if the broker had a slow fsync recently. A separate check reports a health problem once the broker
 /// has found its disk slow for several seconds.
-fn slow_sync(status: &NodeStatus) -> Option<String> {
+fn slow_sync(status: &NodeStatus) -> Option<Finding> {
+    let node = status.node;
     let seconds = (status.slow_sync_ms > 0).then_some(status.slow_sync_ms / 1000)?;
-    Some(format!(
-        "its disk is slow. An fsync in the last minute took {seconds} s. Check the disk for other load or a \
+    let message = format!(
+        "broker {node}: its disk is slow. An fsync in the last minute took {seconds} s. Check the disk for other load or a \
          hardware fault"
-    ))
+    );
+    Some(Finding::new(FindingCode::DiskSlow, message).broker(node))
 }
 
 /// Reports the peers that a broker cannot reach. Skips peers that do not respond to this command either, because those
 /// are already reported as down.
-fn of_peers(sight: &ClusterSnapshot, status: &NodeStatus) -> Vec<String> {
+fn of_peers(sight: &ClusterSnapshot, status: &NodeStatus) -> Vec<Finding> {
     let node = status.node;
     let answers = |peer: u32| !matches!(sight.nodes.get(&peer), Some(Err(_)));
     let unheard = status
@@ -343,24 +375,34 @@ fn of_peers(sight: &ClusterSnapshot, status: &NodeStatus) -> Vec<String> {
             } else {
                 format!(": {}", peer.last_error)
             };
-            format!(
+            let message = format!(
                 "broker {node} cannot reach broker {} at {}{why}",
                 peer.node, peer.address
-            )
+            );
+            Finding::new(FindingCode::PeerUnreachable, message)
+                .broker(node)
+                .peer(peer.node)
         })
         .collect()
 }
 
 /// Reports replicas that are offline after a storage error, or still starting. Replicas whose thread hangs are left to
 /// [`of_node`].
-fn closed(status: &NodeStatus) -> Vec<String> {
+fn closed(status: &NodeStatus) -> Vec<Finding> {
     let node = status.node;
     let told = |replica: &ReplicaStatus| match (replica.failure.as_str(), replica.role.as_str()) {
-        ("", "opening" | "voteless") => Some(format!(
-            "broker {node} has not loaded its replica of {} yet. Wait, and check the broker's log if this \
-             persists",
-            group_name(replica)
-        )),
+        ("", "opening" | "voteless") => {
+            let message = format!(
+                "broker {node} has not loaded its replica of {} yet. Wait, and check the broker's log if this \
+                 persists",
+                group_name(replica)
+            );
+            Some(
+                Finding::new(FindingCode::ReplicaLoading, message)
+                    .broker(node)
+                    .replica(replica),
+            )
+        }
         ("", _) => None,
         (failure, _) => {
             // The broker's own messages include a next step, but the operating system's do not.
@@ -371,10 +413,15 @@ fn closed(status: &NodeStatus) -> Vec<String> {
                 ""
             };
 
-            Some(format!(
+            let message = format!(
                 "broker {node} took its replica of {} offline: {failure}{next}",
                 group_name(replica)
-            ))
+            );
+            Some(
+                Finding::new(FindingCode::ReplicaOffline, message)
+                    .broker(node)
+                    .replica(replica),
+            )
         }
     };
 
@@ -383,7 +430,7 @@ fn closed(status: &NodeStatus) -> Vec<String> {
 
 /// Reports replicas that may not vote in their Raft group until they have caught up with a leader. They do not count
 /// toward a majority, even if they hold all the data.
-fn joining(status: &NodeStatus) -> Option<String> {
+fn joining(status: &NodeStatus) -> Option<Finding> {
     let places: Vec<String> = status
         .replicas
         .iter()
@@ -392,18 +439,22 @@ fn joining(status: &NodeStatus) -> Option<String> {
         .collect();
 
     (!places.is_empty()).then(|| {
-        format!(
+        let message = format!(
             "broker {} cannot vote in leader elections for {} until it has caught up with a leader, because \
              those replicas are new or rebuilt. They catch up automatically",
             status.node,
             abbreviate(&places)
-        )
+        );
+        Finding::new(FindingCode::ReplicaJoining, message).broker(status.node).count(places.len() as u64)
     })
 }
 
-fn partitions(sight: &ClusterSnapshot) -> impl Iterator<Item = (String, &PartitionInfo)> {
+fn partitions(sight: &ClusterSnapshot) -> impl Iterator<Item = (TopicPartition, &PartitionInfo)> {
     sight.metadata.topics.iter().flat_map(|topic| {
-        let name = |partition: &PartitionInfo| format!("{}/{}", topic.name, partition.partition);
+        let name = |partition: &PartitionInfo| TopicPartition {
+            topic: topic.name.as_str().into(),
+            partition: PartitionIndex(partition.partition),
+        };
         topic
             .partitions
             .iter()
@@ -412,8 +463,8 @@ fn partitions(sight: &ClusterSnapshot) -> impl Iterator<Item = (String, &Partiti
 }
 
 /// Reports the leaderless partitions. Partitions with the same set of replicas share one line.
-fn leaderless(sight: &ClusterSnapshot) -> Vec<String> {
-    let mut among: BTreeMap<(Vec<u32>, Vec<u32>), Vec<String>> = BTreeMap::new();
+fn leaderless(sight: &ClusterSnapshot) -> Vec<Finding> {
+    let mut among: BTreeMap<(Vec<u32>, Vec<u32>), Vec<TopicPartition>> = BTreeMap::new();
     for (place, partition) in
         partitions(sight).filter(|(_, partition)| partition.leader_node.is_none())
     {
@@ -425,7 +476,7 @@ fn leaderless(sight: &ClusterSnapshot) -> Vec<String> {
             .push(place);
     }
 
-    let line = |((replicas, witnesses), places): ((Vec<u32>, Vec<u32>), Vec<String>)| {
+    let line = |((replicas, witnesses), places): ((Vec<u32>, Vec<u32>), Vec<TopicPartition>)| {
         let witness = if witnesses.is_empty() {
             String::new()
         } else {
@@ -444,21 +495,22 @@ fn leaderless(sight: &ClusterSnapshot) -> Vec<String> {
         };
 
         let has = if places.len() == 1 { "has" } else { "have" };
-        let places = abbreviate(&places);
+        let names = abbreviate(&places);
         let replicas = output::nodes(&replicas);
-        format!(
-            "{places} {has} no leader: a majority of brokers {replicas} has to be up, with their replicas \
+        let message = format!(
+            "{names} {has} no leader: a majority of brokers {replicas} has to be up, with their replicas \
              online{witness}{start}. If too many replicas are permanently lost, see `raftline partition \
              recover`"
-        )
+        );
+        Finding::new(FindingCode::NoLeader, message).partitions(&places)
     };
 
     among.into_iter().map(line).collect()
 }
 
 /// Reports the out-of-sync replicas, with one line per node.
-fn out_of_sync(sight: &ClusterSnapshot) -> Vec<String> {
-    let mut lacking: BTreeMap<u32, Vec<String>> = BTreeMap::new();
+fn out_of_sync(sight: &ClusterSnapshot) -> Vec<Finding> {
+    let mut lacking: BTreeMap<u32, Vec<TopicPartition>> = BTreeMap::new();
     for (place, partition) in partitions(sight) {
         let lacks = |node: &&u32| {
             !partition.in_sync.contains(node) && !is_closed(sight, **node, partition.group)
@@ -470,18 +522,29 @@ fn out_of_sync(sight: &ClusterSnapshot) -> Vec<String> {
 
     let backlogs = Backlogs::of(sight);
     let is_there = |node: u32| sight.nodes.contains_key(&node);
-    let line = |(node, places): (u32, Vec<String>)| match (is_there(node), abbreviate(&places)) {
-        (true, places) => {
-            format!(
-                "broker {node} is not in sync in {places}{}",
+    let line = |(node, places): (u32, Vec<TopicPartition>)| match (
+        is_there(node),
+        abbreviate(&places),
+    ) {
+        (true, names) => {
+            let message = format!(
+                "broker {node} is not in sync in {names}{}",
                 backlog_suffix(backlogs.of_node(node))
-            )
+            );
+            Finding::new(FindingCode::OutOfSync, message)
+                .broker(node)
+                .partitions(&places)
         }
-        (false, places) => format!(
-            "broker {node} has lost its data, including its replicas of {places}. To rebuild them, start \
-             broker {node} with an empty data directory and --join HOST:PORT. If that broker will not \
-             return, move its replicas to a spare broker (raftline cluster drain {node})"
-        ),
+        (false, names) => {
+            let message = format!(
+                "broker {node} has lost its data, including its replicas of {names}. To rebuild them, start \
+                 broker {node} with an empty data directory and --join HOST:PORT. If that broker will not \
+                 return, move its replicas to a spare broker (raftline cluster drain {node})"
+            );
+            Finding::new(FindingCode::BrokerDataLost, message)
+                .broker(node)
+                .partitions(&places)
+        }
     };
 
     lacking
@@ -492,7 +555,7 @@ fn out_of_sync(sight: &ClusterSnapshot) -> Vec<String> {
 }
 
 /// Reports partitions whose records are on only one in-sync replica, because the other is a witness, which stores none.
-fn last_copies(sight: &ClusterSnapshot) -> Option<String> {
+fn last_copies(sight: &ClusterSnapshot) -> Option<Finding> {
     let is_at_risk = |partition: &PartitionInfo| {
         let witnesses = partition
             .in_sync
@@ -502,18 +565,19 @@ fn last_copies(sight: &ClusterSnapshot) -> Option<String> {
         witnesses > 0 && partition.in_sync.len() == witnesses + 1
     };
 
-    let places: Vec<String> = partitions(sight)
+    let places: Vec<TopicPartition> = partitions(sight)
         .filter(|(_, it)| is_at_risk(it))
         .map(|(place, _)| place)
         .collect();
 
     (!places.is_empty()).then(|| {
-        format!(
+        let message = format!(
             "only one broker stores the new records of {}, so one more failure loses data. The other in-sync \
              replica is a witness, which stores no records. Start or repair the brokers whose replicas are \
              listed above",
             abbreviate(&places)
-        )
+        );
+        Finding::new(FindingCode::LastCopy, message).partitions(&places)
     })
 }
 
@@ -530,19 +594,19 @@ pub(crate) fn replica(sight: &ClusterSnapshot, node: u32, group: u64) -> Option<
 }
 
 /// Joins partition names into a short list, such as `t/0, t/1, t/2 and 9 more`.
-fn abbreviate(places: &[String]) -> String {
-    match places.len().checked_sub(PARTITIONS_NAMED_MAX) {
-        None | Some(0) => places.join(", "),
-        Some(more) => format!(
-            "{} and {more} more",
-            places[..PARTITIONS_NAMED_MAX].join(", ")
-        ),
+fn abbreviate(places: &[impl ToString]) -> String {
+    let named = places.iter().take(PARTITIONS_NAMED_MAX);
+    let names: Vec<String> = named.map(ToString::to_string).collect();
+
+    match places.len() - names.len() {
+        0 => names.join(", "),
+        more => format!("{} and {more} more", names.join(", ")),
     }
 }
 
 /// Reports replicas that are far behind their leader's commit index. It uses the last index that each replica reports
 /// itself, because the leader's record of a follower's progress may be wrong.
-fn behind(sight: &ClusterSnapshot) -> Vec<String> {
+fn behind(sight: &ClusterSnapshot) -> Vec<Finding> {
     let all = || {
         sight
             .nodes
@@ -575,10 +639,16 @@ fn behind(sight: &ClusterSnapshot) -> Vec<String> {
             let committed = committed.get(&replica.group).copied().unwrap_or(0);
             let lag = committed.saturating_sub(replica.last_index);
             if lag > LAG_ENTRIES {
-                problems.push(format!(
+                let message = format!(
                     "broker {node} is {lag} log entries behind the leader of {}",
                     group_name(replica)
-                ));
+                );
+                problems.push(
+                    Finding::new(FindingCode::ReplicaBehind, message)
+                        .broker(node)
+                        .replica(replica)
+                        .count(lag),
+                );
             }
         }
     }
@@ -587,19 +657,20 @@ fn behind(sight: &ClusterSnapshot) -> Vec<String> {
 }
 
 /// Warns if all brokers support a higher feature level than the cluster uses.
-fn unfinalized_upgrade(sight: &ClusterSnapshot) -> Option<String> {
+fn unfinalized_upgrade(sight: &ClusterSnapshot) -> Option<Finding> {
     let levels = Levels::of(sight)?;
     let next = levels.next()?;
-    Some(format!(
+    let message = format!(
         "the upgrade is not finalized: the cluster is at feature level {}, but all brokers support level {next}. \
          To enable the newer features, run `raftline cluster upgrade finalize` once you no longer need to roll \
          back",
         levels.now
-    ))
+    );
+    Some(Finding::new(FindingCode::UpgradeNotFinalized, message))
 }
 
 /// Warns if only some brokers serve Kafka clients. Those clients cannot use a partition while one of the others leads it.
-fn missing_kafka_listeners(sight: &ClusterSnapshot) -> Option<String> {
+fn missing_kafka_listeners(sight: &ClusterSnapshot) -> Option<Finding> {
     let brokers = &sight.metadata.brokers;
     let without = brokers
         .iter()
@@ -609,16 +680,17 @@ fn missing_kafka_listeners(sight: &ClusterSnapshot) -> Option<String> {
         .collect();
 
     (!without.is_empty() && without.len() < brokers.len()).then(|| {
-        format!(
+        let message = format!(
             "there is no Kafka listener on {}, so Kafka clients cannot use the partitions whose leader is there. \
              Start every broker with --kafka",
             without.join(", ")
-        )
+        );
+        Finding::new(FindingCode::KafkaListenerMissing, message).count(without.len() as u64)
     })
 }
 
 /// Warns if leaders are spread unevenly over the responding brokers.
-fn uneven_leaders(sight: &ClusterSnapshot) -> Option<String> {
+fn uneven_leaders(sight: &ClusterSnapshot) -> Option<Finding> {
     if sight
         .metadata
         .brokers
@@ -670,9 +742,14 @@ fn uneven_leaders(sight: &ClusterSnapshot) -> Option<String> {
             .iter()
             .find(|(_, count)| *count == most)
             .map_or(0, |(node, _)| *node);
-        return Some(format!(
+        let message = format!(
             "broker {node} leads all {total} replicated partitions, and the other brokers lead none. {hint}"
-        ));
+        );
+        return Some(
+            Finding::new(FindingCode::UnevenLeaders, message)
+                .broker(node)
+                .count(total as u64),
+        );
     }
 
     let fair = total / led.len();
@@ -681,10 +758,11 @@ fn uneven_leaders(sight: &ClusterSnapshot) -> Option<String> {
             .iter()
             .map(|(node, count)| format!("broker {node} leads {count}"))
             .collect();
-        return Some(format!(
+        let message = format!(
             "partition leaders are uneven: {}. {hint}",
             counts.join(", ")
-        ));
+        );
+        return Some(Finding::new(FindingCode::UnevenLeaders, message));
     }
 
     None

@@ -1,5 +1,6 @@
 //! `raftline cluster health`: checks once, waits until the cluster is healthy, or watches it continuously.
 
+use super::finding::{Finding, FindingCode};
 use super::health::{Health, HealthReport};
 use super::{broker_health, take_snapshot};
 use crate::global_options::{GlobalOptions, is_access_error};
@@ -125,7 +126,7 @@ async fn of_cluster(common: &GlobalOptions) -> anyhow::Result<Health> {
 
 fn unreached(error: anyhow::Error) -> Health {
     Health {
-        problems: vec![format!("{error:#}")],
+        problems: vec![Finding::new(FindingCode::Unreachable, format!("{error:#}"))],
         ..Health::default()
     }
 }

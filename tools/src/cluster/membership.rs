@@ -6,9 +6,10 @@ use super::recovery::confirm;
 use crate::cluster::backlog::{Backlogs, backlog_suffix};
 use crate::global_options::GlobalOptions;
 use crate::output::{OutputFormat, print, print_json};
-use raftline_client::Removal;
 use raftline_client::descriptions::{ClusterMetadata, PartitionInfo};
+use raftline_client::{AdminError, Removal};
 use raftline_proto::ids::NodeId;
+use raftline_proto::released_texts;
 use serde_json::{Value, json};
 use std::io::{self, Write as _};
 use std::time::Duration;
@@ -111,9 +112,9 @@ pub async fn replace(
             if broker.alive && partitions(&metadata).any(|found| found.adding.contains(&node)) => {}
         // Ask for confirmation only if accepting the loss is the last unmet condition.
         Ok(broker) => match admin.remove_broker(broker, Removal::Lost).await {
-            Err(refused)
+            Err(AdminError::Refused(refusal))
                 if removal == Removal::LostWithRecords
-                    && refused.to_string().contains("--accept-loss") =>
+                    && released_texts::requires_accepting_loss(&refusal.message) =>
             {
                 let alone = alone.join(", ");
                 confirm(&format!(

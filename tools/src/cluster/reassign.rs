@@ -3,10 +3,10 @@
 use super::ensure_formed;
 use super::placement::{Assignment, Layout};
 use crate::cluster::backlog::{Backlogs, backlog_suffix};
+use crate::failure::{Code, fail, failure, require};
 use crate::global_options::GlobalOptions;
 use crate::output::{self, OutputFormat, print, print_json};
 use crate::partition::{StalledMoves, check_destination, has_arrived};
-use anyhow::{bail, ensure};
 use raftline_client::ErrorCode;
 use raftline_client::Pinning;
 use raftline_client::descriptions::{BrokerInfo, ClusterMetadata, PartitionInfo, TopicInfo};
@@ -51,7 +51,10 @@ pub async fn run(
 
     let (moves, said) = match shift {
         Reassignment::Add if !find_broker(&metadata, node)?.alive => {
-            bail!("broker {node} does not answer: start it first, with --join if it is new")
+            fail!(
+                Code::BrokerDown,
+                "broker {node} does not answer: start it first, with --join if it is new"
+            )
         }
         Reassignment::Add => (
             Layout::of(&metadata).plan_add(node),
@@ -86,7 +89,8 @@ pub fn find_broker(metadata: &ClusterMetadata, node: u32) -> anyhow::Result<&Bro
         .find(|broker| broker.node == node)
         .ok_or_else(|| {
             let known: Vec<u32> = metadata.brokers.iter().map(|broker| broker.node).collect();
-            anyhow::anyhow!(
+            failure!(
+                Code::UnknownBroker,
                 "the cluster has no broker {node}: its brokers are {}",
                 output::nodes(&known)
             )
@@ -131,8 +135,9 @@ async fn until_empty(admin: &Admin, node: u32) -> anyhow::Result<()> {
         }) = leaving.next()
         else {
             let mut partitions = metadata.topics.iter().flat_map(|topic| &topic.partitions);
-            ensure!(
+            require!(
                 !partitions.any(|found| found.replicas.contains(&node)),
+                Code::Incomplete,
                 "broker {node} received new replicas while it was being drained. To prevent that, run `raftline \
                  cluster cordon {node}`, then retry"
             );
@@ -155,8 +160,9 @@ async fn until_empty(admin: &Admin, node: u32) -> anyhow::Result<()> {
 
 fn checked_drain_plan(metadata: &ClusterMetadata, node: u32) -> anyhow::Result<Vec<Assignment>> {
     let stuck = without_majority(metadata, node);
-    ensure!(
+    require!(
         stuck.is_empty(),
+        Code::BrokerDown,
         "nothing was moved, because too few replicas of {} are reachable. Start the brokers that are down, \
          then retry. If broker {node}'s disk is lost, run `raftline partition recover` for those partitions, \
          then `raftline cluster replace {node}`",
@@ -164,7 +170,8 @@ fn checked_drain_plan(metadata: &ClusterMetadata, node: u32) -> anyhow::Result<V
     );
 
     Layout::of(metadata).plan_drain(node).map_err(|stuck| {
-        anyhow::anyhow!(
+        failure!(
+            Code::NotEnoughBrokers,
             "broker {node} cannot be drained, because no other reachable, uncordoned broker can take its \
              replicas of {}. Nothing was moved. Add a broker (raftlined --join), or lower the replication \
              factor (raftline topic alter TOPIC --replication N)",
@@ -227,11 +234,15 @@ pub async fn replicate(
     let metadata = admin.overview(Vec::new()).await?;
     ensure_formed(&metadata)?;
     if metadata.topics.iter().all(|known| known.name != topic) {
-        bail!("topic `{topic}` does not exist: see `raftline topic list`");
+        fail!(
+            Code::UnknownTopic,
+            "topic `{topic}` does not exist: see `raftline topic list`"
+        );
     }
 
     let mut moves = Layout::of(&metadata).plan_replication(topic, count as usize).map_err(|most| {
-        anyhow::anyhow!(
+        failure!(
+            Code::NotEnoughBrokers,
             "a replication factor of {count} needs {count} reachable brokers, but there are only {most}"
         )
     })?;
@@ -294,7 +305,12 @@ async fn cancel(
         OutputFormat::Text => print(&format!("Cancelled moves: {}\n", taken_back.join(", ")))?,
     }
 
-    ensure!(refused.is_empty(), "{}", refused.join("\n"));
+    require!(
+        refused.is_empty(),
+        Code::Incomplete,
+        "{}",
+        refused.join("\n")
+    );
     Ok(())
 }
 
@@ -330,7 +346,8 @@ async fn perform_moves(
                 .move_with(topic, PartitionIndex(*partition), &replicas, options)
                 .await;
             asked.map_err(|error| {
-                anyhow::anyhow!(
+                failure!(
+                    Code::of(&error),
                     "failed to move {topic}/{partition}: {error}\n{done} of {} partitions are moved and {} are in \
                      progress. Once the cause is fixed, run the command again to move the rest",
                     moves.len(),

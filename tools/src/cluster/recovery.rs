@@ -3,9 +3,10 @@
 
 use super::membership::print_outcome;
 use super::{ClusterSnapshot, ensure_formed, take_snapshot};
+use crate::failure::{Code, OrCode as _, fail, failure, require};
 use crate::global_options::GlobalOptions;
 use crate::output;
-use anyhow::{Context as _, bail, ensure};
+use anyhow::Context as _;
 use clap::Args;
 use raftline_client::ErrorCode;
 use raftline_client::descriptions::{BrokerInfo, PartitionInfo, PartitionRecovery, ReplicaStatus};
@@ -63,7 +64,7 @@ impl<'s> Survivors<'s> {
                 "no usable copy of {what} is reachable. Start a broker that has a copy. If all copies are \
                  damaged, `raftline cluster restore` can salvage their intact data into a new cluster"
             )
-        })?;
+        }).or_code(Code::BrokerDown)?;
         let node = to.unwrap_or(most);
         let is_as_good = |replica: &ReplicaStatus| {
             (replica.last_term, replica.last_index) == (best.last_term, best.last_index)
@@ -79,7 +80,7 @@ impl<'s> Survivors<'s> {
                 "--to {node} is not allowed, because broker {most} has the most complete copy of {what}. Use \
                  --to {most}"
             )
-        })
+        }).or_code(Code::InvalidArgument)
     }
 }
 
@@ -310,8 +311,9 @@ pub async fn partitions(
     may_be_empty: bool,
 ) -> anyhow::Result<()> {
     let sight = fresh_snapshot(common).await?;
-    ensure!(
+    require!(
         Survivors::of(&sight, 0).has_leader(),
+        Code::NoLeader,
         "partitions cannot be recovered while the metadata group has no leader (controller). Start the \
          brokers that are down. If they are permanently lost, run `raftline cluster recover` first"
     );
@@ -322,8 +324,9 @@ pub async fn partitions(
         may_be_empty,
     };
     let losses = Loss::all(&sight, scope);
-    ensure!(
+    require!(
         !losses.is_empty(),
+        Code::NothingToDo,
         "nothing to recover: every selected partition has a leader. For a lost broker, run `raftline cluster \
          replace NODE`"
     );
@@ -347,8 +350,9 @@ pub async fn partitions(
         }
     };
 
-    ensure!(
+    require!(
         !orders.is_empty(),
+        Code::InvalidState,
         "{}",
         format!("{plan}{without_copy}").trim_end()
     );
@@ -364,8 +368,9 @@ pub async fn partitions(
     submit_recoveries(common, &orders, scope).await?;
     let until = Instant::now() + LEADERS_WAIT;
     while Loss::all(&fresh_snapshot(common).await?, scope).len() > losses.len() - orders.len() {
-        ensure!(
+        require!(
             Instant::now() < until,
+            Code::NoLeader,
             "the cluster accepted the recovery, but some partitions still have no leader: see `raftline cluster \
              health`"
         );
@@ -384,8 +389,9 @@ pub async fn partitions(
     let left: Vec<String> = left
         .map(|loss| format!("{}/{}", loss.topic, loss.partition.partition))
         .collect();
-    ensure!(
+    require!(
         left.is_empty(),
+        Code::Incomplete,
         "these partitions were not recovered, and still have no leader: {}. Start a broker that has a copy \
          of them. {without_copy}",
         left.join(", ")
@@ -419,8 +425,9 @@ async fn submit_recoveries(
             }
 
             // Look several times: a replica abandoned by an unfinished recovery leads briefly after each election.
-            ensure!(
+            require!(
                 looks < RECHECKS_MAX,
+                Code::InvalidState,
                 "the recovery stopped, because the plan that you confirmed for {topic}/{partition} is out \
                  of date: for example, a broker has returned or a leader was elected. So far, {so_far}. \
                  Run the command again for a new plan"
@@ -432,15 +439,16 @@ async fn submit_recoveries(
                 .filter_map(Loss::plan)
                 .collect();
             looked = Instant::now();
-            looks = looks + 1;
+            looks += 1;
         };
 
         match admin.recover_partition(request).await {
             Err(refusal) if refusal.code() == Some(ErrorCode::InvalidRequest) => {
-                bail!("{refusal} ({so_far})")
+                fail!(Code::of(&refusal), "{refusal} ({so_far})")
             }
             outcome => outcome.map_err(|error| {
-                anyhow::anyhow!(
+                failure!(
+                    Code::of(&error),
                     "{error}\n{so_far}, and perhaps {topic}/{partition} too. Run the command again for the \
                      remaining partitions"
                 )
@@ -470,7 +478,8 @@ pub async fn metadata(common: &GlobalOptions, args: RecoverArgs) -> anyhow::Resu
     let (node, replica) =
         survivors.choose(args.to.filter(|_| !survivors.has_leader()), "the metadata")?;
     if lost.is_empty() || survivors.has_leader() {
-        bail!(
+        fail!(
+            Code::NothingToDo,
             "nothing to recover: a majority of the brokers that store the metadata is reachable. For a lost \
              broker, run `raftline cluster replace NODE`"
         );
@@ -541,8 +550,9 @@ pub(super) async fn confirm(plan: &str) -> anyhow::Result<()> {
     let typed = tokio::task::spawn_blocking(|| io::stdin().lines().next())
         .await?
         .transpose()?;
-    ensure!(
+    require!(
         typed.as_deref().map(str::trim) == Some(CONFIRMATION),
+        Code::NotConfirmed,
         "nothing was recovered, because the answer was not `{CONFIRMATION}`. To recover, run the command \
          again and type those words"
     );

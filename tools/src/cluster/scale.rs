@@ -4,6 +4,7 @@
 use super::ensure_formed;
 use super::membership::print_outcome;
 use super::reassign::{drain, fill};
+use crate::failure::{Code, require};
 use crate::global_options::{GlobalOptions, is_access_error};
 use crate::output::{self, brokers, note};
 use clap::Args;
@@ -102,8 +103,9 @@ async fn connect_if_up(common: &GlobalOptions, count: u32) -> anyhow::Result<Adm
     };
     let missing: Vec<u32> = (1..=count).filter(|node| !is_up(node)).collect();
 
-    anyhow::ensure!(
+    require!(
         missing.is_empty(),
+        Code::BrokerDown,
         "these brokers are not up: {}. Start them, or check their logs",
         output::nodes(&missing)
     );
@@ -119,8 +121,9 @@ async fn remove_above(admin: &Admin, count: u32) -> anyhow::Result<Vec<u32>> {
         .iter()
         .filter(|broker| broker.node > count)
         .collect();
-    anyhow::ensure!(
+    require!(
         leaving.len() < metadata.brokers.len(),
+        Code::InvalidState,
         "nothing was removed: `cluster scale {count}` removes the brokers with an id above {count}, and that \
          would be every broker. Use `raftline cluster remove NODE` instead"
     );

@@ -4,6 +4,7 @@
 //! the new formats, and rules out a rollback.
 
 use super::ClusterSnapshot;
+use crate::failure::{Code, fail};
 use crate::global_options::GlobalOptions;
 use crate::output::{OutputFormat, print, print_json, table};
 use crate::timeouts;
@@ -109,7 +110,8 @@ pub(super) fn show(sight: &ClusterSnapshot, output: OutputFormat) -> anyhow::Res
     }
 
     let Some(levels) = levels else {
-        anyhow::bail!(
+        fail!(
+            Code::BrokerDown,
             "the feature level is unknown, because no broker answered the status request. Run `raftline \
              cluster health` to see why"
         )

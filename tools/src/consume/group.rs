@@ -3,10 +3,10 @@
 use super::range::{EndOffsets, starts};
 use super::{ConsumeArgs, END_CHECK_INTERVAL, Printer};
 use crate::clock;
+use crate::failure::{Code, failure};
 use crate::global_options::GlobalOptions;
 use crate::schema::codec::SchemaReader;
 use crate::timeouts::{self, Source};
-use anyhow::anyhow;
 use raftline_client::descriptions::CommittedOffset;
 use raftline_client::{
     Admin, Client, ConsumeError, ConsumedRecord, ConsumerConfig, GroupConsumeError, GroupConsumer,
@@ -131,7 +131,8 @@ pub(super) async fn run(
     let closed = tokio::time::timeout(common.timeout(), consumer.close()).await;
     ended.map_err(|error| with_hint(error, group))?;
     Ok(closed.map_err(|_| {
-        anyhow!(
+        failure!(
+            Code::TimedOut,
             "the group's coordinator did not answer the final offset commit within --timeout {} s. Records \
              read since the previous commit may be read again. If this repeats, check `raftline cluster health`",
             common.timeout
@@ -331,7 +332,8 @@ fn with_hint(error: GroupConsumeError, group: &str) -> anyhow::Error {
             start,
             high_watermark,
             ..
-        }) => anyhow!(
+        }) => failure!(
+            Code::OffsetOutOfRange,
             "group `{group}` cannot continue from its position, because topic `{topic}` partition \
              {partition} has no offset {asked}: it has offsets {start} up to {high_watermark} (exclusive). \
              To move the group to the earliest record, run `raftline group reset {group} --topic {topic} \

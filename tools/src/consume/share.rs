@@ -1,6 +1,7 @@
 //! `raftline consume --share`: reads as a member of a share group, and acknowledges each record after printing it.
 
 use super::{ConsumeArgs, END_CHECK_INTERVAL, Printer};
+use crate::failure::{Code, OrCode as _, failure};
 use crate::global_options::GlobalOptions;
 use crate::output::note;
 use crate::schema::codec::SchemaReader;
@@ -84,10 +85,9 @@ pub(super) async fn run(
 
     closed
         .ok()
-        .with_context(|| {
-            format!("{unconfirmed} within --timeout. Check `raftline cluster health`")
-        })?
-        .map_err(|error| anyhow::anyhow!("{unconfirmed}.\nCause: {}", cause(&error)))
+        .with_context(|| format!("{unconfirmed} within --timeout. Check `raftline cluster health`"))
+        .or_code(Code::TimedOut)?
+        .map_err(|error| failure!(Code::of(&error), "{unconfirmed}.\nCause: {}", cause(&error)))
 }
 
 /// Returns the reason why an acknowledgement failed, without the outcome.

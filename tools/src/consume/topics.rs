@@ -1,8 +1,8 @@
 //! Selects the partitions that `raftline consume` reads, and updates the selection when topics or partitions are added
 //! or deleted.
 
+use crate::failure::{Code, fail, require};
 use crate::topic::names::TopicPatterns;
-use anyhow::{bail, ensure};
 use clap::Args;
 use raftline_client::descriptions::ClusterMetadata;
 use raftline_client::{Admin, Consumer, StartAt, TopicPartition};
@@ -40,8 +40,9 @@ impl TopicsArgs {
     /// Returns the matching partitions, and fails if there are none.
     pub(super) async fn find(&self, admin: &Admin) -> anyhow::Result<Matched> {
         let found = self.lookup(admin).await?;
-        ensure!(
+        require!(
             !found.topic_ids.is_empty(),
+            Code::UnknownTopic,
             "no topic name fully matches `{self}`. Internal topics, whose names start with `__`, are excluded. \
              See `raftline topic list`"
         );
@@ -56,13 +57,16 @@ impl TopicsArgs {
 
         for topic in topics {
             if let Some(error) = topic.error {
-                bail!("{}", error.message);
+                return Err(error.into());
             }
 
             let name = Arc::<str>::from(topic.name);
             let count = u32::try_from(topic.partitions.len())?;
             if let Some(absent) = self.partition.iter().find(|partition| **partition >= count) {
-                bail!("topic `{name}` has no partition {absent}: it has {count}, numbered from 0");
+                fail!(
+                    Code::UnknownPartition,
+                    "topic `{name}` has no partition {absent}: it has {count}, numbered from 0"
+                );
             }
 
             let wanted = (0..count)

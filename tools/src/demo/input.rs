@@ -1,7 +1,8 @@
 //! The demo's input: the lines of a file, or deterministic generated access log lines.
 
+use crate::failure::{Code, fail};
 use crate::lines::Lines;
-use anyhow::{Context as _, bail};
+use anyhow::Context as _;
 use bytes::Bytes;
 use std::fmt::Write as _;
 use std::fs::File;
@@ -19,7 +20,8 @@ pub fn read(path: &Path) -> anyhow::Result<Vec<Bytes>> {
     let lines: Result<Vec<Bytes>, _> = Lines::new(file).collect();
     let lines = lines.with_context(|| format!("cannot read {}", path.display()))?;
     if lines.is_empty() {
-        bail!(
+        fail!(
+            Code::InvalidInput,
             "{} has no lines: use a non-empty file, or omit it to generate lines",
             path.display()
         );

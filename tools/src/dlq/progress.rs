@@ -2,9 +2,10 @@
 //! of a consumer group would expire, and the letters would then be redriven again.
 
 use super::reader::RangeReader;
+use crate::failure::{Code, OrCode as _, failure, require};
 use crate::global_options::GlobalOptions;
 use crate::partition::offset_ranges;
-use anyhow::{Context as _, ensure};
+use anyhow::Context as _;
 use raftline_client::{
     Client, ErrorCode, Isolation, NewTopic, Offset, PartitionIndex, Record, TopicPartition,
 };
@@ -37,7 +38,8 @@ impl RedriveProgress {
         }
 
         match admin.create_topic(&topic).await {
-            Err(error) if error.code() != Some(ErrorCode::TopicExists) => Err(anyhow::anyhow!(
+            Err(error) if error.code() != Some(ErrorCode::TopicExists) => Err(failure!(
+                Code::of(&error),
                 "no records were redriven, because the setup of topic {TOPIC} failed. That topic stores the \
                  progress of `dlq redrive`. It is safe to run the command again.\nCause: {error}"
             )),
@@ -93,9 +95,10 @@ impl RedriveProgress {
                 )
             };
 
-            progress
-                .0
-                .insert(key, Offset(next.with_context(malformed)?));
+            progress.0.insert(
+                key,
+                Offset(next.with_context(malformed).or_code(Code::CorruptData)?),
+            );
         }
 
         Ok(progress)
@@ -152,8 +155,9 @@ impl LetterPartition {
 }
 
 pub(super) fn check_name(topic: &str) -> anyhow::Result<()> {
-    ensure!(
+    require!(
         topic.starts_with(DEAD_LETTER_PREFIX),
+        Code::InvalidArgument,
         "`{topic}` is not a dead-letter topic, because its name does not start with `{DEAD_LETTER_PREFIX}`: see \
          `raftline dlq list`"
     );

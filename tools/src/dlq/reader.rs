@@ -1,7 +1,7 @@
 //! Reads the records in a range of offsets, which may have gaps.
 
+use crate::failure::{Code, require};
 use crate::global_options::GlobalOptions;
-use anyhow::ensure;
 use raftline_client::{
     Client, ConsumedRecord, Consumer, ConsumerConfig, Isolation, Offset, OutOfRange, StartAt,
     TopicPartition,
@@ -64,8 +64,9 @@ impl RangeReader {
                 .consumer
                 .position(topic, *partition)
                 .unwrap_or(self.unread.start);
-            ensure!(
+            require!(
                 self.unread.is_empty() || began.elapsed() < self.patience,
+                Code::TimedOut,
                 "offset {} of {} could not be read within --timeout. Check with `raftline cluster health` \
                  that the partition has a leader. If it has, an open transaction may block the read: see \
                  `raftline transaction list --state Ongoing`",

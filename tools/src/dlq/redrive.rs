@@ -4,10 +4,11 @@
 use super::letter::{self, Origin};
 use super::progress::{self, LetterPartition, RedriveProgress};
 use super::reader::RangeReader;
+use crate::failure::{Code, failure};
 use crate::global_options::GlobalOptions;
 use crate::output::{count, note};
 use crate::partition::offset_ranges;
-use anyhow::{Context as _, anyhow};
+use anyhow::Context as _;
 use clap::Args;
 use raftline_client::{
     Client, ConsumedRecord, ErrorCode, Isolation, Offset, ProducerConfig, Record, TopicPartition,
@@ -93,7 +94,8 @@ pub(super) async fn run(
         .await
         .map_err(|error| match error.downcast_ref() {
             Some(TransactionError::Fenced { .. }) => {
-                anyhow!(
+                failure!(
+                    Code::of(error.as_ref()),
                     "another `dlq redrive` of {} was started, and has taken over from this one",
                     args.topic
                 )
@@ -208,7 +210,8 @@ impl Redrive<'_> {
                     }
                     Err(why) => {
                         let place = &found.partition;
-                        failure = Some(anyhow!(
+                        failure = Some(failure!(
+                            Code::InvalidInput,
                             "the dead-letter record at offset {offset} of {place} cannot be redriven, because {why}. \
                              To skip it, add --skip-missing"
                         ));

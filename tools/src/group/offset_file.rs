@@ -1,6 +1,7 @@
 //! Parses the input of `raftline group import`: CSV as Kafka's tool or a spreadsheet writes it, or JSON.
 
-use anyhow::{Context as _, anyhow, bail, ensure};
+use crate::failure::{Code, OrCode as _, fail, failure, require};
+use anyhow::Context as _;
 use raftline_client::TopicPartition;
 use raftline_proto::ids::{Offset, PartitionIndex};
 use raftline_security::text::describe_json_error;
@@ -20,8 +21,9 @@ pub(super) fn parse(text: &str) -> anyhow::Result<Offsets> {
     } else {
         parse_csv(text)?
     };
-    ensure!(
+    require!(
         !offsets.is_empty(),
+        Code::InvalidInput,
         "nothing to import: expected lines in the format of `raftline group export GROUP`"
     );
     Ok(offsets)
@@ -31,7 +33,9 @@ pub(super) fn parse(text: &str) -> anyhow::Result<Offsets> {
 fn parse_json(text: &str) -> anyhow::Result<Offsets> {
     let mut entries = Vec::new();
     for value in serde_json::Deserializer::from_str(text).into_iter() {
-        match value.map_err(|error| anyhow!(describe_json_error(text, &error)))? {
+        match value.map_err(|error| {
+            failure!(Code::InvalidInput, "{}", describe_json_error(text, &error))
+        })? {
             Value::Array(list) => entries.extend(list),
             single => entries.push(single),
         }
@@ -104,8 +108,9 @@ fn parse_csv(text: &str) -> anyhow::Result<Offsets> {
         }
 
         // A surplus field may be the rest of a number, as in `1,200`.
-        ensure!(
+        require!(
             fields.len() == width,
+            Code::InvalidInput,
             "line {number} is not TOPIC,PARTITION,OFFSET: expected {width} fields, found {}",
             fields.len()
         );
@@ -153,22 +158,24 @@ fn insert(offsets: &mut Offsets, fields: [&str; 3]) -> anyhow::Result<()> {
         .zip(fields)
         .find(|(_, field)| field.is_empty())
     {
-        bail!("the {column} is missing");
+        fail!(Code::InvalidInput, "the {column} is missing");
     }
 
     let [topic, partition, offset] = fields;
-    ensure!(
+    require!(
         topic
             .chars()
             .all(|c| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-')),
+        Code::InvalidInput,
         "`{}` is not a topic name: use letters, digits, dots, underscores and dashes",
         topic.escape_default()
     );
 
     let partition = TopicPartition::new(topic, PartitionIndex(number("partition", partition)?));
     let offset = Offset(number("offset", offset)?);
-    ensure!(
+    require!(
         offsets.insert(partition.clone(), offset).is_none(),
+        Code::InvalidInput,
         "{partition} is listed twice"
     );
 
@@ -182,7 +189,7 @@ fn number<T: std::str::FromStr>(column: &str, field: &str) -> anyhow::Result<T> 
         format!(
             "the {column} `{field}` is not a whole number of 0 or more: write only digits, without separators"
         )
-    })
+    }).or_code(Code::InvalidInput)
 }
 
 #[cfg(test)]

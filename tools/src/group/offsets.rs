@@ -1,11 +1,12 @@
 //! `raftline group reset`, `export` and `import`. A change is fully planned and checked before any offset is committed.
 
 use super::offset_file;
+use crate::failure::{Code, failure, require};
 use crate::global_options::GlobalOptions;
 use crate::output::table;
 use crate::partition::offset_ranges;
 use crate::{input, time};
-use anyhow::{Context as _, anyhow, ensure};
+use anyhow::Context as _;
 use clap::Args;
 use raftline_client::{Admin, ErrorCode, OffsetReset, StartAt, TopicPartition};
 use raftline_proto::ids::{Offset, PartitionIndex};
@@ -120,8 +121,9 @@ pub(super) async fn reset(
         resets = shifted(admin, resets, count).await?;
     }
 
-    ensure!(
+    require!(
         !resets.is_empty(),
+        Code::NotFound,
         "group `{group}` has no offsets in the selected partitions{}: see `raftline group describe {group}`",
         if to.shift_by.is_some() {
             ", so --shift-by has nothing to shift"
@@ -180,8 +182,9 @@ async fn set(
     for ((partition, offset), (first, end)) in
         offsets.iter().zip(offset_ranges(admin, &partitions).await?)
     {
-        ensure!(
+        require!(
             (first..=end).contains(offset),
+            Code::OffsetOutOfRange,
             "{partition} has no offset {offset}: choose one from {first} through {end}"
         );
     }
@@ -213,7 +216,10 @@ impl OffsetChange {
             .map(drop)
             .map_err(|error| match error.code() {
                 Some(ErrorCode::GroupNotFound) => {
-                    anyhow!("{error}. To create the group with these offsets, add --new")
+                    failure!(
+                        Code::of(&error),
+                        "{error}. To create the group with these offsets, add --new"
+                    )
                 }
                 _ => error.into(),
             })

@@ -6,9 +6,10 @@
 use super::location::OfflineDisk;
 use super::location::{LogLocation, find};
 use super::verify::NO_STATE_FILE;
+use crate::failure::{Code, fail};
 use crate::global_options::GlobalOptions;
 use crate::output::{self, OutputFormat, print, print_json, table};
-use anyhow::{Context as _, bail};
+use anyhow::Context as _;
 use bytes::Bytes;
 use raftline_proto::batch::{BatchView, Record};
 use raftline_proto::entry::{EntryHeader, EntryKind};
@@ -271,7 +272,8 @@ pub fn compare_all(dirs: &[PathBuf]) -> anyhow::Result<BTreeMap<GroupId, Compari
         });
         let what: Vec<String> = what.collect();
 
-        bail!(
+        fail!(
+            Code::InvalidArgument,
             "cannot compare different logs ({}). Specify directories that hold replicas of the same partition \
              (Raft group)",
             what.join("; ")

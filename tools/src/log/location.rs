@@ -1,7 +1,8 @@
 //! Finds the logs in a broker's data directory, or in the directory that holds one Raft group's segment files.
 
 use super::disk::ReadOnlyDisk;
-use anyhow::{Context as _, bail};
+use crate::failure::{Code, fail};
+use anyhow::Context as _;
 use raftline_executor::shard_dirs::{self, check_promised, current_dir, is_staged};
 use raftline_identity::{CopyPolicy, Identity};
 use raftline_proto::ids::{GroupId, Position};
@@ -60,7 +61,8 @@ pub fn find(path: &Path, wanted: Option<GroupId>) -> anyhow::Result<Vec<LogLocat
         let all: Vec<String> = places.iter().map(|place| place.group.to_string()).collect();
         places.retain(|place| place.group == wanted);
         if places.is_empty() {
-            bail!(
+            fail!(
+                Code::NotFound,
                 "{} holds no Raft group {wanted}. It holds these groups: {}",
                 path.display(),
                 all.join(", ")
@@ -245,7 +247,8 @@ fn of_group(path: &Path) -> anyhow::Result<LogLocation> {
     }
 
     if segments.is_empty() {
-        bail!(
+        fail!(
+            Code::NotFound,
             "{} holds no logs: specify a broker's data directory, or one Raft group's directory under `groups`",
             path.display()
         );
@@ -262,7 +265,8 @@ fn of_group(path: &Path) -> anyhow::Result<LogLocation> {
         }
     }
 
-    bail!(
+    fail!(
+        Code::CorruptData,
         "{} has segment files, but no segment file has a readable header. Check the file permissions. If \
          those are correct, the files are corrupt, so use another replica's copy",
         path.display()

@@ -159,9 +159,11 @@ fn check_batch(
 pub fn run(common: &GlobalOptions, dirs: &[PathBuf]) -> anyhow::Result<ExitCode> {
     let mut rows = Vec::new();
     let mut sound = true;
+    let mut has_damage = false;
     for dir in dirs {
         if let Some((data_dir, damage)) = data_dir_damage(dir)? {
             sound = false;
+            has_damage = true;
             if common.output == OutputFormat::Json {
                 print_json(&json!({ "dir": data_dir, "group": null, "damage": damage }))?;
             } else {
@@ -180,6 +182,7 @@ pub fn run(common: &GlobalOptions, dirs: &[PathBuf]) -> anyhow::Result<ExitCode>
         for place in find(dir, None)? {
             let checked = check(&place);
             sound &= checked.is_intact();
+            has_damage |= checked.damage.is_some();
             if common.output == OutputFormat::Json {
                 print_json(&json!({
                     "dir": place.dir,
@@ -211,10 +214,7 @@ pub fn run(common: &GlobalOptions, dirs: &[PathBuf]) -> anyhow::Result<ExitCode>
             &rows,
         ))?;
 
-        if rows
-            .iter()
-            .any(|row| row.last().is_some_and(|state| state.starts_with("DAMAGED")))
-        {
+        if has_damage {
             output::note(
                 "Check the disk for faults. A running broker repairs most damage from other replicas: check \
                  `raftline cluster health`. If the damage remains, rebuild the broker with `raftline cluster \

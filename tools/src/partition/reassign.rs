@@ -2,6 +2,7 @@
 
 use super::{PartitionArg, lookup};
 use crate::cluster::backlog::{Backlogs, backlog_suffix};
+use crate::failure::{Code, require};
 use crate::global_options::GlobalOptions;
 use crate::output::{self, OutputFormat, print, print_json};
 use clap::Args;
@@ -152,8 +153,9 @@ pub(crate) fn check_destination(
 ) -> anyhow::Result<()> {
     let aim = destination(partition);
     let is_there = aim.iter().collect::<BTreeSet<_>>() == asked.iter().collect();
-    anyhow::ensure!(
+    require!(
         is_there || is_moving(partition),
+        Code::Cancelled,
         "the move of {topic}/{} was cancelled, by an operator or to rebuild a damaged replica. Its replicas \
          are on {}. Run the command again once `raftline cluster health` prints `healthy`",
         partition.partition,
@@ -181,8 +183,9 @@ pub(super) async fn outcome(
     let PartitionArg { topic, partition } = wanted;
     let info = lookup(admin, wanted).await?;
     let last = info.change;
-    anyhow::ensure!(
+    require!(
         (1..=last).contains(&id),
+        Code::NotFound,
         "{topic}/{partition} has no change with id {id}. Use the id that `partition move` printed. The latest \
          id is {last}"
     );

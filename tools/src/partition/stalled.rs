@@ -1,6 +1,7 @@
 //! Detects a partition move that cannot finish without the operator, so that the command stops waiting for it.
 
 use super::destination;
+use crate::failure::{Code, require};
 use crate::output;
 use raftline_client::Admin;
 use raftline_client::descriptions::PartitionInfo;
@@ -33,8 +34,9 @@ impl StalledMoves {
 
         let since = self.0.entry(info.group).or_insert_with(Instant::now);
         let name = format!("{topic}/{}", info.partition);
-        anyhow::ensure!(
+        require!(
             since.elapsed() < REPAIR_WAIT,
+            Code::NoLeader,
             "the move of {name} is stalled: the partition has no leader, and its replica on broker {node} is \
              offline. The move has not deleted the data on {}. Fix the cause below. If the replica stays \
              offline, run `raftline partition recover {name}`.\nCause: {failure}",

@@ -220,11 +220,40 @@ fn variant(value: &Value, variants: &[Schema], types: &Types<'_>) -> anyhow::Res
 fn variant_name(schema: &Schema) -> String {
     match schema.name() {
         Some(name) => name.fullname(None),
-        None => format!("{schema:?}")
-            .split([' ', '(', '{'])
-            .next()
-            .unwrap_or_default()
-            .to_lowercase(),
+        None => type_name(schema).to_owned(),
+    }
+}
+
+const fn type_name(schema: &Schema) -> &'static str {
+    match schema {
+        Schema::Null => "null",
+        Schema::Boolean => "boolean",
+        Schema::Int => "int",
+        Schema::Long => "long",
+        Schema::Float => "float",
+        Schema::Double => "double",
+        Schema::Bytes => "bytes",
+        Schema::String => "string",
+        Schema::Array(_) => "array",
+        Schema::Map(_) => "map",
+        Schema::Union(_) => "union",
+        Schema::Record(_) => "record",
+        Schema::Enum(_) => "enum",
+        Schema::Fixed(_) => "fixed",
+        Schema::Decimal(_) => "decimal",
+        Schema::BigDecimal => "bigdecimal",
+        Schema::Uuid(_) => "uuid",
+        Schema::Date => "date",
+        Schema::TimeMillis => "timemillis",
+        Schema::TimeMicros => "timemicros",
+        Schema::TimestampMillis => "timestampmillis",
+        Schema::TimestampMicros => "timestampmicros",
+        Schema::TimestampNanos => "timestampnanos",
+        Schema::LocalTimestampMillis => "localtimestampmillis",
+        Schema::LocalTimestampMicros => "localtimestampmicros",
+        Schema::LocalTimestampNanos => "localtimestampnanos",
+        Schema::Duration(_) => "duration",
+        Schema::Ref { .. } => "ref",
     }
 }
 

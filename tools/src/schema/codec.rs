@@ -5,7 +5,8 @@ mod avro_schema;
 
 use super::avro_json;
 use super::avro_limits::LimitCheck;
-use anyhow::{Context as _, anyhow, bail};
+use crate::failure::{Code, OrCode as _, fail, failure};
+use anyhow::{Context as _, anyhow};
 use apache_avro::reader::datum::GenericDatumReader;
 use apache_avro::writer::datum::GenericDatumWriter;
 use bytes::Bytes;
@@ -50,7 +51,8 @@ impl Codec {
         message: Option<&str>,
     ) -> anyhow::Result<Self> {
         if subject.starts_with(":.") && !subject.starts_with(":.:") {
-            bail!(
+            fail!(
+                Code::InvalidArgument,
                 "--schema cannot use subject {subject}, because it is in a non-default schema context (a \
                  separate namespace of schema ids), and consumers would get the wrong schema. Use a subject \
                  without a `:.CONTEXT:` prefix"
@@ -67,7 +69,10 @@ impl Codec {
                 *message = Some(select_message(file, wanted)?)
             }
             (_, Some(_)) => {
-                bail!("--schema-message requires Protobuf, but {subject} has another schema type")
+                fail!(
+                    Code::InvalidArgument,
+                    "--schema-message requires Protobuf, but {subject} has another schema type"
+                )
             }
             (_, None) => {}
         }
@@ -85,7 +90,8 @@ impl Codec {
 
         let language = Language::named(&schema.language);
         let language = language.ok_or_else(|| {
-            anyhow!(
+            failure!(
+                Code::SchemaRefused,
                 "schema {} is written in {}, which this CLI does not support. It supports Avro, JSON \
                  Schema and Protobuf; omit --schema to use raw bytes",
                 found.id,
@@ -137,7 +143,8 @@ impl Codec {
             Kind::Json(validator) => {
                 let value = parse_json(text)?;
                 let validator = (**validator).as_ref().map_err(|error| {
-                    anyhow!(
+                    failure!(
+                        Code::SchemaRefused,
                         "schema {} is invalid or unsupported, so records cannot be validated against it. \
                          Register a corrected schema.\nThe JSON Schema validator reports this fault in the \
                          schema itself: {error}",
@@ -151,9 +158,10 @@ impl Codec {
                 bytes.extend_from_slice(text);
             }
             Kind::Protobuf { message, .. } => {
-                let kind = message.clone().context(
-                    "no Protobuf message type was chosen: name one with --schema-message",
-                )?;
+                let kind = message
+                    .clone()
+                    .context("no Protobuf message type was chosen: name one with --schema-message")
+                    .or_code(Code::InvalidArgument)?;
                 bytes.extend(framing::message_head(&message_path(&kind)));
                 let mut reader = serde_json::Deserializer::from_slice(text);
                 let value = DynamicMessage::deserialize(kind, &mut reader).map_err(mismatch)?;
@@ -203,16 +211,26 @@ impl Codec {
 }
 
 fn parse_json(text: &[u8]) -> anyhow::Result<Value> {
-    serde_json::from_slice(text)
-        .map_err(|error| anyhow!("--schema needs JSON, but the value is not valid JSON ({error})"))
+    serde_json::from_slice(text).map_err(|error| {
+        failure!(
+            Code::InvalidInput,
+            "--schema needs JSON, but the value is not valid JSON ({error})"
+        )
+    })
 }
 
 /// Blames an encoding error on the record, unless the schema itself is at fault.
 fn mismatch(error: impl Into<anyhow::Error>) -> anyhow::Error {
     let error = error.into();
     match error.downcast_ref::<avro_json::InvalidSchema>() {
-        Some(invalid) => anyhow!("{invalid}. Register a corrected schema"),
-        None => anyhow!("the record's value does not match the schema: {error:#}"),
+        Some(invalid) => failure!(
+            Code::SchemaRefused,
+            "{invalid}. Register a corrected schema"
+        ),
+        None => failure!(
+            Code::SchemaMismatch,
+            "the record's value does not match the schema: {error:#}"
+        ),
     }
 }
 
@@ -264,7 +282,8 @@ impl SchemaReader {
                 }
 
                 if !self.skips {
-                    bail!(
+                    fail!(
+                        Code::SchemaMismatch,
                         "{told:#}\nAdd --skip-unreadable to skip such records, or omit --schema to print them undecoded"
                     );
                 }
@@ -345,12 +364,14 @@ fn select_message(
 
     names.sort();
     found.ok_or_else(|| match wanted {
-        Some(wanted) => anyhow!(
+        Some(wanted) => failure!(
+            Code::InvalidArgument,
             "the schema has no message `{wanted}`: choose one of {}",
             names.join(", ")
         ),
         None => {
-            anyhow!(
+            failure!(
+                Code::InvalidArgument,
                 "the schema has several messages ({}): choose one with --schema-message",
                 names.join(", ")
             )

@@ -1,11 +1,11 @@
 //! `raftline share configs` and `raftline share alter`.
 
+use crate::failure::{Code, failure, require};
 use crate::global_options::GlobalOptions;
 use crate::output::note;
 use crate::timeouts::bounded;
 use crate::topic::{config_json, configs_text, parse_config};
 use crate::{input, units};
-use anyhow::{anyhow, ensure};
 use clap::Args;
 use raftline_client::descriptions::ConfigEntry;
 use raftline_client::{Admin, ErrorCode, NewTopic};
@@ -50,8 +50,9 @@ pub(super) async fn alter(
         create_dlq,
     } = args;
     let is_configured = !configs.is_empty() || !reset.is_empty();
-    ensure!(
+    require!(
         is_configured || create_dlq,
+        Code::NothingToDo,
         "nothing to change: give --config NAME=VALUE or --reset NAME"
     );
 
@@ -72,8 +73,9 @@ pub(super) async fn alter(
         let topic = topic
             .map(|topic| topic.trim().to_owned())
             .filter(|topic| !topic.is_empty());
-        ensure!(
+        require!(
             topic.is_some() || !create_dlq,
+            Code::InvalidArgument,
             "nothing was changed, because the group has no dead-letter topic to create: add --config {}=dlq.NAME",
             DEAD_LETTER_TOPIC.name
         );
@@ -102,7 +104,8 @@ pub(super) async fn alter(
                 .create_topic(&NewTopic::new(&topic).config(ACCEPTS_DEAD_LETTERS, "true"))
                 .await;
             creating.map_err(|error| {
-                anyhow!(
+                failure!(
+                    Code::of(&error),
                     "the group's configs are set, but the request to create its dead-letter topic failed. To \
                      finish, run `raftline share alter {group} --create-dlq`.\nCause: {error}"
                 )
@@ -184,8 +187,12 @@ fn in_milliseconds((name, value): (String, String)) -> anyhow::Result<(String, S
     if name.rsplit('.').next() != Some("ms") || value.trim().parse::<i64>().is_ok() {
         return Ok((name, value));
     }
-    let millis = units::millis(&value)
-        .map_err(|why| anyhow!("`{value}` is not a valid value for {name}: {why}"))?;
+    let millis = units::millis(&value).map_err(|why| {
+        failure!(
+            Code::InvalidArgument,
+            "`{value}` is not a valid value for {name}: {why}"
+        )
+    })?;
     Ok((name, millis.to_string()))
 }
 

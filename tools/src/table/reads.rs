@@ -4,10 +4,10 @@
 
 use super::selection::{KeySelection, key_parser, key_text};
 use crate::escape;
+use crate::failure::{Code, failure};
 use crate::format::put_bytes;
 use crate::global_options::GlobalOptions;
 use crate::output::{OutputFormat, print_json};
-use anyhow::anyhow;
 use bytes::Bytes;
 use clap::Args;
 use raftline_client::{
@@ -88,7 +88,8 @@ pub(super) async fn get(common: &GlobalOptions, args: GetArgs) -> anyhow::Result
 }
 
 pub(super) fn missing_key(GetArgs { table, key, .. }: &GetArgs) -> anyhow::Error {
-    anyhow!(
+    failure!(
+        Code::NotFound,
         "table `{table}` has no key `{}`: list its keys with `raftline table scan {table} --keys-only`",
         key_text(key)
     )

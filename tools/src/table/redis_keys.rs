@@ -4,10 +4,11 @@
 use super::reads::{GetArgs, RowWriter, ScanArgs, missing_key, print_value};
 use super::selection::{KeySelection, key_text};
 use super::writes::{DeleteKeysArgs, FenceArgs, PutArgs, deleted_text};
+use crate::failure::{Code, fail, require};
 use crate::format::put_bytes;
 use crate::global_options::GlobalOptions;
 use crate::output::printable;
-use anyhow::{bail, ensure};
+use anyhow::bail;
 use raftline_client::{RedisReply, RedisTable};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -27,7 +28,8 @@ pub(super) async fn get(common: &GlobalOptions, args: GetArgs) -> anyhow::Result
             ..
         }) => print_value(common, &value, &document),
         Some(RedisEntry { key, kind, .. }) => {
-            bail!(
+            fail!(
+                Code::WrongType,
                 "key `{}` is a {kind}, not a string: read it with a Redis client",
                 key_text(&key)
             )
@@ -49,8 +51,10 @@ pub(super) async fn put(
             .iter()
             .flat_map(|expected| [b"IFEQ", expected.as_bytes()]),
     );
-    ensure!(
+    require!(
         execute(&table, &[command]).await? != [RedisReply::Null],
+        Code::ConditionFailed,
+        "{}",
         args.unmet_condition()
     );
 
@@ -146,7 +150,7 @@ async fn reject_if(
 ) -> anyhow::Result<()> {
     if is_given {
         table.status().await?;
-        bail!(message);
+        fail!(Code::InvalidArgument, "{message}");
     }
     Ok(())
 }
@@ -249,8 +253,9 @@ async fn read(table: &RedisTable, commands: &[Vec<&[u8]>]) -> anyhow::Result<Vec
 fn without_errors(table: &RedisTable, replies: Vec<RedisReply>) -> anyhow::Result<Vec<RedisReply>> {
     for reply in &replies {
         if let RedisReply::Error(text) = reply {
-            ensure!(
+            require!(
                 !text.starts_with("WRONGTYPE"),
+                Code::WrongType,
                 "a key in table `{}` has the wrong Redis type for this command (WRONGTYPE). Use a Redis \
                  client to check the key's type (`TYPE KEY`) and to access the key",
                 table.name()
@@ -272,8 +277,9 @@ async fn open_unfenced(
     name: &str,
     fence: &FenceArgs,
 ) -> anyhow::Result<RedisTable> {
-    ensure!(
+    require!(
         fence.fence.is_none(),
+        Code::WrongType,
         "nothing was changed: --fence needs an etcd table, which is the kind that `raftline table create` \
          makes by default, and `{name}` is not one. Use such a table, or leave out --fence"
     );

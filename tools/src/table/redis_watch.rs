@@ -2,9 +2,9 @@
 
 use super::reads::{RowWriter, WatchArgs};
 use super::redis_keys::NO_REVISIONS;
+use crate::failure::{Code, require};
 use crate::format::put_bytes;
 use crate::global_options::GlobalOptions;
-use anyhow::ensure;
 use raftline_client::{ConsumedRecord, ConsumerConfig, StartAt};
 use serde_json::json;
 use std::collections::BTreeSet;
@@ -25,7 +25,7 @@ pub(super) async fn watch(common: &GlobalOptions, args: WatchArgs) -> anyhow::Re
         tokio::select! {
             _ = checks.tick() => {
                 let regions = table.status().await?.regions;
-                ensure!(args.revision.is_none(), NO_REVISIONS);
+                require!(args.revision.is_none(), Code::InvalidArgument, "{NO_REVISIONS}");
                 for region in regions.into_iter().filter(|region| assigned.insert(region.partition)) {
                     consumer.assign(table.name(), region.partition, start);
                 }

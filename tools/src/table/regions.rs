@@ -1,10 +1,11 @@
 //! `raftline table split`, and `raftline table describe` for Redis tables.
 
+use crate::failure::{Code, OrCode as _, fail, require};
 use crate::global_options::GlobalOptions;
 use crate::output;
 use crate::partition::destination;
 use crate::timeouts::bounded;
-use anyhow::{Context as _, ensure};
+use anyhow::Context as _;
 use clap::Args;
 use raftline_client::{NodeId, RedisTable, RegionStatus, TableError};
 use serde_json::json;
@@ -46,9 +47,13 @@ pub(super) async fn split(common: &GlobalOptions, args: SplitArgs) -> anyhow::Re
     loop {
         let regions = match table.status().await {
             Err(TableError::NotFound { .. }) => {
-                anyhow::bail!("table `{name}` was deleted during the split")
+                fail!(
+                    Code::UnknownTopic,
+                    "table `{name}` was deleted during the split"
+                )
             }
-            Err(error) => anyhow::bail!(
+            Err(error) => fail!(
+                Code::of(&error),
                 "the split continues, but its progress cannot be read. Follow it with `raftline table \
                  describe {name}`. Do not repeat this command, which could start another split.\nCause: \
                  {error}"
@@ -91,10 +96,11 @@ async fn begin(table: &RedisTable, args: &SplitArgs) -> anyhow::Result<u32> {
                          run `raftline table describe {}`",
                         args.table
                     )
-                })?;
+                }).or_code(Code::UnknownPartition)?;
 
-            ensure!(
+            require!(
                 slots.len() > 1,
+                Code::InvalidState,
                 "region {partition} has only one hash slot, so it cannot be split"
             );
 

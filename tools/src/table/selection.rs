@@ -1,5 +1,6 @@
 //! The arguments that select keys, which `delete`, `scan` and `watch` share.
 
+use crate::failure::{Code, require};
 use bytes::Bytes;
 use clap::Args;
 use clap::builder::{OsStringValueParser, TypedValueParser};
@@ -49,8 +50,9 @@ impl KeySelection {
             (Some(key), ..) => KeyRange::key(key),
             (None, Some(prefix), _) => KeyRange::prefix(prefix),
             (None, None, Some(until)) => {
-                anyhow::ensure!(
+                require!(
                     from < until,
+                    Code::InvalidArgument,
                     "the range is empty: --from must be below --until, even with --reverse"
                 );
                 KeyRange::between(from, until)

@@ -1,10 +1,11 @@
 //! `raftline table put` and `delete`.
 
 use super::selection::{KeySelection, key_parser, key_text};
+use crate::failure::{Code, fail, require};
 use crate::format::put_bytes;
 use crate::global_options::GlobalOptions;
 use crate::output;
-use anyhow::{Context as _, bail, ensure};
+use anyhow::{Context as _, bail};
 use bytes::Bytes;
 use clap::{ArgGroup, Args};
 use raftline_client::{
@@ -85,7 +86,8 @@ impl FenceArgs {
             .pop()
         {
             Some(OperationResult::Nested(outcome)) => Ok(outcome),
-            _ => bail!(
+            _ => fail!(
+                Code::ConditionFailed,
                 "nothing was changed: the lock `{0}` with token {token} is not held in table `{1}`. It was \
                  lost or released, or taken in another table. Take it again with `raftline lock --table {1}`",
                 output::printable(key),
@@ -130,7 +132,11 @@ pub(super) async fn put(
     args: &PutArgs,
     value: Vec<u8>,
 ) -> anyhow::Result<()> {
-    ensure!(value.len() <= ETCD_REQUEST_BYTES_MAX, VALUE_TOO_LARGE);
+    require!(
+        value.len() <= ETCD_REQUEST_BYTES_MAX,
+        Code::InvalidInput,
+        "{VALUE_TOO_LARGE}"
+    );
     let PutArgs {
         table,
         key,
@@ -151,7 +157,12 @@ pub(super) async fn put(
     let outcome = fence.commit(common, &table, txn).await?;
     let shown = key_text(&key);
     let revision = outcome.revision;
-    ensure!(outcome.succeeded, args.unmet_condition());
+    require!(
+        outcome.succeeded,
+        Code::ConditionFailed,
+        "{}",
+        args.unmet_condition()
+    );
 
     let mut document = json!({ "table": table, "revision": revision.0 });
     put_bytes(&mut document, "key", Some(&key));
@@ -208,7 +219,11 @@ fn read_value() -> anyhow::Result<Vec<u8>> {
         .take(COMMAND_BYTES_MAX as u64 + 1)
         .read_to_end(&mut value)
         .context("cannot read stdin")?;
-    ensure!(value.len() <= COMMAND_BYTES_MAX, VALUE_TOO_LARGE);
+    require!(
+        value.len() <= COMMAND_BYTES_MAX,
+        Code::InvalidInput,
+        "{VALUE_TOO_LARGE}"
+    );
     Ok(value)
 }
 

@@ -1,10 +1,11 @@
 //! `raftline topic delete-records`: deletes the oldest records of partitions.
 
+use crate::failure::{Code, OrCode as _, fail, require};
 use crate::global_options::GlobalOptions;
 use crate::output::{self, table};
 use crate::partition::offset_ranges;
 use crate::{input, time, timeouts};
-use anyhow::{Context as _, bail, ensure};
+use anyhow::Context as _;
 use clap::Args;
 use raftline_client::{Admin, StartAt, TopicPartition};
 use raftline_proto::ids::{Offset, PartitionIndex};
@@ -113,7 +114,8 @@ pub(super) async fn run(common: &GlobalOptions, args: DeleteRecordsArgs) -> anyh
             Err(error) if total(&plan[..done]) == 0 => return Err(error.into()),
             Err(error) => {
                 report(common, &plan[..done], &args)?;
-                bail!(
+                fail!(
+                    Code::of(&error),
                     "records were deleted from the partitions listed above, but the command stopped at {}. \
                      Run it again to continue.\nCause: {error}",
                     plan[done].partition
@@ -133,7 +135,8 @@ async fn from_flags(
         .topic
         .as_deref()
         .zip(args.before)
-        .context("give a topic and --before")?;
+        .context("give a topic and --before")
+        .or_code(Code::InvalidArgument)?;
 
     let mut indexes = args.partition.clone();
     if indexes.is_empty() {
@@ -156,12 +159,17 @@ fn read_file(file: &Path) -> anyhow::Result<BTreeMap<TopicPartition, StartAt>> {
     let name = input::name(file);
     let parsed: OffsetJsonFile = serde_json::from_str(&input::read_text(file)?).with_context(|| {
         format!(r#"{name} is not of the form {{"partitions": [{{"topic": "orders", "partition": 0, "offset": 10}}]}}"#)
-    })?;
-    ensure!(
+    }).or_code(Code::InvalidInput)?;
+    require!(
         parsed.version.is_none_or(|version| version == 1),
+        Code::InvalidInput,
         "the `version` field in {name} must be 1"
     );
-    ensure!(!parsed.partitions.is_empty(), "{name} lists no partitions");
+    require!(
+        !parsed.partitions.is_empty(),
+        Code::InvalidInput,
+        "{name} lists no partitions"
+    );
 
     let mut wanted = BTreeMap::new();
     for OffsetJsonEntry {
@@ -175,13 +183,15 @@ fn read_file(file: &Path) -> anyhow::Result<BTreeMap<TopicPartition, StartAt>> {
             Ok(offset) => StartAt::Offset(Offset(offset)),
             Err(_) if offset == -1 => StartAt::End,
             Err(_) => {
-                bail!(
+                fail!(
+                    Code::InvalidInput,
                     "{name} has offset {offset} for {partition}: expected 0 or more, or -1 for the end"
                 )
             }
         };
-        ensure!(
+        require!(
             wanted.insert(partition.clone(), before).is_none(),
+            Code::InvalidInput,
             "{name} lists {partition} twice: keep one entry"
         );
     }
@@ -205,17 +215,19 @@ async fn plan(
             .iter()
             .find(|it| *it.topic == *topic && it.partition.0 as usize >= count)
         {
-            bail!(
+            fail!(
+                Code::UnknownPartition,
                 "topic `{topic}` has no partition {}: it has {count}, numbered from 0",
                 absent.partition
             );
         }
 
-        ensure!(
+        require!(
             described
                 .configs
                 .iter()
                 .all(|config| config.name != "cleanup.policy" || config.value.contains("delete")),
+            Code::InvalidState,
             "records cannot be deleted, because {topic} has cleanup.policy=compact. Add `delete` to its \
              cleanup.policy first"
         );
@@ -228,8 +240,9 @@ async fn plan(
     {
         let up_to = match before {
             StartAt::Offset(offset) => {
-                ensure!(
+                require!(
                     offset <= end,
+                    Code::OffsetOutOfRange,
                     "nothing was deleted, because {partition} ends at offset {end}: choose that offset or \
                      a lower one, or select only the other partitions with --partition. If you meant a \
                      timestamp, write it as @TIME"

@@ -3,10 +3,10 @@
 use super::names::{self, TopicPatterns};
 use super::{CreateArgs, DeleteTopicsArgs};
 use crate::cluster::ensure_formed;
+use crate::failure::{Code, require};
 use crate::global_options::GlobalOptions;
 use crate::output::{OutputFormat, note, print, print_json};
 use crate::{input, timeouts, units};
-use anyhow::ensure;
 use raftline_client::{Admin, AdminError, ErrorCode, NewTopic};
 use serde_json::{Value, json};
 
@@ -97,8 +97,9 @@ async fn matching_topics(admin: &Admin, args: &DeleteTopicsArgs) -> anyhow::Resu
         .map(|topic| topic.name)
         .filter(|name| patterns.matches(name))
         .collect();
-    ensure!(
+    require!(
         args.if_exists || !names.is_empty(),
+        Code::UnknownTopic,
         "no topic name fully matches `{}`. Write `.*` for any text, and see `raftline topic list`",
         args.names.join(", ")
     );
@@ -159,8 +160,9 @@ async fn change_each(
         }
         None => String::new(),
     };
-    ensure!(
+    require!(
         failed == 0,
+        Code::Incomplete,
         "{failed} of {} topics could not be {done}{skipped}. The errors above say why",
         names.len()
     );

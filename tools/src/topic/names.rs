@@ -1,6 +1,7 @@
 //! Expands the topic names and patterns that commands take.
 
-use anyhow::{Context as _, anyhow, ensure};
+use crate::failure::{Code, OrCode as _, failure, require};
+use anyhow::Context as _;
 use raftline_shard::controller::topic_names::check_topic_name;
 use regex::{Regex, RegexSet};
 use std::collections::BTreeSet;
@@ -12,9 +13,11 @@ impl TopicPatterns {
     pub(crate) fn new(patterns: &[String]) -> anyhow::Result<Self> {
         for pattern in patterns {
             // Checked alone, because `a)|(b` would become valid in the group below, and escape its anchors.
-            Regex::new(pattern).with_context(|| {
-                format!("`{pattern}` is not a regular expression such as 'orders-.*'")
-            })?;
+            Regex::new(pattern)
+                .with_context(|| {
+                    format!("`{pattern}` is not a regular expression such as 'orders-.*'")
+                })
+                .or_code(Code::InvalidArgument)?;
         }
         Ok(Self(RegexSet::new(
             patterns.iter().map(|pattern| format!("^(?:{pattern})$")),
@@ -49,7 +52,8 @@ pub(super) fn expand(arguments: &[String]) -> anyhow::Result<Vec<String>> {
                 } else {
                     ""
                 };
-                anyhow!(
+                failure!(
+                    Code::InvalidArgument,
                     "nothing was changed, because `{name}` is not a valid topic name: {why}{hint}"
                 )
             })?;
@@ -74,9 +78,10 @@ fn expand_braces(pattern: &str) -> anyhow::Result<Vec<String>> {
                 "`{pattern}` is not a valid pattern: write a list such as {{eu,us}} or an ascending range \
                  of numbers such as {{1..3}}"
             )
-        })?;
-        ensure!(
+        }).or_code(Code::InvalidArgument)?;
+        require!(
             names.len() * choices.len() <= NAMES_MAX,
+            Code::InvalidArgument,
             "`{pattern}` expands to more than {NAMES_MAX} topic names: use smaller patterns"
         );
 

@@ -5,9 +5,9 @@
 //! knows it. The second look keeps a transaction that has just ended from being reported.
 
 use crate::cluster::{ClusterSnapshot, ensure_formed, health, take_snapshot};
+use crate::failure::{Code, fail, require};
 use crate::global_options::GlobalOptions;
 use crate::output::table;
-use anyhow::{bail, ensure};
 use raftline_client::descriptions::{OpenTransaction, PartitionInfo, ProducerInfo};
 use raftline_client::{Admin, AdminError, PartitionIndex, TopicPartition};
 use raftline_shard::controller::internal_topics::GROUPS;
@@ -67,7 +67,10 @@ pub(super) async fn run(
         .filter(|it| topic.as_ref().is_none_or(|name| it.name == *name))
         .collect();
     if let Some(name) = topic.filter(|_| topics.is_empty()) {
-        bail!("topic `{name}` does not exist: see `raftline topic list`");
+        fail!(
+            Code::UnknownTopic,
+            "topic `{name}` does not exist: see `raftline topic list`"
+        );
     }
 
     let mut suspects = Vec::new();
@@ -97,7 +100,8 @@ pub(super) async fn run(
 
     print(common, &hanging)?;
     if let Some(first) = leaderless.first() {
-        bail!(
+        fail!(
+            Code::NoLeader,
             "{} partitions, such as {first}, were not checked, because they have no leader: see `raftline cluster health`",
             leaderless.len()
         );
@@ -146,8 +150,9 @@ async fn coordinated(
     let listed = admin
         .transactions(OPEN_STATES.map(String::from).into(), producers)
         .await?;
-    ensure!(
+    require!(
         !listed.is_incomplete,
+        Code::NotAuthorized,
         "cannot identify hanging transactions, because you lack permission to describe some transactional ids: ask \
          for the permission `describe transactional-id:*`"
     );

@@ -69,7 +69,7 @@ fn of(change: impl FnOnce(&mut ClusterSnapshot, &mut NodeStatus)) -> Health {
 fn check(change: impl FnOnce(&mut ClusterSnapshot, &mut NodeStatus), named: &str) {
     let problems = of(change).problems;
     assert!(
-        problems.len() == 1 && problems[0].contains(named),
+        problems.len() == 1 && problems[0].message.contains(named),
         "{problems:?} should name `{named}`"
     );
 }
@@ -106,7 +106,10 @@ fn one_voter_among_three_brokers_is_a_warning() {
     let broker = |node| BrokerInfo::default().node(node).voter(node == 3);
     let health = of(|sight, _| sight.metadata.brokers = (1..=3).map(broker).collect());
     assert!(
-        health.problems.is_empty() && health.warnings[0].contains("only broker 3 can vote"),
+        health.problems.is_empty()
+            && health.warnings[0]
+                .message
+                .contains("only broker 3 can vote"),
         "{health:?}"
     );
     assert_eq!(
@@ -175,7 +178,7 @@ fn every_kind_of_problem_is_reported() {
 
     let once = of(|_, status| status.slow_sync_ms = 3200);
     assert!(
-        once.problems.is_empty() && once.warnings[0].contains("took 3 s"),
+        once.problems.is_empty() && once.warnings[0].message.contains("took 3 s"),
         "{once:?}"
     );
 
@@ -247,7 +250,7 @@ fn lag_is_measured_from_each_replicas_own_status() {
     );
     assert_eq!(
         of(|_, status| status.replicas[1].last_index = 4000).problems,
-        Vec::<String>::new()
+        []
     );
 
     // A small but lasting lag: the leader no longer counts the replica as in sync.
@@ -265,7 +268,7 @@ fn lag_is_measured_from_each_replicas_own_status() {
         status.replicas[0].failure = "bad sector".into();
     });
     assert_eq!(
-        closed.problems,
+        messages(&closed.problems),
         ["broker 1 took its replica of t/0 offline: bad sector"],
         "said once"
     );
@@ -285,9 +288,9 @@ fn leaders_on_one_node_are_a_warning() {
     }
 
     let health = Health::of(&sight);
-    assert_eq!(health.problems, Vec::<String>::new());
+    assert_eq!(health.problems, []);
     assert!(
-        health.warnings.len() == 1 && health.warnings[0].contains("broker 1 leads all 3"),
+        health.warnings.len() == 1 && health.warnings[0].message.contains("broker 1 leads all 3"),
         "{health:?}"
     );
 }
@@ -311,11 +314,31 @@ fn brokers_without_a_kafka_listener_are_named_if_others_have_one() {
         Health::of(&cluster)
             .warnings
             .into_iter()
-            .find(|warning| warning.contains("--kafka"))
+            .find(|warning| warning.code == FindingCode::KafkaListenerMissing)
     };
 
     assert_eq!((warning(&[]), warning(&[1, 2, 3])), (None, None));
     assert!(
-        warning(&[1, 2]).is_some_and(|warning| warning.contains("no Kafka listener on broker 3,"))
+        warning(&[1, 2])
+            .is_some_and(|warning| warning.message.contains("no Kafka listener on broker 3,"))
+    );
+}
+
+#[test]
+fn json_has_each_problem_as_a_message_and_with_its_details() {
+    let health = of(|sight, _| sight.metadata.topics[0].partitions[2].in_sync = vec![2, 3]);
+    let document = health.report().document;
+
+    assert!(document["problems"][0].is_string());
+    assert_eq!(
+        document["problem_details"],
+        serde_json::json!([{
+            "code": "out_of_sync",
+            "message": document["problems"][0],
+            "broker": 1,
+            "topic": "t",
+            "partition": 2,
+            "count": 1,
+        }])
     );
 }

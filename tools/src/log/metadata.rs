@@ -1,0 +1,227 @@
+//! Describes the records of the metadata log for `log dump`.
+
+use raftline_proto::access::AccessRecord;
+use raftline_proto::metadata::{BrokerRecord, MetadataRecord, PartitionRecord, Schema};
+use serde_json::json;
+use std::collections::BTreeMap;
+
+/// Describes a record in words. The keys of a credential are left out.
+pub(super) fn describe(record: &MetadataRecord) -> String {
+    match record {
+        MetadataRecord::Cluster {
+            id,
+            name,
+            feature_level,
+        } => format!("cluster {name} (id {id}) at feature level {feature_level}"),
+        MetadataRecord::Broker(broker) => registration(broker),
+        MetadataRecord::TopicCreated {
+            id,
+            name,
+            partitions,
+            configs,
+        } => format!(
+            "topic {name} (id {id}) created with partitions {} and configs {}",
+            list(partitions.iter().map(placement)),
+            pairs(configs)
+        ),
+        MetadataRecord::TopicDeleted { id } => format!("topic {id} deleted"),
+        MetadataRecord::TopicConfigured { id, configs } => {
+            format!("topic {id} has configs {}", pairs(configs))
+        }
+        MetadataRecord::PartitionsAdded { id, partitions } => format!(
+            "topic {id} has new partitions {}",
+            list(partitions.iter().map(placement))
+        ),
+        MetadataRecord::PartitionPlaced {
+            id,
+            index,
+            partition,
+        } => format!(
+            "partition {index} of topic {id} is {}",
+            placement(partition)
+        ),
+        MetadataRecord::BrokerRemoved { node, incarnation } => {
+            format!("broker {node} (incarnation {incarnation}) removed")
+        }
+        MetadataRecord::BrokerConfigured { node, configs } => {
+            format!("broker {node} has configs {}", pairs(configs))
+        }
+        MetadataRecord::GroupConfigured { group, configs } => {
+            format!("group {group} has configs {}", pairs(configs))
+        }
+        MetadataRecord::Access(record) => access(record),
+        MetadataRecord::CoordinatorVoters { voters, wanted } => {
+            format!("metadata voters {}, {wanted} wanted", list(voters))
+        }
+        MetadataRecord::CoordinatorRecovered { epoch } => {
+            format!("metadata group recovered in epoch {epoch}")
+        }
+        MetadataRecord::LeadersPinned {
+            id,
+            partitions,
+            is_pinned,
+        } => {
+            let state = if *is_pinned { "pinned" } else { "unpinned" };
+            format!(
+                "leaders of partitions {} of topic {id} {state}",
+                list(partitions)
+            )
+        }
+        MetadataRecord::FeatureLevel { level } => format!("feature level {level}"),
+        MetadataRecord::Groups { next, deleted } => {
+            let ranges = deleted
+                .iter()
+                .map(|(from, up_to)| format!("{from} up to {up_to}"));
+            format!("next Raft group {next}, deleted ranges {}", list(ranges))
+        }
+        MetadataRecord::ProducerIds { next } => format!("next producer id {next}"),
+        MetadataRecord::Schema {
+            context,
+            id,
+            schema,
+        } => format!("schema {id} in context `{context}`: {}", definition(schema)),
+        MetadataRecord::SubjectVersion {
+            subject,
+            version,
+            id,
+            is_deleted,
+        } => {
+            let state = if *is_deleted { " (soft-deleted)" } else { "" };
+            format!("version {version} of subject {subject} is schema {id}{state}")
+        }
+        MetadataRecord::SubjectVersionRemoved { subject, version } => {
+            format!("version {version} of subject {subject} removed")
+        }
+        MetadataRecord::SubjectConfigured { subject, configs } => {
+            format!("subject `{subject}` has configs {}", pairs(configs))
+        }
+        MetadataRecord::SchemaIds { context, next } => {
+            format!("next schema id {next} in context `{context}`")
+        }
+    }
+}
+
+/// Returns an item of the JSON field `records`, which is kept for existing scripts. `descriptions` supersedes it.
+pub(super) fn released_form(record: &MetadataRecord) -> String {
+    format!("{record:?}")
+}
+
+fn registration(broker: &BrokerRecord) -> String {
+    format!(
+        "broker {} (incarnation {}) registered with gRPC address {}, Kafka listeners {}, rack {}",
+        broker.node,
+        broker.incarnation,
+        broker.grpc_address,
+        pairs(&broker.kafka),
+        broker.rack.as_deref().unwrap_or("-")
+    )
+}
+
+fn placement(partition: &PartitionRecord) -> String {
+    let place = format!(
+        "Raft group {} on brokers {}",
+        partition.group,
+        list(&partition.replicas)
+    );
+    let Some(changes) = &partition.changes else {
+        return place;
+    };
+
+    let mut details = vec![
+        format!("assignment epoch {}", changes.wish),
+        format!("settled in term {}", changes.settled),
+    ];
+    for (role, nodes) in [
+        ("initial", &changes.first),
+        ("previous", &changes.before),
+        ("leaving", &changes.leaving),
+        ("lost", &changes.lost),
+        ("returning", &changes.returning),
+        ("former", &changes.former),
+        ("witnesses", &changes.witnesses),
+    ] {
+        if !nodes.is_empty() {
+            details.push(format!("{role} {}", list(nodes)));
+        }
+    }
+
+    if let Some(recovery) = changes.recovery {
+        let source = match recovery.survivor {
+            Some(node) => format!("from broker {node}"),
+            None => "without a surviving copy".to_owned(),
+        };
+        details.push(format!(
+            "recovery {} in term {} {source}",
+            recovery.epoch, recovery.term
+        ));
+    }
+
+    format!("{place} ({})", details.join(", "))
+}
+
+fn access(record: &AccessRecord) -> String {
+    match record {
+        AccessRecord::AclCreated(acl) => format!("ACL `{acl}` created"),
+        AccessRecord::AclDeleted(acl) => format!("ACL `{acl}` deleted"),
+        AccessRecord::Credential {
+            user,
+            mechanism,
+            credential,
+        } => {
+            let change = if credential.is_some() {
+                "set"
+            } else {
+                "deleted"
+            };
+            format!("{mechanism} credential of user {user} {change}")
+        }
+        AccessRecord::Quota { entity, kind, rate } => match rate {
+            Some(rate) => format!("quota {kind} of {entity} set to {}", rate.get()),
+            None => format!("quota {kind} of {entity} deleted"),
+        },
+    }
+}
+
+/// Quotes the schema's text as a JSON string, which keeps it on one line.
+fn definition(schema: &Schema) -> String {
+    let references = schema
+        .references
+        .iter()
+        .map(|reference| format!("{} version {}", reference.subject, reference.version));
+
+    format!(
+        "{} {} with references {}",
+        schema.language,
+        json!(schema.text),
+        list(references)
+    )
+}
+
+fn pairs(values: &BTreeMap<String, String>) -> String {
+    list(values.iter().map(|(name, value)| format!("{name}={value}")))
+}
+
+fn list(items: impl IntoIterator<Item = impl ToString>) -> String {
+    let items: Vec<String> = items.into_iter().map(|item| item.to_string()).collect();
+    format!("[{}]", items.join(", "))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use raftline_proto::ids::NodeId;
+
+    #[test]
+    fn record_is_described_in_words_and_keeps_its_json_form() {
+        let record = MetadataRecord::CoordinatorVoters {
+            voters: vec![NodeId(1), NodeId(2)],
+            wanted: 3,
+        };
+
+        assert_eq!(describe(&record), "metadata voters [1, 2], 3 wanted");
+        assert_eq!(
+            released_form(&record),
+            "CoordinatorVoters { voters: [NodeId(1), NodeId(2)], wanted: 3 }"
+        );
+    }
+}
