@@ -2,7 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
-use raftline_sim::random::Random;
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
 
 /// One file, split into lines.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -67,11 +68,11 @@ pub fn loghub() -> Option<Vec<Input>> {
 /// empty lines, a file without a final line feed, and an empty file.
 #[must_use]
 pub fn generated(seed: u64) -> Vec<Input> {
-    let mut rng = Random::from_seed(seed);
+    let mut rng = StdRng::seed_from_u64(seed);
     let mut inputs: Vec<Input> = (0..14)
         .map(|file| {
             let mut content = Vec::new();
-            for line in 0..rng.between(200, 600) {
+            for line in 0..rng.random_range(200..=600) {
                 generate_line(&mut rng, file, line, &mut content);
             }
             if file == 3 {
@@ -86,23 +87,23 @@ pub fn generated(seed: u64) -> Vec<Input> {
     inputs
 }
 
-fn generate_line(rng: &mut Random, file: u64, line: u64, content: &mut Vec<u8>) {
-    match rng.between(0, 19) {
+fn generate_line(rng: &mut StdRng, file: u64, line: u64, content: &mut Vec<u8>) {
+    match rng.random_range(0..=19) {
         0 => {}
         1 => content.extend_from_slice(b"progress 10%\rprogress 50%\rdone"),
         2 => {
-            let count = usize::try_from(rng.between(1, 200)).expect("small");
+            let count = rng.random_range(1..=200);
             content.extend([0xff, 0xfe, 0x00, 0xc3].into_iter().cycle().take(count));
         }
         3 if line.is_multiple_of(7) => {
-            let long = usize::try_from(rng.between(20_000, 200_000)).expect("small");
+            let long = rng.random_range(20_000..=200_000);
             content.extend(std::iter::repeat_n(b'x', long));
         }
         _ => {
             let words = format!(
                 "2024-01-01 00:00:{:02} file {file} line {line} value {}",
                 line % 60,
-                rng.any()
+                rng.random::<u64>()
             );
             content.extend_from_slice(words.as_bytes());
         }

@@ -10,7 +10,8 @@ use raftline_tests::mutations;
 use toml::Table;
 
 /// Each crate's folder and layer. A crate may depend only on crates of lower layers.
-const LAYERS: [(&str, u8); 29] = [
+const LAYERS: [(&str, u8); 30] = [
+    ("tests/wait", 0),
     ("proto/model", 0),
     ("broker/schemas", 0),
     ("proto", 1),
@@ -38,15 +39,18 @@ const LAYERS: [(&str, u8); 29] = [
     ("broker/api-kafka", 11),
     ("broker/api-redis", 11),
     ("broker/node", 12),
-    ("tools", 13),
-    ("tests", 14),
+    ("tests", 13),
+    ("tools", 14),
     ("benches", 14),
 ];
 
 /// Crates that may depend only on the listed workspace crates, although their layer would allow more.
 const RESTRICTED: [(&str, &[&str]); 6] = [
     ("proto/security", &["raftline-proto"]),
-    ("client", &["raftline-proto", "raftline-security"]),
+    (
+        "client",
+        &["raftline-proto", "raftline-security", "raftline-wait"],
+    ),
     ("broker/shard", &["raftline-proto", "raftline-raft"]),
     ("broker/machines", &["raftline-proto", "raftline-shard"]),
     (
@@ -126,7 +130,7 @@ const PURE: [(&str, &[&str]); 5] = [
         "broker/coordinators",
         &["bytes", "regex-automata", "regex-syntax"],
     ),
-    ("broker/tables", &["bytes"]),
+    ("broker/tables", &["bytes", "dtoa"]),
 ];
 
 /// The only files that may hold unsafe code.
