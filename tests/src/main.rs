@@ -1,4 +1,4 @@
-//! The `raftline-tests` command, which runs the simulator, the mutants and measurements of real clusters. It also
+//! The `raftline-tests` command, which runs the upgrade check, the mutants and measurements of real clusters. It also
 //! serves as the broker process of the end-to-end tests.
 #![forbid(unsafe_code)]
 
@@ -16,7 +16,7 @@ use raftline_tests::interruptions;
 use raftline_tests::mutations::runner::{self, Selection};
 use raftline_tests::versions;
 
-/// Run Raftline's simulator, mutants and cluster measurements.
+/// Run Raftline's upgrade check, mutants and cluster measurements.
 #[derive(Parser)]
 struct Cli {
     #[command(subcommand)]
@@ -25,8 +25,6 @@ struct Cli {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Simulate one cluster per seed in virtual time, checking every property after every event.
-    Sim(raftline_sim::cli::SimArgs),
     /// Measure the CPU and memory of idle brokers, and the restart time of a killed cluster.
     Idle(IdleArgs),
     /// Measure how deleting a large topic affects other topics.
@@ -42,6 +40,9 @@ enum Command {
         /// Path of the older version's `raftline`.
         #[arg(long)]
         before: PathBuf,
+        /// Path of this version's `raftline`.
+        #[arg(long)]
+        after: PathBuf,
     },
     /// Count leader changes while other processes compete for the CPUs.
     Starved(StarvedArgs),
@@ -151,15 +152,14 @@ impl HostileArgs {
 
 fn main() -> ExitCode {
     match Cli::parse().command {
-        Command::Sim(sim) => raftline_sim::cli::run(&sim),
         Command::Idle(args) => idle_cost(&args),
         Command::Deleting(args) => deleting(&args),
         Command::Starved(args) => starved(&args),
         Command::Interrupted { rounds } => {
             with_brokers(async |program| interruptions::measure(program, rounds.max(1)).await)
         }
-        Command::Versions { before } => {
-            with_brokers(async |program| versions::run(Path::new(program), &before).await)
+        Command::Versions { before, after } => {
+            with_brokers(async |_| versions::run(&after, &before).await)
         }
         Command::Hostile(args) => hostile(args.what()),
         Command::Mutations {

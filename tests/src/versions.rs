@@ -2,6 +2,8 @@
 //! feature level is then raised, after which an older version that does not support that level must refuse to start. No
 //! acknowledged record may be lost, duplicated or reordered.
 
+mod mixed_cluster;
+
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
@@ -14,8 +16,9 @@ use raftline_client::{
 };
 use raftline_proto::ids::{NodeId, Offset, PartitionIndex};
 use raftline_shard::limits::FEATURE_LEVEL_MAX;
+use raftline_wait::eventually_async;
 
-use crate::cluster::{Cluster, TEST_TIMEOUT, wait_for};
+use crate::cluster::{Cluster, TEST_TIMEOUT};
 
 const TOPIC: &str = "upgraded";
 
@@ -28,11 +31,16 @@ const GROUPS: u32 = 12;
 /// The number of records written between two broker restarts.
 const RECORDS_PER_STEP: u64 = 500;
 
-/// Upgrades a cluster from the `raftline` binary `before` to `program`.
+/// Upgrades a cluster from the `raftline` binary `before` to `program`, and checks a cluster of both.
 ///
 /// # Errors
 /// Fails if a request fails, or a record is lost, duplicated or reordered.
 pub async fn run(program: &Path, before: &Path) -> anyhow::Result<()> {
+    mixed_cluster::run(program, before).await?;
+    upgrade_under_load(program, before).await
+}
+
+async fn upgrade_under_load(program: &Path, before: &Path) -> anyhow::Result<()> {
     let mut cluster = Cluster::start(
         before.to_str().context("a path that is not text")?,
         "versions",
@@ -73,7 +81,7 @@ pub async fn run(program: &Path, before: &Path) -> anyhow::Result<()> {
             wait_until_in_sync(&cluster, &client, node).await;
 
             let enough = written.load(Ordering::Relaxed) + RECORDS_PER_STEP;
-            wait_for("the load", async || {
+            eventually_async("the load", async || {
                 (written.load(Ordering::Relaxed) >= enough).then_some(())
             })
             .await;
@@ -102,7 +110,7 @@ pub async fn run(program: &Path, before: &Path) -> anyhow::Result<()> {
             .ok()
             .filter(|level| *level == FEATURE_LEVEL_MAX)
     };
-    let level = wait_for("the upgrade to be finalized", finalize).await;
+    let level = eventually_async("the upgrade to be finalized", finalize).await;
 
     println!("finalized: feature level {level}");
 
@@ -162,7 +170,7 @@ async fn check_groups(client: &Client, offset: u64) -> anyhow::Result<()> {
 
 /// Waits until the restarted broker is in sync again, as an operator would before stopping the next one.
 async fn wait_until_in_sync(cluster: &Cluster, client: &Client, started: NodeId) {
-    wait_for("the broker to catch up", async || {
+    eventually_async("the broker to catch up", async || {
         client.admin().node_status(started).await.ok()?;
         let metadata = cluster.wait_until_ready(client, &[TOPIC]).await;
         let mut partitions = metadata.topics.iter().flat_map(|topic| &topic.partitions);
@@ -236,7 +244,7 @@ async fn check_old_version_refuses(
     let told = cluster.log(node).len();
     cluster.start_broker(node);
 
-    let status = wait_for("the older broker to end", async || {
+    let status = eventually_async("the older broker to end", async || {
         cluster.exit_status(node)
     })
     .await;
