@@ -23,6 +23,7 @@ mod protocol_mismatch;
 mod queue_commands;
 mod queues;
 mod released_data;
+mod released_examples;
 mod replacement;
 mod restarts;
 mod saved_files;

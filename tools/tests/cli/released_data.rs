@@ -1,15 +1,22 @@
 //! Tests that data directories written by earlier releases open without data loss. The script `released/make` creates
 //! the fixtures and lists their contents.
 
-use crate::common::Broker;
-use crate::common::three::until_said;
+use crate::common::{Broker, eventually_contains};
+use crate::tables::redis::exchange;
+use raftline_storage::{Overlay, RealDisk};
+use raftline_wait::eventually;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// The broker flags needed to start on the fixtures. The fixtures are copied data directories, which a broker rejects
 /// by default. Their committed offsets are also older than the default retention.
-const FLAGS: [&str; 3] = ["--adopt-copy", "--offsets-retention-minutes", "100000000"];
+const FLAGS: [&str; 4] = [
+    "--adopt-copy",
+    "--offsets-retention-minutes",
+    "100000000",
+    "--redis=127.0.0.1:0",
+];
 
 fn unpack(release: &str, into: &Path) {
     let archive =
@@ -23,9 +30,7 @@ fn unpack(release: &str, into: &Path) {
 /// Starts a broker on a release's fixture, and runs `check`. Then raises the feature level, restarts the broker, and
 /// runs `check` again.
 fn opens_whole(release: &str, check: impl Fn(&Broker)) -> Broker {
-    let mut broker = Broker::start();
-    broker.kill();
-    std::fs::remove_dir_all(broker.data().join("data")).expect("removed");
+    let mut broker = Broker::unstarted();
     unpack(release, broker.data());
     broker.start_again(&[&FLAGS[..], &["--shards", "2"]].concat());
     check(&broker);
@@ -100,6 +105,123 @@ fn has_topics_and_groups(broker: &Broker) {
     );
 }
 
+fn has_schemas_and_acls(broker: &Broker) {
+    for (subject, version, id, text) in [
+        ("orders-value", "1", 1, "Order"),
+        ("orders-value", "2", 2, "note"),
+        ("items-value", "1", 3, "string sku = 1;"),
+    ] {
+        let schema = broker.json(&["schema", "get", subject, "--version", version], b"");
+        assert!(
+            schema["id"] == id && schema.to_string().contains(text),
+            "{schema}"
+        );
+    }
+
+    let acls = broker.json(&["acl", "list"], b"");
+    assert_eq!(acls.as_array().map(Vec::len), Some(2), "{acls}");
+}
+
+fn enforces_password_and_acls(mut broker: Broker) {
+    broker.kill();
+    broker.start_secured(&FLAGS[1..3]);
+    let as_alice = |password: &str, args: &[&str]| {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_raftline"));
+        command
+            .args(["--brokers", &broker.address, "--username", "alice"])
+            .env("RAFTLINE_PASSWORD", password);
+        let output = command.args(args).output().expect("the binary runs");
+        String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned()
+    };
+
+    eventually_contains("v9\n", || {
+        as_alice(
+            "fixture-password",
+            &["consume", "orders", "-p", "1", "--until-end"],
+        )
+    });
+    assert!(
+        !as_alice("fixture-password", &["consume", "compacted", "--until-end"]).contains("v999")
+    );
+    assert!(!as_alice("another", &["consume", "orders", "-p", "1", "--until-end"]).contains("v9"));
+}
+
+fn has_tables(broker: &Broker) {
+    let entry = broker.json(&["table", "scan", "settings"], b"");
+    assert_eq!(entry["key"], "colour");
+    assert_eq!(entry["value"], "blue");
+    assert_eq!(entry["create_revision"], 2);
+    assert_eq!(entry["revision"], 3);
+
+    let table = broker.json(&["table", "describe", "redis"], b"");
+    assert_eq!(table["keys"], 6);
+    assert_eq!(table["regions"][1]["first_slot"], 383, "the split region");
+
+    for (command, reply) in [
+        ("GET string", "$4 text"),
+        ("EXPIRETIME expiring", ":4102444800"),
+        ("HGETALL hash", "*2 $5 field $5 value"),
+        ("LRANGE list 0 -1", "*2 $1 b $1 c"),
+        ("SMEMBERS set", "*1 $6 member"),
+        (
+            "ZRANGE scores 0 -1 WITHSCORES",
+            "*4 $3 ann $3 1.5 $3 bob $1 2",
+        ),
+    ] {
+        assert_eq!(
+            exchange(&broker.data().join("data"), format!("{command}\r\n")),
+            reply
+        );
+    }
+}
+
+fn has_share_group(broker: &Broker) {
+    let group = broker.json(&["share", "describe", "workers"], b"");
+    assert_eq!(group["partitions"][0]["start_offset"], 2);
+    assert_eq!(group["backlog"], 2);
+
+    let letters = broker.json(&["dlq", "list", "dlq.jobs"], b"");
+    assert_eq!(letters.as_array().map(Vec::len), Some(1), "{letters}");
+    assert_eq!(letters[0]["source"]["offset"], 1);
+}
+
+fn has_transactions(broker: &Broker) {
+    // The coordinator must load the open transaction to time it out. The other ids expire as the
+    // fixture ages, so only their records are checked.
+    eventually("the open transaction to time out", || {
+        broker.json(&["transaction", "describe", "open"], b"")["state"] == "CompleteAbort"
+    });
+
+    let read = |isolation| {
+        broker.text(
+            &[
+                "consume",
+                "payments",
+                "--until-end",
+                "--isolation",
+                isolation,
+            ],
+            b"",
+        )
+    };
+    assert_eq!(
+        read("read-uncommitted"),
+        "committed\naborted\nopen\nplain\n"
+    );
+    assert_eq!(read("read-committed"), "committed\nplain\n");
+}
+
+fn has_journaled_records(broker: &Broker) {
+    let values = broker.text(&["consume", "journaled", "--until-end"], b"");
+    let mut numbers: Vec<u32> = values
+        .lines()
+        .map(|value| value[1..].parse().unwrap())
+        .collect();
+
+    numbers.sort_unstable();
+    assert_eq!(numbers, Vec::from_iter(0..200));
+}
+
 #[test]
 fn a_directory_of_the_first_release_opens_whole() {
     let broker = opens_whole("b2ea973", has_topics_and_groups);
@@ -113,45 +235,52 @@ fn a_directory_of_the_first_release_opens_whole() {
 
 #[test]
 fn a_directory_of_feature_level_10_opens_whole() {
-    let mut broker = opens_whole("0887b714", |broker| {
+    let broker = opens_whole("0887b714", |broker| {
         has_topics_and_groups(broker);
-        for (subject, version, id, text) in [
-            ("orders-value", "1", 1, "Order"),
-            ("orders-value", "2", 2, "note"),
-            ("items-value", "1", 3, "string sku = 1;"),
-        ] {
-            let schema = broker.json(&["schema", "get", subject, "--version", version], b"");
-            assert!(
-                schema["id"] == id && schema.to_string().contains(text),
-                "{schema}"
-            );
+        has_schemas_and_acls(broker);
+    });
+
+    enforces_password_and_acls(broker);
+}
+
+#[test]
+fn a_directory_of_feature_level_15_opens_whole() {
+    let broker = opens_whole("35f1a8a0", |broker| {
+        has_topics_and_groups(broker);
+        has_schemas_and_acls(broker);
+        has_tables(broker);
+        has_share_group(broker);
+        has_transactions(broker);
+        has_journaled_records(broker);
+    });
+
+    let jobs = broker.text(&["consume", "jobs", "--share", "workers", "-n", "2"], b"");
+    assert_eq!(jobs, "job-3\njob-4\n");
+
+    let write = broker.json(&["table", "put", "settings", "colour", "green"], b"");
+    assert_eq!(write["revision"], 6);
+
+    enforces_password_and_acls(broker);
+}
+
+#[test]
+fn the_directory_of_feature_level_15_has_entries_only_in_its_journals() {
+    let folder = tempfile::tempdir().unwrap();
+    unpack("35f1a8a0", folder.path());
+    let data_dir = folder.path().join("data");
+    let journals = Overlay::of(RealDisk::new(&data_dir).unwrap(), &data_dir, None).unwrap();
+
+    let mut missing_writes = 0;
+    for (path, segment) in contents(&data_dir.join("groups")) {
+        for redo in journals.records_of(&path) {
+            let position = usize::try_from(redo.at).unwrap();
+            if segment.get(position..position + redo.bytes.len()) != Some(&redo.bytes[..]) {
+                missing_writes += 1;
+            }
         }
+    }
 
-        let acls = broker.json(&["acl", "list"], b"");
-        assert_eq!(acls.as_array().map(Vec::len), Some(2), "{acls}");
-    });
-
-    broker.kill();
-    broker.start_secured(&FLAGS[1..]);
-    let as_alice = |password: &str, args: &[&str]| {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_raftline"));
-        command
-            .args(["--brokers", &broker.address, "--username", "alice"])
-            .env("RAFTLINE_PASSWORD", password);
-        let output = command.args(args).output().expect("the binary runs");
-        String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned()
-    };
-
-    until_said("v9\n", || {
-        as_alice(
-            "fixture-password",
-            &["consume", "orders", "-p", "1", "--until-end"],
-        )
-    });
-    assert!(
-        !as_alice("fixture-password", &["consume", "compacted", "--until-end"]).contains("v999")
-    );
-    assert!(!as_alice("another", &["consume", "orders", "-p", "1", "--until-end"]).contains("v9"));
+    assert!(missing_writes > 0, "the fixture does not test the journal");
 }
 
 #[test]
@@ -166,9 +295,7 @@ fn a_directory_of_the_first_release_is_left_alone_while_peers_run_that_release()
     runtime
         .spawn(server.serve_with_incoming(tonic::transport::server::TcpIncoming::from(listener)));
 
-    let mut broker = Broker::start();
-    broker.kill();
-    std::fs::remove_dir_all(broker.data().join("data")).expect("removed");
+    let broker = Broker::unstarted();
     unpack("b2ea973", broker.data());
 
     let before = contents(broker.data());

@@ -12,7 +12,7 @@ mod failover;
 mod keys;
 mod lock_command;
 mod locks;
-mod redis;
+pub mod redis;
 
 use crate::common::Broker;
 use raftline_client::{

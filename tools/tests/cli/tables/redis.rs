@@ -24,7 +24,7 @@ fn address(data_dir: &Path) -> String {
 }
 
 /// Sends all of `input` before it reads anything, and returns the replies with spaces for line ends.
-fn exchange(data_dir: &Path, input: impl AsRef<[u8]>) -> String {
+pub fn exchange(data_dir: &Path, input: impl AsRef<[u8]>) -> String {
     let mut socket = TcpStream::connect(address(data_dir)).unwrap();
     let mut replies = Vec::new();
     socket.set_read_timeout(Some(TEST_TIMEOUT)).unwrap();
