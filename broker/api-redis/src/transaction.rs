@@ -189,7 +189,7 @@ impl Session {
                 .map(|key| key.to_vec())
                 .zip(stamps.chain(std::iter::repeat(Vec::new()))),
         );
-        state.watched_bytes = state.watched_bytes + bytes;
+        state.watched_bytes += bytes;
         state.watched_route = route;
         Ok(Ok(()))
     }

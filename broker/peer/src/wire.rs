@@ -113,7 +113,7 @@ impl SendBuffer {
             while let Some(first) = self.parts.pop_front_if(|first| first.len() <= written) {
                 written -= first.len();
             }
-            for first in self.parts.front_mut() {
+            if let Some(first) = self.parts.front_mut() {
                 first.advance(written);
             }
         }

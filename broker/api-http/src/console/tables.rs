@@ -156,8 +156,8 @@ async fn usage(
             (it.keys, it.bytes)
         };
 
-        keys = keys + part.0;
-        bytes = bytes + part.1;
+        keys += part.0;
+        bytes += part.1;
     }
 
     Some((keys, bytes))

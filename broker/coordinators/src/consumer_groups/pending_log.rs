@@ -175,7 +175,7 @@ impl PendingLog {
             return false;
         }
 
-        self.applied = self.applied + 1;
+        self.applied += 1;
         self.is_uncertain = false;
         if let GroupRecord::Offset {
             group,

@@ -138,7 +138,7 @@ impl Queue {
         }
 
         if self.started == self.committed && self.has_changes() {
-            self.started.0 = self.started.0 + 1;
+            self.started.0 += 1;
             self.started_at = now.monotonic;
             self.needs_write = false;
             let pages = self.records.take_changes();

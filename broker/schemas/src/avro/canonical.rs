@@ -66,7 +66,7 @@ fn object(attributes: &mut Map<String, Value>, defined: &mut HashSet<String>) ->
     );
 
     for part in ["items", "values"] {
-        for part in attributes.get_mut(part) {
+        if let Some(part) = attributes.get_mut(part) {
             canonicalize(part, defined);
         }
     }
@@ -88,7 +88,7 @@ fn object(attributes: &mut Map<String, Value>, defined: &mut HashSet<String>) ->
                 .map(|order| ("order".to_owned(), order.into())),
         );
 
-        for of in field.get_mut("type") {
+        if let Some(of) = field.get_mut("type") {
             canonicalize(of, defined);
         }
 

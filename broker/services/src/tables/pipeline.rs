@@ -218,7 +218,7 @@ impl Pipeline {
             if (start + 1..=replies.len()).contains(&(end as usize)) {
                 self.steps[*index] = Step::Answered(replies.slice(start..end as usize));
                 start = end as usize;
-                answered = answered + 1;
+                answered += 1;
             }
         }
 

@@ -178,8 +178,8 @@ impl SortedCells {
             .get(chunk)
             .filter(|cells| start + cells.len() <= rank)
         {
-            chunk = chunk + 1;
-            start = start + cells.len();
+            chunk += 1;
+            start += cells.len();
         }
 
         (chunk, rank - start)

@@ -186,7 +186,7 @@ impl Rig {
         };
 
         // Logs with even numbers lead, and the others follow.
-        if group.0 % 2 == 0 {
+        if group.0.is_multiple_of(2) {
             log.append(header, [payload.into(), Bytes::new()]);
         } else {
             log.append_encoded(
@@ -226,7 +226,7 @@ impl Rig {
         for (_, ticket) in tickets.iter() {
             set.add(ticket);
         }
-        for write in write {
+        if let Some(write) = write {
             set.add_journal(&Arc::new(write));
         }
 

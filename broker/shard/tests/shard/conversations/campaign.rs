@@ -221,7 +221,7 @@ fn acknowledged_batches_survive_random_faults() {
         let outcome = std::panic::catch_unwind(|| run(seed));
         assert!(
             outcome.is_ok(),
-            "seed {seed} failed; again with SEED={seed} cargo test -p raftline-shard campaign"
+            "seed {seed} failed; again with SEED={seed} cargo test --workspace --test shard campaign"
         );
     }
 }
