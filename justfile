@@ -1,51 +1,53 @@
-# What is done often. `just` lists it.
+# Every check and benchmark has a recipe here. `just` lists them, and docs/testing.md explains them.
+# Recipes select the whole workspace, because `cargo -p` changes features and rebuilds dependencies.
+
+set positional-arguments := true
 
 _list:
     @just --list --unsorted
 
-# Format, lints and unit tests of the crates that differ from the last commit
+# Check formatting and lints, and run the unit tests
 check:
-    #!/usr/bin/env bash
-    set -euo pipefail
     cargo fmt --all -- --check
-    packages=()
-    while read -r file; do
-        case $file in
-            */fuzz/*) continue ;;
-            Cargo.*) packages=(--workspace); break ;;
-        esac
-        folder=$(dirname "$file")
-        while [ "$folder" != . ] && [ ! -f "$folder/Cargo.toml" ]; do folder=$(dirname "$folder"); done
-        [ "$folder" = . ] || packages+=(-p "$(sed -n 's/^name = "\(.*\)"/\1/p' "$folder/Cargo.toml" | head -1)")
-    done < <({ git diff --name-only HEAD; git ls-files --others --exclude-standard; } | sort -u)
-    [ ${#packages[@]} -gt 0 ] || { echo "no crate differs from the last commit"; exit; }
-    cargo clippy -q "${packages[@]}" --all-targets -- -D warnings
-    cargo test -q "${packages[@]}" --lib --bins
+    cargo clippy --quiet --workspace --all-targets -- -D warnings
+    cargo test --quiet --workspace --lib
 
-# All tests
-test *options:
-    cargo test --workspace {{options}}
-
-# Clusters in virtual time; `just sim --seed 7` tells one seed's story
-sim *options:
-    cargo run --release -p raftline-sim -- {{options}}
-
-# Mutate the lines changed since `base` and report mutants that no test catches (needs cargo-mutants)
-mutants base="HEAD":
-    mkdir -p target
-    git diff {{base}} > target/mutants.diff
-    cargo mutants --in-diff target/mutants.diff --output target
-
-# Unmodified Kafka clients against three brokers: kcat, confluent_kafka, kafka_python, java_tools, …
-kafka client="kcat":
-    cargo build -p raftline-broker
-    tests/clients/{{client}}
-
-# Formats, and mends what clippy can
+# Apply clippy's fixes, and format the code
 fix:
     cargo clippy --workspace --all-targets --fix --allow-dirty --allow-staged
     cargo fmt --all
 
-# All that a change has to pass
+# Update the expected texts after a change of wording; review the diff
+snapshots *selection:
+    UPDATE_EXPECT=1 cargo test --workspace "$@"
+
+# Run a script of tests/clients, such as kcat, against three brokers
+clients name *arguments:
+    cargo build --bin raftlined --bin raftline
+    shift && tests/clients/{{ quote(name) }} "$@"
+
+# Run the simulator; `just sim --seed 7` prints one run
+sim *options:
+    cargo run --release --bin raftline-sim -- "$@"
+
+# Check that the tests catch the mutants of tests/mutations, or the named ones
+mutations *names:
+    cargo run --quiet --bin raftline-tests -- mutations "$@"
+
+# Report untested lines among those changed since `base` (needs cargo-mutants)
+mutants base="HEAD":
+    mkdir -p target
+    git diff "$1" > target/mutants.diff
+    cargo mutants --in-diff target/mutants.diff --output target
+
+# Run a benchmark on a release build; without a name, list the benchmarks
+bench *name_and_options:
+    @benches/run "$@"
+
+# Run sets of long checks, or single steps; without a name, list them
+long *names:
+    @.ci/long "$@"
+
+# Run everything that a change must pass
 ci:
     .ci/run

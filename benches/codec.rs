@@ -2,7 +2,7 @@
 //! `memcpy` over the same bytes, in the same run. Only the ratio is comparable between machines. If `encode / crc32` is
 //! close to 1, encoding costs no more than computing the checksum.
 //!
-//! `cargo bench -p raftline-benches --bench codec`
+//! `just bench codec`
 
 use bytes::Bytes;
 use criterion::{BenchmarkId, Criterion, Throughput, criterion_group, criterion_main};

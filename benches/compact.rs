@@ -2,7 +2,7 @@
 //! records. The baseline reads as many bytes, and writes and fsyncs as many as the job keeps, in the same directory and
 //! run. Only the ratio is comparable between machines. The shard thread's work after the job is measured too.
 //!
-//! `cargo bench -p raftline-benches --bench compact`
+//! `just bench compact`
 
 use bytes::Bytes;
 use criterion::{BenchmarkId, Criterion, Throughput, criterion_group, criterion_main};

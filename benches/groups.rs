@@ -1,7 +1,7 @@
 //! Measures a group coordinator's restart: it replays a log of offset commits with distinct keys, and then answers an
 //! offset fetch. The baseline only iterates over the same batches.
 //!
-//! `cargo bench -p raftline-benches --bench groups`
+//! `just bench groups`
 
 use bytes::Bytes;
 use criterion::{BenchmarkId, Criterion, criterion_group, criterion_main};

@@ -2,7 +2,7 @@
 //! `fdatasync` of as many bytes to a zero-filled file, in the same directory and run. Only the ratio is comparable
 //! between machines. Reading the tail and opening many idle logs are measured too.
 //!
-//! `cargo bench -p raftline-benches --bench log`
+//! `just bench log`
 
 use bytes::Bytes;
 use criterion::{BatchSize, BenchmarkId, Criterion, Throughput, criterion_group, criterion_main};

@@ -2,7 +2,7 @@
 //! controller's work from command to reply, and the work of a second shard (a set of partitions on one thread) that
 //! applies the new metadata. Only the ratio `10,000 / 0` is comparable between machines.
 //!
-//! `cargo bench -p raftline-benches --bench metadata`
+//! `just bench metadata`
 
 use criterion::{BenchmarkId, Criterion, criterion_group, criterion_main};
 use raftline_proto::entry::{EntryBody, EntryHeader, EntryInfo, EntryKind};

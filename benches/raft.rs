@@ -1,7 +1,7 @@
 //! Measures Raft's cost per entry, from the proposal to the commit on all three voters. The baseline only moves the
 //! same messages through queues, in the same run. Only the ratio `step / queues` is comparable between machines.
 //!
-//! `cargo bench -p raftline-benches --bench raft`
+//! `just bench raft`
 
 use criterion::{BenchmarkId, Criterion, Throughput, criterion_group, criterion_main};
 use raftline_proto::ids::{Index, Membership, NodeId};

@@ -24,7 +24,7 @@ pub struct Mutant {
     pub name: String,
     /// A one-sentence description of the bug.
     pub what: String,
-    /// True if the mutant breaks a core guarantee. Such mutants are tested on every code change.
+    /// True if the mutant breaks a core guarantee. `--essential` selects these.
     #[serde(default)]
     pub essential: bool,
     /// The arguments of `cargo test --workspace` that select the tests which must catch this mutant. With `None`, the

@@ -127,7 +127,7 @@ impl Summary {
 /// Returns the shell command that reruns `seed` and prints its trace.
 #[must_use]
 pub fn replay_command(seed: u64) -> String {
-    format!("cargo run --release -p raftline-sim -- --seed {seed}")
+    format!("just sim --seed {seed}")
 }
 
 impl fmt::Display for Summary {

@@ -19,7 +19,7 @@ const PARALLEL_MUTANTS: usize = 2;
 pub enum Selection<'n> {
     All,
     Named(&'n [String]),
-    /// The mutants marked `essential`, which are run for every change.
+    /// The mutants marked `essential`.
     Essential,
 }
 

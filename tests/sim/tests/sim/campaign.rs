@@ -5,11 +5,11 @@ use std::num::NonZero;
 use raftline_sim::campaign::{self, OnBad};
 use raftline_sim::run::{self, TraceDetail};
 
-/// The number of seeds that reaches the common coverage marks. Two cores run them in a few minutes.
-const SMOKE_SEEDS: u64 = 230;
+/// The number of seeds that reaches the common coverage marks. `just long campaign` runs many more.
+const SMOKE_SEEDS: u64 = 54;
 
-/// Seeds that reach the rare marks `SplitRestarted` and `QueueFenced`. A longer campaign prints a seed for each mark.
-const RARE_SEEDS: [u64; 2] = [100_014, 100_040];
+/// Seeds that reach the remaining marks. `just sim` prints the first seed that reaches each mark.
+const RARE_SEEDS: [u64; 6] = [83, 85, 97, 156, 161, 227];
 
 #[test]
 fn a_short_campaign_upholds_every_property() {
