@@ -1,6 +1,9 @@
 //! `raftline debug bundle`: collects diagnostics for a bug report into one archive. The archive contains no records
 //! from topics.
 
+mod json;
+
+use self::json::ToJson;
 use crate::cluster::health::Health;
 use crate::cluster::take_snapshot;
 use crate::global_options::GlobalOptions;
@@ -9,7 +12,7 @@ use clap::Subcommand;
 use flate2::write::GzEncoder;
 use raftline_client::{Admin, NodeId};
 use serde_json::json;
-use std::fmt::{Debug, Display};
+use std::fmt::Display;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use tokio::time::{Instant, timeout_at};
@@ -171,7 +174,7 @@ impl Bundle {
     }
 }
 
-/// Formats a value with `Debug`, so that the archive also contains the fields that no other command prints.
-fn described(what: impl Debug) -> String {
-    format!("{what:#?}\n")
+/// Formats a value as indented JSON, including the fields that no other command prints.
+fn described(value: impl ToJson) -> String {
+    format!("{:#}\n", value.to_json())
 }
