@@ -375,7 +375,7 @@ impl World {
             return;
         }
 
-        let excused = |node: &crate::node::Node| node.sync_fails && reason.contains("sync");
+        let excused = |node: &crate::node::Node| node.sync_fails && is_injected_sync_error(reason);
         if self.nodes.get(&life.node).is_some_and(excused) {
             self.counts.closed_by_disk += 1;
             self.with_node(life.node, |node| {
@@ -463,3 +463,35 @@ impl World {
 /// The longest delay before a newly elected leader is made to fail. It covers a few round trips and fsyncs under the
 /// simulator's harshest timing preset.
 const SHORT_TERM_MAX: Duration = Duration::from_millis(60);
+
+/// Returns whether `reason` quotes an error of [`raftline_storage::SimDisk::fail_next_sync`]. The
+/// error's type is lost on its way through the shard.
+fn is_injected_sync_error(reason: &str) -> bool {
+    const ERRORS: [&str; 2] = ["the sync failed", "an earlier sync of this file failed"];
+
+    ERRORS.iter().any(|error| reason.contains(error))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::is_injected_sync_error;
+    use raftline_storage::{Disk, DiskFile, SimDisk};
+    use std::path::Path;
+
+    #[test]
+    fn only_the_errors_of_a_failed_fsync_are_excused() -> std::io::Result<()> {
+        let disk = SimDisk::new();
+        disk.create_dir_all(Path::new("/data"))?;
+        let file = disk.create(Path::new("/data/log"))?;
+        disk.fail_next_sync();
+
+        for attempt in ["the first fsync", "a later fsync"] {
+            let error = file.sync_data().expect_err(attempt);
+            assert!(is_injected_sync_error(&error.to_string()), "{error}");
+        }
+
+        let corruption = "corrupt, in data that was already fsynced";
+        assert!(!is_injected_sync_error(corruption));
+        Ok(())
+    }
+}
