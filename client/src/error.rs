@@ -430,10 +430,6 @@ pub enum AdminError {
     },
 }
 
-/// The first word of the `question` of a request to abort a transaction. Applications match [`AdminError::TimedOut`]
-/// exhaustively, so it cannot gain a field for the kind of request.
-pub(crate) const ABORT_VERB: &str = "abort";
-
 const MAY_BE_DONE: &str = ", and may or may not have taken effect. Before you retry, check the current state \
     and `raftline cluster health`";
 

@@ -17,7 +17,7 @@ pub struct LoginArgs {
     /// Connect with TLS, trusting the system's CA certificates.
     #[arg(long, global = true, help_heading = HEADING, env = "RAFTLINE_TLS")]
     tls: bool,
-    /// Connect with TLS, trusting the certificates in this PEM file (CAs, or the broker's own certificate).
+    /// Connect with TLS, using this PEM file as the trust file (CAs, or the broker's own certificate).
     #[arg(long, global = true, help_heading = HEADING, value_name = "FILE", env = "RAFTLINE_CA_CERT")]
     ca_cert: Option<PathBuf>,
     /// Connect with TLS, and authenticate with this certificate.
@@ -74,8 +74,7 @@ impl LoginArgs {
             .then(|| format!("{}: {}", file.display(), trust::VERSION_1_CLIENT))
     }
 
-    /// Describes an authentication failure in terms of the CLI's options, and names the option that fixes it if one is
-    /// known to help.
+    /// Describes an authentication failure, and names the option that fixes it if one is known.
     pub(crate) fn explain(&self, tried: &Attempts) -> String {
         let hint = if tried.has(AttemptKind::LoginRequired) {
             "\nLog in with --username, --token-file or --client-cert"
@@ -91,10 +90,7 @@ impl LoginArgs {
             ""
         };
 
-        tried
-            .to_string()
-            .replace("the trust file", "the --ca-cert file")
-            + hint
+        format!("{tried}{hint}")
     }
 
     fn credentials(&self) -> anyhow::Result<Option<Credentials>> {

@@ -13,6 +13,7 @@ mod json_text;
 pub mod limits;
 pub mod protobuf;
 mod record_name;
+pub mod released_texts;
 
 pub use comparison::{Incompatibility, TooComplex};
 pub use record_name::record_name;

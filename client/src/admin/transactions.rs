@@ -2,7 +2,7 @@
 
 use super::{Admin, Recipient};
 use crate::descriptions::{ProducerInfo, TransactionDescription, TransactionList};
-use crate::error::{ABORT_VERB, AdminError, ErrorCode, Refusal};
+use crate::error::{AdminError, ErrorCode, Refusal};
 use crate::wire::Convert;
 use parking_lot::Mutex;
 use raftline_proto::api;
@@ -255,7 +255,7 @@ impl Admin {
             producer: Some(owner.identity()),
             commit: outcome == Outcome::Commit,
         };
-        let verb = if request.commit { "commit" } else { ABORT_VERB };
+        let verb = if request.commit { "commit" } else { "abort" };
         let question = format!("{verb} the transaction of {:?}", owner.id.name);
 
         // The number of attempts that are not known to have been rejected.

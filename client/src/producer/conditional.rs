@@ -30,12 +30,8 @@ pub enum AppendError {
     },
     /// The records may be stored at the expected offset, now or later. They are never stored elsewhere.
     #[error(
-        "the records may or may not have been appended to {partition}{}. Cause: {}",
-        if last_failure == PARTITION_GONE {
-            String::new()
-        } else {
-            format!(". To find out, check whether they are stored at offset {expected}")
-        },
+        "the records may or may not have been appended to {partition}. If the partition still \
+         exists, check whether they are stored at offset {expected}. Cause: {}",
         cause_only(last_failure)
     )]
     OutcomeUnknown {

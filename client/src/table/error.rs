@@ -71,10 +71,10 @@ pub enum TableError {
     },
     /// The request did not succeed before the timeout. It is safe to repeat.
     #[error(
-        "the request to {action} in table `{table}` timed out after {}. Last attempt: {}{}",
+        "the request to {action} in table `{table}` timed out after {}. `raftline cluster health` \
+         shows whether the table is available. Last attempt: {}",
         format_duration(*waited),
-        cause_only(last_failure),
-        health_hint(last_failure)
+        cause_only(last_failure)
     )]
     TimedOut {
         table: String,
@@ -102,13 +102,3 @@ pub enum TableError {
 
 /// The last failure of an increment that kept losing the race for its key.
 pub(super) const CONTENDED: &str = "another client changed the key first. Try again, or let fewer clients update this counter at once";
-
-/// Suggests a health check, unless the failure has its own advice.
-fn health_hint(last_failure: &str) -> &'static str {
-    let has_advice = last_failure == CONTENDED || last_failure.contains("raftline cluster health");
-    if has_advice {
-        ""
-    } else {
-        ". Check `raftline cluster health`"
-    }
-}

@@ -2,8 +2,7 @@
 
 use crate::clock::format_duration;
 use crate::error::{
-    ABORT_VERB, AdminError, CommitError, DeliveryError, ErrorCode, GroupConsumeError, SendError,
-    cause_only,
+    AdminError, CommitError, DeliveryError, ErrorCode, GroupConsumeError, SendError, cause_only,
 };
 use std::time::Duration;
 
@@ -67,13 +66,9 @@ fn request_failure(error: &AdminError) -> String {
             last_failure,
             ..
         } => format!(
-            "the request to {question} timed out after {}. {}. Last attempt: {}",
+            "the request to {question} timed out after {}. Try again: `begin` first completes any \
+             pending abort. Last attempt: {}",
             format_duration(*waited),
-            if question.starts_with(ABORT_VERB) {
-                "The next `begin` retries the abort"
-            } else {
-                "Try again"
-            },
             cause_only(last_failure)
         ),
         other => other.to_string(),

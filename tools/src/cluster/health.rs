@@ -315,13 +315,13 @@ fn of_node(status: &NodeStatus) -> Vec<Finding> {
     }
 
     if status.alarm_count > 0 {
-        let last = status.alarms.last().map_or(String::new(), |alarm| {
+        let latest = status.alarms.last().map(|alarm| {
             let place = match (alarm.group, alarm.topic.as_str()) {
                 (0, _) => "the metadata log".to_owned(),
                 (group, "") => format!("Raft group {group}"),
                 (_, topic) => format!("{topic}/{}", alarm.partition),
             };
-            format!(". The latest alarm, in {place}, says: {}", alarm.text)
+            format!("The latest alarm, in {place}, says: {}", alarm.text)
         });
 
         let raised = match status.alarm_count {
@@ -329,13 +329,11 @@ fn of_node(status: &NodeStatus) -> Vec<Finding> {
             count => format!("{count} alarms (failed internal consistency checks)"),
         };
 
-        // Some alarms give this advice themselves.
-        let advice = if last.contains("debug bundle") {
-            ""
-        } else {
-            ". This indicates a bug or corrupt data. Please report it with `raftline debug bundle`"
-        };
-        let message = format!("broker {node} has raised {raised} since it started{advice}{last}");
+        // An alarm's text includes its own advice.
+        let advice = latest.as_deref().unwrap_or(
+            "This indicates a bug or corrupt data. Please report it with `raftline debug bundle`",
+        );
+        let message = format!("broker {node} has raised {raised} since it started. {advice}");
         problems.push(
             Finding::new(FindingCode::Alarm, message)
                 .broker(node)

@@ -1,6 +1,7 @@
 //! Turns the registry's incompatibility reports, which use Confluent's format, into plain sentences.
 
 use raftline_client::AdminError;
+use raftline_schemas::released_texts::without_roles;
 
 /// Rewrites the message of a registration that was rejected as incompatible. Returns other errors unchanged.
 pub(super) fn reword(mut error: AdminError, subject: &str) -> AdminError {
@@ -51,20 +52,7 @@ fn cause_line(reason: &str) -> String {
     let text = reason
         .split_once("', additionalInfo:'")
         .map_or(reason, |(text, _)| text);
-    let (reader, writer) = match text {
-        _ if text.starts_with("The new schema (reader)") => ("the new schema", "the old schema"),
-        _ if text.starts_with("The old schema (reader)") => ("the old schema", "the new schema"),
-        _ => return format!("\n  {text}"),
-    };
-
-    let text = text
-        .replacen(" (reader)", "", 1)
-        .replacen(" (writer)", "", 1);
-    format!(
-        "\n  {}",
-        text.replace("the reader", reader)
-            .replace("the writer", writer)
-    )
+    format!("\n  {}", without_roles(text))
 }
 
 #[cfg(test)]

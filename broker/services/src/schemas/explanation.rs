@@ -1,5 +1,6 @@
 //! Explains to users why two versions of a schema are incompatible.
 
+use raftline_schemas::released_texts::{NEW_CANNOT_READ_OLD, OLD_CANNOT_READ_NEW};
 use raftline_schemas::{Incompatibility, Language};
 
 /// The schema that was the reader in a comparison.
@@ -28,12 +29,8 @@ pub(super) fn explain(found: &Incompatibility, reader: Reader, language: Languag
     }
 
     let outcome = match reader {
-        Reader::NewSchema => {
-            "The new schema (reader) cannot read data written with the old schema (writer)"
-        }
-        Reader::OldSchema => {
-            "The old schema (reader) cannot read data written with the new schema (writer)"
-        }
+        Reader::NewSchema => NEW_CANNOT_READ_OLD,
+        Reader::OldSchema => OLD_CANNOT_READ_NEW,
     };
 
     let place = match language {

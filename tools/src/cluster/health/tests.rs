@@ -211,8 +211,12 @@ fn every_kind_of_problem_is_reported() {
         .text("Odd".into());
     check(
         |_, status| (status.alarm_count, status.alarms) = (4, vec![alarm]),
-        "4 alarms (failed internal consistency checks) since it started. This indicates a bug or corrupt \
-         data. Please report it with `raftline debug bundle`. The latest alarm, in t/1, says: Odd",
+        "4 alarms (failed internal consistency checks) since it started. The latest alarm, in t/1, \
+         says: Odd",
+    );
+    check(
+        |_, status| status.alarm_count = 1,
+        "This indicates a bug or corrupt data. Please report it with `raftline debug bundle`",
     );
 
     let alarm = AlarmStatus::default().text("Odd. Report it with `raftline debug bundle`".into());
