@@ -27,6 +27,7 @@ use raftline_security::dev::{Authority, TokenIssuer};
 use support::{Random, frame, messages, mutate, sample};
 
 use crate::cluster::Cluster;
+use crate::event;
 use crate::idle;
 
 #[allow(
@@ -157,7 +158,7 @@ pub async fn run(program: &str, hostile: Hostile) -> anyhow::Result<()> {
 
     let closes = log
         .lines()
-        .filter(|line| line.contains("Kafka connection closed"))
+        .filter(|line| line.contains(&event("kafka_connection_closed")))
         .count();
     println!("log lines about closed connections: {closes}");
     ensure!(closes > 0 && closed > 0, "the frames were not hostile");
@@ -170,7 +171,7 @@ pub async fn run(program: &str, hostile: Hostile) -> anyhow::Result<()> {
 
     let refusals = log
         .lines()
-        .filter(|line| line.contains("event=") && line.contains(" WARN "))
+        .filter(|line| line.contains("event={") && line.contains(" WARN "))
         .count() as u64;
     ensure!(
         refusals <= 100 * (started.elapsed().as_secs() / 60 + 1),

@@ -23,3 +23,9 @@ pub fn skipped(why: &str) {
     // If stderr is closed, the line has no reader anyway.
     drop(writeln!(std::io::stderr(), "SKIPPED {test}: {why}"));
 }
+
+/// Returns the field that marks the event `name` in a broker's text log.
+#[must_use]
+pub fn event(name: &str) -> String {
+    format!("event=\"{name}\"")
+}

@@ -106,7 +106,13 @@ pub(crate) async fn serve(listener: Arc<ListenerState>, connection: Connection) 
         Err(CloseReason::Refused(why)) => {
             if let Some(left_out) = listener.log_limit.admit(listener.broker.clock.monotonic()) {
                 let left_out = (left_out > 0).then_some(left_out);
-                tracing::warn!(peer = address.map(tracing::field::display), %why, left_out, "Kafka connection closed");
+                tracing::warn!(
+                    event = "kafka_connection_closed",
+                    peer = address.map(tracing::field::display),
+                    %why,
+                    left_out,
+                    "Kafka connection closed"
+                );
             }
         }
         Err(CloseReason::Unacknowledged(why)) => {
@@ -114,7 +120,13 @@ pub(crate) async fn serve(listener: Arc<ListenerState>, connection: Connection) 
                 let left_out = (left_out > 0).then_some(left_out);
                 let failed = "Kafka connection closed, because a produce with acks=0 failed. Such requests get \
                      no response, so the disconnect is how the client learns of the failure";
-                tracing::info!(peer = address.map(tracing::field::display), %why, left_out, "{failed}");
+                tracing::info!(
+                    event = "kafka_connection_closed",
+                    peer = address.map(tracing::field::display),
+                    %why,
+                    left_out,
+                    "{failed}"
+                );
             }
         }
     }

@@ -253,9 +253,13 @@ impl<D: Disk> Executor<D> {
     fn warn_of_shortage(&self, first: GroupId, logs: usize, now: Monotonic) {
         if self.shortages.may_warn(now) {
             let first = self.logs.name_of(first);
-            tracing::warn!(%first, logs,
+            tracing::warn!(
+                event = "log_open_delayed",
+                %first,
+                logs,
                 "partition logs cannot be opened because no file descriptor is available. This affects \
-                 {logs} of them, including {first}. Raise the limit (ulimit -n) and restart the broker");
+                 {logs} of them, including {first}. Raise the limit (ulimit -n) and restart the broker"
+            );
         }
     }
 

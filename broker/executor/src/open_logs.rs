@@ -277,10 +277,15 @@ impl<D: Disk> OpenLogs<D> {
 
                 // Log only the first failure, because a leader retries several times a second.
                 if !std::mem::replace(&mut open.full, true) {
-                    tracing::warn!(partition = (self.names)(group), %last, error = %source,
+                    tracing::warn!(
+                        event = "log_append_failed",
+                        partition = (self.names)(group),
+                        %last,
+                        error = %source,
                         "failed to append to the log: check the disk and its free space. This replica \
                          stores no new records until a retry succeeds. `last` is the log's last entry, as \
-                         TERM.INDEX");
+                         TERM.INDEX"
+                    );
                 }
 
                 if !std::mem::replace(&mut open.refused, true) {

@@ -163,7 +163,11 @@ fn run_broker(config: Config, unread: &[String]) -> ExitCode {
     match served {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            tracing::error!(reason = %error, "the broker stops");
+            tracing::error!(
+                event = error.event(),
+                reason = %error,
+                "the broker stops"
+            );
             let is_misconfigured = matches!(
                 error,
                 server::ServeError::Exposed { .. } | server::ServeError::Security(_)

@@ -562,7 +562,12 @@ async fn persist_cluster_identity(identity: &Arc<Identity>, view: &NodeView) -> 
 
             match tokio::task::spawn_blocking(note).await {
                 Ok(Ok(())) if known.is_none() => {
-                    tracing::info!(cluster_id = %id, feature_level = level, "joined the cluster");
+                    tracing::info!(
+                        event = "cluster_joined",
+                        cluster_id = %id,
+                        feature_level = level,
+                        "joined the cluster"
+                    );
                 }
                 Ok(Ok(())) => {
                     tracing::info!(feature_level = level, "the cluster's upgrade is finalized")
@@ -632,7 +637,21 @@ fn log_start(
         .map(|(node, address)| format!("{node}={address}"))
         .collect();
     tracing::info!(
-        version = env!("CARGO_PKG_VERSION"), node = %config.node, cluster = %config.cluster_name, cluster_id = identity.cluster_id().map(|id| id.to_string()), incarnation = %identity.incarnation(), boot = %boot, data_dir = %config.data_dir.display(), formatted = identity.formatted(), grpc = %bound, advertised, peers = peers.join(","), shards = config.shards, reserve_bytes, pid = std::process::id(),
+        event = "broker_started",
+        version = env!("CARGO_PKG_VERSION"),
+        node = %config.node,
+        cluster = %config.cluster_name,
+        cluster_id = identity.cluster_id().map(|id| id.to_string()),
+        incarnation = %identity.incarnation(),
+        boot = %boot,
+        data_dir = %config.data_dir.display(),
+        formatted = identity.formatted(),
+        grpc = %bound,
+        advertised,
+        peers = peers.join(","),
+        shards = config.shards,
+        reserve_bytes,
+        pid = std::process::id(),
         "broker started"
     );
 }

@@ -415,12 +415,24 @@ impl Dialler {
                     }
                 };
 
-                tracing::warn!(%peer, %address, error = %text, "broker {peer} cannot be reached: retrying. \
-                    If this persists, check {check}");
+                tracing::warn!(
+                    event = "peer_unreachable",
+                    %peer,
+                    %address,
+                    error = %text,
+                    "broker {peer} cannot be reached: retrying. \
+                     If this persists, check {check}"
+                );
                 self.reach = Reach::Missed;
             }
             LinkFailure::NotReached { .. } => {
-                tracing::debug!(%peer, %address, error = %text, "broker {peer} cannot be reached");
+                tracing::debug!(
+                    event = "peer_unreachable",
+                    %peer,
+                    %address,
+                    error = %text,
+                    "broker {peer} cannot be reached"
+                );
             }
             // If the rejection persists, this broker stops and logs the reason.
             LinkFailure::Refused(refusal) if refusal.reason() == RefusalReason::UnknownNode => {

@@ -337,9 +337,13 @@ impl<S: PeerSender> HeartbeatThread<S> {
             }
             LivenessChange::Up => tracing::info!(%peer, "broker {peer} is up"),
             LivenessChange::Down => {
-                tracing::warn!(%peer, "broker {peer} is down: it does not answer. The \
-                partitions that it led elect new leaders if they still have a majority. Check that broker \
-                and the network")
+                tracing::warn!(
+                    event = "peer_down",
+                    %peer,
+                    "broker {peer} is down: it does not answer. The \
+                     partitions that it led elect new leaders if they still have a majority. Check that broker \
+                     and the network"
+                )
             }
             LivenessChange::Reset => {
                 tracing::info!(%peer, "broker {peer} restarted or reconnected")

@@ -143,6 +143,24 @@ pub enum ServeError {
 }
 
 impl ServeError {
+    /// Returns the `event` field of the log line that reports this error. Only problems with the data directory or the
+    /// cluster membership have an event of their own.
+    pub(crate) fn event(&self) -> &'static str {
+        match self {
+            Self::Rejected(_) => "broker_rejected",
+            Self::Removed(_) => "broker_removed",
+            Self::Copy { .. } => "data_dir_copied",
+            Self::Identity(IdentityError::Gone { .. }) => "data_dir_gone",
+            Self::Identity(IdentityError::OldCopy { .. }) => "data_dir_rejected",
+            Self::Identity(IdentityError::RolledBack { .. }) => "data_dir_rolled_back",
+            Self::Resharding(ShardDirsError::Emptied { .. })
+            | Self::Engine(EngineError::ShardDirs(ShardDirsError::Emptied { .. })) => {
+                "data_dir_emptied"
+            }
+            _ => "broker_failed",
+        }
+    }
+
     /// Classifies the controller's final refusal to register `node`.
     pub(super) fn of_registration(message: String, node: NodeId) -> Self {
         if released_texts::reports_removal(&message, node) {

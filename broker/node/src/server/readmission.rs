@@ -52,8 +52,12 @@ pub(super) async fn replace_states(
 
     for (shard, generation) in (0..).zip(generations) {
         if let Some(file) = lost_file(disk, config, shard).filter(|_| may_ask) {
-            tracing::warn!(file = %file.display(), "a file with this broker's Raft state is missing or \
-                damaged. Rebuilding the file with information from the other brokers. Check the disk");
+            tracing::warn!(
+                event = "raft_state_rebuilding",
+                file = %file.display(),
+                "a file with this broker's Raft state is missing or damaged. Rebuilding the file \
+                 with information from the other brokers. Check the disk"
+            );
 
             // A torn tail does not matter here: no replica counts until it is known to hold all committed entries.
             open_journal(disk, data_dir, shard, identity.incarnation())
@@ -222,6 +226,7 @@ fn groups_on(disk: &RealDisk, data_dir: &Path) -> Vec<GroupId> {
 fn log_progress(shard: u32, unknown: Option<&Unknown>) {
     match unknown {
         Some(Unknown::Terms(groups)) => tracing::warn!(
+            event = "raft_state_incomplete",
             shard,
             replicas = groups.len(),
             "this broker rebuilt a lost Raft state file in its data directory, under shard-{shard}/. Some \
@@ -230,6 +235,7 @@ fn log_progress(shard: u32, unknown: Option<&Unknown>) {
         ),
         Some(Unknown::Groups) => {}
         None => tracing::info!(
+            event = "raft_state_rebuilt",
             shard,
             "this broker rebuilt a lost Raft state file in its data directory, under shard-{shard}/. The \
              affected replicas vote in leader elections again once they have caught up. No action is \

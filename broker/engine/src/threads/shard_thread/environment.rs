@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering;
 use raftline_proto::command::TrimReason;
 use raftline_proto::ids::{GroupId, Index, NodeId, Offset, Term};
 use raftline_proto::time::Monotonic;
-use raftline_raft::types::Role;
+use raftline_raft::types::{Alarm, Role};
 use raftline_shard::image::MetadataImage;
 use raftline_shard::limits::{JOURNAL_LEVEL, LAZY_WRITES_LEVEL};
 use raftline_shard::types::{
@@ -305,11 +305,21 @@ impl<S: PeerSender> Environment<RealDisk> for ShardEnvironment<S> {
 
     fn alarm(&mut self, group: GroupId, alarm: ShardAlarm) {
         let partition = self.links.view.name_of(group);
+        let event = if matches!(alarm, ShardAlarm::Raft(Alarm::Torn { .. })) {
+            "log_tail_lost"
+        } else {
+            "alarm"
+        };
+
         if matches!(alarm, ShardAlarm::RecordIgnored { .. }) {
             // The reason may mention a topic's partition, whereas the field names the log that holds the change.
-            tracing::error!(partition, "alarm: while applying the metadata log, {alarm}");
+            tracing::error!(
+                event,
+                partition,
+                "alarm: while applying the metadata log, {alarm}"
+            );
         } else {
-            tracing::error!(partition, "alarm: {alarm}");
+            tracing::error!(event, partition, "alarm: {alarm}");
         }
         self.links.view.note_alarm(group, &alarm);
     }
@@ -317,6 +327,7 @@ impl<S: PeerSender> Environment<RealDisk> for ShardEnvironment<S> {
     fn group_failed(&mut self, group: GroupId, _: FailureCause, reason: &str) {
         let partition = self.links.view.name_of(group);
         tracing::error!(
+            event = "replica_closed",
             partition,
             reason,
             "replica closed: this broker took its replica offline"
@@ -333,7 +344,9 @@ impl<S: PeerSender> Environment<RealDisk> for ShardEnvironment<S> {
 
     fn segments_installed(&mut self, group: GroupId, through: Index) {
         tracing::info!(
-            partition = self.links.view.name_of(group), %through,
+            event = "segments_installed",
+            partition = self.links.view.name_of(group),
+            %through,
             "the replica copied the leader's segment files to catch up, through log entry {through}"
         );
     }
@@ -341,6 +354,7 @@ impl<S: PeerSender> Environment<RealDisk> for ShardEnvironment<S> {
     fn group_repaired(&mut self, group: GroupId) {
         let partition = self.links.view.name_of(group);
         tracing::info!(
+            event = "replica_repaired",
             partition,
             "replica repaired: the damaged data was replaced from other replicas"
         );
