@@ -1,6 +1,7 @@
 //! Tests conditional appends against a mock cluster: conflicts, retries, and the reporting of unknown outcomes.
 
 use crate::mock::{Fault, Mock};
+use expect_test::expect;
 use raftline_client::{
     AppendError, Delivery, ErrorCode, Idempotence, Offset, Outcome, PartitionIndex, Producer,
     ProducerConfig, Record, TopicPartition,
@@ -158,19 +159,15 @@ async fn older_broker_is_named_as_the_cause() {
     let error = append(&client.producer(ProducerConfig::default()), 0, &["v"])
         .await
         .unwrap_err();
-    assert!(
-        error.outcome() == Outcome::NotStored && error.to_string().contains("Upgrade the broker"),
-        "{error}"
-    );
+    assert_eq!(error.outcome(), Outcome::NotStored, "{error}");
+    expect!["nothing was appended. Cause: the broker does not support conditional appends. Upgrade the broker"].assert_eq(&error.to_string());
 
     // The mock has no service for queues either.
     let error = client
         .queue_consumer("g", ["t"], <_>::default())
         .await
         .unwrap_err();
-    assert!(
-        error.code() == Some(ErrorCode::InvalidRequest)
-            && error.to_string().contains("Upgrade all brokers"),
-        "{error}"
-    );
+    assert_eq!(error.code(), Some(ErrorCode::InvalidRequest), "{error}");
+    expect!["the broker does not support share groups. Upgrade all brokers"]
+        .assert_eq(&error.to_string());
 }

@@ -1,8 +1,11 @@
 //! Tests that clients quickly switch away from a frozen broker, which keeps its connections open but never responds.
 
 use crate::mock::Mock;
+use expect_test::expect;
 use raftline_client::PartitionIndex;
-use raftline_client::{Client, ClientConfig, NewTopic, ProducerConfig, Record};
+use raftline_client::{
+    AdminError, Client, ClientConfig, ConnectError, NewTopic, ProducerConfig, Record,
+};
 use std::time::Duration;
 
 /// The time within which a client must switch brokers: well above the expected duration, and well below the request and
@@ -37,10 +40,10 @@ async fn connect_respects_its_timeout() {
         .await
         .expect("in time");
     let error = ended.expect_err("nobody answers");
-    assert!(
-        error.to_string().contains("no answer within 100ms"),
-        "{error}"
-    );
+    let ConnectError::Unreachable { tried } = error else {
+        panic!("{error}")
+    };
+    expect!["no answer within 100ms"].assert_eq(&tried.0[0].reason);
 }
 
 #[tokio::test]
@@ -133,16 +136,44 @@ async fn only_a_timed_out_write_says_that_it_may_have_taken_effect() {
     let read = admin
         .committed_offsets("g", &[])
         .await
-        .expect_err("nobody answers")
-        .to_string();
+        .expect_err("nobody answers");
 
     let topic = NewTopic::new("u");
     let change = admin
         .create_topic(&topic)
         .await
-        .expect_err("nobody answers")
-        .to_string();
+        .expect_err("nobody answers");
 
-    let speaks = |said: &str| said.contains("may or may not have taken effect");
-    assert!(!speaks(&read) && speaks(&change), "{read}; {change}");
+    for (mut error, is_write, message) in [
+        (
+            read,
+            false,
+            expect![
+                "the request to get the committed offsets of group `g` timed out after 100ms. Last attempt: CAUSE"
+            ],
+        ),
+        (
+            change,
+            true,
+            expect![
+                "the request to create topic `u` timed out after 100ms, and may or may not have taken effect. Before you retry, check the current state and `raftline cluster health`. Last attempt: CAUSE"
+            ],
+        ),
+    ] {
+        let AdminError::TimedOut {
+            may_be_done,
+            waited,
+            last_failure,
+            ..
+        } = &mut error
+        else {
+            panic!("{error}")
+        };
+        assert_eq!(*may_be_done, is_write);
+
+        // These fields depend on timing.
+        *waited = Duration::from_millis(100);
+        *last_failure = "CAUSE".to_owned();
+        message.assert_eq(&error.to_string());
+    }
 }

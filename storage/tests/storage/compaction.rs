@@ -6,7 +6,7 @@ use bytes::Bytes;
 use raftline_proto::entry::{EntryHeader, EntryKind, decode_run};
 use raftline_proto::ids::{Index, Offset, Position};
 use raftline_proto::time::Timestamp;
-use raftline_storage::{CompactionError, CompactionRule, Log, RealDisk, SimDisk};
+use raftline_storage::{CompactionError, CompactionRule, Log, OpenError, RealDisk, SimDisk};
 use rand::Rng;
 
 const ROUNDS: u64 = 120;
@@ -458,12 +458,7 @@ fn corruption_is_reported_and_no_output_is_installed() {
             Position::ZERO
         };
         let error = open(&disk, 2000, floor).map(drop).unwrap_err();
-        assert!(
-            error
-                .to_string()
-                .contains("in data that was already fsynced"),
-            "{error}"
-        );
+        assert!(matches!(error, OpenError::Corrupt { .. }), "{error}");
 
         disk.damage(&file, at, &[byte]).unwrap();
     }

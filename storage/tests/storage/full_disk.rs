@@ -1,6 +1,7 @@
 //! Tests full and failing disks: the log reports the error, stays intact, and resumes when it can.
 
 use crate::common::{Writer, contents, dir, fill, fresh, id, open, segment_files, sync};
+use expect_test::expect;
 use raftline_proto::batch::Codec;
 use raftline_proto::ids::{Index, Offset};
 use raftline_storage::{Disk, DiskFile, Log, LogOptions, SimDisk};
@@ -23,12 +24,8 @@ fn full_disk_rejects_the_write_and_leaves_the_log_intact() {
         (error.last, error.source.kind()),
         (id(1, 100), ErrorKind::StorageFull)
     );
-    assert!(
-        error
-            .to_string()
-            .contains("0000000000000001.segment: no space left"),
-        "{error}"
-    );
+    expect!["failed to append to the log: /data/groups/7/0000000000000001.segment: no space left"]
+        .assert_eq(&error.to_string());
     assert_eq!((log.last(), contents(&log)), (id(1, 100), entries.clone()));
     assert!(log.begin_sync().is_none(), "nothing changed");
 

@@ -4,6 +4,7 @@ mod rig;
 mod tails;
 
 use crate::common::{Random, contents, random};
+use expect_test::expect;
 use raftline_proto::ids::{GroupId, Incarnation, Index};
 use raftline_storage::journal::replay;
 use raftline_storage::segment::file_name;
@@ -303,12 +304,7 @@ fn the_journal_of_another_directory_is_refused() {
     let cut = rig.disk.durable();
     let other = Incarnation(8);
     let error = replay(&cut, data(), shard(), other).unwrap_err();
-    assert!(
-        error
-            .to_string()
-            .contains("belongs to another data directory"),
-        "{error}"
-    );
+    expect!["this write-ahead journal belongs to another data directory. Replace it with this broker's original journal, or delete it if the original is lost. Replicas that then lack entries are repaired from other brokers"].assert_eq(&error.to_string());
     assert!(Overlay::of(cut.clone(), data(), Some(other)).is_err());
 
     rig.restart(cut);
@@ -379,10 +375,7 @@ fn the_journal_of_a_newer_version_is_refused_and_kept() {
 
     let before = rig.disk.read(&file()).unwrap();
     let error = replay(&rig.disk, data(), shard(), OWNER).unwrap_err();
-    assert!(
-        error.to_string().contains("run a newer Raftline"),
-        "{error}"
-    );
+    expect!["journal version 2 is newer than version 1, the newest that this program supports: run a newer Raftline"].assert_eq(&error.to_string());
     assert!(rig.disk.read(&file()).unwrap() == before);
 }
 

@@ -311,7 +311,7 @@ fn no_kind_of_read_returns_a_flipped_bit() {
 
         let error = log.read_entries(Index(10), Index(21), 1).unwrap_err();
         assert!(
-            error.is_damage() && error.to_string().contains("damaged at byte 1396"),
+            error.is_damage() && matches!(error, ReadError::Corrupt { at: 1396, .. }),
             "bit {bit}: {error}"
         );
 

@@ -1,6 +1,7 @@
 //! Tests that need the real disk: file sizes, descriptors, the page cache and shortened files.
 
 use crate::common::{Entry, GROUP, Writer, contents, fill, options, sync};
+use expect_test::expect;
 use raftline_proto::ids::{Index, Position};
 use raftline_storage::{Disk, DiskFile, Log, ReadError, RealDisk, SyncSet};
 use std::io::IoSlice;
@@ -149,9 +150,11 @@ fn reading_a_shortened_file_is_an_error() {
 
     let error = log.read_entries(Index(50), Index(60), 1).unwrap_err();
     assert!(matches!(error, ReadError::Unreadable { .. }), "{error}");
-    assert!(
-        error.is_damage() && error.to_string().contains("has only 4096 bytes"),
-        "{error}"
+    assert!(error.is_damage(), "{error}");
+    expect!["cannot read DIR/groups/7/0000000000000001.segment at byte 50368: the file has only 4096 bytes, but at least 66752 were written"].assert_eq(
+        &error
+            .to_string()
+            .replace(root.path().to_str().unwrap(), "DIR"),
     );
     assert!(log.replay(Index(1)).any(|next| next.is_err()));
 
@@ -257,11 +260,11 @@ fn errors_name_the_file() {
         disk.create(&path)
             .is_err_and(|error| error.kind() == std::io::ErrorKind::AlreadyExists)
     );
-    assert!(
-        file.read(0, 5)
-            .unwrap_err()
+    let error = file.read(0, 5).unwrap_err();
+    expect!["DIR/none: the file has only 4 bytes, but at least 5 were written"].assert_eq(
+        &error
             .to_string()
-            .contains("only 4 bytes, but at least 5 were written")
+            .replace(root.path().to_str().unwrap(), "DIR"),
     );
     assert!(disk.free_bytes(root.path()).unwrap() > 0);
 }

@@ -5,6 +5,7 @@ use crate::common::{
     Entry, GROUP, Writer, contents, dir, disk, fill, fresh, id, open, options, segment_files, sync,
 };
 use bytes::Bytes;
+use expect_test::expect;
 use raftline_proto::entry::{EntryError, HEADER_BYTES};
 use raftline_proto::ids::{GroupId, Index, Offset, Position};
 use raftline_storage::{Damage, Disk, DiskFile, Log, OpenError, SimDisk};
@@ -168,16 +169,7 @@ fn floor_separates_torn_tail_from_corruption_to_the_byte() {
 fn the_error_names_file_position_and_reason() {
     let (disk, _, floor) = half_durable();
     flip(&disk, 0, at_of(4) + 100);
-    let text = open_error(&disk, floor).to_string();
-    for part in [
-        "/data/groups/7/0000000000000001.segment",
-        "byte 508",
-        "in data that was already fsynced",
-        "checksum mismatch",
-        "Check the disk for faults",
-    ] {
-        assert!(text.contains(part), "{part:?} is not in {text:?}");
-    }
+    expect![[r#"/data/groups/7/0000000000000001.segment is damaged at byte 508, in data that was already fsynced: checksum mismatch: e303a525 stored, 8f81a66c computed. Check the disk for faults. This broker repairs its replica from the other replicas, and needs no restart. If there are none, restore an intact copy of the log, and restart the broker. See "Corrupt replicas" in docs/recovery.md"#]].assert_eq(&open_error(&disk, floor).to_string());
 }
 
 #[test]
@@ -321,11 +313,7 @@ fn another_groups_directory_is_refused() {
         ),
         "{error}"
     );
-    assert!(
-        error
-            .to_string()
-            .contains("the directory of Raft group 8 holds the log of Raft group 7")
-    );
+    expect!["/data/groups/7/0000000000000001.segment belongs to another partition, so log directories were mixed up: the directory of Raft group 8 holds the log of Raft group 7. Stop the broker, and put the right directory back. If that directory is lost, move the wrong one away, and the broker rebuilds the replica"].assert_eq(&error.to_string());
 }
 
 #[test]
@@ -336,12 +324,7 @@ fn segment_with_another_segments_file_name_is_refused() {
     disk.rename(&files[2], &files[1]).unwrap();
 
     let error = open_error(&disk, floor);
-    assert!(
-        error
-            .to_string()
-            .contains("the header of segment 3 in the file of segment 2"),
-        "{error}"
-    );
+    expect![[r#"/data/groups/7/0000000000000002.segment is damaged at byte 0, in data that was already fsynced: the file was renamed or overwritten: found the header of segment 3 in the file of segment 2. Check the disk for faults. This broker repairs its replica from the other replicas, and needs no restart. If there are none, restore an intact copy of the log, and restart the broker. See "Corrupt replicas" in docs/recovery.md"#]].assert_eq(&error.to_string());
 }
 
 #[test]
@@ -369,11 +352,8 @@ fn newer_segment_and_entry_versions_are_refused() {
             ),
             "{error}"
         );
-        assert!(
-            error.to_string().contains("run a newer Raftline"),
-            "{error}"
-        );
     }
+    expect!["/data/groups/7/0000000000000001.segment: segment format version 5 is newer than version 4, the newest that this program supports: run a newer Raftline"].assert_eq(&open_error(&disk, floor).to_string());
 
     // An entry of a newer version above the floor is not a torn tail, unless its checksum is wrong.
     for good in [true, false] {

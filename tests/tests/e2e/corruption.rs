@@ -10,6 +10,7 @@ use raftline_proto::api::broker_client::BrokerClient;
 use raftline_proto::ids::{GroupId, NodeId, Offset, PartitionIndex};
 use raftline_proto::time::Timestamp;
 use raftline_tests::cluster::{Cluster, TEST_TIMEOUT};
+use raftline_tests::event;
 use raftline_wait::eventually_async;
 use tonic::transport::Endpoint;
 
@@ -121,7 +122,7 @@ impl Fixture {
     async fn assert_recovers(mut self) {
         let damaged = self.leader;
         let heals = |log: String| {
-            log.contains("replica repaired") || log.contains("rebuilding the replica from")
+            log.contains(&event("replica_repaired")) || log.contains(&event("replica_rebuilding"))
         };
         eventually_async("a repair or a new copy", async || {
             heals(self.cluster.log(damaged)).then_some(())
@@ -161,7 +162,8 @@ impl Fixture {
 
         let log = self.cluster.log(damaged);
         assert!(
-            log.contains("replica closed") && log.contains(&format!("groups/{}", self.group)),
+            log.contains(&event("replica_closed"))
+                && log.contains(&format!("groups/{}", self.group)),
             "{log}"
         );
         assert!(
@@ -345,7 +347,7 @@ async fn a_corrupt_last_entry_is_resent_after_a_power_cut() {
     .await;
 
     let log = story.cluster.log(follower);
-    assert!(log.contains("is being sent again"), "{log}");
+    assert!(log.contains(&event("log_tail_lost")), "{log}");
 }
 
 /// The controller's metadata log is corrupt. A restarted follower needs the corrupt part, so the controller finds the
@@ -387,7 +389,7 @@ async fn a_broker_with_a_corrupt_metadata_replica_reports_new_topics() {
     eventually_async("the closed copy", async || {
         cluster
             .log(coordinator)
-            .contains("replica closed")
+            .contains(&event("replica_closed"))
             .then_some(())
     })
     .await;
@@ -406,7 +408,7 @@ async fn a_broker_whose_metadata_replica_stays_closed_reports_new_topics() {
     eventually_async("a copy to lose", async || {
         cluster
             .log(closed)
-            .contains("joined the cluster")
+            .contains(&event("cluster_joined"))
             .then_some(())
     })
     .await;
@@ -415,12 +417,15 @@ async fn a_broker_whose_metadata_replica_stays_closed_reports_new_topics() {
     std::fs::remove_dir_all(cluster.data_dir(closed).join("groups/0")).expect("it is there");
     cluster.start_with(closed, &["--election-timeout-max-ms=120000"]);
     eventually_async("the closed copy", async || {
-        cluster.log(closed).contains("replica closed").then_some(())
+        cluster
+            .log(closed)
+            .contains(&event("replica_closed"))
+            .then_some(())
     })
     .await;
     assert_reports_new_topics(&cluster, &client, closed).await;
     assert!(
-        !cluster.log(closed).contains("replica repaired"),
+        !cluster.log(closed).contains(&event("replica_repaired")),
         "the replica must stay closed"
     );
 }
@@ -447,7 +452,7 @@ async fn assert_reports_new_topics(cluster: &Cluster, client: &Client, closed: N
         let is_elsewhere = partitions
             .iter()
             .all(|partition| !partition.replicas.contains(&closed.0));
-        let is_repaired = cluster.log(closed).contains("replica repaired");
+        let is_repaired = cluster.log(closed).contains(&event("replica_repaired"));
         (partitions.len() == 6 && (is_elsewhere || is_repaired)).then_some(name)
     })
     .await;

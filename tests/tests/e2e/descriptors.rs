@@ -3,9 +3,11 @@
 
 use std::net::TcpStream;
 
+use expect_test::expect;
 use raftline_client::{GroupConsumerConfig, NewTopic, ProducerConfig, Record};
 use raftline_proto::ids::{NodeId, PartitionIndex};
 use raftline_tests::cluster::{Cluster, TEST_TIMEOUT};
+use raftline_tests::event;
 use tempfile::TempDir;
 
 use crate::PROGRAM;
@@ -33,10 +35,7 @@ async fn a_topic_over_the_descriptor_limit_is_rejected_and_smaller_ones_work() {
         .await
         .expect_err("too many")
         .to_string();
-    assert!(
-        refusal.contains("its limit is 128") && refusal.contains("needs 400"),
-        "{refusal}"
-    );
+    expect!["this request needs 400 replicas on broker N, which has room for only 112 more (its limit is 128). Ask for fewer partitions or replicas, or add brokers. That broker's startup log says how to raise the limit: search for `can hold at most`"].assert_eq(&any_broker(&refusal));
 
     client
         .admin()
@@ -51,10 +50,7 @@ async fn a_topic_over_the_descriptor_limit_is_rejected_and_smaller_ones_work() {
         .await
         .expect_err("one too many")
         .to_string();
-    assert!(
-        more.contains("needs 13 replicas") && more.contains("has room for only 12 more"),
-        "{more}"
-    );
+    expect!["this request needs 13 replicas on broker N, which has room for only 12 more (its limit is 128). Ask for fewer partitions or replicas, or add brokers. That broker's startup log says how to raise the limit: search for `can hold at most`"].assert_eq(&any_broker(&more));
 
     client
         .admin()
@@ -114,10 +110,19 @@ async fn a_topic_over_the_descriptor_limit_is_rejected_and_smaller_ones_work() {
     }
 
     assert!(
-        cluster.log(NodeId(1)).contains("too many connections"),
+        cluster
+            .log(NodeId(1))
+            .contains(&event("connection_limit_reached")),
         "{}",
         cluster.log(NodeId(1))
     );
 
     drop(idle);
+}
+
+/// Hides the broker's id in a message, since all three brokers have the same limit.
+fn any_broker(message: &str) -> String {
+    (1..=3).fold(message.to_owned(), |text, node| {
+        text.replace(&format!("broker {node}"), "broker N")
+    })
 }

@@ -4,9 +4,11 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use expect_test::expect;
 use raftline_client::{Client, ConsumerConfig, NewTopic, ProducerConfig, Record, StartAt};
 use raftline_proto::ids::NodeId;
 use raftline_tests::cluster::{Cluster, TEST_TIMEOUT};
+use raftline_tests::event;
 use raftline_wait::eventually_async;
 
 use crate::PROGRAM;
@@ -41,17 +43,37 @@ async fn produce(client: &Client, count: usize) {
     producer.close().await.expect("nothing is left");
 }
 
-/// Asserts that the broker exits with an error at startup, and that its log contains all of `words`.
-async fn assert_start_fails(cluster: &mut Cluster, node: NodeId, words: &[&str]) {
+/// Asserts that the broker exits with an error at startup, and logs the event `name`. Returns the logged reason, with
+/// placeholders for the parts that vary between runs.
+async fn assert_start_fails(cluster: &mut Cluster, node: NodeId, name: &str) -> String {
     let said_before = cluster.log(node).len();
     cluster.start_broker(node);
     let status = eventually_async("the broker's end", async || cluster.exit_status(node)).await;
     assert!(!status.success());
+
     let log = cluster.log(node).split_off(said_before);
-    assert!(
-        words.iter().all(|word| log.contains(word)),
-        "{words:?} in\n{log}"
-    );
+    let marker = format!("{} reason=", event(name));
+    let Some((_, reason)) = log.lines().find_map(|line| line.split_once(&marker)) else {
+        panic!("no {name} in\n{log}")
+    };
+    with_placeholders(reason, cluster.data_dir(node))
+}
+
+/// Replaces the data directory, the copy token and numbers.
+fn with_placeholders(reason: &str, dir: &Path) -> String {
+    let reason = reason.replace(&dir.display().to_string(), "DIR");
+    let mut words = Vec::new();
+    for word in reason.split(' ') {
+        if words.last() == Some(&"--adopt-copy-token") {
+            words.push("TOKEN.");
+        } else if word.parse::<u64>().is_ok() {
+            words.push("N");
+        } else {
+            words.push(word);
+        }
+    }
+
+    words.join(" ")
 }
 
 /// Copies with `cp -a`, as an operator would.
@@ -73,7 +95,8 @@ async fn a_directory_without_its_logs_and_votes_is_rejected() {
     let dir = cluster.data_dir(node).to_path_buf();
     std::fs::remove_dir_all(dir.join("groups")).expect("it is there");
     std::fs::remove_dir_all(dir.join("shard-0")).expect("it is there");
-    assert_start_fails(&mut cluster, node, &["shard-0/state is missing"]).await;
+    let reason = assert_start_fails(&mut cluster, node, "data_dir_emptied").await;
+    assert!(reason.contains("shard-0/state"), "{reason}");
     produce(&client, 50).await;
 }
 
@@ -87,7 +110,8 @@ async fn a_directory_without_its_logs_and_floors_is_rejected() {
     let dir = cluster.data_dir(node).to_path_buf();
     std::fs::remove_dir_all(dir.join("groups")).expect("it is there");
     std::fs::remove_file(dir.join("shard-0/floors")).expect("it is there");
-    assert_start_fails(&mut cluster, node, &["shard-0/floors is missing"]).await;
+    let reason = assert_start_fails(&mut cluster, node, "broker_failed").await;
+    expect![[r#"DIR/shard-0/floors is missing. Without it, the broker cannot tell whether its logs lost data. The broker cannot rebuild the file while too many other brokers are down. Start them, then restart this broker. In a single-broker cluster, restore the file if you have a current copy. See "A corrupt state file" in docs/recovery.md"#]].assert_eq(&reason);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -113,12 +137,8 @@ async fn a_partly_restored_directory_is_rejected() {
         copy(backup, part);
     }
 
-    assert_start_fails(
-        &mut cluster,
-        node,
-        &["shard-0/floors was replaced by a copy", "--adopt-copy"],
-    )
-    .await;
+    let reason = assert_start_fails(&mut cluster, node, "data_dir_copied").await;
+    expect![[r#"DIR/shard-0/floors was replaced by a copy, for example from a backup, so the broker cannot tell whether acknowledged data is missing. If you still have the original file, put it back. If the copy was made while the broker was stopped, and no start has succeeded since, start with --adopt-copy-token TOKEN. Otherwise see "Replacing a lost data directory" in docs/recovery.md"#]].assert_eq(&reason);
 }
 
 /// Copying a backup over existing files keeps their inodes and creation times. The broker therefore cannot recognise
@@ -147,31 +167,18 @@ async fn an_old_backup_copied_over_the_directory_is_rejected() {
     let right_note = dir.join("right-note");
     std::fs::rename(&note, &right_note).expect("it is there");
     copy(&backup.join("."), &dir);
-    assert_start_fails(
-        &mut cluster,
-        node,
-        &["was overwritten by a copy", "`recorded` is a copy"],
-    )
-    .await;
+    let reason = assert_start_fails(&mut cluster, node, "data_dir_copied").await;
+    expect![[r#"the data directory DIR was overwritten by a copy (the marker file `recorded` is a copy), so it may lack acknowledged data. Put the original directory back if you still have it. If the copy was made while the broker was stopped, and no start has succeeded since, start with --adopt-copy-token TOKEN. Otherwise see "Replacing a lost data directory" in docs/recovery.md"#]].assert_eq(&reason);
 
     std::fs::remove_file(&note).expect("it is there");
-    assert_start_fails(
-        &mut cluster,
-        node,
-        &["is incomplete", "`recorded` is missing"],
-    )
-    .await;
+    let reason = assert_start_fails(&mut cluster, node, "data_dir_copied").await;
+    expect![[r#"the data directory DIR is incomplete (the marker file `recorded` is missing), so it may lack acknowledged data. Put the original directory back if you still have it. If the copy was made while the broker was stopped, and no start has succeeded since, start with --adopt-copy-token TOKEN. Otherwise see "Replacing a lost data directory" in docs/recovery.md"#]].assert_eq(&reason);
 
     std::fs::rename(&right_note, &note).expect("it is there");
 
     // A rejected start must not change anything that would let the next one succeed.
     for _ in 0..2 {
-        let words = [
-            "some files in the data directory",
-            "are old copies",
-            "write counter went back",
-        ];
-        assert_start_fails(&mut cluster, node, &words).await;
+        assert_start_fails(&mut cluster, node, "data_dir_rolled_back").await;
     }
 }
 
@@ -192,19 +199,18 @@ async fn an_old_copy_of_a_directory_is_rejected() {
     // Replace the directory with the backup.
     std::fs::remove_dir_all(&dir).expect("it is there");
     copy(&backup, &dir);
-    assert_start_fails(&mut cluster, node, &["is a copy", "--adopt-copy"]).await;
+    let reason = assert_start_fails(&mut cluster, node, "data_dir_copied").await;
+    expect![[r#"the data directory DIR is a copy: its files were copied or restored after the broker last ran, so it may lack acknowledged data. Put the original back if you still have it. If the copy was made while the broker was stopped, and no start has succeeded since, start with --adopt-copy-token TOKEN. Otherwise see "Replacing a lost data directory" in docs/recovery.md"#]].assert_eq(&reason);
 
     // With `--adopt-copy` the broker starts, but peers that have seen its later state reject it.
     cluster.start_with(node, &["--adopt-copy"]);
     let status = eventually_async("the broker's end", async || cluster.exit_status(node)).await;
     let log = cluster.log(node);
-    assert!(!status.success() && log.contains("old copy"), "{log}");
-    assert_start_fails(
-        &mut cluster,
-        node,
-        &["was rejected by the cluster earlier, so no broker may start on it"],
-    )
-    .await;
+    assert!(
+        !status.success() && log.contains(&event("broker_rejected")),
+        "{log}"
+    );
+    assert_start_fails(&mut cluster, node, "data_dir_rejected").await;
 
     produce(&client, 50).await;
 }
@@ -295,22 +301,9 @@ async fn a_disk_rolled_back_to_a_snapshot_is_rejected_and_no_record_is_lost() {
     cluster.kill(node);
     snapshot.restore(&dir);
     cluster.start_broker(absent);
-    assert_start_fails(
-        &mut cluster,
-        node,
-        &[
-            "write counter went back",
-            "an old copy or disk snapshot",
-            "Restore the original",
-        ],
-    )
-    .await;
-    assert_start_fails(
-        &mut cluster,
-        node,
-        &["was rejected by the cluster earlier, so no broker may start on it"],
-    )
-    .await;
+    let reason = assert_start_fails(&mut cluster, node, "broker_rejected").await;
+    expect!["refused by the cluster: broker N refuses connections from broker 3: broker N runs on an old copy or disk snapshot of its data directory, which lacks acknowledged writes. Restore the original directory. If it is lost, run `raftline cluster replace 3`. Detail: the directory's write counter went back from N to N"].assert_eq(&reason);
+    assert_start_fails(&mut cluster, node, "data_dir_rejected").await;
 
     let mut consumer = client.consumer(ConsumerConfig::default());
     consumer

@@ -12,7 +12,7 @@ use raftline_client::{
 };
 use raftline_proto::ids::{Offset, PartitionIndex};
 use raftline_tests::cluster::{Cluster, TEST_TIMEOUT};
-use raftline_tests::skipped;
+use raftline_tests::{event, skipped};
 use raftline_wait::{eventually, eventually_async};
 use tempfile::TempDir;
 
@@ -103,7 +103,8 @@ async fn restart_on_full_disk(disk: &SmallDisk, name: &str, starts: Starts) {
         cluster.kill_all();
 
         for node in cluster.nodes() {
-            let started = |cluster: &Cluster| cluster.log(node).matches("broker started").count();
+            let started =
+                |cluster: &Cluster| cluster.log(node).matches(&event("broker_started")).count();
             let before = started(&cluster);
             cluster.start_broker(node);
             if starts == Starts::InTurn {
@@ -343,9 +344,7 @@ async fn a_group_keeps_consuming_on_a_full_disk() {
 
     for node in cluster.nodes() {
         assert!(
-            !cluster
-                .log(node)
-                .contains("group coordinator is loading its state again"),
+            !cluster.log(node).contains(&event("state_reloading")),
             "node {node}: {}",
             cluster.log(node)
         );

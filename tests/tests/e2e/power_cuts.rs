@@ -8,6 +8,7 @@ use raftline_client::{
 };
 use raftline_proto::ids::{Offset, PartitionIndex};
 use raftline_tests::cluster::{Cluster, TEST_TIMEOUT};
+use raftline_tests::event;
 use raftline_tests::skipped;
 use tempfile::TempDir;
 
@@ -111,7 +112,7 @@ async fn survive(mut cluster: Cluster, durability: Durability, after_kill: impl 
         read_back(&client, acknowledged.clone()).await;
         for node in cluster.nodes() {
             assert!(
-                !cluster.log(node).contains("replica closed"),
+                !cluster.log(node).contains(&event("replica_closed")),
                 "{}",
                 cluster.log(node)
             );

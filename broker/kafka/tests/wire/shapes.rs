@@ -2,6 +2,7 @@
 
 use crate::support::{EVERYTHING, Random, Sampler, frame, mutate, sample, shaped};
 use bytes::{Bytes, BytesMut};
+use expect_test::expect;
 use kafka_protocol::protocol::Encodable;
 use proptest::prelude::*;
 use raftline_kafka::api::Api;
@@ -185,18 +186,15 @@ fn huge_count_in_a_tiny_body_is_rejected_with_both_sizes() {
             reason
         })
     );
-    assert_eq!(
-        refused.to_string(),
-        "the client sent a malformed request. Check or upgrade its Kafka library. Detail: the message is \
-         truncated: 4294967294 bytes needed, 8 available (in field `topics` of Metadata, at byte 4)"
-    );
+    expect!["the client sent a malformed request. Check or upgrade its Kafka library. Detail: the message is truncated: 4294967294 bytes needed, 8 available (in field `topics` of Metadata, at byte 4)"].assert_eq(&refused.to_string());
 }
 
-/// Returns the precheck's error message for a body that exceeds a limit.
-fn refusal(api: Api, version: i16, body: Vec<u8>) -> String {
-    cost(api, version, &body.into())
-        .expect_err("over a bound")
-        .to_string()
+/// Returns the reason why the precheck rejects a body.
+fn refusal(api: Api, version: i16, body: Vec<u8>) -> WireError {
+    match cost(api, version, &body.into()) {
+        Err(DecodeError::Precheck(error)) => error.reason,
+        other => panic!("not rejected by the precheck: {other:?}"),
+    }
 }
 
 #[test]
@@ -208,10 +206,15 @@ fn limit_errors_report_the_value_and_the_limit() {
         0,
         [&count.to_be_bytes()[..], &vec![0; 2 << 20]].concat(),
     );
-    assert!(
-        refused.contains("1048576 exceeds the limit of 262144"),
-        "{refused}"
+    assert_eq!(
+        refused,
+        WireError::TooMany {
+            found: 1_048_576,
+            max: 262_144
+        }
     );
+    expect!["a size or item count of 1048576 exceeds the limit of 262144"]
+        .assert_eq(&refused.to_string());
 
     // Fewer elements than the limit, but each three-byte member decodes to more than 100 bytes.
     let refused = refusal(
@@ -220,14 +223,17 @@ fn limit_errors_report_the_value_and_the_limit() {
         [&[1, 0x81, 0x80, 0x0f][..], &[1, 0, 0].repeat(0x3c000)].concat(),
     );
     assert!(
-        refused.contains(&format!("exceeds the limit of {DECODED_BYTES_MAX}")),
+        matches!(refused, WireError::TooMany { max, .. } if max == DECODED_BYTES_MAX as u64),
         "{refused}"
     );
 
     let refused = refusal(Api::Metadata, 0, vec![0; BODY_BYTES_MAX + 1]);
-    assert!(
-        refused.contains("16777217 exceeds the limit of 16777216"),
-        "{refused}"
+    assert_eq!(
+        refused,
+        WireError::TooMany {
+            found: 16_777_217,
+            max: 16_777_216
+        }
     );
 }
 
@@ -244,9 +250,12 @@ fn strings_are_limited_to_32767_bytes_in_flexible_versions() {
     assert!(cost(Api::ConsumerGroupDescribe, 0, &group(32_767).into()).is_ok());
 
     let refused = refusal(Api::ConsumerGroupDescribe, 0, group(32_768));
-    assert!(
-        refused.contains("32768 exceeds the limit of 32767"),
-        "{refused}"
+    assert_eq!(
+        refused,
+        WireError::TooMany {
+            found: 32_768,
+            max: 32_767
+        }
     );
 }
 
@@ -268,9 +277,12 @@ fn tagged_fields_are_limited_per_structure_and_per_request() {
     );
 
     let refused = refusal(Api::DescribeCluster, 0, tagged(REQUEST_TAGS_MAX + 1));
-    assert!(
-        refused.contains("257 exceeds the limit of 256"),
-        "{refused}"
+    assert_eq!(
+        refused,
+        WireError::TooMany {
+            found: 257,
+            max: 256
+        }
     );
 
     // Two members with 200 tagged fields each.
@@ -280,9 +292,12 @@ fn tagged_fields_are_limited_per_structure_and_per_request() {
         4,
         [&[1, 3][..], &member, &member, &[0]].concat(),
     );
-    assert!(
-        refused.contains("400 exceeds the limit of 256"),
-        "{refused}"
+    assert_eq!(
+        refused,
+        WireError::TooMany {
+            found: 400,
+            max: 256
+        }
     );
 }
 
@@ -294,14 +309,14 @@ fn varint_over_32_bits_is_rejected() {
         0,
         vec![0x81, 0x80, 0x80, 0x80, 0x10, 0, 0],
     );
-    assert!(refused.contains("does not fit in 32 bits"), "{refused}");
+    assert_eq!(refused, WireError::Varint);
 
     let longer = refusal(
         Api::ConsumerGroupDescribe,
         0,
         vec![0x81, 0x80, 0x80, 0x80, 0x80, 0, 0, 0],
     );
-    assert!(longer.contains("does not fit in 32 bits"), "{longer}");
+    assert_eq!(longer, WireError::Varint);
     assert!(
         cost(
             Api::ConsumerGroupDescribe,

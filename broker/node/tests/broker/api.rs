@@ -6,7 +6,9 @@ use crate::common::{
     start_single_broker, values,
 };
 use bytes::Bytes;
+use expect_test::expect;
 use raftline_broker::server::ServeError;
+use raftline_identity::{ClusterMismatch, IdentityError};
 use raftline_proto::api::fetch_request::From;
 use raftline_proto::api::list_offset_request::At;
 use raftline_proto::api::produce_reply::Result as ReplyResult;
@@ -505,19 +507,12 @@ async fn invalid_requests_get_a_specific_error() {
 
     let refusal = producing.produce_error(request("t", 9, 0)).await;
     assert_eq!(refusal.code(), ErrorCode::UnknownTopicOrPartition);
-    assert!(
-        refusal.message.contains("partition 9"),
-        "{}",
-        refusal.message
-    );
+    expect!["topic `t` has no partition 9: it has 1, numbered from 0"].assert_eq(&refusal.message);
 
     let refusal = producing.produce_error(request("t", 0, 17)).await;
     assert_eq!(refusal.code(), ErrorCode::InvalidRequest);
-    assert!(
-        refusal.message.contains("durability 17"),
-        "{}",
-        refusal.message
-    );
+    expect!["unknown durability 17: use 0 (quorum), 1 (memory), 2 (leader) or 3 (none)"]
+        .assert_eq(&refusal.message);
 
     for name in [
         "",
@@ -669,11 +664,8 @@ async fn invalid_requests_get_a_specific_error() {
         .error
         .unwrap();
 
-    assert!(
-        error.message.contains("broker 9 has no replica"),
-        "{}",
-        error.message
-    );
+    expect!["broker 9 has no replica of t/0: choose one of the brokers 1"]
+        .assert_eq(&error.message);
 
     let huge = ProduceRequest {
         batch: Bytes::from(vec![0; 33 << 20]),
@@ -809,10 +801,10 @@ async fn startup_failures_name_their_cause() {
     };
     let error = serve(args(data_dir, "127.0.0.1:0")).await.unwrap_err();
 
-    assert!(
-        error.to_string().contains("is in use by process"),
-        "{error}"
-    );
+    let ServeError::Identity(IdentityError::Locked { holder, .. }) = &error else {
+        panic!("{error}")
+    };
+    assert!(holder.contains(&std::process::id().to_string()), "{error}");
 
     let elsewhere = tempfile::tempdir().unwrap();
     // The second attempt shows that the first one released the directory.
@@ -829,10 +821,10 @@ async fn startup_failures_name_their_cause() {
     let mut other = args(data_dir, "127.0.0.1:0");
     other.extend(["--cluster".to_owned(), "other".to_owned()]);
     let error = serve(other).await.unwrap_err();
-    assert!(
-        error.to_string().contains("belongs to cluster `dev`"),
-        "{error}"
-    );
+    let ServeError::Identity(IdentityError::OtherClusterName { found, .. }) = &error else {
+        panic!("{error}")
+    };
+    assert_eq!(found, "dev");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -887,11 +879,7 @@ async fn idempotent_retry_is_detected_as_a_duplicate() {
 
     let refusal = producing.produce_error(stamped(1, 9)).await;
     assert_eq!(refusal.code(), ErrorCode::OutOfOrderSequence);
-    assert!(
-        refusal.message.contains("sequence 3") && refusal.message.contains("got 9"),
-        "{}",
-        refusal.message
-    );
+    expect!["the batch is out of order: t/0 expected sequence 3 of this producer and got 9. Send the missing batches first, or continue with a new producer id"].assert_eq(&refusal.message);
 
     let refusal = producing.produce_error(stamped(0, 3)).await;
     assert_eq!(refusal.code(), ErrorCode::ProducerFenced);
@@ -987,13 +975,15 @@ async fn forwarding_service_rejects_brokers_of_other_clusters() {
         ]
     };
 
+    let mismatch = ClusterMismatch {
+        ours: "ours".into(),
+        theirs: "theirs".into(),
+    };
     for refused in ask("theirs").await {
         let refused = refused.unwrap_err();
         assert_eq!(refused.code(), tonic::Code::FailedPrecondition, "{refused}");
         assert!(
-            refused
-                .message()
-                .contains("`theirs` contacted a broker of cluster `ours`"),
+            refused.message().contains(&mismatch.to_string()),
             "{refused}"
         );
     }

@@ -2,8 +2,10 @@
 
 use crate::common::cluster::Cluster;
 use crate::common::{Client, ProduceStream, TEST_TIMEOUT, batch, create, leaders, values};
-use raftline_broker::server;
+use expect_test::expect;
+use raftline_broker::server::{self, ServeError};
 use raftline_broker::shutdown::Stop;
+use raftline_identity::IdentityError;
 use raftline_proto::api::fetch_request::From;
 use raftline_proto::api::{FetchRequest, MetadataRequest, PartitionInfo, RemoveBrokerRequest};
 use raftline_wait::eventually_async;
@@ -71,14 +73,13 @@ async fn brokers(client: &mut Client, count: usize) -> Vec<u32> {
     .await
 }
 
-/// Starts a broker that must be rejected, and returns its error message.
-async fn startup_error(cluster: &Cluster, node: usize) -> String {
+/// Starts a broker that must be rejected, and returns its error.
+async fn startup_error(cluster: &Cluster, node: usize) -> ServeError {
     let serving = server::serve(cluster.config(node), Stop::default());
     tokio::time::timeout(TEST_TIMEOUT, serving)
         .await
         .unwrap()
         .unwrap_err()
-        .to_string()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -94,19 +95,19 @@ async fn broker_that_lost_its_data_directory_rejoins_with_an_empty_one() {
         .await;
 
     let refused = remove(&mut cluster.client(1), 3, true).await.unwrap_err();
-    assert!(refused.contains("the broker is up"), "{refused}");
+    expect!["broker 3 cannot be removed or replaced: the broker is up, or was a moment ago. To replace it and discard its data, stop it and try again. To retire it without losing data, drain it with `raftline cluster drain 3` before you remove it"].assert_eq(&refused);
     cluster.stop_node(3).await;
 
     let lost = directory.path().join("lost");
     std::fs::rename(&cluster.directories[2], &lost).unwrap();
-    let told = startup_error(&cluster, 3).await;
+    let told = startup_error(&cluster, 3).await.to_string();
     assert!(told.contains("cluster replace 3"), "{told}");
 
     // Retry until the broker is known to be down.
     eventually_async("the removal", async || {
         remove(&mut cluster.client(2), 3, true)
             .await
-            .inspect_err(|why| assert!(why.contains("the broker is up"), "{why}"))
+            .inspect_err(|why| assert_eq!(*why, refused))
     })
     .await;
     cluster.start_node(3).await;
@@ -148,8 +149,18 @@ async fn broker_that_lost_its_data_directory_rejoins_with_an_empty_one() {
     std::fs::rename(&lost, &cluster.directories[2]).unwrap();
 
     for _ in 0..2 {
-        let told = startup_error(&cluster, 3).await;
-        assert!(told.contains("removed from the cluster"), "{told}");
+        let error = startup_error(&cluster, 3).await;
+        assert!(
+            matches!(
+                error,
+                ServeError::Removed(_)
+                    | ServeError::Identity(IdentityError::OldCopy {
+                        is_removal: true,
+                        ..
+                    })
+            ),
+            "{error}"
+        );
     }
     cluster.stop().await;
 }
@@ -162,10 +173,10 @@ async fn removed_broker_exits_with_the_reason() {
 
     remove(&mut cluster.client(1), 2, false).await.unwrap();
     let removed = cluster.nodes[1].take().unwrap();
-    let why = removed.ended().await.unwrap_err().to_string();
+    let error = removed.ended().await.unwrap_err();
     assert!(
-        why.contains("broker 2 was removed from the cluster"),
-        "{why}"
+        matches!(&error, ServeError::Removed(why) if why.contains("broker 2")),
+        "{error}"
     );
     assert_eq!(brokers(&mut cluster.client(3), 2).await, [1, 3]);
 

@@ -3,6 +3,7 @@
 
 use crate::common::cluster::Cluster;
 use crate::common::{ProduceStream, batch, connect, create, leaders, values};
+use expect_test::expect;
 use raftline_proto::api::fetch_request::From;
 use raftline_proto::api::produce_reply::Result as ProduceResult;
 use raftline_proto::api::{
@@ -292,11 +293,7 @@ async fn compacted_topic_keeps_the_last_record_of_each_key() {
         })
         .await;
     assert_eq!(refused.code(), ErrorCode::InvalidBatch);
-    assert!(
-        refused.message.contains("the record has no key"),
-        "{}",
-        refused.message
-    );
+    expect!["the batch for state/0 was rejected: record 0 of the batch is invalid: the record has no key, but a compacted topic requires a key on every record"].assert_eq(&refused.message);
 
     let value = "x".repeat(300);
     for nth in 0..60 {

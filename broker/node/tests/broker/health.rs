@@ -3,6 +3,7 @@
 use crate::common::cluster::Cluster;
 use crate::common::http::{HttpClient, HttpResponse};
 use crate::common::{ANY, RunningBroker, configured, create, start_single_broker};
+use expect_test::expect;
 use raftline_broker::gate::{Denied, Gate, RequestContext};
 use raftline_broker::shutdown::Stop;
 use raftline_proto::api::{CreateTopicRequest, MovePartitionRequest, NodeStatusRequest};
@@ -115,11 +116,7 @@ async fn failed_health_checks_give_their_reasons() {
 
     let told = door.get("/health/safe-to-stop").await;
     assert_eq!(told.status, 503);
-    assert!(
-        told.body
-            .contains("no other broker has an online, in-sync voting replica"),
-        "{told:?}"
-    );
+    expect!["no other broker has an online, in-sync voting replica of these partitions: the metadata log. Stopping this broker makes them unavailable"].assert_eq(told.json()["reasons"][0].as_str().unwrap());
 
     broker.stop().await.unwrap();
 
@@ -146,11 +143,8 @@ async fn failed_health_checks_give_their_reasons() {
     let told = door.get("/health/ready").await;
 
     assert_eq!(told.status, 503);
-    assert!(
-        told.body
-            .contains("not formed yet: start a majority of the brokers"),
-        "{told:?}"
-    );
+    expect!["the cluster has not formed yet: start a majority of the brokers"]
+        .assert_eq(told.json()["reasons"][0].as_str().unwrap());
     assert_eq!(
         door.get("/health/live").await.status,
         200,
@@ -193,7 +187,8 @@ async fn stopping_broker_is_not_ready() {
     gate.0.set(broker.stop.clone()).unwrap();
     let told = broker.http.as_ref().unwrap().get("/health/ready").await;
     assert_eq!(told.status, 503, "{told:?}");
-    assert!(told.body.contains("is stopping"), "{told:?}");
+    expect!["the broker is stopping: other brokers are taking over the partitions that it leads"]
+        .assert_eq(told.json()["reasons"][0].as_str().unwrap());
 
     broker.stop().await.unwrap();
 }

@@ -9,6 +9,7 @@ use raftline_broker::config::Config;
 use raftline_broker::free_addresses::free_addresses;
 use raftline_broker::server;
 use raftline_broker::shutdown::Stop;
+use raftline_identity::ClusterMismatch;
 use raftline_proto::api::fetch_request::From;
 use raftline_proto::api::{
     FetchRequest, MetadataRequest, MovePartitionRequest, NodeStatusRequest, ReplicaStatus,
@@ -283,14 +284,13 @@ async fn returning_broker_learns_of_brokers_that_joined_while_it_was_down() {
 async fn join_with_the_wrong_cluster_name_or_a_used_node_id_is_rejected() {
     let directory = tempfile::tempdir().unwrap();
     let first = start_single_broker(&directory.path().join("n1"), &[]).await;
-    for (node, cluster, told) in [
-        (
-            2,
-            "other",
-            "a broker with --cluster `other` contacted a broker of cluster `dev`",
-        ),
-        (1, "dev", "broker 1"),
-    ] {
+    let mismatch = ClusterMismatch {
+        ours: "dev".into(),
+        theirs: "other".into(),
+    }
+    .to_string();
+
+    for (node, cluster, told) in [(2, "other", mismatch.as_str()), (1, "dev", "broker 1")] {
         let config = joining(
             &directory.path().join("new"),
             node,

@@ -8,6 +8,7 @@
 //! The JSON Schema verdicts are those of everit-json-schema 1.14.6 and json-sKema 0.23.0. The verdicts for Protobuf files that protoc
 //! rejects follow the source of Confluent's registry, except that a new file must not contradict itself.
 
+use expect_test::expect;
 use raftline_schemas::{
     Language, ParsedSchema, Reference, Validation, canonical_form, json, parse, parse_with,
     protobuf, stored_text,
@@ -178,10 +179,7 @@ fn protobuf_errors_have_a_line_and_a_column() {
     );
 
     let unknown_type = error("syntax = \"proto3\";\nmessage M {\n  Nosuch a = 1;\n}\n");
-    assert!(
-        unknown_type.starts_with("line 3, column 3: ") && unknown_type.contains("Nosuch"),
-        "{unknown_type}"
-    );
+    expect!["line 3, column 3: name 'Nosuch' is not defined"].assert_eq(&unknown_type);
 }
 
 #[test]
@@ -211,7 +209,8 @@ fn avro_that_is_sent_as_json_schema_is_recognised() {
         &[],
     )
     .unwrap_err();
-    assert!(error.to_string().contains("looks like Avro"), "{error}");
+    expect!["this looks like Avro, not JSON Schema: set the schema type to AVRO (--type avro)"]
+        .assert_eq(&error.to_string());
 }
 
 #[test]

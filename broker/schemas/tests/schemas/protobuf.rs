@@ -3,6 +3,7 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use expect_test::expect;
 use raftline_schemas::{
     Incompatibility, Language, ParsedSchema, Reference, SchemaError, parse, protobuf,
 };
@@ -437,25 +438,34 @@ fn nesting_is_limited_in_every_syntax() {
     };
 
     let read = |rest: &str| parse(Language::Protobuf, &format!("{head} {rest}"), &[]).map(drop);
-    for (rest, told) in [
-        (nested("a{/*}*/", 100_000), "nested more than"),
+    for (rest, message) in [
+        (
+            nested("a{/*}*/", 100_000),
+            expect!["the schema is nested more than 200 levels deep"],
+        ),
         (
             format!("option (o){} = {{}};", ".a".repeat(200_000)),
-            "more than 64 dot-separated parts",
+            expect![
+                "the name of the Protobuf option that starts with `o` has more than 64 dot-separated parts: shorten it"
+            ],
         ),
-        (nested("a{#}\n", 100_000), "nested more than"),
+        (
+            nested("a{#}\n", 100_000),
+            expect!["the schema is nested more than 200 levels deep"],
+        ),
         (
             format!(
                 "message B {{ int32 b = 1 [(f){} = {{}}]; }}",
                 " . a".repeat(100_000)
             ),
-            "more than 64 dot-separated parts",
+            expect![
+                "the name of the Protobuf option that starts with `f` has more than 64 dot-separated parts: shorten it"
+            ],
         ),
-        ("message M {#}\n".repeat(70_000), ""),
     ] {
-        let error = read(&rest).unwrap_err().to_string();
-        assert!(error.contains(told), "{rest:.40}: {error:.200}");
+        message.assert_eq(&read(&rest).unwrap_err().to_string());
     }
+    read(&"message M {#}\n".repeat(70_000)).unwrap_err();
 
     read(&nested("a{", 20)).unwrap();
     let flat: String = (1..300)
@@ -467,6 +477,7 @@ fn nesting_is_limited_in_every_syntax() {
 #[test]
 fn namespace_length_is_limited_in_every_language() {
     let long = "a".repeat(100_000);
+    let mut errors = String::new();
     for (language, text) in [
         (
             Language::Protobuf,
@@ -490,9 +501,16 @@ fn namespace_length_is_limited_in_every_language() {
         ),
     ] {
         let error = parse(language, &text, &[]).unwrap_err().to_string();
-        assert!(
-            error.contains("has more than") && error.len() < 300,
-            "{text:.40}: {error:.300}"
-        );
+        assert!(error.len() < 300, "{text:.40}: {error:.300}");
+        errors.push_str(&error);
+        errors.push('\n');
     }
+
+    expect![[r#"
+        the full name of `aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa`, including its package and enclosing messages, has more than 512 bytes. Use shorter names or less nesting
+        the full name of `a.a.a.a.a.a.a.a.a.a.a.a.a.a.a.a.a.a.a.a.`, including its package and enclosing messages, has more than 64 dot-separated parts. Use shorter names or less nesting
+        the full name of `aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa`, including its package and enclosing messages, has more than 512 bytes. Use shorter names or less nesting
+        the name that begins with `aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa` has more than 512 bytes
+        an `$id` is too long: together with the `$id`s of the enclosing schemas, it has more than 2048 bytes
+    "#]].assert_eq(&errors);
 }

@@ -1,6 +1,7 @@
 //! Tests ACL evaluation against Kafka's rules and against a linear scan, and the controller's validation of access
 //! changes.
 
+use expect_test::expect;
 use proptest::prelude::*;
 use raftline_proto::access::{
     AccessRecord, Acl, Operation, Permission, QuotaEntity, QuotaKind, QuotaRate, Resource,
@@ -205,19 +206,38 @@ fn access_changes_need_their_feature_level_are_validated_and_survive_snapshots()
 
     image.feature_level = ACCESS_LEVEL;
     for (bad, why) in [
-        (user("a", 4095), "iterations"),
-        (user("a", 16_385), "iterations"),
-        (user("ANONYMOUS", 4096), "name"),
-        (user(&"a".repeat(1025), 4096), "user name is too long"),
-        (quota("ip", QuotaKind::Fetch), "not for an ip"),
-        (quota("user", QuotaKind::Connections), "is for an ip"),
+        (
+            user("a", 4095),
+            expect![
+                "the SCRAM credential has 4095 iterations: the number must be from 4096 to 16384"
+            ],
+        ),
+        (
+            user("a", 16_385),
+            expect![
+                "the SCRAM credential has 16385 iterations: the number must be from 4096 to 16384"
+            ],
+        ),
+        (
+            user("ANONYMOUS", 4096),
+            expect!["a user's name cannot be empty, * or ANONYMOUS, or contain control characters"],
+        ),
+        (
+            user(&"a".repeat(1025), 4096),
+            expect!["the user name is too long: it has 1025 bytes, but the limit is 1024"],
+        ),
+        (
+            quota("ip", QuotaKind::Fetch),
+            expect!["the quota consumer_byte_rate is for a user or a client id, not for an ip"],
+        ),
+        (
+            quota("user", QuotaKind::Connections),
+            expect![
+                "the quota connection_creation_rate is for an ip, not for a user or a client id"
+            ],
+        ),
     ] {
-        assert!(
-            change(&mut image, &[good[0].clone(), bad])
-                .unwrap_err()
-                .contains(why),
-            "{why}"
-        );
+        why.assert_eq(&change(&mut image, &[good[0].clone(), bad]).unwrap_err());
     }
 
     change(&mut image, &good).unwrap();

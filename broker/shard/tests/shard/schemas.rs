@@ -304,11 +304,12 @@ fn schema_ids_are_never_reused() {
 fn schemas_require_their_feature_level() {
     let mut world = World::new(SCHEMAS_LEVEL - 1);
     let refused = world.register("a", &schema(1, &[])).unwrap_err();
-    let told = format!("{refused}");
     assert!(
-        told.starts_with("schemas cannot be stored yet: feature level"),
-        "{told}"
+        matches!(refused, ControllerError::InvalidFeatureLevel { .. }),
+        "{refused}"
     );
+
+    let told = refused.to_string();
     assert!(told.contains("raftline cluster upgrade finalize"), "{told}");
 }
 

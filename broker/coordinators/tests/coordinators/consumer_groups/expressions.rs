@@ -2,6 +2,7 @@
 
 use crate::consumer_groups::consumer::{beat, describe, join_beat, owning};
 use crate::consumer_groups::world::*;
+use expect_test::expect;
 use raftline_coordinators::consumer_groups::limits::{
     EXPRESSION_BYTES_MAX, GroupsConfig, MATCHED_TOPICS_MAX,
 };
@@ -388,17 +389,12 @@ fn invalid_expressions_are_rejected_with_a_reason() {
         }
         other => panic!("not refused: {other:?}"),
     };
-    assert_eq!(
-        reason(&mut world, "^.*[0"),
-        "the regular expression `^.*[0` is not valid: unclosed character class"
-    );
-    assert!(reason(&mut world, "(a{1000}){1000}").contains("compiling it would exceed"));
+    expect!["the regular expression `^.*[0` is not valid: unclosed character class"]
+        .assert_eq(&reason(&mut world, "^.*[0"));
+    expect!["the regular expression `(a{1000}){1000}` is not valid: the expression is too complex: compiling it would exceed 1048576 bytes. Use smaller repetition counts or fewer alternatives"].assert_eq(&reason(&mut world, "(a{1000}){1000}"));
 
     let long = "x".repeat(EXPRESSION_BYTES_MAX + 1);
-    assert!(
-        reason(&mut world, &long)
-            .ends_with("the expression is 2049 bytes long, and the limit is 2048")
-    );
+    expect!["the regular expression `xxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxx` is not valid: the expression is 2049 bytes long, and the limit is 2048"].assert_eq(&reason(&mut world, &long));
     assert!(
         reason(&mut world, &long).len() < 400,
         "the quoted expression is truncated"

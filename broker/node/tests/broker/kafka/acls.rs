@@ -2,6 +2,7 @@
 
 use crate::kafka::client::{SingleBroker, text};
 use crate::kafka::every_version::served;
+use expect_test::expect;
 use kafka_protocol::messages::create_acls_request::AclCreation;
 use kafka_protocol::messages::delete_acls_request::DeleteAclsFilter;
 use kafka_protocol::messages::{ApiKey, CreateAclsRequest, DeleteAclsRequest, DescribeAclsRequest};
@@ -18,6 +19,7 @@ async fn acl_apis_return_security_disabled() {
     let lone = SingleBroker::start().await;
     let mut connection = lone.connect().await;
     let mut tried = 0;
+    let mut messages = Vec::new();
     for version in served(&mut connection, ApiKey::DescribeAcls).await {
         let request = DescribeAclsRequest::default()
             .with_resource_type_filter(ANY)
@@ -30,14 +32,13 @@ async fn acl_apis_return_security_disabled() {
             (SECURITY_DISABLED, 0),
             "version {version}"
         );
-        assert!(
-            answer
-                .error_message
-                .is_some_and(|text| text.contains("no authorizer"))
-        );
+        messages.push(answer.error_message.unwrap().to_string());
 
         tried += 1;
     }
+
+    messages.dedup();
+    expect!["ACLs are off, so there is no authorizer: start the brokers with `--acls enforce` or `--acls log`"].assert_eq(&messages.join("\n"));
 
     for version in served(&mut connection, ApiKey::CreateAcls).await {
         let creation = AclCreation::default()

@@ -4,6 +4,7 @@
 use crate::common::{ANY, ProduceStream, RunningBroker, batch, configured, create, values};
 use crate::kafka::client::{Connection, fetch, kafka_address, name, produce};
 use crate::kafka::samples::samples;
+use expect_test::expect;
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::{ApiVersionsRequest, MetadataRequest};
 use raftline_broker::gate::{ANONYMOUS, BROKERS, Denied, GRPC, Gate, RequestContext, Work};
@@ -436,15 +437,8 @@ async fn read_only_client_cannot_auto_create_a_topic() {
         consistency: 0,
     };
     let told = running.client.metadata(request).await.unwrap().into_inner();
-    assert!(
-        told.topics[0]
-            .error
-            .as_ref()
-            .unwrap()
-            .message
-            .contains("you lack permission to create it"),
-        "{told:?}"
-    );
+    expect!["there is no topic `t`, and you lack permission to create it"]
+        .assert_eq(&told.topics[0].error.as_ref().unwrap().message);
 
     let all = MetadataRequest::default().with_topics(None);
     assert_eq!(connection.ask(9, &all).await.topics, []);

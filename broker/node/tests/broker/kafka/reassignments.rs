@@ -23,7 +23,7 @@ async fn unregister_broker_rejects_unknown_brokers_and_brokers_with_replicas() {
     let lone = SingleBroker::with_topic("t", 2).await;
     let mut connection = lone.connect().await;
     for version in served(&mut connection, ApiKey::UnregisterBroker).await {
-        for (broker, error, told) in [(9, 102, "no broker 9"), (1, 42, "drain 1")] {
+        for (broker, error, told) in [(9, 102, "broker 9"), (1, 42, "drain 1")] {
             let request = UnregisterBrokerRequest::default().with_broker_id(BrokerId(broker));
             let answer = connection.ask(version, &request).await;
             let why = answer.error_message.unwrap_or_default();

@@ -3,6 +3,7 @@
 use crate::common::create;
 use crate::kafka::client::{Connection, SingleBroker, name, text};
 use crate::kafka::secure::SecuredBroker;
+use expect_test::expect;
 use kafka_protocol::messages::consumer_group_heartbeat_request::TopicPartitions;
 use kafka_protocol::messages::delete_topics_request::DeleteTopicState;
 use kafka_protocol::messages::{
@@ -262,12 +263,40 @@ async fn invalid_regex_is_rejected_with_the_reason() {
     let lone = start_with_topics().await;
     let mut member = Member::of(&lone, "g").await;
     for (regex, reason) in [
-        ("^.*[0", "unclosed character class"),
-        ("(?=a)b", "look-around"),
-        (r"(a)\1", "backreferences"),
-        ("(a{1000}){1000}", "compiling it would exceed"),
-        (&"a".repeat(30_000), "the expression is 30000 bytes long"),
-        (&"(".repeat(2_000), "unclosed group"),
+        (
+            "^.*[0",
+            expect!["the regular expression `^.*[0` is not valid: unclosed character class"],
+        ),
+        (
+            "(?=a)b",
+            expect![
+                "the regular expression `(?=a)b` is not valid: look-around, including look-ahead and look-behind, is not supported"
+            ],
+        ),
+        (
+            r"(a)\1",
+            expect![[
+                r#"the regular expression `(a)\1` is not valid: backreferences are not supported"#
+            ]],
+        ),
+        (
+            "(a{1000}){1000}",
+            expect![
+                "the regular expression `(a{1000}){1000}` is not valid: the expression is too complex: compiling it would exceed 1048576 bytes. Use smaller repetition counts or fewer alternatives"
+            ],
+        ),
+        (
+            &"a".repeat(30_000),
+            expect![
+                "the regular expression `aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa` is not valid: the expression is 30000 bytes long, and the limit is 2048"
+            ],
+        ),
+        (
+            &"(".repeat(2_000),
+            expect![
+                "the regular expression `((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((((` is not valid: unclosed group"
+            ],
+        ),
     ] {
         let joining = member.joining(&["orders"], Some(regex));
         let answer = member.ask(&joining).await;
@@ -276,7 +305,8 @@ async fn invalid_regex_is_rejected_with_the_reason() {
             .map(|message| message.to_string())
             .unwrap_or_default();
         assert_eq!(answer.error_code, 128, "{said}");
-        assert!(said.contains(reason) && said.len() < 400, "{said}");
+        assert!(said.len() < 400, "{said}");
+        reason.assert_eq(&said);
     }
 
     let joining = member.joining(&["orders"], Some("re.*"));

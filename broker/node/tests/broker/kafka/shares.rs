@@ -3,6 +3,7 @@
 
 use crate::common::batch;
 use crate::kafka::client::{Connection, SingleBroker, name, text};
+use expect_test::expect;
 use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use kafka_protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig,
@@ -313,7 +314,7 @@ async fn a_delayed_record_is_rejected_and_its_dead_letter_waits_for_the_topic() 
     let refused = configure(&mut admin, &[("errors.deadletterqueue.topic.name", "t")])
         .await
         .unwrap();
-    assert!(refused.contains("must start with `dlq.`"), "{refused}");
+    expect!["Invalid value t for configuration errors.deadletterqueue.topic.name: the name of a dead-letter topic must start with `dlq.`"].assert_eq(&refused);
 
     let configs = [
         ("errors.deadletterqueue.topic.name", "dlq.t"),

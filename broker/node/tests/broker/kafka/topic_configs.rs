@@ -4,6 +4,7 @@
 use crate::common::{ProduceStream, batch, create};
 use crate::kafka::client::{Connection, SingleBroker, text};
 use bytes::Bytes;
+use expect_test::expect;
 use kafka_protocol::messages::alter_configs_request::{AlterConfigsResource, AlterableConfig};
 use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
@@ -570,7 +571,7 @@ async fn schema_validation_accepts_only_schemas_of_the_topics_subject() {
 
         let (code, blamed, why) = produce(&mut connection, &[a, b, a, b], codec).await;
         assert_eq!((code, blamed), (87, vec![1, 3]), "{why}");
-        assert!(why.contains("the record's value uses schema 2"), "{why}");
+        assert!(why.contains("schema 2"), "{why}");
 
         let (code, blamed, why) = produce(&mut connection, &[a, b"{}"], codec).await;
         assert_eq!((code, blamed), (87, vec![1]), "{why}");
@@ -589,7 +590,7 @@ async fn schema_validation_accepts_only_schemas_of_the_topics_subject() {
         ..ProduceRequest::default()
     };
     let refused = producing.produce_error(request).await;
-    assert!(refused.message.contains("schema 2"), "{refused:?}");
+    expect!["the batch for t/0 was rejected: record 0 of the batch is invalid: the record's value uses schema 2, which is not registered under the subject that the topic requires. Register it under that subject: TOPIC-value, unless confluent.value.subject.name.strategy is set"].assert_eq(&refused.message);
 
     let strategy = "confluent.value.subject.name.strategy";
     assert!(

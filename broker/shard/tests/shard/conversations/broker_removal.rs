@@ -2,6 +2,7 @@
 
 use crate::conversations::node::Node;
 use crate::conversations::world::{End, N1, N2, N3, World};
+use expect_test::expect;
 use raftline_proto::ids::{GroupId, Incarnation, NodeId, PartitionIndex};
 use raftline_shard::types::{
     ControllerCommand, ControllerError, ControllerReply, Event, FailureCause, Pinning, Removal,
@@ -77,10 +78,7 @@ fn a_broker_whose_disk_is_lost_rejoins_with_an_empty_one() {
     let (mut world, group) = World::with_topic();
     world.produce(group, "before").expect("written");
     let refused = world.remove(N3, Removal::Lost).expect_err("it is there");
-    assert!(
-        refused.to_string().contains("the broker is up"),
-        "{refused}"
-    );
+    expect!["broker 3 cannot be removed or replaced: the broker is up, or was a moment ago. To replace it and discard its data, stop it and try again. To retire it without losing data, drain it with `raftline cluster drain 3` before you remove it"].assert_eq(&refused.to_string());
 
     let lost = world.replicas("orders").expect("settled");
     world.end(N3, End::Killed);
@@ -347,7 +345,7 @@ fn unsafe_or_invalid_removals_and_voter_counts_are_rejected() {
     let even = world
         .command(ControllerCommand::SetVoterCount { wanted: 2 })
         .expect_err("even");
-    assert!(even.to_string().contains("odd"), "{even}");
+    expect!["the cluster's metadata cannot have 2 voters: the voter count must be an odd number from 1 to 3 (the cluster has 3 brokers)"].assert_eq(&even.to_string());
     assert_eq!(
         world.command(ControllerCommand::SetVoterCount { wanted: 1 }),
         Ok(ControllerReply::Done)
@@ -388,10 +386,7 @@ fn a_voter_is_removed_only_if_a_majority_of_the_rest_is_up() {
     let refused = world
         .remove(N2, Removal::Drained)
         .expect_err("one of two would be up");
-    assert!(
-        refused.to_string().contains("Brokers that are down: 3."),
-        "{refused}"
-    );
+    expect!["broker 2 cannot be removed or replaced: without it, too few brokers would be up to form a majority for metadata changes. Brokers that are down: 3. Start them first, or remove or replace them"].assert_eq(&refused.to_string());
 
     world.join_empty(N4, Incarnation(4));
     world.until("the new broker is seen as up", |world| {

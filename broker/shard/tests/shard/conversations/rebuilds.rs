@@ -1,6 +1,7 @@
 //! Tests the rebuilding of corrupt replicas from the others.
 
 use crate::conversations::world::{End, N1, N2, N3, World};
+use expect_test::expect;
 use raftline_proto::ids::{EntryId, EntryRange, GroupId, NodeId};
 use raftline_shard::types::{
     ControllerCommand, Event, FailureCause, RebuildStep, ReplicaFate, SideMessage,
@@ -132,10 +133,7 @@ fn a_rebuild_cannot_be_cancelled_like_a_reassignment() {
     world.end(N2, End::Killed);
 
     let refused = world.place(&[]).expect_err("one copy fewer");
-    assert!(
-        refused.to_string().contains("restores a lost replica"),
-        "{refused}"
-    );
+    expect!["the reassignment of orders/0 cannot be cancelled, because it restores a lost replica. To let it finish, start the broker that lost the replica. To rebuild the replica on another broker instead, run `raftline partition move --replicas`"].assert_eq(&refused.to_string());
 
     world.start(N2);
     world.rebuilt(N2, group, &replicas);

@@ -2,6 +2,7 @@
 //! later return of the lost replicas.
 
 use crate::conversations::world::{End, N1, N2, N3, World};
+use expect_test::expect;
 use raftline_proto::ids::{GroupId, Incarnation, NodeId, Offset, PartitionIndex, Term};
 use raftline_shard::types::{ControllerCommand, ControllerError, Event, Pinning};
 use std::collections::BTreeSet;
@@ -167,12 +168,7 @@ fn metadata_recovery_rejects_unknown_disks_even_after_a_power_loss() {
     let refused = world
         .command_on(N1, without(|_| 77))
         .expect_err("those were other disks");
-    assert!(
-        refused
-            .to_string()
-            .contains("broker 2 was replaced or removed"),
-        "{refused}"
-    );
+    expect!["the recovery was rejected: broker 2 was replaced or removed while this command ran. Check `raftline cluster health`, and run the command again if a recovery is still needed. Detail: its data directory had the id 000000000000004d"].assert_eq(&refused.to_string());
     assert_eq!(
         world.command_on(N1, without(|node| node.0.into())),
         Err(ControllerError::Busy),

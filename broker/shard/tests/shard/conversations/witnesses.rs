@@ -1,6 +1,7 @@
 //! Tests partitions that have a witness replica.
 
 use crate::conversations::world::{End, N1, N2, N3, World};
+use expect_test::expect;
 use raftline_proto::ids::{GroupId, Incarnation, NodeId, PartitionIndex};
 use raftline_shard::types::{ControllerCommand, Pinning};
 use std::time::Duration;
@@ -115,8 +116,5 @@ fn a_former_witness_cannot_become_a_full_replica() {
     let refused = world
         .command(place(&[N1, N2, NodeId(4)], None))
         .expect_err("it would leave two copies");
-    assert!(
-        refused.to_string().contains("has been a witness"),
-        "{refused}"
-    );
+    expect!["invalid replica assignment: broker 4 has been a witness of the partition (a replica that only votes), and a witness can never become a full replica. Choose another broker, or use --witness to add broker 4 as a witness again"].assert_eq(&refused.to_string());
 }

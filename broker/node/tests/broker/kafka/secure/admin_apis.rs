@@ -3,6 +3,7 @@
 use super::SecuredBroker;
 use super::authentication::scram;
 use crate::kafka::client::{Connection, text};
+use expect_test::expect;
 use kafka_protocol::messages::alter_client_quotas_request::{EntityData, EntryData, OpData};
 use kafka_protocol::messages::alter_user_scram_credentials_request::{
     ScramCredentialDeletion, ScramCredentialUpsertion,
@@ -42,6 +43,7 @@ async fn acls_are_created_described_and_deleted_in_every_version() {
             .with_permission_type(3)
     });
 
+    let mut token_errors = Vec::new();
     for version in 1..=3 {
         let results = root
             .ask(
@@ -57,13 +59,7 @@ async fn acls_are_created_described_and_deleted_in_every_version() {
                 .collect::<Vec<_>>(),
             [0, 0, 0, 0, 42, 42, 42, 42]
         );
-        assert!(
-            results[7]
-                .error_message
-                .as_ref()
-                .unwrap()
-                .contains("delegation tokens are not supported")
-        );
+        token_errors.push(results[7].error_message.as_ref().unwrap().to_string());
 
         let any = DescribeAclsRequest::default()
             .with_principal_filter(None)
@@ -118,6 +114,9 @@ async fn acls_are_created_described_and_deleted_in_every_version() {
             2
         );
     }
+
+    token_errors.dedup();
+    expect!["delegation tokens are not supported, so an ACL cannot use the resource types DelegationToken and User, or the operations CreateTokens and DescribeTokens"].assert_eq(&token_errors.join("\n"));
 
     secured.stop().await;
 }

@@ -5,6 +5,7 @@ use super::admin_apis::quota;
 use crate::common::{batch, values};
 use crate::kafka::client::{Connection, text};
 use crate::kafka::samples::samples;
+use expect_test::expect;
 use kafka_protocol::messages::AlterUserScramCredentialsRequest;
 use kafka_protocol::messages::alter_user_scram_credentials_request::ScramCredentialDeletion;
 use raftline_proto::access::Permission::Allow;
@@ -266,13 +267,9 @@ async fn allow_everyone_does_not_expose_the_audit_log_or_super_users() {
             .alter_topic(secured.request_as("ann", request))
             .await
     };
-    assert!(
-        erase()
-            .await
-            .unwrap_err()
-            .message()
-            .contains("and `alter` on the cluster")
-    );
+    let denied = erase().await.unwrap_err();
+    assert_eq!(denied.code(), tonic::Code::PermissionDenied);
+    expect!["User:ann needs two permissions, and lacks at least one: `alter-configs` on topic:__audit, and `alter` on the cluster. An administrator can grant them with `raftline acl create`"].assert_eq(denied.message());
 
     secured
         .grant(Allow, "ann", "alter-configs topic:__audit")

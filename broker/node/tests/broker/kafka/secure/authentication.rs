@@ -4,6 +4,7 @@
 use super::{SecuredBroker, bearer, with_header};
 use crate::common::{TEST_TIMEOUT, batch};
 use crate::kafka::client::{Connection, frame, produce, sized, text};
+use expect_test::expect;
 use kafka_protocol::messages::{ApiVersionsRequest, SaslAuthenticateRequest, SaslHandshakeRequest};
 use raftline_proto::access::{Permission::Allow, ScramMechanism};
 use raftline_proto::api::{self, authentication_client::AuthenticationClient};
@@ -223,12 +224,9 @@ async fn nothing_reaches_a_handler_before_the_login_is_complete() {
         assert_eq!(connection.frame().await, None, "a client that {what}");
     }
 
-    assert!(
-        secured
-            .http(ANN, "GET /subjects", "")
-            .await
-            .contains("PLAIN is not among")
-    );
+    let response = secured.http(ANN, "GET /subjects", "").await;
+    expect![[r#"{"error_code":401,"message":"PLAIN is not among this broker's sasl-mechanisms"}"#]]
+        .assert_eq(response.split_once("\r\n\r\n").unwrap().1);
     assert_eq!(
         secured
             .connect("root")
@@ -365,13 +363,9 @@ async fn login_expires_unless_it_is_renewed() {
     );
 
     let mut producing = crate::common::ProduceStream { requests, replies };
-    assert!(
-        producing
-            .produce_error(<_>::default())
-            .await
-            .message
-            .contains("expired")
-    );
+    let expired = producing.produce_error(<_>::default()).await;
+    assert_eq!(expired.code(), api::ErrorCode::Busy);
+    expect!["this stream's login has expired, so the request was not processed. Log in again, and retry on a new stream. The code BUSY only tells clients to retry"].assert_eq(&expired.message);
     assert!(
         subscription
             .message()
@@ -381,17 +375,8 @@ async fn login_expires_unless_it_is_renewed() {
             .batches
             .is_empty()
     );
-    assert!(
-        subscription
-            .message()
-            .await
-            .unwrap()
-            .unwrap()
-            .error
-            .unwrap()
-            .message
-            .contains("expired")
-    );
+    let last = subscription.message().await.unwrap().unwrap();
+    assert_eq!(last.error, Some(expired));
 
     secured.stop().await;
 }
@@ -437,17 +422,14 @@ async fn ticket_identifies_its_user_until_the_password_changes() {
             .message()
             .to_owned()
     };
-    assert!(
-        said(&format!("Ticket AAAAAAAA{}", &ticket[8..]))
-            .await
-            .contains("not valid")
-    );
+    let invalid_ticket = said(&format!("Ticket AAAAAAAA{}", &ticket[8..])).await;
+    expect!["the session from an earlier login is not valid any more: log in again"]
+        .assert_eq(&invalid_ticket);
 
     let ticket = format!("Ticket {ticket}");
-    assert!(
-        said(&ticket).await.starts_with("User:ann lacks")
-            && said(ANN).await.starts_with("User:ann lacks")
-    );
+    let denied = said(&ticket).await;
+    expect!["User:ann lacks the permission `describe` on cluster: an administrator can grant it with `raftline acl create`"].assert_eq(&denied);
+    assert_eq!(said(ANN).await, denied);
     assert_eq!(
         secured
             .grpc()
@@ -468,8 +450,8 @@ async fn ticket_identifies_its_user_until_the_password_changes() {
         own.metadata(with_header(ANN, <_>::default()))
             .await
             .is_err()
-            && said(&ticket).await.contains("not valid")
     );
+    assert_eq!(said(&ticket).await, invalid_ticket);
 
     secured.stop().await;
 }

@@ -3,9 +3,11 @@
 use super::{SecuredBroker, config};
 use crate::common::RunningBroker;
 use crate::kafka::client::Connection;
+use expect_test::expect;
 use hyper_util::rt::TokioIo;
 use prost::Message;
 use raftline_proto::access::Permission::Allow;
+use raftline_proto::peer::peer_verdict::Verdict;
 use raftline_proto::peer::{
     CoordinateRequest, Hello, PeerFrame, PeerVerdict, peer_client::PeerClient, peer_frame::Frame,
 };
@@ -95,12 +97,10 @@ async fn each_listener_enforces_its_scheme() {
             .await
             .is_err()
     );
-    assert!(
-        secured
-            .http(&secured.bearer("root"), "GET /subjects", "")
-            .await
-            .contains("needs TLS")
-    );
+    let response = secured
+        .http(&secured.bearer("root"), "GET /subjects", "")
+        .await;
+    expect![[r#"{"error_code":40301,"message":"this listener needs TLS, but the client connected without it"}"#]].assert_eq(response.split_once("\r\n\r\n").unwrap().1);
 
     for (own, status) in [("Ann", b"HTTP/1.1 200"), ("", b"HTTP/1.1 401")] {
         let mut stream = dial(
@@ -128,22 +128,25 @@ async fn certificates_are_reloaded_without_closing_connections() {
     let secured = SecuredBroker::start("").await;
     let address = secured.kafka("optional");
     let expiry = r#"certificate_expiry_timestamp_seconds{file="server"}"#;
-    let health = async || {
-        secured
+    let warnings = async || {
+        let response = secured
             .http(&secured.bearer("root"), "GET /health/ready", "")
-            .await
+            .await;
+        let (_, body) = response.split_once("\r\n\r\n").unwrap();
+        let health: serde_json::Value = serde_json::from_str(body).unwrap();
+        health["warnings"]
+            .to_string()
+            .replace(secured.path("").to_str().unwrap(), "DIR/")
     };
 
     let before = secured.metric(expiry).await;
-    assert!(!health().await.contains("certificate"));
+    assert!(!warnings().await.contains("certificate"));
     std::fs::rename(secured.path("other/node-1.pem"), secured.path("node-1.pem")).unwrap();
-    eventually_async("a warning about the certificate", async || {
-        health()
-            .await
-            .contains("the former ones stay in use")
-            .then_some(())
+    let warning = eventually_async("a warning about the certificate", async || {
+        Some(warnings().await).filter(|text| text.contains("DIR/node-1."))
     })
     .await;
+    expect![[r#"["failed to reload the certificates, so the former ones stay in use: DIR/node-1.key: the file is not a usable key for DIR/node-1.pem: the key does not belong to that certificate"]"#]].assert_eq(&warning);
 
     let mut earlier = Connection::over(dial(&secured, &address, ["ca.pem", "", ""]).await.unwrap());
     std::fs::rename(secured.path("other/node-1.key"), secured.path("node-1.key")).unwrap();
@@ -158,12 +161,12 @@ async fn certificates_are_reloaded_without_closing_connections() {
         ((before - secured.metric(expiry).await) / 86_400.0).round(),
         362.0
     );
-    assert!(health().await.contains("node-1.pem expires within 3 days"));
+    expect![[r#"["a certificate in DIR/node-1.pem expires within 3 days: replace the file; the broker reloads it without a restart"]"#]].assert_eq(&warnings().await);
     assert!(
         !secured
             .http("", "GET /health/ready", "")
             .await
-            .contains("expires"),
+            .contains("node-1.pem"),
         "an anonymous probe gets no details"
     );
 
@@ -202,11 +205,16 @@ async fn peer_identity_comes_only_from_its_certificate() {
     let secured =
         SecuredBroker::start("--grpc=optional+sasl+tls://# --tls-client-ca=@/other/ca.pem").await;
     let address = &secured.broker.address;
+    let stream = dial(&secured, address, ["ca.pem", "node-2", "raftline-frames"])
+        .await
+        .unwrap();
+    let verdict = introduce_as_node_3(stream).await.verdict;
+    let Some(Verdict::Refusal(refusal)) = verdict else {
+        panic!("{verdict:?}")
+    };
+    expect!["broker 1 refuses connections from broker 3: broker 3 presented the certificate of broker 2. Give broker 3 its own certificate, or correct its --node-id"].assert_eq(&refusal.message);
+
     for (own, expected) in [
-        (
-            "node-2",
-            "broker 1 refuses connections from broker 3: broker 3 presented the certificate of broker 2",
-        ),
         ("node-3", "ProtocolVersion"),
         ("Ann", "reason: Certificate"),
         ("", "reason: Certificate"),
@@ -282,6 +290,14 @@ async fn peer_identity_comes_only_from_its_certificate() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn unsafe_security_settings_prevent_startup() {
     let secured = SecuredBroker::start("").await;
+    let startup_error = async |flags: &str| {
+        let config = config(&secured.path(""), flags);
+        Box::pin(raftline_broker::server::serve(config, <_>::default()))
+            .await
+            .unwrap_err()
+            .to_string()
+    };
+
     std::fs::set_permissions(secured.path("node-3.key"), PermissionsExt::from_mode(0o644)).unwrap();
     for (flags, expected) in [
         ("--http=0.0.0.0:0", "--insecure-listen"),
@@ -304,18 +320,14 @@ async fn unsafe_security_settings_prevent_startup() {
             "--tls-cert=@/node-3.pem --tls-key=@/node-3.key",
             "chmod 600",
         ),
-        ("--tls-key=@/node-2.key", "not a usable key"),
         ("--node-id=2", "URI:raftline://dev/node/2"),
     ] {
-        let said = Box::pin(raftline_broker::server::serve(
-            config(&secured.path(""), flags),
-            <_>::default(),
-        ))
-        .await
-        .unwrap_err()
-        .to_string();
+        let said = startup_error(flags).await;
         assert!(said.contains(expected), "{flags}: {said}");
     }
+
+    let wrong_key = startup_error("--tls-key=@/node-2.key").await;
+    expect!["DIR//node-2.key: the file is not a usable key for DIR//node-1.pem: the key does not belong to that certificate"].assert_eq(&wrong_key.replace(secured.path("").to_str().unwrap(), "DIR/"));
 
     secured.stop().await;
 }
