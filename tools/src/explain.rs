@@ -7,12 +7,12 @@ mod partition;
 
 use crate::cluster::health::Health;
 use crate::cluster::{ClusterSnapshot, take_snapshot};
+use crate::failure::{Code, failure};
 use crate::global_options::GlobalOptions;
 use crate::output::brokers;
 use crate::output::printable;
 use crate::partition::PartitionArg;
 use crate::timeouts;
-use anyhow::Context as _;
 use clap::Subcommand;
 use raftline_client::Admin;
 use serde::Serialize;
@@ -93,15 +93,23 @@ async fn of_partition(
     index: u32,
 ) -> anyhow::Result<Explanation> {
     let sight = take_snapshot(admin, Instant::now() + common.time_left()).await?;
-    let found = sight
+    let missing = |code| {
+        failure!(
+            code,
+            "partition {topic}/{index} does not exist: see `raftline partition list`"
+        )
+    };
+
+    let described = sight
         .metadata
         .topics
         .iter()
         .find(|it| it.name == topic)
-        .and_then(|it| it.partitions.get(index as usize));
-    let found = found.with_context(|| {
-        format!("partition {topic}/{index} does not exist: see `raftline partition list`")
-    })?;
+        .ok_or_else(|| missing(Code::UnknownTopic))?;
+    let found = described
+        .partitions
+        .get(index as usize)
+        .ok_or_else(|| missing(Code::UnknownPartition))?;
 
     Ok(partition::explain(&sight, topic, found))
 }

@@ -1,6 +1,7 @@
 //! Writes each record's latency to a CSV file, for correlation with other events.
 
 use crate::clock;
+use crate::failure::{Code, failure};
 use anyhow::Context as _;
 use std::fs::File;
 use std::io::{self, BufWriter, Write as _};
@@ -59,7 +60,7 @@ impl LatencyLog {
         lines
             .as_ref()
             .map(drop)
-            .map_err(|error| anyhow::anyhow!("{error}"))
+            .map_err(|error| failure!(Code::Io, "{error}"))
             .with_context(|| {
                 format!(
                     "cannot write {} (the --latency-log file)",

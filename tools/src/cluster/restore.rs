@@ -1,10 +1,11 @@
 //! `raftline cluster restore`: creates the data directories of a new cluster from backups.
 
 use super::membership::print_outcome;
+use crate::failure::{Code, failure};
 use crate::global_options::GlobalOptions;
 use crate::log::disk::ReadOnlyDisk;
 use clap::Args;
-use raftline_broker::restore::{BestLog, Restore, RestoredPartition};
+use raftline_broker::restore::{BestLog, Restore, RestoreError, RestoredPartition};
 use raftline_proto::ids::NodeId;
 use serde_json::{Value, json};
 use std::path::PathBuf;
@@ -59,7 +60,12 @@ pub(super) fn run(common: &GlobalOptions, args: &RestoreArgs) -> anyhow::Result<
     {
         None => lines.push("Dry run: nothing was written".to_owned()),
         Some(to) => {
-            restore.write(&to)?;
+            restore.write(&to).map_err(|error| match error {
+                RestoreError::Exists(_) => failure!(Code::AlreadyExists, "{error}"),
+                RestoreError::Io { .. } => failure!(Code::Io, "{error}"),
+                other => other.into(),
+            })?;
+
             lines.push(
                 "The new cluster has a new id. Start the brokers as follows, with each HOST:PORT replaced \
                  by that broker's gRPC address:"
