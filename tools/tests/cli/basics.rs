@@ -1,5 +1,7 @@
 //! Tests the CLI without a cluster: argument errors, exit codes and messages.
 
+use crate::common::error_message;
+use crate::wording::assert_wording;
 use raftline_broker::free_addresses::free_addresses;
 use std::io::Write;
 use std::process::{Command, Output, Stdio};
@@ -19,7 +21,7 @@ fn unused_address() -> String {
     free_addresses(1).expect("a free port").remove(0)
 }
 
-fn check(args: &[&str], code: i32, named: &[&str]) {
+fn check(args: &[&str], code: i32, named: &[&str]) -> String {
     let output = raftline(args);
     let stderr = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(code), "{args:?}: {stderr}");
@@ -29,6 +31,8 @@ fn check(args: &[&str], code: i32, named: &[&str]) {
             "{args:?} should name `{name}`: {stderr}"
         );
     }
+
+    stderr.into_owned()
 }
 
 #[test]
@@ -54,15 +58,11 @@ fn invalid_arguments_exit_with_code_2() {
     check(
         &["consume", "t", "--from", "middle"],
         2,
-        &["start, end, an offset, or @TIME"],
+        &["--from", "@TIME"],
     );
 
     check(&["consume", "t", "--from", "@noon"], 2, &["@2026-11-22"]);
-    check(
-        &["consume", "t", "-f", "%q"],
-        2,
-        &["`%q` is not a format field", "--help"],
-    );
+    check(&["consume", "t", "-f", "%q"], 2, &["%q", "--help"]);
     check(
         &["consume", "t", "-g", "g", "-p", "0"],
         2,
@@ -110,7 +110,7 @@ fn invalid_arguments_exit_with_code_2() {
     check(&["bench", "produce", "--rate", "-1"], 2, &["rate"]);
     check(&["demo", "--nodes", "2"], 2, &["3..=9"]);
     check(&["log", "diff", "one"], 2, &["2"]);
-    check(&["--timeout", "0", "topic", "list"], 2, &["seconds"]);
+    check(&["--timeout", "0", "topic", "list"], 2, &["--timeout"]);
 }
 
 #[test]
@@ -123,11 +123,13 @@ fn unreachable_cluster_error_names_the_address() {
         &["consume", "t"],
         &["bench", "consume"],
     ] {
-        check(
-            &[&brokers[..], command].concat(),
+        let stderr = check(
+            &[&brokers[..], command, &["-o", "json"]].concat(),
             1,
-            &[&address, "is the cluster up?"],
+            &[&address],
         );
+        let message = error_message(&stderr, "unreachable");
+        assert_wording("unreachable cluster", message.lines().next().unwrap());
     }
 
     check(
@@ -166,7 +168,8 @@ fn unhealthy_cluster_exits_with_code_10() {
 fn offline_commands_explain_an_invalid_directory() {
     let dir = tempfile::tempdir().expect("a folder");
     let path = dir.path().to_str().expect("UTF-8");
-    check(&["log", "verify", path], 1, &[path, "data directory"]);
+    let stderr = check(&["log", "verify", path], 1, &[path]);
+    assert_wording("log verify of an empty directory", &stderr);
     check(
         &["log", "dump", "/nonexistent/folder"],
         1,
@@ -178,7 +181,8 @@ fn offline_commands_explain_an_invalid_directory() {
         .expect("created")
         .write_all(&[7; 4096])
         .expect("written");
-    check(&["log", "verify", path], 1, &["header"]);
+    let stderr = check(&["log", "verify", path], 1, &[]);
+    assert_wording("log verify of a corrupt header", &stderr);
 }
 
 #[test]

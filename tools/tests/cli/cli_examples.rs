@@ -1,18 +1,23 @@
 //! Tests the examples in docs/cli.md, the long-running commands, and the generated files.
 
 use crate::common::{Broker, eventually_contains};
+use expect_test::expect_file;
 use raftline_wait::TEST_TIMEOUT;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use std::io::{BufRead, BufReader, Write};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::mpsc;
 
 const RAFTLINE: &str = env!("CARGO_BIN_EXE_raftline");
 
 fn read(path: &str) -> String {
-    std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(path)).unwrap()
+    std::fs::read_to_string(in_repository(path)).unwrap()
+}
+
+fn in_repository(path: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(path)
 }
 
 #[test]
@@ -31,6 +36,8 @@ fn cli_guide_examples_print_the_documented_output() {
         .map(|rest| rest.split("\n```").next().unwrap())
         .collect();
     assert!(examples.len() > 30);
+
+    let mut current = guide.clone();
 
     for (line, expected) in examples
         .iter()
@@ -54,13 +61,23 @@ fn cli_guide_examples_print_the_documented_output() {
         ))
         .unwrap();
 
-        assert!(pattern.is_match(&said), "$ {line}\n{said}");
+        if !pattern.is_match(&said) {
+            current = current.replacen(
+                &format!("$ {line}\n{expected}\n"),
+                &format!("$ {line}\n{said}"),
+                1,
+            );
+        }
+
         assert_eq!(
             output.status.success(),
             !expected.starts_with("error:") && !expected.starts_with("raftlined:"),
             "$ {line}\n{said}"
         );
     }
+
+    // After an update, put `…` back in place of the parts that vary.
+    expect_file![in_repository("docs/cli.md")].assert_eq(&current);
 }
 
 #[test]
@@ -79,11 +96,8 @@ fn generated_files_are_current_and_use_existing_metrics() {
             .output()
             .unwrap()
             .stdout;
-        let kept = read(file);
-        assert!(
-            made == kept.as_bytes(),
-            "run: raftline generate {what} > {file}"
-        );
+        let kept = String::from_utf8(made).unwrap();
+        expect_file![in_repository(file)].assert_eq(&kept);
 
         // `raftline_peer=debug` names a module in a log filter, not a metric.
         for found in name.captures_iter(&kept.replace("raftline_peer=debug", "")) {
@@ -179,29 +193,26 @@ fn dev_cluster_serves_long_running_commands_and_survives_restarts() {
         )
     };
 
-    let typing = run(&ready, "produce a1 --report -p 0");
+    let typing = run(&ready, "produce a1 --report -p 0 -o json");
     writeln!(typing.child.stdin.as_ref().unwrap(), "first").unwrap();
-    typing.until("line 1 is stored");
+    typing.until(r#""line":1"#);
 
     let reading = run(&ready, "consume --regex a.");
     reading.until("first");
-    run(&ready, "produce a2 --template later").until("stored");
+    run(&ready, "produce a2 --template later -o json").until(r#""records":1"#);
     reading.until("later");
-    run(&ready, "topic delete a1").until("Deleted topic");
-    run(&ready, "produce a1 --template anew -p 0").until("stored");
+    run(&ready, "topic delete a1 -o json").until(r#""deleted":true"#);
+    run(&ready, "produce a1 --template anew -p 0 -o json").until(r#""records":1"#);
     reading.until("anew");
 
-    let watching = run(&ready, "cluster health --watch --timeout 1");
-    watching.until("Z healthy");
+    let watching = run(&ready, "cluster health --watch --timeout 1 -o json");
+    watching.until(r#""healthy":true"#);
     kill(2).unwrap();
-    watching.until("Z not healthy");
-    assert_eq!(
-        run(&ready, "cluster health --wait --timeout 60").until("healthy"),
-        "healthy"
-    );
+    watching.until(r#""healthy":false"#);
+    run(&ready, "cluster health --wait --timeout 60 -o json").until(r#""healthy":true"#);
 
     dev.until("restarted");
-    watching.until("Z healthy");
+    watching.until(r#""healthy":true"#);
 
     drop((typing, reading, watching, dev));
     let (again, _dev) = start();

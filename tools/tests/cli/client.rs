@@ -15,6 +15,7 @@ mod examples {
 }
 
 use crate::common::Broker;
+use crate::wording::assert_wording;
 use metrics::{Counter, Gauge, Histogram, Key, KeyName, Metadata, Recorder, SharedString, Unit};
 use raftline_client::*;
 use raftline_wait::eventually_async;
@@ -303,14 +304,12 @@ async fn offsets_of_a_deleted_topic_do_not_apply_to_the_recreated_one() {
         alone.next().await,
         Err(ConsumeError::TopicReplaced { .. })
     ));
+    let error = member.commit().await.unwrap_err();
     assert!(
-        member
-            .commit()
-            .await
-            .unwrap_err()
-            .to_string()
-            .contains("deleted and recreated")
+        matches!(error, raftline_client::CommitError::Failed(_)),
+        "{error:?}"
     );
+    assert_wording("commit to a recreated topic", &error.to_string());
     assert_eq!(
         timeout(TEST_TIMEOUT, member.next())
             .await

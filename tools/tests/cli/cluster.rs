@@ -1,6 +1,7 @@
 //! Tests sequences of everyday commands against a broker process.
 
-use crate::common::Broker;
+use crate::common::{Broker, line_with};
+use crate::wording::{assert_wording, without_numbers};
 use serde_json::Value;
 
 #[test]
@@ -81,10 +82,8 @@ fn records_are_found_by_offset_time_and_key() {
         b"",
     );
     let said = String::from_utf8_lossy(&to_come.stderr);
-    assert!(
-        to_come.status.success() && said.contains("no record at or after that time"),
-        "{said}"
-    );
+    assert!(to_come.status.success(), "{said}");
+    assert_wording("consume from a future time", &said);
 
     let partition = raftline_client::partition_of_key(b"a", 3).to_string();
     let of_partition = lines(&["-p", &partition, "-f", "%k%o %s\\n"]);
@@ -94,14 +93,20 @@ fn records_are_found_by_offset_time_and_key() {
         b"1\n"
     );
 
-    let error = broker.refused(&["consume", "t", "-p", &partition, "--from", "99"], b"");
-    assert!(error.contains("has no offset 99"), "{error}");
-
-    let error = broker.refused(&["consume", "t", "--from", "99999999", "--until-end"], b"");
-    assert!(
-        error.contains("has no offset 99999999") && error.contains("start within"),
-        "{error}"
+    let error = broker.failure(
+        &["consume", "t", "-p", &partition, "--from", "99"],
+        b"",
+        "offset_out_of_range",
     );
+    assert!(error.contains("99"), "{error}");
+
+    let error = broker.failure(
+        &["consume", "t", "--from", "99999999", "--until-end"],
+        b"",
+        "offset_out_of_range",
+    );
+    assert!(error.contains("99999999"), "{error}");
+    assert_wording("consume beyond every partition", &without_numbers(&error));
 
     let document = broker.ok(&["consume", "t", "-n", "4", "-o", "json"], b"");
     let values: Vec<Value> = document
@@ -130,7 +135,7 @@ fn topics_are_created_altered_and_deleted() {
         "retention.ms=60000",
     ];
     assert_eq!(broker.json(&create, b"")["partitions"], 2);
-    assert!(broker.refused(&create, b"").contains("already"));
+    broker.assert_fails(&create, b"", "topic_exists");
     assert_eq!(
         broker.json(&[&create[..], &["--if-not-exists"]].concat(), b"")["created"],
         false
@@ -142,11 +147,12 @@ fn topics_are_created_altered_and_deleted() {
         } else {
             "nosuch=1"
         };
-        let error = broker.refused(&["topic", "alter", "orders", flag, name], b"");
-        assert!(
-            error.contains("Unknown topic config name: nosuch") && error.contains(" retention.ms"),
-            "{error}"
+        let message = broker.assert_fails(
+            &["topic", "alter", "orders", flag, name],
+            b"",
+            "invalid_config",
         );
+        assert!(message.contains(" retention.ms"), "{message}");
     }
 
     broker.ok(
@@ -198,10 +204,10 @@ fn topics_are_created_altered_and_deleted() {
             .refused(&["topic", "create", "a/b"], b"")
             .contains("a/b")
     );
-    assert!(
-        broker
-            .refused(&["partition", "describe", "orders/7"], b"")
-            .contains("no partition 7")
+    broker.assert_fails(
+        &["partition", "describe", "orders/7"],
+        b"",
+        "unknown_partition",
     );
     assert_eq!(
         broker.json(&["partition", "describe", "orders/0"], b"")["replicas"][0]["role"],
@@ -238,18 +244,20 @@ fn topics_are_created_altered_and_deleted() {
         broker.json(&["cluster", "upgrade", "finalize"], b"")["feature_level"],
         level
     );
-    assert!(
-        broker
-            .refused(&["cluster", "upgrade", "finalize", "--to", "1"], b"")
-            .contains("cannot be downgraded")
+    let error = broker.failure(
+        &["cluster", "upgrade", "finalize", "--to", "1"],
+        b"",
+        "invalid_request",
     );
+    assert_wording("finalize to a lower level", &without_numbers(&error));
 
     let beyond = (level + 1).to_string();
-    assert!(
-        broker
-            .refused(&["cluster", "upgrade", "finalize", "--to", &beyond], b"")
-            .contains("Upgrade raftlined")
+    let error = broker.failure(
+        &["cluster", "upgrade", "finalize", "--to", &beyond],
+        b"",
+        "invalid_request",
     );
+    assert_wording("finalize to an unknown level", &without_numbers(&error));
 }
 
 #[test]
@@ -420,16 +428,13 @@ fn bench_generates_the_requested_load_and_reports_its_cost() {
         read.contains("key-2") && !read.contains("key-3") && read.contains("GET /shop"),
         "{read}"
     );
-    assert!(
-        broker
-            .refused(&["bench", "produce", "--size-max", "9"], b"")
-            .contains("less than --size 1024")
+    broker.assert_fails(
+        &["bench", "produce", "--size-max", "9"],
+        b"",
+        "invalid_argument",
     );
-    assert!(
-        broker
-            .refused(&["bench", "e2e", "--latency-log", "/dev/full"], b"")
-            .contains("cannot write /dev/full")
-    );
+    let message = broker.assert_fails(&["bench", "e2e", "--latency-log", "/dev/full"], b"", "io");
+    assert!(message.contains("/dev/full"), "{message}");
 }
 
 #[test]
@@ -462,9 +467,9 @@ fn consume_from_an_offset_that_only_some_partitions_have() {
             (Some(0), "0/18 0/19 "),
             "{more:?}: {said}"
         );
-        assert!(
-            said.contains("t/1 ends before offset 18: it has offsets 0 up to 5"),
-            "{more:?}: {said}"
+        assert_wording(
+            "consume from an offset that one partition lacks",
+            &line_with(&said, "t/1"),
         );
     }
 
@@ -475,15 +480,15 @@ fn consume_from_an_offset_that_only_some_partitions_have() {
         "nothing yet, and no mistake: {said}"
     );
 
-    let (code, _, said) = from("21", &["--until-end"]);
-    assert!(
-        code == Some(1) && said.contains("has no offset 21: it has offsets 0 up to 20"),
-        "{said}"
+    broker.assert_fails(
+        &["consume", "t", "--from", "21", "--until-end"],
+        b"",
+        "offset_out_of_range",
     );
 
-    let (code, _, said) = from("21", &["--until-end", "-g", "h"]);
-    assert!(
-        code == Some(1) && said.contains("has no offset 21"),
-        "{said}"
+    broker.assert_fails(
+        &["consume", "t", "--from", "21", "--until-end", "-g", "h"],
+        b"",
+        "offset_out_of_range",
     );
 }

@@ -1,6 +1,7 @@
 //! Tests the commands that grow and shrink a cluster.
 
 use crate::common::Broker;
+use crate::wording::{assert_wording, without_numbers};
 use serde_json::{Value, json};
 
 /// Returns the number of replicas on each of brokers 1 to 3, according to `partition list`.
@@ -26,8 +27,11 @@ fn add_drain_and_replication_changes_move_replicas() {
     let lines: String = (0..600).map(|number| format!("{number}\n")).collect();
     first.ok(&["produce", "t"], lines.as_bytes());
 
-    let alone = first.refused(&["topic", "alter", "t", "--replication", "2"], b"");
-    assert!(alone.contains("there are only 1"), "{alone}");
+    first.assert_fails(
+        &["topic", "alter", "t", "--replication", "2"],
+        b"",
+        "not_enough_brokers",
+    );
 
     let second = Broker::join(&first, 2);
     assert_eq!(held(&first), [6, 0, 0]);
@@ -38,10 +42,9 @@ fn add_drain_and_replication_changes_move_replicas() {
         (Some(3), &json!(true))
     );
     assert_eq!(held(&second), [3, 3, 0]);
-    assert!(
-        second
-            .text(&["cluster", "add", "2"], b"")
-            .contains("Nothing to move: broker 2 has its fair share")
+    assert_wording(
+        "add without moves",
+        &second.text(&["cluster", "add", "2"], b""),
     );
 
     second.ok(&["topic", "alter", "t", "--replication", "2"], b"");
@@ -54,24 +57,18 @@ fn add_drain_and_replication_changes_move_replicas() {
     );
 
     for _ in 0..2 {
-        assert!(
-            second
-                .text(&["cluster", "snapshot"], b"")
-                .contains("Took a snapshot")
+        assert_wording(
+            "snapshot",
+            &without_numbers(&second.text(&["cluster", "snapshot"], b"")),
         );
     }
 
     let third = Broker::join(&second, 3);
-    assert!(
-        third
-            .text(&["cluster", "drain", "2"], b"")
-            .contains("broker 2 has no partition replicas")
-    );
+    assert_eq!(third.json(&["cluster", "drain", "2"], b"")["done"], true);
     assert_eq!(held(&third), [6, 0, 6]);
-    assert!(
-        third
-            .text(&["cluster", "cancel", "2"], b"")
-            .contains("no replicas are moving")
+    assert_eq!(
+        third.json(&["cluster", "cancel", "2"], b"")["taken_back"],
+        json!([])
     );
 
     let mut read: Vec<u32> = third
@@ -82,8 +79,8 @@ fn add_drain_and_replication_changes_move_replicas() {
     read.sort_unstable();
     assert!(read.into_iter().eq(0..600), "all is there, once");
 
-    let unknown = first.refused(&["cluster", "drain", "9"], b"");
-    assert!(unknown.contains("its brokers are 1,2,3"), "{unknown}");
+    let message = first.assert_fails(&["cluster", "drain", "9"], b"", "unknown_broker");
+    assert!(message.contains("1,2,3"), "{message}");
 
     let told: Value = first.json(&["cluster", "status"], b"");
     assert_eq!(told["healthy"], true, "{told}");

@@ -2,6 +2,7 @@
 
 pub mod three;
 
+use crate::wording::assert_wording;
 use raftline_proto::ids::NodeId;
 use raftline_tests::cluster::Cluster;
 use raftline_wait::eventually;
@@ -163,13 +164,19 @@ impl Broker {
         log
     }
 
-    /// Waits until `cluster health` reports a problem that contains the text `named`, and returns the command's output.
-    pub fn unhealthy(&self, named: &str) -> String {
-        eventually_contains(named, || {
-            let output = self.run(&["cluster", "health"], b"");
-            let report = String::from_utf8_lossy(&output.stdout).into_owned();
-            assert_eq!(output.status.code(), Some(10), "{report}");
-            report
+    /// Waits until `cluster health` reports a problem with this code, and returns the problem.
+    pub fn until_problem(&self, code: &str) -> Value {
+        eventually(code, || {
+            let output = self.run(&["cluster", "health", "-o", "json"], b"");
+            assert_eq!(output.status.code(), Some(10), "{output:?}");
+
+            let health: Value = serde_json::from_slice(&output.stdout).expect("one JSON document");
+            let problems = health["problem_details"].as_array().expect("a list");
+            problems
+                .iter()
+                .find(|problem| problem["code"] == code)
+                .cloned()
+                .ok_or(output)
         })
     }
 
@@ -216,6 +223,27 @@ impl Broker {
         String::from_utf8_lossy(&output.stderr).into_owned()
     }
 
+    /// Runs a command, asserts that it fails with the error `code`, and returns the message.
+    #[track_caller]
+    pub fn failure(&self, args: &[&str], stdin: &[u8], code: &str) -> String {
+        let stderr = self.refused(&[&["-o", "json"], args].concat(), stdin);
+        error_message(&stderr, code)
+    }
+
+    /// Works like [`Broker::failure`], and also compares the message with its snapshot.
+    #[track_caller]
+    pub fn assert_fails(&self, args: &[&str], stdin: &[u8], code: &str) -> String {
+        let message = self.failure(args, stdin, code);
+
+        let mut title = format!("{code}: {}", args.join(" ").escape_debug());
+        if !stdin.is_empty() {
+            title = format!("{title} < {}", stdin.escape_ascii());
+        }
+        assert_wording(&title, &message);
+
+        message
+    }
+
     /// Returns the temporary directory. The broker's data directory is `data` inside it.
     pub fn data(&self) -> &Path {
         &self.folder
@@ -237,6 +265,29 @@ impl Broker {
             .arg(self.folder.join("data"));
         command
     }
+}
+
+/// Asserts that the stderr of a command with `-o json` ends with the error `code`, and returns the message.
+#[track_caller]
+pub fn error_message(stderr: &str, code: &str) -> String {
+    let error = error_of(stderr);
+    assert_eq!(error["code"], code, "{stderr}");
+    error["message"].as_str().expect("a message").to_owned()
+}
+
+/// Returns the error object that ends the stderr of a command with `-o json`, or null.
+pub fn error_of(stderr: &str) -> Value {
+    let last = stderr.lines().last().unwrap_or_default();
+    last.parse::<Value>().unwrap_or_default()["error"].clone()
+}
+
+/// Returns the first line of `text` that contains `part`.
+#[track_caller]
+pub fn line_with(text: &str, part: &str) -> String {
+    text.lines()
+        .find(|line| line.contains(part))
+        .expect(text)
+        .to_owned()
 }
 
 /// Polls `probe` until its output contains `text`, and returns that output.

@@ -1,5 +1,6 @@
 //! Tests the offline log commands on a compacted log.
 
+use crate::wording::assert_wording;
 use raftline_proto::batch::{Builder, Codec, stamped};
 use raftline_proto::entry::{EntryHeader, EntryKind};
 use raftline_proto::ids::{EntryId, GroupId, Index, Offset, Position, Term};
@@ -128,18 +129,7 @@ fn compacted_log_is_dumped_verified_and_compared() {
 
     let path = compacted.to_str().expect("text");
     let dump = raftline(&["log", "dump", path, "--records"]);
-    assert!(
-        dump.contains("entry 1 of term 1: placeholder for a removed entry that held no records\n"),
-        "{dump}"
-    );
-    assert!(
-        dump.contains("entry 2 of term 1: offsets 0 to 1 dropped by topic compaction\n"),
-        "{dump}"
-    );
-    assert!(
-        dump.contains("entry 3 of term 1: offsets 2 to 3 with 1 records left after compaction"),
-        "{dump}"
-    );
+    assert_wording("log dump --records", &dump);
 
     let json = raftline(&["log", "dump", path, "-o", "json"]);
     assert!(
@@ -150,8 +140,7 @@ fn compacted_log_is_dumped_verified_and_compared() {
     );
 
     let segments = raftline(&["log", "dump", path, "--segments"]);
-    assert!(
-        segments.contains("compacted up to Raft index 9"),
-        "{segments}"
-    );
+    // The columns' widths depend on the length of the path.
+    let words: Vec<_> = segments.split_whitespace().collect();
+    assert_wording("log dump --segments", &words.join(" "));
 }

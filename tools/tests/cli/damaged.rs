@@ -2,6 +2,7 @@
 //! partition's directory or the whole data directory.
 
 use crate::common::Broker;
+use crate::wording::{assert_wording, without_numbers};
 use raftline_tools::log::diff::compare_all;
 use raftline_tools::log::location::find;
 use raftline_tools::log::verify::{LogCheck, check};
@@ -59,6 +60,14 @@ fn copy(from: &Path, to: &Path) {
             std::fs::copy(entry.path(), to).expect("copied");
         }
     }
+}
+
+/// Returns the output of `log verify` without numbers and column padding.
+fn verdict(text: &str) -> String {
+    without_numbers(text)
+        .split_whitespace()
+        .collect::<Vec<_>>()
+        .join(" ")
 }
 
 fn verify(path: &Path) -> (Option<i32>, String) {
@@ -133,16 +142,15 @@ fn log_without_its_state_file_is_not_reported_as_intact() {
     copy(&dir, &apart);
 
     let (code, text) = verify(&apart);
-    assert!(
-        code == Some(0) && text.contains("entries missing at the end cannot be detected"),
-        "{code:?} {text}"
-    );
+    assert_eq!(code, Some(0), "{text}");
+    assert_wording("verify without a state file", &verdict(&text));
 
     damage(&apart);
     let (code, text) = verify(&apart);
-    assert!(
-        code == Some(1) && text.contains("UNKNOWN") && text.contains("`state` file"),
-        "{code:?} {text}"
+    assert_eq!(code, Some(1), "{text}");
+    assert_wording(
+        "verify of a damaged log without a state file",
+        &verdict(&text),
     );
 }
 
@@ -198,9 +206,6 @@ fn logs_of_different_groups_are_not_compared() {
     let error = compare_all(&[dir.clone(), coordinator])
         .expect_err("nothing to compare")
         .to_string();
-    assert!(
-        error.contains("cannot compare different logs") && error.contains("Raft group 0"),
-        "{error}"
-    );
+    assert_wording("diff of different groups", &error);
     assert!(compare_all(&[dir]).is_ok());
 }

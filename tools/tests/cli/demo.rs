@@ -1,5 +1,7 @@
 //! Runs a short `raftline demo`, which checks the README's durability claim.
 
+use crate::common::line_with;
+use crate::wording::assert_wording;
 use serde_json::Value;
 use std::io::Write;
 use std::process::Command;
@@ -58,12 +60,10 @@ fn keeping_the_data_does_not_change_the_verdict() {
         "{}",
         String::from_utf8_lossy(&output.stderr)
     );
+    assert!(!report.contains("BROKEN"), "{report}");
+    assert_wording("verdict", &line_with(&report, "Verdict"));
     assert!(
-        report.contains("Verdict: everything") && !report.contains("BROKEN"),
-        "{report}"
-    );
-    assert!(
-        report.contains(&format!("kept in {}", folder.path().display())),
+        report.contains(folder.path().to_str().expect("UTF-8")),
         "{report}"
     );
 }

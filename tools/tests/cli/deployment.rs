@@ -1,11 +1,13 @@
 //! Tests what orchestrators rely on: one configuration for every broker, `cluster scale`, rejoining after a removal, and
 //! `user import`.
 
-use crate::common::{Broker, RAFTLINE, eventually_contains};
+use crate::common::{Broker, RAFTLINE, error_message, eventually_contains};
+use crate::wording::assert_wording;
 use raftline_proto::ids::NodeId;
 use raftline_proto::time::Timestamp;
 use raftline_security::dev::Authority;
 use raftline_tests::cluster::Cluster;
+use raftline_tests::event;
 use serde_json::{Value, json};
 use std::os::unix::fs::PermissionsExt;
 use std::process::{Command, Output};
@@ -76,10 +78,14 @@ impl Deployment {
         serde_json::from_slice(&output.stdout).unwrap()
     }
 
-    fn error(&self, line: &str) -> String {
-        let output = self.run(line);
+    #[track_caller]
+    fn assert_fails(&self, line: &str, code: &str) {
+        let output = self.run(&format!("{line} -o json"));
         assert_eq!(output.status.code(), Some(1), "{line}: {output:?}");
-        String::from_utf8(output.stderr).unwrap()
+        assert_wording(
+            line,
+            &error_message(&String::from_utf8_lossy(&output.stderr), code),
+        );
     }
 
     /// Returns one field of every broker in `cluster nodes`.
@@ -119,11 +125,7 @@ fn a_cluster_grows_shrinks_and_grows_again_on_the_old_directories() {
 
     cluster.json("topic create t --partitions 6");
     cluster.json("produce t --template x --count 60");
-    assert!(
-        cluster
-            .error("cluster scale 3 --timeout 2")
-            .contains("these brokers are not up: 2,3")
-    );
+    cluster.assert_fails("cluster scale 3 --timeout 2", "broker_down");
 
     cluster.start(2);
     cluster.start(3);
@@ -137,11 +139,7 @@ fn a_cluster_grows_shrinks_and_grows_again_on_the_old_directories() {
     );
 
     cluster.json("topic create wide --partitions 1 --replication 3");
-    assert!(
-        cluster
-            .error("cluster scale 1 --remove-only")
-            .contains("no broker was removed")
-    );
+    cluster.assert_fails("cluster scale 1 --remove-only", "not_enough_brokers");
     assert_eq!(cluster.nodes("cordoned"), json!([false, false, false]));
 
     cluster.json("topic delete wide");
@@ -154,7 +152,7 @@ fn a_cluster_grows_shrinks_and_grows_again_on_the_old_directories() {
         json!([2, 3])
     );
 
-    eventually_contains("waits to be stopped", || cluster.log(2));
+    eventually_contains(&event("awaiting_stop"), || cluster.log(2));
     cluster.stop(2);
     assert_eq!(
         (cluster.nodes("node"), cluster.renamed_directories()),
@@ -235,19 +233,18 @@ fn users_are_imported_from_a_directory() {
     };
 
     write(".hidden", "skipped");
-    assert!(broker.refused(&import, b"").contains("has no files"));
+    broker.assert_fails(&import, b"", "invalid_input");
     write("ann", "pencil\n");
     write("bob", "");
-    assert!(
-        broker
-            .refused(&import, b"")
-            .contains("bob: the file is empty")
+    assert_wording(
+        "import of an empty password",
+        &broker.failure(&import, b"", "invalid_input"),
     );
     assert_eq!(broker.json(&["user", "list"], b""), json!([]));
 
     write("bob", "eraser");
     for _ in 0..2 {
-        assert_eq!(broker.text(&import, b""), "Imported users: ann, bob\n");
+        assert_wording("user import", &broker.text(&import, b""));
     }
 
     assert_eq!(

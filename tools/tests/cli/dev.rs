@@ -1,6 +1,7 @@
 //! Tests `raftlined --dev`: it prints a banner, the suggested commands work unchanged, and it logs nothing.
 
 use crate::common::RAFTLINE;
+use crate::wording::{assert_wording, without_numbers};
 use raftline_proto::ids::NodeId;
 use raftline_tests::cluster::Cluster;
 use std::io::{BufRead, BufReader};
@@ -40,10 +41,11 @@ fn dev_broker_prints_a_banner_whose_commands_work() {
 
     let kafka =
         std::fs::read_to_string(cluster.root().join("data/kafka.addr")).expect("it listens");
-    assert!(
-        greeting.iter().any(|line| line.contains("is ready")),
-        "{greeting:?}"
-    );
+    let headline = greeting
+        .iter()
+        .find(|line| !line.is_empty())
+        .expect("a banner");
+    assert_wording("headline", &without_numbers(headline));
     assert!(
         greeting
             .iter()

@@ -2,6 +2,7 @@
 
 use crate::common::three::ThreeBrokers;
 use crate::common::{Broker, eventually_contains};
+use raftline_tests::event;
 use serde_json::{Value, json};
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
@@ -42,11 +43,7 @@ fn a_client_is_listed_until_it_disconnects() {
     let text = broker.text(&words("cluster clients"), b"");
     assert!(text.contains("billing?") && text.contains("grpc"), "{text}");
     assert_eq!(list("--user ann"), json!([]));
-    assert!(
-        broker
-            .refused(&words("cluster clients --broker 9"), b"")
-            .contains("no broker 9")
-    );
+    broker.assert_fails(&words("cluster clients --broker 9"), b"", "unknown_broker");
 
     drop(kafka);
     eventually_contains("[]", || list("--client-id bill").to_string());
@@ -58,7 +55,7 @@ fn the_log_level_changes_at_run_time() {
     let level =
         |flags: &str| broker.json(&words(format!("cluster log-level {flags}").trim_end()), b"");
     let is_logged = || {
-        let count = || broker.log().matches("trusted again").count();
+        let count = || broker.log().matches(&event("clock_trusted")).count();
         let before = count();
         broker.ok(&words("cluster trust-clock 1"), b"");
         count() > before
@@ -71,12 +68,7 @@ fn the_log_level_changes_at_run_time() {
     assert!(is_logged());
 
     for invalid in ["inof", "", "debug,", "a=loud", "info\nforged"] {
-        assert!(
-            broker
-                .refused(&["cluster", "log-level", invalid], b"")
-                .contains("not valid"),
-            "{invalid}"
-        );
+        broker.assert_fails(&["cluster", "log-level", invalid], b"", "invalid_request");
     }
 
     assert_eq!(level("")[0]["level"], "info");

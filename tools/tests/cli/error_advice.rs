@@ -1,6 +1,7 @@
 //! Follows the advice in the broker's messages literally, and checks that it works.
 
 use crate::common::Broker;
+use crate::wording::{assert_wording, without_numbers};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
@@ -26,12 +27,9 @@ fn assert_intact(broker: &mut Broker, more: &[&str]) {
     broker.kill();
 }
 
-/// Asserts that the broker fails to start, with a message that contains everything in `named`.
-fn assert_start_fails(broker: &Broker, named: &[&str]) {
-    let log = broker.refuses_to_start();
-    for what in named {
-        assert!(log.contains(what), "{log} should name `{what}`");
-    }
+/// Asserts that the broker refuses to start, and compares its advice with the snapshot `title`.
+fn assert_start_fails(broker: &Broker, title: &str) {
+    assert_wording(title, &without_numbers(&broker.refuses_to_start()));
 }
 
 fn back_up(file: &Path) -> PathBuf {
@@ -47,20 +45,14 @@ fn restored_identity_file_can_be_adopted() {
     let kept = broker.data().join("identity.kept");
     std::fs::copy(&file, &kept).expect("copied");
     std::fs::remove_file(&file).expect("there");
-    assert_start_fails(
-        &broker,
-        &["no identity file", "restore the file `identity`"],
-    );
+    assert_start_fails(&broker, "missing identity file");
 
     std::fs::write(&file, b"nonsense").expect("written");
-    assert_start_fails(
-        &broker,
-        &["is damaged", "after this broker's last successful start"],
-    );
+    assert_start_fails(&broker, "corrupt identity file");
 
     std::fs::remove_file(&file).expect("there");
     std::fs::copy(&kept, &file).expect("copied");
-    assert_start_fails(&broker, &["is a copy", "--adopt-copy"]);
+    assert_start_fails(&broker, "copied identity file");
     assert_intact(&mut broker, &["--adopt-copy"]);
     assert_intact(&mut broker, &[]);
 }
@@ -71,12 +63,12 @@ fn restored_state_file_lets_the_broker_start() {
     let file = broker.data().join("data/shard-0/state");
     let kept = back_up(&file);
     std::fs::remove_file(&file).expect("there");
-    assert_start_fails(&broker, &["is missing", "restore the file"]);
+    assert_start_fails(&broker, "missing state file");
 
     let mut bytes = std::fs::read(&kept).expect("readable");
     bytes.truncate(bytes.len() / 2 - 1);
     std::fs::write(&file, bytes).expect("written");
-    assert_start_fails(&broker, &["the file was shortened", "restore the file"]);
+    assert_start_fails(&broker, "truncated state file");
 
     std::fs::rename(&kept, &file).expect("renamed");
     assert_intact(&mut broker, &[]);
@@ -101,11 +93,10 @@ fn restored_segment_reopens_the_replica() {
     std::fs::write(&file, bytes).expect("written");
     broker.start_no_wait(&[]);
 
-    let health = broker.unhealthy("took its replica of t/0 offline");
-    assert!(
-        health.contains("restore an intact copy of the log, and restart"),
-        "{health}"
-    );
+    let problem = broker.until_problem("replica_offline");
+    assert_eq!(problem["topic"], "t");
+    assert_eq!(problem["partition"], 0);
+    assert_wording("corrupt segment", problem["message"].as_str().unwrap());
 
     broker.kill();
     std::fs::rename(&kept, &file).expect("renamed");

@@ -141,16 +141,8 @@ fn group_can_be_reset_and_deleted_only_without_members() {
     );
 
     let to_earliest = ["group", "reset", "g", "--topic", "t", "--to-earliest"];
-    let refused = broker.refused(&to_earliest, b"");
-    assert!(
-        refused.contains("has members") && refused.contains("stop its consumers"),
-        "{refused}"
-    );
-    assert!(
-        broker
-            .refused(&["group", "delete", "g"], b"")
-            .contains("has members")
-    );
+    broker.assert_fails(&to_earliest, b"", "group_not_empty");
+    broker.assert_fails(&["group", "delete", "g"], b"", "group_not_empty");
 
     let of_topic = ["group", "delete", "g", "--topic", "t"];
     assert_eq!(
@@ -212,21 +204,20 @@ fn group_can_be_reset_and_deleted_only_without_members() {
     broker.ok(&["group", "reset", "g", "--topic", "t", "--to-latest"], b"");
     assert_eq!(printed(&broker.ok(&until_end, b"")).len(), 0);
 
-    let beyond = broker.refused(
+    broker.assert_fails(
         &["group", "reset", "g", "--topic", "t", "--to-offset", "11"],
         b"",
+        "offset_out_of_range",
     );
-    assert!(beyond.contains("from 0 through 10"), "{beyond}");
 
-    let nowhere = broker.refused(&["group", "reset", "g", "--topic", "u", "--to-latest"], b"");
-    assert!(nowhere.contains("topic `u` does not exist"), "{nowhere}");
+    broker.assert_fails(
+        &["group", "reset", "g", "--topic", "u", "--to-latest"],
+        b"",
+        "unknown_topic",
+    );
 
     assert_eq!(broker.json(&of_topic, b"")["partitions"], 2);
-    assert!(
-        broker
-            .refused(&of_topic, b"")
-            .contains("no offsets in topic `t`")
-    );
+    broker.assert_fails(&of_topic, b"", "not_found");
 
     broker.ok(&["group", "delete", "g"], b"");
     for command in [
@@ -235,11 +226,8 @@ fn group_can_be_reset_and_deleted_only_without_members() {
         &of_topic,
         &to_earliest,
     ] {
-        let unknown = broker.refused(command, b"");
-        assert!(
-            unknown.contains("no consumer group `g`") && unknown.contains("group list"),
-            "{unknown}"
-        );
+        let message = broker.assert_fails(command, b"", "group_not_found");
+        assert!(message.contains("group list"), "{message}");
     }
 
     assert!(broker.refused(&to_earliest, b"").contains("--new"));

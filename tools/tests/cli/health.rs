@@ -1,9 +1,12 @@
 //! Tests `cluster health` and the brokers' diagnostic logs on three brokers. Each problem must be reported once, and
 //! must name its topic and partition.
 
+use crate::common::error_message;
 use crate::common::three::ThreeBrokers;
+use crate::wording::assert_wording;
+use raftline_tests::event;
 use raftline_wait::eventually;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 /// The topic's partition count. It is large enough for the test to notice if a broker logs one line per partition.
 const PARTITIONS: usize = 36;
@@ -17,24 +20,31 @@ fn broker_failure_logs_a_few_lines_and_health_reports_its_effects() {
     three.kill(3);
 
     // Each leader reports its own partitions, at its own pace.
-    three.until_named(
+    let problems = three.until_problems(
         &[
-            "broker 3 does not answer",
-            "broker 3 is not in sync in t/0, t/1, t/2 and 33 more",
+            json!({ "code": "broker_down", "broker": 3 }),
+            json!({ "code": "out_of_sync", "broker": 3, "count": PARTITIONS }),
         ],
         &[],
+    );
+    assert!(
+        problems[1].contains("t/0, t/1, t/2") && problems[1].contains("33"),
+        "{problems:?}"
     );
     assert_eq!(three.under_replicated(), PARTITIONS);
 
     eventually("a log line about the new leaders", || {
-        three.log(1)[before..].contains("leaders changed")
+        three.log(1)[before..].contains(&event("leaders_changed"))
     });
 
     let log = three.log(1)[before..].to_owned();
     let lines = |what: &str| log.lines().filter(|line| line.contains(what)).count();
     assert_eq!(lines("WARN") + lines("ERROR"), 1, "{log}");
-    assert_eq!(lines("broker 3 is down"), 1, "{log}");
-    assert!(lines("leaders changed") <= 3 && lines(" t/") >= 1, "{log}");
+    assert_eq!(lines(&format!("{} peer=3", event("peer_down"))), 1, "{log}");
+    assert!(
+        lines(&event("leaders_changed")) <= 3 && lines(" t/") >= 1,
+        "{log}"
+    );
     assert!(
         log.lines().count() <= 8,
         "not a line for each partition: {log}"
@@ -52,7 +62,7 @@ fn broker_failure_logs_a_few_lines_and_health_reports_its_effects() {
     three.kill(3);
     three.start_one(3, &[]);
 
-    let said = |log: &str| log.matches("cannot be reached").count();
+    let said = |log: &str| log.matches(&event("peer_unreachable")).count();
     eventually("a log line about each peer", || {
         said(&three.log(3)[before..]) >= 2
     });
@@ -90,10 +100,10 @@ fn health_reports_each_problem_of_a_broker() {
     three.start_one(2, &["--disk-reserve", "1024TiB"]);
 
     // A broker with a full disk transfers its leaderships. Any resulting imbalance is only a warning.
-    three.until_named(
+    three.until_problems(
         &[
-            "broker 2 took its replica of t/4 offline",
-            "it rejects produce requests",
+            json!({ "code": "replica_offline", "broker": 2, "topic": "t", "partition": 4 }),
+            json!({ "code": "disk_full", "broker": 2 }),
         ],
         &[],
     );
@@ -107,11 +117,11 @@ fn health_reports_each_problem_of_a_broker() {
         three.log(2)
     );
 
-    let refused = three.text(&["partition", "transfer", "t/4", "--to", "2"]);
-    assert!(
-        refused.contains("broker 2 cannot lead t/4, because its replica is offline"),
-        "{refused}"
-    );
+    let printed = three.text(&["partition", "transfer", "t/4", "--to", "2", "-o", "json"]);
+    let message = error_message(&printed, "invalid_request");
+    // The cause follows the suggested command only if the answering broker knows it.
+    let (refusal, _) = message.split_once("`raftline").expect(&message);
+    assert_wording("transfer to an offline replica", refusal);
 
     // Leave one free file descriptor, which the health request's connection takes.
     let pid = three.pid(1);
@@ -132,19 +142,21 @@ fn health_reports_each_problem_of_a_broker() {
     );
 
     let others = [
-        "produce requests",
-        "does not",
-        "cannot reach",
-        "cannot vote",
-        "is stalled",
-        "not in sync",
-        "rejected connections",
-    ];
+        "disk_full",
+        "disk_low",
+        "broker_down",
+        "peer_unreachable",
+        "replica_joining",
+        "shard_stalled",
+        "out_of_sync",
+        "connection_limit",
+    ]
+    .map(|code| json!({ "code": code }));
 
-    three.until_named(
+    three.until_problems(
         &[
-            "broker 2 took its replica of t/4 offline",
-            "descriptors open",
+            json!({ "code": "replica_offline", "broker": 2, "topic": "t", "partition": 4 }),
+            json!({ "code": "file_descriptors_low" }),
         ],
         &others,
     );
@@ -161,16 +173,15 @@ fn health_reports_each_problem_of_a_broker() {
     ]);
 
     let waits = |log: &str| {
-        log.contains("logs cannot be opened because no file descriptor")
-            || log.contains("failed to append to the log")
+        log.contains(&event("log_open_delayed")) || log.contains(&event("log_append_failed"))
     };
     eventually("a log to wait for a descriptor", || waits(&three.log(1)));
 
     limit(own.maximum);
-    three.until_named(
+    three.until_problems(
         &[
-            "broker 2 took its replica of t/4 offline",
-            "broker 1: partitions had to wait for a free file descriptor",
+            json!({ "code": "replica_offline", "broker": 2, "topic": "t", "partition": 4 }),
+            json!({ "code": "file_descriptors_exhausted", "broker": 1 }),
         ],
         &others,
     );
@@ -194,10 +205,8 @@ fn health_warns_if_one_broker_leads_all_partitions() {
         (Some(0), &Value::Bool(true)),
         "{health}"
     );
-    assert!(
-        health["warnings"][0]
-            .as_str()
-            .is_some_and(|text| text.contains("leads all 36")),
-        "{health}"
-    );
+
+    let warning = &health["warning_details"][0];
+    assert_eq!(warning["code"], "uneven_leaders", "{health}");
+    assert_eq!(warning["count"], PARTITIONS, "{health}");
 }

@@ -4,6 +4,7 @@
 use crate::common::eventually_contains;
 use crate::common::three::ThreeBrokers;
 use raftline_storage::{Overlay, RealDisk};
+use raftline_tests::event;
 use std::fs::File;
 use std::io::Write;
 use std::os::unix::fs::FileExt;
@@ -108,7 +109,7 @@ fn records_only_in_journals_are_verified_restored_and_served() {
     }
     cluster.until_healthy();
     assert_eq!(cluster.numbers(), (0..written).collect::<Vec<_>>());
-    assert!((1..=3).all(|node| !cluster.log(node).contains("replica closed")));
+    assert!((1..=3).all(|node| !cluster.log(node).contains(&event("replica_closed"))));
 }
 
 #[test]
@@ -122,7 +123,7 @@ fn killed_brokers_restart_with_a_different_shard_count() {
         cluster.kill(node);
         lose_unsynced(&cluster.data_dir(node));
         cluster.start_one(node, &["--shards", "3"]);
-        eventually_contains("the number of shards has changed", || cluster.log(node));
+        eventually_contains(&event("shard_count_changed"), || cluster.log(node));
         cluster.until_healthy();
         assert!(cluster.data_dir(node).join("shard-2/state").exists());
     }
@@ -151,7 +152,8 @@ fn killed_brokers_restart_with_a_different_shard_count() {
     for node in 1..=3 {
         let log = cluster.log(node);
         assert!(
-            !log.contains("replica closed") && !log.contains("Rebuilding the file"),
+            !log.contains(&event("replica_closed"))
+                && !log.contains(&event("raft_state_rebuilding")),
             "{log}"
         );
         assert!(!cluster.data_dir(node).join("shard-2").exists());
@@ -161,11 +163,11 @@ fn killed_brokers_restart_with_a_different_shard_count() {
     cluster.kill(1);
     std::fs::remove_file(dir.join("shard-0/state")).expect("removed");
     cluster.start_one(1, &["--shards", "1"]);
-    eventually_contains("rebuilt a lost Raft state file", || cluster.log(1));
+    eventually_contains(&event("raft_state_rebuilt"), || cluster.log(1));
     eventually_contains("3", || {
         cluster
             .log(1)
-            .matches("the number of shards has changed")
+            .matches(&event("shard_count_changed"))
             .count()
             .to_string()
     });

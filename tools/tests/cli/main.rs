@@ -34,3 +34,4 @@ mod terminal;
 mod timeouts;
 mod topic_commands;
 mod transactions;
+mod wording;

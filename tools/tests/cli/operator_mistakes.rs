@@ -1,10 +1,13 @@
 //! Tests operator mistakes. A command or broker start that would destroy healthy data must be rejected, or must verify
 //! the data first.
 
-use crate::common::eventually_contains;
 use crate::common::three::ThreeBrokers;
+use crate::common::{error_message, eventually_contains};
+use crate::wording::{assert_wording, until_wording, without_numbers};
 use raftline_client::descriptions::PartitionRecovery;
 use raftline_client::{Client, ClientConfig};
+use raftline_tests::event;
+use serde_json::json;
 use std::os::unix::fs::FileExt;
 use std::process::Command;
 
@@ -14,9 +17,7 @@ use std::process::Command;
 fn controller_refuses_to_empty_a_partition_with_a_live_replica() {
     let mut three = ThreeBrokers::start(1);
     three.write("t", "1\n2\n");
-    eventually_contains(" now", || {
-        three.text(&["partition", "move", "t/0", "--replicas", "1,2"])
-    });
+    three.until_done(&["partition", "move", "t/0", "--replicas", "1,2"]);
 
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
     let client = Client::connect([three.addresses[2].clone()], ClientConfig::default());
@@ -40,13 +41,15 @@ fn controller_refuses_to_empty_a_partition_with_a_live_replica() {
             .expect_err("the records would be lost")
             .to_string()
     };
-    eventually_contains("because it has a leader", refusal);
+    until_wording("recovery of a partition with a leader", || {
+        without_numbers(&refusal())
+    });
 
     // Without a leader, the one reachable copy still blocks the request.
     three.kill(2);
     three.kill(1);
     three.start_one(1, &[]);
-    eventually_contains("broker 1 has a more complete copy", refusal);
+    until_wording("recovery beside a more complete copy", refusal);
     three.start_one(2, &[]);
     three.until_healthy();
     assert_eq!(three.numbers(), [1, 2]);
@@ -64,9 +67,7 @@ fn with_a_flipped_bit(at: u64) -> ThreeBrokers {
     );
 
     // Node 1 must not read its log for a client or a follower, which would find the corruption.
-    eventually_contains("led by broker 2", || {
-        three.text(&["partition", "transfer", "t/0", "--to", "2"])
-    });
+    three.until_ok(&["partition", "transfer", "t/0", "--to", "2"]);
 
     for hundred in 0..20 {
         three.write(
@@ -96,28 +97,31 @@ fn the_remaining_copy_is_repaired_before_the_others_are_deleted() {
     // In a record, and in the segment's header.
     for at in [300_000, 20] {
         let three = with_a_flipped_bit(at);
-        eventually_contains(" now", || {
-            three.text(&["partition", "move", "t/0", "--replicas", "1"])
-        });
+        three.until_done(&["partition", "move", "t/0", "--replicas", "1"]);
         three.until_healthy();
         assert_eq!(three.numbers(), (0..2000).collect::<Vec<_>>(), "byte {at}");
-        assert!(three.log(1).contains("replica closed"), "{}", three.log(1));
+        assert!(
+            three.log(1).contains(&event("replica_closed")),
+            "{}",
+            three.log(1)
+        );
     }
 }
 
 #[test]
 fn move_to_an_unrepairable_copy_stalls_and_keeps_the_other() {
     let mut three = ThreeBrokers::start(1);
-    eventually_contains(" now", || {
-        three.text(&["partition", "move", "t/0", "--replicas", "1,2"])
-    });
+    three.until_done(&["partition", "move", "t/0", "--replicas", "1,2"]);
     three.write("t", "1\n2\n");
     three.kill(1);
 
     // A log that is gone cannot be repaired by range, and one of two replicas cannot be rebuilt.
     std::fs::remove_dir_all(three.data_dir(1).join("groups/1")).expect("removed");
     three.start_one(1, &[]);
-    three.until_named(&["t/0 has no leader"], &["t/0"]);
+    three.until_problems(
+        &[json!({ "code": "no_leader", "topic": "t", "partition": 0 })],
+        &[json!("t/0")],
+    );
     assert_eq!(
         three
             .run(&["topic", "alter", "t", "--replication", "1", "--no-wait"])
@@ -125,15 +129,11 @@ fn move_to_an_unrepairable_copy_stalls_and_keeps_the_other() {
         Some(0)
     );
 
-    let repeated = three.text(&["topic", "alter", "t", "--replication", "1"]);
-    assert!(
-        repeated.contains("is stalled") && repeated.contains("on broker 1 is offline"),
-        "{repeated}"
-    );
+    let repeated = three.text(&["topic", "alter", "t", "--replication", "1", "-o", "json"]);
+    let message = error_message(&repeated, "no_leader");
+    assert_wording("stalled move", message.lines().next().unwrap());
 
-    eventually_contains("recovered: 1 of 1", || {
-        three.typing(&["partition", "recover", "t/0"], "accept data loss")
-    });
+    three.recover_one(&["partition", "recover", "t/0"]);
     assert_eq!(three.numbers(), [1, 2]);
 }
 
@@ -165,16 +165,18 @@ fn a_lone_founder_with_an_empty_disk_does_not_start_a_second_cluster() {
     // The second time it is a supervisor's restart, which is refused before the broker listens.
     for refusals in 1..=2 {
         cluster.start_with(1, &alone, &[]);
-        eventually_contains(&format!("({refusals})"), || {
-            format!(
-                "({})",
-                cluster
-                    .log(1)
-                    .matches("and so created a second cluster")
-                    .count()
-            )
-        });
         assert!(!cluster.wait_for_exit(1).success());
+
+        let log = cluster.log(1);
+        let failures: Vec<_> = log
+            .lines()
+            .filter(|line| line.contains(" ERROR ") && line.contains("second-cluster"))
+            .collect();
+        assert_eq!(failures.len(), refusals, "{log}");
+        assert_wording(
+            &format!("second cluster, start {refusals}"),
+            failures[refusals - 1],
+        );
     }
 
     assert_eq!(cluster.log(1).matches("formatted=").count(), 2);
@@ -254,7 +256,7 @@ fn a_token_adopts_one_copy_once() {
 fn adopt_copy_flag_logs_a_warning() {
     let mut cluster = ThreeBrokers::unstarted();
     cluster.start_one(1, &["--adopt-copy"]);
-    eventually_contains("--adopt-copy disables the check", || cluster.log(1));
+    eventually_contains(&event("copy_check_disabled"), || cluster.log(1));
 }
 
 #[test]
@@ -269,7 +271,10 @@ fn a_replica_that_failed_to_open_opens_once_the_cause_is_gone() {
     std::fs::rename(&log, &aside).expect("renamed");
     std::os::unix::fs::symlink("1", &log).expect("linked");
     three.start_one(3, &[]);
-    three.until_named(&["broker 3 took its replica of t/0 offline"], &[]);
+    three.until_problems(
+        &[json!({ "code": "replica_offline", "broker": 3, "topic": "t", "partition": 0 })],
+        &[],
+    );
     std::fs::remove_file(&log)
         .and_then(|()| std::fs::rename(&aside, &log))
         .expect("restored");

@@ -1,7 +1,9 @@
 //! Tests clients that connect to the wrong listener, such as a Kafka client at the gRPC port. They are disconnected at
 //! once, with a message that names both ports. Also tests that requests for unsupported features are logged.
 
-use crate::common::Broker;
+use crate::common::{Broker, error_message};
+use crate::wording::assert_wording;
+use raftline_tests::event;
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::process::Command;
@@ -38,18 +40,24 @@ fn client_at_the_wrong_port_is_shown_both_ports() {
     }
 
     let output = Command::new(env!("CARGO_BIN_EXE_raftline"))
-        .args(["--brokers", &kafka, "--timeout", "1", "topic", "list"])
+        .args([
+            "--brokers",
+            &kafka,
+            "--timeout",
+            "1",
+            "topic",
+            "list",
+            "-o",
+            "json",
+        ])
         .output()
         .expect("the binary runs");
     let said = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(1), "{said}");
-    assert!(
-        said.contains("is a Kafka port") && said.contains(&kafka) && said.contains(&grpc),
-        "{said}"
-    );
-    assert!(
-        !said.contains("is the cluster up"),
-        "it is, and answered: {said}"
+    assert!(said.contains(&kafka) && said.contains(&grpc), "{said}");
+    assert_wording(
+        "the Kafka port as the broker address",
+        &error_message(&said, "wrong_port"),
     );
 
     closed_after(&kafka, b"GET / HTTP/1.1\r\n\r\n");
@@ -61,21 +69,16 @@ fn client_at_the_wrong_port_is_shown_both_ports() {
     );
 
     let log = broker.log();
-    let lines = |what: &str| {
-        log.lines()
-            .filter(|line| line.contains(what))
-            .collect::<Vec<_>>()
-    };
-    let at_grpc = lines("a Kafka client connected to the gRPC port");
-    let at_kafka = lines("a gRPC client connected to the Kafka port");
+    let lines: Vec<_> = log
+        .lines()
+        .filter(|line| line.contains(&event("wrong_protocol")))
+        .collect();
+    assert_wording("log of clients at the wrong port", &lines.join("\n"));
 
-    for (lines, text) in [
-        (&at_grpc, "at the gRPC port"),
-        (&at_kafka, "at Kafka's port"),
-    ] {
-        assert_eq!(lines.len(), 1, "one line for those {text}: {log}");
+    assert_eq!(lines.len(), 2, "one line for each port: {log}");
+    for line in lines {
         assert!(
-            lines[0].contains(&grpc) && lines[0].contains(&kafka) && lines[0].contains("WARN"),
+            line.contains(&grpc) && line.contains(&kafka) && line.contains("WARN"),
             "{log}"
         );
     }
@@ -115,8 +118,11 @@ fn clients_that_request_transactions_are_named_in_the_log() {
         .expect("it is intact");
     broker.start_again_with_log(&["--adopt-copy", "--shards", "2"]);
 
-    let refusal = broker.refused(&["transaction", "describe", "x"], b"");
-    assert!(refusal.contains("does not exist"), "{refusal}");
+    broker.assert_fails(
+        &["transaction", "describe", "x"],
+        b"",
+        "transaction_not_found",
+    );
 
     let timeout = 60_000_i32.to_be_bytes();
     let find = request(10, 1, "seeks", &[short("x"), vec![1]].concat());
@@ -140,7 +146,7 @@ fn clients_that_request_transactions_are_named_in_the_log() {
     let log = broker.log();
     let names = |client: &str| {
         let named = |line: &&str| {
-            line.contains("transactions are not available yet") && line.contains(client)
+            line.contains(&event("transactional_producer_rejected")) && line.contains(client)
         };
         log.lines().filter(named).count()
     };
@@ -152,20 +158,28 @@ fn the_http_port_or_a_url_as_the_broker_address_is_explained() {
     let broker = Broker::start();
     let http = std::fs::read_to_string(broker.data().join("data/http.addr")).expect("it listens");
     let url = format!("http://{}", broker.address);
-    let use_grpc = format!(
-        "is an HTTP port, but this client uses gRPC. Connect to the gRPC port {}\n",
-        broker.address
-    );
 
-    for (address, advice) in [(http.trim(), &*use_grpc), (&url, "not as a URL")] {
+    for (address, code) in [(http.trim(), "wrong_port"), (&url, "unreachable")] {
         let output = Command::new(env!("CARGO_BIN_EXE_raftline"))
-            .args(["--brokers", address, "--timeout", "3", "topic", "list"])
+            .args([
+                "--brokers",
+                address,
+                "--timeout",
+                "3",
+                "topic",
+                "list",
+                "-o",
+                "json",
+            ])
             .output()
             .expect("the binary runs");
         let said = String::from_utf8_lossy(&output.stderr);
-        assert!(
-            said.contains(advice) && !said.contains("is the cluster up"),
-            "{said}"
+        assert!(said.contains(&broker.address), "{said}");
+
+        let message = error_message(&said, code);
+        assert_wording(
+            &format!("--brokers {address}"),
+            message.lines().next().unwrap(),
         );
     }
 }

@@ -1,6 +1,7 @@
 //! Tests `raftline consume --share`, `raftline share` and `raftline dlq`, and their permissions.
 
-use crate::common::{Broker, eventually_contains};
+use crate::common::{Broker, error_message, eventually_contains};
+use crate::wording::assert_wording;
 use serde_json::{Value, json};
 use std::process::Command;
 
@@ -16,9 +17,9 @@ fn json(broker: &Broker, line: &str) -> Value {
     broker.json(&words(line), b"")
 }
 
-fn assert_refused(broker: &Broker, line: &str, cause: &str) {
-    let said = broker.refused(&words(line), b"");
-    assert!(said.contains(cause), "{line}: {said}");
+#[track_caller]
+fn assert_refused(broker: &Broker, line: &str, code: &str) {
+    broker.assert_fails(&words(line), b"", code);
 }
 
 /// Starts a broker with a topic `t` of one partition.
@@ -53,7 +54,11 @@ const DEAD_LETTERS: &str = "errors.deadletterqueue.topic.name";
 fn members_share_records_and_reset_repeats_them() {
     let broker = start();
     run(&broker, "produce t", "a\nb\nc\nd\ne\nf\ng");
-    assert_refused(&broker, "share reset g --topic t --to-earliest", "--new");
+    assert_refused(
+        &broker,
+        "share reset g --topic t --to-earliest",
+        "group_not_found",
+    );
     assert_eq!(
         json(
             &broker,
@@ -94,16 +99,16 @@ fn members_share_records_and_reset_repeats_them() {
     assert_refused(
         &broker,
         "share reset g --topic t --to-offset 8",
-        "no offset 8",
+        "offset_out_of_range",
     );
-    assert_refused(&broker, "consume t --group g", "is a share group");
-    assert_refused(&broker, "group describe g", "raftline share list");
-    assert_refused(&broker, "share delete g --topic other", "no progress");
+    assert_refused(&broker, "consume t --group g", "group_type_mismatch");
+    assert_refused(&broker, "group describe g", "group_not_found");
+    assert_refused(&broker, "share delete g --topic other", "not_found");
 
     run(&broker, "share delete g --topic t", "");
     assert_eq!(json(&broker, "share describe g")["partitions"], json!([]));
     run(&broker, "share delete g", "");
-    assert_refused(&broker, "share describe g", "does not exist");
+    assert_refused(&broker, "share describe g", "group_not_found");
 
     for line in [
         "consume t --share g --from end",
@@ -147,11 +152,7 @@ fn list_shows_delayed_records_and_waiting_dead_letters() {
     assert_eq!(listed, expected);
 
     let warning = || String::from_utf8(broker.run(&words("share describe g"), b"").stderr).unwrap();
-    assert!(
-        warning().contains("topic dlq.t does not exist"),
-        "{}",
-        warning()
-    );
+    assert_wording("missing dead-letter topic", &warning());
 
     run(&broker, "topic create dlq.t", "");
     assert!(
@@ -199,28 +200,24 @@ fn configs_are_set_validated_and_reset() {
     assert_refused(
         &broker,
         "share alter g --reset raftline.retry.backoff.ms -c nosuch=1",
-        "valid names",
+        "invalid_config",
     );
     assert_refused(
         &broker,
         "share alter g -c raftline.retry.backoff.ms=soon",
-        "duration",
+        "invalid_argument",
     );
     assert_refused(
         &broker,
         &format!("share alter g -c {DEAD_LETTERS}=t2 --create-dlq"),
-        "dlq.",
+        "invalid_config",
     );
-    assert_refused(
-        &broker,
-        "share alter g --create-dlq",
-        "no dead-letter topic",
-    );
-    assert_refused(&broker, "share alter g", "nothing to change");
+    assert_refused(&broker, "share alter g --create-dlq", "invalid_argument");
+    assert_refused(&broker, "share alter g", "nothing_to_do");
     assert_refused(
         &broker,
         "share alter g -c share.heartbeat.interval.ms=50s",
-        "must be below",
+        "invalid_config",
     );
 
     run(
@@ -229,11 +226,7 @@ fn configs_are_set_validated_and_reset() {
         "",
     );
     run(&broker, "topic create dlq.late", "");
-    assert_refused(
-        &broker,
-        "share alter late --create-dlq",
-        "does not accept dead-letter records",
-    );
+    assert_refused(&broker, "share alter late --create-dlq", "invalid_config");
     assert_eq!(backoff(), "120000");
 
     run(
@@ -265,10 +258,7 @@ fn each_record_is_redriven_once_with_or_without_a_copy() {
 
         assert_eq!(json(&broker, "dlq redrive dlq.t --dry-run")["records"], 3);
         let first = broker.run(&words("dlq redrive dlq.t -n 1"), b"");
-        assert!(
-            String::from_utf8_lossy(&first.stderr).contains("Every share group and consumer group"),
-            "{first:?}"
-        );
+        assert_wording("redrive warning", &String::from_utf8_lossy(&first.stderr));
         assert_eq!(
             json(&broker, "dlq list"),
             json!([{ "topic": "dlq.t", "letters": 6, "not_redriven": 5 }])
@@ -321,17 +311,13 @@ fn redrive_stops_at_a_missing_record_unless_told_to_skip_it() {
     reject_all(&broker, "g", false);
     run(&broker, "topic delete-records t --before 1 --yes", "");
     run(&broker, "produce dlq.t -p 0", "not a letter");
-    assert_refused(
-        &broker,
-        "dlq redrive dlq.t",
-        "offset 0 of t/0, and that original record is no longer in the log",
-    );
+    assert_refused(&broker, "dlq redrive dlq.t", "invalid_input");
     assert_eq!(json(&broker, "dlq list")[0]["not_redriven"], 3);
 
     let skipped = json(&broker, "dlq redrive dlq.t --skip-missing");
     assert_eq!([&skipped["records"], &skipped["missing"]], [1, 2]);
-    assert_refused(&broker, "dlq redrive t", "not a dead-letter topic");
-    assert_refused(&broker, "dlq list dlq.nosuch", "dlq.nosuch");
+    assert_refused(&broker, "dlq redrive t", "invalid_argument");
+    assert_refused(&broker, "dlq list dlq.nosuch", "unknown_topic");
 }
 
 #[test]
@@ -377,11 +363,10 @@ fn commands_need_their_permissions_and_are_audited() {
         ("share delete g", &["delete group:g"]),
     ] {
         for permission in permissions {
-            let (is_done, said) = run_as("ann", line);
-            assert!(
-                !is_done && said.contains("permission"),
-                "{line} without {permission}: {said}"
-            );
+            let (is_done, said) = run_as("ann", &format!("{line} -o json"));
+            assert!(!is_done, "{line} without {permission}: {said}");
+            error_message(&said, "not_authorized");
+
             assert!(run_as("root", &format!("acl create ann {permission}")).0);
         }
 

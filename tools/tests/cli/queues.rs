@@ -430,7 +430,10 @@ async fn group_id_names_one_kind_of_group() {
         .next()
         .await
         .unwrap_err();
-    assert!(error.to_string().contains("is a share group"), "{error}");
+    assert!(
+        matches!(&error, raftline_client::GroupConsumeError::Refused { refusal, .. } if Some(refusal.code) == mismatch),
+        "{error}"
+    );
     assert!(
         admin
             .groups(Vec::new(), Vec::new())

@@ -1,13 +1,16 @@
 //! Tests replacing, removing and recovering brokers after lost or corrupt data.
 
-use crate::common::eventually_contains;
 use crate::common::three::ThreeBrokers;
+use crate::common::{error_message, eventually_contains, line_with};
+use crate::wording::{assert_wording, until_wording, without_numbers};
 use raftline_client::{AdminError, Client, ClientConfig, Removal};
 use raftline_executor::readmission::{WaitingLog, floors_of};
 use raftline_proto::ids::GroupId;
 use raftline_storage::RealDisk;
+use raftline_tests::event;
 use raftline_wait::eventually;
 use rustix::process::Signal;
+use serde_json::{Value, json};
 use std::io::{BufRead, BufReader};
 
 #[test]
@@ -30,33 +33,23 @@ fn a_lost_data_directory_is_replaced_by_one_command() {
     std::fs::remove_dir_all(three.data_dir(3)).expect("removed");
 
     // Retry until the other brokers have noticed that it is down.
-    let given_up = eventually("broker 3 to count as down", || {
-        let said = three.text(&["cluster", "replace", "3", "--no-wait"]);
-        (!said.contains("the broker is up")).then_some(said)
-    });
-    assert!(
-        given_up.contains("start broker 3 with an empty data directory"),
-        "{given_up}"
-    );
+    let given_up = three.text_once_ok(&["cluster", "replace", "3", "--no-wait"]);
+    assert_wording("replace --no-wait", &given_up);
 
-    let health = three.text(&["cluster", "health"]);
-    assert!(health.contains("broker 3 has lost its data"), "{health}");
+    three.until_problem(json!({ "code": "broker_data_lost", "broker": 3 }));
 
     let mut waiting = three.spawn(&["cluster", "replace", "3"]);
     let mut progress = BufReader::new(waiting.stderr.take().expect("piped")).lines();
     let first = progress.next().expect("a line").expect("text");
-    assert!(first.contains("waiting for broker 3"), "{first}");
+    assert_wording("replace waits", &first);
 
     three.start_one(3, &[]);
     let back = String::from_utf8(waiting.wait_with_output().expect("ours").stdout).expect("text");
-    assert!(
-        back.contains("broker 3 has all its replicas again"),
-        "{back}"
-    );
+    assert_wording("replace is done", &back);
 
     three.until_healthy();
     assert!(
-        three.log(3).contains("copied the leader's segment files"),
+        three.log(3).contains(&event("segments_installed")),
         "{}",
         three.log(3)
     );
@@ -94,44 +87,31 @@ fn a_disk_with_an_only_copy_is_replaced_once_the_loss_is_accepted() {
     std::fs::remove_dir_all(three.data_dir(3)).expect("removed");
 
     let accept = ["cluster", "replace", "3", "--accept-loss", "--no-wait"];
-    let refused = eventually_contains("too few replicas of double/", || {
-        three.typing(&accept, "accept data loss")
-    });
+    let refused = three.until_fails(&accept, "accept data loss", "invalid_request", "double/");
     assert!(
-        !refused.contains("To continue, type"),
+        !refused.contains("accept data loss"),
         "it asks in vain: {refused}"
     );
 
-    eventually_contains("Deleted topic", || {
-        three.text(&["topic", "delete", "double"])
-    });
-    eventually_contains("moved, because too few replicas of single/", || {
-        three.text(&["cluster", "drain", "3"])
-    });
+    three.until_ok(&["topic", "delete", "double"]);
+    let refused = three.until_fails(&["cluster", "drain", "3"], "", "broker_down", "single/");
+    assert_wording("drain of a lost only copy", &without_numbers(&refused));
 
-    let refused = eventually_contains("only copy of single/", || {
-        three.text(&["cluster", "replace", "3"])
-    });
-    assert!(
-        refused.contains("cluster replace 3 --accept-loss"),
-        "{refused}"
+    let refused = three.until_fails(
+        &["cluster", "replace", "3"],
+        "",
+        "invalid_request",
+        "cluster replace 3 --accept-loss",
     );
+    assert!(refused.contains("single/"), "{refused}");
 
-    eventually_contains("the answer was not `accept data loss`", || {
-        three.typing(&accept, "yes")
-    });
+    three.until_fails(&accept, "yes", "not_confirmed", "accept data loss");
 
     let given_up = three.typing(&accept, "accept data loss");
-    assert!(
-        given_up.contains("ALL records of single/")
-            && given_up.contains("never again use the old data"),
-        "{given_up}"
-    );
+    assert_wording("replace --accept-loss", &without_numbers(&given_up));
 
     three.start_one(3, &[]);
-    eventually_contains("recovered: 1 of 1", || {
-        three.typing(&["partition", "recover", "--all"], "accept data loss")
-    });
+    three.recover_one(&["partition", "recover", "--all"]);
     three.until_healthy();
     assert_eq!(three.numbers(), [1]);
 }
@@ -139,41 +119,22 @@ fn a_disk_with_an_only_copy_is_replaced_once_the_loss_is_accepted() {
 #[test]
 fn broker_is_removed_once_others_have_its_replicas() {
     let mut three = ThreeBrokers::start(2);
-    let stuck = three.text(&["cluster", "remove", "2"]);
-    assert!(
-        stuck.contains("Nothing was moved") && stuck.contains("t/0"),
-        "{stuck}"
-    );
-    assert!(
-        three
-            .text(&["cluster", "voters", "2"])
-            .contains("an odd number"),
-        "two decide no better than one"
-    );
+    three.assert_fails(&["cluster", "remove", "2"], "", "not_enough_brokers");
+    three.assert_fails(&["cluster", "voters", "2"], "", "invalid_request");
 
     three.run(&["topic", "alter", "t", "--replication", "2"]);
-    let removed = three.text(&["cluster", "remove", "2"]);
-    assert!(
-        removed.contains("Removed broker 2 from the cluster"),
-        "{removed}"
-    );
+    assert_eq!(three.run(&["cluster", "remove", "2"]).1["removed"], true);
 
     let ended = three.wait_for_exit(2);
     assert_eq!(ended.code(), Some(1));
     assert!(
-        three
-            .log(2)
-            .contains("broker 2 was removed from the cluster"),
+        three.log(2).contains(&event("broker_removed")),
         "{}",
         three.log(2)
     );
 
     three.until_healthy();
-    assert!(
-        three
-            .text(&["cluster", "remove", "2"])
-            .contains("its brokers are 1,3")
-    );
+    three.assert_fails(&["cluster", "remove", "2"], "", "unknown_broker");
 }
 
 #[test]
@@ -181,9 +142,7 @@ fn drain_waits_for_replicas_that_are_already_moving() {
     let mut three = ThreeBrokers::start(1);
     three.write("t", "1\n");
     three.join(4, 1);
-    eventually_contains("broker 4 is uncordoned", || {
-        three.text(&["cluster", "uncordon", "4"])
-    });
+    three.until_ok(&["cluster", "uncordon", "4"]);
     three.until_healthy();
 
     // A frozen broker still counts as alive for a moment, but copies nothing.
@@ -191,53 +150,46 @@ fn drain_waits_for_replicas_that_are_already_moving() {
         three.signal(4, Signal::CONT);
         three.until_healthy();
         three.signal(4, Signal::STOP);
-        three.text(&[
+        let (_, moved) = three.run(&[
             "partition",
             "move",
             "t/0",
             "--replicas",
             "1,2,4",
             "--no-wait",
-        ])
+        ]);
+        moved["done"] == false && moved["replicas"] == json!([1, 2, 4])
     };
 
-    eventually_contains("Moving the replicas of t/0 to brokers 1, 2 and 4", moves);
+    eventually("the move to start", moves);
     eventually_contains("1 moving", || three.text(&["topic", "list"]));
     let mut drain = three.spawn(&["cluster", "drain", "3"]);
     let mut progress = BufReader::new(drain.stderr.take().expect("piped")).lines();
     let first = progress.next().expect("a line").expect("text");
-    assert!(
-        first.contains("waiting for t/0 to be copied to brokers 1,2,4"),
-        "{first}"
-    );
+    assert!(first.contains("t/0") && first.contains("1,2,4"), "{first}");
 
     three.signal(4, Signal::CONT);
     assert!(drain.wait().expect("ours").success());
     assert_eq!(
         three.run(&["partition", "list"]).1[0]["replicas"],
-        serde_json::json!([1, 2, 4])
+        json!([1, 2, 4])
     );
 }
 
 #[test]
 fn a_cordoned_broker_gets_no_new_replicas() {
     let three = ThreeBrokers::start(1);
-    assert!(
-        three
-            .text(&["cluster", "cordon", "9"])
-            .contains("there is no broker 9")
-    );
-    assert!(
-        three
-            .text(&["cluster", "cordon", "2"])
-            .contains("broker 2 is cordoned: no new replicas")
+    three.assert_fails(&["cluster", "cordon", "9"], "", "invalid_request");
+    assert_eq!(
+        three.run(&["cluster", "cordon", "2"]).1,
+        json!({ "node": 2, "cordoned": true })
     );
     assert!(three.text(&["cluster", "nodes"]).contains("cordoned"));
 
-    let refused = three.text(&["topic", "create", "u", "--replication", "3"]);
-    assert!(
-        refused.contains("only 2 can take new replicas"),
-        "{refused}"
+    three.assert_fails(
+        &["topic", "create", "u", "--replication", "3"],
+        "",
+        "invalid_replication",
     );
 
     three.run(&[
@@ -265,7 +217,7 @@ fn a_cordoned_broker_gets_no_new_replicas() {
 
 /// Waits until every replica of t/0 has a high watermark of `records`.
 fn until_all_hold(three: &ThreeBrokers, records: u64) {
-    let holds = |replica: &serde_json::Value| replica["high_watermark"] == records;
+    let holds = |replica: &Value| replica["high_watermark"] == records;
     eventually("all replicas to catch up", || {
         three.run(&["partition", "describe", "t/0"]).1["replicas"]
             .as_array()
@@ -277,49 +229,36 @@ fn until_all_hold(three: &ThreeBrokers, records: u64) {
 fn last_of_three_brokers_is_recovered_and_the_others_rejoin_empty() {
     let mut three = ThreeBrokers::start(1);
     three.write("t", "1\n2\n");
-    assert!(
-        three
-            .text(&["cluster", "recover"])
-            .contains("that store the metadata is reachable")
-    );
-    assert!(
-        three
-            .text(&["partition", "recover", "t/0"])
-            .contains("every selected partition has a leader")
-    );
+    three.assert_fails(&["cluster", "recover"], "", "nothing_to_do");
+    three.assert_fails(&["partition", "recover", "t/0"], "", "nothing_to_do");
 
     until_all_hold(&three, 2);
     three.kill(2);
     three.kill(3);
-    eventually_contains(
-        "t/0: the copy on broker 1 will be kept (offsets 0 up to 2",
-        || three.text(&["cluster", "recover", "--dry-run"]),
+    three.until_planned(&["cluster", "recover"], |plan| {
+        plan["topic"] == "t" && plan["to"] == 1 && plan["end_offset"] == 2
+    });
+    assert_wording(
+        "recovery plan",
+        &line_with(
+            &three.text_once_ok(&["cluster", "recover", "--dry-run"]),
+            "t/0",
+        ),
     );
-    assert!(
-        three
-            .typing(&["cluster", "recover"], "yes")
-            .contains("the answer was not `accept data loss`")
-    );
+    three.assert_fails(&["cluster", "recover"], "yes", "not_confirmed");
 
-    eventually_contains("Recovered the metadata", || {
-        three.typing(&["cluster", "recover", "--to", "1"], "accept data loss")
-    });
-    eventually_contains("recovered: 1 of 1", || {
-        three.typing(
-            &["partition", "recover", "t/0", "--to", "1"],
-            "accept data loss",
-        )
-    });
+    three.until_ok(&["cluster", "recover", "--to", "1"]);
+    three.recover_one(&["partition", "recover", "t/0", "--to", "1"]);
 
     three.write("t", "3\n");
-    assert_eq!(three.log(1).matches("unsafe recovery").count(), 2);
+    assert_eq!(three.log(1).matches(&event("unsafe_recovery")).count(), 2);
 
     for node in [2, 3] {
         three.start_one(node, &[]);
     }
 
     for node in [2, 3] {
-        eventually_contains("refused by the cluster", || three.log(node));
+        eventually_contains(&event("broker_removed"), || three.log(node));
         three.kill(node);
         std::fs::remove_dir_all(three.data_dir(node)).expect("removed");
     }
@@ -353,19 +292,18 @@ fn new_cluster_is_restored_from_backups_of_different_ages() {
         "--to",
         folder.path().to_str().expect("text"),
     ];
-    assert!(
-        three
-            .text(&[&restore[..], &["--dry-run"]].concat())
-            .contains("t/1: offsets 0 up to")
-    );
+    let (_, plan) = three.run(&[&restore[..], &["--dry-run"]].concat());
+    assert_eq!(plan["partitions"][1]["partition"], "t/1");
+    assert_eq!(plan["partitions"][1]["source"]["start_offset"], 0);
 
     flip(&three, 3, "groups/0/0000000000000001.segment", |_| Some(20));
     let said = three.text(&restore);
-    assert!(
-        said.contains("--node-id 3") && said.contains("COPY OF BROKER 3 IS DAMAGED"),
-        "{said}"
+    assert!(said.contains("--node-id 3"), "{said}");
+    assert_wording("restore with a corrupt copy", &without_numbers(&said));
+    error_message(
+        &three.text(&[&restore[..], &["-o", "json"]].concat()),
+        "already_exists",
     );
-    assert!(three.text(&restore).contains("already exists"));
 
     for node in 1..=3 {
         std::fs::remove_dir_all(three.data_dir(node)).expect("removed");
@@ -397,15 +335,15 @@ fn flip(three: &ThreeBrokers, node: usize, file: &str, at: impl Fn(&[u8]) -> Opt
 fn broker_with_corrupt_votes_or_metadata_recovers_by_itself() {
     let mut three = ThreeBrokers::start(3);
     three.write("t", "1\n");
-    for (node, file, says) in [
-        (1, "shard-0/state", "rebuilt a lost Raft state file"),
-        (3, "shard-0/floors", "rebuilt a lost Raft state file"),
-        (2, "groups/0/0000000000000001.segment", "replica repaired"),
+    for (node, file, name) in [
+        (1, "shard-0/state", "raft_state_rebuilt"),
+        (3, "shard-0/floors", "raft_state_rebuilt"),
+        (2, "groups/0/0000000000000001.segment", "replica_repaired"),
     ] {
         three.kill(node);
         flip(&three, node, file, |_| Some(20));
         three.start_one(node, &[]);
-        eventually_contains(says, || three.log(node));
+        eventually_contains(&event(name), || three.log(node));
         three.until_healthy();
 
         // The response is sent once all brokers have applied the change.
@@ -429,9 +367,7 @@ fn broker_with_corrupt_votes_or_metadata_recovers_by_itself() {
 fn broker_without_its_votes_is_readmitted_while_another_is_down() {
     let mut three = ThreeBrokers::start(2);
     three.join(4, 1);
-    eventually_contains(" now", || {
-        three.text(&["partition", "move", "t/1", "--replicas", "1,2,4"])
-    });
+    three.until_done(&["partition", "move", "t/1", "--replicas", "1,2,4"]);
     three.write("t", "1\n2\n");
 
     for node in [4, 1] {
@@ -439,7 +375,7 @@ fn broker_without_its_votes_is_readmitted_while_another_is_down() {
     }
     std::fs::remove_dir_all(three.data_dir(1).join("shard-0")).expect("removed");
     three.start_one(1, &[]);
-    eventually_contains("replicas vote in leader elections again", || three.log(1));
+    eventually_contains(&event("raft_state_rebuilt"), || three.log(1));
     three.join(4, 2);
     three.until_healthy();
     assert_eq!(three.numbers(), [1, 2]);
@@ -488,16 +424,16 @@ fn partition_whose_replicas_all_lost_their_votes_is_recovered_without_loss() {
     }
 
     for node in 1..=3 {
-        drop(eventually_contains(
-            "replicas vote in leader elections again",
-            || three.log(node),
-        ))
+        drop(eventually_contains(&event("raft_state_rebuilt"), || {
+            three.log(node)
+        }))
     }
 
-    three.until_named(&["t/0 has no leader"], &["t/0"]);
-    eventually_contains("recovered: 1 of 1", || {
-        three.typing(&["partition", "recover", "t/0"], "accept data loss")
-    });
+    three.until_problems(
+        &[json!({ "code": "no_leader", "topic": "t", "partition": 0 })],
+        &[json!("t/0")],
+    );
+    three.recover_one(&["partition", "recover", "t/0"]);
     three.until_healthy();
     assert_eq!(three.numbers(), [1, 2]);
 }
@@ -506,9 +442,7 @@ fn partition_whose_replicas_all_lost_their_votes_is_recovered_without_loss() {
 fn voteless_replica_blocks_no_other_and_keeps_waiting_after_a_restart() {
     let mut three = ThreeBrokers::start(2);
     three.join(4, 1);
-    eventually_contains(" now", || {
-        three.text(&["partition", "move", "t/1", "--replicas", "1,4"])
-    });
+    three.until_done(&["partition", "move", "t/1", "--replicas", "1,4"]);
     three.write("t", "1\n2\n");
 
     for node in [4, 1] {
@@ -518,17 +452,19 @@ fn voteless_replica_blocks_no_other_and_keeps_waiting_after_a_restart() {
 
     for _ in 0..2 {
         three.start_one(1, &[]);
-        three.until_named(
-            &["broker 1 took its replica of t/1 offline: the file that records this replica's votes"],
-            &["broker 4", "t/1"],
+        let problems = three.until_problems(
+            &[json!({ "code": "replica_offline", "broker": 1, "topic": "t", "partition": 1 })],
+            &[json!({ "broker": 4 }), json!("t/1")],
         );
+        assert_wording("replica without its votes", &problems[0]);
         three.kill(1);
     }
 
     three.start_one(1, &[]);
-    eventually_contains("records this replica's votes", || {
-        three.text(&["cluster", "health"])
-    });
+    let problem = three.until_problem(
+        json!({ "code": "replica_offline", "broker": 1, "topic": "t", "partition": 1 }),
+    );
+    assert_wording("replica without its votes", &problem);
     three.join(4, 2);
     three.until_healthy();
     three.write("t", "3\n");
@@ -539,9 +475,7 @@ fn voteless_replica_blocks_no_other_and_keeps_waiting_after_a_restart() {
 fn voteless_replica_that_waits_for_a_lost_broker_can_be_recovered() {
     let mut three = ThreeBrokers::start(1);
     three.join(4, 1);
-    eventually_contains(" now", || {
-        three.text(&["partition", "move", "t/0", "--replicas", "1,4"])
-    });
+    three.until_done(&["partition", "move", "t/0", "--replicas", "1,4"]);
     three.write("t", "1\n2\n");
 
     for node in [4, 1] {
@@ -549,14 +483,11 @@ fn voteless_replica_that_waits_for_a_lost_broker_can_be_recovered() {
     }
     flip(&three, 1, "shard-0/state", |_| Some(20));
     three.start_one(1, &[]);
-    eventually_contains(
-        "the copy on broker 1 will be kept (offsets 0 up to 2",
-        || three.text(&["partition", "recover", "t/0", "--dry-run"]),
-    );
-
-    eventually_contains("recovered: 1 of 1", || {
-        three.typing(&["partition", "recover", "t/0"], "accept data loss")
+    three.until_planned(&["partition", "recover", "t/0"], |plan| {
+        plan["topic"] == "t" && plan["to"] == 1 && plan["end_offset"] == 2
     });
+
+    three.recover_one(&["partition", "recover", "t/0"]);
     three.write("t", "3\n");
     assert_eq!(three.numbers(), [1, 2, 3]);
 }
@@ -588,16 +519,14 @@ fn replicas_corrupted_at_different_places_repair_each_other() {
 
     three.until_healthy();
     assert!(three.numbers().into_iter().eq(7_000_000..7_000_012));
-    assert!((1..=3).all(|node| three.log(node).contains("replica repaired")));
+    assert!((1..=3).all(|node| three.log(node).contains(&event("replica_repaired"))));
 }
 
 #[test]
 fn corrupt_voteless_log_is_not_offered_for_recovery() {
     let mut three = ThreeBrokers::start(1);
     three.join(4, 1);
-    eventually_contains(" now", || {
-        three.text(&["partition", "move", "t/0", "--replicas", "1,4"])
-    });
+    three.until_done(&["partition", "move", "t/0", "--replicas", "1,4"]);
 
     for line in ["first\n", "second\n", "third\n"] {
         three.write("t", line);
@@ -619,7 +548,7 @@ fn corrupt_voteless_log_is_not_offered_for_recovery() {
     assert!(read(Some(floors[&GroupId(1)])).is_none() && read(None).is_none());
 
     three.start_one(1, &[]);
-    eventually_contains("OFFLINE COPY ON BROKER 1", || {
+    until_wording("recovery plan with an offline copy", || {
         three.text(&["partition", "recover", "t/0", "--dry-run"])
     });
 }
@@ -643,7 +572,7 @@ fn leave_a_copy_behind(three: &mut ThreeBrokers) -> [usize; 3] {
     let witness = 6 - first - second;
     three.write("w", "before the witness\n");
 
-    let moved = three.text(&[
+    let (_, moved) = three.run(&[
         "partition",
         "move",
         "w/0",
@@ -652,13 +581,11 @@ fn leave_a_copy_behind(three: &mut ThreeBrokers) -> [usize; 3] {
         "--witness",
         &witness.to_string(),
     ]);
-    assert!(moved.contains(" now"), "{moved}");
+    assert_eq!(moved["done"], true, "{moved}");
 
     three.kill(first);
     three.write("w", "with the witness\n");
-    eventually_contains("one more failure loses data", || {
-        three.text(&["cluster", "health"])
-    });
+    three.until_problem(json!({ "code": "last_copy" }));
     [first, second, witness]
 }
 
@@ -669,7 +596,9 @@ fn disk_with_the_last_copy_beside_a_witness_cannot_be_replaced() {
     three.kill(whole);
     three.start_one(behind, &[]);
     let replace = ["cluster", "replace", &whole.to_string(), "--no-wait"];
-    eventually_contains("no other broker leads w/0", || three.text(&replace));
+    until_wording("replace of the last copy beside a witness", || {
+        without_numbers(&three.text(&replace))
+    });
     three.start_one(whole, &[]);
     three.until_healthy();
 }
@@ -679,9 +608,7 @@ fn disk_with_the_last_copy_beside_a_witness_cannot_be_replaced() {
 fn broker_with_stale_metadata_does_not_allow_replacing_a_needed_disk() {
     let mut three = ThreeBrokers::start(1);
     three.join(4, 1);
-    eventually_contains("broker 4 is uncordoned", || {
-        three.text(&["cluster", "uncordon", "4"])
-    });
+    three.until_ok(&["cluster", "uncordon", "4"]);
     three.run(&["cluster", "cordon", "3"]);
     three.run(&["topic", "delete", "t"]);
     eventually_contains("deleted: true", || {
@@ -690,9 +617,7 @@ fn broker_with_stale_metadata_does_not_allow_replacing_a_needed_disk() {
 
     // A graceful shutdown records the commit index.
     three.stop(3);
-    eventually_contains("Created topic w", || {
-        three.text(&["topic", "create", "w", "--replication", "3"])
-    });
+    three.until_ok(&["topic", "create", "w", "--replication", "3"]);
     three.write("w", "acknowledged\n");
 
     for node in [1, 2, 4] {
@@ -701,7 +626,7 @@ fn broker_with_stale_metadata_does_not_allow_replacing_a_needed_disk() {
 
     let logged = three.log(3).len();
     three.start_one(3, &[]);
-    eventually_contains("clients may receive outdated topic metadata", || {
+    eventually_contains(&event("metadata_outdated"), || {
         three.log(3).split_off(logged)
     });
 
@@ -731,7 +656,9 @@ fn broker_with_stale_metadata_does_not_allow_replacing_a_needed_disk() {
     let early = ask();
     three.start_one(2, &[]);
     refusal(early);
-    eventually_contains("no other broker leads w/0", || refusal(ask()));
+    until_wording("replace through a broker with stale metadata", || {
+        refusal(ask())
+    });
 }
 
 #[test]
@@ -763,9 +690,9 @@ fn witness_votes_but_stores_no_records() {
         three.kill(node);
         three.data_dir(node).display().to_string()
     });
-    let compared = three.text(&["log", "diff", &dirs[0], &dirs[1]]);
+    let compared = three.text(&["log", "diff", "-o", "json", &dirs[0], &dirs[1]]);
     assert!(
-        compared.contains("identical") && !compared.contains("DIFFERENT"),
+        compared.contains(r#""identical":true"#) && !compared.contains(r#""difference":""#),
         "{compared}"
     );
 }
@@ -798,7 +725,11 @@ fn only_copy_is_not_truncated_when_its_floor_and_votes_are_lost() {
         bytes.windows(5).position(|it| it == b"first")
     });
     three.start_one(node, &[]);
-    eventually_contains("in data that was already fsynced", || three.log(node));
+    let log = eventually_contains(&event("replica_closed"), || three.log(node));
+    assert_wording(
+        "corrupt only copy",
+        &without_numbers(&line_with(&log, &event("replica_closed"))),
+    );
 }
 
 #[test]
@@ -837,7 +768,11 @@ fn only_copy_keeps_the_state_files_floor_when_the_floors_file_is_lost() {
         bytes[64..].fill(0);
         std::fs::write(&segment, bytes).expect("written");
         three.start_one(node, &shards);
-        eventually_contains("in data that was already fsynced", || three.log(node));
+        let log = eventually_contains(&event("replica_closed"), || three.log(node));
+        assert_wording(
+            "zeroed only copy",
+            &without_numbers(&line_with(&log, &event("replica_closed"))),
+        );
     }
 }
 
@@ -860,33 +795,43 @@ fn partition_that_lost_all_replicas_stays_leaderless_until_recovered() {
         std::fs::remove_dir_all(three.data_dir(node)).expect("removed");
     }
 
-    eventually_contains("Recovered the metadata", || {
-        three.typing(&["cluster", "recover"], "accept data loss")
-    });
-    eventually_contains("recovered: 1 of 3", || {
-        three.typing(&["partition", "recover", "--all"], "accept data loss")
+    three.until_ok(&["cluster", "recover"]);
+    eventually("one of three partitions to be recovered", || {
+        let printed = three.until_fails(
+            &["partition", "recover", "--all"],
+            "accept data loss",
+            "incomplete",
+            "single/",
+        );
+        let outcome: Value = printed.lines().next().unwrap().parse().unwrap();
+        let partitions = outcome["partitions"].as_array().unwrap();
+        let recovered = partitions.iter().filter(|plan| !plan["to"].is_null());
+
+        ((recovered.count(), partitions.len()) == (1, 3))
+            .then_some(())
+            .ok_or(printed)
     });
 
     for node in [2, 3] {
         three.start_one(node, &[]);
     }
 
-    eventually_contains("(2)", || {
-        format!(
-            "({})",
-            three
-                .text(&["partition", "recover", "--all", "--dry-run"])
-                .lines()
-                .filter(|line| line.starts_with("single/") && line.contains("up to 0"))
-                .count()
-        )
+    eventually("two empty replicas", || {
+        let plan = three.until_ok(&["partition", "recover", "--all", "--dry-run"]);
+        let partitions = plan["partitions"].as_array().unwrap();
+        partitions
+            .iter()
+            .filter(|plan| plan["topic"] == "single" && plan["end_offset"] == 0)
+            .count()
+            == 2
     });
 
-    let listed = three.text(&["partition", "list", "--topic", "single"]);
-    assert_eq!(listed.matches("no leader").count(), 2, "{listed}");
-    eventually_contains("partitions recovered", || {
-        three.typing(&["partition", "recover", "--all"], "accept data loss")
-    });
+    let listed = three
+        .run(&["partition", "list", "--topic", "single"])
+        .1
+        .to_string();
+    assert_eq!(listed.matches(r#""leader":null"#).count(), 2, "{listed}");
+    three.until_ok(&["partition", "recover", "--all"]);
     three.until_healthy();
 }
 
@@ -902,9 +847,7 @@ fn with_a_damaged_last_copy() -> ThreeBrokers {
         three.kill(node);
     }
 
-    eventually_contains("Recovered the metadata", || {
-        three.typing(&["cluster", "recover"], "accept data loss")
-    });
+    three.until_ok(&["cluster", "recover"]);
     three.kill(1);
     flip(
         &three,
@@ -914,9 +857,9 @@ fn with_a_damaged_last_copy() -> ThreeBrokers {
     );
 
     three.start_one(1, &[]);
-    eventually_contains("took its replica of t/0 offline", || {
-        three.text(&["cluster", "health"])
-    });
+    three.until_problem(
+        json!({ "code": "replica_offline", "broker": 1, "topic": "t", "partition": 0 }),
+    );
 
     for node in [2, 3] {
         std::fs::remove_dir_all(three.data_dir(node)).expect("removed");
@@ -928,19 +871,21 @@ fn with_a_damaged_last_copy() -> ThreeBrokers {
 #[test]
 fn partition_with_a_corrupt_last_copy_is_recreated_only_with_empty() {
     let three = with_a_damaged_last_copy();
-    eventually_contains("--empty to recreate a partition", || {
-        three.typing(&["partition", "recover", "--all"], "accept data loss")
-    });
+    three.until_fails(
+        &["partition", "recover", "--all"],
+        "accept data loss",
+        "invalid_state",
+        "--empty",
+    );
 
-    let said = eventually_contains("recovered: 1 of 1", || {
-        three.typing(
-            &["partition", "recover", "--all", "--empty"],
-            "accept data loss",
-        )
-    });
-    assert!(
-        said.contains("t/0: ALL its records will be lost") && said.contains("COPY ON BROKER 1"),
-        "{said}"
+    let output = three.output_once_ok(&["partition", "recover", "--all", "--empty"]);
+    assert_wording(
+        "recover --empty asks",
+        &without_numbers(&String::from_utf8_lossy(&output.stderr)),
+    );
+    assert_wording(
+        "recover --empty is done",
+        &String::from_utf8_lossy(&output.stdout),
     );
 
     three.until_healthy();
@@ -956,8 +901,11 @@ fn replace_warns_of_an_only_copy_even_if_other_replicas_are_awaited() {
         format!("voters: {}", nodes.matches(r#""voter":true"#).count())
     });
     three.kill(1);
-    eventually_contains(
-        "ALL records of t/0 will be lost, because broker 1 had the only copy\n",
-        || three.typing(&["cluster", "replace", "1", "--accept-loss"], "no"),
+    let refused = three.until_fails(
+        &["cluster", "replace", "1", "--accept-loss"],
+        "no",
+        "not_confirmed",
+        "t/0",
     );
+    assert_wording("replace of an only copy is not confirmed", &refused);
 }

@@ -1,10 +1,12 @@
 //! Tests brokers that restart under changed conditions: all at once, at new addresses, or with parts of their data
 //! directory missing.
 
-use crate::common::eventually_contains;
 use crate::common::three::ThreeBrokers;
+use crate::common::{error_message, eventually_contains, line_with};
 use raftline_client::{Client, ClientConfig};
 use raftline_proto::ids::NodeId;
+use raftline_tests::event;
+use serde_json::json;
 
 /// Returns a cluster of nodes 4, 5 and 6, from which the three initial brokers have been removed.
 fn without_founders() -> ThreeBrokers {
@@ -12,9 +14,7 @@ fn without_founders() -> ThreeBrokers {
     cluster.write("t", "1\n");
     for node in 4..=6 {
         cluster.join(node, 1);
-        eventually_contains(&format!("broker {node} is uncordoned"), || {
-            cluster.text(&["cluster", "uncordon", &node.to_string()])
-        });
+        cluster.until_ok(&["cluster", "uncordon", &node.to_string()]);
     }
 
     cluster.until_healthy();
@@ -23,9 +23,7 @@ fn without_founders() -> ThreeBrokers {
     }
 
     for node in 1..=3 {
-        eventually_contains("Removed broker", || {
-            cluster.text(&["cluster", "remove", &node.to_string()])
-        });
+        cluster.until_ok(&["cluster", "remove", &node.to_string()]);
     }
     cluster
 }
@@ -127,9 +125,7 @@ fn recovery_survivor_rebuilds_its_metadata_from_a_log_that_starts_with_it_as_sol
         cluster.kill(node);
     }
 
-    eventually_contains("Recovered the metadata", || {
-        cluster.typing(&["cluster", "recover"], "accept data loss")
-    });
+    cluster.until_ok(&["cluster", "recover"]);
     cluster.run(&["topic", "delete", "t"]);
 
     for topic in ["a", "b", "c"] {
@@ -163,7 +159,7 @@ fn recovery_survivor_rebuilds_its_metadata_from_a_log_that_starts_with_it_as_sol
     cluster.kill(3);
     std::fs::remove_dir_all(cluster.data_dir(3).join("groups/0")).expect("removed");
     cluster.start_one(3, &[]);
-    eventually_contains("replica repaired", || cluster.log(3));
+    eventually_contains(&event("replica_repaired"), || cluster.log(3));
     cluster.until_healthy();
     cluster.kill(1);
 
@@ -266,9 +262,7 @@ fn founder_that_lost_its_votes_finds_its_peers_through_join() {
         if cluster.addresses.len() == 3 {
             // The next broker to restart then has this one as its only remembered peer.
             cluster.join(4, 1);
-            eventually_contains("broker 4 is uncordoned", || {
-                cluster.text(&["cluster", "uncordon", "4"])
-            });
+            cluster.until_ok(&["cluster", "uncordon", "4"]);
             cluster.until_healthy();
         }
     }
@@ -330,7 +324,10 @@ fn only_copy_lost_with_the_votes_and_metadata_does_not_reuse_offsets() {
         std::fs::remove_dir_all(cluster.data_dir(node).join(part)).expect("removed");
     }
     cluster.start_one(node, &shards);
-    cluster.until_named(&["took its replica of one/0 offline"], &["one/0"]);
+    cluster.until_problems(
+        &[json!({ "code": "replica_offline", "topic": "one", "partition": 0 })],
+        &[json!("one/0")],
+    );
 }
 
 #[test]
@@ -338,15 +335,9 @@ fn former_leader_without_a_majority_is_not_reported_as_leader() {
     for loses_votes in [false, true] {
         let mut cluster = ThreeBrokers::start(1);
         cluster.join(4, 1);
-        eventually_contains("broker 4 is uncordoned", || {
-            cluster.text(&["cluster", "uncordon", "4"])
-        });
-        eventually_contains(" now", || {
-            cluster.text(&["partition", "move", "t/0", "--replicas", "3,4"])
-        });
-        eventually_contains("led by broker 3", || {
-            cluster.text(&["partition", "transfer", "t/0", "--to", "3"])
-        });
+        cluster.until_ok(&["cluster", "uncordon", "4"]);
+        cluster.until_done(&["partition", "move", "t/0", "--replicas", "3,4"]);
+        cluster.until_ok(&["partition", "transfer", "t/0", "--to", "3"]);
         cluster.write("t", "1\n");
 
         for node in [3, 4] {
@@ -372,7 +363,10 @@ fn former_leader_without_a_majority_is_not_reported_as_leader() {
             });
         }
 
-        cluster.until_named(&["t/0 has no leader"], &["broker 4", "t/0"]);
+        cluster.until_problems(
+            &[json!({ "code": "no_leader", "topic": "t", "partition": 0 })],
+            &[json!({ "broker": 4 }), json!("t/0")],
+        );
     }
 }
 
@@ -411,10 +405,9 @@ fn recovery_plan_counts_the_logs_of_a_shard_without_votes() {
     std::fs::remove_file(cluster.data_dir(3).join("shard-1/state")).expect("removed");
     cluster.start_one(3, &shards);
 
-    eventually_contains(
-        "t/0: the copy on broker 3 will be kept (offsets 0 up to",
-        || cluster.text(&["cluster", "recover", "--dry-run"]),
-    );
+    cluster.until_planned(&["cluster", "recover"], |plan| {
+        plan["topic"] == "t" && plan["to"] == 3 && plan["end_offset"].is_u64()
+    });
 }
 
 #[test]
@@ -445,13 +438,12 @@ fn original_replica_that_lost_its_log_does_not_lead_alone() {
     std::fs::remove_file(cluster.data_dir(founder).join("shard-0/floors")).expect("removed");
     std::fs::remove_dir_all(cluster.data_dir(founder).join("groups/2")).expect("removed");
     cluster.start_one(founder, &[]);
-    eventually_contains("replicas vote in leader elections again", || {
-        cluster.log(founder)
-    });
-    cluster.until_named(&["one/0 has no leader"], &["one/0"]);
-    eventually_contains("recovered: 1 of 1", || {
-        cluster.typing(&["partition", "recover", "one/0"], "accept data loss")
-    });
+    eventually_contains(&event("raft_state_rebuilt"), || cluster.log(founder));
+    cluster.until_problems(
+        &[json!({ "code": "no_leader", "topic": "one", "partition": 0 })],
+        &[json!("one/0")],
+    );
+    cluster.recover_one(&["partition", "recover", "one/0"]);
     cluster.until_healthy();
     assert!(
         cluster
@@ -464,17 +456,15 @@ fn original_replica_that_lost_its_log_does_not_lead_alone() {
 fn stale_copy_is_not_elected_by_a_replica_that_lost_its_log() {
     let mut cluster = ThreeBrokers::start(1);
     cluster.join(4, 1);
-    eventually_contains(" now", || {
-        cluster.text(&[
-            "partition",
-            "move",
-            "t/0",
-            "--replicas",
-            "1,2",
-            "--witness",
-            "4",
-        ])
-    });
+    cluster.until_done(&[
+        "partition",
+        "move",
+        "t/0",
+        "--replicas",
+        "1,2",
+        "--witness",
+        "4",
+    ]);
 
     cluster.write("t", "1\n");
     cluster.kill(2);
@@ -486,12 +476,12 @@ fn stale_copy_is_not_elected_by_a_replica_that_lost_its_log() {
     for node in [2, 1] {
         cluster.start_one(node, &[]);
     }
-    eventually_contains("replicas vote in leader elections again", || cluster.log(1));
+    eventually_contains(&event("raft_state_rebuilt"), || cluster.log(1));
 
-    let written = cluster.typing(&["--timeout", "3", "produce", "t"], "3");
-    assert!(written.contains("no acknowledgement"), "{written}");
-    eventually_contains("the copy on broker 2 will be kept (offsets 0 up to", || {
-        cluster.text(&["partition", "recover", "t/0", "--dry-run"])
+    let written = cluster.typing(&["--timeout", "3", "produce", "t", "-o", "json"], "3");
+    error_message(&written, "timed_out");
+    cluster.until_planned(&["partition", "recover", "t/0"], |plan| {
+        plan["topic"] == "t" && plan["to"] == 2 && plan["end_offset"].is_u64()
     });
 }
 
@@ -508,7 +498,7 @@ fn restored_shard_copy_without_its_state_file_is_not_readmitted() {
     cluster.start_one(3, &[]);
     eventually_contains("shard-0/state", || cluster.log(3));
     assert!(
-        !cluster.log(3).contains("Rebuilding the file"),
+        !cluster.log(3).contains(&event("raft_state_rebuilding")),
         "{}",
         cluster.log(3)
     );
@@ -533,7 +523,7 @@ fn files_deleted_under_a_running_broker_are_detected_and_rebuilt() {
         .expect("it is there");
 
     for node in [2, 3] {
-        eventually_contains("replica closed", || three.log(node));
+        eventually_contains(&event("replica_closed"), || three.log(node));
     }
     three.until_healthy();
     three.kill(1);
@@ -543,7 +533,7 @@ fn files_deleted_under_a_running_broker_are_detected_and_rebuilt() {
 #[test]
 fn broker_with_an_emptied_directory_exits_with_advice() {
     let mut three = ThreeBrokers::start(1);
-    eventually_contains("disappeared while the broker was running", || {
+    eventually_contains(&event("data_dir_gone"), || {
         // Repeat the deletion, since a broker that has just started may write the file again.
         drop(std::fs::remove_file(three.data_dir(3).join("identity")));
         three.log(3)
@@ -556,8 +546,9 @@ fn broker_with_an_emptied_directory_exits_with_advice() {
     }
     three.start_one(2, &[]);
 
-    eventually_contains(
-        "has been emptied. Restore its contents. If they are lost, run `raftline cluster replace",
-        || three.log(2),
+    let log = eventually_contains(&event("data_dir_emptied"), || three.log(2));
+    assert!(
+        line_with(&log, &event("data_dir_emptied")).contains("raftline cluster replace"),
+        "{log}"
     );
 }

@@ -1,6 +1,7 @@
 //! Tests input files in the forms that editors, spreadsheets and Windows tools save.
 
 use crate::common::Broker;
+use crate::wording::assert_wording;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -22,6 +23,13 @@ impl Outcome {
     fn ok(self) -> String {
         assert_eq!((self.code, &*self.stderr), (Some(0), ""));
         self.stdout
+    }
+
+    /// Asserts the exit code, and compares stderr with the snapshot `title`.
+    #[track_caller]
+    fn reports(self, code: i32, title: &str) {
+        assert_eq!(self.code, Some(code), "{}", self.stderr);
+        assert_wording(title, &self.stderr);
     }
 
     #[track_caller]
@@ -113,7 +121,7 @@ fn lines_lose_their_byte_order_mark_and_other_surprises_are_reported() {
     produce("bom", "\u{feff}ann:tea\nbob:\u{feff}\n".as_bytes()).ok();
     assert_eq!(stored("bom"), "ann=tea(3)bob=\u{feff}(3)");
 
-    produce("crlf -Z", b"ann:tea\r\nbob:\r\n").says(0, &["line 1 of in.txt", r"-D '\r\n'"]);
+    produce("crlf -Z", b"ann:tea\r\nbob:\r\n").reports(0, "CRLF lines");
     assert_eq!(stored("crlf"), "ann=tea\r(4)bob=(-1)");
     produce(
         r"split -Z -D \r\n",
@@ -122,12 +130,12 @@ fn lines_lose_their_byte_order_mark_and_other_surprises_are_reported() {
     .ok();
     assert_eq!(stored("split"), "ann=tea(3)bob=(-1)");
 
-    produce("blank", b"ann:tea\n\n\n").says(0, &["is blank", "line 2 of in.txt"]);
+    produce("blank", b"ann:tea\n\n\n").reports(0, "blank line");
     produce("cr", b"ann:tea\rbob:milk\r").says(0, &[r"-D '\r'"]);
 
     produce("bom", &utf16("ann:tea\nbob:milk\n")).says(1, &["in.txt", "UTF-16", "--binary"]);
     assert_eq!(stored("bom").matches('=').count(), 2, "nothing was added");
-    produce("latin1", b"a:b\nK\xf6ln:c\n\xff\n").says(0, &["line 2 of in.txt", "not valid UTF-8"]);
+    produce("latin1", b"a:b\nK\xf6ln:c\n\xff\n").reports(0, "Latin-1 line");
 
     produce("binary -Z --binary", "\u{feff}ann:\r\n".as_bytes()).ok();
     assert_eq!(stored("binary"), "\u{feff}ann=\r(1)");
@@ -158,16 +166,18 @@ fn json_lines_are_read_as_other_tools_write_them() {
     .ok();
 
     let seconds = "{\"value\": \"x\", \"timestamp\": 1798556394}\n".repeat(2);
-    produce("t --json", seconds.as_bytes()).says(0, &["line 1 of in.jsonl", "1970", "in seconds"]);
-    produce("t --json", b"{\"value\": 1}\n{\"value\": \"K\xf6ln\"}\n")
-        .says(1, &["line 2 of in.jsonl", "save the input as UTF-8"]);
-    produce("t --json", b"[\n{\"value\": 1}\n]\n").says(1, &["one JSON object per line"]);
+    produce("t --json", seconds.as_bytes()).reports(0, "timestamp in seconds");
+    produce("t --json", b"{\"value\": 1}\n{\"value\": \"K\xf6ln\"}\n").reports(1, "Latin-1 JSON");
+    produce("t --json", b"[\n{\"value\": 1}\n]\n").reports(1, "JSON list");
 
     run_on(&broker, "schema register o", "order.avsc", AVRO).ok();
     assert!(
-        produce("s --schema o", b"{\"id\": 1}\r\n{\"id\": 2}\r\n\r\n")
-            .ok()
-            .starts_with("2 records")
+        produce(
+            "s --schema o -o json",
+            b"{\"id\": 1}\r\n{\"id\": 2}\r\n\r\n"
+        )
+        .ok()
+        .contains(r#""records":2,"#)
     );
 }
 
@@ -208,7 +218,7 @@ fn offsets_are_imported_from_spreadsheets() {
         "comma.json",
         b"[\n  {\"topic\": \"off\", \"partition\": 0, \"offset\": 4},\n]\n",
     )
-    .says(1, &["comma.json", "invalid JSON: trailing comma at line 2"]);
+    .reports(1, "trailing comma");
 }
 
 #[test]
@@ -243,13 +253,9 @@ fn schemas_are_read_whatever_their_encoding_and_errors_name_the_file() {
     }
 
     let register = |name: &str, bytes: &[u8]| run_on(&broker, "schema register s", name, bytes);
-    register("order.json", AVRO.as_bytes()).says(
-        1,
-        &["order.json: this looks like Avro, but the extension .json selects JSON Schema: add --type avro"],
-    );
-    register("order.txt", PROTOBUF.as_bytes()).says(1, &["add --type protobuf"]);
-    register("latin1.proto", b"\n// K\xf6ln\n")
-        .says(1, &["latin1.proto", "line 2", "save it as UTF-8"]);
+    register("order.json", AVRO.as_bytes()).reports(1, "Avro in a .json file");
+    register("order.txt", PROTOBUF.as_bytes()).says(1, &["--type protobuf"]);
+    register("latin1.proto", b"\n// K\xf6ln\n").reports(1, "Latin-1 schema");
 }
 
 #[test]
@@ -300,7 +306,7 @@ fn passwords_come_from_files_and_a_wrong_one_is_not_a_health_problem() {
             &broker,
             &format!("cluster {flags} --username ann --password-file wrong.txt"),
         )
-        .says(1, &["wrong user name or password"]);
+        .reports(1, "wrong password");
     }
 }
 
@@ -318,8 +324,7 @@ fn a_contexts_file_may_hold_lists_and_booleans() {
     }
 
     save(directory.path(), "raftline/contexts.toml", b"\n# K\xf6ln\n");
-    run_in(directory.path(), "", "context list")
-        .says(1, &["contexts.toml", "line 2", "save it as UTF-8"]);
+    run_in(directory.path(), "", "context list").reports(1, "Latin-1 contexts");
 }
 
 #[test]

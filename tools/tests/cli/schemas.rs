@@ -1,6 +1,7 @@
 //! Tests `raftline schema`, and producing and consuming records with schemas.
 
 use crate::common::Broker;
+use crate::wording::assert_wording;
 use serde_json::json;
 
 const ORDER: &[u8] = br#"{"type":"record","name":"Order","fields":[{"name":"id","type":"long"}]}"#;
@@ -19,20 +20,18 @@ fn subjects_are_registered_checked_and_deleted() {
     );
 
     let text = broker.text(&["schema", "register", "orders-value"], WITH_NOTE);
-    assert_eq!(
-        text,
-        "The schema is registered as version 2 of orders-value, with schema id 2\n"
-    );
+    assert_wording("register", &text);
 
-    let said = broker.refused(&["schema", "check", "orders-value"], WITHOUT_DEFAULT);
-    assert!(
-        said.contains("is not compatible with orders-value") && said.contains("/fields/1"),
-        "{said}"
+    let said = broker.assert_fails(
+        &["schema", "check", "orders-value"],
+        WITHOUT_DEFAULT,
+        "schema_refused",
     );
+    assert!(said.contains("/fields/1"), "{said}");
     assert!(!said.contains("errorType"), "{said}");
-    assert_eq!(
-        broker.text(&["schema", "check", "orders-value"], ORDER),
-        "the schema is compatible with orders-value\n"
+    assert_wording(
+        "check",
+        &broker.text(&["schema", "check", "orders-value"], ORDER),
     );
     assert_eq!(
         broker
@@ -50,10 +49,7 @@ fn subjects_are_registered_checked_and_deleted() {
     );
 
     let described = broker.text(&["schema", "describe", "orders-value"], b"");
-    assert!(
-        described.contains("versions       1-2") && described.contains("BACKWARD"),
-        "{described}"
-    );
+    assert_wording("describe", &described);
 
     assert_eq!(
         broker.text(&["schema", "config", "orders-value", "--set", "none"], b""),
@@ -62,10 +58,7 @@ fn subjects_are_registered_checked_and_deleted() {
 
     broker.ok(&["schema", "check", "orders-value"], WITHOUT_DEFAULT);
     let reset = broker.text(&["schema", "config", "orders-value", "--reset"], b"");
-    assert_eq!(
-        reset,
-        "BACKWARD (inherited from the global or context default; not set for orders-value itself)\n"
-    );
+    assert_wording("config --reset", &reset);
 
     let wrong = broker.refused(&["schema", "config", "--set", "SOME"], b"");
     assert!(wrong.contains("FULL_TRANSITIVE"), "{wrong:?}");
@@ -100,8 +93,7 @@ fn subjects_are_registered_checked_and_deleted() {
         json!([])
     );
 
-    let gone = broker.refused(&["schema", "get", "orders-value"], b"");
-    assert!(gone.contains("'orders-value' not found"), "{gone:?}");
+    broker.assert_fails(&["schema", "get", "orders-value"], b"", "schema_not_found");
 }
 
 #[test]
@@ -213,11 +205,7 @@ fn floats_are_printed_even_if_a_later_record_is_undecodable() {
     broker.ok(&["schema", "register", "t-value"], b"\"float\"");
 
     let produce = ["produce", "t", "--schema", "t-value"];
-    assert!(
-        broker
-            .refused(&produce, b"1e300\n")
-            .contains("fits a float")
-    );
+    broker.assert_fails(&produce, b"1e300\n", "schema_mismatch");
 
     let floats = "1.5\n\"-Infinity\"\n\"NaN\"\n";
     broker.ok(&produce, floats.as_bytes());

@@ -1,11 +1,13 @@
 //! Tests security from an operator's view: enabling it in a cluster under load, and the commands that manage it.
 
-use crate::common::eventually_contains;
 use crate::common::three::ThreeBrokers;
+use crate::common::{error_message, eventually_contains, line_with};
+use crate::wording::assert_wording;
 use raftline_client::{
     Client, ClientConfig, Credentials, ProducerConfig, Record, Secret, TlsConfig,
 };
 use raftline_proto::access::ScramMechanism;
+use raftline_tests::event;
 use raftline_wait::eventually;
 use rustix::process::Signal;
 use std::io::{Read, Write};
@@ -32,11 +34,8 @@ impl SecuredCluster {
             folder: three.data_dir(1).with_file_name("certs"),
             three,
         };
-        assert!(
-            securing
-                .run("cert dev --out @ --cluster health --nodes 4")
-                .contains("wrote")
-        );
+        let printed = securing.run("cert dev --out @ --cluster health --nodes 4");
+        assert!(securing.folder.join("node-4.pem").exists(), "{printed}");
 
         securing
     }
@@ -213,14 +212,13 @@ fn security_is_enabled_under_load_without_leaking_secrets() {
         || cluster.run(&format!("consume __audit --until-end {ADMIN}")),
     );
 
-    assert_eq!(
-        cluster.run(&format!("user create ann --password-stdin {ADMIN}")),
-        "Created user ann\n"
+    assert_wording(
+        "user create",
+        &cluster.run(&format!("user create ann --password-stdin {ADMIN}")),
     );
-    assert!(
-        cluster
-            .run(&format!("acl create ann write topic:t {ADMIN}"))
-            .contains("ACLs are not enforced until")
+    assert_wording(
+        "acl create without enforcement",
+        &cluster.run(&format!("acl create ann write topic:t {ADMIN}")),
     );
 
     let tls = Some(TlsConfig::from_files(Some(&cluster.folder.join("ca.pem")), None).unwrap());
@@ -239,7 +237,7 @@ fn security_is_enabled_under_load_without_leaking_secrets() {
     assert!(!cluster.kafka_is_open());
     cluster.roll(&load, ("sasl+tls", "--acls=enforce"), ADMIN);
     cluster.three.signal(1, Signal::HUP);
-    eventually_contains("certificates reloaded", || cluster.three.log(1));
+    eventually_contains(&event("certificates_reloaded"), || cluster.three.log(1));
     load.wait_for_progress();
 
     let expected: String = (0..load.end())
@@ -261,9 +259,9 @@ fn security_is_enabled_under_load_without_leaking_secrets() {
         cluster.run(&format!("cluster health -o json {ADMIN}"))
     });
 
-    for (flags, said) in [
-        ("context create c --ca-cert @/ca.pem", "Created context c"),
-        ("topic list --context c", "needs a login"),
+    for (flags, code) in [
+        ("context create c --ca-cert @/ca.pem", None),
+        ("topic list --context c -o json", Some("not_authenticated")),
     ] {
         let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_raftline"));
         command
@@ -273,7 +271,15 @@ fn security_is_enabled_under_load_without_leaking_secrets() {
             .env("XDG_CONFIG_HOME", &cluster.folder)
             .env("RAFTLINE_TOKEN", "of-another-cluster")
             .output();
-        assert!(format!("{told:?}").contains(said), "{told:?}");
+        let output = told.unwrap();
+        assert_eq!(output.status.success(), code.is_none(), "{output:?}");
+
+        if let Some(code) = code {
+            assert_wording(
+                "context without a login",
+                &error_message(&String::from_utf8_lossy(&output.stderr), code),
+            );
+        }
     }
 
     let mut output = check_security_commands(&cluster);
@@ -296,7 +302,7 @@ fn security_is_enabled_under_load_without_leaking_secrets() {
         "command line",
         r#""action":"set-credential""#,
         "TRACE",
-        "loopback only",
+        "listeners_loopback_only",
     ] {
         assert!(output.contains(there), "{there}");
     }
@@ -317,8 +323,20 @@ fn security_is_enabled_under_load_without_leaking_secrets() {
     }
 }
 
+/// The expected result of a command.
+enum Expected {
+    /// Output that contains this text.
+    Prints(&'static str),
+    /// This error code, and a message that equals its snapshot.
+    Fails(&'static str),
+    /// Output that equals its snapshot.
+    Snapshot,
+}
+
 /// Runs the security commands, checks each result, and returns their combined output.
 fn check_security_commands(cluster: &SecuredCluster) -> String {
+    use Expected::{Fails, Prints, Snapshot};
+
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, PASSWORD).unwrap();
     let login = |user| {
@@ -330,135 +348,118 @@ fn check_security_commands(cluster: &SecuredCluster) -> String {
     let ann = &*login("ann");
     let bob = &*login("bob");
     let steps = [
-        (ADMIN, "cert dev --out @/other", "wrote"),
-        ("--timeout 10", "topic list", "needs TLS"),
-        ("--ca-cert @/ca.pem", "topic list", "needs a login"),
-        (bob, "cluster health", "error: "),
-        (ann, "cluster health", "error: User:ann lacks"),
+        (ADMIN, "cert dev --out @/other", Snapshot),
+        ("--timeout 10", "topic list", Fails("not_authenticated")),
+        (
+            "--ca-cert @/ca.pem",
+            "topic list",
+            Fails("not_authenticated"),
+        ),
+        (bob, "cluster health", Prints("error: ")),
+        (ann, "cluster health", Fails("not_authorized")),
         (
             "--ca-cert @/ca.pem --client-cert @/other/admin.pem",
             "cluster health",
-            "error: ",
+            Prints("error: "),
         ),
         (
             "--ca-cert @/ca.pem --client-cert @/other/admin.pem",
             "topic list",
-            "requires a valid client certificate",
+            Prints("requires a valid client certificate"),
         ),
-        (
-            ann,
-            "consume t --until-end",
-            "User:ann lacks the permission `read` on topic:t",
-        ),
-        (
-            ann,
-            "cluster status",
-            "error: User:ann lacks the permission `describe` on cluster",
-        ),
-        (ADMIN, "cert dev --out @", "already exists"),
-        (ADMIN, "user create bob", "password, shown only now"),
-        (ADMIN, "user create bob", "exists"),
-        (bob, "topic list", "wrong user name or password"),
+        (ann, "consume t --until-end", Fails("not_authorized")),
+        (ann, "cluster status", Fails("not_authorized")),
+        (ADMIN, "cert dev --out @", Fails("invalid_input")),
+        (ADMIN, "user create bob -o json", Prints(r#""password":""#)),
+        (ADMIN, "user create bob", Fails("already_exists")),
+        (bob, "topic list", Fails("not_authenticated")),
         (
             ADMIN,
             "user set-password bob --password-stdin --iterations 8192",
-            "Set the password",
+            Snapshot,
         ),
-        (ADMIN, "user list", "bob SCRAM-SHA-512 8192"),
+        (ADMIN, "user list", Prints("bob SCRAM-SHA-512 8192")),
         (
             ADMIN,
             "acl create bob read topic:t group:g --prefixed",
-            "allow User:bob read group g prefixed *",
+            Prints("allow User:bob read group g prefixed *"),
         ),
-        (bob, "produce t", "lacks the permission"),
-        (bob, "topic list", "? ok"),
+        (bob, "produce t", Fails("not_authorized")),
+        (bob, "topic list", Prints("? ok")),
         (
             bob,
             "topic delete-records t --before end --yes",
-            "lacks the permission `delete` on topic:t",
+            Fails("not_authorized"),
         ),
-        (
-            bob,
-            "cluster clients",
-            "lacks the permission `alter` on cluster",
-        ),
-        (
-            bob,
-            "cluster log-level off",
-            "lacks the permission `alter-configs` on cluster",
-        ),
-        (ADMIN, "cluster clients", "grpc+tls"),
+        (bob, "cluster clients", Fails("not_authorized")),
+        (bob, "cluster log-level off", Fails("not_authorized")),
+        (ADMIN, "cluster clients", Prints("grpc+tls")),
         (
             ADMIN,
             "acl create * all topic:t --deny --host 10.0.0.0/8",
-            "deny User:* all",
+            Prints("deny User:* all"),
         ),
-        (ADMIN, "acl create bob read topic:t*", "--prefixed"),
-        (
-            ADMIN,
-            "acl test bob describe topic:t",
-            "allowed: by the ACL `allow User:bob read on topic:t (prefixed) from *`",
-        ),
-        (
-            ADMIN,
-            "acl test bob read topic:t --host 10.1.1.1",
-            "denied: by the ACL `deny User:* all",
-        ),
+        (ADMIN, "acl create bob read topic:t*", Prints("--prefixed")),
+        (ADMIN, "acl test bob describe topic:t", Snapshot),
+        (ADMIN, "acl test bob read topic:t --host 10.1.1.1", Snapshot),
         (
             ADMIN,
             "acl list --resource topic:tt",
-            "HOST allow User:bob read topic t prefixed *",
+            Prints("HOST allow User:bob read topic t prefixed *"),
         ),
-        (
-            ADMIN,
-            "acl delete bob read topic:t",
-            "does not exist, so nothing was deleted",
-        ),
+        (ADMIN, "acl delete bob read topic:t", Fails("not_found")),
         (
             ADMIN,
             "acl delete bob read topic:t --prefixed",
-            "allow User:bob",
+            Prints("allow User:bob"),
         ),
-        (
-            ADMIN,
-            "acl test bob read topic:t",
-            "denied: no ACL allows it",
-        ),
+        (ADMIN, "acl test bob read topic:t", Snapshot),
         (
             ADMIN,
             "quota create --user bob --default client-id consumer_byte_rate=1MiB",
-            "1048576",
+            Prints("1048576"),
         ),
         (
             ADMIN,
             "quota create --ip ::1 request_percentage=5",
-            "not for an ip",
+            Fails("invalid_request"),
         ),
         (
             ADMIN,
             "quota list",
-            "user=bob,client-id=<default> consumer_byte_rate",
+            Prints("user=bob,client-id=<default> consumer_byte_rate"),
         ),
         (
             ADMIN,
             "quota delete --user bob --default client-id",
-            "consumer_byte_rate",
+            Prints("consumer_byte_rate"),
         ),
-        (ADMIN, "quota list -o json", "[]"),
-        (ADMIN, "user delete bob", "Deleted user bob"),
-        (ADMIN, "user describe bob", "user `bob` does not exist"),
-        (ADMIN, "acl create ann describe cluster", "kafka-cluster"),
+        (ADMIN, "quota list -o json", Prints("[]")),
+        (ADMIN, "user delete bob", Snapshot),
+        (ADMIN, "user describe bob", Fails("not_found")),
+        (
+            ADMIN,
+            "acl create ann describe cluster",
+            Prints("kafka-cluster"),
+        ),
     ];
 
     let said = steps.map(|(who, line, expected)| {
-        let said = cluster.run(&format!("{line} {who}"));
-        assert!(
-            said.split_whitespace()
-                .collect::<Vec<_>>()
-                .join(" ")
-                .contains(expected),
-            "{line}: {said}"
-        );
+        let format = if matches!(expected, Fails(_)) {
+            " -o json"
+        } else {
+            ""
+        };
+        let said = cluster.run(&format!("{line} {who}{format}"));
+
+        match expected {
+            Prints(part) => {
+                let words: Vec<_> = said.split_whitespace().collect();
+                assert!(words.join(" ").contains(part), "{line}: {said}");
+            }
+            Fails(code) => assert_wording(&format!("{line} {who}"), &error_message(&said, code)),
+            Snapshot => assert_wording(line, &said),
+        }
         said
     });
 
@@ -509,7 +510,7 @@ fn permissions_survive_join_recovery_and_restore_which_are_audited() {
     cluster.three.add_broker();
     cluster.start_enforcing(4, &[format!("--join={}", cluster.three.addresses[0])]);
     cluster.until_audited("admit-broker", "broker:4");
-    cluster.until("cluster remove 4", "Removed broker 4");
+    cluster.until("cluster remove 4 -o json", r#""removed":true"#);
     cluster.until_audited("remove-broker", "broker:4");
 
     for node in [2, 1] {
@@ -527,22 +528,19 @@ fn permissions_survive_join_recovery_and_restore_which_are_audited() {
     for node in 2..=3 {
         cluster.three.kill(node);
     }
-    cluster.until("cluster recover --to 1", "Recovered the metadata");
-    cluster.until("partition recover --all --to 1", "recovered: ");
+    cluster.until("cluster recover --to 1 -o json", r#""done":true"#);
+    cluster.until("partition recover --all --to 1 -o json", r#""done":true"#);
     cluster.until_audited("unsafe-recovery", "cluster");
     cluster.until_audited("unsafe-recovery", "topic:t");
     assert_eq!(lists(&cluster), before);
 
     cluster.three.kill(1);
     let directory = cluster.three.data_dir(1);
-    assert!(
-        cluster
-            .run(&format!(
-                "cluster restore {} --to @/new",
-                directory.display()
-            ))
-            .contains("the old cluster's TLS")
-    );
+    let printed = cluster.run(&format!(
+        "cluster restore {} --to @/new",
+        directory.display()
+    ));
+    assert_wording("restore of a secured cluster", &line_with(&printed, "TLS"));
 
     std::fs::remove_dir_all(&directory).unwrap();
     std::fs::rename(cluster.folder.join("new/node-1"), directory).unwrap();

@@ -1,6 +1,7 @@
 //! Tests the CLI on a terminal: it escapes text from clients, and asks before it deletes or writes.
 
 use crate::common::Broker;
+use crate::wording::{assert_wording, without_numbers};
 use std::io::Write as _;
 use std::process::{Command, Stdio};
 
@@ -33,6 +34,12 @@ fn on_terminal(broker: &Broker, arguments: &str, typed: &str) -> (Option<i32>, S
         output.status.code(),
         String::from_utf8(output.stdout).unwrap(),
     )
+}
+
+/// Returns the screen up to the question, on one line, because the echo of the typed newline may come at any time.
+fn prompt(screen: &str) -> String {
+    let (question, _) = screen.split_once("[y/N]").expect(screen);
+    question.split_whitespace().collect::<Vec<_>>().join(" ")
 }
 
 #[track_caller]
@@ -123,10 +130,8 @@ fn trace_produce_asks_on_a_terminal_and_only_warns_in_a_script() {
     };
 
     let (code, screen) = on_terminal(&broker, "trace produce t", "\n");
-    assert!(
-        screen.contains("write a real record to t") && screen.contains("[y/N]"),
-        "{screen}"
-    );
+    assert!(screen.contains("[y/N]"), "{screen}");
+    assert_wording("trace produce asks", &prompt(&screen));
     assert_eq!((code, count()), (Some(1), 0));
 
     for (flags, typed) in [
@@ -143,8 +148,10 @@ fn trace_produce_asks_on_a_terminal_and_only_warns_in_a_script() {
     }
 
     let script = broker.run(&["trace", "produce", "t"], b"");
-    assert!(
-        script.status.success() && String::from_utf8_lossy(&script.stderr).contains("real record")
+    assert!(script.status.success());
+    assert_wording(
+        "trace produce warns",
+        &String::from_utf8_lossy(&script.stderr),
     );
 
     let json = broker.run(&["trace", "produce", "t", "-o", "json"], b"");
@@ -162,10 +169,8 @@ fn deleting_records_or_matching_topics_asks_on_a_terminal() {
         ("delete -r t", 0, None),
     ] {
         let (code, screen) = on_terminal(&broker, &format!("topic {command}"), "\n");
-        assert!(
-            screen.contains("will be deleted") && screen.contains("[y/N]"),
-            "{screen}"
-        );
+        assert!(screen.contains("[y/N]"), "{screen}");
+        assert_wording(command, &without_numbers(&prompt(&screen)));
         assert_eq!((code, records()), (Some(1), Some(before)));
         assert_eq!(
             on_terminal(&broker, &format!("topic {command}"), "y\n").0,

@@ -1,10 +1,11 @@
 //! Tests that `--timeout` limits every command, against a frozen broker and against a cluster with only one of three
 //! brokers up.
 
-use crate::common::Broker;
 use crate::common::three::ThreeBrokers;
+use crate::common::{Broker, error_message};
+use crate::wording::{assert_wording, without_numbers};
 use raftline_tools::clock::monotonic;
-use serde_json::Value;
+use serde_json::{Value, json};
 use std::io::Write;
 use std::process::{Command, Output, Stdio};
 use std::time::Duration;
@@ -75,7 +76,7 @@ fn fail_within<'a>(
     all
 }
 
-const HEALTH: &[&str] = &["cluster", "health"];
+const HEALTH: &[&str] = &["cluster", "health", "-o", "json"];
 
 const COMMANDS: &[&[&str]] = &[
     &["produce", "t"],
@@ -141,7 +142,7 @@ fn every_command_times_out_without_a_majority() {
     let lists: [&[&str]; 2] = [&["topic", "list"], &["partition", "list"]];
     fail_in_time(&broker.address, COMMANDS.iter().chain(&lists), 1);
     let text = fail_in_time(&broker.address, [HEALTH].iter(), 10);
-    assert!(text.contains("not formed"), "{text}");
+    assert!(text.contains(r#""code":"not_formed""#), "{text}");
 }
 
 #[test]
@@ -161,13 +162,14 @@ fn assert_join_times_out(join: &[&str]) {
     broker.ok(&["consume", "t", "-g", "g", "-n", "1"], b"");
     broker.kill();
     broker.start_no_wait(&["--disk-reserve", "1024TiB"]);
-    broker.unhealthy("it rejects produce requests");
+    broker.until_problem("disk_full");
 
     // With a slow disk, the coordinator takes up to 4 s to report that it cannot write.
-    let text = fail_within("6", &broker.address, [join].iter(), 1);
-    assert!(
-        text.contains("consumer could not join group") && text.contains("disks are full"),
-        "{text}"
+    let join = [join, &["-o", "json"]].concat();
+    let text = fail_within("6", &broker.address, [&join[..]].iter(), 1);
+    assert_wording(
+        "join with full disks",
+        &without_numbers(&error_message(&text, "timed_out")),
     );
 }
 
@@ -191,13 +193,23 @@ fn group_consumer_times_out_on_a_leaderless_partition() {
     );
 
     three.kill(3);
-    three.until_named(&["broker 3 does not answer", "u/", "not in sync"], &[]);
+    three.until_problems(
+        &[
+            json!({ "code": "broker_down", "broker": 3 }),
+            json!("u/"),
+            json!({ "code": "out_of_sync" }),
+        ],
+        &[],
+    );
     let text = fail_in_time(
         &three.addresses[0],
-        [&["consume", "u", "-g", "g"][..]].iter(),
+        [&["consume", "u", "-g", "g", "-o", "json"][..]].iter(),
         1,
     );
-    assert!(text.contains("could not read any record within"), "{text}");
+    let message = error_message(&text, "timed_out");
+    // The cause that follows the suggested command depends on timing.
+    let (outcome, _) = message.split_once("`raftline").expect(&message);
+    assert_wording("group consumer without a leader", outcome);
 }
 
 #[test]
@@ -217,8 +229,18 @@ fn commands_time_out_after_a_topic_loses_its_majority() {
     fail_in_time(&three.addresses[0], COMMANDS.iter().filter(decided), 1);
 
     let text = fail_in_time(&three.addresses[0], [HEALTH].iter(), 10);
+    let health: Value = serde_json::from_str(text.lines().next().unwrap()).expect(&text);
+    let problems = health["problem_details"].as_array().unwrap();
     assert!(
-        text.contains("broker 2 does not answer") && text.contains("has no leader"),
+        problems
+            .iter()
+            .any(|problem| problem["code"] == "broker_down" && problem["broker"] == 2),
+        "{text}"
+    );
+    assert!(
+        problems
+            .iter()
+            .any(|problem| problem["code"] == "no_controller" || problem["code"] == "no_leader"),
         "{text}"
     );
 

@@ -2,6 +2,7 @@
 
 use crate::common::Broker;
 use crate::common::three::ThreeBrokers;
+use crate::wording::assert_wording;
 use serde_json::{Value, json};
 use std::process::Command;
 
@@ -22,9 +23,8 @@ fn topic_names(broker: &Broker) -> Vec<String> {
 }
 
 #[track_caller]
-fn assert_refused(broker: &Broker, line: &str, typed: &str, cause: &str) {
-    let said = broker.refused(&words(line), typed.as_bytes());
-    assert!(said.contains(cause), "{line}: {said}");
+fn assert_refused(broker: &Broker, line: &str, typed: &str, code: &str) {
+    broker.assert_fails(&words(line), typed.as_bytes(), code);
 }
 
 #[test]
@@ -43,7 +43,7 @@ fn several_topics_are_created_and_deleted_at_once() {
         &broker,
         "topic create new segment.ms=1",
         "",
-        "nothing was changed",
+        "invalid_argument",
     );
 
     let partly = broker.run(&words("topic create a xt-1 -p 1 -o json"), b"");
@@ -57,14 +57,9 @@ fn several_topics_are_created_and_deleted_at_once() {
         (Some(1), &json!(false), &json!(true))
     );
 
-    assert_refused(&broker, "topic delete -r t-.*", "y\n", "--yes");
-    assert_refused(&broker, "topic delete t-*", "", "--regex");
-    assert_refused(
-        &broker,
-        "topic delete -r t-* --yes",
-        "",
-        "no topic name fully matches",
-    );
+    assert_refused(&broker, "topic delete -r t-.*", "y\n", "not_confirmed");
+    assert_refused(&broker, "topic delete t-*", "", "invalid_argument");
+    assert_refused(&broker, "topic delete -r t-* --yes", "", "unknown_topic");
     assert_eq!(
         broker
             .text(&words("topic delete -r t-.* --dry-run"), b"")
@@ -111,18 +106,23 @@ fn records_are_deleted_by_offset_time_and_file() {
     };
 
     assert_eq!(delete("t --before end --dry-run", "")["records"], 6);
-    assert_refused(&broker, "topic delete-records t --before end", "", "--yes");
+    assert_refused(
+        &broker,
+        "topic delete-records t --before end",
+        "",
+        "not_confirmed",
+    );
     assert_refused(
         &broker,
         "topic delete-records t --before 2 -y",
         "",
-        "t/1 ends at offset 1",
+        "offset_out_of_range",
     );
     assert_refused(
         &broker,
         "topic delete-records t -p 0,2 --before 1 -y",
         "",
-        "no partition 2",
+        "unknown_partition",
     );
     assert_eq!(left(), "abcdez");
 
@@ -150,13 +150,13 @@ fn records_are_deleted_by_offset_time_and_file() {
         &broker,
         from_stdin,
         &file([entry(0, 4), entry(0, 5)]),
-        "twice",
+        "invalid_input",
     );
     assert_refused(
         &broker,
         from_stdin,
         &file([entry(0, 4), entry(1, -2)]),
-        "-1 for the end",
+        "invalid_input",
     );
 
     delete(
@@ -171,7 +171,7 @@ fn records_are_deleted_by_offset_time_and_file() {
         &broker,
         "topic delete-records t --before end --dry-run",
         "",
-        "has cleanup.policy=compact",
+        "invalid_state",
     );
 }
 
@@ -226,9 +226,14 @@ fn configs_take_units_and_describe_shows_the_changed_ones() {
         &broker,
         "topic alter t -c retention.ms=1GB",
         "",
-        "such as 500ms",
+        "invalid_argument",
     );
-    assert_refused(&broker, "topic alter t -c retention.bytes=1G", "", "1GiB");
+    assert_refused(
+        &broker,
+        "topic alter t -c retention.bytes=1G",
+        "",
+        "invalid_argument",
+    );
 
     broker.ok(&words("produce t --linger-ms 0.005s -H wait.ms=7d"), b"x");
     assert_eq!(
@@ -292,7 +297,7 @@ fn short_broker_flag_works_and_kafkas_flag_gets_a_hint() {
         let output = run(&line.replace('#', &broker.kafka()));
         let said = String::from_utf8_lossy(&output.stderr);
         assert!(
-            output.status.code() == Some(2) && said.contains("--brokers HOST:PORT, or -b"),
+            output.status.code() == Some(2) && said.contains("--brokers HOST:PORT"),
             "{said}"
         );
     }
@@ -339,7 +344,7 @@ fn produce_reads_the_json_of_kcat() {
         ["/wAK", "/g=="]
     );
 
-    for (input, cause) in [
+    for (input, title) in [
         (
             line(br#""key":"k","payload":null,"payload_error":"no schema""#),
             "payload_error",
@@ -348,11 +353,16 @@ fn produce_reads_the_json_of_kcat() {
             line(br#""payload":"a","value":"b""#),
             "both payload and value",
         ),
-        (line(br#""headers":["via"],"payload":"a""#), "no value"),
-        (line(b"\"key\":\"\xff\""), "UTF-8"),
-        (b"{\"payload\":\"K\xf6ln\"}".to_vec(), "UTF-8"),
+        (
+            line(br#""headers":["via"],"payload":"a""#),
+            "header without a value",
+        ),
+        (line(b"\"key\":\"\xff\""), "binary key"),
+        (b"{\"payload\":\"K\xf6ln\"}".to_vec(), "Latin-1 payload"),
     ] {
-        let said = broker.refused(&words("produce t --json"), &input);
-        assert!(said.contains(cause), "{said}");
+        assert_wording(
+            title,
+            &broker.failure(&words("produce t --json"), &input, "invalid_input"),
+        );
     }
 }

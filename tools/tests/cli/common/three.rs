@@ -1,11 +1,12 @@
 //! A preset of [`Cluster`] with three brokers and a topic `t`.
 
-use super::RAFTLINE;
+use crate::common::{RAFTLINE, error_message, error_of};
+use crate::wording::assert_wording;
 use raftline_proto::ids::NodeId;
 use raftline_tests::cluster::{Cli, Cluster};
 use raftline_wait::eventually;
 use rustix::process::{Pid, Signal};
-use serde_json::Value;
+use serde_json::{Value, json};
 use std::path::PathBuf;
 use std::process::{Child, ExitStatus, Output};
 
@@ -177,35 +178,131 @@ impl ThreeBrokers {
         assert!(output.status.success(), "{output:?}");
     }
 
-    /// Waits until `cluster health` reports the expected problems, and returns them. Each text in `named` must occur in
-    /// some problem. Each problem must contain a text from `named` or `beside`.
+    /// Retries a command until it succeeds, and returns its document. Confirms a loss of data if asked.
     #[track_caller]
-    pub fn until_named(&self, named: &[&str], beside: &[&str]) -> Vec<String> {
-        eventually(&format!("the problems to be {named:?}"), || {
-            let (code, health) = self.run(&["cluster", "health"]);
-            let problems: Vec<String> =
-                serde_json::from_value(health["problems"].clone()).unwrap_or_default();
-            let is_named = |what: &&str| problems.iter().any(|problem| problem.contains(what));
-            let is_expected = |problem: &&String| {
-                named
-                    .iter()
-                    .chain(beside)
-                    .any(|what| problem.contains(what))
-            };
+    pub fn until_ok(&self, args: &[&str]) -> Value {
+        let stdout = self.text_once_ok(&[&["-o", "json"], args].concat());
+        stdout.parse().expect("one JSON document")
+    }
 
-            if named.iter().all(is_named) && problems.iter().all(|problem| is_expected(&problem)) {
-                assert_eq!(code, Some(if named.is_empty() { 0 } else { 10 }));
-                assert_eq!(health["healthy"], named.is_empty());
-                return Ok(problems);
+    /// Works like [`ThreeBrokers::until_ok`], but returns the text on stdout.
+    #[track_caller]
+    pub fn text_once_ok(&self, args: &[&str]) -> String {
+        String::from_utf8(self.output_once_ok(args).stdout).expect("text")
+    }
+
+    /// Works like [`ThreeBrokers::until_ok`], but returns the whole output.
+    #[track_caller]
+    pub fn output_once_ok(&self, args: &[&str]) -> Output {
+        eventually(&format!("{args:?} to succeed"), || {
+            let output = self.cli().run(args, b"accept data loss\n");
+            if output.status.success() {
+                Ok(output)
+            } else {
+                Err(output)
+            }
+        })
+    }
+
+    /// Retries a command until its document has `"done": true`.
+    #[track_caller]
+    pub fn until_done(&self, args: &[&str]) {
+        eventually(&format!("{args:?} to be done"), || {
+            self.until_ok(args)["done"] == true
+        });
+    }
+
+    /// Retries a `partition recover` until it succeeds, and asserts that it recovered exactly one partition.
+    #[track_caller]
+    pub fn recover_one(&self, args: &[&str]) {
+        let outcome = self.until_ok(args);
+        assert_eq!(outcome["done"], true);
+        assert_eq!(
+            outcome["partitions"].as_array().map(Vec::len),
+            Some(1),
+            "{outcome}"
+        );
+    }
+
+    /// Waits until the plan of a recovery lists a partition for which `is_expected` holds.
+    #[track_caller]
+    pub fn until_planned(&self, args: &[&str], is_expected: impl Fn(&Value) -> bool) {
+        eventually("the expected recovery plan", || {
+            let plan = self.until_ok(&[args, &["--dry-run"]].concat());
+            let partitions = plan["partitions"].as_array().expect("a list");
+            partitions
+                .iter()
+                .any(&is_expected)
+                .then_some(())
+                .ok_or(plan)
+        });
+    }
+
+    /// Asserts that a command fails with the error `code`, and compares the message with its snapshot.
+    #[track_caller]
+    pub fn assert_fails(&self, args: &[&str], typed: &str, code: &str) {
+        let printed = self.typing(&[&["-o", "json"], args].concat(), typed);
+        assert_wording(
+            &format!("{code}: {}", args.join(" ")),
+            &error_message(&printed, code),
+        );
+    }
+
+    /// Retries a command until it fails with the error `code` and prints `name`. Returns the output before the error object.
+    #[track_caller]
+    pub fn until_fails(&self, args: &[&str], typed: &str, code: &str, name: &str) -> String {
+        eventually(&format!("{args:?} to fail with {code}"), || {
+            let printed = self.typing(&[&["-o", "json"], args].concat(), typed);
+            if error_of(&printed)["code"] != code || !printed.contains(name) {
+                return Err(printed);
             }
 
-            Err(problems)
+            let (text, _) = printed.trim_end().rsplit_once('\n').expect("a message");
+            Ok(text.to_owned())
+        })
+    }
+
+    /// Waits until `cluster health` reports the problem, whatever else it reports. Returns its message.
+    #[track_caller]
+    pub fn until_problem(&self, expected: Value) -> String {
+        self.until_problems(&[expected], &[json!({})]).remove(0)
+    }
+
+    /// Waits until `cluster health` reports all `expected` problems, and otherwise only `tolerated` ones. Returns the
+    /// messages of the expected problems. [`is_match`] describes the patterns.
+    #[track_caller]
+    pub fn until_problems(&self, expected: &[Value], tolerated: &[Value]) -> Vec<String> {
+        eventually(&format!("the problems to be {expected:?}"), || {
+            let (code, health) = self.run(&["cluster", "health"]);
+            let problems = health["problem_details"]
+                .as_array()
+                .cloned()
+                .unwrap_or_default();
+
+            let messages: Vec<_> = expected
+                .iter()
+                .filter_map(|pattern| problems.iter().find(|problem| is_match(problem, pattern)))
+                .map(|problem| problem["message"].as_str().expect("a message").to_owned())
+                .collect();
+            let is_allowed = |problem| {
+                expected
+                    .iter()
+                    .chain(tolerated)
+                    .any(|pattern| is_match(problem, pattern))
+            };
+            if messages.len() < expected.len() || !problems.iter().all(is_allowed) {
+                return Err(health);
+            }
+
+            assert_eq!(code, Some(if expected.is_empty() { 0 } else { 10 }));
+            assert_eq!(health["healthy"], expected.is_empty());
+            Ok(messages)
         })
     }
 
     #[track_caller]
     pub fn until_healthy(&self) {
-        self.until_named(&[], &[]);
+        self.until_problems(&[], &[]);
     }
 
     /// Returns the number of under-replicated partitions of `t`.
@@ -219,6 +316,15 @@ impl ThreeBrokers {
 
     fn cli(&self) -> Cli {
         self.cluster.cli(&self.addresses.join(","))
+    }
+}
+
+/// Checks a problem against a pattern: an object with some of its fields, or a partition name in its message.
+fn is_match(problem: &Value, pattern: &Value) -> bool {
+    match pattern {
+        Value::Object(fields) => fields.iter().all(|(name, value)| problem[name] == *value),
+        Value::String(partition) => problem["message"].to_string().contains(partition),
+        other => panic!("{other} is not a pattern"),
     }
 }
 

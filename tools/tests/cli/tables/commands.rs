@@ -1,6 +1,7 @@
 //! `raftline table`, and a table's topic as other commands see it.
 
 use crate::common::Broker;
+use crate::wording::assert_wording;
 use serde_json::{Value, json};
 
 fn words(line: &str) -> Vec<&str> {
@@ -11,24 +12,20 @@ fn words(line: &str) -> Vec<&str> {
 fn tables_are_created_listed_and_described() {
     let broker = Broker::start();
     assert_eq!(
-        broker.text(&words("table create kv --quota 64MiB"), b""),
-        "Created table kv\n"
+        broker.json(&words("table create kv --quota 64MiB"), b"")["created"],
+        true
     );
-    assert!(
-        broker
-            .refused(&words("table create kv"), b"")
-            .contains("exists")
-    );
+    broker.assert_fails(&words("table create kv"), b"", "topic_exists");
     assert_eq!(
         broker.json(&words("table create kv --if-not-exists"), b"")["created"],
         false
     );
 
     broker.ok(&words("topic create plain"), b"");
-    assert!(
-        broker
-            .refused(&words("table create plain --if-not-exists"), b"")
-            .contains("an ordinary topic")
+    broker.assert_fails(
+        &words("table create plain --if-not-exists"),
+        b"",
+        "already_exists",
     );
 
     broker.ok(&words("table put kv a 1"), b"");
@@ -54,7 +51,7 @@ fn tables_are_created_listed_and_described() {
     assert!(
         broker
             .text(&words("table describe kv"), b"")
-            .contains("of 64.0 MiB")
+            .contains("64.0 MiB")
     );
 
     broker.ok(&words("topic delete kv"), b"");
@@ -80,10 +77,17 @@ fn keys_are_written_read_scanned_and_watched() {
     let run = |line: &str| broker.text(&words(&format!("table {line}")), b"");
     let refused = |line: &str| broker.refused(&words(&format!("table {line}")), b"");
     run("create kv");
-    assert_eq!(run("put kv a/1 -1"), "Stored a/1 at revision 2\n");
+    assert_eq!(
+        broker.json(&words("table put kv a/1 -1"), b"")["revision"],
+        2
+    );
 
     run("put kv a/2 two --if-absent");
-    assert!(refused("put kv a/2 again --if-absent").contains("already exists"));
+    broker.assert_fails(
+        &words("table put kv a/2 again --if-absent"),
+        b"",
+        "condition_failed",
+    );
     assert!(refused("put kv a/2 2 --if-value one").contains("--if-value"));
 
     run("put kv a/2 2 --if-value two");
@@ -105,7 +109,7 @@ fn keys_are_written_read_scanned_and_watched() {
 
     let expected = json!({ "key": "a/2", "value": "2", "revision": 4, "create_revision": 3, "version": 2, "lease": null });
     assert_eq!(broker.json(&words("table get kv a/2"), b""), expected);
-    assert!(refused("get kv c").contains("has no key `c`"));
+    broker.assert_fails(&words("table get kv c"), b"", "not_found");
 
     assert_eq!(run("scan kv --prefix a/"), "a/1\t-1\na/2\t2\n");
     assert_eq!(run("scan kv --keys-only --reverse -n 2"), "b\na/2\n");
@@ -114,10 +118,20 @@ fn keys_are_written_read_scanned_and_watched() {
         "a/2\ttwo\n"
     );
     assert_eq!(broker.json(&words("table scan kv a/2"), b""), expected);
-    assert!(refused("scan kv --from b --until a").contains("--from must be below"));
+    broker.assert_fails(
+        &words("table scan kv --from b --until a"),
+        b"",
+        "invalid_argument",
+    );
 
-    assert_eq!(run("delete kv --prefix a/"), "Deleted 2 keys\n");
-    assert_eq!(run("delete kv a/1"), "Deleted 0 keys\n");
+    assert_eq!(
+        broker.json(&words("table delete kv --prefix a/"), b"")["deleted"],
+        2
+    );
+    assert_eq!(
+        broker.json(&words("table delete kv a/1"), b"")["deleted"],
+        0
+    );
     assert_eq!(
         broker.json(&words("table delete kv --all"), b"")["deleted"],
         1
@@ -172,8 +186,7 @@ fn the_topic_is_a_change_feed_that_rejects_producers() {
         broker.ok(&words(&format!("table {line}")), b"");
     }
 
-    let error = broker.refused(&words("produce kv --key a"), b"3\n");
-    assert!(error.contains("table"), "{error}");
+    broker.assert_fails(&words("produce kv --key a"), b"3\n", "internal_topic");
 
     let feed = broker.text(&words("consume kv --until-end -o json"), b"");
     let records = feed.lines().map(|line| line.parse::<Value>().unwrap());
@@ -216,16 +229,14 @@ fn a_lock_in_a_misspelt_table_is_an_error() {
 #[test]
 fn health_warns_while_a_table_is_nearly_full() {
     let broker = Broker::start();
-    let warns = || {
-        broker
-            .text(&words("cluster health"), b"")
-            .contains("the table `kv` has used over 90 %")
-    };
+    let warnings = || broker.json(&words("cluster health"), b"")["warning_details"].take();
 
     broker.ok(&words("table create kv --quota 2KiB"), b"");
     broker.ok(&words("table put kv a"), &[b'x'; 1800]);
-    assert!(warns());
+    let warning = warnings()[0].take();
+    assert_eq!(warning["code"], "broker_warning");
+    assert_wording("nearly full table", warning["message"].as_str().unwrap());
 
     broker.ok(&words("table delete kv a"), b"");
-    assert!(!warns());
+    assert!(!warnings().to_string().contains("kv"));
 }

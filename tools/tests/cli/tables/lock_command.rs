@@ -138,10 +138,10 @@ async fn a_paused_holder_is_fenced_and_its_command_is_stopped() {
         &["table", "put", "kv", "data", "too late"][..],
         &["table", "delete", "kv", "data"],
     ] {
-        assert!(
-            broker
-                .refused(&[write, &["--fence", &fence]].concat(), b"")
-                .contains("is not held")
+        broker.failure(
+            &[write, &["--fence", &fence]].concat(),
+            b"",
+            "condition_failed",
         );
     }
 

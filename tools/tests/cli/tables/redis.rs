@@ -2,8 +2,10 @@
 
 use crate::common::three::ThreeBrokers;
 use crate::common::{Broker, eventually_contains};
+use crate::wording::assert_wording;
 use raftline_wait::TEST_TIMEOUT;
 use raftline_wait::eventually;
+use serde_json::json;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{Shutdown, TcpStream};
 use std::path::{Path, PathBuf};
@@ -66,11 +68,7 @@ fn a_pipeline_is_answered_in_order_and_survives_a_kill() {
             .count(),
         1
     );
-    assert!(
-        broker
-            .refused(&words("produce redis"), b"record\n")
-            .contains("is a table")
-    );
+    broker.assert_fails(&words("produce redis"), b"record\n", "internal_topic");
 }
 
 #[test]
@@ -83,10 +81,8 @@ fn bad_input_gets_an_error_after_the_earlier_replies() {
             "x".repeat(9_000_000)
         ),
     );
-    assert_eq!(
-        replies,
-        "+OK -ERR Protocol error: invalid bulk length (a command may have at most 8 MiB)"
-    );
+    assert!(replies.starts_with("+OK -ERR Protocol error"), "{replies}");
+    assert_wording("oversized Redis command", &replies);
     assert_eq!(
         exchange(
             &data_dir(&broker),
@@ -104,7 +100,7 @@ fn bad_input_gets_an_error_after_the_earlier_replies() {
         format!("MULTI\n{large}{large}EXEC\nGET a\n"),
     );
     assert!(
-        replies.contains("at most 8 MiB") && replies.ends_with("previous errors. $1 1"),
+        replies.contains("8 MiB") && replies.ends_with("previous errors. $1 1"),
         "{replies}"
     );
 }
@@ -129,8 +125,13 @@ fn the_table_commands_work_for_both_kinds_of_redis_table() {
         let run = |command: &str| broker.text(&words(&line(command)), b"");
         let refused = |command: &str| broker.refused(&words(&line(command)), b"");
         run(&format!("create @ {option}"));
-        assert!(run(&format!("create @ {option} --if-not-exists")).contains("already exists"));
-        assert!(refused("create @ --if-not-exists").contains("but its kind is redis"));
+        let again = line(&format!("create @ {option} --if-not-exists"));
+        assert_eq!(broker.json(&words(&again), b"")["created"], false);
+        broker.assert_fails(
+            &words(&line("create @ --if-not-exists")),
+            b"",
+            "already_exists",
+        );
 
         for key in ["a/1", "a/2", "b"] {
             run(&format!("put @ {key} old --if-absent"));
@@ -146,13 +147,15 @@ fn the_table_commands_work_for_both_kinds_of_redis_table() {
             ],
             ["new", "a/1\told\na/2\told\nb\tnew\n", "b\n"]
         );
-        assert!(
-            refused("get @ c").contains("has no key")
-                && refused("scan @ --revision 1").contains("no revisions")
+        broker.assert_fails(&words(&line("get @ c")), b"", "not_found");
+        broker.assert_fails(
+            &words(&line("scan @ --revision 1")),
+            b"",
+            "invalid_argument",
         );
 
         for read in ["get @ b --serializable", "scan @ --serializable"] {
-            assert!(refused(read).contains("leave out --serializable"));
+            assert!(refused(read).contains("--serializable"));
         }
 
         let large = vec![b'x'; 2 << 20];
@@ -164,10 +167,9 @@ fn the_table_commands_work_for_both_kinds_of_redis_table() {
                 .contains("8 MiB")
         );
         assert_eq!(broker.json(&words(&line("describe @")), b"")["keys"], 3);
-        assert_eq!(
-            [run("delete @ --prefix a/"), run("delete @ --all")],
-            ["Deleted 2 keys\n", "Deleted 1 key\n"]
-        );
+        for (command, count) in [("delete @ --prefix a/", 2), ("delete @ --all", 1)] {
+            assert_eq!(broker.json(&words(&line(command)), b"")["deleted"], count);
+        }
 
         let mut watch = broker.spawn(&words(&line("watch @ b -n 1")));
         eventually("the watch to see a put", || {
@@ -185,23 +187,16 @@ fn the_table_commands_work_for_both_kinds_of_redis_table() {
         );
     }
 
-    assert!(
-        broker
-            .refused(&words("table split single"), b"")
-            .contains("not a sharded table")
+    broker.assert_fails(&words("table split single"), b"", "invalid_request");
+    broker.assert_fails(
+        &words("topic alter sharded --config raftline.table.regions=0"),
+        b"",
+        "invalid_config",
     );
-    assert!(
-        broker
-            .refused(
-                &words("topic alter sharded --config raftline.table.regions=0"),
-                b""
-            )
-            .contains("controller maintains")
-    );
-    assert!(
-        broker
-            .refused(&words("table split sharded --at 5461"), b"")
-            .contains("already starts at hash slot 5461")
+    broker.assert_fails(
+        &words("table split sharded --at 5461"),
+        b"",
+        "invalid_request",
     );
 
     for table in ["single", "sharded", "etcd-kind"] {
@@ -233,10 +228,9 @@ fn regions_split_by_size_and_clients_are_redirected_to_their_leaders() {
             .text(&words("table describe redis"))
             .contains("splitting")
     });
-    assert!(
-        three
-            .text(&words("table split redis --at 100"))
-            .contains("new region 2 (a partition) has hash slots 100-")
+    assert_eq!(
+        three.run(&words("table split redis --at 100")).1,
+        json!({ "table": "redis", "slot": 100, "done": true, "region": 2 })
     );
     assert_eq!(three.run(&words("table describe redis")).1["keys"], 700);
 

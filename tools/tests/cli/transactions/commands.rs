@@ -3,6 +3,7 @@
 use crate::common::three::ThreeBrokers;
 use crate::common::{Broker, eventually_contains};
 use crate::transactions::{committed, in_time, producer, start, write};
+use crate::wording::{assert_wording, without_numbers};
 use raftline_client::*;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -68,11 +69,12 @@ async fn readers_pass_markers_and_stop_at_an_open_transaction() {
             "the group has passed the markers"
         );
 
-        let explained = |line| broker.json(&words(line), b"")["sentence"].to_string();
-        assert!(explained("explain lag g").contains(
-            "no members, so start its consumers. In addition, the \
-            open transaction of"
-        ));
+        let explained = broker.json(&words("explain lag g"), b"");
+        assert_eq!(explained["cause"], "no-members");
+        assert!(
+            explained["sentence"].as_str().unwrap().contains(r#""x""#),
+            "{explained}"
+        );
 
         for (transactions, offsets, next) in
             [("all", vec![0, 2, 4], ":5"), ("committed", vec![0], ":4")]
@@ -109,7 +111,7 @@ async fn readers_pass_markers_and_stop_at_an_open_transaction() {
         let explained: Value = serde_json::from_str(&said).unwrap();
         let sentence = explained["sentence"].as_str().unwrap();
         assert!(
-            explained["cause"] == "open-transaction" && sentence.contains(r#"of "x""#),
+            explained["cause"] == "open-transaction" && sentence.contains(r#""x""#),
             "{said}"
         );
 
@@ -161,10 +163,10 @@ async fn operator_lists_describes_and_aborts_a_transaction() {
         let (broker, client) = start(1).await;
         let json = |line: &str| broker.json(&words(line), b"");
         assert_eq!(json("transaction list"), json!([]));
-        assert!(
-            broker
-                .refused(&words("transaction describe none"), b"")
-                .contains("does not exist")
+        broker.assert_fails(
+            &words("transaction describe none"),
+            b"",
+            "transaction_not_found",
         );
 
         let (mut producer, _idle) = (producer(&client, ID).await, producer(&client, "idle").await);
@@ -196,10 +198,10 @@ async fn operator_lists_describes_and_aborts_a_transaction() {
             "transaction abort --topic t --partition 0 --producer-id {}",
             listed[0]["producer_id"]
         );
-        let refusal = broker.refused(&words(&in_partition), b"");
-        assert!(
-            refusal.contains("still has an active transaction"),
-            "{refusal}"
+        let refusal = broker.failure(&words(&in_partition), b"", "invalid_transaction_state");
+        assert_wording(
+            "abort of an active transaction in one partition",
+            &without_numbers(&refusal),
         );
 
         for line in [
@@ -216,20 +218,21 @@ async fn operator_lists_describes_and_aborts_a_transaction() {
             Err(TransactionError::TimedOut { .. })
         ));
 
-        let refusal = broker.refused(&["transaction", "abort", ID], b"");
-        assert!(
-            refusal.contains("no ongoing transaction") && refusal.lines().count() == 1,
-            "{refusal}"
+        let refusal = broker.failure(
+            &["transaction", "abort", ID],
+            b"",
+            "invalid_transaction_state",
         );
+        assert_eq!(refusal.lines().count(), 1, "{refusal}");
 
         let transaction = producer.begin().await.unwrap();
         write(&transaction, 0, "forced out").await;
         assert_eq!(json(&format!("{in_partition} --force"))["aborted"], true);
         assert_eq!(committed(&client, ("t", 0)).await, [""; 0]);
-        assert!(
-            broker
-                .refused(&words(&in_partition), b"")
-                .contains("no open transaction")
+        let refusal = broker.failure(&words(&in_partition), b"", "invalid_transaction_state");
+        assert_wording(
+            "abort without an open transaction",
+            &without_numbers(&refusal),
         );
     })
     .await;
@@ -272,14 +275,9 @@ async fn transaction_that_an_unsafe_recovery_lost_is_found_and_aborted() {
         );
 
         three.kill(3);
-        eventually_contains("recovered: 1 of 1", || {
-            three.typing(
-                &["partition", "recover", &used, "--empty"],
-                "accept data loss",
-            )
-        });
+        three.recover_one(&["partition", "recover", &used, "--empty"]);
 
-        let found = eventually_contains("To abort", || {
+        let found = eventually_contains("raftline transaction abort", || {
             three.text(&words("transaction find-hanging"))
         });
         let commands: Vec<_> = found
@@ -292,8 +290,7 @@ async fn transaction_that_an_unsafe_recovery_lost_is_found_and_aborted() {
         );
 
         for command in commands {
-            let said = three.text(&words(command));
-            assert!(said.starts_with("Aborted"), "{said}");
+            assert_eq!(three.run(&words(command)).1["aborted"], true, "{command}");
         }
 
         assert_eq!(
