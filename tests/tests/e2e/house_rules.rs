@@ -130,7 +130,7 @@ const PURE: [(&str, &[&str]); 5] = [
         "broker/coordinators",
         &["bytes", "regex-automata", "regex-syntax"],
     ),
-    ("broker/tables", &["bytes", "dtoa"]),
+    ("broker/tables", &["bytes", "lexical-write-float"]),
 ];
 
 /// The only files that may hold unsafe code.
@@ -410,16 +410,25 @@ fn mutants_apply_to_the_source_and_name_existing_tests() {
         .expect("what each fault replaces is there, once");
 
     let sources = sources();
+    let mut items = Vec::new();
+    for path in &sources {
+        let text = fs::read_to_string(path).expect("a readable source");
+        for line in text.lines() {
+            let line = line
+                .trim_start()
+                .trim_start_matches("pub ")
+                .trim_start_matches("async ");
+            if let Some(item) = line.strip_prefix("fn ").or(line.strip_prefix("mod ")) {
+                items.push(item.to_owned());
+            }
+        }
+    }
+
     let is_there = |name: &str| {
         let is_file = sources
             .iter()
             .any(|path| path.with_extension("").ends_with(name));
-        let called = [format!("mod {name}"), format!("fn {name}")];
-        is_file
-            || !lines_where(&sources, |line| {
-                called.iter().any(|called| line.contains(called))
-            })
-            .is_empty()
+        is_file || items.iter().any(|item| item.starts_with(name))
     };
 
     let tests = faults.iter().filter_map(|fault| fault.tests());

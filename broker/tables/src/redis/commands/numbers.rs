@@ -3,6 +3,7 @@
 use crate::redis::database::Failure;
 use alloc::format;
 use alloc::string::String;
+use lexical_write_float::{BUFFER_SIZE, ToLexical};
 
 pub(super) const NOT_FLOAT: Failure = Failure::fixed("ERR value is not a valid float");
 
@@ -24,7 +25,7 @@ pub(super) fn format_score(score: f64) -> String {
         reason = "the result is compared with the original"
     )]
     let integer = score as i64;
-    if integer as f64 == score && integer.unsigned_abs() < 1 << 62 {
+    if integer as f64 == score && integer.unsigned_abs() <= 1 << 62 {
         return format!("{integer}");
     }
 
@@ -54,11 +55,11 @@ pub(super) fn format_score(score: f64) -> String {
 
 /// Returns the digits of a positive, finite number, and the power of ten of the first digit.
 ///
-/// Redis uses the Grisu2 algorithm, as `dtoa` does. Rust's own formatting finds other digits for a
-/// few numbers, such as 9.9e21.
+/// Redis uses the Grisu2 algorithm, as lexical does with its `compact` feature. Rust's own
+/// formatting finds other digits for a few numbers, such as 9.9e21.
 fn significant_digits(number: f64) -> (String, isize) {
-    let mut buffer = dtoa::Buffer::new();
-    let text = buffer.format_finite(number);
+    let mut buffer = [0; BUFFER_SIZE];
+    let text = str::from_utf8(number.to_lexical(&mut buffer)).expect("digits are ASCII");
     let (mantissa, exponent) = text.split_once('e').unwrap_or((text, "0"));
     let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
 
@@ -123,6 +124,7 @@ mod tests {
             "0.000001",
             "1152921504606846976",
             "9900000000000001000000",
+            "4611686018427387904",
             "-0.00125",
             "5e-324",
         ] {
