@@ -8,6 +8,7 @@ mod condition;
 mod controller;
 mod effect;
 mod event;
+mod metadata_errors;
 mod replica_rpc;
 mod storage;
 mod transactions;
@@ -24,6 +25,7 @@ pub use controller::{
 };
 pub use effect::{CopyCheck, Effect};
 pub use event::{Event, FailureCause};
+pub use metadata_errors::{ApplyError, InvalidTopicName};
 pub use replica_rpc::{
     Assurance, RepairOrder, RepairOutcome, SegmentChunk, ShipOrder, SideMessage,
 };

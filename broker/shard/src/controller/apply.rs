@@ -7,42 +7,12 @@ use super::rebuilds::{changed, without_lost_replica};
 use crate::image::schemas::SubjectVersion;
 use crate::image::{MetadataImage, MetadataVoters, TopicImage};
 use crate::limits::FEATURE_LEVEL_MAX;
+use crate::types::ApplyError;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
-use core::fmt;
 use raftline_proto::ids::{GroupId, NodeId, PartitionIndex};
 use raftline_proto::limits::VOTERS_MAX;
 use raftline_proto::metadata::{MetadataRecord, PartitionRecord};
-
-/// The reason why a metadata record or snapshot cannot be applied.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ApplyError {
-    /// This broker is too old for the cluster.
-    NewerFeatureLevel,
-    /// The record breaks this rule, which indicates a bug.
-    Invalid(&'static str),
-}
-
-impl fmt::Display for ApplyError {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::NewerFeatureLevel => write!(
-                formatter,
-                "the cluster uses a higher feature level than this broker's version supports. Its \
-                 metadata is now incomplete: run a newer Raftline"
-            ),
-            Self::Invalid(rule) => write!(formatter, "{rule}"),
-        }
-    }
-}
-
-impl core::error::Error for ApplyError {}
-
-impl From<&'static str> for ApplyError {
-    fn from(rule: &'static str) -> Self {
-        Self::Invalid(rule)
-    }
-}
 
 /// Applies one record to the image.
 ///

@@ -2,13 +2,14 @@
 //! one, how a replica restores one, and how much of the log can then be trimmed.
 
 use super::Controller;
-use super::apply::{ApplyError, apply, place_partition};
+use super::apply::{apply, place_partition};
 use crate::group::context::Context;
 use crate::group::tail::{TailBody, TailEntry};
 use crate::group_ranges::GroupRanges;
 use crate::image::schemas::SubjectVersion;
 use crate::image::{MetadataImage, Schemas, TopicImage};
 use crate::limits::{FEATURE_LEVEL_MAX, SNAPSHOT_LEVEL, SNAPSHOT_PART_BYTES};
+use crate::types::ApplyError;
 use crate::types::{DiskSpace, Effect, Trim};
 use alloc::string::ToString;
 use alloc::sync::Arc;

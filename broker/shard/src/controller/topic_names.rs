@@ -1,36 +1,7 @@
 //! Validates topic names by Kafka's rules, which make them safe as file names, metric names and path segments.
 
-use core::fmt;
+use crate::types::InvalidTopicName;
 use raftline_proto::limits::TOPIC_NAME_BYTES_MAX;
-
-/// The rule that a topic name violates.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum InvalidTopicName {
-    Empty,
-    Reserved,
-    TooLong,
-    IllegalCharacter,
-}
-
-impl fmt::Display for InvalidTopicName {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Empty => write!(formatter, "a topic name must have at least one character"),
-            Self::Reserved => write!(
-                formatter,
-                "Kafka reserves `.` and `..`, because they refer to directories in file paths. \
-                 Choose another name"
-            ),
-            Self::TooLong => write!(formatter, "a topic name has at most 249 characters"),
-            Self::IllegalCharacter => write!(
-                formatter,
-                "a topic name may contain only the characters a-z, A-Z, 0-9, '.', '_' and '-'"
-            ),
-        }
-    }
-}
-
-impl core::error::Error for InvalidTopicName {}
 
 /// Checks that `name` is a legal topic name.
 ///

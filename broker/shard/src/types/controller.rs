@@ -1,7 +1,7 @@
 //! The controller's commands, replies and errors.
 
+use super::InvalidTopicName;
 use crate::config::Joined;
-use crate::controller::topic_names::InvalidTopicName;
 use crate::image::schemas::SubjectImage;
 use alloc::collections::BTreeMap;
 use alloc::string::String;

@@ -1,9 +1,9 @@
 //! The data types that a shard and its executor exchange in events and effects.
 
+use super::ApplyError;
 #[cfg(doc)]
 use super::Effect;
 use super::condition::Condition;
-use crate::controller::apply::ApplyError;
 use alloc::vec::Vec;
 use core::fmt;
 use raftline_proto::command::TrimReason;
