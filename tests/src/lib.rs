@@ -27,5 +27,5 @@ pub fn skipped(why: &str) {
 /// Returns the field that marks the event `name` in a broker's text log.
 #[must_use]
 pub fn event(name: &str) -> String {
-    format!("event=\"{name}\"")
+    format!("event_type=\"{name}\"")
 }

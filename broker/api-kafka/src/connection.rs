@@ -107,7 +107,7 @@ pub(crate) async fn serve(listener: Arc<ListenerState>, connection: Connection) 
             if let Some(left_out) = listener.log_limit.admit(listener.broker.clock.monotonic()) {
                 let left_out = (left_out > 0).then_some(left_out);
                 tracing::warn!(
-                    event = "kafka_connection_closed",
+                    event_type = "kafka_connection_closed",
                     peer = address.map(tracing::field::display),
                     %why,
                     left_out,
@@ -121,7 +121,7 @@ pub(crate) async fn serve(listener: Arc<ListenerState>, connection: Connection) 
                 let failed = "Kafka connection closed, because a produce with acks=0 failed. Such requests get \
                      no response, so the disconnect is how the client learns of the failure";
                 tracing::info!(
-                    event = "kafka_connection_closed",
+                    event_type = "kafka_connection_closed",
                     peer = address.map(tracing::field::display),
                     %why,
                     left_out,

@@ -57,7 +57,7 @@ fn log_rejection(listener: &ListenerState, call: &Call, why: &str) {
         .admit(client, listener.broker.clock.monotonic())
     {
         tracing::warn!(
-            event = "transactional_producer_rejected",
+            event_type = "transactional_producer_rejected",
             peer = call.context.address.map(tracing::field::display),
             client,
             "{why}"

@@ -380,7 +380,7 @@ impl NodeView {
         }
 
         tracing::info!(
-            event = "leaders_changed",
+            event_type = "leaders_changed",
             "leaders changed: {}",
             leader_change_log::line(&leaders, &names)
         );

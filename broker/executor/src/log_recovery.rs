@@ -254,7 +254,7 @@ impl<D: Disk> Executor<D> {
         if self.shortages.may_warn(now) {
             let first = self.logs.name_of(first);
             tracing::warn!(
-                event = "log_open_delayed",
+                event_type = "log_open_delayed",
                 %first,
                 logs,
                 "partition logs cannot be opened because no file descriptor is available. This affects \

@@ -278,7 +278,7 @@ impl<D: Disk> OpenLogs<D> {
                 // Log only the first failure, because a leader retries several times a second.
                 if !std::mem::replace(&mut open.full, true) {
                     tracing::warn!(
-                        event = "log_append_failed",
+                        event_type = "log_append_failed",
                         partition = (self.names)(group),
                         %last,
                         error = %source,

@@ -65,7 +65,7 @@ impl<D: Disk> Resharding<'_, D> {
                     promise(generations.clone(), old_shards.state.recorded)?;
                     settle(self.disk, self.data_dir, &generations)?;
                     tracing::info!(
-                        event = "shard_count_changed",
+                        event_type = "shard_count_changed",
                         before,
                         shards = wanted,
                         "the number of shards has changed: the broker now processes partitions on {wanted} \

@@ -79,7 +79,7 @@ impl Incoming {
                     .unwrap_or_default();
 
                 tracing::warn!(
-                    event = "connection_limit_reached",
+                    event_type = "connection_limit_reached",
                     from,
                     refused = self.refused + 1,
                     "this broker has too many connections, so it closes new ones. Raise --max-connections, \

@@ -191,7 +191,7 @@ impl ListenerHints {
         if let Some(left_out) = lines.admit(self.clock.monotonic()) {
             let left_out = (left_out > 0).then_some(left_out);
             tracing::warn!(
-                event = "wrong_protocol",
+                event_type = "wrong_protocol",
                 peer = from.map(tracing::field::display),
                 left_out,
                 why,

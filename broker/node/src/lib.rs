@@ -164,7 +164,7 @@ fn run_broker(config: Config, unread: &[String]) -> ExitCode {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             tracing::error!(
-                event = error.event(),
+                event_type = error.event_type(),
                 reason = %error,
                 "the broker stops"
             );

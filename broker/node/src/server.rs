@@ -563,7 +563,7 @@ async fn persist_cluster_identity(identity: &Arc<Identity>, view: &NodeView) -> 
             match tokio::task::spawn_blocking(note).await {
                 Ok(Ok(())) if known.is_none() => {
                     tracing::info!(
-                        event = "cluster_joined",
+                        event_type = "cluster_joined",
                         cluster_id = %id,
                         feature_level = level,
                         "joined the cluster"
@@ -637,7 +637,7 @@ fn log_start(
         .map(|(node, address)| format!("{node}={address}"))
         .collect();
     tracing::info!(
-        event = "broker_started",
+        event_type = "broker_started",
         version = env!("CARGO_PKG_VERSION"),
         node = %config.node,
         cluster = %config.cluster_name,

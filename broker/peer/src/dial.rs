@@ -416,7 +416,7 @@ impl Dialler {
                 };
 
                 tracing::warn!(
-                    event = "peer_unreachable",
+                    event_type = "peer_unreachable",
                     %peer,
                     %address,
                     error = %text,
@@ -427,7 +427,7 @@ impl Dialler {
             }
             LinkFailure::NotReached { .. } => {
                 tracing::debug!(
-                    event = "peer_unreachable",
+                    event_type = "peer_unreachable",
                     %peer,
                     %address,
                     error = %text,

@@ -36,7 +36,7 @@ impl ClockTrust {
 
         let trust = async {
             tracing::info!(
-                event = "clock_trusted",
+                event_type = "clock_trusted",
                 "an operator confirmed that this broker's wall clock is correct, so the clock is \
                  trusted again"
             );

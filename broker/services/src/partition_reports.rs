@@ -31,7 +31,7 @@ async fn deliver(cluster: Arc<Cluster>, report: ControllerCommand) {
         && let Some(topic) = cluster.view.image().topics.get(id)
     {
         tracing::info!(
-            event = "replica_rebuilding",
+            event_type = "replica_rebuilding",
             partition = format!("{}/{index}", topic.name),
             "rebuilding the replica from the other replicas, because this broker's copy was corrupt or \
              outdated. No action is needed"

@@ -156,7 +156,10 @@ impl Certificates {
         let read = LoadedFiles::read(&self.files, self.peers, name, &self.cluster, self.node).map(
             |loaded| {
                 self.loaded.store(Arc::new(loaded));
-                tracing::info!(event = "certificates_reloaded", "certificates reloaded");
+                tracing::info!(
+                    event_type = "certificates_reloaded",
+                    "certificates reloaded"
+                );
             },
         );
         self.reload_error.set(read.err().map(|error| {

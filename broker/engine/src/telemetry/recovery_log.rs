@@ -9,7 +9,7 @@ use raftline_shard::image::MetadataImage;
 pub(crate) fn log_recoveries(before: &MetadataImage, image: &MetadataImage) {
     if image.recoveries > before.recoveries {
         tracing::warn!(
-            event = "unsafe_recovery",
+            event_type = "unsafe_recovery",
             epoch = image.recoveries,
             "unsafe recovery: the metadata was recovered without a majority of its replicas, so recent \
              metadata changes may be lost. Check that recent changes to topics, configs, users and ACLs \
@@ -36,7 +36,7 @@ pub(crate) fn log_recoveries(before: &MetadataImage, image: &MetadataImage) {
             if known.is_none_or(|known| known.epoch < epoch) {
                 let partition = format!("{}/{index}", topic.name);
                 tracing::warn!(
-                    event = "unsafe_recovery",
+                    event_type = "unsafe_recovery",
                     partition,
                     epoch,
                     "unsafe recovery: the partition was recovered without a majority of its replicas, so \

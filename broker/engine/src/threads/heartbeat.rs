@@ -338,7 +338,7 @@ impl<S: PeerSender> HeartbeatThread<S> {
             LivenessChange::Up => tracing::info!(%peer, "broker {peer} is up"),
             LivenessChange::Down => {
                 tracing::warn!(
-                    event = "peer_down",
+                    event_type = "peer_down",
                     %peer,
                     "broker {peer} is down: it does not answer. The \
                      partitions that it led elect new leaders if they still have a majority. Check that broker \

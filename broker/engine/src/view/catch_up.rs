@@ -17,7 +17,7 @@ impl NodeView {
             async { while !self.has_caught_up(own) && changes.changed().await.is_ok() {} };
         if tokio::time::timeout(wait, caught_up).await.is_err() {
             tracing::warn!(
-                event = "metadata_outdated",
+                event_type = "metadata_outdated",
                 "this broker has no contact with the controller: clients may receive outdated topic \
                  metadata. Check the network, and that a majority of the brokers is running"
             );

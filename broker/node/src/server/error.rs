@@ -143,9 +143,9 @@ pub enum ServeError {
 }
 
 impl ServeError {
-    /// Returns the `event` field of the log line that reports this error. Only problems with the data directory or the
+    /// Returns the `event_type` field of the log line that reports this error. Only problems with the data directory or the
     /// cluster membership have an event of their own.
-    pub(crate) fn event(&self) -> &'static str {
+    pub(crate) fn event_type(&self) -> &'static str {
         match self {
             Self::Rejected(_) => "broker_rejected",
             Self::Removed(_) => "broker_removed",

@@ -108,7 +108,7 @@ pub(super) async fn check_exposure(config: &Config) -> Result<(), ServeError> {
         tracing::warn!("{}", exposure_warning(&exposed, security));
     } else if !local.is_empty() {
         tracing::info!(
-            event = "listeners_loopback_only",
+            event_type = "listeners_loopback_only",
             "these listeners accept connections on loopback only, and need no login: {}. To serve other \
              machines, give them another address, with a login (docs/security.md) or with --insecure-listen",
             local.join(", ")

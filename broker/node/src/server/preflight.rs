@@ -51,7 +51,7 @@ pub(super) async fn refuse_old_peers(config: &Config) -> Result<(), ServeError> 
 pub(super) fn copy_policy(config: &Config) -> CopyPolicy {
     if config.copies == CopyPolicy::Adopted {
         tracing::warn!(
-            event = "copy_check_disabled",
+            event_type = "copy_check_disabled",
             "--adopt-copy disables the check for a copied data directory, so starting on an outdated copy \
              could lose acknowledged records. Remove the flag. To move the directory safely, see \"Moving \
              a data directory\" in docs/recovery.md"

@@ -53,7 +53,7 @@ pub(super) async fn replace_states(
     for (shard, generation) in (0..).zip(generations) {
         if let Some(file) = lost_file(disk, config, shard).filter(|_| may_ask) {
             tracing::warn!(
-                event = "raft_state_rebuilding",
+                event_type = "raft_state_rebuilding",
                 file = %file.display(),
                 "a file with this broker's Raft state is missing or damaged. Rebuilding the file \
                  with information from the other brokers. Check the disk"
@@ -226,7 +226,7 @@ fn groups_on(disk: &RealDisk, data_dir: &Path) -> Vec<GroupId> {
 fn log_progress(shard: u32, unknown: Option<&Unknown>) {
     match unknown {
         Some(Unknown::Terms(groups)) => tracing::warn!(
-            event = "raft_state_incomplete",
+            event_type = "raft_state_incomplete",
             shard,
             replicas = groups.len(),
             "this broker rebuilt a lost Raft state file in its data directory, under shard-{shard}/. Some \
@@ -235,7 +235,7 @@ fn log_progress(shard: u32, unknown: Option<&Unknown>) {
         ),
         Some(Unknown::Groups) => {}
         None => tracing::info!(
-            event = "raft_state_rebuilt",
+            event_type = "raft_state_rebuilt",
             shard,
             "this broker rebuilt a lost Raft state file in its data directory, under shard-{shard}/. The \
              affected replicas vote in leader elections again once they have caught up. No action is \

@@ -78,7 +78,7 @@ pub(super) async fn wait_if_removed(
         return ended;
     }
     tracing::warn!(
-        event = "awaiting_stop",
+        event_type = "awaiting_stop",
         "this broker was removed from the cluster, and waits to be stopped: you can stop it now. If you \
          start it again, it renames its data directory and rejoins the cluster as an empty broker"
     );

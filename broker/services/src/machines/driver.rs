@@ -263,7 +263,7 @@ impl<M: Machine> MachineDriver<M> {
             }
             RuntimeEvent::Reloads(why) => {
                 tracing::info!(
-                    event = "state_reloading",
+                    event_type = "state_reloading",
                     partition,
                     "the {name} is loading its state again, because {why}"
                 );

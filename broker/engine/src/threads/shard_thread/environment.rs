@@ -305,7 +305,7 @@ impl<S: PeerSender> Environment<RealDisk> for ShardEnvironment<S> {
 
     fn alarm(&mut self, group: GroupId, alarm: ShardAlarm) {
         let partition = self.links.view.name_of(group);
-        let event = if matches!(alarm, ShardAlarm::Raft(Alarm::Torn { .. })) {
+        let event_type = if matches!(alarm, ShardAlarm::Raft(Alarm::Torn { .. })) {
             "log_tail_lost"
         } else {
             "alarm"
@@ -314,12 +314,12 @@ impl<S: PeerSender> Environment<RealDisk> for ShardEnvironment<S> {
         if matches!(alarm, ShardAlarm::RecordIgnored { .. }) {
             // The reason may mention a topic's partition, whereas the field names the log that holds the change.
             tracing::error!(
-                event,
+                event_type,
                 partition,
                 "alarm: while applying the metadata log, {alarm}"
             );
         } else {
-            tracing::error!(event, partition, "alarm: {alarm}");
+            tracing::error!(event_type, partition, "alarm: {alarm}");
         }
         self.links.view.note_alarm(group, &alarm);
     }
@@ -327,7 +327,7 @@ impl<S: PeerSender> Environment<RealDisk> for ShardEnvironment<S> {
     fn group_failed(&mut self, group: GroupId, _: FailureCause, reason: &str) {
         let partition = self.links.view.name_of(group);
         tracing::error!(
-            event = "replica_closed",
+            event_type = "replica_closed",
             partition,
             reason,
             "replica closed: this broker took its replica offline"
@@ -344,7 +344,7 @@ impl<S: PeerSender> Environment<RealDisk> for ShardEnvironment<S> {
 
     fn segments_installed(&mut self, group: GroupId, through: Index) {
         tracing::info!(
-            event = "segments_installed",
+            event_type = "segments_installed",
             partition = self.links.view.name_of(group),
             %through,
             "the replica copied the leader's segment files to catch up, through log entry {through}"
@@ -354,7 +354,7 @@ impl<S: PeerSender> Environment<RealDisk> for ShardEnvironment<S> {
     fn group_repaired(&mut self, group: GroupId) {
         let partition = self.links.view.name_of(group);
         tracing::info!(
-            event = "replica_repaired",
+            event_type = "replica_repaired",
             partition,
             "replica repaired: the damaged data was replaced from other replicas"
         );
