@@ -59,6 +59,14 @@ async fn assert_start_fails(cluster: &mut Cluster, node: NodeId, name: &str) -> 
     with_placeholders(reason, cluster.data_dir(node))
 }
 
+/// Asserts that the broker does not start on a directory that the cluster has rejected. Returns the first sentence of
+/// the reason.
+async fn assert_stays_rejected(cluster: &mut Cluster, node: NodeId) -> String {
+    let reason = assert_start_fails(cluster, node, "data_dir_rejected").await;
+    let (outcome, _) = reason.split_once(". ").expect(&reason);
+    outcome.to_owned()
+}
+
 /// Replaces the data directory, the copy token and numbers.
 fn with_placeholders(reason: &str, dir: &Path) -> String {
     let reason = reason.replace(&dir.display().to_string(), "DIR");
@@ -96,7 +104,7 @@ async fn a_directory_without_its_logs_and_votes_is_rejected() {
     std::fs::remove_dir_all(dir.join("groups")).expect("it is there");
     std::fs::remove_dir_all(dir.join("shard-0")).expect("it is there");
     let reason = assert_start_fails(&mut cluster, node, "data_dir_emptied").await;
-    assert!(reason.contains("shard-0/state"), "{reason}");
+    expect!["DIR/shard-0/state is missing, and so are all logs: this data directory has been emptied. Restore its contents. If they are lost, run `raftline cluster replace` with this broker's id. When it prints `waiting for broker`, start this broker with an empty data directory and --join"].assert_eq(&reason);
     produce(&client, 50).await;
 }
 
@@ -177,9 +185,11 @@ async fn an_old_backup_copied_over_the_directory_is_rejected() {
     std::fs::rename(&right_note, &note).expect("it is there");
 
     // A rejected start must not change anything that would let the next one succeed.
-    for _ in 0..2 {
-        assert_start_fails(&mut cluster, node, "data_dir_rolled_back").await;
-    }
+    let reason = assert_start_fails(&mut cluster, node, "data_dir_rolled_back").await;
+    expect!["some files in the data directory DIR are old copies, so acknowledged data may be missing. Restore the latest version of the whole directory. If it is lost, see `raftline cluster replace`. Detail: its write counter went back from N to N"].assert_eq(&reason);
+
+    let repeated = assert_start_fails(&mut cluster, node, "data_dir_rolled_back").await;
+    assert_eq!(repeated, reason);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -210,7 +220,15 @@ async fn an_old_copy_of_a_directory_is_rejected() {
         !status.success() && log.contains(&event("broker_rejected")),
         "{log}"
     );
-    assert_start_fails(&mut cluster, node, "data_dir_rejected").await;
+
+    // Either of two counters can reveal the copy, and their messages share only this term.
+    assert!(log.contains("old copy"), "{log}");
+
+    let outcome = assert_stays_rejected(&mut cluster, node).await;
+    expect![
+        "the data directory DIR was rejected by the cluster earlier, so no broker may start on it"
+    ]
+    .assert_eq(&outcome);
 
     produce(&client, 50).await;
 }
@@ -303,7 +321,12 @@ async fn a_disk_rolled_back_to_a_snapshot_is_rejected_and_no_record_is_lost() {
     cluster.start_broker(absent);
     let reason = assert_start_fails(&mut cluster, node, "broker_rejected").await;
     expect!["refused by the cluster: broker N refuses connections from broker 3: broker N runs on an old copy or disk snapshot of its data directory, which lacks acknowledged writes. Restore the original directory. If it is lost, run `raftline cluster replace 3`. Detail: the directory's write counter went back from N to N"].assert_eq(&reason);
-    assert_start_fails(&mut cluster, node, "data_dir_rejected").await;
+
+    let outcome = assert_stays_rejected(&mut cluster, node).await;
+    expect![
+        "the data directory DIR was rejected by the cluster earlier, so no broker may start on it"
+    ]
+    .assert_eq(&outcome);
 
     let mut consumer = client.consumer(ConsumerConfig::default());
     consumer

@@ -206,15 +206,19 @@ fn dev_cluster_serves_long_running_commands_and_survives_restarts() {
     reading.until("anew");
 
     let watching = run(&ready, "cluster health --watch --timeout 1 -o json");
+    let watching_text = run(&ready, "cluster health --watch --timeout 1");
+    watching_text.until("Z healthy");
     watching.until(r#""healthy":true"#);
     kill(2).unwrap();
     watching.until(r#""healthy":false"#);
+    watching_text.until("Z not healthy");
     run(&ready, "cluster health --wait --timeout 60 -o json").until(r#""healthy":true"#);
 
     dev.until("restarted");
+    watching_text.until("Z healthy");
     watching.until(r#""healthy":true"#);
 
-    drop((typing, reading, watching, dev));
+    drop((typing, reading, watching, watching_text, dev));
     let (again, _dev) = start();
     run(&again, "consume a2 --timeout 60").until("later");
 }

@@ -99,6 +99,7 @@ fn records_are_found_by_offset_time_and_key() {
         "offset_out_of_range",
     );
     assert!(error.contains("99"), "{error}");
+    assert_wording("consume beyond one partition", &without_numbers(&error));
 
     let error = broker.failure(
         &["consume", "t", "--from", "99999999", "--until-end"],

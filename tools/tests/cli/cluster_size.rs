@@ -66,6 +66,10 @@ fn add_drain_and_replication_changes_move_replicas() {
     let third = Broker::join(&second, 3);
     assert_eq!(third.json(&["cluster", "drain", "2"], b"")["done"], true);
     assert_eq!(held(&third), [6, 0, 6]);
+    assert_wording(
+        "drain without moves",
+        &third.text(&["cluster", "drain", "2"], b""),
+    );
     assert_eq!(
         third.json(&["cluster", "cancel", "2"], b"")["taken_back"],
         json!([])

@@ -1,7 +1,7 @@
 //! Runs a short `raftline demo`, which checks the README's durability claim.
 
 use crate::common::line_with;
-use crate::wording::assert_wording;
+use crate::wording::{assert_wording, masked};
 use serde_json::Value;
 use std::io::Write;
 use std::process::Command;
@@ -62,8 +62,11 @@ fn keeping_the_data_does_not_change_the_verdict() {
     );
     assert!(!report.contains("BROKEN"), "{report}");
     assert_wording("verdict", &line_with(&report, "Verdict"));
-    assert!(
-        report.contains(folder.path().to_str().expect("UTF-8")),
-        "{report}"
-    );
+
+    let path = folder.path().to_str().expect("UTF-8");
+    let kept = report
+        .lines()
+        .rfind(|line| line.contains(path))
+        .expect(&report);
+    assert_wording("kept data", &masked(kept, "/.*"));
 }

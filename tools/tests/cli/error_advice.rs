@@ -1,7 +1,7 @@
 //! Follows the advice in the broker's messages literally, and checks that it works.
 
 use crate::common::Broker;
-use crate::wording::{assert_wording, without_numbers};
+use crate::wording::{assert_wording, masked, without_numbers};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
@@ -29,7 +29,9 @@ fn assert_intact(broker: &mut Broker, more: &[&str]) {
 
 /// Asserts that the broker refuses to start, and compares its advice with the snapshot `title`.
 fn assert_start_fails(broker: &Broker, title: &str) {
-    assert_wording(title, &without_numbers(&broker.refuses_to_start()));
+    // The broker names whichever entry the file system lists first.
+    let log = masked(&broker.refuses_to_start(), "`(groups|shard-[0-9]+)`");
+    assert_wording(title, &without_numbers(&log));
 }
 
 fn back_up(file: &Path) -> PathBuf {

@@ -27,10 +27,9 @@ fn broker_failure_logs_a_few_lines_and_health_reports_its_effects() {
         ],
         &[],
     );
-    assert!(
-        problems[1].contains("t/0, t/1, t/2") && problems[1].contains("33"),
-        "{problems:?}"
-    );
+    // A backlog may follow the list.
+    let list = problems[1].split_inclusive("33").next().unwrap();
+    assert_wording("many partitions out of sync", list);
     assert_eq!(three.under_replicated(), PARTITIONS);
 
     eventually("a log line about the new leaders", || {

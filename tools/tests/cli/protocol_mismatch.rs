@@ -2,7 +2,7 @@
 //! once, with a message that names both ports. Also tests that requests for unsupported features are logged.
 
 use crate::common::{Broker, error_message};
-use crate::wording::assert_wording;
+use crate::wording::{assert_wording, sentence_with, without_numbers};
 use raftline_tests::event;
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -71,7 +71,7 @@ fn client_at_the_wrong_port_is_shown_both_ports() {
     let log = broker.log();
     let lines: Vec<_> = log
         .lines()
-        .filter(|line| line.contains(&event("wrong_protocol")))
+        .filter(|line| line.contains(&event("wrong_protocol")) && line.contains("gRPC"))
         .collect();
     assert_wording("log of clients at the wrong port", &lines.join("\n"));
 
@@ -144,6 +144,13 @@ fn clients_that_request_transactions_are_named_in_the_log() {
     }
 
     let log = broker.log();
+    for line in log.lines() {
+        if line.contains(&event("transactional_producer_rejected")) {
+            let reason = without_numbers(&sentence_with(line, "WARN"));
+            assert_wording("transactions below their feature level", &reason);
+        }
+    }
+
     let names = |client: &str| {
         let named = |line: &&str| {
             line.contains(&event("transactional_producer_rejected")) && line.contains(client)

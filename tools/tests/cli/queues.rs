@@ -2,6 +2,7 @@
 
 use crate::common::Broker;
 use crate::common::three::ThreeBrokers;
+use crate::wording::{assert_wording, masked};
 use futures_util::future::join_all;
 use raftline_client::descriptions::ShareGroupDescription;
 use raftline_client::*;
@@ -433,6 +434,10 @@ async fn group_id_names_one_kind_of_group() {
     assert!(
         matches!(&error, raftline_client::GroupConsumeError::Refused { refusal, .. } if Some(refusal.code) == mismatch),
         "{error}"
+    );
+    assert_wording(
+        "consumer in a share group",
+        &masked(&error.to_string(), "`[^` ]+`"),
     );
     assert!(
         admin

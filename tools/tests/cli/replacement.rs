@@ -2,7 +2,7 @@
 
 use crate::common::three::ThreeBrokers;
 use crate::common::{error_message, eventually_contains, line_with};
-use crate::wording::{assert_wording, until_wording, without_numbers};
+use crate::wording::{assert_wording, masked, sentence_with, until_wording, without_numbers};
 use raftline_client::{AdminError, Client, ClientConfig, Removal};
 use raftline_executor::readmission::{WaitingLog, floors_of};
 use raftline_proto::ids::GroupId;
@@ -36,7 +36,14 @@ fn a_lost_data_directory_is_replaced_by_one_command() {
     let given_up = three.text_once_ok(&["cluster", "replace", "3", "--no-wait"]);
     assert_wording("replace --no-wait", &given_up);
 
-    three.until_problem(json!({ "code": "broker_data_lost", "broker": 3 }));
+    let (_, health) = three.run(&["cluster", "health"]);
+    let problems = health["problem_details"].as_array().expect("a list");
+    assert!(
+        problems
+            .iter()
+            .any(|problem| problem["code"] == "broker_data_lost" && problem["broker"] == 3),
+        "{health}"
+    );
 
     let mut waiting = three.spawn(&["cluster", "replace", "3"]);
     let mut progress = BufReader::new(waiting.stderr.take().expect("piped")).lines();
@@ -87,15 +94,24 @@ fn a_disk_with_an_only_copy_is_replaced_once_the_loss_is_accepted() {
     std::fs::remove_dir_all(three.data_dir(3)).expect("removed");
 
     let accept = ["cluster", "replace", "3", "--accept-loss", "--no-wait"];
-    let refused = three.until_fails(&accept, "accept data loss", "invalid_request", "double/");
+    let mut refused = String::new();
+    until_wording("replace of a broker that a majority needs", || {
+        refused = three.until_fails(&accept, "accept data loss", "invalid_request", "double/");
+        masked(
+            &sentence_with(&refused, "double/"),
+            "double/[0-9](, double/[0-9])*",
+        )
+    });
     assert!(
         !refused.contains("accept data loss"),
         "it asks in vain: {refused}"
     );
 
     three.until_ok(&["topic", "delete", "double"]);
-    let refused = three.until_fails(&["cluster", "drain", "3"], "", "broker_down", "single/");
-    assert_wording("drain of a lost only copy", &without_numbers(&refused));
+    until_wording("drain of a lost only copy", || {
+        let refused = three.until_fails(&["cluster", "drain", "3"], "", "broker_down", "single/");
+        without_numbers(&refused)
+    });
 
     let refused = three.until_fails(
         &["cluster", "replace", "3"],
@@ -103,7 +119,10 @@ fn a_disk_with_an_only_copy_is_replaced_once_the_loss_is_accepted() {
         "invalid_request",
         "cluster replace 3 --accept-loss",
     );
-    assert!(refused.contains("single/"), "{refused}");
+    assert_wording(
+        "replace of an only copy",
+        &without_numbers(&sentence_with(&refused, "single/")),
+    );
 
     three.until_fails(&accept, "yes", "not_confirmed", "accept data loss");
 
@@ -123,12 +142,13 @@ fn broker_is_removed_once_others_have_its_replicas() {
     three.assert_fails(&["cluster", "voters", "2"], "", "invalid_request");
 
     three.run(&["topic", "alter", "t", "--replication", "2"]);
-    assert_eq!(three.run(&["cluster", "remove", "2"]).1["removed"], true);
+    let removed = three.text(&["cluster", "remove", "2"]);
+    assert_wording("remove", &masked(&removed, r"\(.*\)"));
 
     let ended = three.wait_for_exit(2);
     assert_eq!(ended.code(), Some(1));
     assert!(
-        three.log(2).contains(&event("broker_removed")),
+        line_with(&three.log(2), &event("broker_removed")).contains("broker 2"),
         "{}",
         three.log(2)
     );
@@ -150,7 +170,7 @@ fn drain_waits_for_replicas_that_are_already_moving() {
         three.signal(4, Signal::CONT);
         three.until_healthy();
         three.signal(4, Signal::STOP);
-        let (_, moved) = three.run(&[
+        let moved = three.text(&[
             "partition",
             "move",
             "t/0",
@@ -158,15 +178,15 @@ fn drain_waits_for_replicas_that_are_already_moving() {
             "1,2,4",
             "--no-wait",
         ]);
-        moved["done"] == false && moved["replicas"] == json!([1, 2, 4])
+        masked(&sentence_with(&moved, "t/0"), r"\(.*\)")
     };
 
-    eventually("the move to start", moves);
+    until_wording("move --no-wait", moves);
     eventually_contains("1 moving", || three.text(&["topic", "list"]));
     let mut drain = three.spawn(&["cluster", "drain", "3"]);
     let mut progress = BufReader::new(drain.stderr.take().expect("piped")).lines();
     let first = progress.next().expect("a line").expect("text");
-    assert!(first.contains("t/0") && first.contains("1,2,4"), "{first}");
+    assert_wording("drain waits", &first);
 
     three.signal(4, Signal::CONT);
     assert!(drain.wait().expect("ours").success());
@@ -238,16 +258,13 @@ fn last_of_three_brokers_is_recovered_and_the_others_rejoin_empty() {
     three.until_planned(&["cluster", "recover"], |plan| {
         plan["topic"] == "t" && plan["to"] == 1 && plan["end_offset"] == 2
     });
-    assert_wording(
-        "recovery plan",
-        &line_with(
-            &three.text_once_ok(&["cluster", "recover", "--dry-run"]),
-            "t/0",
-        ),
-    );
+    until_wording("recovery plan", || {
+        sentence_with(&three.text(&["cluster", "recover", "--dry-run"]), "t/0")
+    });
     three.assert_fails(&["cluster", "recover"], "yes", "not_confirmed");
 
-    three.until_ok(&["cluster", "recover", "--to", "1"]);
+    let recovered = three.text_once_ok(&["cluster", "recover", "--to", "1"]);
+    assert_wording("cluster recover is done", &recovered);
     three.recover_one(&["partition", "recover", "t/0", "--to", "1"]);
 
     three.write("t", "3\n");
@@ -298,7 +315,10 @@ fn new_cluster_is_restored_from_backups_of_different_ages() {
 
     flip(&three, 3, "groups/0/0000000000000001.segment", |_| Some(20));
     let said = three.text(&restore);
-    assert!(said.contains("--node-id 3"), "{said}");
+    assert!(
+        said.contains("--node-id 3") && said.contains("BROKER 3"),
+        "{said}"
+    );
     assert_wording("restore with a corrupt copy", &without_numbers(&said));
     error_message(
         &three.text(&[&restore[..], &["-o", "json"]].concat()),
@@ -452,19 +472,22 @@ fn voteless_replica_blocks_no_other_and_keeps_waiting_after_a_restart() {
 
     for _ in 0..2 {
         three.start_one(1, &[]);
-        let problems = three.until_problems(
-            &[json!({ "code": "replica_offline", "broker": 1, "topic": "t", "partition": 1 })],
-            &[json!({ "broker": 4 }), json!("t/1")],
-        );
-        assert_wording("replica without its votes", &problems[0]);
+        until_wording("replica without its votes", || {
+            let mut problems = three.until_problems(
+                &[json!({ "code": "replica_offline", "broker": 1, "topic": "t", "partition": 1 })],
+                &[json!({ "broker": 4 }), json!("t/1")],
+            );
+            problems.remove(0)
+        });
         three.kill(1);
     }
 
     three.start_one(1, &[]);
-    let problem = three.until_problem(
-        json!({ "code": "replica_offline", "broker": 1, "topic": "t", "partition": 1 }),
-    );
-    assert_wording("replica without its votes", &problem);
+    until_wording("replica without its votes", || {
+        three.until_problem(
+            json!({ "code": "replica_offline", "broker": 1, "topic": "t", "partition": 1 }),
+        )
+    });
     three.join(4, 2);
     three.until_healthy();
     three.write("t", "3\n");
@@ -485,6 +508,10 @@ fn voteless_replica_that_waits_for_a_lost_broker_can_be_recovered() {
     three.start_one(1, &[]);
     three.until_planned(&["partition", "recover", "t/0"], |plan| {
         plan["topic"] == "t" && plan["to"] == 1 && plan["end_offset"] == 2
+    });
+    until_wording("recovery plan", || {
+        let plan = three.text(&["partition", "recover", "t/0", "--dry-run"]);
+        sentence_with(&plan, "t/0")
     });
 
     three.recover_one(&["partition", "recover", "t/0"]);
@@ -697,6 +724,14 @@ fn witness_votes_but_stores_no_records() {
     );
 }
 
+/// Returns the log's first report that a segment took a replica offline, without numbers or advice.
+fn segment_failure(log: &str) -> String {
+    let line = log
+        .lines()
+        .find(|line| line.contains(&event("replica_closed")) && line.contains(".segment"));
+    without_numbers(&sentence_with(line.unwrap_or_default(), ".segment"))
+}
+
 #[test]
 fn only_copy_is_not_truncated_when_its_floor_and_votes_are_lost() {
     let mut three = ThreeBrokers::start(1);
@@ -725,11 +760,7 @@ fn only_copy_is_not_truncated_when_its_floor_and_votes_are_lost() {
         bytes.windows(5).position(|it| it == b"first")
     });
     three.start_one(node, &[]);
-    let log = eventually_contains(&event("replica_closed"), || three.log(node));
-    assert_wording(
-        "corrupt only copy",
-        &without_numbers(&line_with(&log, &event("replica_closed"))),
-    );
+    until_wording("corrupt only copy", || segment_failure(&three.log(node)));
 }
 
 #[test]
@@ -768,11 +799,7 @@ fn only_copy_keeps_the_state_files_floor_when_the_floors_file_is_lost() {
         bytes[64..].fill(0);
         std::fs::write(&segment, bytes).expect("written");
         three.start_one(node, &shards);
-        let log = eventually_contains(&event("replica_closed"), || three.log(node));
-        assert_wording(
-            "zeroed only copy",
-            &without_numbers(&line_with(&log, &event("replica_closed"))),
-        );
+        until_wording("zeroed only copy", || segment_failure(&three.log(node)));
     }
 }
 
@@ -871,17 +898,21 @@ fn with_a_damaged_last_copy() -> ThreeBrokers {
 #[test]
 fn partition_with_a_corrupt_last_copy_is_recreated_only_with_empty() {
     let three = with_a_damaged_last_copy();
-    three.until_fails(
+    let refused = three.until_fails(
         &["partition", "recover", "--all"],
         "accept data loss",
         "invalid_state",
         "--empty",
     );
+    assert_wording("recover suggests --empty", &line_with(&refused, "--empty"));
 
     let output = three.output_once_ok(&["partition", "recover", "--all", "--empty"]);
+    let question = String::from_utf8_lossy(&output.stderr);
+
+    // The replicas and the new location depend on which brokers have rejoined.
     assert_wording(
         "recover --empty asks",
-        &without_numbers(&String::from_utf8_lossy(&output.stderr)),
+        &masked(&question, r"\(.*?\)|broker [0-9]"),
     );
     assert_wording(
         "recover --empty is done",
@@ -901,11 +932,12 @@ fn replace_warns_of_an_only_copy_even_if_other_replicas_are_awaited() {
         format!("voters: {}", nodes.matches(r#""voter":true"#).count())
     });
     three.kill(1);
-    let refused = three.until_fails(
-        &["cluster", "replace", "1", "--accept-loss"],
-        "no",
-        "not_confirmed",
-        "t/0",
-    );
-    assert_wording("replace of an only copy is not confirmed", &refused);
+    until_wording("replace of an only copy is not confirmed", || {
+        three.until_fails(
+            &["cluster", "replace", "1", "--accept-loss"],
+            "no",
+            "not_confirmed",
+            "t/0",
+        )
+    });
 }

@@ -3,6 +3,7 @@
 
 use crate::common::three::ThreeBrokers;
 use crate::common::{error_message, eventually_contains, line_with};
+use crate::wording::{assert_wording, masked, sentence_with, until_wording};
 use raftline_client::{Client, ClientConfig};
 use raftline_proto::ids::NodeId;
 use raftline_tests::event;
@@ -390,6 +391,11 @@ fn leader_reported_by(address: &str) -> (u32, Option<u32>) {
     })
 }
 
+/// Returns a recovery plan's sentence about t/0, without the end offset, which varies. The JSON has no start offset.
+fn kept_copy(plan: &str) -> String {
+    masked(&sentence_with(plan, "t/0"), r"[0-9]+\)")
+}
+
 #[test]
 fn recovery_plan_counts_the_logs_of_a_shard_without_votes() {
     let shards = ["--shards", "2"];
@@ -407,6 +413,9 @@ fn recovery_plan_counts_the_logs_of_a_shard_without_votes() {
 
     cluster.until_planned(&["cluster", "recover"], |plan| {
         plan["topic"] == "t" && plan["to"] == 3 && plan["end_offset"].is_u64()
+    });
+    until_wording("plan for a shard without votes", || {
+        kept_copy(&cluster.text(&["cluster", "recover", "--dry-run"]))
     });
 }
 
@@ -479,9 +488,15 @@ fn stale_copy_is_not_elected_by_a_replica_that_lost_its_log() {
     eventually_contains(&event("raft_state_rebuilt"), || cluster.log(1));
 
     let written = cluster.typing(&["--timeout", "3", "produce", "t", "-o", "json"], "3");
-    error_message(&written, "timed_out");
+    let message = error_message(&written, "timed_out");
+    let (outcome, _) = message.split_once("`t`").expect(&message);
+    assert_wording("produce without a leader", outcome.lines().last().unwrap());
+
     cluster.until_planned(&["partition", "recover", "t/0"], |plan| {
         plan["topic"] == "t" && plan["to"] == 2 && plan["end_offset"].is_u64()
+    });
+    until_wording("plan for a stale copy", || {
+        kept_copy(&cluster.text(&["partition", "recover", "t/0", "--dry-run"]))
     });
 }
 
@@ -547,8 +562,8 @@ fn broker_with_an_emptied_directory_exits_with_advice() {
     three.start_one(2, &[]);
 
     let log = eventually_contains(&event("data_dir_emptied"), || three.log(2));
-    assert!(
-        line_with(&log, &event("data_dir_emptied")).contains("raftline cluster replace"),
-        "{log}"
+    assert_wording(
+        "emptied directory",
+        &line_with(&log, &event("data_dir_emptied")),
     );
 }

@@ -166,7 +166,10 @@ fn json_lines_are_read_as_other_tools_write_them() {
     .ok();
 
     let seconds = "{\"value\": \"x\", \"timestamp\": 1798556394}\n".repeat(2);
-    produce("t --json", seconds.as_bytes()).reports(0, "timestamp in seconds");
+    let outcome = produce("t --json", seconds.as_bytes());
+    assert!(outcome.stderr.contains("1970"), "{}", outcome.stderr);
+    outcome.reports(0, "timestamp in seconds");
+
     produce("t --json", b"{\"value\": 1}\n{\"value\": \"K\xf6ln\"}\n").reports(1, "Latin-1 JSON");
     produce("t --json", b"[\n{\"value\": 1}\n]\n").reports(1, "JSON list");
 

@@ -2,7 +2,7 @@
 
 use crate::common::three::ThreeBrokers;
 use crate::common::{error_message, eventually_contains, line_with};
-use crate::wording::assert_wording;
+use crate::wording::{assert_wording, masked};
 use raftline_client::{
     Client, ClientConfig, Credentials, ProducerConfig, Record, Secret, TlsConfig,
 };
@@ -331,11 +331,13 @@ enum Expected {
     Fails(&'static str),
     /// Output that equals its snapshot.
     Snapshot,
+    /// Output that equals its snapshot, except for a generated password.
+    Password,
 }
 
 /// Runs the security commands, checks each result, and returns their combined output.
 fn check_security_commands(cluster: &SecuredCluster) -> String {
-    use Expected::{Fails, Prints, Snapshot};
+    use Expected::{Fails, Password, Prints, Snapshot};
 
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, PASSWORD).unwrap();
@@ -370,7 +372,7 @@ fn check_security_commands(cluster: &SecuredCluster) -> String {
         (ann, "consume t --until-end", Fails("not_authorized")),
         (ann, "cluster status", Fails("not_authorized")),
         (ADMIN, "cert dev --out @", Fails("invalid_input")),
-        (ADMIN, "user create bob -o json", Prints(r#""password":""#)),
+        (ADMIN, "user create bob", Password),
         (ADMIN, "user create bob", Fails("already_exists")),
         (bob, "topic list", Fails("not_authenticated")),
         (
@@ -459,6 +461,7 @@ fn check_security_commands(cluster: &SecuredCluster) -> String {
             }
             Fails(code) => assert_wording(&format!("{line} {who}"), &error_message(&said, code)),
             Snapshot => assert_wording(line, &said),
+            Password => assert_wording(line, &masked(&said, r": \S+")),
         }
         said
     });

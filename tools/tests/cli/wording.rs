@@ -71,6 +71,23 @@ pub fn without_numbers(text: &str) -> String {
     NUMBER.replace_all(&normalise(text), "N").into_owned()
 }
 
+/// Replaces each match of the regular expression `varying` with `…`.
+pub fn masked(text: &str, varying: &str) -> String {
+    Regex::new(varying)
+        .unwrap()
+        .replace_all(text, "…")
+        .into_owned()
+}
+
+/// Returns the first sentence that contains `part`, or else the whole text, so that a failed comparison shows it.
+pub fn sentence_with(text: &str, part: &str) -> String {
+    text.lines()
+        .flat_map(|line| line.split(". "))
+        .find(|sentence| sentence.contains(part))
+        .unwrap_or(text)
+        .to_owned()
+}
+
 #[track_caller]
 fn snapshot_file() -> PathBuf {
     let (_, source) = Location::caller().file().rsplit_once("tests/cli/").unwrap();
@@ -139,6 +156,7 @@ fn results_of_commands() {
         "partition move t/0 --replicas 1",
         "partition transfer t/0 --to 1",
         "topic delete t",
+        "cluster cancel 1",
         "cluster cordon 1",
         "cluster uncordon 1",
         "table create kv",

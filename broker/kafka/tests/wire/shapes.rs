@@ -310,6 +310,7 @@ fn varint_over_32_bits_is_rejected() {
         vec![0x81, 0x80, 0x80, 0x80, 0x10, 0, 0],
     );
     assert_eq!(refused, WireError::Varint);
+    expect!["a variable-length integer does not fit in 32 bits"].assert_eq(&refused.to_string());
 
     let longer = refusal(
         Api::ConsumerGroupDescribe,

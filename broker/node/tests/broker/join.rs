@@ -5,6 +5,7 @@ use crate::common::{
     ANY, Client, ProduceStream, RunningBroker, TEST_TIMEOUT, batch, configured, create, leaders,
     start_single_broker, values,
 };
+use expect_test::expect;
 use raftline_broker::config::Config;
 use raftline_broker::free_addresses::free_addresses;
 use raftline_broker::server;
@@ -289,6 +290,7 @@ async fn join_with_the_wrong_cluster_name_or_a_used_node_id_is_rejected() {
         theirs: "other".into(),
     }
     .to_string();
+    expect!["a broker with --cluster `other` contacted a broker of cluster `dev`. On the `other` broker, correct --cluster, or the addresses in --join or --peer"].assert_eq(&mismatch);
 
     for (node, cluster, told) in [(2, "other", mismatch.as_str()), (1, "dev", "broker 1")] {
         let config = joining(

@@ -1,5 +1,6 @@
 //! Tests the controller's planning of schema registry changes.
 
+use expect_test::expect;
 use proptest::prelude::*;
 use raftline_proto::ids::{ClusterId, SchemaId};
 use raftline_proto::metadata::{MetadataRecord, Schema, SchemaReference};
@@ -311,6 +312,9 @@ fn schemas_require_their_feature_level() {
 
     let told = refused.to_string();
     assert!(told.contains("raftline cluster upgrade finalize"), "{told}");
+
+    let (outcome, _) = told.split_once(char::is_numeric).unwrap();
+    expect!["schemas cannot be stored yet: feature level "].assert_eq(outcome);
 }
 
 #[test]

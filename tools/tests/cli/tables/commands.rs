@@ -51,7 +51,7 @@ fn tables_are_created_listed_and_described() {
     assert!(
         broker
             .text(&words("table describe kv"), b"")
-            .contains("64.0 MiB")
+            .contains("of 64.0 MiB")
     );
 
     broker.ok(&words("topic delete kv"), b"");
@@ -233,7 +233,13 @@ fn health_warns_while_a_table_is_nearly_full() {
 
     broker.ok(&words("table create kv --quota 2KiB"), b"");
     broker.ok(&words("table put kv a"), &[b'x'; 1800]);
-    let warning = warnings()[0].take();
+    let all = warnings();
+    let warning = all
+        .as_array()
+        .unwrap()
+        .iter()
+        .find(|warning| warning.to_string().contains("`kv`"))
+        .expect("a warning about the table");
     assert_eq!(warning["code"], "broker_warning");
     assert_wording("nearly full table", warning["message"].as_str().unwrap());
 

@@ -2,6 +2,7 @@
 
 use crate::common::Broker;
 use crate::tables::{LONG_TTL, in_time, next_put, queue_of, start};
+use crate::wording::{assert_wording, masked};
 use raftline_client::{KeyRange, WatchEvent};
 use rustix::process::{Pid, Signal, kill_process};
 use std::io::{BufRead as _, BufReader, Read as _};
@@ -138,10 +139,14 @@ async fn a_paused_holder_is_fenced_and_its_command_is_stopped() {
         &["table", "put", "kv", "data", "too late"][..],
         &["table", "delete", "kv", "data"],
     ] {
-        broker.failure(
+        let refusal = broker.failure(
             &[write, &["--fence", &fence]].concat(),
             b"",
             "condition_failed",
+        );
+        assert_wording(
+            "write with a lost lock",
+            &masked(&refusal, "`[^`]*job[^`]*`|[0-9]+"),
         );
     }
 

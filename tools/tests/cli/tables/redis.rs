@@ -2,10 +2,9 @@
 
 use crate::common::three::ThreeBrokers;
 use crate::common::{Broker, eventually_contains};
-use crate::wording::assert_wording;
+use crate::wording::{assert_wording, masked};
 use raftline_wait::TEST_TIMEOUT;
 use raftline_wait::eventually;
-use serde_json::json;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{Shutdown, TcpStream};
 use std::path::{Path, PathBuf};
@@ -155,7 +154,7 @@ fn the_table_commands_work_for_both_kinds_of_redis_table() {
         );
 
         for read in ["get @ b --serializable", "scan @ --serializable"] {
-            assert!(refused(read).contains("--serializable"));
+            assert_wording("stale read of a Redis table", &refused(read));
         }
 
         let large = vec![b'x'; 2 << 20];
@@ -228,10 +227,9 @@ fn regions_split_by_size_and_clients_are_redirected_to_their_leaders() {
             .text(&words("table describe redis"))
             .contains("splitting")
     });
-    assert_eq!(
-        three.run(&words("table split redis --at 100")).1,
-        json!({ "table": "redis", "slot": 100, "done": true, "region": 2 })
-    );
+
+    let split = three.text(&words("table split redis --at 100"));
+    assert_wording("split", &masked(split.trim_end(), "[0-9]+$"));
     assert_eq!(three.run(&words("table describe redis")).1["keys"], 700);
 
     eventually_contains("one owner", || {

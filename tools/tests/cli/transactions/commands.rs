@@ -3,7 +3,7 @@
 use crate::common::three::ThreeBrokers;
 use crate::common::{Broker, eventually_contains};
 use crate::transactions::{committed, in_time, producer, start, write};
-use crate::wording::{assert_wording, without_numbers};
+use crate::wording::{assert_wording, masked, without_numbers};
 use raftline_client::*;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -26,6 +26,13 @@ fn console(broker: &Broker, view: &str) -> Value {
 
     stream.read_to_string(&mut answer).unwrap();
     serde_json::from_str(answer.split_once("\r\n\r\n").unwrap().1).expect(&answer)
+}
+
+/// Returns the cause and the advice of `explain lag`, without numbers.
+fn lag_advice(explained: &Value) -> String {
+    let sentence = explained["sentence"].as_str().unwrap();
+    let (_, advice) = sentence.split_once(": ").expect(sentence);
+    without_numbers(advice)
 }
 
 /// Commits one record to `t` and aborts another, which takes offsets 0 to 3.
@@ -71,10 +78,7 @@ async fn readers_pass_markers_and_stop_at_an_open_transaction() {
 
         let explained = broker.json(&words("explain lag g"), b"");
         assert_eq!(explained["cause"], "no-members");
-        assert!(
-            explained["sentence"].as_str().unwrap().contains(r#""x""#),
-            "{explained}"
-        );
+        assert_wording("lag without members", &lag_advice(&explained));
 
         for (transactions, offsets, next) in
             [("all", vec![0, 2, 4], ":5"), ("committed", vec![0], ":4")]
@@ -109,11 +113,8 @@ async fn readers_pass_markers_and_stop_at_an_open_transaction() {
         member.wait().unwrap();
 
         let explained: Value = serde_json::from_str(&said).unwrap();
-        let sentence = explained["sentence"].as_str().unwrap();
-        assert!(
-            explained["cause"] == "open-transaction" && sentence.contains(r#""x""#),
-            "{said}"
-        );
+        assert_eq!(explained["cause"], "open-transaction", "{said}");
+        assert_wording("lag behind an open transaction", &lag_advice(&explained));
 
         let dump = broker.text(
             &[
@@ -223,7 +224,10 @@ async fn operator_lists_describes_and_aborts_a_transaction() {
             b"",
             "invalid_transaction_state",
         );
-        assert_eq!(refusal.lines().count(), 1, "{refusal}");
+        assert_wording("second abort", &masked(&refusal, "`bill.*ing`"));
+
+        let printed = broker.refused(&["transaction", "abort", ID], b"");
+        assert_eq!(printed.lines().count(), 1, "{printed}");
 
         let transaction = producer.begin().await.unwrap();
         write(&transaction, 0, "forced out").await;
@@ -289,8 +293,11 @@ async fn transaction_that_an_unsafe_recovery_lost_is_found_and_aborted() {
             "{found}"
         );
 
+        assert_wording("find-hanging advises", found.lines().nth_back(2).unwrap());
+
         for command in commands {
-            assert_eq!(three.run(&words(command)).1["aborted"], true, "{command}");
+            let aborted = without_numbers(&three.text(&words(command)));
+            assert_wording("abort in one partition", &masked(&aborted, r"\w+/N"));
         }
 
         assert_eq!(

@@ -571,7 +571,11 @@ async fn schema_validation_accepts_only_schemas_of_the_topics_subject() {
 
         let (code, blamed, why) = produce(&mut connection, &[a, b, a, b], codec).await;
         assert_eq!((code, blamed), (87, vec![1, 3]), "{why}");
-        assert!(why.contains("schema 2"), "{why}");
+        let (_, cause) = why.split_once("record's ").expect(&why);
+        assert!(
+            cause.starts_with("value") && cause.contains("schema 2"),
+            "{why}"
+        );
 
         let (code, blamed, why) = produce(&mut connection, &[a, b"{}"], codec).await;
         assert_eq!((code, blamed), (87, vec![1]), "{why}");
