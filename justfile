@@ -22,7 +22,8 @@ snapshots *selection:
     UPDATE_EXPECT=1 cargo test --workspace "$@"
 
 # Run a script of tests/clients, such as kcat, against three brokers
-clients name *arguments:
+clients name="" *arguments:
+    @[ -f "tests/clients/$1" ] || { echo "Name one of these scripts:" $(find tests/clients -maxdepth 1 -type f -executable -printf '%f\n' | sort) >&2; exit 2; }
     cargo build --bin raftlined --bin raftline
     shift && tests/clients/{{ quote(name) }} "$@"
 
