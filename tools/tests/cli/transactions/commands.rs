@@ -293,10 +293,11 @@ async fn transaction_that_an_unsafe_recovery_lost_is_found_and_aborted() {
             "{found}"
         );
 
-        assert_wording("find-hanging advises", found.lines().nth_back(2).unwrap());
+        let (introduction, _) = found.split_once("\n  raftline ").unwrap();
+        assert_wording("find-hanging advises", introduction.lines().last().unwrap());
 
         for command in commands {
-            let aborted = without_numbers(&three.text(&words(command)));
+            let aborted = without_numbers(three.text(&words(command)).lines().next().unwrap());
             assert_wording("abort in one partition", &masked(&aborted, r"\w+/N"));
         }
 
