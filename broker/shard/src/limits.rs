@@ -71,7 +71,7 @@ pub const PREFERRED_CHECKS_PER_WAIT: u32 = 10;
 
 /// The highest feature level that this version supports. docs/upgrades.md lists the data formats that each level
 /// adds. A format is not written to disk or sent to a peer before the cluster reaches its level.
-pub const FEATURE_LEVEL_MAX: u32 = 15;
+pub const FEATURE_LEVEL_MAX: u32 = 16;
 
 /// The feature level that adds snapshots to the metadata log, and trims the log below them.
 pub const SNAPSHOT_LEVEL: u32 = 3;
@@ -119,6 +119,10 @@ pub const REDIS_LEVEL: u32 = 14;
 
 /// The feature level that adds share groups: `__share_group_state`, group configs and dead-letter topics.
 pub const SHARES_LEVEL: u32 = 15;
+
+/// The feature level from which the metadata records each restore and unsafe recovery, and from which state machines
+/// store which of them they have handled.
+pub const SETBACKS_LEVEL: u32 = 16;
 
 /// The number of partitions of `__share_group_state`, and therefore the number of share coordinators.
 pub const SHARE_PARTITIONS: u32 = 8;
