@@ -205,6 +205,9 @@ where
             request.extensions_mut().insert(Arc::clone(&context));
             request
                 .extensions_mut()
+                .insert(Arc::clone(&visitor.responses));
+            request
+                .extensions_mut()
                 .insert((context.address, visitor.peer));
 
             let response = broker

@@ -10,6 +10,7 @@ use raftline_security::sasl::Evidence;
 use raftline_services::admission::clients::ClientActivity;
 use raftline_services::admission::logins::{Login, LoginError};
 use raftline_services::admission::permissions::RequiredPermission;
+use raftline_services::admission::response_memory::ResponseAccount;
 use raftline_services::broker::Broker;
 use raftline_services::request::{BROKERS, RequestContext};
 use std::sync::Arc;
@@ -32,13 +33,19 @@ pub struct ClientIdentity {
     pub trusted: CancellationToken,
     /// The connection's entry in the broker's list of connected clients.
     pub activity: Arc<ClientActivity>,
+    /// The account from which the connection's responses reserve memory. Its eviction makes the socket fail.
+    pub responses: Arc<ResponseAccount>,
     is_certified: bool,
     /// The last accepted `Authorization` header, and the login that it produced.
     last: Mutex<Option<(Secret, Login)>>,
 }
 
 impl ClientIdentity {
-    pub(crate) fn new(client: RequestContext, policy: ListenerSecurity) -> Self {
+    pub(crate) fn new(
+        client: RequestContext,
+        policy: ListenerSecurity,
+        responses: Arc<ResponseAccount>,
+    ) -> Self {
         let (trusted, last) = Default::default();
         Self {
             client,
@@ -49,6 +56,7 @@ impl ClientIdentity {
             peer: PeerProof::Missing,
             trusted,
             activity: Arc::default(),
+            responses,
             is_certified: false,
             last,
         }

@@ -115,6 +115,7 @@ impl<'a> ConnectionSetup<'a> {
         let visitor = ClientIdentity::new(
             RequestContext::anonymous(listener, connection.peer()),
             policy,
+            broker.budgets.responses.account(connection.peer()),
         );
         let mut reception = Self {
             broker,
@@ -337,6 +338,28 @@ fn client_certificate_policy(policy: ListenerSecurity, listener: &str) -> Client
     }
 }
 
+impl SecuredConnection {
+    /// Counts the bytes of a finished write. Fails if the connection was evicted for not reading its responses.
+    fn track_write(
+        &self,
+        written: Poll<io::Result<usize>>,
+        context: &Context<'_>,
+    ) -> Poll<io::Result<usize>> {
+        let responses = &self.identity.responses;
+        match written {
+            Poll::Ready(Ok(bytes)) => {
+                self.identity.activity.count_sent(bytes);
+                responses.count_sent(bytes);
+                responses.check()?;
+            }
+            Poll::Ready(Err(_)) => {}
+            Poll::Pending => responses.park_writer(context.waker())?,
+        }
+
+        written
+    }
+}
+
 impl Connected for SecuredConnection {
     type ConnectInfo = ConnectionInfo;
 
@@ -361,6 +384,8 @@ impl AsyncRead for SecuredConnection {
             read_ahead,
             ..
         } = &mut *self;
+
+        visitor.responses.park_reader(context.waker())?;
 
         if let Some(permit) = permit
             && permit.is_deferred()
@@ -398,9 +423,8 @@ impl AsyncWrite for SecuredConnection {
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        let written = ready!(Pin::new(&mut self.stream).poll_write(context, bytes))?;
-        self.identity.activity.count_sent(written);
-        Poll::Ready(Ok(written))
+        let written = Pin::new(&mut self.stream).poll_write(context, bytes);
+        self.track_write(written, context)
     }
 
     fn poll_write_vectored(
@@ -408,9 +432,8 @@ impl AsyncWrite for SecuredConnection {
         context: &mut Context<'_>,
         parts: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        let written = ready!(Pin::new(&mut self.stream).poll_write_vectored(context, parts))?;
-        self.identity.activity.count_sent(written);
-        Poll::Ready(Ok(written))
+        let written = Pin::new(&mut self.stream).poll_write_vectored(context, parts);
+        self.track_write(written, context)
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -418,7 +441,11 @@ impl AsyncWrite for SecuredConnection {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_flush(context)
+        let flushed = Pin::new(&mut self.stream).poll_flush(context);
+        if flushed.is_pending() {
+            self.identity.responses.park_writer(context.waker())?;
+        }
+        flushed
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {

@@ -5,7 +5,7 @@
 //! | Limit connections | `admit_connection`, `admit_unauthenticated` | `connections` |
 //! | List connections | `list_client`, `connected_clients` | `clients` |
 //! | Authenticate | `sasl_step`, `log_in` | `logins`, `backoff` |
-//! | Reserve memory | `reserve_memory` | `receive_memory` |
+//! | Reserve memory | `reserve_memory` | `receive_memory`, `response_memory` |
 //! | Admit and time the request | `admit`, `admit_after_throttle` | this one, `gate`, `request_metrics` |
 //! | Check ACLs and audit denials | `demand`, `may` | `permissions`, `subjects` |
 //! | Charge quotas | `charge`, `throttle` | `quotas` |
@@ -22,6 +22,7 @@ pub mod permissions;
 mod quotas;
 pub mod receive_memory;
 pub(crate) mod request_metrics;
+pub mod response_memory;
 pub mod subjects;
 
 pub use gate::Denied;

@@ -1,5 +1,6 @@
 //! Limits on the memory that the requests and responses of all connections may hold together.
 
+use super::admission::response_memory::ResponseBudget;
 use super::fair_budget::FairBudget;
 use crate::limits;
 use std::sync::Arc;
@@ -23,6 +24,8 @@ pub struct Budgets {
     /// The budget for data that gRPC connections buffer for their handlers, with one permit per
     /// [`limits::READ_AHEAD_STEP_BYTES`].
     pub read_ahead: Arc<Semaphore>,
+    /// The memory budget for responses that are being built, or that their clients have not read yet.
+    pub responses: Arc<ResponseBudget>,
     /// The number of open subscription streams.
     subscriptions: AtomicU64,
 }
@@ -51,6 +54,7 @@ impl Default for Budgets {
             read_ahead: Arc::new(Semaphore::new(
                 limits::READ_AHEAD_BYTES / limits::READ_AHEAD_STEP_BYTES,
             )),
+            responses: ResponseBudget::new(limits::RESPONSES_BYTES, limits::RESPONSES_SHARE_BYTES),
             subscriptions: AtomicU64::new(0),
         }
     }

@@ -147,6 +147,34 @@ pub const HTTP_BODIES_BYTES: usize = 64 << 20;
 /// One principal's share of `HTTP_BODIES_BYTES`: four bodies of the maximum size.
 pub const HTTP_BODIES_SHARE_BYTES: usize = 4 * HTTP_BODY_BYTES_MAX;
 
+/// The memory for responses that are being built or are unread, over all connections and APIs.
+pub const RESPONSES_BYTES: usize = 256 << 20;
+
+/// One connection's share of [`RESPONSES_BYTES`]. A single response may be larger.
+pub const RESPONSES_SHARE_BYTES: usize = 64 << 20;
+
+/// The largest response that can use its connection's allowance.
+pub const SMALL_RESPONSE_BYTES_MAX: usize = 64 << 10;
+
+/// The memory that each connection has for small responses, outside [`RESPONSES_BYTES`].
+pub const RESPONSE_ALLOWANCE_BYTES: usize = 128 << 10;
+
+/// In the queue for response memory, this many bytes count as arriving one microsecond later.
+pub(crate) const RESPONSE_QUEUE_BYTES_PER_MICROSECOND: usize = 4;
+
+/// While response memory is short, a connection with unread responses is closed if it takes this long to read
+/// [`RESPONSE_READ_BYTES_MIN`].
+pub(crate) const RESPONSE_STALL_TIME: Duration = Duration::from_secs(2);
+
+/// The fewest bytes that count as progress in reading responses.
+pub(crate) const RESPONSE_READ_BYTES_MIN: usize = 128 << 10;
+
+/// While response memory is short, a connection is closed if one of its responses has been unread for this long.
+pub(crate) const RESPONSE_UNREAD_TIME_MAX: Duration = Duration::from_secs(20);
+
+/// How often the broker looks for stalled connections while response memory is short.
+pub(crate) const RESPONSE_STALL_CHECK_INTERVAL: Duration = Duration::from_millis(200);
+
 /// Each API has a separate limit on connections that have not authenticated yet: a quarter of its connection limit,
 /// clamped to this range.
 pub const PENDING_CONNECTIONS: RangeInclusive<usize> = 16..=1024;

@@ -307,6 +307,13 @@ impl Metrics {
             found.budget(name, budget.used() as u64, budget.capacity() as u64);
         }
 
+        let responses = &budgets.responses;
+        found.budget(
+            "responses",
+            responses.used() as u64,
+            responses.capacity() as u64,
+        );
+
         found.budget(
             "inboxes",
             self.shards.queued_bytes() as u64,
