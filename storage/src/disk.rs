@@ -205,7 +205,8 @@ pub trait DiskFile: Send + Sync + 'static {
         Ok(0)
     }
 
-    /// Returns the bytes `[from, up_to)`.
+    /// Returns the bytes `[from, up_to)`. The result may share memory with the file, so the range must never be written
+    /// again, unless it starts in the file's header. Use [`DiskFile::read_at`] for bytes that may still change.
     ///
     /// # Errors
     /// `UnexpectedEof` if the file ends before `up_to`.

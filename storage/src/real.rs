@@ -5,6 +5,7 @@ use crate::direct::{self, DirectWrite};
 use crate::disk::{BadSector, DirHold, Disk, DiskFile, OUT_OF_DESCRIPTORS, is_bad_sector};
 use crate::map::{Map, begin_write_back};
 use crate::mounts;
+use crate::segment::SEGMENT_HEADER_BYTES;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use rustix::buffer::spare_capacity;
@@ -212,8 +213,13 @@ impl RealFile {
         );
     }
 
-    /// Returns the bytes from the map, if they are all resident.
+    /// Returns the bytes from the map, if they are all resident and do not include the file's header.
     fn mapped(&self, from: u64, up_to: u64) -> io::Result<Option<Bytes>> {
+        // A header is the only part of a segment that is rewritten, so its readers always get a copy.
+        if from < SEGMENT_HEADER_BYTES {
+            return Ok(None);
+        }
+
         let mut map = self.map.lock();
         if map.as_ref().is_none_or(|map| map.len() < up_to) {
             let len = self.len()?;
@@ -535,12 +541,12 @@ mod tests {
         let disk = RealDisk::new(directory.path()).unwrap();
         let file = disk.create(&directory.path().join("cold")).unwrap();
         let written = vec![7; 1 << 20];
-        file.write_at(&[IoSlice::new(&written)], 0).unwrap();
+        file.write_at(&[IoSlice::new(&written)], 1 << 20).unwrap();
         file.sync_data().unwrap();
 
         let read_cold = |_| {
-            file.evict_from_cache(1 << 20);
-            file.read(0, 1 << 20).unwrap()
+            file.evict_from_cache(2 << 20);
+            file.read(1 << 20, 2 << 20).unwrap()
         };
         let held: Vec<_> = (0..(COPIED_BYTES_MAX >> 20) + 8).map(read_cold).collect();
         assert!(

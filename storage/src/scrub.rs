@@ -191,7 +191,7 @@ fn check_frames<F: DiskFile>(file: &F, at: u64, bytes_max: u64) -> io::Result<(u
         return Ok((0, Ended::At(at)));
     }
 
-    let bytes = file.read(at, end)?;
+    let bytes = read_copy(file, at, end)?;
     let mut bytes_read = end - at;
     let mut place = 0;
     if at == 0 {
@@ -232,7 +232,7 @@ fn check_frames<F: DiskFile>(file: &F, at: u64, bytes_max: u64) -> io::Result<(u
             }
             None if next + entry_bytes <= len => {
                 bytes_read += entry_bytes;
-                EntryHeader::verify(&file.read(next, next + entry_bytes)?).is_ok()
+                EntryHeader::verify(&read_copy(file, next, next + entry_bytes)?).is_ok()
             }
             None => false,
         };
@@ -242,6 +242,16 @@ fn check_frames<F: DiskFile>(file: &F, at: u64, bytes_max: u64) -> io::Result<(u
 
         place += entry_bytes;
     }
+}
+
+/// Reads `[from, up_to)` without the memory map. The scrubber does not know where a log ends, so the log's thread may be
+/// writing to this range.
+fn read_copy<F: DiskFile>(file: &F, from: u64, up_to: u64) -> io::Result<Vec<u8>> {
+    let count = usize::try_from(up_to - from).map_err(io::Error::other)?;
+    let mut bytes = vec![0; count];
+
+    file.read_at(&mut bytes, from)?;
+    Ok(bytes)
 }
 
 impl<D: Disk> Log<D> {

@@ -63,6 +63,22 @@ fn an_idle_partition_is_small_and_holds_nothing_open() {
 }
 
 #[test]
+fn a_segment_whose_header_was_examined_can_become_the_start_of_the_log() {
+    let root = tempfile::tempdir().unwrap();
+    let mut log = open(root.path(), 4096);
+    let entries = fill(&mut log, 1, 2, 3000);
+    sync(&mut log);
+
+    // The scrubber reports byte 0 if it read the file before the file had a header.
+    log.examine(2, 0).unwrap();
+    assert!(log.trim(entries[1].0.base_offset, Index(2)).unwrap());
+    sync(&mut log);
+
+    log.examine(2, 0).unwrap();
+    assert_eq!(contents(&log), entries[1..]);
+}
+
+#[test]
 fn only_followers_evict_the_page_cache_and_keep_the_tail() {
     let roots = [(); 2].map(|()| tempfile::tempdir().unwrap());
     let [mut leader, mut follower] = roots.each_ref().map(|root| open(root.path(), 64 << 20));
