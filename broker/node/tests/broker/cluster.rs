@@ -303,6 +303,7 @@ async fn compacted_topic_keeps_the_last_record_of_each_key() {
     }
 
     producing.produce("state", 0, keyed("b", None)).await;
+    producing.produce("state", 0, keyed("d", None)).await;
     let reset = vec!["min.compaction.lag.ms".to_owned()];
     let at_once = AlterTopicRequest {
         name: "state".to_owned(),
@@ -330,8 +331,8 @@ async fn compacted_topic_keeps_the_last_record_of_each_key() {
         }
     };
 
-    // The tombstone itself is removed by the next compaction.
-    compacted(vec![(57, "a", true), (59, "c", true)]).await;
+    // The next compaction removes the tombstones too, except the partition's last record.
+    compacted(vec![(57, "a", true), (59, "c", true), (61, "d", false)]).await;
     drop(producing);
 
     // Stop the leader: the new leader has compacted too. Then restart it and transfer the leadership back.
@@ -344,14 +345,18 @@ async fn compacted_topic_keeps_the_last_record_of_each_key() {
 
     assert_eq!(
         records(&cluster, "state").await,
-        [(57, "a".to_owned(), true), (59, "c".to_owned(), true)]
+        [
+            (57, "a".to_owned(), true),
+            (59, "c".to_owned(), true),
+            (61, "d".to_owned(), false)
+        ]
     );
 
     let led = leaders(&mut other, "state").await[0] as usize;
     let mut producing = ProduceStream::open(&mut cluster.client(led)).await;
     assert_eq!(
         producing.produce("state", 0, keyed("a", Some("new"))).await,
-        61,
+        62,
         "offsets continue"
     );
 
@@ -360,9 +365,13 @@ async fn compacted_topic_keeps_the_last_record_of_each_key() {
     let last = [
         (57, "a".to_owned(), true),
         (59, "c".to_owned(), true),
-        (61, "a".to_owned(), true),
+        (62, "a".to_owned(), true),
     ];
-    assert_eq!(records(&cluster, "state").await, last);
+    eventually_async("the last tombstone to be removed", async || {
+        let stored = records(&cluster, "state").await;
+        (stored == last).then_some(()).ok_or(stored)
+    })
+    .await;
 
     eventually_async("the broker to lead again", async || {
         let mut client = cluster.client(led);

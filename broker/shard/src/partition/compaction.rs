@@ -322,7 +322,7 @@ impl Partition {
         let Some((through, command)) =
             next_compaction(self, facts, (here, held), tail.start_offset(), now)
         else {
-            self.compaction.again = next_check(self, facts, here.index, now).map(|at| at.max(soon));
+            self.compaction.again = next_check(self, facts, here, now).map(|at| at.max(soon));
             return;
         };
 
@@ -385,6 +385,7 @@ fn next_compaction(
     let old = compaction.points.older(age, now.monotonic, held);
     let tombstones_before = old
         .map_or(Offset::ZERO, |mark| mark.end_offset)
+        .min(last_record(here))
         .max(last.rule.tombstones_before);
 
     // The latest mark that is old enough supersedes all earlier ones.
@@ -413,11 +414,17 @@ fn next_compaction(
     ))
 }
 
+/// Returns the offset of the last record before `end`, which stays even if it is an expired tombstone. librdkafka does not
+/// move its position past an empty batch, so an application that reads up to the end offset would wait forever.
+const fn last_record(end: Mark) -> Offset {
+    Offset(end.end_offset.0.saturating_sub(1))
+}
+
 /// Returns when a compaction can next become due without any new writes.
 fn next_check(
     partition: &Partition,
     facts: &CompactionFacts,
-    here: Index,
+    here: Mark,
     now: Now,
 ) -> Option<Monotonic> {
     let Partition {
@@ -427,7 +434,7 @@ fn next_check(
     } = partition;
     let through = compaction.rule().through;
     let lag = millis(settings.compaction_lag_ms_min);
-    let ripens = (!lag.is_zero() && here > through)
+    let ripens = (!lag.is_zero() && here.index > through)
         .then(|| compaction.ages.next(lag, through))
         .flatten();
 
@@ -445,7 +452,9 @@ fn next_check(
         });
 
     let age = millis(settings.delete_retention_ms);
-    let tombstones = compaction.points.first().map(|point| match point.at + age {
+    let may_remove_more = compaction.rule().tombstones_before < last_record(here);
+    let oldest_point = compaction.points.first().filter(|_| may_remove_more);
+    let tombstones = oldest_point.map(|point| match point.at + age {
         at if at > now.monotonic => at,
         // A point that is old enough but still unused is waiting for the replicas.
         _ => compaction

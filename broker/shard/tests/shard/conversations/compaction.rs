@@ -215,6 +215,7 @@ fn tombstones_are_removed_once_they_are_old_and_on_every_replica() {
     let (mut world, group) = compacted_topic(&[]);
     update(&mut world, group);
     world.produce(group, "b=").expect("acknowledged");
+    world.produce(group, "c=1").expect("acknowledged");
 
     let away = [N1, N2, N3]
         .into_iter()
@@ -223,23 +224,24 @@ fn tombstones_are_removed_once_they_are_old_and_on_every_replica() {
     world.run_for(ONE_CHECK);
     assert_eq!(
         left(&mut world, group).len(),
-        2,
+        3,
         "compacted, the tombstone stays"
     );
 
     world.run_for(Duration::from_secs(120));
     assert_eq!(
         left(&mut world, group),
-        [(18, "a=18".to_owned())],
+        [(18, "a=18".to_owned()), (21, "c=1".to_owned())],
         "an idle log drops the tombstone"
     );
 
     world.end(away, End::PowerCut);
     update(&mut world, group);
     world.produce(group, "a=").expect("acknowledged");
+    world.produce(group, "c=1").expect("acknowledged");
     world.run_for(Duration::from_secs(1800));
 
-    let tombstone = (41, "a=".to_owned());
+    let tombstone = (42, "a=".to_owned());
     assert!(
         left(&mut world, group).contains(&tombstone),
         "a replica may still hold the deleted value"
@@ -247,7 +249,10 @@ fn tombstones_are_removed_once_they_are_old_and_on_every_replica() {
 
     world.start(away);
     world.run_for(Duration::from_secs(900));
-    assert_eq!(left(&mut world, group), [(40, "b=19".to_owned())]);
+    assert_eq!(
+        left(&mut world, group),
+        [(41, "b=19".to_owned()), (43, "c=1".to_owned())]
+    );
 
     world.assert_no_alarms();
 }
@@ -257,6 +262,7 @@ fn a_tombstone_is_kept_for_a_replica_that_lost_power_just_after_acknowledging_it
     let (mut world, group) = compacted_topic(&[]);
     update(&mut world, group);
     world.produce(group, "b=").expect("acknowledged");
+    world.produce(group, "c=1").expect("acknowledged");
 
     let away = [N1, N2, N3]
         .into_iter()
@@ -272,7 +278,28 @@ fn a_tombstone_is_kept_for_a_replica_that_lost_power_just_after_acknowledging_it
 
     world.start(away);
     world.run_for(Duration::from_secs(900));
-    assert_eq!(left(&mut world, group), [(18, "a=18".to_owned())]);
+    assert_eq!(
+        left(&mut world, group),
+        [(18, "a=18".to_owned()), (21, "c=1".to_owned())]
+    );
+
+    world.assert_no_alarms();
+}
+
+#[test]
+fn an_expired_tombstone_stays_while_it_is_the_last_record() {
+    let (mut world, group) = compacted_topic(&[]);
+    update(&mut world, group);
+    world.produce(group, "a=").expect("acknowledged");
+    world.produce(group, "b=").expect("acknowledged");
+
+    world.run_for(Duration::from_secs(900));
+    assert_eq!(left(&mut world, group), [(21, "b=".to_owned())]);
+    assert_eq!(orders(&world, N1, group).len(), 2, "and then it is idle");
+
+    world.produce(group, "c=1").expect("acknowledged");
+    world.run_for(Duration::from_secs(120));
+    assert_eq!(left(&mut world, group), [(22, "c=1".to_owned())]);
 
     world.assert_no_alarms();
 }
@@ -368,6 +395,7 @@ fn a_replica_that_was_down_ends_with_the_same_log() {
     world.run_for(ONE_CHECK);
     update(&mut world, group);
     world.produce(group, "b=").expect("acknowledged");
+    world.produce(group, "c=1").expect("acknowledged");
     world.run_for(ONE_CHECK);
     world.start(away);
     world.run_for(Duration::from_secs(300));
@@ -376,7 +404,7 @@ fn a_replica_that_was_down_ends_with_the_same_log() {
         .iter()
         .map(|(offset, _)| *offset)
         .collect();
-    assert_eq!(left, [59], "the tombstones waited for the replica");
+    assert_eq!(left, [59, 62], "the tombstones waited for the replica");
 
     world.assert_no_alarms();
 }
