@@ -12,6 +12,7 @@ pub mod brokers;
 mod commands;
 pub mod feature_levels;
 pub mod group_configs;
+mod internal_replicas;
 pub mod internal_topics;
 pub mod leader_balance;
 pub mod placement;

@@ -219,6 +219,7 @@ impl GroupKind {
             Self::Controller(controller) => {
                 controller.propose_first_records(context);
                 controller.maintain_voters(context);
+                controller.replicate_internal_topics(context);
                 controller.unblock_rebuilds(context);
                 controller.balance_leaders(context);
                 controller.snapshot_if_due(context);

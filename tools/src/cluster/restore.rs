@@ -46,7 +46,7 @@ pub(super) fn run(common: &GlobalOptions, args: &RestoreArgs) -> anyhow::Result<
         lines.push(
             "The restored cluster has fewer than three brokers, so partitions have fewer than three replicas. \
              After more brokers have joined, add replicas with `raftline topic alter TOPIC --replication 3`. Do \
-             this for each topic, including __consumer_offsets and __transaction_state"
+             this for each topic and table. Internal topics gain replicas automatically"
                 .to_owned(),
         );
     }

@@ -2,6 +2,8 @@
 
 use crate::common::Broker;
 use crate::wording::{assert_wording, without_numbers};
+use raftline_shard::limits::{GROUP_PARTITIONS, SHARE_PARTITIONS, TRANSACTION_PARTITIONS};
+use raftline_wait::eventually;
 use serde_json::{Value, json};
 
 /// Returns the number of replicas on each of brokers 1 to 3, according to `partition list`.
@@ -88,4 +90,56 @@ fn add_drain_and_replication_changes_move_replicas() {
 
     let told: Value = first.json(&["cluster", "status"], b"");
     assert_eq!(told["healthy"], true, "{told}");
+}
+
+#[test]
+fn internal_topics_gain_replicas_when_the_third_broker_joins() {
+    let mut first = Broker::start();
+    first.ok(&["topic", "create", "t", "--partitions", "1"], b"");
+    first.ok(&["produce", "t", "--transactional-id", "job"], b"1\n");
+    first.ok(&["consume", "t", "--group", "g", "--until-end"], b"");
+    first.ok(
+        &[
+            "share",
+            "reset-offsets",
+            "s",
+            "--topic",
+            "t",
+            "--to",
+            "earliest",
+            "--execute",
+        ],
+        b"",
+    );
+    let internal = u64::from(GROUP_PARTITIONS + TRANSACTION_PARTITIONS + SHARE_PARTITIONS);
+
+    let second = Broker::join(&first, 2);
+    assert_eq!(
+        held(&first),
+        [internal + 1, 0, 0],
+        "two replicas tolerate no failure"
+    );
+
+    let _third = Broker::join(&first, 3);
+    eventually("three replicas of each internal partition", || {
+        let counts = held(&first);
+        (counts == [internal + 1, internal, internal])
+            .then_some(())
+            .ok_or(counts)
+    });
+
+    // An operator's choice stays, also under a new controller.
+    first.ok(
+        &[
+            "topic",
+            "alter",
+            "__transaction_state",
+            "--replication",
+            "2",
+        ],
+        b"",
+    );
+    first.kill_and_restart();
+    let expected = 3 * internal + 1 - u64::from(TRANSACTION_PARTITIONS);
+    assert_eq!(held(&second).iter().sum::<u64>(), expected);
 }

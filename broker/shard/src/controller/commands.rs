@@ -5,7 +5,10 @@ use super::brokers::{more_voters, replace_voter, retire_voter, target_voters};
 use super::placement::Fitness;
 use super::plan::plan;
 use super::situation::{Plan, Quorum, Situation};
-use super::{Controller, answer, at_round, feature_levels, leader_balance, rebuilds, recovery};
+use super::{
+    Controller, answer, at_round, feature_levels, internal_replicas, leader_balance, rebuilds,
+    recovery,
+};
 use crate::group::context::Context;
 use crate::group::tail::{Tail, TailBody, TailEntry};
 use crate::image::MetadataImage;
@@ -231,6 +234,21 @@ impl Controller {
         {
             // If the proposal fails as busy, it is retried at the end of the next turn.
             let _proposed = self.propose_records(vec![record], context);
+        }
+    }
+
+    /// Raises the internal topics to the default replication factor, once the cluster has enough brokers.
+    pub fn replicate_internal_topics<P>(&mut self, context: &mut Context<'_, '_, P>) {
+        let configured = context.config().defaults.replication;
+
+        while let Some(image) = &self.planned
+            && let Some(records) =
+                internal_replicas::next_addition(situation(image, context), configured)
+        {
+            // If the proposal fails as busy, it is retried at the end of the next turn.
+            if self.propose_records(records, context).is_err() {
+                return;
+            }
         }
     }
 
