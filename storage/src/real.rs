@@ -32,6 +32,7 @@ pub struct RealDisk {
     syncfs_failed: Arc<Mutex<bool>>,
     /// True if the file system is dedicated but this kernel's `syncfs` is unreliable.
     kernel_is_too_old: bool,
+    uses_direct_io: bool,
     held: BytesInMemory,
     /// The directories whose descriptors are currently held.
     dirs: Arc<Mutex<BTreeMap<PathBuf, Weak<File>>>>,
@@ -53,9 +54,19 @@ impl RealDisk {
             own_filesystem,
             syncfs_failed: Arc::default(),
             kernel_is_too_old: is_dedicated && !reports_errors,
+            uses_direct_io: true,
             held: BytesInMemory::default(),
             dirs: Arc::default(),
         })
+    }
+
+    /// Returns a disk whose files write only through the page cache.
+    #[must_use]
+    pub fn without_direct_io(self) -> Self {
+        Self {
+            uses_direct_io: false,
+            ..self
+        }
     }
 
     /// Returns whether an old kernel keeps the broker from fsyncing many files with one `syncfs`, although the data
@@ -76,7 +87,7 @@ impl RealDisk {
             sliced_up_to: AtomicU64::new(0),
             held: self.held.clone(),
             sync_failed: AtomicBool::new(false),
-            lacks_direct_io: AtomicBool::new(false),
+            lacks_direct_io: AtomicBool::new(!self.uses_direct_io),
             syncing: Mutex::new(()),
         }))
     }
@@ -195,7 +206,7 @@ pub struct RealFile {
     held: BytesInMemory,
     /// Set permanently by the first failed fsync.
     sync_failed: AtomicBool,
-    /// Set once the file system has refused a direct write.
+    /// Set if direct I/O is turned off, or once the file system has refused a direct write.
     lacks_direct_io: AtomicBool,
     /// Serialises fsyncs, because the kernel reports an error once and a concurrent fsync would appear to succeed.
     syncing: Mutex<()>,

@@ -400,6 +400,12 @@ pub const KEYS: &[Key] = &[
         "Reject produce requests when free disk space is below this size [default: 256MiB or 5% of the disk, \
          whichever is less]",
     ),
+    one(
+        "direct-io",
+        "BOOL",
+        "true",
+        "Let followers write large appends with direct I/O, which bypasses the page cache",
+    ),
     Key {
         // A developer who tries the broker out should not wait for the first record.
         dev_default: Some("0"),

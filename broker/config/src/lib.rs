@@ -79,6 +79,8 @@ pub struct Config {
     /// The amount of free disk space below which the broker rejects produced records. With `None`, the amount is
     /// derived from the disk's size.
     pub disk_reserve_bytes: Option<u64>,
+    /// Whether followers may write large appends with direct I/O.
+    pub direct_io: bool,
     /// The maximum number of topics, and of consumer groups, that get their own metric series.
     pub metrics_series_max: usize,
     /// The sampling interval for tracing: one request in this many is traced. 0 disables tracing.
@@ -348,6 +350,7 @@ fn resolve(values: &Values, cores: usize) -> Result<Config, ConfigError> {
         copies,
         copy_token: reader.optional("adopt-copy-token", "a token", |text| Some(text.to_owned()))?,
         disk_reserve_bytes: reader.size("disk-reserve", 0, 1 << 50)?,
+        direct_io: reader.required("direct-io", "true or false", |text| text.parse().ok())?,
         metrics_series_max: reader.number("metrics-series-max", 0, 10_000)?,
         trace_every: reader.number("trace-every", 0, 1_000_000_000)?,
         otlp_endpoint: reader

@@ -136,7 +136,7 @@ async fn open_and_run(
         () = asked.graceful.cancelled() => return Ok(()),
     };
 
-    let disk = RealDisk::new(&config.data_dir)
+    let disk = preflight::open_disk(&config)
         .map_err(|error| at_path("cannot access the data directory", &config.data_dir, error))?;
 
     // Finish an interrupted resharding first. A shard directory that is only staged would otherwise count as lost.

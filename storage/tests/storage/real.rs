@@ -300,3 +300,17 @@ fn vectored_write_of_many_parts_is_complete() {
     assert_eq!(file.len().unwrap(), 3 + expected.len() as u64);
     assert_eq!(file.read(3, file.len().unwrap()).unwrap(), expected);
 }
+
+#[test]
+fn a_disk_without_direct_io_declines_direct_writes() {
+    let root = tempfile::tempdir().unwrap();
+    let disk = RealDisk::new(root.path()).unwrap().without_direct_io();
+    let file = disk.create(&root.path().join("file")).unwrap();
+
+    assert!(
+        !file
+            .write_direct(&[IoSlice::new(&[7; 4096])], 0, 0)
+            .unwrap()
+    );
+    assert_eq!(file.len().unwrap(), 0);
+}

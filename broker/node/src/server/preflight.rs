@@ -8,6 +8,8 @@ use raftline_executor::shard_dirs::ShardDirsError;
 use raftline_identity as identity;
 use raftline_identity::{CopyPolicy, Identity, IdentityError};
 use raftline_peer::forwarding::runs_first_release;
+use raftline_storage::RealDisk;
+use std::io;
 use std::path::Path;
 use tokio::task::JoinSet;
 
@@ -45,6 +47,16 @@ pub(super) async fn refuse_old_peers(config: &Config) -> Result<(), ServeError> 
             peers: old.join(", "),
         })
     }
+}
+
+/// Opens the disk of the data directory.
+pub(super) fn open_disk(config: &Config) -> io::Result<RealDisk> {
+    let disk = RealDisk::new(&config.data_dir)?;
+    Ok(if config.direct_io {
+        disk
+    } else {
+        disk.without_direct_io()
+    })
 }
 
 /// Decides from `--adopt-copy` and `--adopt-copy-token` whether this start accepts a copied directory.
