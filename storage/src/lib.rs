@@ -68,6 +68,7 @@ pub use journal::{JournalJob, JournalJobDone, JournalWrite, LapLimits, Overlay, 
 pub use listing::SegmentListing;
 pub use log::{Log, LogOptions};
 pub use map::{lease_file, pages_lost};
+pub use mounts::copy_on_write_filesystem;
 pub use read::{BatchesRead, EntriesRead, Receiver};
 pub use read_view::{BegunRead, ReadView};
 pub use real::{RealDisk, take_uncached_bytes};

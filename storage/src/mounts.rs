@@ -1,6 +1,6 @@
-//! Decides whether one `syncfs` may replace the fsyncs of many files.
+//! Inspects the data directory's mount: whether it is copy-on-write, and whether one `syncfs` may replace many fsyncs.
 //!
-//! That needs a file system on which `syncfs` really writes and flushes: on FUSE it usually does nothing. The data directory must also
+//! The latter needs a file system on which `syncfs` really writes and flushes: on FUSE it usually does nothing. The data directory must also
 //! have that file system to itself, because on a bind mount, such as a Docker volume, `syncfs` flushes all of the host's writes.
 
 use std::fs::File;
@@ -27,6 +27,25 @@ pub(crate) fn is_dedicated(dir: &Path) -> bool {
     };
 
     inspect().unwrap_or(false)
+}
+
+/// Returns the name of the file system that holds `dir`, if it is copy-on-write. Preallocation reserves nothing there,
+/// so any write can fail on a full disk. Returns `None` if `/proc` cannot be read.
+#[must_use]
+pub fn copy_on_write_filesystem(dir: &Path) -> Option<&'static str> {
+    let id = mount_id(dir).ok()?;
+    let table = std::fs::read("/proc/self/mountinfo").ok()?;
+    copy_on_write_in(&String::from_utf8_lossy(&table), &id)
+}
+
+fn copy_on_write_in(table: &str, id: &str) -> Option<&'static str> {
+    let mount = table
+        .lines()
+        .filter_map(Mount::parse)
+        .find(|mount| mount.id == id)?;
+    COPY_ON_WRITE
+        .into_iter()
+        .find(|name| *name == mount.filesystem)
 }
 
 fn mount_id(dir: &Path) -> io::Result<String> {
@@ -94,6 +113,8 @@ fn escaped(path: &Path) -> String {
 
 const TRUSTED: [&str; 3] = ["ext4", "xfs", "btrfs"];
 
+const COPY_ON_WRITE: [&str; 3] = ["btrfs", "zfs", "bcachefs"];
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -130,6 +151,12 @@ mod tests {
                 "{dir}"
             );
         }
+    }
+
+    #[test]
+    fn btrfs_and_its_subvolumes_are_copy_on_write() {
+        let found = ["21", "22", "26", "27", "99"].map(|id| copy_on_write_in(TABLE, id));
+        assert_eq!(found, [None, None, Some("btrfs"), Some("btrfs"), None]);
     }
 
     #[test]

@@ -8,7 +8,7 @@ use raftline_executor::shard_dirs::ShardDirsError;
 use raftline_identity as identity;
 use raftline_identity::{CopyPolicy, Identity, IdentityError};
 use raftline_peer::forwarding::runs_first_release;
-use raftline_storage::RealDisk;
+use raftline_storage::{RealDisk, copy_on_write_filesystem};
 use std::io;
 use std::path::Path;
 use tokio::task::JoinSet;
@@ -49,8 +49,18 @@ pub(super) async fn refuse_old_peers(config: &Config) -> Result<(), ServeError> 
     }
 }
 
-/// Opens the disk of the data directory.
+/// Opens the disk of the data directory. Warns if its file system cannot reserve space for later writes.
 pub(super) fn open_disk(config: &Config) -> io::Result<RealDisk> {
+    if let Some(filesystem) = copy_on_write_filesystem(&config.data_dir) {
+        tracing::warn!(
+            event_type = "copy_on_write_filesystem",
+            filesystem,
+            "this broker exits if its disk fills up completely, because {filesystem} is a copy-on-write \
+             file system and cannot reserve space for later writes. Use ext4, or raise --disk-reserve \
+             and keep other programs from filling the disk"
+        );
+    }
+
     let disk = RealDisk::new(&config.data_dir)?;
     Ok(if config.direct_io {
         disk
