@@ -529,8 +529,8 @@ fn log_space(space: DiskSpace) {
             free_bytes,
             reserve_bytes,
             "the disk is almost full (free space is below --disk-reserve): this broker rejects new records, \
-             and other brokers take over as partition leaders. Delete files, or lower the topics' \
-             retention.bytes"
+             and other brokers take over as partition leaders. Delete topics, lower their \
+             retention.bytes, or enlarge the disk. Never delete files in the data directory"
         ),
     }
 }

@@ -10,6 +10,8 @@ use clap::Args;
 use raftline_client::{Admin, StartAt, TopicPartition};
 use raftline_proto::ids::{Offset, PartitionIndex};
 use raftline_proto::time::Timestamp;
+use raftline_shard::controller::internal_topics::is_internal;
+use raftline_shard::topic_configs::tables::is_table;
 use serde::Deserialize;
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
@@ -221,6 +223,24 @@ async fn plan(
                 absent.partition
             );
         }
+
+        // These come first, because their cleanup.policy cannot be changed.
+        require!(
+            !is_internal(topic),
+            Code::InvalidState,
+            "records cannot be deleted, because {topic} is an internal topic, which only brokers change"
+        );
+
+        let configs = described.configs.iter();
+        let configs = configs
+            .map(|config| (config.name.clone(), config.value.clone()))
+            .collect();
+        require!(
+            !is_table(&configs),
+            Code::InvalidState,
+            "records cannot be deleted, because {topic} is a table. Delete its keys with `raftline table \
+             delete {topic} KEY`"
+        );
 
         require!(
             described

@@ -192,3 +192,20 @@ fn every_quoted_command_exists_with_its_flags() {
         }
     }
 }
+
+#[test]
+fn delete_records_advises_no_config_change_that_would_be_rejected() {
+    let broker = Broker::start();
+    broker.ok(&["table", "create", "kv"], b"");
+    broker.ok(&["table", "put", "kv", "KEY", "value"], b"");
+    broker.ok(&["consume", "kv", "--group", "g", "--until-end"], b"");
+
+    for topic in ["kv", "__consumer_offsets"] {
+        broker.assert_fails(
+            &["topic", "delete-records", topic, "--before", "end"],
+            b"",
+            "invalid_state",
+        );
+    }
+    broker.ok(&["table", "delete", "kv", "KEY"], b"");
+}
