@@ -163,6 +163,8 @@ impl PeerService {
         mut frames: FrameReader,
     ) -> io::Result<mpsc::Receiver<PeerVerdict>> {
         let first = timeout(limits::PEER_HANDSHAKE_TIMEOUT, frames.frame()).await??;
+        let is_late_probe =
+            matches!(&first.frame, Some(Frame::Hello(hello)) if self.shared.is_late_probe(hello));
         let judged = match first.frame {
             Some(Frame::Hello(hello)) => self.check_hello(hello, proof).await?,
             Some(Frame::Batch(_)) | None => Err(Refusal {
@@ -201,7 +203,10 @@ impl PeerService {
                 if refusal.reason() == RefusalReason::UnknownNode {
                     self.shared.unknown_caller.notify_one();
                 }
-                self.log_refusal(address, &refusal);
+                if !is_late_probe {
+                    self.log_refusal(address, &refusal);
+                }
+
                 drop(sender.try_send(PeerVerdict {
                     verdict: Some(Verdict::Refusal(refusal)),
                 }));

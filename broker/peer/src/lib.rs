@@ -27,6 +27,7 @@ mod second_cluster;
 #[cfg(test)]
 mod tests;
 pub mod transaction_calls;
+mod vacancies;
 mod wire;
 
 use dial::Dialler;
@@ -48,6 +49,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
+use vacancies::Vacancies;
 
 pub use accept::PeerProof;
 pub use accept::PeerService;
@@ -66,6 +68,7 @@ struct SharedPeers {
     local: Local,
     connector: PeerConnector,
     known: Arc<KnownPeers>,
+    vacancies: Vacancies,
     /// Whether any peer has accepted this node since it started.
     was_accepted: AtomicBool,
     /// The latest rejection of this node's identity by a peer.
@@ -123,11 +126,16 @@ impl Peers {
             known.add(node, &address);
         }
 
-        for node in known
+        let vacancies = Vacancies::default();
+        let saved = identity.addresses();
+        for (node, peer) in known
             .all()
-            .keys()
-            .filter(|node| identity.is_removed(**node))
+            .iter()
+            .filter(|(node, _)| identity.is_removed(**node))
         {
+            if saved.contains_key(node) {
+                vacancies.add(*node, peer);
+            }
             known.remove(*node);
         }
 
@@ -139,6 +147,7 @@ impl Peers {
         let shared = SharedPeers {
             local,
             known,
+            vacancies,
             connector,
             was_accepted: AtomicBool::new(false),
             refused: watch::Sender::new(None),
@@ -187,6 +196,12 @@ impl Peers {
         let until = stop.clone();
         tasks.spawn(async move {
             until.run_until_cancelled_owned(following).await;
+        });
+
+        let probing = Arc::clone(&self.shared).probe_vacancies(Arc::clone(view));
+        let until = stop.clone();
+        tasks.spawn(async move {
+            until.run_until_cancelled_owned(probing).await;
         });
 
         let shared = Arc::clone(&self.shared);
@@ -440,6 +455,12 @@ impl SharedPeers {
             .chain(gone.map(|node| (node, None)))
             .filter(|(node, _)| *node != own.0)
         {
+            // Do this before the slow write below, during which a drained broker exits and would then look lost.
+            if disk.is_none() {
+                self.known
+                    .with_peer(node, |peer| self.vacancies.add(node, peer));
+            }
+
             let shared = Arc::clone(self);
             let through = image.applied;
             let noted = tokio::task::spawn_blocking(move || {
@@ -457,6 +478,10 @@ impl SharedPeers {
                     return false;
                 }
             }
+
+            if !self.local.identity.is_removed(node) {
+                self.vacancies.remove(node);
+            }
         }
 
         let others = image.brokers.values().filter(|broker| broker.node != own.0);
@@ -467,6 +492,7 @@ impl SharedPeers {
         });
         let addresses = addresses
             .map(|broker| (broker.node, broker.grpc_address.clone()))
+            .chain(self.vacancies.addresses())
             .collect();
         let shared = Arc::clone(self);
         let kept =

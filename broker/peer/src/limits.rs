@@ -71,3 +71,10 @@ pub const MACHINE_BATCH_BYTES: usize = 256 << 10;
 
 /// The size limit of a batch of state machine replies. It must hold a table's largest response.
 pub const MACHINE_REPLY_BYTES_MAX: usize = 96 << 20;
+
+/// How often the address of a replaced broker is contacted. A broker that founds a cluster waits longer than
+/// `PEER_BACKOFF_MAX` before it accepts records.
+pub const VACANCY_PROBE_INTERVAL: Duration = Duration::from_millis(500);
+
+/// How long the address of a replaced broker is contacted even if no partition waits for that broker.
+pub const VACANCY_AGE_MIN: Duration = Duration::from_secs(3600);

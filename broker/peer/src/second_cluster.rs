@@ -2,7 +2,7 @@
 //! running.
 //!
 //! Such a broker dials no peer that could reject it. But the members of the old cluster dial it, and their handshake
-//! names the id of the disk that it lost.
+//! names the id of the disk that it lost. After `raftline cluster replace`, they still do so: see `vacancies`.
 
 use super::{Rejection, SharedPeers};
 use raftline_proto::ids::Incarnation;

@@ -188,6 +188,21 @@ fn a_lone_founder_with_an_empty_disk_does_not_start_a_second_cluster() {
             cluster.run(&["cluster", "replace", "1", "--no-wait"]).0
         )
     });
+
+    // The same mistake is also caught after the replacement, and after the other brokers have restarted.
+    for restarted in [&[][..], &[2, 3]] {
+        for &node in restarted {
+            cluster.stop(node);
+            cluster.join(node, 5 - node);
+        }
+        cluster.until_ok(&["cluster", "snapshot"]);
+
+        std::fs::remove_dir_all(cluster.data_dir(1)).expect("removed");
+        cluster.start_with(1, &alone, &[]);
+        assert!(!cluster.wait_for_exit(1).success());
+        assert!(cluster.data_dir(1).join("second-cluster").exists());
+    }
+
     std::fs::remove_dir_all(cluster.data_dir(1)).expect("removed");
     cluster.join(1, 2);
 
