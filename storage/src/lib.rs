@@ -12,7 +12,7 @@
 //!
 //! Reading order: [`disk`] (the traits), [`real`] with `bytes_in_memory`, `map` and `direct`, [`sim`], [`segment`], `index`,
 //! `recover`, [`log`], `write_buffer`, `write`, `tail`, `roll`, `allocate`, `reserve`, `files`, `durable`, `truncate`, `trim`, `footer`,
-//! `segment_summary`, `summary_drafts`, `snapshot_repair`, `strays`, [`repair`], [`ship`], `cursor`, [`read`], `read_view`, `deferred`, [`scrub`],
+//! `segment_summary`, `summary_drafts`, `snapshot_repair`, `strays`, [`repair`], [`salvage`], [`ship`], `cursor`, [`read`], `read_view`, `deferred`, [`scrub`],
 //! `listing`, [`compact`], [`sync`], [`journal`], [`state`], [`error`]. `FORMAT.md` has the byte layouts.
 mod allocate;
 mod bytes_in_memory;
@@ -39,6 +39,7 @@ mod recover;
 pub mod repair;
 mod reserve;
 mod roll;
+pub mod salvage;
 pub mod scrub;
 pub mod segment;
 mod segment_summary;

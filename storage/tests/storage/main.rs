@@ -19,6 +19,7 @@ mod reads;
 mod real;
 mod recovery;
 mod repair;
+mod salvage;
 mod scrub;
 mod shipping;
 mod smoke;
