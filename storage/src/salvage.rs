@@ -74,7 +74,10 @@ impl Remains {
     /// Returns whether entries after [`Remains::end`] may be lost. `floor` is the position that was known to be fsynced.
     #[must_use]
     pub fn is_truncated(&self, floor: Option<Position>) -> bool {
-        let positions = floor.zip(self.end_position);
+        let is_empty = self.end.0 == EntryId::ZERO;
+        let end_position = self.end_position.or(is_empty.then_some(Position::ZERO));
+
+        let positions = floor.zip(end_position);
         positions.map_or(self.has_invalid_tail, |(floor, end)| end < floor)
     }
 

@@ -47,6 +47,7 @@ mod repair;
 mod replica_reads;
 pub mod resharding;
 pub mod restore;
+pub mod salvage;
 pub mod shard_dirs;
 pub mod share_batches;
 mod shipping;

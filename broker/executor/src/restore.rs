@@ -3,6 +3,7 @@
 //! The copies may have been taken at different times, and some may be missing, so their votes are meaningless. For each
 //! group, every new replica gets the most complete log. The copies are only read.
 
+use crate::salvage::{LogCopy, Salvage};
 use crate::shard_dirs::current_dir;
 use bytes::Bytes;
 use raftline_identity::{Identity, IdentityError};
@@ -19,6 +20,7 @@ use raftline_shard::image::access::Access;
 use raftline_shard::image::{MetadataImage, TopicImage};
 use raftline_shard::limits::FEATURE_LEVEL_MAX;
 use raftline_storage::journal::{Redo, write_back};
+use raftline_storage::salvage::Remains;
 use raftline_storage::{
     Disk, GroupState, Log, LogOptions, Overlay, RealDisk, StateFile, StateReplacement, log_dir,
 };
@@ -66,6 +68,8 @@ pub struct BestLog {
     /// The nodes whose backup of this log is corrupt. Such a backup may once have held more entries than the chosen
     /// one.
     pub corrupt_copies: Vec<NodeId>,
+    /// Set if the log is assembled from the intact entries of corrupt copies.
+    pub salvage: Option<Salvage>,
     last: EntryId,
     end: Position,
     files: Vec<PathBuf>,
@@ -103,6 +107,12 @@ pub enum RestoreError {
         directory: PathBuf,
         error: io::Error,
     },
+    /// Entries of a backup were intact at first, but not when they were read again.
+    #[error(
+        "nothing was restored, because a backup could not be read a second time: {0}. Stop any broker \
+        that uses it, or copy it to a healthy disk"
+    )]
+    Unstable(io::Error),
     /// The output already exists. A restore never overwrites anything.
     #[error("{} already exists: remove it, or restore to another place", .0.display())]
     Exists(PathBuf),
@@ -196,7 +206,7 @@ impl Restore {
     /// Plans a cluster with the id `id` from copies that are known to belong together.
     ///
     /// # Errors
-    /// [`RestoreError::NoMetadata`].
+    /// [`RestoreError::NoMetadata`] or [`RestoreError::Unstable`].
     pub fn of_backups<D: Disk>(
         backups: &BTreeMap<NodeId, Backup<'_, D>>,
         id: ClusterId,
@@ -231,8 +241,7 @@ impl Restore {
 
         for mut topic in topics {
             for (index, record) in topic.partitions.iter_mut().enumerate() {
-                let source =
-                    best_log(backups, record.group, record.witnesses()).map(|(_, best)| best);
+                let source = partition_log(backups, record)?;
                 *record = placed(record, &nodes, source.as_ref());
                 partitions.push(RestoredPartition {
                     name: format!("{}/{index}", topic.name),
@@ -380,6 +389,11 @@ impl Restore {
             }
 
             write_back(disk, directory, &source.journaled)?;
+            let end = match &source.salvage {
+                Some(salvage) => salvage.write(disk, &dir)?,
+                None => source.end,
+            };
+
             let members = EntryBody::Membership(Membership {
                 wish: changes.wish,
                 ..Membership::of_voters(record.replicas.clone())
@@ -387,7 +401,7 @@ impl Restore {
 
             states.insert(
                 record.group,
-                commit(open(record.group, source.end)?, changes.settled, [members])?,
+                commit(open(record.group, end)?, changes.settled, [members])?,
             );
         }
 
@@ -487,6 +501,49 @@ fn placed(
     }
 }
 
+/// Returns the most complete copy of a partition's log, or a salvage if the corrupt copies reach further.
+fn partition_log<D: Disk>(
+    backups: &BTreeMap<NodeId, Backup<'_, D>>,
+    partition: &PartitionRecord,
+) -> Result<Option<BestLog>, RestoreError> {
+    let group = partition.group;
+    let best = best_log(backups, group, partition.witnesses()).map(|(_, best)| best);
+    if best
+        .as_ref()
+        .is_some_and(|it| !it.is_truncated && it.corrupt_copies.is_empty())
+    {
+        return Ok(best);
+    }
+
+    let copies = backups
+        .iter()
+        .filter(|(node, _)| !partition.witnesses().contains(node))
+        .map(|(node, backup)| LogCopy {
+            node: *node,
+            disk: backup.disk.clone(),
+            remains: Remains::of(&backup.disk, &log_dir(backup.directory, group), group),
+            state: backup.states.get(&group).copied(),
+        });
+    let salvage = Salvage::plan(group, copies.collect()).map_err(RestoreError::Unstable)?;
+
+    let best_last = best.as_ref().map(|it| it.last);
+    let Some(salvage) = salvage.filter(|it| Some(it.end.0) > best_last) else {
+        return Ok(best);
+    };
+
+    Ok(Some(BestLog {
+        node: salvage.node,
+        offsets: salvage.start.1..salvage.end.1,
+        is_truncated: salvage.is_truncated,
+        corrupt_copies: salvage.truncated_copies.clone(),
+        last: salvage.end.0,
+        end: Position::ZERO,
+        files: Vec::new(),
+        journaled: Vec::new(),
+        salvage: Some(salvage),
+    }))
+}
+
 fn best_log<D: Disk>(
     backups: &BTreeMap<NodeId, Backup<'_, D>>,
     group: GroupId,
@@ -511,15 +568,23 @@ fn best_log<D: Disk>(
             .map(|segment| segment.file.clone())
             .collect();
 
+        // Without a floor, a lost file shows only in the later segments that no longer join the log.
+        let segments = log.recovery().segments.iter();
+        let mut headers = segments.filter_map(|segment| segment.header);
+        let has_detached = headers.any(|header| header.previous > last);
+
         let is_cut = backup
             .states
             .get(&group)
-            .map_or(log.recovery().torn, |state| state.floor > end);
+            .map_or(log.recovery().torn || has_detached, |state| {
+                state.floor > end
+            });
         let best = BestLog {
             node: *node,
             offsets: log.start().1..log.next_offset(),
             is_truncated: is_cut,
             corrupt_copies: Vec::new(),
+            salvage: None,
             last,
             end,
             journaled: files

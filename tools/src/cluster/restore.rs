@@ -4,10 +4,13 @@ use super::membership::print_outcome;
 use crate::failure::{Code, failure};
 use crate::global_options::GlobalOptions;
 use crate::log::disk::ReadOnlyDisk;
+use crate::output;
 use clap::Args;
 use raftline_broker::restore::{BestLog, Restore, RestoreError, RestoredPartition};
-use raftline_proto::ids::NodeId;
+use raftline_executor::salvage::Salvage;
+use raftline_proto::ids::{NodeId, Offset};
 use serde_json::{Value, json};
+use std::ops::Range;
 use std::path::PathBuf;
 
 /// The options of `raftline cluster restore`.
@@ -125,6 +128,7 @@ fn line(
         offsets,
         is_truncated: is_cut,
         corrupt_copies: passed_over,
+        salvage,
         ..
     }) = source
     else {
@@ -142,13 +146,66 @@ fn line(
         String::new()
     };
 
+    let salvaged = salvage.as_ref().map(salvage_remarks).unwrap_or_default();
     format!(
-        "{name}: offsets {} up to {} from broker {node}'s backup, replication factor {}{cut}{}",
+        "{name}: offsets {} up to {} from broker {node}'s backup, replication factor {}{salvaged}{cut}{}",
         offsets.start,
         offsets.end,
         record.replicas.len(),
         damaged(passed_over)
     )
+}
+
+fn salvage_remarks(salvage: &Salvage) -> String {
+    let mut text = format!(
+        ". That backup is corrupt, so the intact entries of {} were salvaged",
+        output::brokers(&sources(salvage))
+    );
+
+    if !salvage.lost.is_empty() {
+        text += &format!(". LOST: any records at offsets {}", listed(&salvage.lost));
+    }
+
+    let undecided = salvage.undecided();
+    if !undecided.is_empty() {
+        text += &format!(
+            ". LEFT OUT: offsets {}, because the outcome of their transaction may be lost",
+            listed(&undecided)
+        );
+    }
+
+    if salvage.may_revive_keys() {
+        text +=
+            ". DELETED KEYS MAY REAPPEAR, because some entries come from a less compacted backup";
+    }
+    text
+}
+
+fn listed(ranges: &[Range<Offset>]) -> String {
+    let shown = ranges.iter().take(RANGES_SHOWN_MAX);
+    let mut parts: Vec<String> = shown
+        .map(|range| format!("{} up to {}", range.start, range.end))
+        .collect();
+
+    if ranges.len() > RANGES_SHOWN_MAX {
+        parts.push("and more (see `-o json`)".to_owned());
+    }
+    parts.join(", ")
+}
+
+fn sources(salvage: &Salvage) -> Vec<u32> {
+    salvage.sources().iter().map(|node| node.0).collect()
+}
+
+fn salvage_document(salvage: &Salvage) -> Value {
+    let range = |range: &Range<Offset>| json!({ "from": range.start.0, "up_to": range.end.0 });
+
+    json!({
+        "nodes": sources(salvage),
+        "lost": salvage.lost.iter().map(range).collect::<Value>(),
+        "left_out": salvage.undecided().iter().map(range).collect::<Value>(),
+        "may_revive_keys": salvage.may_revive_keys(),
+    })
 }
 
 fn damaged(nodes: &[NodeId]) -> String {
@@ -171,9 +228,12 @@ fn document(
         source,
     }: &RestoredPartition,
 ) -> Value {
-    let source = source.as_ref().map(|BestLog { node, offsets, is_truncated: is_cut, corrupt_copies: passed_over, .. }| {
+    let source = source.as_ref().map(|BestLog { node, offsets, is_truncated: is_cut, corrupt_copies: passed_over, salvage, .. }| {
         json!({ "node": node.0, "start_offset": offsets.start.0, "end_offset": offsets.end.0, "cut": is_cut,
-            "passed_over": numbers(passed_over) })
+            "passed_over": numbers(passed_over), "salvage": salvage.as_ref().map(salvage_document) })
     });
     json!({ "partition": name, "replication": record.replicas.len(), "source": source })
 }
+
+/// The most ranges of offsets that one remark lists.
+const RANGES_SHOWN_MAX: usize = 10;
