@@ -315,7 +315,7 @@ pub async fn partitions(
         Survivors::of(&sight, 0).has_leader(),
         Code::NoLeader,
         "partitions cannot be recovered while the metadata group has no leader (controller). Start the \
-         brokers that are down. If they are permanently lost, run `raftline cluster recover` first"
+         brokers that are down. {REBUILD_ADVICE} Only if their data is lost, run `raftline cluster recover` first"
     );
 
     let scope = Scope {
@@ -500,7 +500,7 @@ pub async fn metadata(common: &GlobalOptions, args: RecoverArgs) -> anyhow::Resu
         "The metadata will be recovered from broker {node}. Changes to topics, configs and schemas that \
          broker {node} has not received will be lost.\nUser and ACL changes may be lost too: a revoked \
          password or permission may become valid again.\nThe cluster will never again use the data on \
-         {}.\nAfterwards, {} partition(s) will need `raftline partition recover --all`.\n{}{unsure}",
+         {}. {REBUILD_ADVICE}\nAfterwards, {} partition(s) will need `raftline partition recover --all`.\n{}{unsure}",
         output::brokers(&nodes),
         losses.len(),
         losses.iter().map(Loss::line).collect::<String>()
@@ -559,6 +559,10 @@ pub(super) async fn confirm(plan: &str) -> anyhow::Result<()> {
 
     Ok(())
 }
+
+/// The lossless alternative to a recovery of the metadata.
+const REBUILD_ADVICE: &str = "If brokers cannot start but still have their logs, `raftline cluster restore` keeps \
+    every record: see \"Rebuilding a cluster from its data directories\" in docs/recovery.md.";
 
 const CONFIRMATION: &str = "accept data loss";
 const LEADERS_WAIT: Duration = Duration::from_secs(30);

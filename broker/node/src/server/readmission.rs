@@ -81,7 +81,8 @@ pub(super) async fn replace_states(
                 tracing::error!(
                     "this broker lost a Raft state file and cannot start, because too few other brokers \
                      answered to rebuild it. Start the brokers that are down, then start this one again. \
-                     If they are permanently lost, see `raftline cluster restore`"
+                     If they cannot start either, keep all data directories, and see \"Rebuilding a cluster from \
+                     its data directories\" in docs/recovery.md"
                 );
                 break;
             };
