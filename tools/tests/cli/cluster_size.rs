@@ -1,6 +1,7 @@
 //! Tests the commands that grow and shrink a cluster.
 
 use crate::common::Broker;
+use crate::common::workload::Workload;
 use crate::wording::{assert_wording, without_numbers};
 use raftline_shard::limits::{GROUP_PARTITIONS, SHARE_PARTITIONS, TRANSACTION_PARTITIONS};
 use raftline_wait::eventually;
@@ -95,35 +96,21 @@ fn add_drain_and_replication_changes_move_replicas() {
 #[test]
 fn internal_topics_gain_replicas_when_the_third_broker_joins() {
     let mut first = Broker::start();
-    first.ok(&["topic", "create", "t", "--partitions", "1"], b"");
-    first.ok(&["produce", "t", "--transactional-id", "job"], b"1\n");
-    first.ok(&["consume", "t", "--group", "g", "--until-end"], b"");
-    first.ok(
-        &[
-            "share",
-            "reset-offsets",
-            "s",
-            "--topic",
-            "t",
-            "--to",
-            "earliest",
-            "--execute",
-        ],
-        b"",
-    );
+    let mut workload = Workload::start(vec![first.address.clone()]);
+    let all = held(&first)[0];
     let internal = u64::from(GROUP_PARTITIONS + TRANSACTION_PARTITIONS + SHARE_PARTITIONS);
 
     let second = Broker::join(&first, 2);
     assert_eq!(
         held(&first),
-        [internal + 1, 0, 0],
+        [all, 0, 0],
         "two replicas tolerate no failure"
     );
 
     let _third = Broker::join(&first, 3);
     eventually("three replicas of each internal partition", || {
         let counts = held(&first);
-        (counts == [internal + 1, internal, internal])
+        (counts == [all, internal, internal])
             .then_some(())
             .ok_or(counts)
     });
@@ -140,6 +127,8 @@ fn internal_topics_gain_replicas_when_the_third_broker_joins() {
         b"",
     );
     first.kill_and_restart();
-    let expected = 3 * internal + 1 - u64::from(TRANSACTION_PARTITIONS);
+    let expected = all + 2 * internal - u64::from(TRANSACTION_PARTITIONS);
     assert_eq!(held(&second).iter().sum::<u64>(), expected);
+
+    workload.run_round();
 }

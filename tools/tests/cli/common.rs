@@ -1,6 +1,7 @@
 //! Presets of [`Cluster`] for the CLI's tests, and other shared helpers.
 
 pub mod three;
+pub mod workload;
 
 use crate::wording::assert_wording;
 use raftline_proto::ids::NodeId;
@@ -301,6 +302,29 @@ pub fn eventually_contains(text: &str, mut probe: impl FnMut() -> String) -> Str
             Err(output)
         }
     })
+}
+
+/// Waits for a command that prints less than a pipe holds. Kills it and panics if it hangs.
+#[track_caller]
+pub fn output_in_time(command: &str, child: Child) -> Output {
+    struct Running(Option<Child>);
+
+    impl Drop for Running {
+        fn drop(&mut self) {
+            if let Some(mut child) = self.0.take() {
+                drop(child.kill());
+                eprintln!("{:?}", child.wait_with_output());
+            }
+        }
+    }
+
+    let mut running = Running(Some(child));
+    let exited = eventually(&format!("`{command}` to exit"), || {
+        running
+            .0
+            .take_if(|child| child.try_wait().unwrap().is_some())
+    });
+    exited.wait_with_output().unwrap()
 }
 
 /// Lists the files in a directory and its subdirectories, sorted.

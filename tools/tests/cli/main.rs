@@ -22,6 +22,7 @@ mod operator_mistakes;
 mod protocol_mismatch;
 mod queue_commands;
 mod queues;
+mod recovery_procedures;
 mod released_data;
 mod released_examples;
 mod replacement;
