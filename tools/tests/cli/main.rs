@@ -27,6 +27,7 @@ mod released_data;
 mod released_examples;
 mod replacement;
 mod restarts;
+mod salvage;
 mod saved_files;
 mod schemas;
 mod secure;
