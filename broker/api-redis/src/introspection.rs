@@ -1,6 +1,6 @@
 //! `COMMAND`, `CONFIG` and `INFO`, with the fields that clients and tools read.
 
-use crate::limits::{INFO_WAIT, REDIS_VERSION};
+use crate::limits::{CONFIG_BYTES_MAX, INFO_WAIT, REDIS_VERSION};
 use crate::local_commands::{LOCAL_COMMANDS, shown, subcommand, unknown_subcommand};
 use crate::session::{Refusal, Session};
 use futures_util::future::join_all;
@@ -118,6 +118,17 @@ pub(crate) fn config(
     args: &[&[u8]],
     out: &mut ReplyWriter,
 ) -> Result<(), Refusal> {
+    if args
+        .iter()
+        .map(|argument| argument.len() + 1)
+        .sum::<usize>()
+        > CONFIG_BYTES_MAX
+    {
+        return Err(
+            "ERR the arguments of CONFIG may have at most 16 KiB. Use several commands".into(),
+        );
+    }
+
     let string_bytes_max = STRING_BYTES_MAX.to_string();
     let mut settings = vec![
         ("appendonly", "yes"),

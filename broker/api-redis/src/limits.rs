@@ -34,3 +34,6 @@ pub(crate) const INFO_WAIT: Duration = Duration::from_secs(1);
 
 /// How long input is discarded after a protocol error, before the connection is closed.
 pub(crate) const DRAIN_TIME: Duration = Duration::from_secs(1);
+
+/// The size limit of the arguments of `CONFIG`, whose patterns are matched on a socket's thread.
+pub(crate) const CONFIG_BYTES_MAX: usize = 16 << 10;

@@ -148,6 +148,12 @@ impl Region {
         self.db.store.orphans().next().is_some()
     }
 
+    /// Returns the work of all commands since the log was loaded, in the units of [`limits::REQUEST_WORK`].
+    #[must_use]
+    pub fn work(&self) -> u64 {
+        self.db.work.total()
+    }
+
     /// Returns a checksum of all keys and elements.
     #[must_use]
     pub const fn digest(&self) -> u64 {

@@ -8,7 +8,7 @@
 //! 2. A write that changes nothing is a read, so its answer waits until a majority has confirmed the leader.
 //!
 //! Suggested reading order: `entry` and `record` (the data), `store` (keys and history), `validation`, `ranges` and
-//! `execution` (one request), `leader` and `lease_clock` (writes), `polls` (watches), [`limits`] and `memory`.
+//! `execution` (one request), `leader` and `lease_clock` (writes), `polls` (watches), [`limits`], `work` and `memory`.
 
 pub mod limits;
 
@@ -22,6 +22,7 @@ mod ranges;
 mod record;
 mod store;
 mod validation;
+pub(crate) mod work;
 
 pub use memory::MemoryBudget;
 pub use raftline_proto::table::TableError;
@@ -93,6 +94,12 @@ impl Table {
             history_bytes: self.store.history_bytes(),
             watches: self.polls.len() as u64,
         }
+    }
+
+    /// Returns the work of all requests since the log was loaded, in the units of [`limits::work_max`].
+    #[must_use]
+    pub fn work(&self) -> u64 {
+        self.store.work.total()
     }
 
     /// Returns the state as one record per key and lease, and a summary, like a fully compacted log.

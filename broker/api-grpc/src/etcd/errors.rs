@@ -61,7 +61,8 @@ pub(super) fn of_table(error: TableError) -> Status {
         TableError::TooManyOperations => invalid(
             "etcdserver: too many operations in txn request",
             "the transaction has too many comparisons or operations, so split it. Its compare, success and \
-             failure lists may have 128 entries each, or fewer if it nests transactions",
+             failure lists may have 128 entries each, or fewer if it nests transactions or scans \
+             large ranges",
         ),
         TableError::DuplicateKey => invalid(
             "etcdserver: duplicate key given in txn request",

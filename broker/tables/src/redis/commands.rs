@@ -17,6 +17,7 @@ mod numbers;
 mod ranges;
 mod sampling;
 mod scores;
+mod set_algebra;
 mod sets;
 mod strings;
 mod table;

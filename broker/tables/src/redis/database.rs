@@ -7,6 +7,7 @@ use super::store::{Collection, RegionStore};
 use super::transfer::SplitRestart;
 use super::watches::Watches;
 use crate::tables::limits::CHANGE_BYTES_MAX;
+use crate::tables::work::{WorkExceeded, WorkMeter};
 use alloc::borrow::Cow;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -17,6 +18,8 @@ use core::mem;
 pub(super) enum Failure {
     /// The command wrote too much. This also fails the transaction that contains it.
     ChangeTooLarge,
+    /// The command, or the transaction up to it, examined too much data. This also fails the transaction.
+    TooMuchWork,
     /// Only this command fails, with this text.
     Command(Cow<'static, str>),
 }
@@ -34,6 +37,10 @@ impl Failure {
                  MiB. Each key or element counts as its size plus 100 bytes. Change fewer elements \
                  at a time"
             }
+            Self::TooMuchWork => {
+                "ERR nothing was changed, because the command or transaction would examine too much data \
+                 and delay other clients. Split it, or use the SCAN commands"
+            }
             Self::Command(text) => text,
         }
     }
@@ -42,6 +49,12 @@ impl Failure {
 impl From<&'static str> for Failure {
     fn from(text: &'static str) -> Self {
         Self::fixed(text)
+    }
+}
+
+impl From<WorkExceeded> for Failure {
+    fn from(WorkExceeded: WorkExceeded) -> Self {
+        Self::TooMuchWork
     }
 }
 
@@ -59,6 +72,9 @@ pub(super) const WRONG_TYPE: Failure =
 pub(super) struct Database {
     pub store: RegionStore,
     pub watches: Watches,
+    /// Arguments, replies and changes are counted for every command. A command that examines more data than it returns
+    /// or changes must count that itself.
+    pub work: WorkMeter,
     /// The wall clock during the current request, in milliseconds since 1970.
     pub now: i64,
     /// A restart of a split that has not been reported yet.
@@ -114,6 +130,22 @@ impl Database {
     /// Returns a key's collection, which is empty if the key does not exist.
     pub fn read(&self, name: &[u8], kind: Kind) -> Result<&Collection, Failure> {
         Ok(self.content(&self.open(name, kind)?))
+    }
+
+    /// Does the same as [`Database::read`], for a command that finds elements by rank.
+    pub fn read_ranked(&self, name: &[u8], kind: Kind) -> Result<&Collection, Failure> {
+        Ok(self.content(&self.open_ranked(name, kind)?))
+    }
+
+    /// Does the same as [`Database::open`], for a command that finds elements by rank.
+    pub fn open_ranked<'a>(
+        &self,
+        name: &'a [u8],
+        kind: Kind,
+    ) -> Result<OpenCollection<'a>, Failure> {
+        let open = self.open(name, kind)?;
+        self.work.add(self.content(&open).elements.rank_units());
+        Ok(open)
     }
 
     pub fn open<'a>(&self, name: &'a [u8], kind: Kind) -> Result<OpenCollection<'a>, Failure> {
@@ -274,6 +306,12 @@ impl Database {
     pub fn change(&mut self, change: CellChange) -> bool {
         let old = self.store.apply(&change);
         let existed = old.is_some();
+        for cell in old.iter().chain([&change.cell]) {
+            self.work.add(CELL_CHANGE_UNITS);
+            self.work
+                .add_bytes(cell.name().len() + cell.payload().len());
+        }
+
         self.pending.inverses.push(match old {
             Some(old) => CellChange::write(change.collection, old, Cause::Garbage),
             None => CellChange::deletion(change.collection, change.cell.clone(), Cause::Garbage),
@@ -298,7 +336,8 @@ impl Database {
     }
 
     /// Starts a command or transaction, which may change [`CHANGE_BYTES_MAX`].
-    pub const fn begin_step(&mut self) {
+    pub fn begin_step(&mut self) {
+        self.work.begin(self.store.bytes());
         self.step_start = self.pending.cost;
     }
 
@@ -339,6 +378,7 @@ impl Database {
             self.watches.touch(key.position);
         }
         if self.store.summary.epoch != since.summary.epoch {
+            self.work.add(self.watches.len());
             self.watches.touch_existing();
         }
     }
@@ -402,3 +442,6 @@ impl Database {
         Ok((key, id))
     }
 }
+
+/// The work of adding a cell to the store's indexes, or of removing it.
+const CELL_CHANGE_UNITS: usize = 8;

@@ -5,7 +5,7 @@
 use super::cell::{key_position, slot_of_cursor};
 use super::commands::{self, Access, CommandCall, CommandSpec, KeySpec};
 use super::database::Failure;
-use super::limits::{REPLY_BYTES_MAX, REQUEST_OUTPUT_BYTES};
+use super::limits::{REPLY_BYTES_MAX, REQUEST_OUTPUT_BYTES, REQUEST_WORK};
 use super::{Region, slots_message};
 use crate::tables::TableError;
 use alloc::vec::Vec;
@@ -39,7 +39,7 @@ pub fn fixed_reply(reply: &[u8]) -> Vec<u8> {
 type Invocation<'a> = (&'static CommandSpec, &'a [&'a [u8]]);
 
 impl Region {
-    /// Executes steps until their output reaches its limit. Skips the steps whose slots this region does not own.
+    /// Executes steps until their output or work reaches its limit. Skips the steps whose slots this region does not own.
     ///
     /// # Errors
     /// `Unavailable` if nothing was executed, for example because a follower met a step that needs the leader.
@@ -58,9 +58,11 @@ impl Region {
         let mut rest = &request.steps[..];
         let mut arguments = Vec::new();
         let mut ends = Vec::new();
+        let work_before = self.work();
 
         while out.position() < REQUEST_OUTPUT_BYTES
             && self.db.pending_cost() < REQUEST_OUTPUT_BYTES as u64
+            && self.work() - work_before < REQUEST_WORK
             && let Some(after) = split_command(rest, &mut arguments)
         {
             rest = after;
@@ -182,11 +184,17 @@ impl Region {
         (command, args): Invocation<'_>,
         out: &mut ReplyWriter,
     ) -> Result<(), Failure> {
-        (command.run)(CommandCall {
+        self.db.work.spend(args.len())?;
+
+        let start = out.position();
+        let done = (command.run)(CommandCall {
             db: &mut self.db,
             args,
             out,
-        })
+        });
+
+        self.db.work.add_bytes(out.position() - start);
+        done
     }
 
     /// Runs the commands of a transaction. As in Redis, an error of one command does not affect the others.
@@ -214,7 +222,9 @@ impl Region {
             match self.run_command(*command, out) {
                 Ok(()) if out.has_overflowed() => break,
                 Ok(()) => {}
-                Err(failure @ Failure::ChangeTooLarge) => return Err(failure),
+                Err(failure @ (Failure::ChangeTooLarge | Failure::TooMuchWork)) => {
+                    return Err(failure);
+                }
                 Err(failure) => {
                     self.db.undo(savepoint);
                     out.truncate(start);

@@ -21,8 +21,9 @@ pub const SCAN_COUNT_MAX: usize = 100_000;
 /// The most random elements that one command may draw with repetitions.
 pub const SAMPLES_MAX: u64 = 1_000_000;
 
-/// The most members that the inputs of a union, intersection or difference may have together.
-pub const COMBINED_MEMBERS_MAX: usize = 20_000_000;
+/// Once a request has done this much work, its remaining steps are left to the next request, so that other clients get
+/// a turn. [`work_max`](crate::tables::limits::work_max) defines the unit.
+pub const REQUEST_WORK: u64 = 500_000;
 
 /// A collection with at most this many elements is scanned in one call, and is returned in sorted order.
 pub const SMALL_COLLECTION_MAX: usize = 128;

@@ -31,6 +31,11 @@ impl SortedCells {
         self.len == 0
     }
 
+    /// Returns the units of work that one operation with a rank can take.
+    pub const fn rank_units(&self) -> usize {
+        self.chunks.len() / 32
+    }
+
     pub fn first(&self) -> Option<&Cell> {
         self.chunks.first()?.first()
     }

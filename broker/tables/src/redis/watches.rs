@@ -45,6 +45,10 @@ impl Watches {
         stamp
     }
 
+    pub fn len(&self) -> usize {
+        self.recent.len() + self.older.len()
+    }
+
     pub fn stamp(&self, position: u64) -> Option<u64> {
         self.recent
             .get(&position)

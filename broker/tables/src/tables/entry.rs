@@ -76,6 +76,14 @@ impl Entry {
         i64::from_ne_bytes(self.field(0))
     }
 
+    pub fn created(&self) -> i64 {
+        i64::from_ne_bytes(self.field(8))
+    }
+
+    pub fn version(&self) -> i64 {
+        i64::from_ne_bytes(self.field(16))
+    }
+
     pub fn stamps(&self) -> Stamps {
         let [revision, created, version, lease] =
             [0, 8, 16, 24].map(|at| i64::from_ne_bytes(self.field(at)));
@@ -88,7 +96,7 @@ impl Entry {
     }
 
     pub fn is_deletion(&self) -> bool {
-        self.stamps().version == 0
+        self.version() == 0
     }
 
     /// Returns the bytes that the entry counts against the quota and other limits.

@@ -61,6 +61,7 @@ impl<'a> Execution<'a> {
                 .map(Outcome::Put),
             Operation::DeleteRange(delete) => self.delete_range(delete).map(Outcome::DeleteRange),
             Operation::Txn(txn) => {
+                self.store.work.begin(self.store.bytes());
                 let mut choices = Vec::new();
                 self.choose(txn, &mut choices)?;
                 let response = self.txn(txn, &mut choices.into_iter())?;
@@ -223,7 +224,12 @@ impl<'a> Execution<'a> {
     /// Decides the branch of a transaction and of each nested one, and checks their operations. As in etcd, all of that
     /// sees the state before the transaction.
     fn choose(&self, txn: &TxnRequest, choices: &mut Vec<bool>) -> Result<(), TableError> {
-        let succeeded = txn.compare.iter().all(|compare| self.holds(compare));
+        let mut succeeded = true;
+        for compare in &txn.compare {
+            self.store.work.spend(1)?;
+            succeeded = succeeded && self.holds(compare);
+        }
+
         choices.push(succeeded);
         branch(txn, succeeded).try_for_each(|request| match request {
             Request::RequestRange(range) => self.check_revision(range.revision),
@@ -242,6 +248,7 @@ impl<'a> Execution<'a> {
             .next()
             .expect("every transaction on the path has a choice");
         let run = |request: &Request| {
+            self.store.work.spend(1)?;
             let response = match request {
                 Request::RequestRange(range) => Response::ResponseRange(self.range(range)?),
                 Request::RequestPut(put) => Response::ResponsePut(self.put(put)?),
@@ -275,7 +282,19 @@ impl<'a> Execution<'a> {
             return compare.target != CompareTarget::Value as i32
                 && satisfies(compare, Stamps::default(), &[]);
         }
-        entries.all(|entry| satisfies(compare, entry.stamps(), entry.value()))
+
+        let operand_bytes = if let Some(TargetUnion::Value(wanted)) = &compare.target_union {
+            wanted.len()
+        } else {
+            0
+        };
+        entries.all(|entry| {
+            self.store.work.add(1);
+            self.store
+                .work
+                .add_bytes(operand_bytes.min(entry.value().len()));
+            satisfies(compare, entry.stamps(), entry.value())
+        })
     }
 }
 

@@ -58,6 +58,16 @@ pub const POLL_CHANGES_MAX: usize = 20_000;
 /// How long a leader waits for an append before it reports an unknown outcome.
 pub const APPEND_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// The bytes that can be copied or compared for one unit of work.
+pub const WORK_UNIT_BYTES: usize = 64;
+
+/// Returns the most work of one transaction or Redis command. A unit is about the cost of visiting one key. The limit
+/// grows with the table, so that one pass over all its data always fits.
+#[must_use]
+pub const fn work_max(table_bytes: u64) -> u64 {
+    40_000_000 + table_bytes / 8
+}
+
 /// Returns the most memory for older versions: a quarter of the quota, but from 1 to 64 MiB.
 #[must_use]
 pub fn history_bytes_max(quota_bytes: u64) -> u64 {

@@ -4,6 +4,7 @@ use super::TableError;
 use super::entry::Entry;
 use super::limits::RESPONSE_BYTES_MAX;
 use super::store::TableStore;
+use super::work::{WorkMeter, sort_units};
 use alloc::vec::Vec;
 use bytes::Bytes;
 use core::cmp::Ordering;
@@ -99,20 +100,21 @@ pub(super) fn read(
         }
     {
         count += 1;
-        if passes(request, entry) {
+        if !has_filters || passes(request, entry) {
             found.push(entry);
         }
     }
 
-    count += entries.count();
-    if target != SortTarget::Key {
-        found.sort_by(|left, right| match order {
-            SortOrder::Descend => compare(target, right, left),
-            SortOrder::None | SortOrder::Ascend => compare(target, left, right),
-        });
-    }
+    // Counting the remaining keys does not read them.
+    let remaining = entries.count();
+    store.work.add(count + remaining / 8);
+    count += remaining;
 
     let more = found.len() > limit;
+    if target != SortTarget::Key {
+        found = first_sorted(found, request, limit, &store.work);
+    }
+
     let convert = |entry: &Entry| {
         if !request.keys_only {
             return budget.take(entry);
@@ -148,6 +150,39 @@ pub(super) fn read(
     })
 }
 
+/// Returns the first `limit` entries in the request's order, without sorting the others. Equal entries keep their order.
+fn first_sorted<'a>(
+    entries: Vec<&'a Entry>,
+    request: &RangeRequest,
+    limit: usize,
+    work: &WorkMeter,
+) -> Vec<&'a Entry> {
+    let target = request.sort_target();
+    let order = request.sort_order();
+    let by_target = |(left_rank, left): &(usize, &Entry), (right_rank, right): &(usize, &Entry)| {
+        if target == SortTarget::Value {
+            work.add_bytes(left.value().len().min(right.value().len()) / 8);
+        }
+
+        let ordering = match order {
+            SortOrder::Descend => compare(target, right, left),
+            SortOrder::None | SortOrder::Ascend => compare(target, left, right),
+        };
+        ordering.then(left_rank.cmp(right_rank))
+    };
+
+    let mut ranked: Vec<_> = entries.into_iter().enumerate().collect();
+    if ranked.len() > limit {
+        work.add(ranked.len() * 2);
+        ranked.select_nth_unstable_by(limit, by_target);
+        ranked.truncate(limit);
+    }
+
+    work.add(ranked.len() * sort_units(ranked.len()));
+    ranked.sort_unstable_by(by_target);
+    ranked.into_iter().map(|(_, entry)| entry).collect()
+}
+
 const fn filters(request: &RangeRequest) -> [i64; 4] {
     [
         request.min_mod_revision,
@@ -168,8 +203,8 @@ fn passes(request: &RangeRequest, entry: &Entry) -> bool {
 fn compare(target: SortTarget, left: &Entry, right: &Entry) -> Ordering {
     match target {
         SortTarget::Key => left.key().cmp(right.key()),
-        SortTarget::Version => left.stamps().version.cmp(&right.stamps().version),
-        SortTarget::Create => left.stamps().created.cmp(&right.stamps().created),
+        SortTarget::Version => left.version().cmp(&right.version()),
+        SortTarget::Create => left.created().cmp(&right.created()),
         SortTarget::Mod => left.revision().cmp(&right.revision()),
         SortTarget::Value => left.value().cmp(right.value()),
     }

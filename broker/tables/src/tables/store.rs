@@ -4,9 +4,10 @@
 //! revision, and the history undoes them if their append fails.
 
 use super::entry::Entry;
-use super::limits::ENTRY_OVERHEAD_BYTES;
+use super::limits::{ENTRY_OVERHEAD_BYTES, WORK_UNIT_BYTES};
 use super::ranges::KeyRange;
 use super::record::{LeaseTerms, Summary, TableRecord, Update};
+use super::work::WorkMeter;
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
@@ -27,6 +28,7 @@ pub(super) struct TableStore {
     /// The counters after the last planned change. On a follower, they equal `committed`.
     pub head: Summary,
     pub committed: Summary,
+    pub work: WorkMeter,
     bytes: u64,
     /// The sum of the hashes of all keys and leases.
     digest: i64,
@@ -59,6 +61,7 @@ impl Default for TableStore {
             lease_undo: VecDeque::new(),
             head: Summary::default(),
             committed: Summary::default(),
+            work: WorkMeter::default(),
             bytes: 0,
             digest: 0,
             integrity: Integrity::Exact,
@@ -123,6 +126,7 @@ impl TableStore {
             .rev()
             .take_while(|change| change.new.revision() > revision);
         let replaced: Vec<&Change> = later
+            .inspect(|change| self.work.add(1 + change.new.key().len() / WORK_UNIT_BYTES))
             .filter(|change| range.contains(change.new.key()))
             .collect();
         let current = self.keys.range::<[u8], _>(range.bounds());
@@ -136,6 +140,7 @@ impl TableStore {
                 .filter_map(|change| change.old.as_ref()),
         );
         let mut entries: Vec<&Entry> = versions
+            .inspect(|entry| self.work.add(2 + entry.key().len() / WORK_UNIT_BYTES))
             .filter(|entry| entry.revision() <= revision)
             .collect();
         entries.sort();

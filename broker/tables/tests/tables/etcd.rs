@@ -1,6 +1,7 @@
 //! Tests a table's state machine over an in-memory log. `tests/clients/etcd_differential` compares its answers to
 //! single requests with etcd's; these tests cover commits, failovers, compaction and limits.
 
+mod budgets;
 mod commits;
 mod leases;
 mod replay;

@@ -1,6 +1,8 @@
 //! Tests a region's state machine over an in-memory log. `tests/clients/redis_differential` compares its replies with
 //! Valkey's; these tests cover records, commits, failovers, expiry, limits and splits.
 
+mod budgets;
+
 use raftline_machines::machine::{
     Abort, EncodedRecord, Expiry, Integrity, Machine, Output, Outputs, State,
 };

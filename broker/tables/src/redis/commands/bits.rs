@@ -49,19 +49,21 @@ pub(super) fn count(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
     };
 
     let value = db.string(args[1])?.unwrap_or_default();
-    let ones_before = |bit: usize| {
-        let partial = value
-            .get(bit / 8)
-            .map_or(0, |byte| byte & !(0xff >> (bit % 8)));
-        value[..bit / 8]
-            .iter()
-            .chain([&partial])
-            .map(|byte| i64::from(byte.count_ones()))
-            .sum::<i64>()
-    };
-
     let units = substring(first, last, value.len() * 8 / unit_bits);
-    out.integer(ones_before(units.end * unit_bits) - ones_before(units.start * unit_bits));
+    let from = units.start * unit_bits;
+    let up_to = units.end * unit_bits;
+
+    let bytes = &value[from / 8..up_to / 8];
+    db.work.add_bytes(bytes.len());
+    let ones: u32 = bytes.iter().map(|byte| byte.count_ones()).sum();
+
+    // Counts the ones that precede a bit within its byte.
+    let leading = |bit: usize| {
+        value
+            .get(bit / 8)
+            .map_or(0, |byte| (byte & !(0xff_u8 >> (bit % 8))).count_ones())
+    };
+    out.integer((ones + leading(up_to) - leading(from)).into());
     Ok(())
 }
 

@@ -4,7 +4,7 @@ use super::arguments::integer;
 use super::numbers::{NOT_FLOAT, add_decimals, parse_float};
 use super::{CommandCall, Done};
 use crate::redis::cell::{Cell, Kind};
-use crate::redis::database::Failure;
+use crate::redis::database::{Database, Failure};
 use alloc::string::ToString;
 use raftline_proto::resp::parse_integer;
 
@@ -25,7 +25,7 @@ pub(super) fn subtract(call: CommandCall<'_>) -> Done {
 
 pub(super) fn add_float(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
     let term = |text| {
-        parse_float(text)
+        parse_stored(db, text)
             .map(|number| (text, number))
             .ok_or(NOT_FLOAT)
     };
@@ -61,12 +61,18 @@ pub(super) fn add_float_to_field(CommandCall { db, args, out }: CommandCall<'_>)
         .map_or(&b"0"[..], Cell::payload);
     let old = (
         old,
-        parse_float(old).ok_or("ERR hash value is not a float")?,
+        parse_stored(db, old).ok_or("ERR hash value is not a float")?,
     );
     let sum = add_decimals([old, (args[3], increment)]).ok_or(NOT_FINITE)?;
 
     out.bulk(&sum);
     db.put(&mut hash, args[2], sum.as_bytes()).map(drop)
+}
+
+/// Parses a value that can be megabytes long, and counts that work.
+fn parse_stored(db: &Database, text: &[u8]) -> Option<f64> {
+    db.work.add(text.len() / 16);
+    parse_float(text)
 }
 
 fn checked_sum(old: i64, increment: i64) -> Result<i64, Failure> {

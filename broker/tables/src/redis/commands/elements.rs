@@ -4,6 +4,7 @@ use super::{CommandCall, Done};
 use crate::redis::cell::{Cell, Kind, sort_by_name};
 use crate::redis::limits::SMALL_COLLECTION_MAX;
 use alloc::vec::Vec;
+use core::borrow::Borrow;
 use raftline_proto::resp::reply::ReplyWriter;
 
 pub(super) fn count(CommandCall { db, args, out }: CommandCall<'_>, kind: Kind) -> Done {
@@ -55,12 +56,12 @@ impl Layout {
     }
 
     /// Writes an array of `count` elements.
-    pub fn write<'a>(
+    pub fn write(
         self,
         out: &mut ReplyWriter,
         kind: Kind,
         count: usize,
-        cells: impl Iterator<Item = &'a Cell>,
+        cells: impl Iterator<Item = impl Borrow<Cell>>,
     ) {
         out.array(if self == Self::Flat { count * 2 } else { count });
         for cell in cells {
@@ -68,6 +69,7 @@ impl Layout {
                 return;
             }
 
+            let cell: &Cell = cell.borrow();
             if self == Self::Nested {
                 out.array(2);
             }

@@ -1,31 +1,56 @@
 //! Redis' patterns: `*`, `?`, classes such as `[a-c]` and `[^a]`, and `\` as the escape character.
 
-/// Returns whether a pattern matches all of `text`. It takes at most one step for each pair of their bytes.
+use crate::tables::work::{WorkExceeded, WorkMeter};
+
+/// Returns whether a pattern matches all of `text`. It takes at most one step for each pair of their bytes, so the
+/// caller must bound both.
 #[must_use]
-pub fn matches(mut pattern: &[u8], mut text: &[u8]) -> bool {
+pub fn matches(pattern: &[u8], text: &[u8]) -> bool {
+    let mut work = WorkMeter::default();
+    work.begin(u64::MAX);
+    matches_within(pattern, text, &work) == Ok(true)
+}
+
+/// Does the same as [`matches()`], but gives up when the work is used up.
+pub(super) fn matches_within(
+    mut pattern: &[u8],
+    mut text: &[u8],
+    work: &WorkMeter,
+) -> Result<bool, WorkExceeded> {
     // After a mismatch, the last star takes one more byte. Earlier stars never need to.
     let mut last_star = None;
-    loop {
+    let mut steps = 0;
+    let is_match = loop {
+        steps += 1;
+        if steps >= STEPS_PER_CHECK {
+            work.spend(core::mem::take(&mut steps) / STEPS_PER_UNIT)?;
+        }
+
         match (pattern, text) {
-            ([b'*'], _) | ([], []) => return true,
+            ([b'*'], _) | ([], []) => break true,
             ([b'*', rest @ ..], _) => (pattern, last_star) = (rest, Some((rest, text))),
-            (_, [byte, remaining @ ..]) if let Some(rest) = match_one(pattern, *byte) => {
+            (_, [byte, remaining @ ..])
+                if let Some(rest) = match_one(pattern, *byte, &mut steps) =>
+            {
                 (pattern, text) = (rest, remaining)
             }
             _ => {
                 let Some((rest, [_, remaining @ ..])) = last_star else {
-                    return false;
+                    break false;
                 };
                 pattern = rest;
                 text = remaining;
                 last_star = Some((rest, remaining));
             }
         }
-    }
+    };
+
+    work.spend(1 + steps / STEPS_PER_UNIT)?;
+    Ok(is_match)
 }
 
-/// Returns the rest of the pattern if its first element matches `byte`.
-fn match_one(pattern: &[u8], byte: u8) -> Option<&[u8]> {
+/// Returns the rest of the pattern if its first element matches `byte`. Adds the element's length to `steps`.
+fn match_one<'a>(pattern: &'a [u8], byte: u8, steps: &mut usize) -> Option<&'a [u8]> {
     let (is_match, rest) = match pattern {
         [] => return None,
         [b'?', rest @ ..] => (true, rest),
@@ -37,6 +62,7 @@ fn match_one(pattern: &[u8], byte: u8) -> Option<&[u8]> {
         [b'\\', literal, rest @ ..] | [literal, rest @ ..] => (*literal == byte, rest),
     };
 
+    *steps += pattern.len() - rest.len();
     is_match.then_some(rest)
 }
 
@@ -55,6 +81,9 @@ fn class_contains(mut class: &[u8], byte: u8) -> (bool, &[u8]) {
         class = rest;
     }
 }
+
+const STEPS_PER_UNIT: usize = 20;
+const STEPS_PER_CHECK: usize = 4000;
 
 #[cfg(test)]
 mod tests {

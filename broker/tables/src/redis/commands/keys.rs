@@ -32,6 +32,7 @@ pub(super) fn memory(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
             .collection(key.info().collection)
             .elements
             .iter()
+            .inspect(|_| db.work.add(1))
             .map(Cell::cost)
             .sum::<u64>()
     };

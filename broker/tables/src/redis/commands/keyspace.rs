@@ -5,10 +5,10 @@
 
 use super::arguments::{SYNTAX, integer, is, magnitude, shown};
 use super::elements::listed;
-use super::glob::matches;
+use super::glob::matches_within;
 use super::{CommandCall, Done};
 use crate::redis::cell::{Cell, CollectionId, Kind, first_position};
-use crate::redis::database::Failure;
+use crate::redis::database::{Database, Failure};
 use crate::redis::limits::{PATTERN_BYTES_MAX, SCAN_COUNT_MAX, SMALL_COLLECTION_MAX};
 use alloc::format;
 use alloc::string::ToString;
@@ -17,6 +17,7 @@ use raftline_proto::resp::reply::ReplyWriter;
 use raftline_proto::resp::slots::SLOTS;
 
 pub(super) fn size(CommandCall { db, out, .. }: CommandCall<'_>) -> Done {
+    count_key_total(db);
     out.count(db.store.key_count());
     Ok(())
 }
@@ -30,6 +31,8 @@ pub(super) fn flush(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
     {
         return Err(SYNTAX);
     }
+
+    count_key_total(db);
     db.store.summary.epoch += u64::from(db.store.key_count() > 0);
     out.ok();
     Ok(())
@@ -40,8 +43,8 @@ pub(super) fn keys(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
     let pattern = checked_pattern(args[1])?;
     let keys = store
         .keys_of(&store.owned(), 0)
-        .filter(|key| store.is_current(key) && matches(pattern, key.name()));
-    out.strings(keys.map(Cell::name).collect::<Vec<_>>().into_iter());
+        .filter(|key| is_visible(db, key));
+    out.strings(matching(db, keys, pattern)?.into_iter().map(Cell::name));
     Ok(())
 }
 
@@ -54,7 +57,8 @@ pub(super) fn random_key(CommandCall { db, out, .. }: CommandCall<'_>) -> Done {
         .nth(rank)
         .map_or(0, |key| key.position);
     let mut keys = store.keys_of(&owned, start).chain(store.keys_of(&owned, 0));
-    out.optional(keys.find(|key| store.is_current(key)).map(Cell::name));
+    db.work.add(store.cells(CollectionId::KEYS).rank_units());
+    out.optional(keys.find(|key| is_visible(db, key)).map(Cell::name));
     Ok(())
 }
 
@@ -63,16 +67,17 @@ pub(super) fn scan(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
     let options = ScanOptions::parse(&args[2..], None)?;
     let store = &db.store;
     let owned = db.store.owned();
-    let (mut keys, next) = page(store.keys_of(&owned, cursor), options.count);
+    let (keys, next) = page(store.keys_of(&owned, cursor), options.count);
     let has_type = |key: &Cell| {
         options
             .type_name
             .is_none_or(|name| is(name, key.info().type_name()))
     };
 
-    keys.retain(|key| {
-        store.is_current(key) && has_type(key) && matches(options.pattern, key.name())
-    });
+    let visible = keys
+        .into_iter()
+        .filter(|key| is_visible(db, key) && has_type(key));
+    let keys = matching(db, visible, options.pattern)?;
 
     // At the end of a region, the scan continues in the next one.
     begin_page(out, next.unwrap_or(first_position(owned.end % SLOTS)));
@@ -84,11 +89,11 @@ pub(super) fn scan_elements(CommandCall { db, args, out }: CommandCall<'_>, kind
     let cursor = parse_cursor(args[2])?;
     let collection = db.read(args[1], kind)?;
     let options = ScanOptions::parse(&args[3..], Some(kind))?;
-    let (mut cells, next) = match cursor == 0 && collection.len() <= SMALL_COLLECTION_MAX {
+    let (cells, next) = match cursor == 0 && collection.len() <= SMALL_COLLECTION_MAX {
         true => (listed(collection.elements.iter()), None),
         false => page(collection.elements.starting_at(cursor), options.count),
     };
-    cells.retain(|cell| matches(options.pattern, cell.name()));
+    let cells = matching(db, cells.into_iter(), options.pattern)?;
     begin_page(out, next.unwrap_or(0));
 
     let parts = if kind == Kind::Set || options.omits_payloads {
@@ -145,6 +150,38 @@ impl<'a> ScanOptions<'a> {
 
         Ok(options)
     }
+}
+
+/// Returns whether a key was not flushed, and counts the visit as work.
+fn is_visible(db: &Database, key: &Cell) -> bool {
+    db.work.add(1);
+    db.store.is_current(key)
+}
+
+/// Counts the work of finding the number of keys, which is not stored while a split's leftovers remain.
+fn count_key_total(db: &Database) {
+    let keys = db.store.cells(CollectionId::KEYS);
+    let visits_all = db.store.has_foreign_cells() && db.store.has_flushed_keys();
+    db.work.add(if visits_all {
+        keys.len()
+    } else {
+        keys.rank_units()
+    });
+}
+
+/// Returns the cells whose names match a pattern.
+fn matching<'a>(
+    db: &Database,
+    cells: impl Iterator<Item = &'a Cell>,
+    pattern: &[u8],
+) -> Result<Vec<&'a Cell>, Failure> {
+    let mut found = Vec::new();
+    for cell in cells {
+        if matches_within(pattern, cell.name(), &db.work)? {
+            found.push(cell);
+        }
+    }
+    Ok(found)
 }
 
 /// Takes `count` cells, and any further ones with the same position as the last. Returns them and the next position.

@@ -94,7 +94,7 @@ pub(super) fn move_between(
 }
 
 pub(super) fn get(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
-    let items = &db.read(args[1], Kind::List)?.elements;
+    let items = &db.read_ranked(args[1], Kind::List)?.elements;
     let item = if items.is_empty() {
         None
     } else {
@@ -105,7 +105,7 @@ pub(super) fn get(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
 }
 
 pub(super) fn set(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
-    let mut list = db.open(args[1], Kind::List)?;
+    let mut list = db.open_ranked(args[1], Kind::List)?;
     let items = Some(&db.content(&list).elements)
         .filter(|items| !items.is_empty())
         .ok_or(NO_SUCH_KEY)?;
@@ -119,7 +119,7 @@ pub(super) fn set(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
 pub(super) fn range(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
     let first = integer(args[2])?;
     let last = integer(args[3])?;
-    let items = &db.read(args[1], Kind::List)?.elements;
+    let items = &db.read_ranked(args[1], Kind::List)?.elements;
     let ranks = ranks(first, last, items.len());
     out.array(ranks.len());
     for item in items.range(ranks) {
@@ -131,7 +131,7 @@ pub(super) fn range(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
 pub(super) fn trim(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
     let first = integer(args[2])?;
     let last = integer(args[3])?;
-    let mut list = db.open(args[1], Kind::List)?;
+    let mut list = db.open_ranked(args[1], Kind::List)?;
     let items = &db.content(&list).elements;
     let kept = ranks(first, last, items.len());
     let removed: Vec<Cell> = items
@@ -155,7 +155,7 @@ pub(super) fn remove(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
         magnitude(count)
     };
     let removed: Vec<Cell> = items
-        .filter(|item| item.payload() == args[3])
+        .filter(|item| has_value(db, item, args[3]))
         .take(limit)
         .cloned()
         .collect();
@@ -166,9 +166,9 @@ pub(super) fn remove(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
 
 pub(super) fn insert(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
     let side = End::parse(args[2], ["before", "after"])?;
-    let mut list = db.open(args[1], Kind::List)?;
+    let mut list = db.open_ranked(args[1], Kind::List)?;
     let items = &db.content(&list).elements;
-    let Some(pivot) = items.iter().position(|item| item.payload() == args[3]) else {
+    let Some(pivot) = items.iter().position(|item| has_value(db, item, args[3])) else {
         out.integer(if items.is_empty() { 0 } else { -1 });
         return Ok(());
     };
@@ -212,7 +212,7 @@ pub(super) fn find(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
         .zip(from.walk(items.iter()))
         .take(or_all(examined));
     let matches = indexed
-        .filter(|(_, item)| item.payload() == args[2])
+        .filter(|(_, item)| has_value(db, item, args[2]))
         .skip(magnitude(rank) - 1);
 
     let indexes: Vec<usize> = matches
@@ -236,6 +236,13 @@ const ZERO_RANK: &str = "ERR RANK can't be zero: use 1 to start from the first m
 
 const NO_POSITION: &str = "ERR no item can be added here, because the list has reached an internal limit on \
     insertions at this place. Move its items to a new list";
+
+/// Compares an item during a search, and counts that work.
+fn has_value(db: &Database, item: &Cell, value: &[u8]) -> bool {
+    db.work.add(1);
+    db.work.add_bytes(item.payload().len().min(value.len()));
+    item.payload() == value
+}
 
 fn at_index(items: &SortedCells, index: i64) -> Option<&Cell> {
     items.nth(if index < 0 {

@@ -22,7 +22,10 @@ pub(super) fn count(CommandCall { db, args, out }: CommandCall<'_>, by: By) -> D
     let bounds = Bounds::parse(by, args[2], args[3])?;
     out.count(
         bounds
-            .ranks(&db.read(args[1], Kind::SortedSet)?.by_score, End::Low)
+            .ranks(
+                &db.read_ranked(args[1], Kind::SortedSet)?.by_score,
+                End::Low,
+            )
             .len(),
     );
     Ok(())
@@ -30,7 +33,7 @@ pub(super) fn count(CommandCall { db, args, out }: CommandCall<'_>, by: By) -> D
 
 pub(super) fn remove(CommandCall { db, args, out }: CommandCall<'_>, by: By) -> Done {
     let bounds = Bounds::parse(by, args[2], args[3])?;
-    let mut set = db.open(args[1], Kind::SortedSet)?;
+    let mut set = db.open_ranked(args[1], Kind::SortedSet)?;
     let all = &db.content(&set).by_score;
     let members: Vec<Cell> = all.range(bounds.ranks(all, End::Low)).cloned().collect();
     out.count(members.len());
@@ -43,7 +46,7 @@ pub(super) fn read(
     fixed: Option<(By, End)>,
 ) -> Done {
     let query = RangeQuery::parse(&args[2..], fixed)?;
-    let all = &db.read(args[1], Kind::SortedSet)?.by_score;
+    let all = &db.read_ranked(args[1], Kind::SortedSet)?.by_score;
     let ranks = query.ranks(all);
     Layout::of_option(query.has_scores, out).write(
         out,
@@ -58,7 +61,7 @@ pub(super) fn store(call: CommandCall<'_>) -> Done {
     let query = Some(RangeQuery::parse(&call.args[3..], None)?)
         .filter(|query| !query.has_scores)
         .ok_or(SYNTAX)?;
-    let all = &call.db.read(call.args[2], Kind::SortedSet)?.by_score;
+    let all = &call.db.read_ranked(call.args[2], Kind::SortedSet)?.by_score;
     let members: Vec<Cell> = all.range(query.ranks(all)).cloned().collect();
     scores::store(call, &members)
 }

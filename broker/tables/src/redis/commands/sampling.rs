@@ -26,11 +26,12 @@ pub(super) fn sample(CommandCall { db, args, out }: CommandCall<'_>, kind: Kind)
         );
     }
 
-    let len = db.read(args[1], kind)?.len();
+    let len = db.read_ranked(args[1], kind)?.len();
     let ranks = match count.unwrap_or(1) {
         count if count < 0 && len > 0 => (count..0).map(|_| db.random_below(len)).collect(),
         count => distinct_ranks(db, len, magnitude(count)),
     };
+    db.work.add(ranks.len() * 4);
     let cells = db.read(args[1], kind)?.elements.pick(ranks.into_iter());
 
     match count {
@@ -52,7 +53,7 @@ pub(super) fn pop(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
         .get(2)
         .map(|count| at_least(0, count, NOT_POSITIVE))
         .transpose()?;
-    let mut set = db.open(args[1], Kind::Set)?;
+    let mut set = db.open_ranked(args[1], Kind::Set)?;
     let ranks = distinct_ranks(db, db.content(&set).len(), count.unwrap_or(1));
     let members: Vec<Cell> = db
         .content(&set)

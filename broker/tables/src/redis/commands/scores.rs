@@ -96,7 +96,7 @@ pub(super) fn rank(CommandCall { db, args, out }: CommandCall<'_>, from: End) ->
         [option] => is(option, "withscore").then_some(true).ok_or(SYNTAX)?,
         _ => return Err(wrong_arity(args)),
     };
-    let set = db.read(args[1], Kind::SortedSet)?;
+    let set = db.read_ranked(args[1], Kind::SortedSet)?;
     let Some(member) = set.get(args[2]) else {
         if has_score {
             out.null_array()

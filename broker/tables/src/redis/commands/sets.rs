@@ -2,50 +2,12 @@
 
 use super::arguments::{SYNTAX, at_least, is};
 use super::elements::listed;
+use super::set_algebra::{SetOperation, intersection};
 use super::{CommandCall, Done};
 use crate::redis::cell::{Cell, Kind};
 use crate::redis::database::{Database, Failure};
-use crate::redis::limits::COMBINED_MEMBERS_MAX;
 use crate::redis::store::Collection;
 use alloc::vec::Vec;
-
-/// A way to combine sets or sorted sets.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum SetOperation {
-    Union,
-    Intersection,
-    /// The members of the first set that no other has.
-    Difference,
-}
-
-impl SetOperation {
-    /// Returns one cell for each member of the result. There must be at least one set.
-    pub fn members<'a>(self, sets: &[&'a Collection]) -> Vec<&'a Cell> {
-        let has =
-            |set: &&Collection, cell: &Cell| set.elements.get(cell.position, cell.name()).is_some();
-        match self {
-            Self::Union => {
-                let mut all: Vec<&Cell> = sets.iter().flat_map(|set| set.elements.iter()).collect();
-                all.sort_by_key(|cell| (cell.position, cell.name()));
-                all.dedup_by_key(|cell| (cell.position, cell.name()));
-                all
-            }
-            Self::Intersection => {
-                let smallest = sets.iter().min_by_key(|set| set.len()).unwrap_or(&sets[0]);
-                smallest
-                    .elements
-                    .iter()
-                    .filter(|cell| sets.iter().all(|set| has(set, cell)))
-                    .collect()
-            }
-            Self::Difference => sets[0]
-                .elements
-                .iter()
-                .filter(|cell| !sets[1..].iter().any(|set| has(set, cell)))
-                .collect(),
-        }
-    }
-}
 
 pub(super) fn add(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
     out.count(add_members(db, args[1], &args[2..])?);
@@ -81,7 +43,11 @@ pub(super) fn combine(
     CommandCall { db, args, out }: CommandCall<'_>,
     operation: SetOperation,
 ) -> Done {
-    let members = listed(operation.members(&read_sets(db, &args[1..])?).into_iter());
+    let members = listed(
+        operation
+            .members(&read_sets(db, &args[1..])?, &db.work)?
+            .into_iter(),
+    );
     out.set(members.len());
     for member in members.iter() {
         out.bulk(member.name());
@@ -94,7 +60,7 @@ pub(super) fn store(
     operation: SetOperation,
 ) -> Done {
     let members: Vec<Cell> = operation
-        .members(&read_sets(db, &args[2..])?)
+        .members(&read_sets(db, &args[2..])?, &db.work)?
         .into_iter()
         .cloned()
         .collect();
@@ -110,13 +76,12 @@ pub(super) fn count_intersection(CommandCall { db, args, out }: CommandCall<'_>)
     let split = args[2..].split_at_checked(key_count);
     let (keys, options) = split.ok_or("ERR Number of keys can't be greater than number of args")?;
     let limit = parse_limit(options)?;
-    out.count(
-        SetOperation::Intersection
-            .members(&read_sets(db, keys)?)
-            .len()
-            .min(limit),
-    );
-
+    out.count(intersection(
+        &read_sets(db, keys)?,
+        limit,
+        &db.work,
+        |_| {},
+    )?);
     Ok(())
 }
 
@@ -130,20 +95,7 @@ pub(super) fn parse_limit(options: &[&[u8]]) -> Result<usize, Failure> {
 }
 
 fn read_sets<'a>(db: &'a Database, names: &[&[u8]]) -> Result<Vec<&'a Collection>, Failure> {
-    checked_inputs(
-        names
-            .iter()
-            .map(|name| db.read(name, Kind::Set))
-            .collect::<Result<_, _>>()?,
-    )
-}
-
-/// Rejects inputs that would occupy the region's thread for many seconds, such as one large set named many times.
-pub(super) fn checked_inputs(sets: Vec<&Collection>) -> Result<Vec<&Collection>, Failure> {
-    let is_small = sets.iter().map(|set| set.len()).sum::<usize>() <= COMBINED_MEMBERS_MAX;
-    is_small
-        .then_some(sets)
-        .ok_or("ERR the sets of one command may have at most 20,000,000 members together".into())
+    names.iter().map(|name| db.read(name, Kind::Set)).collect()
 }
 
 /// Adds members, and returns the number of new ones.

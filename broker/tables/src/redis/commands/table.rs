@@ -5,7 +5,7 @@ use super::KeySpec::{AfterSubcommand, All, Counted, Every, One, OneAndCounted, P
 use super::arguments::End;
 use super::expiry::TimeUnit;
 use super::ranges::By;
-use super::sets::SetOperation;
+use super::set_algebra::SetOperation;
 use super::{
     CommandSpec, bits, counters, elements, expiry, hashes, keys, keyspace, lists, ranges, sampling,
     scores, sets, spec, strings, weighted,

@@ -3,11 +3,14 @@
 use super::arguments::{SYNTAX, command_name, integer, is, magnitude};
 use super::elements::Layout;
 use super::numbers::{format_score, parse_float};
-use super::sets::{SetOperation, checked_inputs, parse_limit};
+use super::set_algebra::{SetOperation, intersection};
+use super::sets::parse_limit;
 use super::{CommandCall, Done, scores};
 use crate::redis::cell::{Cell, Kind, score_position};
 use crate::redis::database::{Database, Failure};
 use crate::redis::store::Collection;
+use crate::tables::limits::{CHANGE_BYTES_MAX, WORK_UNIT_BYTES};
+use crate::tables::work::{WorkMeter, sort_units};
 use alloc::format;
 use alloc::string::String;
 use alloc::vec;
@@ -17,23 +20,68 @@ pub(super) fn combine(
     CommandCall { db, args, out }: CommandCall<'_>,
     operation: SetOperation,
 ) -> Done {
-    let (members, has_scores) = evaluate(read_inputs(db, args, 1)?, operation, format_signed)?;
-    Layout::of_option(has_scores, out).write(out, Kind::SortedSet, members.len(), members.iter());
+    let (mut members, has_scores) = evaluate(read_inputs(db, args, 1)?, operation, &db.work)?;
+    let units: usize = members
+        .iter()
+        .map(|(_, member)| 1 + member.name().len() / WORK_UNIT_BYTES)
+        .sum();
+    db.work.spend(units * sort_units(members.len()))?;
+    members.sort_unstable_by_key(|&(score, member)| (score_position(score), member.name()));
+
+    let cells = members
+        .iter()
+        .map(|member| with_score(*member, format_signed));
+    Layout::of_option(has_scores, out).write(out, Kind::SortedSet, members.len(), cells);
     Ok(())
 }
 
 pub(super) fn store(call: CommandCall<'_>, operation: SetOperation) -> Done {
-    let (members, false) = evaluate(read_inputs(call.db, call.args, 2)?, operation, format_score)?
+    let (members, false) = evaluate(
+        read_inputs(call.db, call.args, 2)?,
+        operation,
+        &call.db.work,
+    )?
     else {
         return Err(SYNTAX);
     };
-    scores::store(call, &members)
+
+    let mut cells = Vec::new();
+    let mut bytes = 0;
+    for member in members {
+        let cell = with_score(member, format_score);
+        bytes += cell.cost();
+        if bytes > CHANGE_BYTES_MAX {
+            return Err(Failure::ChangeTooLarge);
+        }
+        cells.push(cell);
+    }
+
+    cells.sort_unstable_by(|left, right| {
+        (left.position, left.name()).cmp(&(right.position, right.name()))
+    });
+    scores::store(call, &cells)
 }
 
 pub(super) fn count_intersection(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
     let (sets, options) = read_inputs(db, args, 1)?;
-    out.count(parse_limit(options)?.min(SetOperation::Intersection.members(&sets).len()));
+    out.count(intersection(
+        &sets,
+        parse_limit(options)?,
+        &db.work,
+        |_| {},
+    )?);
     Ok(())
+}
+
+/// A member's score in the result, and its cell in one of the inputs.
+type ScoredMember<'a> = (f64, &'a Cell);
+
+fn with_score((score, member): ScoredMember<'_>, format: fn(f64) -> String) -> Cell {
+    Cell::new(
+        score_position(score),
+        member.name(),
+        [format(score).as_bytes(), &[]],
+    )
 }
 
 /// Formats a score that is returned without being stored. Redis keeps the sign of such a zero.
@@ -71,18 +119,15 @@ fn read_inputs<'a>(
             .or_else(|_| db.read(name, Kind::Set))
     };
 
-    Ok((
-        checked_inputs(names.iter().map(read).collect::<Result<_, _>>()?)?,
-        options,
-    ))
+    Ok((names.iter().map(read).collect::<Result<_, _>>()?, options))
 }
 
-/// Returns the members of the result in order, and whether `WITHSCORES` was given.
-fn evaluate(
-    (sets, mut options): InputSets<'_>,
+/// Returns the members of the result, and whether `WITHSCORES` was given.
+fn evaluate<'a>(
+    (sets, mut options): InputSets<'a>,
     operation: SetOperation,
-    format: fn(f64) -> String,
-) -> Result<(Vec<Cell>, bool), Failure> {
+    work: &WorkMeter,
+) -> Result<(Vec<ScoredMember<'a>>, bool), Failure> {
     let sum: fn(f64, f64) -> f64 = |left, right| left + right;
     let mut weights = vec![1.0; sets.len()];
     let mut aggregate = sum;
@@ -118,37 +163,22 @@ fn evaluate(
         }
     }
 
-    // Redis adds the scores from the smallest set to the largest, and the order matters for infinities.
-    let mut inputs: Vec<_> = sets.iter().zip(weights).collect();
-    inputs.sort_by_key(|(set, _)| set.len());
-
     let zero_if_nan = |score: f64| if score.is_nan() { 0.0 } else { score };
-    let scored = |member: &Cell| {
-        let terms = inputs.iter().filter_map(|(set, weight)| {
-            let cell = set.elements.get(member.position, member.name())?;
-            Some(zero_if_nan(
-                weight
-                    * if cell.payload().is_empty() {
-                        1.0
-                    } else {
-                        cell.score()
-                    },
-            ))
+    let mut members = Vec::new();
+    operation.visit(&sets, work, |occurrences| {
+        work.add(occurrences.len());
+        let terms = occurrences.iter().map(|(set, cell)| {
+            let score = if cell.payload().is_empty() {
+                1.0
+            } else {
+                cell.score()
+            };
+            zero_if_nan(weights[*set] * score)
         });
 
-        let score = terms
-            .reduce(|total, term| zero_if_nan(aggregate(total, term)))
-            .unwrap_or(0.0);
-        Cell::new(
-            score_position(score),
-            member.name(),
-            [format(score).as_bytes(), &[]],
-        )
-    };
-    let mut members: Vec<Cell> = operation.members(&sets).into_iter().map(scored).collect();
+        let score = terms.reduce(|total, term| zero_if_nan(aggregate(total, term)));
+        members.push((score.unwrap_or(0.0), occurrences[0].1));
+    })?;
 
-    members.sort_unstable_by(|left, right| {
-        (left.position, left.name()).cmp(&(right.position, right.name()))
-    });
     Ok((members, has_scores))
 }
