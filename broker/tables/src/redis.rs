@@ -195,7 +195,11 @@ impl Region {
     }
 
     fn account_memory(&mut self) {
-        self.memory.set(self.db.store.bytes(), self.changes.bytes());
+        self.memory.set(
+            self.db.store.bytes(),
+            self.db.store.index_bytes(),
+            self.changes.bytes(),
+        );
     }
 }
 

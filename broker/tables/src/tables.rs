@@ -127,8 +127,11 @@ impl Table {
     }
 
     fn account_memory(&mut self) {
-        self.memory
-            .set(self.store.bytes(), self.store.history_bytes());
+        self.memory.set(
+            self.store.bytes(),
+            self.store.index_bytes(),
+            self.store.history_bytes(),
+        );
     }
 
     fn trim_history(&mut self) {

@@ -89,6 +89,13 @@ impl SortedCells {
         {
             let next = self.chunks.remove(chunk + 1);
             self.chunks[chunk].extend(next);
+        } else if self.chunks[chunk].capacity() > left * 3 {
+            // A collection that was once large must not keep memory that nothing counts.
+            self.chunks[chunk].shrink_to(left * 2);
+        }
+
+        if self.chunks.capacity() > self.chunks.len() * 4 {
+            self.chunks.shrink_to_fit();
         }
 
         Some(removed)

@@ -5,6 +5,7 @@ use super::cell::{
 };
 use super::record::{CellChange, RegionSummary};
 use super::sorted_cells::SortedCells;
+use crate::tables::limits::{CONTAINER_BYTES, INDEX_ENTRY_BYTES};
 use alloc::collections::{BTreeMap, BTreeSet};
 use core::ops::Range;
 
@@ -23,6 +24,8 @@ pub(super) struct RegionStore {
     /// The totals of each slot that has cells.
     slots: BTreeMap<u16, Totals>,
     totals: Totals,
+    /// The number of members in all sorted sets.
+    scored_members: usize,
 }
 
 /// The elements of a hash, set, sorted set or list.
@@ -177,6 +180,12 @@ impl RegionStore {
         self.totals.bytes
     }
 
+    /// Estimates the memory of the cells beyond [`RegionStore::bytes`].
+    pub fn index_bytes(&self) -> u64 {
+        let entries = (self.scored_members + self.expiries.len()) as u64;
+        entries * INDEX_ENTRY_BYTES + self.collections.len() as u64 * CONTAINER_BYTES
+    }
+
     pub const fn digest(&self) -> u64 {
         self.totals.digest
     }
@@ -245,7 +254,9 @@ impl RegionStore {
             None => self.index_key(cell, indexing),
             Some(Kind::SortedSet) => {
                 let by_score = &mut self.collections.entry(id).or_default().by_score;
+                self.scored_members -= by_score.len();
                 indexing.sort(by_score, score_position(cell.score()), cell);
+                self.scored_members += by_score.len();
             }
             Some(Kind::Hash | Kind::Set | Kind::List) => {}
         }

@@ -18,6 +18,12 @@ pub const TXN_TOTAL_MAX: usize = 1024;
 /// The bytes that each key and each lease count beyond their content. It approximates the memory that they take.
 pub const ENTRY_OVERHEAD_BYTES: u64 = 100;
 
+/// The memory of one entry in a further index, such as that of expiry times, scores or a lease's keys.
+pub const INDEX_ENTRY_BYTES: u64 = 40;
+
+/// The memory of a Redis collection, or of a lease's set of keys, without its elements.
+pub const CONTAINER_BYTES: u64 = 280;
+
 /// The size limit of the records that one request writes, so that they fit one batch of 16 MiB with their headers.
 pub const CHANGE_BYTES_MAX: u64 = 10 << 20;
 

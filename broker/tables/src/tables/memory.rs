@@ -13,6 +13,8 @@ use raftline_machines::machine::LoadError;
 pub struct MemoryBudget {
     limit_bytes: u64,
     content_bytes: AtomicU64,
+    /// The part of `content_bytes` that quotas do not count.
+    index_bytes: AtomicU64,
     history_bytes: AtomicU64,
     replicas: AtomicU64,
 }
@@ -24,6 +26,7 @@ impl MemoryBudget {
         Self {
             limit_bytes,
             content_bytes,
+            index_bytes: AtomicU64::new(0),
             history_bytes,
             replicas,
         }
@@ -54,6 +57,7 @@ impl MemoryBudget {
 pub(crate) struct MemoryShare {
     budget: Arc<MemoryBudget>,
     content_bytes: u64,
+    index_bytes: u64,
     history_bytes: u64,
 }
 
@@ -63,17 +67,25 @@ impl MemoryShare {
         Self {
             budget,
             content_bytes: 0,
+            index_bytes: 0,
             history_bytes: 0,
         }
     }
 
-    pub fn set(&mut self, content_bytes: u64, history_bytes: u64) {
+    /// Records the replica's size: the bytes that its quota counts, its further indexes, and its history.
+    pub fn set(&mut self, data_bytes: u64, index_bytes: u64, history_bytes: u64) {
+        let content_bytes = data_bytes + index_bytes;
+        self.budget
+            .index_bytes
+            .fetch_add(index_bytes.wrapping_sub(self.index_bytes), Relaxed);
         self.budget
             .content_bytes
             .fetch_add(content_bytes.wrapping_sub(self.content_bytes), Relaxed);
         self.budget
             .history_bytes
             .fetch_add(history_bytes.wrapping_sub(self.history_bytes), Relaxed);
+
+        self.index_bytes = index_bytes;
         self.content_bytes = content_bytes;
         self.history_bytes = history_bytes;
     }
@@ -83,18 +95,22 @@ impl MemoryShare {
         self.budget.limit_bytes / 8 / self.budget.replicas.load(Relaxed)
     }
 
-    /// Returns whether a leader may grow its table's contents to `bytes`.
+    /// Returns whether a leader may grow its table's contents to `bytes`, as the quota counts them.
     pub fn allows(&self, bytes: u64) -> bool {
         let others = self
             .budget
             .content_bytes()
             .saturating_sub(self.content_bytes);
-        others + bytes <= self.budget.growth_limit_bytes()
+        others + self.index_bytes + bytes <= self.budget.growth_limit_bytes()
     }
 
-    /// Checks that the broker can hold this replica.
+    /// Checks that the broker can hold this replica. Indexes are left out, because earlier releases filled tables
+    /// without counting them. Such a table must still load, or nobody could delete its keys.
     pub fn check_replica(&self) -> Result<(), LoadError> {
-        if self.budget.content_bytes() <= self.budget.limit_bytes / 8 * 7 {
+        let index_bytes = self.budget.index_bytes.load(Relaxed);
+        if self.budget.content_bytes().saturating_sub(index_bytes)
+            <= self.budget.limit_bytes / 8 * 7
+        {
             return Ok(());
         }
         Err(LoadError::OutOfMemory {
@@ -105,7 +121,7 @@ impl MemoryShare {
 
 impl Drop for MemoryShare {
     fn drop(&mut self) {
-        self.set(0, 0);
+        self.set(0, 0, 0);
         self.budget.replicas.fetch_sub(1, Relaxed);
     }
 }

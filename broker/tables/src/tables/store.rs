@@ -4,7 +4,7 @@
 //! revision, and the history undoes them if their append fails.
 
 use super::entry::Entry;
-use super::limits::{ENTRY_OVERHEAD_BYTES, WORK_UNIT_BYTES};
+use super::limits::{CONTAINER_BYTES, ENTRY_OVERHEAD_BYTES, INDEX_ENTRY_BYTES, WORK_UNIT_BYTES};
 use super::ranges::KeyRange;
 use super::record::{LeaseTerms, Summary, TableRecord, Update};
 use super::work::WorkMeter;
@@ -19,6 +19,8 @@ pub(super) struct TableStore {
     leases: BTreeMap<i64, LeaseTerms>,
     /// The keys of each lease. In a compacted log, a key can come before the record of its lease.
     attached: BTreeMap<i64, LeaseKeys>,
+    /// The number of keys that have a lease.
+    leased_keys: u64,
     /// The changes of keys from revision `history_from` on, oldest first.
     history: VecDeque<Change>,
     history_from: i64,
@@ -55,6 +57,7 @@ impl Default for TableStore {
             keys: BTreeSet::new(),
             leases: BTreeMap::new(),
             attached: BTreeMap::new(),
+            leased_keys: 0,
             history: VecDeque::new(),
             history_from: 1,
             history_bytes: 0,
@@ -77,6 +80,12 @@ impl TableStore {
     /// Returns the bytes that count against the quota.
     pub const fn bytes(&self) -> u64 {
         self.bytes
+    }
+
+    /// Estimates the memory of the keys and leases beyond [`TableStore::bytes`].
+    pub fn index_bytes(&self) -> u64 {
+        let entries = self.leased_keys + self.leases.len() as u64;
+        entries * INDEX_ENTRY_BYTES + self.attached.len() as u64 * CONTAINER_BYTES
     }
 
     pub const fn history_bytes(&self) -> u64 {
@@ -294,6 +303,7 @@ impl TableStore {
             let lease = old.stamps().lease;
             if let Some(attached) = self.attached.get_mut(&lease) {
                 attached.keys.remove(old.key());
+                self.leased_keys -= 1;
                 attached.bytes -= old.key_cost();
                 if attached.keys.is_empty() {
                     self.attached.remove(&lease);
@@ -307,6 +317,7 @@ impl TableStore {
             if new.stamps().lease != 0 {
                 let attached = self.attached.entry(new.stamps().lease).or_default();
                 attached.keys.insert(new.clone());
+                self.leased_keys += 1;
                 attached.bytes += new.key_cost();
             }
         }

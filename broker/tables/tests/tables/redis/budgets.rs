@@ -144,3 +144,22 @@ fn one_slow_match_of_a_pattern_is_cut_short() {
     assert!(matches!(reply, Some(RedisReply::Error(_))));
     assert!(leader.region.work() < work_max(0) / 10 * 11);
 }
+
+#[test]
+fn small_collections_count_their_containers_against_the_memory_limit() {
+    let budget = Arc::new(MemoryBudget::new(400_000));
+    let mut leader = Leader::new(0, "0");
+    leader.region = Region::new(leader.partition, Arc::clone(&budget));
+    leader.region.configure(&leader.configs);
+    leader.call(|region, now, outputs| region.lead(now, Term(1), outputs));
+
+    // Such a sorted set occupies over 400 bytes, of which the quota counts 230.
+    let stored = (0..2000)
+        .take_while(|key| leader.run(&format!("ZADD {key} 1 a")) == "1")
+        .count();
+    assert!((500..750).contains(&stored), "{stored}");
+
+    leader.run("FLUSHALL");
+    leader.settle();
+    assert_eq!(budget.used_bytes(), 0);
+}
