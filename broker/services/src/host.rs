@@ -99,20 +99,33 @@ fn read_stat(text: &str, ticks_per_second: u64, page_bytes: u64) -> ProcessUsage
     }
 }
 
-/// Returns the memory limit of this process's cgroup in bytes, or 0 if there is none.
+/// Returns the lowest memory limit of this process's cgroup and its ancestors in bytes, or 0 if there is none.
 pub(crate) fn memory_limit() -> u64 {
-    let limit = |path| {
-        std::fs::read_to_string(path)
-            .ok()?
-            .trim()
-            .parse::<u64>()
-            .ok()
-    };
-    let found = limit("/sys/fs/cgroup/memory.max")
-        .or_else(|| limit("/sys/fs/cgroup/memory/memory.limit_in_bytes"));
+    let memberships = std::fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
+    cgroup_memory_limit(Path::new("/sys/fs/cgroup"), &memberships).unwrap_or(0)
+}
+
+/// Finds the limit below `mount`, given the text of `/proc/PID/cgroup` (cgroups(7)). A container can have its own
+/// cgroup mounted as the root, so missing directories are skipped.
+fn cgroup_memory_limit(mount: &Path, memberships: &str) -> Option<u64> {
+    let mut limits = Vec::new();
+    for (controller, file) in [("", "memory.max"), ("memory", "memory.limit_in_bytes")] {
+        let own = memberships.lines().find_map(|line| {
+            let (controllers, path) = line.split_once(':')?.1.split_once(":/")?;
+            controllers
+                .split(',')
+                .any(|name| name == controller)
+                .then_some(path)
+        });
+
+        for cgroup in Path::new(own.unwrap_or_default()).ancestors() {
+            let text = std::fs::read_to_string(mount.join(controller).join(cgroup).join(file));
+            limits.extend(text.unwrap_or_default().trim().parse::<u64>());
+        }
+    }
 
     // cgroup v1 reports a huge number when there is no limit.
-    found.filter(|bytes| *bytes < 1 << 60).unwrap_or(0)
+    limits.into_iter().filter(|bytes| *bytes < 1 << 60).min()
 }
 
 /// Returns the machine's memory in bytes, or the cgroup's limit if that is lower.
@@ -138,6 +151,30 @@ pub(crate) fn bytes_read_from_disk() -> u64 {
 mod tests {
     use super::*;
     use std::fs::File;
+
+    #[test]
+    fn the_memory_limit_is_the_lowest_on_the_path_to_the_own_cgroup() {
+        let mount = tempfile::tempdir().unwrap();
+        let limit = |memberships| cgroup_memory_limit(mount.path(), memberships);
+        let write = |path, text| {
+            let path = mount.path().join(path);
+            std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+            std::fs::write(path, text).unwrap();
+        };
+
+        write("slice/memory.max", "2000\n");
+        write("slice/small/memory.max", "1000\n");
+        write("slice/unlimited/memory.max", "max\n");
+        write("memory/memory.limit_in_bytes", "9223372036854771712\n");
+        write("memory/v1/memory.limit_in_bytes", "3000\n");
+        assert_eq!(limit("0::/slice/small\n"), Some(1000));
+        assert_eq!(limit("0::/slice/unlimited\n"), Some(2000));
+        assert_eq!(limit("5:cpu:/slice\n4:memory:/v1\n0::/\n"), Some(3000));
+        assert_eq!(limit("0::/\n"), None);
+
+        write("memory.max", "500\n");
+        assert_eq!([limit("0::/path/on/the/host\n"), limit("")], [Some(500); 2]);
+    }
 
     #[test]
     fn a_failure_to_list_descriptors_counts_as_all_in_use() {
