@@ -68,7 +68,7 @@ pub mod region_request {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RegionReply {
-    #[prost(oneof = "region_reply::Outcome", tags = "1, 2, 3, 4, 15")]
+    #[prost(oneof = "region_reply::Outcome", tags = "1, 2, 3, 4, 5, 15")]
     pub outcome: ::core::option::Option<region_reply::Outcome>,
 }
 /// Nested message and enum types in `RegionReply`.
@@ -83,6 +83,9 @@ pub mod region_reply {
         Page(super::Page),
         #[prost(message, tag = "4")]
         Progress(super::Progress),
+        /// No step was executed, because the first reply needs this much reserved memory.
+        #[prost(uint64, tag = "5")]
+        NeededBytes(u64),
         #[prost(enumeration = "super::super::table::TableError", tag = "15")]
         Error(i32),
     }
@@ -109,6 +112,9 @@ pub struct Commands {
     /// The slots that the sender expects the region to own. A command without keys runs only if they are right.
     #[prost(message, optional, tag = "4")]
     pub slots: ::core::option::Option<Slots>,
+    /// The memory that the sender has reserved for the replies. Brokers before 0.3.0 send 0, which means no limit, and ignore this field.
+    #[prost(uint64, tag = "5")]
+    pub reserved_bytes: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Replies {
@@ -118,6 +124,9 @@ pub struct Replies {
     /// The end of each step's reply. An empty or missing reply means that the step was not executed.
     #[prost(uint32, repeated, tag = "2")]
     pub ends: ::prost::alloc::vec::Vec<u32>,
+    /// The size of the names and values that the steps logged.
+    #[prost(uint64, tag = "3")]
+    pub written_bytes: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct UsageRequest {

@@ -80,7 +80,7 @@ pub(crate) fn with_own_body(mut response: http::Response<Body>) -> http::Respons
 /// The response extension that carries a fetch body. It uses `Arc<Mutex<_>>` only because extensions must be `Clone`
 /// and `Sync`.
 #[derive(Clone)]
-struct OwnBody(Arc<Mutex<Body>>);
+pub(crate) struct OwnBody(pub Arc<Mutex<Body>>);
 
 /// An HTTP body that streams fetch replies. It ends when its sender is dropped.
 pub(crate) struct FetchBody {

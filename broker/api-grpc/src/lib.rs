@@ -32,6 +32,7 @@ pub mod redis;
 mod schemas;
 mod service;
 mod status;
+mod table_body;
 mod transaction_admin;
 mod transactions;
 

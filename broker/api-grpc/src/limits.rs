@@ -74,8 +74,14 @@ pub(crate) const WATCHES_PER_STREAM_MAX: usize = 50_000;
 /// The most lease renewals of one stream that are handled at the same time.
 pub(crate) const RENEWALS_IN_FLIGHT_MAX: usize = 256;
 
-/// The most responses that wait for the client on a stream of etcd's API.
-pub(crate) const STREAM_RESPONSES_QUEUED: usize = 16;
+/// The most bytes of responses that wait for the client on a stream of etcd's API. A single response may be larger.
+pub(crate) const STREAM_QUEUED_BYTES: u32 = 16 << 10;
+
+/// The most bytes of a table's responses that the transport holds for one stream.
+pub(crate) const TABLE_CHUNK_BYTES: usize = 64 << 10;
+
+/// How long a stream keeps large encoded events, in case another of its watches wants the same.
+pub(crate) const EVENTS_REUSE_TIME: Duration = Duration::from_millis(250);
 
 /// How long a table may have no leader before the streams that require one are ended.
 pub(crate) const LEADERLESS_WAIT: std::time::Duration = std::time::Duration::from_secs(3);

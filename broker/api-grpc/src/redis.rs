@@ -3,7 +3,9 @@
 
 use crate::errors::denial_status;
 use crate::etcd::errors::of_opening;
+use crate::limits::TABLE_CHUNK_BYTES;
 use crate::middleware::{GatedService, context};
+use crate::table_body;
 use futures_util::future::join_all;
 use raftline_proto::TABLE_HEADER;
 use raftline_proto::access::{Operation, QuotaKind, Resource};
@@ -44,7 +46,8 @@ impl RedisTables for RedisService {
         request: Request<ExecuteRequest>,
     ) -> Result<Response<ExecuteReply>, Status> {
         let (context, mut table) = self.open(&request, Operation::Describe)?;
-        let (mut pipeline, [reads, writes]) = parse(&request.get_ref().commands, &table)?;
+        let mut pipeline = Pipeline::new(&self.0.budgets, table_body::account_of(&request)?);
+        let [reads, writes] = parse(&request.get_ref().commands, &table, &mut pipeline)?;
         let admission = &self.0.admission;
         for (operation, _) in [(Operation::Read, reads), (Operation::Write, writes)]
             .into_iter()
@@ -62,25 +65,45 @@ impl RedisTables for RedisService {
         }
 
         let mut replies = Vec::new();
+        let mut bytes = 0;
         while !pipeline.is_empty() {
-            match pipeline.pop_reply() {
-                Some(reply) if replies.len() + reply.len() <= REPLY_BYTES_MAX => {
-                    replies.extend_from_slice(&reply)
+            let Some(mut reply) = pipeline.pop_reply() else {
+                self.0
+                    .tables
+                    .advance(&mut table, &mut pipeline, &|_| true)
+                    .await;
+                let amplified = pipeline.take_amplified_bytes();
+                if amplified > 0 {
+                    admission
+                        .throttle(admission.charge(&context, QuotaKind::Produce, amplified))
+                        .await;
                 }
-                Some(_) => replies.extend_from_slice(&error_reply(
+                continue;
+            };
+
+            if bytes + reply.len() > REPLY_BYTES_MAX {
+                reply = error_reply(
                     "ERR the command ran, but its reply was dropped, because the replies to one request may \
                      total at most 64 MiB. Read less data per request",
-                )),
-                None => self.0.tables.advance(&mut table, &mut pipeline, &|_| true).await,
+                );
             }
+            bytes += reply.len();
+            replies.push(reply);
         }
 
         admission
-            .throttle(admission.charge(&context, QuotaKind::Fetch, replies.len()))
+            .throttle(admission.charge(&context, QuotaKind::Fetch, bytes))
             .await;
-        Ok(Response::new(ExecuteReply {
-            replies: replies.into(),
-        }))
+        if bytes < TABLE_CHUNK_BYTES {
+            return Ok(Response::new(ExecuteReply {
+                replies: replies.concat().into(),
+            }));
+        }
+
+        let mut head = vec![REPLIES_KEY];
+        prost::encode_length_delimiter(bytes, &mut head).expect("a vector grows");
+        replies.insert(0, head.into());
+        table_body::unary(replies).await
     }
 
     async fn describe_regions(
@@ -167,9 +190,12 @@ impl RedisService {
     }
 }
 
-/// Builds a pipeline, and returns whether it reads and whether it writes.
-fn parse(mut encoded: &[u8], table: &RedisTable) -> Result<(Pipeline, [bool; 2]), Status> {
-    let mut pipeline = Pipeline::default();
+/// Fills a pipeline, and returns whether it reads and whether it writes.
+fn parse(
+    mut encoded: &[u8],
+    table: &RedisTable,
+    pipeline: &mut Pipeline,
+) -> Result<[bool; 2], Status> {
     let mut arguments = Vec::new();
     let mut reads = false;
     let mut writes = false;
@@ -208,7 +234,7 @@ fn parse(mut encoded: &[u8], table: &RedisTable) -> Result<(Pipeline, [bool; 2])
         encoded = rest;
     }
 
-    Ok((pipeline, [reads, writes]))
+    Ok([reads, writes])
 }
 
 pub(crate) const EXECUTE: &str = "ExecuteCommands";
@@ -222,6 +248,9 @@ pub(crate) const METHODS: [(&str, Work, RequiredPermission); 3] = [
 
 /// The size limit of a request: one command of the largest size, and the message's own fields.
 pub(crate) const REQUEST_BYTES_MAX: usize = COMMAND_BYTES_MAX + 16;
+
+/// The protobuf key of `ExecuteReply.replies`: field 1, with a length.
+const REPLIES_KEY: u8 = 1 << 3 | 2;
 
 const COMMANDS_MAX: usize = 10_000;
 

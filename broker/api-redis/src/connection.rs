@@ -36,7 +36,7 @@ pub(crate) async fn serve(listener: Arc<RedisListener>, socket: Connection, id: 
 
     let identity = Arc::clone(&socket.identity);
     let (mut reader, writer) = tokio::io::split(socket);
-    let (output, writing) = output(writer, Arc::clone(&broker.budgets.redis_replies));
+    let (output, writing) = output(writer, Arc::clone(&broker.budgets.redis_replies.kibibytes));
     let mut session = Session::new(Arc::clone(&listener), Arc::clone(&identity), output, id);
     let reading = async move {
         let ending = if let Some(why) = identity.refusal {

@@ -17,7 +17,7 @@ pub(crate) const UNRESERVED_BYTES_MAX: usize = 128 << 10;
 /// The most commands of one connection that are executed together.
 pub(crate) const PIPELINE_STEPS_MAX: usize = 1024;
 
-/// The unread replies that a connection may hold without using the shared budget. One reply may be larger.
+/// The unread replies that a connection may hold without using the shared budget.
 pub(crate) const OWN_REPLY_KIBIBYTES: u32 = 256;
 
 /// How long a client may go without reading any of its waiting replies.

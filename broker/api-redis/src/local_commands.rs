@@ -7,6 +7,7 @@ use crate::transaction::TransactionState;
 use crate::{cluster, introspection};
 use raftline_proto::resp::parse_integer;
 use raftline_proto::resp::reply::{Protocol, ReplyWriter};
+use raftline_services::limits::SHARED_RESPONSE_BYTES_MIN;
 use raftline_services::tables::pipeline::Route;
 use raftline_tables::redis::commands::has_arity;
 use raftline_tables::redis::fixed_reply;
@@ -96,7 +97,7 @@ impl Session {
                     return Ok(self.queue(&fixed_reply(&out.into_bytes()), Route::default(), None));
                 }
 
-                self.pipeline.push_reply(out.into_bytes());
+                self.push_local_reply(out.into_bytes()).await?;
             }
         }
 
@@ -109,6 +110,25 @@ impl Session {
             return Err("ERR Client names cannot contain spaces, newlines or special characters, or exceed 1,024 bytes.".into());
         }
         Arc::make_mut(&mut self.context).client_id = String::from_utf8_lossy(name).into();
+        Ok(())
+    }
+
+    /// Adds a reply to the pipeline. A large one, such as that of `ECHO`, waits for memory first.
+    async fn push_local_reply(&mut self, reply: Vec<u8>) -> Result<(), Closed> {
+        if reply.len() < SHARED_RESPONSE_BYTES_MIN {
+            self.pipeline.push_reply(reply);
+            return Ok(());
+        }
+
+        self.flush().await?;
+        let memory = self
+            .identity
+            .responses
+            .reserve(reply.len())
+            .await
+            .or(Err(Closed))?;
+        let shared = &self.listener.broker.budgets.redis_replies;
+        self.pipeline.push_reply(shared.hold(reply.into(), memory));
         Ok(())
     }
 

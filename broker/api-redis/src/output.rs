@@ -2,6 +2,8 @@
 //! so the broker must keep reading while replies wait.
 
 use crate::limits::{OWN_REPLY_KIBIBYTES, WRITE_TIMEOUT};
+use bytes::Bytes;
+use raftline_services::limits::SHARED_RESPONSE_BYTES_MIN;
 use std::io;
 use std::sync::Arc;
 use tokio::io::{AsyncWrite, AsyncWriteExt};
@@ -13,7 +15,7 @@ pub(crate) struct Closed;
 
 /// The sending side of the queue.
 pub(crate) struct ReplyQueue {
-    sender: mpsc::UnboundedSender<(Vec<u8>, OwnedSemaphorePermit)>,
+    sender: mpsc::UnboundedSender<(Bytes, OwnedSemaphorePermit)>,
     /// The connection's own allowance, which keeps it working when other clients have used up the shared budget.
     own: Arc<Semaphore>,
     shared: Arc<Semaphore>,
@@ -24,7 +26,7 @@ pub(crate) fn output(
     mut socket: impl AsyncWrite + Unpin,
     shared: Arc<Semaphore>,
 ) -> (ReplyQueue, impl Future<Output = io::Result<()>>) {
-    let (sender, mut queued) = mpsc::unbounded_channel::<(Vec<u8>, _)>();
+    let (sender, mut queued) = mpsc::unbounded_channel::<(Bytes, _)>();
     let writing = async move {
         while let Some((replies, _memory)) = queued.recv().await {
             for piece in replies.chunks(1 << 20) {
@@ -46,12 +48,36 @@ pub(crate) fn output(
 }
 
 impl ReplyQueue {
-    /// Waits for memory, and queues encoded replies.
-    pub async fn send(&self, replies: Vec<u8>) -> Result<(), Closed> {
-        let kibibytes = u32::try_from(replies.len().div_ceil(1024)).unwrap_or(u32::MAX);
+    /// Waits for memory, and queues encoded replies. Small ones are copied together. One of
+    /// [`SHARED_RESPONSE_BYTES_MIN`] or more is not copied, and must hold its own reservation.
+    pub async fn send(&self, replies: Vec<Bytes>) -> Result<(), Closed> {
+        let mut rest = &replies[..];
+        while let Some(first) = rest.first() {
+            let mut bytes = 0;
+            let fits = |reply: &&Bytes| {
+                bytes += reply.len();
+                bytes < SHARED_RESPONSE_BYTES_MIN
+            };
+
+            let count = rest.iter().take_while(fits).count();
+            let piece = if count == 0 {
+                first.clone()
+            } else {
+                rest[..count].concat().into()
+            };
+            self.enqueue(piece).await?;
+            rest = &rest[count.max(1)..];
+        }
+
+        Ok(())
+    }
+
+    async fn enqueue(&self, replies: Bytes) -> Result<(), Closed> {
+        let counted = replies.len().min(SHARED_RESPONSE_BYTES_MIN);
+        let kibibytes = u32::try_from(counted.div_ceil(1024)).unwrap_or(u32::MAX);
         let memory = tokio::select! {
             biased;
-            memory = Arc::clone(&self.own).acquire_many_owned(kibibytes.min(OWN_REPLY_KIBIBYTES)) => memory,
+            memory = Arc::clone(&self.own).acquire_many_owned(kibibytes) => memory,
             memory = Arc::clone(&self.shared).acquire_many_owned(kibibytes) => memory,
         };
         self.sender

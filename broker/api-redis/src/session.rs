@@ -57,7 +57,8 @@ impl Session {
         output: ReplyQueue,
         id: u64,
     ) -> Self {
-        let (login, reads_anywhere, transaction, pipeline, table, batch) = Default::default();
+        let (login, reads_anywhere, transaction, table, batch) = Default::default();
+        let pipeline = Pipeline::new(&listener.broker.budgets, Arc::clone(&identity.responses));
         let context = Arc::new(identity.client.clone());
         Self {
             listener,
@@ -239,6 +240,16 @@ impl Session {
         Ok(())
     }
 
+    /// Counts bytes against the client's quota, and waits while the client is over it.
+    async fn charge(&self, kind: QuotaKind, bytes: usize) {
+        if bytes > 0 {
+            let admission = &self.listener.broker.admission;
+            admission
+                .throttle(admission.charge(&self.context, kind, bytes))
+                .await;
+        }
+    }
+
     /// Executes the pipeline, and sends all replies but the last `kept`. Returns the last reply that it kept.
     async fn execute(&mut self, kept: usize) -> Result<Option<Bytes>, Closed> {
         let batch = std::mem::take(&mut self.batch);
@@ -250,14 +261,7 @@ impl Session {
             let context = Arc::make_mut(&mut self.context);
             (context.api, context.work) = if batch.may_write { WRITE } else { READ };
             if batch.may_write {
-                broker
-                    .admission
-                    .throttle(broker.admission.charge(
-                        context,
-                        QuotaKind::Produce,
-                        self.pipeline.bytes(),
-                    ))
-                    .await;
+                self.charge(QuotaKind::Produce, self.pipeline.bytes()).await;
             }
 
             admitted = broker
@@ -289,29 +293,24 @@ impl Session {
         let mut last = None;
         let mut has_failed = false;
         loop {
+            let amplified = self.pipeline.take_amplified_bytes();
+            self.charge(QuotaKind::Produce, amplified).await;
+
             let mut replies = Vec::new();
             while let Some(reply) = self.pipeline.pop_reply() {
                 has_failed |= reply.starts_with(b"-");
                 if self.pipeline.len() < kept {
                     last = Some(reply)
                 } else {
-                    replies.extend_from_slice(&reply)
+                    replies.push(reply)
                 }
             }
 
-            if !replies.is_empty() {
-                let bytes = if admitted.is_some() { replies.len() } else { 0 };
-                broker
-                    .admission
-                    .throttle(
-                        broker
-                            .admission
-                            .charge(&self.context, QuotaKind::Fetch, bytes),
-                    )
-                    .await;
-
-                self.output.send(replies).await?;
+            if admitted.is_some() {
+                let bytes = replies.iter().map(Bytes::len).sum();
+                self.charge(QuotaKind::Fetch, bytes).await;
             }
+            self.output.send(replies).await?;
 
             let Some(table) = self.table.as_mut().filter(|_| !self.pipeline.is_empty()) else {
                 break;

@@ -2,6 +2,7 @@
 
 use super::admission::response_memory::ResponseBudget;
 use super::fair_budget::FairBudget;
+use super::tables::shared_responses::SharedResponses;
 use crate::limits;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -19,8 +20,14 @@ pub struct Budgets {
     pub http_bodies: FairBudget,
     /// The memory budget, in bytes, for large Redis commands that are arriving or being served.
     pub redis_commands: FairBudget,
-    /// The memory budget for replies that Redis clients have not read yet, with one permit per KiB.
-    pub redis_replies: Arc<Semaphore>,
+    /// The memory budget for replies that Redis clients have not read yet.
+    pub redis_replies: Arc<SharedResponses>,
+    /// The memory budget for large responses that etcd's clients have not read yet.
+    pub etcd_responses: Arc<SharedResponses>,
+    /// The budget for etcd watches, with one permit for each.
+    pub watches: FairBudget,
+    /// The memory budget, in bytes, for the long keys of etcd watches.
+    pub watch_keys: FairBudget,
     /// The budget for data that gRPC connections buffer for their handlers, with one permit per
     /// [`limits::READ_AHEAD_STEP_BYTES`].
     pub read_ahead: Arc<Semaphore>,
@@ -50,7 +57,10 @@ impl Default for Budgets {
                 limits::REDIS_COMMANDS_BYTES,
                 limits::REDIS_COMMANDS_SHARE_BYTES,
             ),
-            redis_replies: Arc::new(Semaphore::new(limits::REDIS_REPLIES_KIBIBYTES)),
+            redis_replies: SharedResponses::new(limits::REDIS_REPLIES_KIBIBYTES),
+            etcd_responses: SharedResponses::new(limits::ETCD_RESPONSES_KIBIBYTES),
+            watches: FairBudget::new(limits::WATCHES_MAX, limits::WATCHES_SHARE),
+            watch_keys: FairBudget::new(limits::WATCH_KEYS_BYTES, limits::WATCH_KEYS_SHARE_BYTES),
             read_ahead: Arc::new(Semaphore::new(
                 limits::READ_AHEAD_BYTES / limits::READ_AHEAD_STEP_BYTES,
             )),

@@ -60,6 +60,25 @@ impl FairBudget {
         }
     }
 
+    /// Takes `permits` if that needs no wait.
+    pub(crate) fn try_reserve(
+        &self,
+        principal: Option<&Arc<str>>,
+        permits: usize,
+    ) -> Option<Reservation> {
+        let permits = u32::try_from(permits).ok()?;
+        let own =
+            principal.map(|principal| self.share_of(principal).try_acquire_many_owned(permits));
+        let own = own.transpose().ok()?;
+        let total = Arc::clone(&self.total)
+            .try_acquire_many_owned(permits)
+            .ok()?;
+
+        Some(Reservation {
+            _permits: [own, Some(total)],
+        })
+    }
+
     pub(crate) const fn capacity(&self) -> usize {
         self.capacity
     }

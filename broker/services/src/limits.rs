@@ -80,6 +80,48 @@ pub(crate) const SPLIT_PAUSE: Duration = Duration::from_millis(100);
 /// The size of the replies that may wait for an earlier step of their pipeline, above which later steps are not sent.
 pub(crate) const REDIS_HELD_REPLY_BYTES: usize = 1 << 20;
 
+/// The size at which a request to a region takes no further steps of its pipeline.
+pub(crate) const REDIS_REQUEST_BYTES: usize = 1 << 20;
+
+/// The size of a table's answer that needs no reservation, because the request itself takes more memory.
+pub(crate) const TABLE_UNRESERVED_BYTES: usize = 1 << 10;
+
+/// The memory that is reserved for a table's answer whose size is unknown, and probably small.
+pub(crate) const TABLE_SMALL_GUESS_BYTES: usize = 32 << 10;
+
+/// The same for an answer that is probably large. A good guess saves a second execution of the request.
+pub(crate) const TABLE_LARGE_GUESS_BYTES: usize = 2 << 20;
+
+/// How long a request to a table waits for the memory of its answer.
+pub(crate) const TABLE_MEMORY_WAIT: Duration = Duration::from_secs(60);
+
+/// The memory for large answers of tables that other brokers have asked for.
+pub(crate) const FORWARDED_ANSWERS_BYTES: u32 = 128 << 20;
+
+/// How long a forwarded request waits for [`FORWARDED_ANSWERS_BYTES`], before its sender must repeat it.
+pub(crate) const FORWARDED_MEMORY_WAIT: Duration = Duration::from_secs(2);
+
+/// The memory that the waiting polls of etcd watches divide among themselves, for events that are sent unannounced.
+pub(crate) const POLLED_EVENTS_BYTES: usize = 16 << 20;
+
+/// The size from which identical unread responses of tables are stored once.
+pub const SHARED_RESPONSE_BYTES_MIN: usize = 64 << 10;
+
+/// The memory for the large unread responses that etcd's clients share.
+pub(crate) const ETCD_RESPONSES_KIBIBYTES: usize = 64 << 10;
+
+/// The most etcd watches and election observers on one broker.
+pub(crate) const WATCHES_MAX: usize = 250_000;
+
+/// The part of [`WATCHES_MAX`] that one user may hold while ACLs are enforced.
+pub(crate) const WATCHES_SHARE: usize = 200_000;
+
+/// The memory for the keys of etcd watches, beyond a short key for each.
+pub(crate) const WATCH_KEYS_BYTES: usize = 32 << 20;
+
+/// The part of [`WATCH_KEYS_BYTES`] that one user may hold while ACLs are enforced.
+pub(crate) const WATCH_KEYS_SHARE_BYTES: usize = 16 << 20;
+
 /// The memory for large Redis commands and transactions that are arriving or being served.
 pub const REDIS_COMMANDS_BYTES: usize = 256 << 20;
 

@@ -1,11 +1,14 @@
 //! Tables: one state machine for each local replica of a topic that is a table. Any broker accepts a request. It serves
 //! a read from its own replica if it can, and forwards everything else to the leader.
 //!
-//! `replicas` delivers requests. [`pipeline`], `keyspace` and `splits` add what Redis tables and their regions need.
+//! `replicas` delivers requests. [`reservations`] and [`shared_responses`] bound the memory of their answers.
+//! [`pipeline`], `keyspace` and `splits` add what Redis tables and their regions need.
 
 mod keyspace;
 pub mod pipeline;
 mod replicas;
+pub mod reservations;
+pub mod shared_responses;
 mod splits;
 
 use super::cluster::{Cluster, Reason, Refused, TopicError};
@@ -14,7 +17,7 @@ use super::local_node::LocalNode;
 use super::machines::router::MachineRouter;
 use super::machines::threads::MachineThreads;
 use super::machines::{EngineHandles, MachineFactory, MachineKind, Machines};
-use crate::limits::TABLE_REQUEST_TIMEOUT;
+use crate::limits::{FORWARDED_ANSWERS_BYTES, TABLE_REQUEST_TIMEOUT};
 use bytes::Bytes;
 use raftline_engine::telemetry::counters::Count;
 use raftline_machines::machine::RuntimeConfig;
@@ -25,11 +28,11 @@ use raftline_shard::image::TopicImage;
 use raftline_shard::topic_configs::tables::TableKind;
 use raftline_tables::redis::{self, Region};
 use raftline_tables::tables::limits::{APPEND_TIMEOUT, is_nearly_full};
-use raftline_tables::tables::{MemoryBudget, Operation, Outcome, Table, TableAnswer};
+use raftline_tables::tables::{MemoryBudget, Operation, Outcome, Table};
 use replicas::{TableMachine, TableReplicas};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Duration;
+use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
@@ -58,6 +61,8 @@ pub struct Tables {
     pub(crate) splits: Count,
     etcd: TableReplicas<Table>,
     regions: TableReplicas<Region>,
+    /// Each poll of a watch holds a clone, which counts the polls.
+    polls: Arc<()>,
     cluster: Arc<Cluster>,
     stop: CancellationToken,
     /// A lock that lets only one request at a time create a listener's table.
@@ -114,6 +119,7 @@ impl Tables {
             splits,
             etcd,
             regions,
+            polls: Arc::default(),
             cluster,
             stop,
             creation,
@@ -175,28 +181,8 @@ impl Tables {
         created.map_err(|refused: Refused| OpenError::Topic(TopicError::Refused(refused)))
     }
 
-    /// Executes a request of an etcd table. Retries until the deadline while that is safe.
-    ///
-    /// # Errors
-    /// Returns the table's error. `Unavailable` means that the request had no effect.
-    pub async fn ask(
-        &self,
-        group: GroupId,
-        request: Operation,
-        deadline: Option<Monotonic>,
-    ) -> TableAnswer {
-        let wait = if let Operation::Poll(poll) = &request {
-            poll.wait_ms
-        } else {
-            0
-        };
-        self.etcd
-            .ask(group, request, deadline, Duration::from_millis(wait.into()))
-            .await
-    }
-
     /// Handles an etcd table's request that another broker forwarded, and returns the encoded answer. Returns `None` if
-    /// the request did not reach a state machine. The request is queued before the returned future is polled.
+    /// the request did not reach a state machine.
     pub fn answer_forwarded(
         &self,
         group: GroupId,
@@ -225,9 +211,12 @@ impl Tables {
         let mut usages = BTreeMap::<String, Usage>::new();
         for (name, outcome) in self
             .etcd
-            .ask_all(Operation::Usage(UsageRequest {
-                linearizable: false,
-            }))
+            .ask_all(
+                Operation::Usage(UsageRequest {
+                    linearizable: false,
+                })
+                .into(),
+            )
             .await
         {
             if let Outcome::Usage(usage) = outcome {
@@ -320,5 +309,7 @@ fn replicas<M: TableMachine>(
         view: Arc::clone(&node.view),
         clock: node.clock,
         own: node.identity.node(),
+        stop: node.stop.clone(),
+        forwarded_memory: Arc::new(Semaphore::new(FORWARDED_ANSWERS_BYTES as usize)),
     }
 }

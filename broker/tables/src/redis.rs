@@ -162,7 +162,7 @@ impl Region {
 
     fn answer(&mut self, now: Now, operation: Operation) -> RegionAnswer {
         match operation {
-            Operation::Commands(commands) => self.execute(now, &commands).map(Outcome::Replies),
+            Operation::Commands(commands) => self.execute(now, &commands),
             Operation::Usage(_) => Ok(Outcome::Usage(self.usage())),
             Operation::Export(export) => self.export(now, &export).map(Outcome::Page),
             Operation::Import(import) => self.import(import.page).map(Outcome::Progress),

@@ -8,16 +8,19 @@
 //! 2. A write that changes nothing is a read, so its answer waits until a majority has confirmed the leader.
 //!
 //! Suggested reading order: `entry` and `record` (the data), `store` (keys and history), `validation`, `ranges` and
-//! `execution` (one request), `leader` and `lease_clock` (writes), `polls` (watches), [`limits`], `work` and `memory`.
+//! `execution` (one request), `leader` and `lease_clock` (writes), `polls`, `range_index` and `events`
+//! (watches), [`limits`], `work` and `memory`.
 
 pub mod limits;
 
 mod entry;
+mod events;
 mod execution;
 mod leader;
 mod lease_clock;
 pub(crate) mod memory;
 mod polls;
+mod range_index;
 mod ranges;
 mod record;
 mod store;
@@ -54,6 +57,24 @@ use store::TableStore;
 pub type TableAnswer = Result<Outcome, TableError>;
 
 type TableOutputs = Vec<Output<TableAnswer, TableRecord>>;
+
+/// An operation, and the memory that its sender has reserved for the answer. If the answer is larger, the operation has
+/// no effect and returns [`Outcome::NeededBytes`]. A poll reports that size in its own answer instead.
+#[derive(Clone, Debug)]
+pub struct BoundedOperation {
+    pub operation: Operation,
+    /// `None` allows any answer up to [`limits::RESPONSE_BYTES_MAX`].
+    pub reserved_bytes: Option<u64>,
+}
+
+impl From<Operation> for BoundedOperation {
+    fn from(operation: Operation) -> Self {
+        Self {
+            operation,
+            reserved_bytes: None,
+        }
+    }
+}
 
 /// One replica of a table.
 #[derive(Debug)]
@@ -135,9 +156,10 @@ impl Table {
     }
 
     fn trim_history(&mut self) {
-        self.store.trim_history(
-            limits::history_bytes_max(self.quota_bytes).min(self.memory.history_bytes_max()),
-        );
+        let bytes_max =
+            limits::history_bytes_max(self.quota_bytes).min(self.memory.history_bytes_max());
+        self.store.trim_history(bytes_max);
+        self.polls.trim_announced(bytes_max);
         self.account_memory();
     }
 }
@@ -173,7 +195,7 @@ impl State for Table {
 }
 
 impl Machine for Table {
-    type Request = Operation;
+    type Request = BoundedOperation;
     type Answer = TableAnswer;
     type Record = TableRecord;
     type Cursor = ();
@@ -199,21 +221,35 @@ impl Machine for Table {
         }
     }
 
-    fn handle(&mut self, now: Now, id: RequestId, request: Operation, outputs: &mut TableOutputs) {
-        let answer = match (validation::check(&request), request) {
+    fn handle(
+        &mut self,
+        now: Now,
+        id: RequestId,
+        request: BoundedOperation,
+        outputs: &mut TableOutputs,
+    ) {
+        let BoundedOperation {
+            operation,
+            reserved_bytes,
+        } = request;
+        let answer = match (validation::check(&operation), operation) {
             (Err(error), _) => Err(error),
             (Ok(()), Operation::Poll(poll)) => {
-                return self
-                    .polls
-                    .handle(now.monotonic, (id, poll), &self.store, outputs);
+                return self.polls.handle(
+                    now.monotonic,
+                    (id, poll),
+                    reserved_bytes,
+                    &self.store,
+                    outputs,
+                );
             }
             (Ok(()), Operation::Usage(_)) => Ok(Outcome::Usage(self.usage())),
             (Ok(()), request) if freshness(&request) != Freshness::Local => {
                 let summary = self.store.committed;
-                Execution::new(&mut self.store, summary).run(&request)
+                Execution::new(&mut self.store, summary, reserved_bytes).run(&request)
             }
             (Ok(()), request) => match self.planner(now, outputs) {
-                Some(mut planner) => return planner.handle(id, &request),
+                Some(mut planner) => return planner.handle(id, &request, reserved_bytes),
                 None => Self::not_leader_answer(),
             },
         };

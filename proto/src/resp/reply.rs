@@ -22,6 +22,10 @@ pub struct ReplyWriter {
     protocol: Protocol,
     /// Strings are dropped once the buffer is longer than this. The caller must then discard the reply.
     bytes_max: usize,
+    /// Strings that end after this position are only measured.
+    stored_bytes_max: usize,
+    /// The size of the strings that were only measured.
+    skipped_bytes: usize,
 }
 
 impl ReplyWriter {
@@ -38,26 +42,36 @@ impl ReplyWriter {
             bytes: Vec::new(),
             protocol,
             bytes_max,
+            stored_bytes_max: usize::MAX,
+            skipped_bytes: 0,
         }
+    }
+
+    /// Stores only about `bytes`, and measures the rest. The caller must truncate a reply that ends after that position.
+    #[must_use]
+    pub const fn storing(mut self, bytes: usize) -> Self {
+        self.stored_bytes_max = bytes;
+        self
     }
 
     pub fn is_resp3(&self) -> bool {
         self.protocol == Protocol::Resp3
     }
 
-    /// Returns the number of bytes written.
+    /// Returns the number of bytes written or measured.
     pub const fn position(&self) -> usize {
-        self.bytes.len()
+        self.bytes.len() + self.skipped_bytes
     }
 
     /// Returns whether the size limit was passed, so that the last reply is incomplete.
     pub const fn has_overflowed(&self) -> bool {
-        self.bytes.len() > self.bytes_max
+        self.position() > self.bytes_max
     }
 
     /// Discards the bytes from `position` on.
     pub fn truncate(&mut self, position: usize) {
         self.bytes.truncate(position);
+        self.skipped_bytes = position - self.bytes.len();
     }
 
     pub fn into_bytes(self) -> Vec<u8> {
@@ -96,8 +110,14 @@ impl ReplyWriter {
     }
 
     pub fn bulk(&mut self, bytes: impl AsRef<[u8]>) {
-        if !self.has_overflowed() {
-            put_bulk(&mut self.bytes, bytes.as_ref());
+        let bytes = bytes.as_ref();
+        if self.position() + bytes.len() > self.stored_bytes_max {
+            let digits = bytes.len().max(1).ilog10() as usize + 1;
+            self.skipped_bytes += b"$\r\n\r\n".len() + digits + bytes.len();
+        } else if !self.has_overflowed() {
+            // Otherwise the line end after a large string would double the buffer.
+            self.bytes.reserve(bytes.len() + 16);
+            put_bulk(&mut self.bytes, bytes);
         }
     }
 

@@ -2,9 +2,11 @@
 
 use super::errors;
 use crate::errors::denial_status;
-use crate::limits::{LEADERLESS_WAIT, WATCH_POLL_WAIT_MS};
+use crate::limits::{LEADERLESS_WAIT, TABLE_CHUNK_BYTES, WATCH_POLL_WAIT_MS};
 use crate::message_reader::ReaderExtension;
 use crate::middleware::context;
+use crate::table_body;
+use bytes::Bytes;
 use futures_util::stream::try_unfold;
 use prost::Message;
 use raftline_proto::TABLE_HEADER;
@@ -12,17 +14,21 @@ use raftline_proto::access::{self, QuotaKind, Resource};
 use raftline_proto::etcdserverpb::ResponseHeader;
 use raftline_proto::ids::GroupId;
 use raftline_proto::table::{Usage, UsageRequest, WatchEvents, WatchPoll};
+use raftline_services::admission::receive_memory::ReceiveMemory;
+use raftline_services::admission::response_memory::{ResponseAccount, ResponseMemory};
 use raftline_services::broker::Broker;
 use raftline_services::cluster::TopicError;
 use raftline_services::request::{ETCD, RequestContext};
 use raftline_services::tables::OpenError;
+use raftline_services::tables::reservations::ReservedOutcome;
 use raftline_shard::topic_configs::tables::TableKind;
+use raftline_tables::tables::limits::SHORT_POLL_KEY_BYTES;
 use raftline_tables::tables::{Operation, Outcome, TableError};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout_at};
 use tokio_stream::Stream;
-use tonic::{Request, Status};
+use tonic::{Request, Response, Status};
 
 /// The permissions on the table's topic that a call needs.
 pub(super) type Needs = &'static [access::Operation];
@@ -37,29 +43,51 @@ pub(super) struct TableCall {
     pub broker: Arc<Broker>,
     pub context: Arc<RequestContext>,
     pub group: GroupId,
+    pub account: Arc<ResponseAccount>,
     name: String,
     needs: Needs,
     /// Whether the client wants its stream ended when the table has no leader.
     requires_leader: bool,
 }
 
-/// Sends an operation to a call's table, and unwraps the response of the same type.
-macro_rules! ask {
+/// A watch's part of the broker's limits on the number of watches and on their keys, returned on drop.
+pub(super) struct WatchSlot {
+    _reservations: [ReceiveMemory; 2],
+}
+
+/// Sends an operation to a call's table. Returns the response of the same type, and its memory.
+macro_rules! ask_reserved {
     ($call:expr, $kind:ident($request:expr)) => {
         match $call
             .ask(raftline_tables::tables::Operation::$kind($request))
             .await
         {
-            Ok(raftline_tables::tables::Outcome::$kind(mut response)) => {
+            Ok((raftline_tables::tables::Outcome::$kind(mut response), memory)) => {
                 response.header = $call.header(response.header.map_or(0, |header| header.revision));
-                Ok(response)
+                Ok((response, memory))
             }
             Ok(_) => Err($crate::etcd::errors::unexpected()),
             Err(error) => Err($crate::etcd::errors::of_table(error)),
         }
     };
 }
-pub(super) use ask;
+
+/// Sends an operation to a call's table, for a response that is small or is not sent to the client.
+macro_rules! ask {
+    ($call:expr, $kind:ident($request:expr)) => {
+        $crate::etcd::call::ask_reserved!($call, $kind($request)).map(|(response, _)| response)
+    };
+}
+
+/// Sends an operation to a call's table, and returns the gRPC response with its answer.
+macro_rules! relay {
+    ($call:expr, $kind:ident($request:expr)) => {{
+        let answer = $crate::etcd::call::ask_reserved!($call, $kind($request))?;
+        $call.respond(answer, |message| &mut message.header).await
+    }};
+}
+
+pub(super) use {ask, ask_reserved, relay};
 
 impl TableCall {
     /// Checks the permissions of a request, and finds its table. Returns the call and the request's message.
@@ -69,6 +97,7 @@ impl TableCall {
         needs: Needs,
     ) -> Result<(Self, T), Status> {
         let context = context(&request)?;
+        let account = table_body::account_of(&request)?;
         let (headers, _, message) = request.into_parts();
         let is_of_etcd = &*context.listener == ETCD;
         let name = match headers.get(TABLE_HEADER).filter(|_| !is_of_etcd) {
@@ -105,6 +134,7 @@ impl TableCall {
                 broker: Arc::clone(broker),
                 context,
                 group,
+                account,
                 name,
                 needs,
                 requires_leader,
@@ -119,13 +149,15 @@ impl TableCall {
     }
 
     /// Executes an operation. Writes count against the client's produce quota, and responses against its fetch quota.
-    pub async fn ask(&self, operation: Operation) -> Result<Outcome, TableError> {
+    pub async fn ask(&self, operation: Operation) -> Result<(Outcome, ResponseMemory), TableError> {
         let admission = &self.broker.admission;
         let context = &self.context;
         let has_quotas = self.broker.view.has_quotas();
+        let mut charged = 0;
         if has_quotas && raftline_tables::tables::is_write(&operation) {
+            charged = operation.encoded_len();
             admission
-                .throttle(admission.charge(context, QuotaKind::Produce, operation.encoded_len()))
+                .throttle(admission.charge(context, QuotaKind::Produce, charged))
                 .await;
         }
 
@@ -133,18 +165,85 @@ impl TableCall {
         let deadline = context
             .deadline
             .filter(|_| !matches!(operation, Operation::Poll(_)));
-        let outcome = self
+        let ReservedOutcome {
+            outcome,
+            mut memory,
+            written_bytes,
+        } = self
             .broker
             .tables
-            .ask(self.group, operation, deadline)
+            .ask(self.group, operation, deadline, &self.account)
             .await?;
 
         if has_quotas {
-            admission
-                .throttle(admission.charge(context, QuotaKind::Fetch, outcome.encoded_len()))
-                .await;
+            let mut delay = admission.charge(context, QuotaKind::Fetch, outcome.encoded_len());
+            if written_bytes > charged {
+                delay = delay.max(admission.charge(
+                    context,
+                    QuotaKind::Produce,
+                    written_bytes - charged,
+                ));
+            }
+
+            if !delay.is_zero() {
+                // A throttled client must not keep memory that other clients wait for.
+                memory.mark_unread();
+                admission.throttle(delay).await;
+            }
         }
-        Ok(outcome)
+
+        Ok((outcome, memory))
+    }
+
+    /// Builds the response of a unary call. A large message's header is encoded apart, so that responses at different
+    /// revisions can share the rest. Protobuf merges concatenated messages.
+    pub async fn respond<T: Message + Default>(
+        &self,
+        (mut message, memory): (T, ResponseMemory),
+        header: fn(&mut T) -> &mut Option<ResponseHeader>,
+    ) -> Result<Response<T>, Status> {
+        if message.encoded_len() < TABLE_CHUNK_BYTES {
+            return Ok(Response::new(message));
+        }
+
+        let mut head = T::default();
+        *header(&mut head) = header(&mut message).take();
+        table_body::unary(vec![
+            head.encode_to_vec().into(),
+            self.encode(message, memory),
+        ])
+        .await
+    }
+
+    /// Encodes a message into bytes whose memory is counted until they are dropped.
+    pub fn encode(&self, message: impl Message, memory: ResponseMemory) -> Bytes {
+        self.broker
+            .budgets
+            .etcd_responses
+            .hold(message.encode_to_vec().into(), memory)
+    }
+
+    /// Admits a watch that keeps `key_bytes` of keys, or returns the reason for its rejection.
+    pub fn watch_slot(&self, key_bytes: usize) -> Result<WatchSlot, &'static str> {
+        let budgets = &self.broker.budgets;
+        let reserve = |budget, amount| {
+            self.broker
+                .admission
+                .try_reserve_memory(budget, &self.context.principal, amount)
+        };
+
+        let place = reserve(&budgets.watches, 1)
+            .ok_or("this broker has too many watches: cancel some, or connect to another broker")?;
+        let keys = reserve(
+            &budgets.watch_keys,
+            key_bytes.saturating_sub(SHORT_POLL_KEY_BYTES),
+        )
+        .ok_or(
+            "this broker has too many watches with long keys: cancel some, or watch a short prefix",
+        )?;
+        Ok(WatchSlot {
+            _reservations: [place, keys],
+        })
     }
 
     pub async fn usage(&self, linearizable: bool) -> Result<Usage, Status> {
@@ -153,27 +252,30 @@ impl TableCall {
             .await
             .map_err(errors::of_table)?
         {
-            Outcome::Usage(usage) => Ok(usage),
+            (Outcome::Usage(usage), _) => Ok(usage),
             _ => Err(errors::unexpected()),
         }
     }
 
     /// Returns the next changes of a key range. Waits for as long as no replica can answer.
-    pub async fn poll(&self, poll: WatchPoll) -> Result<WatchEvents, Status> {
+    pub async fn poll(&self, poll: WatchPoll) -> Result<(WatchEvents, ResponseMemory), Status> {
         loop {
             self.reauthorize()?;
             match self.ask(Operation::Poll(poll.clone())).await {
                 // The permission may have been revoked during the wait.
-                Ok(Outcome::Poll(events)) => return self.reauthorize().map(|()| events),
+                Ok((Outcome::Poll(events), memory)) => {
+                    return self.reauthorize().map(|()| (events, memory));
+                }
                 Ok(_) => return Err(errors::unexpected()),
                 Err(_) if self.broker.stop.is_cancelled() => return Err(errors::stopping()),
                 Err(TableError::Unavailable | TableError::OutcomeUnknown) => {}
+                Err(TableError::ResponseMemoryFull) if self.account.check().is_ok() => {}
                 Err(error) => return Err(errors::of_table(error)),
             }
         }
     }
 
-    /// Waits a while for a change of a key range at or after the revision `from`.
+    /// Waits a while for a change of a key range at or after the revision `from`. Large events are only announced.
     pub async fn next_change(
         &self,
         key: &[u8],
@@ -190,6 +292,7 @@ impl TableCall {
             ..WatchPoll::default()
         })
         .await
+        .map(|(events, _)| events)
     }
 
     pub fn header(&self, revision: i64) -> Option<ResponseHeader> {

@@ -2,7 +2,7 @@
 //! The key with the lowest creation revision is first. etcd's Go client builds the same queue itself, so the two
 //! exclude each other.
 
-use super::call::{READ, READ_WRITE, TableCall, WRITE, ask};
+use super::call::{READ, READ_WRITE, TableCall, WRITE, WatchSlot, ask, ask_reserved};
 use super::responses::Responses;
 use super::{EtcdService, leases};
 use crate::ReplyStream;
@@ -22,6 +22,7 @@ use raftline_proto::v3electionpb::{
 };
 use raftline_proto::v3lockpb::lock_server::Lock;
 use raftline_proto::v3lockpb::{LockRequest, LockResponse, UnlockRequest, UnlockResponse};
+use raftline_services::admission::response_memory::ResponseMemory;
 use raftline_tables::tables::Operation;
 use std::sync::Arc;
 use tonic::{Code, Request, Response, Status};
@@ -97,12 +98,12 @@ impl Election for EtcdService {
         request: Request<LeaderRequest>,
     ) -> Result<Response<LeaderResponse>, Status> {
         let (call, LeaderRequest { name }) = TableCall::open(&self.0, request, READ).await?;
-        let leader = first_in_queue(&call, &name, 0).await?;
-        leader
-            .kv
-            .is_some()
-            .then(|| Response::new(leader))
-            .ok_or_else(|| Status::unknown("election: no leader"))
+        let (leader, memory) = first_in_queue(&call, &name, 0).await?;
+        if leader.kv.is_none() {
+            return Err(Status::unknown("election: no leader"));
+        }
+        call.respond((leader, memory), |leader| &mut leader.header)
+            .await
     }
 
     async fn observe(
@@ -110,8 +111,14 @@ impl Election for EtcdService {
         request: Request<LeaderRequest>,
     ) -> Result<Response<Self::ObserveStream>, Status> {
         let (call, LeaderRequest { name }) = TableCall::open(&self.0, request, READ).await?;
+
+        // An observer keeps the name, and two copies of both ends of its range.
+        let slot = call
+            .watch_slot(name.len() * 5)
+            .map_err(Status::resource_exhausted)?;
+        let name = Bytes::copy_from_slice(&name);
         Ok(Responses::stream(call, |call, responses| {
-            observe(call, name, responses)
+            observe(call, name, responses, slot)
         }))
     }
 
@@ -159,6 +166,7 @@ async fn acquire(
 
     let own = operation(RangeRequest {
         key: place.key.clone(),
+        keys_only: true,
         ..RangeRequest::default()
     });
 
@@ -180,6 +188,7 @@ async fn acquire(
     loop {
         let earlier = RangeRequest {
             max_create_revision: place.rev - 1,
+            keys_only: true,
             ..queue(&place.name, SortOrder::Descend)
         };
         let looked = ask!(call, Txn(if_in_place(&place, operation(earlier))))?;
@@ -210,10 +219,13 @@ impl Drop for Waiter<'_> {
         if let Some(place) = self.place.take() {
             let tables = Arc::clone(&self.call.broker.tables);
             let group = self.call.group;
+            let account = Arc::clone(&self.call.account);
             // If this fails, the key remains until its lease ends.
-            tokio::spawn(
-                async move { tables.ask(group, Operation::Txn(leave(&place)), None).await },
-            );
+            tokio::spawn(async move {
+                tables
+                    .ask(group, Operation::Txn(leave(&place)), None, &account)
+                    .await
+            });
         }
     }
 }
@@ -223,12 +235,14 @@ async fn observe(
     call: Arc<TableCall>,
     name: Bytes,
     responses: Responses<LeaderResponse>,
+    _slot: WatchSlot,
 ) -> Result<(), Status> {
     let range = queue(&name, SortOrder::Ascend);
     let mut revision = 0;
     let mut reported = None;
     loop {
-        let leader = match first_in_queue(&call, &name, revision).await {
+        responses.drained().await;
+        let (leader, memory) = match first_in_queue(&call, &name, revision).await {
             Err(status) if status.code() == Code::OutOfRange && revision != 0 => {
                 revision = 0;
                 continue;
@@ -241,16 +255,35 @@ async fn observe(
             revision
         };
 
-        if leader.kv.is_some() && leader.kv != reported {
-            reported.clone_from(&leader.kv);
-            responses.send(leader).await?;
+        // The key is copied, so that it does not keep a large value allocated.
+        let version = leader
+            .kv
+            .as_ref()
+            .map(|kv| (kv.key.to_vec(), kv.mod_revision));
+        if version.is_some() && version != reported {
+            reported = version;
+            let head = LeaderResponse {
+                header: leader.header,
+                kv: None,
+            };
+            let fields = call.encode(
+                LeaderResponse {
+                    header: None,
+                    ..leader
+                },
+                memory,
+            );
+            responses.send_with(head, fields).await?;
+        } else {
+            drop((leader, memory));
         }
 
         let changes = call
             .next_change(&range.key, &range.range_end, read_at + 1)
             .await?;
         let first = changes.events.first().and_then(|event| event.kv.as_ref());
-        revision = first.map_or(changes.through.max(read_at), |kv| kv.mod_revision);
+        let through = changes.through + i64::from(changes.needed_bytes > 0);
+        revision = first.map_or(through.max(read_at), |kv| kv.mod_revision);
 
         if changes.compact_revision != 0 {
             revision = 0;
@@ -262,8 +295,8 @@ async fn first_in_queue(
     call: &TableCall,
     name: &[u8],
     revision: i64,
-) -> Result<LeaderResponse, Status> {
-    let found = ask!(
+) -> Result<(LeaderResponse, ResponseMemory), Status> {
+    let (found, memory) = ask_reserved!(
         call,
         Range(RangeRequest {
             revision,
@@ -271,10 +304,11 @@ async fn first_in_queue(
         })
     )?;
 
-    Ok(LeaderResponse {
+    let leader = LeaderResponse {
         header: found.header,
         kv: found.kvs.into_iter().next(),
-    })
+    };
+    Ok((leader, memory))
 }
 
 /// Returns the request for the oldest or the newest key in a queue.

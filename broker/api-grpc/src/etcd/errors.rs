@@ -123,6 +123,11 @@ pub(super) fn of_table(error: TableError) -> Status {
             "too many keys are attached to the lease. Spread them over more leases. The limit is 8 MiB of \
              key names, including 100 bytes of overhead per key",
         ),
+        TableError::ResponseMemoryFull => exhausted(
+            "etcdserver: too many requests",
+            "the request had no effect, because unread responses have used up the memory for its response. \
+             Try again, and send fewer large reads at a time",
+        ),
         TableError::ResponseTooLarge => {
             let text = "the response would exceed 64 MiB. Set a limit, or read a smaller range";
             exhausted(text, text)

@@ -1,7 +1,7 @@
 //! The `KV` service.
 
 use super::EtcdService;
-use super::call::{READ, READ_WRITE, TableCall, WRITE, ask};
+use super::call::{READ, READ_WRITE, TableCall, WRITE, relay};
 use raftline_proto::etcdserverpb::kv_server::Kv;
 use raftline_proto::etcdserverpb::{
     CompactionRequest, CompactionResponse, DeleteRangeRequest, DeleteRangeResponse, PutRequest,
@@ -17,7 +17,7 @@ impl Kv for EtcdService {
         request: Request<RangeRequest>,
     ) -> Result<Response<RangeResponse>, Status> {
         let (call, range) = TableCall::open(&self.0, request, READ).await?;
-        ask!(call, Range(range)).map(Response::new)
+        relay!(call, Range(range))
     }
 
     async fn put(&self, request: Request<PutRequest>) -> Result<Response<PutResponse>, Status> {
@@ -27,7 +27,7 @@ impl Kv for EtcdService {
             WRITE
         };
         let (call, put) = TableCall::open(&self.0, request, needs).await?;
-        ask!(call, Put(put)).map(Response::new)
+        relay!(call, Put(put))
     }
 
     async fn delete_range(
@@ -40,7 +40,7 @@ impl Kv for EtcdService {
             WRITE
         };
         let (call, delete) = TableCall::open(&self.0, request, needs).await?;
-        ask!(call, DeleteRange(delete)).map(Response::new)
+        relay!(call, DeleteRange(delete))
     }
 
     async fn txn(&self, request: Request<TxnRequest>) -> Result<Response<TxnResponse>, Status> {
@@ -50,7 +50,7 @@ impl Kv for EtcdService {
             _ => WRITE,
         };
         let (call, txn) = TableCall::open(&self.0, request, needs).await?;
-        ask!(call, Txn(txn)).map(Response::new)
+        relay!(call, Txn(txn))
     }
 
     async fn compact(
@@ -58,6 +58,6 @@ impl Kv for EtcdService {
         request: Request<CompactionRequest>,
     ) -> Result<Response<CompactionResponse>, Status> {
         let (call, compact) = TableCall::open(&self.0, request, WRITE).await?;
-        ask!(call, Compact(compact)).map(Response::new)
+        relay!(call, Compact(compact))
     }
 }

@@ -1,7 +1,7 @@
 //! The `Lease` service.
 
 use super::EtcdService;
-use super::call::{READ, TableCall, WRITE, ask, messages};
+use super::call::{READ, TableCall, WRITE, ask, messages, relay};
 use super::responses::Responses;
 use crate::ReplyStream;
 use crate::limits::RENEWALS_IN_FLIGHT_MAX;
@@ -45,7 +45,7 @@ impl Lease for EtcdService {
         request: Request<LeaseRevokeRequest>,
     ) -> Result<Response<LeaseRevokeResponse>, Status> {
         let (call, revoke) = TableCall::open(&self.0, request, WRITE).await?;
-        ask!(call, Revoke(revoke)).map(Response::new)
+        relay!(call, Revoke(revoke))
     }
 
     async fn lease_keep_alive(
@@ -76,7 +76,7 @@ impl Lease for EtcdService {
         request: Request<LeaseTimeToLiveRequest>,
     ) -> Result<Response<LeaseTimeToLiveResponse>, Status> {
         let (call, query) = TableCall::open(&self.0, request, READ).await?;
-        ask!(call, TimeToLive(query)).map(Response::new)
+        relay!(call, TimeToLive(query))
     }
 
     async fn lease_leases(
@@ -84,6 +84,6 @@ impl Lease for EtcdService {
         request: Request<LeaseLeasesRequest>,
     ) -> Result<Response<LeaseLeasesResponse>, Status> {
         let (call, query) = TableCall::open(&self.0, request, READ).await?;
-        ask!(call, Leases(query)).map(Response::new)
+        relay!(call, Leases(query))
     }
 }

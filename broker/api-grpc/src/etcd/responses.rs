@@ -2,16 +2,21 @@
 
 use super::call::TableCall;
 use crate::ReplyStream;
-use crate::limits::STREAM_RESPONSES_QUEUED;
+use crate::table_body::MessageSender;
+use bytes::Bytes;
+use prost::Message;
+use std::marker::PhantomData;
 use std::sync::Arc;
-use tokio::sync::mpsc;
-use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Response, Status};
 
 /// The sending side of a response stream.
-pub(super) struct Responses<T>(mpsc::Sender<Result<T, Status>>);
+pub(super) struct Responses<T> {
+    call: Arc<TableCall>,
+    sender: MessageSender,
+    message: PhantomData<fn(T)>,
+}
 
-impl<T: Send + 'static> Responses<T> {
+impl<T: Message + 'static> Responses<T> {
     /// Starts a task that produces a call's responses. The stream ends when that work does, or when the call's table
     /// or login is no longer usable.
     pub fn stream<F>(
@@ -22,26 +27,41 @@ impl<T: Send + 'static> Responses<T> {
         F: Future<Output = Result<(), Status>> + Send + 'static,
     {
         let call = Arc::new(call);
-        let (sender, receiver) = mpsc::channel(STREAM_RESPONSES_QUEUED);
-        let work = work(Arc::clone(&call), Self(sender.clone()));
+        let (sender, response) =
+            MessageSender::open::<ReplyStream<T>>(Box::pin(tokio_stream::empty()));
+        let responses = Self {
+            call: Arc::clone(&call),
+            sender: sender.clone(),
+            message: PhantomData,
+        };
+
+        let work = Box::pin(work(Arc::clone(&call), responses));
         tokio::spawn(async move {
             let ended = tokio::select! {
-                ended = call.while_usable(Box::pin(work)) => ended,
+                ended = call.while_usable(work) => ended,
                 () = sender.closed() => return,
             };
             if let Err(status) = ended {
-                drop(sender.send(Err(status)).await);
+                sender.fail(status);
             }
         });
 
-        Response::new(Box::pin(ReceiverStream::new(receiver)))
+        response
     }
 
-    /// Sends a response, and waits while the client is not reading.
+    /// Sends a small response, and waits while the client is not reading.
     pub async fn send(&self, response: T) -> Result<(), Status> {
-        self.0
-            .send(Ok(response))
-            .await
-            .map_err(|_| Status::cancelled("the client has closed the stream"))
+        self.send_with(response, Bytes::new()).await
+    }
+
+    /// Sends a small response together with further fields from [`TableCall::encode`].
+    pub async fn send_with(&self, response: T, fields: Bytes) -> Result<(), Status> {
+        let head = self.call.encode(response, self.call.account.empty());
+        self.sender.send(vec![head, fields]).await
+    }
+
+    /// Waits until the earlier responses are on their way. Call it before building a large response.
+    pub async fn drained(&self) {
+        self.sender.drained().await;
     }
 }

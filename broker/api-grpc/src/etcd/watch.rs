@@ -1,11 +1,14 @@
 //! The `Watch` service. Each watch repeatedly polls the table for its next revisions. A client that does not read only
 //! delays its own polls, so it catches up from the table's history or learns that the history is gone.
+//!
+//! A waiting poll only announces large events. The stream fetches those one at a time, as its client reads.
 
 use super::EtcdService;
-use super::call::{READ, TableCall, messages};
+use super::call::{READ, TableCall, WatchSlot, messages};
 use super::responses::Responses;
 use crate::ReplyStream;
-use crate::limits::{WATCH_POLL_WAIT_MS, WATCHES_PER_STREAM_MAX};
+use crate::limits::{EVENTS_REUSE_TIME, WATCH_POLL_WAIT_MS, WATCHES_PER_STREAM_MAX};
+use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
@@ -17,9 +20,11 @@ use raftline_proto::etcdserverpb::{WatchCreateRequest, WatchRequest, WatchRespon
 use raftline_proto::mvccpb::Event;
 use raftline_proto::mvccpb::event::EventType;
 use raftline_proto::table::{WatchEvents, WatchPoll};
+use raftline_services::admission::response_memory::ResponseMemory;
 use raftline_tables::tables::limits::REQUEST_BYTES_MAX;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use tokio::time::{Instant, sleep_until};
 use tokio_stream::Stream;
 use tonic::{Request, Response, Status, Streaming};
 
@@ -42,6 +47,7 @@ impl Watch for EtcdService {
                 polls,
                 next_id: 0,
                 created: 0,
+                fetched: None,
             }
             .run(requests)
         }))
@@ -59,6 +65,24 @@ struct WatchSession {
     next_id: i64,
     /// The number of watches created so far.
     created: u64,
+    fetched: Option<FetchedEvents>,
+}
+
+/// The announced events that were fetched last, which the stream's identical watches reuse.
+struct FetchedEvents {
+    /// The poll, and the watch's filters and `fragment` flag.
+    query: (WatchPoll, Vec<i32>, bool),
+    events: EncodedEvents,
+    expires: Instant,
+}
+
+/// The part of a poll's answer that a watch wants.
+#[derive(Clone)]
+struct EncodedEvents {
+    /// The `events` field of each response.
+    fragments: Vec<Bytes>,
+    through: i64,
+    compact_revision: i64,
 }
 
 /// A watch's id and serial number, and the result of its poll.
@@ -70,6 +94,8 @@ struct Watcher {
     request: WatchCreateRequest,
     /// The first revision whose events the client has not received.
     next: i64,
+    /// Shared with the poll, which outlives a cancelled watch.
+    slot: Arc<WatchSlot>,
 }
 
 /// The watch id of a response that concerns no single watch.
@@ -82,7 +108,14 @@ impl WatchSession {
     ) -> Result<(), Status> {
         let mut requests = Box::pin(requests.fuse());
         loop {
+            let expires = self.fetched.as_ref().map(|fetched| fetched.expires);
+            let expired = async move {
+                sleep_until(expires?).await;
+                Some(())
+            };
+
             tokio::select! {
+                Some(()) = expired => self.fetched = None,
                 Some(request) = requests.next() => match request?.request_union {
                     Some(RequestUnion::CreateRequest(create)) => self.create(create).await?,
                     Some(RequestUnion::CancelRequest(cancel)) => self.cancel(cancel.watch_id).await?,
@@ -105,26 +138,34 @@ impl WatchSession {
             request.key = [0].as_slice().into();
         }
 
+        // Nothing large may remain uncounted while this stream waits for its client.
+        let admitted = self.admit(&request);
+        let starts_now = request.start_revision == 0;
+        let admitted = admitted.map(|slot| (detached(request), slot));
+
         // A watch that starts now must not report a change that was acknowledged before.
-        let revision = self.call.usage(request.start_revision == 0).await?.revision;
+        let revision = self.call.usage(starts_now).await?.revision;
         let created = WatchResponse {
             created: true,
             ..self.response(NO_WATCH, revision)
         };
-        if let Some(reason) = self.objection(&request) {
-            let refused = WatchResponse {
-                canceled: true,
-                cancel_reason: reason.to_owned(),
-                ..created
-            };
-            return self.responses.send(refused).await;
-        }
+        let (request, slot) = match admitted {
+            Ok(admitted) => admitted,
+            Err(reason) => {
+                let refused = WatchResponse {
+                    canceled: true,
+                    cancel_reason: reason.to_owned(),
+                    ..created
+                };
+                return self.responses.send(refused).await;
+            }
+        };
 
         let watch_id = match request.watch_id {
             0 => self.unused_id(),
             chosen => chosen,
         };
-        let next = if request.start_revision == 0 {
+        let next = if starts_now {
             revision + 1
         } else {
             request.start_revision
@@ -137,6 +178,7 @@ impl WatchSession {
                 serial: self.created,
                 request,
                 next,
+                slot: Arc::new(slot),
             },
         );
 
@@ -150,20 +192,21 @@ impl WatchSession {
         Ok(())
     }
 
-    /// Returns the reason why a watch cannot be created, in etcd's words where it has some.
-    fn objection(&self, request: &WatchCreateRequest) -> Option<&'static str> {
+    /// Admits a watch, or returns the reason why it cannot be created, in etcd's words where it has some.
+    fn admit(&self, request: &WatchCreateRequest) -> Result<WatchSlot, &'static str> {
         if request.start_revision < 0 {
-            Some("etcdserver: mvcc: required revision has been compacted")
+            Err("etcdserver: mvcc: required revision has been compacted")
         } else if !matches!(&*request.range_end, [] | [0]) && request.key >= request.range_end {
-            Some("mvcc: watcher range is empty")
+            Err("mvcc: watcher range is empty")
         } else if request.watch_id != 0 && self.watchers.contains_key(&request.watch_id) {
-            Some("mvcc: duplicate watch ID provided on the WatchStream")
+            Err("mvcc: duplicate watch ID provided on the WatchStream")
         } else if self.polls.len() >= WATCHES_PER_STREAM_MAX {
-            Some(
+            Err(
                 "this stream has too many watches: cancel some, or watch a prefix instead of single keys",
             )
         } else {
-            None
+            self.call
+                .watch_slot(request.key.len() + request.range_end.len())
         }
     }
 
@@ -212,7 +255,7 @@ impl WatchSession {
                 .filter(|it| it.next <= through)
                 .map(Watcher::poll)
             {
-                let found = self
+                let (found, _) = self
                     .call
                     .poll(WatchPoll {
                         through,
@@ -224,7 +267,7 @@ impl WatchSession {
                     return Ok(());
                 }
 
-                self.send_events(id, found).await?;
+                self.send_events(id, found, through).await?;
             }
         }
 
@@ -238,15 +281,18 @@ impl WatchSession {
         let call = Arc::clone(&self.call);
         let serial = watcher.serial;
         let poll = watcher.poll();
-        self.polls
-            .push(Box::pin(async move { (id, serial, call.poll(poll).await) }));
+        let slot = Arc::clone(&watcher.slot);
+        self.polls.push(Box::pin(async move {
+            let _slot = slot;
+            (id, serial, call.poll(poll).await.map(|(found, _)| found))
+        }));
     }
 
     /// Sends a poll's events, or a progress notification if the watch is idle and wants those.
     async fn deliver(&mut self, id: i64, found: WatchEvents) -> Result<(), Status> {
         let through = found.through;
         let is_idle = found.events.is_empty() && through == found.revision;
-        self.send_events(id, found).await?;
+        self.send_events(id, found, 0).await?;
 
         let wants_progress = |watcher: &Watcher| {
             watcher.request.progress_notify
@@ -261,14 +307,59 @@ impl WatchSession {
     }
 
     /// Sends the events that a watch has not received yet. A progress request may have overtaken the poll.
-    async fn send_events(&mut self, id: i64, found: WatchEvents) -> Result<(), Status> {
-        let WatchEvents {
-            mut events,
+    /// Announced events are fetched through the revision `last`, or without that limit for 0.
+    async fn send_events(&mut self, id: i64, found: WatchEvents, last: i64) -> Result<(), Status> {
+        let Some(watcher) = self.watchers.get(&id) else {
+            return Ok(());
+        };
+
+        if found.needed_bytes == 0 {
+            let events = watcher.encode(&self.call, (found, self.call.account.empty()));
+            return self.send_encoded(id, events).await;
+        }
+
+        let poll = WatchPoll {
+            from: watcher.next.max(found.through + 1),
+            through: last,
+            wait_ms: 0,
+            is_announced: true,
+            ..watcher.poll()
+        };
+        let query = (
+            poll.clone(),
+            watcher.request.filters.clone(),
+            watcher.request.fragment,
+        );
+
+        // Other events are dropped here, because their memory must not be held during the wait for more.
+        let reusable = self.fetched.take().filter(|fetched| fetched.query == query);
+        let events = match reusable {
+            Some(fetched) => fetched.events,
+            None => {
+                self.responses.drained().await;
+                let found = Box::pin(self.call.poll(poll)).await?;
+                watcher.encode(&self.call, found)
+            }
+        };
+
+        self.send_encoded(id, events.clone()).await?;
+        if self.watchers.len() > 1 && !events.fragments.is_empty() {
+            let expires = Instant::now() + EVENTS_REUSE_TIME;
+            self.fetched = Some(FetchedEvents {
+                query,
+                events,
+                expires,
+            });
+        }
+        Ok(())
+    }
+
+    async fn send_encoded(&mut self, id: i64, events: EncodedEvents) -> Result<(), Status> {
+        let EncodedEvents {
+            fragments,
             through,
             compact_revision,
-            ..
-        } = found;
-
+        } = events;
         let Some(watcher) = self.watchers.get_mut(&id) else {
             return Ok(());
         };
@@ -284,24 +375,14 @@ impl WatchSession {
             return self.responses.send(canceled).await;
         }
 
-        events.retain(|event| watcher.wants(event));
         watcher.next = watcher.next.max(through + 1);
-        let bytes_max = if watcher.request.fragment {
-            REQUEST_BYTES_MAX
-        } else {
-            usize::MAX
-        };
-
-        while !events.is_empty() {
-            let rest = events.split_off(fitting(&events, bytes_max));
-            let (events, fragment) = (std::mem::replace(&mut events, rest), !events.is_empty());
-            self.responses
-                .send(WatchResponse {
-                    events,
-                    fragment,
-                    ..self.response(id, through)
-                })
-                .await?;
+        let count = fragments.len();
+        for (index, fields) in fragments.into_iter().enumerate() {
+            let head = WatchResponse {
+                fragment: index + 1 < count,
+                ..self.response(id, through)
+            };
+            self.responses.send_with(head, fields).await?;
         }
 
         Ok(())
@@ -334,6 +415,39 @@ impl Watcher {
             through: 0,
             wait_ms: WATCH_POLL_WAIT_MS,
             prev_kv: *prev_kv,
+            is_announced: false,
+        }
+    }
+
+    fn encode(
+        &self,
+        call: &TableCall,
+        (found, memory): (WatchEvents, ResponseMemory),
+    ) -> EncodedEvents {
+        let mut events = found.events;
+        events.retain(|event| self.wants(event));
+
+        let bytes_max = if self.request.fragment {
+            REQUEST_BYTES_MAX
+        } else {
+            usize::MAX
+        };
+        let sizes = fragment_sizes(&events, bytes_max);
+        let mut encoded = call.encode(
+            WatchResponse {
+                events,
+                ..WatchResponse::default()
+            },
+            memory,
+        );
+
+        EncodedEvents {
+            fragments: sizes
+                .into_iter()
+                .map(|bytes| encoded.split_to(bytes))
+                .collect(),
+            through: found.through,
+            compact_revision: found.compact_revision,
         }
     }
 
@@ -350,12 +464,31 @@ impl Watcher {
     }
 }
 
-/// Returns how many of the first events fit into `bytes_max`, but at least one.
-fn fitting(events: &[Event], bytes_max: usize) -> usize {
-    let mut bytes = 0;
-    let fits = |event: &&Event| {
-        bytes += event.encoded_len();
-        bytes <= bytes_max
-    };
-    events.iter().take_while(fits).count().max(1)
+/// Copies the parts of a request that a watch uses. The decoded keys would keep the whole message allocated.
+fn detached(request: WatchCreateRequest) -> WatchCreateRequest {
+    let known = [FilterType::Noput, FilterType::Nodelete].map(i32::from);
+    let filters = known
+        .into_iter()
+        .filter(|filter| request.filters.contains(filter))
+        .collect();
+    WatchCreateRequest {
+        key: Bytes::copy_from_slice(&request.key),
+        range_end: Bytes::copy_from_slice(&request.range_end),
+        filters,
+        ..request
+    }
+}
+
+/// Divides events into responses of up to `bytes_max`, or of one larger event. Returns their encoded sizes.
+fn fragment_sizes(events: &[Event], bytes_max: usize) -> Vec<usize> {
+    let mut sizes: Vec<usize> = Vec::new();
+    for length in events.iter().map(Event::encoded_len) {
+        // An event is preceded by one byte for its field number, and by its length.
+        let bytes = 1 + prost::length_delimiter_len(length) + length;
+        match sizes.last_mut() {
+            Some(size) if *size + bytes <= bytes_max => *size += bytes,
+            _ => sizes.push(bytes),
+        }
+    }
+    sizes
 }

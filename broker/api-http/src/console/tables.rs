@@ -148,9 +148,15 @@ async fn usage(
             let request = TableOperation::Usage(UsageRequest {
                 linearizable: false,
             });
-            let answer =
-                Box::pin(broker.tables.ask(partition.group, request, Some(deadline))).await;
-            let Ok(Outcome::Usage(it)) = answer else {
+            let account = broker.budgets.responses.account(None);
+            let answer = Box::pin(broker.tables.ask(
+                partition.group,
+                request,
+                Some(deadline),
+                &account,
+            ))
+            .await;
+            let Ok(Outcome::Usage(it)) = answer.map(|answer| answer.outcome) else {
                 return None;
             };
             (it.keys, it.bytes)
@@ -270,7 +276,8 @@ async fn run(
     reads: &[Vec<&[u8]>],
 ) -> Result<Vec<RedisReply>, HttpError> {
     let tables = &viewer.broker.tables;
-    let mut pipeline = Pipeline::default();
+    let budgets = &viewer.broker.budgets;
+    let mut pipeline = Pipeline::new(budgets, budgets.responses.account(None));
     let mut replies = Vec::new();
     let mut table = tables
         .redis_table(&query.name, None)
@@ -330,7 +337,9 @@ async fn ask(
             query.name
         ))
     })?;
-    let answer = Box::pin(broker.tables.ask(group, request, None)).await;
+    let account = broker.budgets.responses.account(None);
+    let answer = Box::pin(broker.tables.ask(group, request, None, &account)).await;
+    let answer = answer.map(|answer| answer.outcome);
 
     answer.map_err(|error| match error {
         TableError::Unavailable | TableError::OutcomeUnknown => unavailable(

@@ -33,15 +33,36 @@ impl Admission {
         let reservation = budget
             .reserve((!is_trusted).then_some(principal), bytes)
             .await;
-        let allowed = KAFKA_FRAME_TIMEOUT + Duration::from_millis(bytes.div_ceil(1024) as u64);
-        ReceiveMemory {
-            _reservation: reservation,
-            deadline: (!is_trusted).then(|| Instant::now() + allowed),
-        }
+        ReceiveMemory::new(reservation, (!is_trusted).then_some(bytes))
+    }
+
+    /// Does the same as [`Admission::reserve_memory`] if that needs no wait.
+    pub fn try_reserve_memory(
+        &self,
+        budget: &FairBudget,
+        principal: &Arc<str>,
+        bytes: usize,
+    ) -> Option<ReceiveMemory> {
+        let is_trusted = self.security.config.acls != AclMode::Enforce;
+        let reservation = budget.try_reserve((!is_trusted).then_some(principal), bytes)?;
+        Some(ReceiveMemory::new(
+            reservation,
+            (!is_trusted).then_some(bytes),
+        ))
     }
 }
 
 impl ReceiveMemory {
+    /// `timed_bytes` is the size of a request that must arrive at the minimum rate.
+    fn new(reservation: Reservation, timed_bytes: Option<usize>) -> Self {
+        let allowed =
+            |bytes: usize| KAFKA_FRAME_TIMEOUT + Duration::from_millis(bytes.div_ceil(1024) as u64);
+        Self {
+            _reservation: reservation,
+            deadline: timed_bytes.map(|bytes| Instant::now() + allowed(bytes)),
+        }
+    }
+
     /// Returns how long to wait for the next bytes of the request.
     pub fn read_timeout(&self) -> Duration {
         self.deadline

@@ -252,6 +252,14 @@ impl ResponseAccount {
         memory.try_grow_to(bytes).then_some(memory)
     }
 
+    /// Reserves `bytes` that may not be needed, if three quarters of the budget stay free.
+    pub fn try_reserve_spare(self: &Arc<Self>, bytes: usize) -> Option<ResponseMemory> {
+        let mut memory = self.empty();
+        let is_spare = || self.budget.used() + bytes <= self.budget.capacity / 4;
+        (memory.try_grow_in_allowance(bytes) || (is_spare() && memory.try_grow_to(bytes)))
+            .then_some(memory)
+    }
+
     /// Records that the socket accepted `bytes`, which shows that the client reads.
     pub fn count_sent(&self, bytes: usize) {
         self.sent.fetch_add(bytes, Ordering::Relaxed);

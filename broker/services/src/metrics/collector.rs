@@ -283,8 +283,14 @@ impl Metrics {
             ),
             (
                 "redis_replies",
-                &budgets.redis_replies,
+                &budgets.redis_replies.kibibytes,
                 limits::REDIS_REPLIES_KIBIBYTES << 10,
+                1024,
+            ),
+            (
+                "etcd_responses",
+                &budgets.etcd_responses.kibibytes,
+                limits::ETCD_RESPONSES_KIBIBYTES << 10,
                 1024,
             ),
             (
@@ -303,6 +309,7 @@ impl Metrics {
             ("grpc_messages", &budgets.grpc_messages),
             ("http_bodies", &budgets.http_bodies),
             ("redis_commands", &budgets.redis_commands),
+            ("etcd_watch_keys", &budgets.watch_keys),
         ] {
             found.budget(name, budget.used() as u64, budget.capacity() as u64);
         }

@@ -2,9 +2,10 @@
 //! Such a command is atomic within each region, but not across them.
 
 use super::Tables;
-use super::pipeline::{RedisTable, RegionScope, Route};
+use super::pipeline::{Place, RedisTable, RegionScope, ReplyMemory, Route};
 use bytes::Bytes;
 use raftline_proto::redis::Commands;
+use raftline_proto::resp::parse_integer;
 use raftline_proto::resp::reply::{Protocol, RedisReply, ReplyWriter, decode_replies};
 use raftline_proto::resp::request::{encode_command, split_command};
 use raftline_proto::resp::slots::SLOTS;
@@ -20,6 +21,7 @@ impl Tables {
         table: &mut Arc<RedisTable>,
         (encoded, route, protocol): (&[u8], Route, Protocol),
         scope: RegionScope<'_>,
+        memory: &ReplyMemory,
     ) -> Result<Bytes, String> {
         let mut arguments = Vec::new();
         split_command(encoded, &mut arguments);
@@ -53,9 +55,10 @@ impl Tables {
                     is_resp3: false,
                     needs_leader,
                     slots,
+                    reserved_bytes: 0,
                 };
                 let reply = self
-                    .ask_region(table, region.partition, commands)
+                    .ask_region(table, region.partition, commands, (memory, Place::First))
                     .await?
                     .replies;
 
@@ -71,28 +74,51 @@ impl Tables {
                     return Err("ERR the reply would exceed 64 MiB. Use SCAN instead".into());
                 }
 
-                replies.extend(decode_replies(&reply).into_iter().flatten());
+                replies.push(reply);
             }
 
             slot = region.slots.end;
         }
 
-        Ok(combine(&name, replies, protocol))
+        let combined = if name == b"keys" {
+            join_arrays(replies)
+        } else {
+            combine(&name, replies, protocol)
+        };
+        Ok(memory.shared.hold(combined, memory.account.empty()))
     }
 }
 
+/// Joins encoded arrays. Decoding their items would take several times their memory.
+fn join_arrays(mut arrays: Vec<Bytes>) -> Bytes {
+    let mut count = 0;
+    for array in &mut arrays {
+        let header_bytes = array
+            .iter()
+            .position(|byte| *byte == b'\n')
+            .map_or(0, |at| at + 1);
+        let header = array.split_to(header_bytes);
+        count += header
+            .trim_ascii_end()
+            .strip_prefix(b"*")
+            .and_then(parse_integer)
+            .unwrap_or(0);
+    }
+
+    arrays.insert(0, format!("*{count}\r\n").into());
+    arrays.concat().into()
+}
+
 /// Builds one reply from the replies of all regions.
-fn combine(name: &[u8], replies: Vec<RedisReply>, protocol: Protocol) -> Bytes {
+fn combine(name: &[u8], replies: Vec<Bytes>, protocol: Protocol) -> Bytes {
     let mut sum = 0;
     let mut keys = Vec::new();
     let mut out = ReplyWriter::new(protocol);
-    for reply in replies.into_iter().flat_map(|it| {
-        if let RedisReply::Array(items) = it {
-            items
-        } else {
-            vec![it]
-        }
-    }) {
+    for reply in replies
+        .iter()
+        .filter_map(|reply| decode_replies(reply))
+        .flatten()
+    {
         match reply {
             RedisReply::Integer(count) => sum += count,
             RedisReply::Bytes(key) => keys.push(key),
@@ -102,7 +128,6 @@ fn combine(name: &[u8], replies: Vec<RedisReply>, protocol: Protocol) -> Bytes {
 
     match name {
         b"dbsize" => out.integer(sum),
-        b"keys" => out.strings(keys.iter()),
         b"randomkey" => out.optional(keys.choose(&mut rand::rng()).map(Vec::as_slice)),
         b"scan" => {
             out.array(2);

@@ -1,8 +1,14 @@
 //! Executes a pipeline of Redis commands. The steps for one region travel in one request, so they share a commit or a
 //! read confirmation, and take effect in order. The requests for different regions run concurrently.
 
+use super::shared_responses::SharedResponses;
 use super::{OpenError, Tables};
-use crate::limits::{REDIS_HELD_REPLY_BYTES, TABLE_REQUEST_TIMEOUT};
+use crate::admission::response_memory::ResponseAccount;
+use crate::budgets::Budgets;
+use crate::limits::{
+    REDIS_HELD_REPLY_BYTES, REDIS_REQUEST_BYTES, TABLE_LARGE_GUESS_BYTES, TABLE_REQUEST_TIMEOUT,
+    TABLE_SMALL_GUESS_BYTES,
+};
 use bytes::Bytes;
 use futures_util::future::join_all;
 use raftline_proto::ids::PartitionIndex;
@@ -30,7 +36,6 @@ pub struct RedisTable {
 }
 
 /// The steps of one client that have not been answered, in order.
-#[derive(Default)]
 pub struct Pipeline {
     /// The protocol of the replies. It may change only while the pipeline is empty.
     pub protocol: Protocol,
@@ -38,6 +43,25 @@ pub struct Pipeline {
     steps: VecDeque<Step>,
     /// When to give up if the regions keep skipping all steps.
     stalled_until: Option<Monotonic>,
+    memory: ReplyMemory,
+    /// The bytes that executed steps have logged beyond their own size, and that no quota has counted yet.
+    amplified_bytes: usize,
+}
+
+/// The source of the memory for a client's replies.
+pub(super) struct ReplyMemory {
+    pub account: Arc<ResponseAccount>,
+    pub shared: Arc<SharedResponses>,
+    /// The expected size of a region's next answer, judged by the last.
+    guess: usize,
+}
+
+/// The place of a region's first step in the pipeline.
+#[derive(Clone, Copy)]
+pub(super) enum Place {
+    First,
+    /// The step must not wait for memory, because its reply could take the memory that an earlier step waits for.
+    Later,
 }
 
 /// The information that decides where a command or transaction is executed.
@@ -100,6 +124,28 @@ impl Route {
 }
 
 impl Pipeline {
+    /// Creates an empty pipeline. The replies of regions count against `account` or a shared pool until they are dropped.
+    pub fn new(budgets: &Budgets, account: Arc<ResponseAccount>) -> Self {
+        Self {
+            protocol: Protocol::default(),
+            encoded: Vec::new(),
+            steps: VecDeque::new(),
+            stalled_until: None,
+            memory: ReplyMemory {
+                account,
+                shared: Arc::clone(&budgets.redis_replies),
+                guess: TABLE_SMALL_GUESS_BYTES,
+            },
+            amplified_bytes: 0,
+        }
+    }
+
+    /// Returns the bytes that the steps since the last call have logged beyond their own size. `SETBIT`, for example,
+    /// logs the whole string.
+    pub fn take_amplified_bytes(&mut self) -> usize {
+        std::mem::take(&mut self.amplified_bytes)
+    }
+
     /// Adds a command or transaction, which is the concatenation of `parts`.
     pub fn push(&mut self, route: Route, parts: &[&[u8]]) {
         let start = self.encoded.len();
@@ -176,6 +222,10 @@ impl Pipeline {
                     steps.extend_from_slice(&self.encoded[range.clone()]);
                     *needs_leader |= route.needs_leader;
                     indexes.push(index);
+
+                    if steps.len() >= REDIS_REQUEST_BYTES {
+                        break;
+                    }
                 }
             }
         }
@@ -188,6 +238,7 @@ impl Pipeline {
                     is_resp3,
                     needs_leader,
                     slots: Some(slots_message(&region.slots)),
+                    reserved_bytes: 0,
                 },
                 indexes,
             )
@@ -201,7 +252,11 @@ impl Pipeline {
 
     /// Stores a region's answer. Returns the number of steps that it has answered.
     fn accept(&mut self, indexes: &[usize], answer: Result<Replies, &str>) -> usize {
-        let Replies { replies, ends } = match answer {
+        let Replies {
+            replies,
+            ends,
+            written_bytes,
+        } = match answer {
             Ok(replies) => replies,
             Err(text) => {
                 let reply = error_reply(text);
@@ -214,14 +269,27 @@ impl Pipeline {
 
         let mut start = 0;
         let mut answered = 0;
+        let mut amplified_bytes = usize::try_from(written_bytes).unwrap_or(0);
+        let is_partial = ends.len() < indexes.len();
         for (index, end) in indexes.iter().zip(ends) {
             if (start + 1..=replies.len()).contains(&(end as usize)) {
+                if let Step::Waiting(range, _) = &self.steps[*index] {
+                    amplified_bytes = amplified_bytes.saturating_sub(range.len());
+                }
+
                 self.steps[*index] = Step::Answered(replies.slice(start..end as usize));
                 start = end as usize;
                 answered += 1;
             }
         }
 
+        let guess = if is_partial {
+            usize::MAX
+        } else {
+            replies.len() * 2
+        };
+        self.memory.guess = guess.clamp(self.memory.guess, TABLE_LARGE_GUESS_BYTES);
+        self.amplified_bytes += amplified_bytes;
         answered
     }
 }
@@ -261,19 +329,31 @@ impl Tables {
         let answered = match pipeline.steps.front() {
             Some(Step::Waiting(range, route)) if route.concerns_all_keys && table.is_sharded => {
                 let command = (&pipeline.encoded[range.clone()], *route, pipeline.protocol);
-                let reply = Box::pin(self.ask_all_regions(table, command, scope)).await;
+                let reply =
+                    Box::pin(self.ask_all_regions(table, command, scope, &pipeline.memory)).await;
                 pipeline.steps[0] = Step::Answered(reply.unwrap_or_else(|text| error_reply(&text)));
                 1
             }
             _ => {
                 let table = &**table;
+                let memory = &pipeline.memory;
                 let asked = pipeline.requests(table).into_iter().map(
                     |(partition, (commands, indexes))| async move {
-                        (indexes, self.ask_region(table, partition, commands).await)
+                        let place = if indexes[0] == 0 {
+                            Place::First
+                        } else {
+                            Place::Later
+                        };
+                        (
+                            indexes,
+                            self.ask_region(table, partition, commands, (memory, place))
+                                .await,
+                        )
                     },
                 );
                 let answers = join_all(asked).await;
 
+                pipeline.memory.guess = TABLE_SMALL_GUESS_BYTES;
                 answers
                     .into_iter()
                     .map(|(indexes, answer)| pipeline.accept(&indexes, answer))
@@ -314,15 +394,24 @@ impl Tables {
         table: &RedisTable,
         partition: PartitionIndex,
         commands: Commands,
+        (memory, place): (&ReplyMemory, Place),
     ) -> Result<Replies, &'static str> {
         let group = table.partition(partition).group;
         let may_write = commands.needs_leader;
-        match self
-            .regions
-            .ask(group, Operation::Commands(commands), None, Duration::ZERO)
-            .await
-        {
-            Ok(Outcome::Replies(replies)) => Ok(replies),
+        let request = Operation::Commands(commands);
+        let guess = (&memory.account, memory.guess);
+        let answer = match place {
+            Place::First => self.regions.ask_reserved(group, request, None, guess).await,
+            Place::Later => self.regions.ask_with_guess(group, request, guess).await,
+        };
+
+        match answer {
+            Ok((Outcome::Replies(answer), reserved)) => Ok(Replies {
+                replies: memory.shared.hold(answer.replies, reserved),
+                ..answer
+            }),
+            Ok((Outcome::NeededBytes(_), _)) => Ok(Replies::default()),
+            Err(TableError::ResponseMemoryFull) => Err(NO_MEMORY),
             Err(TableError::DiskFull) => Err(
                 "MISCONF the command had no effect, because the disk is full on the broker that leads this \
                  key's partition. Run `raftline cluster health` to find that broker, and free some space",
@@ -375,5 +464,8 @@ const NO_LEADER: &str = "CLUSTERDOWN the command had no effect, because this key
 
 const SPLIT_STALLED: &str = "TRYAGAIN the command had no effect, because its hash slot is moving to a new \
      partition of the table. Try again. If this persists, run `raftline cluster health`";
+
+const NO_MEMORY: &str = "TRYAGAIN the command had no effect, because unread replies have used up the \
+     memory for its reply. Read the earlier replies, and try again";
 
 const ENCODED_BYTES_KEPT: usize = 16 << 10;

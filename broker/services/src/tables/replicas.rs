@@ -1,6 +1,8 @@
 //! Runs the local replicas of one kind of table, and delivers a request to a replica that can serve it.
 
-use crate::limits::TABLE_REQUEST_TIMEOUT;
+use crate::limits::{
+    FORWARDED_ANSWERS_BYTES, FORWARDED_MEMORY_WAIT, TABLE_REQUEST_TIMEOUT, TABLE_SMALL_GUESS_BYTES,
+};
 use crate::machines::Machines;
 use crate::machines::router::{Attempt, MachineRouter};
 use bytes::Bytes;
@@ -14,9 +16,11 @@ use raftline_proto::redis::{RegionReply, RegionRequest};
 use raftline_proto::table::{TableReply, TableRequest};
 use raftline_proto::time::Monotonic;
 use raftline_tables::redis::{self, Region};
-use raftline_tables::tables::{self, Table, TableError};
+use raftline_tables::tables::{self, BoundedOperation, Table, TableError};
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::Semaphore;
+use tokio_util::sync::CancellationToken;
 
 /// A table's state machine, with the encoding in which its requests are forwarded.
 pub(super) trait TableMachine:
@@ -36,55 +40,134 @@ pub(super) trait TableMachine:
     fn encode_request(request: Self::Request) -> Vec<u8>;
     fn decode_request(encoded: Bytes) -> Option<Self::Request>;
     fn encode_answer(answer: Self::Answer) -> Vec<u8>;
-    fn decode_answer(encoded: Bytes) -> Option<Self::Answer>;
+    /// Copies the answer, so that it does not keep the other replies of its message allocated.
+    fn decode_answer(encoded: &[u8]) -> Option<Self::Answer>;
+
+    /// Returns the memory that a request's sender has reserved for the answer, or 0 if it set no limit.
+    fn reserved_bytes(request: &Self::Request) -> u64;
+    fn with_reserved_bytes(request: Self::Request, bytes: u64) -> Self::Request;
+    /// Returns the size of an answer that was not built, because too little memory was reserved.
+    fn needed_bytes(outcome: &Self::Outcome) -> Option<u64>;
 }
 
-/// Implements [`TableMachine`] for a machine whose module and messages follow the same pattern.
-macro_rules! table_machine {
-    ($machine:ty, $module:ident, $call:ident, $request:ident, $reply:ident) => {
-        impl TableMachine for $machine {
-            type Outcome = $module::Outcome;
-            const CALL: CallKind = CallKind::$call;
+impl TableMachine for Table {
+    type Outcome = tables::Outcome;
+    const CALL: CallKind = CallKind::Table;
 
-            fn freshness(request: &Self::Request) -> Freshness {
-                $module::freshness(request)
-            }
+    fn freshness(request: &Self::Request) -> Freshness {
+        tables::freshness(&request.operation)
+    }
 
-            fn is_repeatable(request: &Self::Request) -> bool {
-                $module::is_repeatable(request)
-            }
+    fn is_repeatable(request: &Self::Request) -> bool {
+        tables::is_repeatable(&request.operation)
+    }
 
-            fn encode_request(request: Self::Request) -> Vec<u8> {
-                $request {
-                    operation: Some(request),
-                }
-                .encode_to_vec()
-            }
+    fn reserved_bytes(request: &Self::Request) -> u64 {
+        request.reserved_bytes.unwrap_or(0)
+    }
 
-            fn decode_request(encoded: Bytes) -> Option<Self::Request> {
-                $request::decode(encoded).ok()?.operation
-            }
-
-            fn encode_answer(answer: Self::Answer) -> Vec<u8> {
-                let outcome = answer.unwrap_or_else(|error| $module::Outcome::Error(error.into()));
-                $reply {
-                    outcome: Some(outcome),
-                }
-                .encode_to_vec()
-            }
-
-            fn decode_answer(encoded: Bytes) -> Option<Self::Answer> {
-                match $reply::decode(encoded).ok()?.outcome? {
-                    $module::Outcome::Error(code) => TableError::try_from(code).ok().map(Err),
-                    outcome => Some(Ok(outcome)),
-                }
-            }
+    fn with_reserved_bytes(request: Self::Request, bytes: u64) -> Self::Request {
+        BoundedOperation {
+            reserved_bytes: Some(bytes),
+            ..request
         }
-    };
+    }
+
+    fn needed_bytes(outcome: &Self::Outcome) -> Option<u64> {
+        match outcome {
+            tables::Outcome::NeededBytes(bytes) => Some(*bytes),
+            tables::Outcome::Poll(found) if found.needed_bytes > 0 => Some(found.needed_bytes),
+            _ => None,
+        }
+    }
+
+    fn encode_request(request: Self::Request) -> Vec<u8> {
+        TableRequest {
+            reserved_bytes: Self::reserved_bytes(&request),
+            operation: Some(request.operation),
+        }
+        .encode_to_vec()
+    }
+
+    fn decode_request(encoded: Bytes) -> Option<Self::Request> {
+        let request = TableRequest::decode(encoded).ok()?;
+        Some(BoundedOperation {
+            operation: request.operation?,
+            reserved_bytes: Some(request.reserved_bytes).filter(|bytes| *bytes > 0),
+        })
+    }
+
+    fn encode_answer(answer: Self::Answer) -> Vec<u8> {
+        let outcome = Some(answer.unwrap_or_else(|error| tables::Outcome::Error(error.into())));
+        TableReply { outcome }.encode_to_vec()
+    }
+
+    fn decode_answer(encoded: &[u8]) -> Option<Self::Answer> {
+        match TableReply::decode(encoded).ok()?.outcome? {
+            tables::Outcome::Error(code) => TableError::try_from(code).ok().map(Err),
+            outcome => Some(Ok(outcome)),
+        }
+    }
 }
 
-table_machine!(Table, tables, Table, TableRequest, TableReply);
-table_machine!(Region, redis, Redis, RegionRequest, RegionReply);
+impl TableMachine for Region {
+    type Outcome = redis::Outcome;
+    const CALL: CallKind = CallKind::Redis;
+
+    fn freshness(request: &Self::Request) -> Freshness {
+        redis::freshness(request)
+    }
+
+    fn is_repeatable(request: &Self::Request) -> bool {
+        redis::is_repeatable(request)
+    }
+
+    fn reserved_bytes(request: &Self::Request) -> u64 {
+        if let redis::Operation::Commands(commands) = request {
+            commands.reserved_bytes
+        } else {
+            0
+        }
+    }
+
+    fn with_reserved_bytes(mut request: Self::Request, bytes: u64) -> Self::Request {
+        if let redis::Operation::Commands(commands) = &mut request {
+            commands.reserved_bytes = bytes;
+        }
+        request
+    }
+
+    fn needed_bytes(outcome: &Self::Outcome) -> Option<u64> {
+        if let redis::Outcome::NeededBytes(bytes) = outcome {
+            Some(*bytes)
+        } else {
+            None
+        }
+    }
+
+    fn encode_request(request: Self::Request) -> Vec<u8> {
+        RegionRequest {
+            operation: Some(request),
+        }
+        .encode_to_vec()
+    }
+
+    fn decode_request(encoded: Bytes) -> Option<Self::Request> {
+        RegionRequest::decode(encoded).ok()?.operation
+    }
+
+    fn encode_answer(answer: Self::Answer) -> Vec<u8> {
+        let outcome = Some(answer.unwrap_or_else(|error| redis::Outcome::Error(error.into())));
+        RegionReply { outcome }.encode_to_vec()
+    }
+
+    fn decode_answer(encoded: &[u8]) -> Option<Self::Answer> {
+        match RegionReply::decode(encoded).ok()?.outcome? {
+            redis::Outcome::Error(code) => TableError::try_from(code).ok().map(Err),
+            outcome => Some(Ok(outcome)),
+        }
+    }
+}
 
 /// The state machines of one kind of table on this broker, and the route to those on other brokers.
 pub(super) struct TableReplicas<M: Machine> {
@@ -93,6 +176,10 @@ pub(super) struct TableReplicas<M: Machine> {
     pub view: Arc<NodeView>,
     pub clock: Clock,
     pub own: NodeId,
+    pub stop: CancellationToken,
+    /// The memory for answers to other brokers, in bytes. It is apart from the budget for responses, because two
+    /// brokers could otherwise each hold their own budget and wait for the other's.
+    pub forwarded_memory: Arc<Semaphore>,
 }
 
 impl<M: TableMachine> TableReplicas<M> {
@@ -112,21 +199,32 @@ impl<M: TableMachine> TableReplicas<M> {
     }
 
     /// Handles a request that another broker forwarded, and returns the encoded answer. Returns `None` if the request
-    /// did not reach a state machine. The request is queued before the returned future is polled.
+    /// did not reach a state machine.
     pub fn answer_forwarded(
         &self,
         group: GroupId,
         request: Bytes,
     ) -> impl Future<Output = Option<Bytes>> + use<M> {
-        let submitted = M::decode_request(request).and_then(|request| {
-            let freshness = M::freshness(&request);
-            self.machines.submit(group, request, freshness).ok()
-        });
+        let machines = Arc::clone(&self.machines);
+        let budget = Arc::clone(&self.forwarded_memory);
         async move {
-            Some(
-                M::encode_answer(submitted?.await.unwrap_or(Err(TableError::OutcomeUnknown)))
-                    .into(),
-            )
+            let request = M::decode_request(request)?;
+            let bytes = u32::try_from(M::reserved_bytes(&request)).ok()?;
+            let _memory = if bytes as usize > TABLE_SMALL_GUESS_BYTES {
+                let reserving = budget.acquire_many(bytes.min(FORWARDED_ANSWERS_BYTES));
+                Some(
+                    tokio::time::timeout(FORWARDED_MEMORY_WAIT, reserving)
+                        .await
+                        .ok()?
+                        .ok()?,
+                )
+            } else {
+                None
+            };
+
+            let freshness = M::freshness(&request);
+            let answer = machines.submit(group, request, freshness).ok()?.await;
+            Some(M::encode_answer(answer.unwrap_or(Err(TableError::OutcomeUnknown))).into())
         }
     }
 
@@ -201,7 +299,7 @@ impl<M: TableMachine> TableReplicas<M> {
             .await
             .map_err(unanswered)?;
 
-        M::decode_answer(answer).unwrap_or(Err(TableError::OutcomeUnknown))
+        M::decode_answer(&answer).unwrap_or(Err(TableError::OutcomeUnknown))
     }
 }
 

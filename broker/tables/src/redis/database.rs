@@ -6,7 +6,7 @@ use super::record::{Cause, CellChange, RegionSummary};
 use super::store::{Collection, RegionStore};
 use super::transfer::SplitRestart;
 use super::watches::Watches;
-use crate::tables::limits::CHANGE_BYTES_MAX;
+use crate::tables::limits::{CHANGE_BYTES_MAX, ENTRY_OVERHEAD_BYTES};
 use crate::tables::work::{WorkExceeded, WorkMeter};
 use alloc::borrow::Cow;
 use alloc::string::String;
@@ -343,6 +343,11 @@ impl Database {
 
     pub const fn pending_cost(&self) -> u64 {
         self.pending.cost
+    }
+
+    /// Returns the size of the names and values in the pending changes.
+    pub const fn pending_bytes(&self) -> u64 {
+        self.pending.cost - self.pending.changes.len() as u64 * ENTRY_OVERHEAD_BYTES
     }
 
     pub fn savepoint(&self) -> Savepoint {

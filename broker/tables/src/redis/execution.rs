@@ -6,7 +6,7 @@ use super::cell::{key_position, slot_of_cursor};
 use super::commands::{self, Access, CommandCall, CommandSpec, KeySpec};
 use super::database::Failure;
 use super::limits::{REPLY_BYTES_MAX, REQUEST_OUTPUT_BYTES, REQUEST_WORK};
-use super::{Region, slots_message};
+use super::{Outcome, Region, RegionAnswer, slots_message};
 use crate::tables::TableError;
 use alloc::vec::Vec;
 use raftline_proto::redis::{Commands, Replies};
@@ -40,10 +40,11 @@ type Invocation<'a> = (&'static CommandSpec, &'a [&'a [u8]]);
 
 impl Region {
     /// Executes steps until their output or work reaches its limit. Skips the steps whose slots this region does not own.
+    /// Stops before a step whose reply does not fit into the memory that the sender has reserved.
     ///
     /// # Errors
     /// `Unavailable` if nothing was executed, for example because a follower met a step that needs the leader.
-    pub(super) fn execute(&mut self, now: Now, request: &Commands) -> Result<Replies, TableError> {
+    pub(super) fn execute(&mut self, now: Now, request: &Commands) -> RegionAnswer {
         if request.needs_leader && self.delays_writes_for_copy(now) {
             return Err(TableError::Unavailable);
         }
@@ -54,7 +55,8 @@ impl Region {
         } else {
             Protocol::Resp2
         };
-        let mut out = ReplyWriter::bounded(protocol, REPLY_BYTES_MAX);
+        let mut out =
+            ReplyWriter::bounded(protocol, REPLY_BYTES_MAX).storing(reserved_bytes(request));
         let mut rest = &request.steps[..];
         let mut arguments = Vec::new();
         let mut ends = Vec::new();
@@ -66,6 +68,7 @@ impl Region {
             && let Some(after) = split_command(rest, &mut arguments)
         {
             rest = after;
+            let position = out.position();
             match invocation(&arguments) {
                 Some(start) if start.0.name == commands::EXEC.name => {
                     let queued = split_transaction(&mut rest);
@@ -83,13 +86,26 @@ impl Region {
                 None => out.error(OTHER_VERSION),
             }
 
+            if out.position() > reserved_bytes(request) {
+                if position == 0 {
+                    return Ok(Outcome::NeededBytes(out.position() as u64));
+                }
+                out.truncate(position);
+                break;
+            }
+
             ends.push(u32::try_from(out.position()).unwrap_or(u32::MAX));
         }
 
-        Ok(Replies {
-            replies: out.into_bytes().into(),
+        // A reply that waits for its client must not hold more memory than its length.
+        let mut replies = out.into_bytes();
+        replies.shrink_to_fit();
+
+        Ok(Outcome::Replies(Replies {
+            replies: replies.into(),
             ends,
-        })
+            written_bytes: self.db.pending_bytes(),
+        }))
     }
 
     fn run_step(
@@ -117,6 +133,7 @@ impl Region {
         };
 
         match done.and_then(|()| self.check_size(bytes_before, out)) {
+            Ok(()) if out.position() > reserved_bytes(request) => self.db.undo(savepoint),
             Ok(()) => self.db.notify_watches(&savepoint),
             Err(failure) => {
                 self.db.undo(savepoint);
@@ -251,6 +268,13 @@ impl Region {
             return Ok(());
         }))
     }
+}
+
+fn reserved_bytes(request: &Commands) -> usize {
+    usize::try_from(request.reserved_bytes)
+        .ok()
+        .filter(|bytes| *bytes > 0)
+        .unwrap_or(usize::MAX)
 }
 
 fn invocation<'a>(arguments: &'a [&'a [u8]]) -> Option<Invocation<'a>> {

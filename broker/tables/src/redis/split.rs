@@ -41,7 +41,10 @@ impl SplitStep {
                 Phase::Clearing => Self::Wait,
                 Phase::Complete => Self::Commit,
             },
-            Outcome::Replies(_) | Outcome::Usage(_) | Outcome::Error(_) => Self::Wait,
+            Outcome::Replies(_)
+            | Outcome::Usage(_)
+            | Outcome::NeededBytes(_)
+            | Outcome::Error(_) => Self::Wait,
         }
     }
 }

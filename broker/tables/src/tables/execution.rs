@@ -2,7 +2,7 @@
 
 use super::entry::{Entry, Stamps};
 use super::limits::{CHANGE_BYTES_MAX, LEASE_KEY_BYTES_MAX};
-use super::ranges::{self, KeyRange, ResponseBudget};
+use super::ranges::{self, KeyRange, ResponseSize};
 use super::record::{Summary, TableRecord, Update};
 use super::store::TableStore;
 use super::{Operation, Outcome, TableAnswer, TableError};
@@ -16,7 +16,7 @@ use raftline_proto::etcdserverpb::{
     RangeResponse, ResponseHeader, ResponseOp, TxnRequest, TxnResponse,
 };
 
-/// A request in progress. If it fails, the caller must undo its changes.
+/// A request in progress. If it fails or needs more memory, the caller must undo its changes.
 pub(super) struct Execution<'a> {
     store: &'a mut TableStore,
     /// The table's counters before the request.
@@ -25,7 +25,9 @@ pub(super) struct Execution<'a> {
     pub records: Vec<TableRecord>,
     /// The cost of those records.
     pub bytes: u64,
-    budget: ResponseBudget,
+    /// The size of the logged keys and values that came from the store instead of the request.
+    pub unsent_bytes: usize,
+    size: ResponseSize,
 }
 
 /// Returns a response header with only the revision. The API fills in the other fields.
@@ -38,18 +40,31 @@ pub(super) fn header(revision: i64) -> Option<ResponseHeader> {
 
 impl<'a> Execution<'a> {
     /// Starts a request at the committed summary if it only reads, and otherwise at the latest planned one.
-    pub const fn new(store: &'a mut TableStore, before: Summary) -> Self {
+    pub const fn new(
+        store: &'a mut TableStore,
+        before: Summary,
+        reserved_bytes: Option<u64>,
+    ) -> Self {
         Self {
             store,
             before,
             records: Vec::new(),
             bytes: 0,
-            budget: ResponseBudget::new(),
+            size: ResponseSize::new(reserved_bytes),
+            unsent_bytes: 0,
         }
     }
 
     /// Runs a request that concerns keys only.
     pub fn run(&mut self, request: &Operation) -> TableAnswer {
+        let outcome = self.evaluate(request)?;
+        Ok(self
+            .size
+            .needed_bytes()
+            .map_or(outcome, Outcome::NeededBytes))
+    }
+
+    fn evaluate(&mut self, request: &Operation) -> TableAnswer {
         match request {
             Operation::Range(range) => {
                 self.check_revision(range.revision.max(0))?;
@@ -87,6 +102,7 @@ impl<'a> Execution<'a> {
     }
 
     pub fn delete(&mut self, key: &[u8]) -> Result<(), TableError> {
+        self.unsent_bytes += key.len();
         self.change(Entry::deletion(key, self.before.revision + 1))
     }
 
@@ -117,7 +133,7 @@ impl<'a> Execution<'a> {
         } else {
             self.revision()
         };
-        let response = ranges::read(self.store, request, revision, &mut self.budget)?;
+        let response = ranges::read(self.store, request, revision, &mut self.size)?;
         Ok(RangeResponse {
             header: header(self.revision()),
             ..response
@@ -159,6 +175,7 @@ impl<'a> Execution<'a> {
         let value = old
             .filter(|_| put.ignore_value)
             .map_or(&*put.value, Entry::value);
+        self.unsent_bytes += value.len() - put.value.len();
         let entry = Entry::new(
             &put.key,
             value,
@@ -172,8 +189,9 @@ impl<'a> Execution<'a> {
 
         let prev_kv = old
             .filter(|_| put.prev_kv)
-            .map(|old| self.budget.take(old))
-            .transpose()?;
+            .map(|old| self.size.take(old))
+            .transpose()?
+            .flatten();
         self.change(entry)?;
 
         if lease != 0 && self.store.lease_key_bytes(lease) > LEASE_KEY_BYTES_MAX {
@@ -207,7 +225,7 @@ impl<'a> Execution<'a> {
 
         let returned = doomed.iter().filter(|_| delete.prev_kv);
         let prev_kvs = returned
-            .map(|entry| self.budget.take(entry))
+            .filter_map(|entry| self.size.take(entry).transpose())
             .collect::<Result<_, _>>()?;
         doomed
             .iter()

@@ -3,13 +3,14 @@
 use super::execution::{Execution, header};
 use super::lease_clock::LeaseClock;
 use super::limits::{
-    CHECKPOINT_INTERVAL, ENTRY_OVERHEAD_BYTES, EXPIRIES_AT_ONCE, EXPIRY_RETRY, HELD_ANSWERS_MAX,
-    PLANNED_BYTES_MAX, TTL_MIN,
+    AMPLIFIED_BYTES_MIN, CHECKPOINT_INTERVAL, ENTRY_OVERHEAD_BYTES, EXPIRIES_AT_ONCE, EXPIRY_RETRY,
+    HELD_ANSWERS_MAX, PLANNED_BYTES_MAX, TTL_MIN,
 };
 use super::memory::MemoryShare;
 use super::record::{LeaseTerms, TableRecord, Update};
 use super::store::{TableStore, hash};
 use super::{Operation, Outcome, TableAnswer, TableError, TableOutputs};
+use alloc::boxed::Box;
 use alloc::collections::VecDeque;
 use alloc::vec;
 use alloc::vec::Vec;
@@ -19,6 +20,7 @@ use raftline_proto::etcdserverpb::{
     LeaseRevokeResponse, LeaseStatus, LeaseTimeToLiveResponse,
 };
 use raftline_proto::ids::Term;
+use raftline_proto::table::{AmplifiedWrite, TableReply};
 use raftline_proto::time::{Monotonic, Now};
 use raftline_shard::limits::RECOVERY_TERMS;
 use raftline_shard::types::RequestId;
@@ -166,7 +168,7 @@ pub(super) struct Planner<'a> {
 }
 
 impl Planner<'_> {
-    pub fn handle(&mut self, id: RequestId, request: &Operation) {
+    pub fn handle(&mut self, id: RequestId, request: &Operation, reserved_bytes: Option<u64>) {
         if self.leader.held.len() >= HELD_ANSWERS_MAX
             || self.leader.planned_bytes >= PLANNED_BYTES_MAX
         {
@@ -179,7 +181,7 @@ impl Planner<'_> {
 
         self.claim_lineage();
         let before = self.leader.planned.len();
-        let answer = self.answer(request);
+        let answer = self.answer(request, reserved_bytes);
         let planned = self.leader.planned.len();
         let after = self.leader.committed + planned as u64;
         let is_change = planned > before;
@@ -237,10 +239,21 @@ impl Planner<'_> {
         }
     }
 
-    fn answer(&mut self, request: &Operation) -> TableAnswer {
+    fn answer(&mut self, request: &Operation, reserved_bytes: Option<u64>) -> TableAnswer {
         let now = self.now.monotonic;
         let revision = self.store.head.revision;
+        let exceeds = |bytes| reserved_bytes.is_some_and(|reserved| bytes > reserved);
+        let lease_list_bytes = self.store.leases().len() as u64 * LISTED_LEASE_BYTES;
+
         match request {
+            Operation::TimeToLive(query)
+                if query.keys && exceeds(self.store.lease_key_bytes(query.id)) =>
+            {
+                Ok(Outcome::NeededBytes(self.store.lease_key_bytes(query.id)))
+            }
+            Operation::Leases(_) if exceeds(lease_list_bytes) => {
+                Ok(Outcome::NeededBytes(lease_list_bytes))
+            }
             Operation::Grant(grant) => self.grant(grant.id, grant.ttl.max(TTL_MIN)),
             Operation::Revoke(revoke) => {
                 self.revoke(revoke.id)?;
@@ -300,18 +313,22 @@ impl Planner<'_> {
             | Operation::DeleteRange(_)
             | Operation::Txn(_)
             | Operation::Poll(_)
-            | Operation::Usage(_) => self.change_keys(request),
+            | Operation::Usage(_) => self.change_keys(request, reserved_bytes),
         }
     }
 
-    fn change_keys(&mut self, request: &Operation) -> TableAnswer {
+    fn change_keys(&mut self, request: &Operation, reserved_bytes: Option<u64>) -> TableAnswer {
         let before = self.store.head;
         let bytes_before = self.store.bytes();
-        let mut execution = Execution::new(self.store, before);
+        let mut execution = Execution::new(self.store, before, reserved_bytes);
         let answer = execution.run(request);
         let revision = execution.revision();
         let records = execution.records;
         let cost = execution.bytes;
+        let written_bytes = cost.saturating_sub(records.len() as u64 * ENTRY_OVERHEAD_BYTES);
+        let is_amplified =
+            reserved_bytes.is_some() && execution.unsent_bytes >= AMPLIFIED_BYTES_MIN;
+
         let grows = self.store.bytes() > bytes_before;
         let answer = answer.and_then(|outcome| {
             if grows {
@@ -321,14 +338,26 @@ impl Planner<'_> {
             }
         });
 
-        if answer.is_err() {
+        if matches!(answer, Err(_) | Ok(Outcome::NeededBytes(_))) {
             self.store.undo_keys(before.revision);
-        } else if !records.is_empty() {
+            return answer;
+        }
+
+        if !records.is_empty() {
             self.store.head.revision = revision;
             self.append(records, cost);
         }
+        if !is_amplified {
+            return answer;
+        }
 
-        answer
+        let reply = Some(Box::new(TableReply {
+            outcome: Some(answer?),
+        }));
+        Ok(Outcome::Amplified(Box::new(AmplifiedWrite {
+            written_bytes,
+            reply,
+        })))
     }
 
     /// Checks that the table's contents and `more` bytes fit its quota and the broker's memory.
@@ -397,7 +426,7 @@ impl Planner<'_> {
 
         let keys: Vec<_> = self.store.lease_keys(id).cloned().collect();
         let before = self.store.head;
-        let mut execution = Execution::new(self.store, before);
+        let mut execution = Execution::new(self.store, before, None);
         keys.iter()
             .try_for_each(|entry| execution.delete(entry.key()))
             .expect("a lease's keys fit one change");
@@ -448,3 +477,6 @@ impl Planner<'_> {
 fn is_long(terms: &LeaseTerms) -> bool {
     terms.ttl.unsigned_abs() > CHECKPOINT_INTERVAL.as_secs()
 }
+
+/// The largest encoded size of one lease in the list of all leases.
+const LISTED_LEASE_BYTES: u64 = 13;

@@ -55,6 +55,21 @@ pub const EXPIRIES_AT_ONCE: usize = 500;
 /// The most polls that wait for a change on one replica.
 pub const POLLS_MAX: usize = 200_000;
 
+/// The most bytes of keys in the polls that wait on one replica. Polls with up to [`SHORT_POLL_KEY_BYTES`] are exempt.
+pub const POLL_KEY_BYTES_MAX: usize = 64 << 20;
+
+/// The size of a watch's key and range end together, up to which only the number of watches is limited.
+pub const SHORT_POLL_KEY_BYTES: usize = 1024;
+
+/// The memory of an event in an answer, beyond the cost of its entries.
+pub const EVENT_OVERHEAD_BYTES: u64 = 160;
+
+/// How long announced events are kept for their watches after the last use, even if the history has dropped them.
+pub const ANNOUNCED_EVENTS_TIME: Duration = Duration::from_secs(10);
+
+/// A write that logs this many bytes from the store reports its size, which counts against the client's quota.
+pub const AMPLIFIED_BYTES_MIN: usize = 1024;
+
 /// The size at which a poll's answer ends after the current revision.
 pub const POLL_BYTES: u64 = 1 << 20;
 

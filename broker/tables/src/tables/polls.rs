@@ -1,34 +1,44 @@
-//! Answers watch polls from the history, and keeps those that have no events yet until a matching key changes.
+//! Keeps the watch polls that have no events yet until a matching key changes.
 
-use super::limits::{POLL_BYTES, POLL_CHANGES_MAX, POLLS_MAX, RESPONSE_BYTES_MAX};
-use super::ranges::KeyRange;
-use super::store::{Change, TableStore};
-use super::{Outcome, TableAnswer, TableError, TableOutputs};
-use alloc::collections::{BTreeMap, BTreeSet};
+use super::events::{ChangeBatch, EventQuery};
+use super::limits::{ANNOUNCED_EVENTS_TIME, POLL_KEY_BYTES_MAX, POLLS_MAX, SHORT_POLL_KEY_BYTES};
+use super::range_index::RangeIndex;
+use super::store::TableStore;
+use super::{Outcome, TableError, TableOutputs};
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
-use bytes::Bytes;
 use core::time::Duration;
 use raftline_machines::machine::{Integrity, Output};
-use raftline_proto::mvccpb::Event;
-use raftline_proto::mvccpb::event::EventType;
 use raftline_proto::table::{WatchEvents, WatchPoll};
 use raftline_proto::time::Monotonic;
 use raftline_shard::types::RequestId;
 
 /// The polls that wait for a change.
 ///
-/// Invariant: no waiting poll matches a change from its first revision through `seen`.
+/// Invariants: no waiting poll matches a change from its first revision through `seen`. Each waiting poll is either in
+/// `by_range` or in `by_revision`.
 #[derive(Debug, Default)]
 pub(super) struct Polls {
-    waiting: BTreeMap<RequestId, (WatchPoll, Monotonic)>,
+    waiting: BTreeMap<RequestId, WaitingPoll>,
     by_deadline: BTreeSet<(Monotonic, RequestId)>,
-    /// The polls of single keys.
-    by_key: BTreeMap<Bytes, BTreeSet<RequestId>>,
-    /// The polls of ranges, by the start and the end of the range.
-    by_range: BTreeMap<(Bytes, Bytes), BTreeSet<RequestId>>,
+    by_range: RangeIndex,
+    /// The polls that start at a later revision than the next one.
+    by_revision: BTreeSet<(i64, RequestId)>,
+    long_key_bytes: usize,
+    /// The batches with announced events, oldest first, each with the time at which it is dropped. Without them, a
+    /// watch that is up to date would lose a revision that is larger than the history, or is compacted at once.
+    announced: VecDeque<(ChangeBatch, Monotonic)>,
+    announced_bytes: u64,
     seen: i64,
     /// True if the state was cleared since the last wake-up.
     is_interrupted: bool,
+}
+
+#[derive(Debug)]
+struct WaitingPoll {
+    poll: WatchPoll,
+    reserved_bytes: Option<u64>,
+    deadline: Monotonic,
 }
 
 impl Polls {
@@ -37,7 +47,9 @@ impl Polls {
     }
 
     pub fn deadline(&self) -> Option<Monotonic> {
-        self.by_deadline.first().map(|(deadline, _)| *deadline)
+        let of_polls = self.by_deadline.first().map(|(deadline, _)| *deadline);
+        let of_batches = self.announced.front().map(|(_, deadline)| *deadline);
+        of_polls.into_iter().chain(of_batches).min()
     }
 
     /// Makes the next [`Polls::wake`] fail all polls, so that they are repeated at another replica.
@@ -49,53 +61,66 @@ impl Polls {
         &mut self,
         now: Monotonic,
         (id, poll): (RequestId, WatchPoll),
+        reserved_bytes: Option<u64>,
         store: &TableStore,
         outputs: &mut TableOutputs,
     ) {
-        let found = events(store, &poll, poll.from);
+        let query = EventQuery {
+            store,
+            poll: &poll,
+            from: poll.from,
+            reserved_bytes,
+        };
+        let found = match self.announced_batch(now, &poll) {
+            Some(batch) => query.in_batch(batch),
+            None => query.in_history(),
+        };
+
         let is_idle = found.events.is_empty()
             && found.compact_revision == 0
             && found.through == found.revision;
-
         if !is_idle || poll.wait_ms == 0 {
-            outputs.push(Output::Respond {
-                request: id,
-                answer: Ok(Outcome::Poll(found)),
-            });
-        } else if self.waiting.len() >= POLLS_MAX {
-            outputs.push(Output::Respond {
-                request: id,
-                answer: Err(TableError::Unavailable),
-            });
-        } else {
-            let deadline = now + Duration::from_millis(poll.wait_ms.into());
-            self.by_deadline.insert((deadline, id));
-            match poll.range_end.is_empty() {
-                true => self.by_key.entry(poll.key.clone()).or_default().insert(id),
-                false => self
-                    .by_range
-                    .entry((poll.key.clone(), poll.range_end.clone()))
-                    .or_default()
-                    .insert(id),
-            };
-
-            self.waiting.insert(id, (poll, deadline));
+            return respond(id, Some(found), outputs);
         }
+
+        let long_key_bytes = self.long_key_bytes + long_key_bytes(&poll);
+        if self.waiting.len() >= POLLS_MAX || long_key_bytes > POLL_KEY_BYTES_MAX {
+            return respond(id, None, outputs);
+        }
+
+        if poll.from > store.committed.revision + 1 {
+            self.by_revision.insert((poll.from, id));
+        } else {
+            self.by_range.insert(id, &poll);
+        }
+
+        let deadline = now + Duration::from_millis(poll.wait_ms.into());
+        self.long_key_bytes = long_key_bytes;
+        self.by_deadline.insert((deadline, id));
+        self.waiting.insert(
+            id,
+            WaitingPoll {
+                poll,
+                reserved_bytes,
+                deadline,
+            },
+        );
     }
 
     /// Answers the polls that match a change since the last call.
     pub fn wake(&mut self, store: &TableStore, outputs: &mut TableOutputs) {
         let is_usable =
             !core::mem::take(&mut self.is_interrupted) && store.integrity() == Integrity::Exact;
-        let woken = if is_usable && store.history_from() <= self.seen + 1 {
-            self.matching(store)
+        if is_usable && store.history_from() <= self.seen + 1 {
+            self.wake_matching(store, outputs);
         } else {
-            self.waiting.keys().copied().collect()
-        };
-
-        for id in woken {
-            self.finish(id, is_usable.then_some(store), outputs);
+            self.announced.clear();
+            self.announced_bytes = 0;
+            while let Some(id) = self.waiting.keys().next().copied() {
+                self.finish(id, is_usable.then_some(store), outputs);
+            }
         }
+
         self.seen = store.committed.revision;
     }
 
@@ -109,145 +134,126 @@ impl Polls {
         {
             self.finish(id, Some(store), outputs);
         }
+
+        while let Some((batch, _)) = self
+            .announced
+            .pop_front_if(|(_, deadline)| *deadline <= now)
+        {
+            self.announced_bytes -= batch.bytes;
+        }
     }
 
-    fn matching(&self, store: &TableStore) -> BTreeSet<RequestId> {
-        if self.waiting.is_empty() {
-            return BTreeSet::new();
+    /// Drops each announced batch that more than `bytes_max` of later ones follow.
+    pub fn trim_announced(&mut self, bytes_max: u64) {
+        while let Some((batch, _)) = self
+            .announced
+            .pop_front_if(|(batch, _)| self.announced_bytes - batch.bytes > bytes_max)
+        {
+            self.announced_bytes -= batch.bytes;
+        }
+    }
+
+    /// Returns the batch whose events a poll fetches, and keeps the batch for the other watches.
+    fn announced_batch(&mut self, now: Monotonic, poll: &WatchPoll) -> Option<&ChangeBatch> {
+        let index = self
+            .announced
+            .partition_point(|(batch, _)| batch.through < poll.from);
+        let (batch, deadline) = self
+            .announced
+            .get_mut(index)
+            .filter(|(batch, _)| poll.is_announced && batch.first <= poll.from)?;
+        *deadline = now + ANNOUNCED_EVENTS_TIME;
+        Some(batch)
+    }
+
+    fn wake_matching(&mut self, store: &TableStore, outputs: &mut TableOutputs) {
+        let woken = self.take_matching(store);
+        if woken.is_empty() {
+            return;
         }
 
-        let changed: BTreeSet<&[u8]> = store
-            .changes_from(self.seen + 1)
-            .map(|change| change.new.key())
-            .collect();
-        let of_keys = changed.iter().filter_map(|key| self.by_key.get(*key));
-        let of_ranges = self.by_range.iter().filter(|((key, end), _)| {
-            changed
-                .range::<[u8], _>(KeyRange { key, end }.bounds())
-                .next()
-                .is_some()
-        });
+        let batch = ChangeBatch::new(store, self.seen + 1);
+        let mut kept_until = None;
+        for (id, waiting) in woken {
+            let found = waiting.query(store, self.seen).in_batch(&batch);
+            if found.needed_bytes > 0 {
+                kept_until = kept_until.max(Some(waiting.deadline + ANNOUNCED_EVENTS_TIME));
+            }
+            respond(id, Some(found), outputs);
+        }
 
-        let is_due = |id: &RequestId| self.waiting[id].0.from <= store.committed.revision;
-        of_keys
-            .chain(of_ranges.map(|(_, ids)| ids))
-            .flatten()
-            .copied()
-            .filter(is_due)
-            .collect()
+        if let Some(deadline) = kept_until {
+            self.announced_bytes += batch.bytes;
+            self.announced.push_back((batch, deadline));
+        }
+    }
+
+    /// Removes each poll at its first matching change, so that later changes do not find it again.
+    fn take_matching(&mut self, store: &TableStore) -> Vec<(RequestId, WaitingPoll)> {
+        let mut woken = Vec::new();
+        let mut ids = Vec::new();
+        for change in store.changes_from(self.seen + 1) {
+            if self.waiting.is_empty() {
+                break;
+            }
+
+            while let Some((_, id)) = self
+                .by_revision
+                .first()
+                .copied()
+                .filter(|(from, _)| *from <= change.new.revision())
+            {
+                self.by_revision.pop_first();
+                self.by_range.insert(id, &self.waiting[&id].poll);
+            }
+
+            self.by_range.find(change.new.key(), &store.work, &mut ids);
+            for id in ids.drain(..) {
+                woken.push((id, self.take(id)));
+            }
+        }
+
+        woken
     }
 
     /// Answers a waiting poll from `store`, or fails it if there is no usable store.
     fn finish(&mut self, id: RequestId, store: Option<&TableStore>, outputs: &mut TableOutputs) {
-        let Some((poll, deadline)) = self.waiting.remove(&id) else {
-            return;
-        };
+        let waiting = self.take(id);
+        let found = store.map(|store| waiting.query(store, self.seen).in_history());
+        respond(id, found, outputs);
+    }
 
-        self.by_deadline.remove(&(deadline, id));
-        match poll.range_end.is_empty() {
-            true => unlist(&mut self.by_key, &poll.key, id),
-            false => unlist(
-                &mut self.by_range,
-                &(poll.key.clone(), poll.range_end.clone()),
-                id,
-            ),
+    fn take(&mut self, id: RequestId) -> WaitingPoll {
+        let waiting = self
+            .waiting
+            .remove(&id)
+            .expect("the indexes hold only waiting polls");
+        self.long_key_bytes -= long_key_bytes(&waiting.poll);
+        self.by_deadline.remove(&(waiting.deadline, id));
+        if !self.by_revision.remove(&(waiting.poll.from, id)) {
+            self.by_range.remove(id, &waiting.poll);
         }
-
-        let found = store.map(|store| events(store, &poll, poll.from.max(self.seen + 1)));
-        let answer: TableAnswer = found.map(Outcome::Poll).ok_or(TableError::Unavailable);
-        outputs.push(Output::Respond {
-            request: id,
-            answer,
-        });
+        waiting
     }
 }
 
-fn unlist<K: Ord>(index: &mut BTreeMap<K, BTreeSet<RequestId>>, key: &K, id: RequestId) {
-    if index
-        .get_mut(key)
-        .is_some_and(|ids| ids.remove(&id) && ids.is_empty())
-    {
-        index.remove(key);
+impl WaitingPoll {
+    fn query<'a>(&'a self, store: &'a TableStore, seen: i64) -> EventQuery<'a> {
+        EventQuery {
+            store,
+            poll: &self.poll,
+            from: self.poll.from.max(seen + 1),
+            reserved_bytes: self.reserved_bytes,
+        }
     }
 }
 
-/// Collects a poll's events from revision `from` on. The answer always ends with a whole revision.
-fn events(store: &TableStore, poll: &WatchPoll, from: i64) -> WatchEvents {
-    let revision = store.committed.revision;
-    let compacted = |compact_revision| WatchEvents {
-        events: Vec::new(),
-        through: 0,
-        revision,
-        compact_revision,
-    };
-    if from < store.history_from() {
-        return compacted(store.history_from());
-    }
+fn long_key_bytes(poll: &WatchPoll) -> usize {
+    (poll.key.len() + poll.range_end.len()).saturating_sub(SHORT_POLL_KEY_BYTES)
+}
 
-    let range = KeyRange {
-        key: &poll.key,
-        end: &poll.range_end,
-    };
-    let mut through = if poll.through > 0 {
-        poll.through.min(revision)
-    } else {
-        revision
-    };
-
-    let mut events = Vec::new();
-    let mut bytes = 0;
-    let mut replaced = BTreeMap::new();
-    for (Change { new, old }, scanned) in store.changes_from(from).zip(1..) {
-        if new.revision() > through {
-            break;
-        }
-
-        if range.contains(new.key()) {
-            // As in etcd, the version before the compacted revision is no longer returned.
-            let has_old = poll.prev_kv
-                && new.revision() > store.history_from().min(store.committed.compacted);
-
-            // A transaction can change a key twice. Its events carry the version from before the transaction,
-            // unless they create the key.
-            let first_old = || {
-                *replaced
-                    .entry((new.revision(), new.key()))
-                    .or_insert(old.as_ref())
-            };
-            let old = has_old
-                .then(first_old)
-                .flatten()
-                .filter(|_| new.stamps().version != 1);
-
-            bytes += new.cost() + old.map_or(0, |old| old.cost());
-            if bytes > RESPONSE_BYTES_MAX {
-                return compacted(new.revision() + 1);
-            }
-
-            let kind = if new.is_deletion() {
-                EventType::Delete
-            } else {
-                EventType::Put
-            };
-            let kv = Some(new.to_message());
-            let prev_kv = old.map(|old| old.to_message());
-
-            events.push(Event {
-                r#type: kind.into(),
-                kv,
-                prev_kv,
-            });
-        }
-
-        if bytes >= POLL_BYTES || scanned >= POLL_CHANGES_MAX {
-            through = new.revision();
-        }
-    }
-
-    WatchEvents {
-        events,
-        through,
-        revision,
-        compact_revision: 0,
-    }
+/// Answers a poll. Without events, the poll fails and is repeated.
+fn respond(request: RequestId, found: Option<WatchEvents>, outputs: &mut TableOutputs) {
+    let answer = found.map(Outcome::Poll).ok_or(TableError::Unavailable);
+    outputs.push(Output::Respond { request, answer });
 }

@@ -35,26 +35,38 @@ impl<'a> KeyRange<'a> {
     }
 }
 
-/// The bytes that a response may still grow by.
+/// The size of a response so far. Entries beyond the reserved memory are only measured.
 #[derive(Debug)]
-pub(super) struct ResponseBudget(u64);
+pub(super) struct ResponseSize {
+    bytes: u64,
+    reserved_bytes: Option<u64>,
+}
 
-impl ResponseBudget {
-    pub const fn new() -> Self {
-        Self(RESPONSE_BYTES_MAX)
+impl ResponseSize {
+    pub const fn new(reserved_bytes: Option<u64>) -> Self {
+        Self {
+            bytes: 0,
+            reserved_bytes,
+        }
     }
 
-    /// Converts an entry for the response, with its value.
-    pub fn take(&mut self, entry: &Entry) -> Result<KeyValue, TableError> {
-        self.spend(entry.cost()).map(|()| entry.to_message())
+    /// Returns the size if it exceeds the reserved memory. The response is then incomplete.
+    pub fn needed_bytes(&self) -> Option<u64> {
+        (self.bytes > self.reserved_bytes?).then_some(self.bytes)
     }
 
-    fn spend(&mut self, bytes: u64) -> Result<(), TableError> {
-        self.0 = self
-            .0
-            .checked_sub(bytes)
-            .ok_or(TableError::ResponseTooLarge)?;
-        Ok(())
+    /// Counts an entry with its value, and converts it if it fits.
+    pub fn take(&mut self, entry: &Entry) -> Result<Option<KeyValue>, TableError> {
+        Ok(self.add(entry.cost())?.then(|| entry.to_message()))
+    }
+
+    /// Counts bytes, and returns whether they fit.
+    fn add(&mut self, bytes: u64) -> Result<bool, TableError> {
+        self.bytes += bytes;
+        if self.bytes > RESPONSE_BYTES_MAX {
+            return Err(TableError::ResponseTooLarge);
+        }
+        Ok(self.needed_bytes().is_none())
     }
 }
 
@@ -63,7 +75,7 @@ pub(super) fn read(
     store: &TableStore,
     request: &RangeRequest,
     revision: i64,
-    budget: &mut ResponseBudget,
+    size: &mut ResponseSize,
 ) -> Result<RangeResponse, TableError> {
     let mut entries = store.entries(
         KeyRange {
@@ -117,10 +129,12 @@ pub(super) fn read(
 
     let convert = |entry: &Entry| {
         if !request.keys_only {
-            return budget.take(entry);
+            return size.take(entry);
         }
 
-        budget.spend(entry.key_cost())?;
+        if !size.add(entry.key_cost())? {
+            return Ok(None);
+        }
 
         // etcd answers from its key index, which has no leases, unless it must sort by value.
         let lease = if target == SortTarget::Value {
@@ -129,17 +143,18 @@ pub(super) fn read(
             0
         };
 
-        Ok(KeyValue {
+        Ok(Some(KeyValue {
             value: Bytes::new(),
             lease,
             ..entry.to_message()
-        })
+        }))
     };
 
     let kvs = found
         .into_iter()
         .take(limit)
         .map(convert)
+        .filter_map(Result::transpose)
         .collect::<Result<_, _>>()?;
 
     Ok(RangeResponse {

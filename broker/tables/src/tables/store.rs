@@ -38,7 +38,7 @@ pub(super) struct TableStore {
 }
 
 /// A put or a delete, with the version that it replaced.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Change {
     pub new: Entry,
     pub old: Option<Entry>,

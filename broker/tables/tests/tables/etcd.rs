@@ -19,7 +19,7 @@ use raftline_proto::ids::Term;
 use raftline_proto::time::{Monotonic, Now, Timestamp};
 use raftline_shard::types::RequestId;
 use raftline_tables::tables::{
-    MemoryBudget, Operation, Outcome, Table, TableAnswer, TableError, TableRecord,
+    BoundedOperation, MemoryBudget, Operation, Outcome, Table, TableAnswer, TableError, TableRecord,
 };
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -139,10 +139,10 @@ impl World {
         }
     }
 
-    fn send(&mut self, operation: Operation) -> u64 {
+    fn send(&mut self, operation: impl Into<BoundedOperation>) -> u64 {
         self.requests += 1;
         let id = RequestId(self.requests);
-        self.call(|table, now, outputs| table.handle(now, id, operation, outputs));
+        self.call(|table, now, outputs| table.handle(now, id, operation.into(), outputs));
         id.0
     }
 
@@ -160,7 +160,7 @@ impl World {
     }
 
     /// Sends a request, commits its changes, confirms the leader, and returns the answer.
-    fn ask(&mut self, operation: Operation) -> TableAnswer {
+    fn ask(&mut self, operation: impl Into<BoundedOperation>) -> TableAnswer {
         let id = self.send(operation);
         self.commit();
         self.answers
@@ -208,6 +208,21 @@ impl World {
 
 fn bytes(text: &str) -> Bytes {
     text.to_owned().into()
+}
+
+fn reserving(bytes: u64, operation: Operation) -> BoundedOperation {
+    BoundedOperation {
+        operation,
+        reserved_bytes: Some(bytes),
+    }
+}
+
+fn delete_all() -> Operation {
+    Operation::DeleteRange(DeleteRangeRequest {
+        key: bytes("\0"),
+        range_end: bytes("\0"),
+        prev_kv: true,
+    })
 }
 
 fn put_request(key: &str, value: &str) -> PutRequest {

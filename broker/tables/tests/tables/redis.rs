@@ -220,6 +220,7 @@ fn command(line: &str) -> Operation {
         is_resp3: false,
         needs_leader,
         slots,
+        reserved_bytes: 0,
     })
 }
 

@@ -170,7 +170,7 @@ impl World {
             operation: &operation,
         }));
         let freshness = freshness(&operation);
-        self.ask_machine::<Table>(life, request, operation, freshness);
+        self.ask_machine::<Table>(life, request, operation.into(), freshness);
     }
 
     fn table_replicas(&self) -> impl Iterator<Item = (Life, GroupId, &HostedMachine<Table>)> {

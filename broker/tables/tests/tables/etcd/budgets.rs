@@ -40,3 +40,58 @@ fn a_transaction_of_too_many_sorted_ranges_fails_without_effect() {
 
     assert!(succeeded(&world.ask(Operation::Txn(hundred))));
 }
+
+#[test]
+fn a_request_has_no_effect_until_its_response_is_reserved() {
+    let mut world = World::new();
+    let leased = PutRequest {
+        lease: 1,
+        prev_kv: true,
+        ..put_request("a", "value")
+    };
+    world.run([
+        Operation::Grant(LeaseGrantRequest { id: 1, ttl: 60 }),
+        Operation::Put(leased.clone()),
+    ]);
+
+    for operation in [
+        range_at(0),
+        Operation::Leases(LeaseLeasesRequest {}),
+        Operation::TimeToLive(LeaseTimeToLiveRequest { id: 1, keys: true }),
+        Operation::Put(leased.clone()),
+        Operation::Txn(txn(vec![
+            Request::RequestPut(put_request("b", "")),
+            Request::RequestPut(leased),
+        ])),
+        delete_all(),
+    ] {
+        let before = world.table.usage();
+        let Ok(Outcome::NeededBytes(needed)) = world.ask(reserving(10, operation.clone())) else {
+            panic!("{operation:?} was answered")
+        };
+        assert_eq!(world.table.usage(), before);
+
+        let answer = world.ask(reserving(needed, operation));
+        assert!(
+            !matches!(answer, Err(_) | Ok(Outcome::NeededBytes(_))),
+            "{answer:?}"
+        );
+    }
+}
+
+#[test]
+fn a_put_that_keeps_a_large_value_reports_its_size_except_to_an_older_broker() {
+    let mut world = World::new();
+    world.run([put("a", &"v".repeat(5000))]);
+    let touch = Operation::Put(PutRequest {
+        ignore_value: true,
+        ..put_request("a", "")
+    });
+
+    let answer = world.ask(reserving(10, touch.clone()));
+    assert!(
+        matches!(&answer, Ok(Outcome::Amplified(write)) if write.written_bytes == 5001),
+        "{answer:?}"
+    );
+    assert!(matches!(world.ask(touch), Ok(Outcome::Put(_))));
+}

@@ -132,7 +132,12 @@ fn a_follower_that_skips_records_fails_its_polls_instead_of_losing_events() {
     let mut follower = empty_table(CLUSTER);
     let position = world.log.len();
     feed(&mut follower, &world.log).expect("the log is valid");
-    follower.handle(world.now, RequestId(1), poll("a", "", 2), &mut Vec::new());
+    follower.handle(
+        world.now,
+        RequestId(1),
+        poll("a", "", 2).into(),
+        &mut Vec::new(),
+    );
     world.run([put("a", "1"), delete("a"), put("b", "")]);
     world.compact_log();
 
@@ -188,4 +193,90 @@ fn two_changes_of_a_key_in_one_revision_carry_the_version_before_it_unless_they_
                 .eq(expected)
         );
     }
+}
+
+#[test]
+fn a_put_visits_few_of_many_unrelated_watches() {
+    let mut world = World::new();
+    for number in 0..20_000 {
+        world.send(poll(&format!("{number:05}/"), &format!("{number:05}0"), 2));
+        world.send(poll("0", "9", i64::MAX));
+    }
+
+    world.run((0..1000).map(|number| put(&format!("{:05}x", number * 20), "")));
+    assert!(world.answers.is_empty());
+    assert!(world.table.work() < 1000 * 20, "{}", world.table.work());
+}
+
+#[test]
+fn a_put_wakes_exactly_the_overlapping_ranges_that_contain_its_key() {
+    let mut world = World::new();
+    let mut waiting = BTreeMap::new();
+    let name = |number: u64| format!("{number:04}");
+
+    for round in 0..6000 {
+        let start = round * 7919 % 1000;
+        let (end, range_end) = match round * 31 % 23 {
+            0 => (u64::MAX, "\0".to_owned()),
+            1..=8 => (start + 1, String::new()),
+            length => (start + length - 8, name(start + length - 8)),
+        };
+        waiting.insert(
+            world.send(poll(&name(start), &range_end, world.revision() + 1)),
+            start..end,
+        );
+
+        if round % 3 == 0 {
+            let key = round * 677 % 1009;
+            world.run([put(&name(key), "")]);
+            let expected = waiting
+                .extract_if(.., |_, range| range.contains(&key))
+                .map(|(id, _)| id);
+            assert!(
+                std::mem::take(&mut world.answers).into_keys().eq(expected),
+                "round {round}"
+            );
+        }
+    }
+}
+
+#[test]
+fn a_large_change_is_only_announced_and_can_be_fetched_after_its_compaction() {
+    let mut world = World::new();
+    world.run((0..2000).map(|number| put(&format!("k{number}"), "")));
+    let from = world.revision() + 1;
+    for number in 0..2000 {
+        world.send(reserving(1000, poll("k", "l", from)));
+        world.send(reserving(1000, poll(&format!("k{number}"), "", from)));
+    }
+
+    world.run([delete_all(), put("z", ""), compact(from + 1)]);
+    assert!(world.table.work() < 2000 * 30, "{}", world.table.work());
+
+    let answers: Vec<_> = std::mem::take(&mut world.answers)
+        .into_values()
+        .map(found)
+        .collect();
+    assert_eq!(answers.len(), 4000);
+    for [of_prefix, of_key] in answers.as_chunks().0 {
+        assert_eq!((of_prefix.events.len(), of_prefix.through), (0, from - 1));
+        assert_eq!(revisions(of_key), [-from]);
+    }
+
+    let fetch = WatchPoll {
+        key: bytes("k"),
+        range_end: bytes("l"),
+        from,
+        is_announced: true,
+        ..WatchPoll::default()
+    };
+    let fetch = reserving(answers[0].needed_bytes, Operation::Poll(fetch));
+    assert_eq!(revisions(&found(world.ask(fetch.clone()))), [-from; 2000]);
+    assert_eq!(
+        found(world.ask(poll("k", "l", from))).compact_revision,
+        from + 1
+    );
+
+    world.pass(10);
+    assert_eq!(found(world.ask(fetch)).compact_revision, from + 1);
 }

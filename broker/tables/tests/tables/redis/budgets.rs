@@ -163,3 +163,38 @@ fn small_collections_count_their_containers_against_the_memory_limit() {
     leader.settle();
     assert_eq!(budget.used_bytes(), 0);
 }
+
+#[test]
+fn a_step_has_no_effect_until_its_reply_is_reserved() {
+    let mut leader = Leader::new(0, "0");
+    let value = "v".repeat(5000);
+    leader.run(&format!("SET a {value}"));
+    leader.run(&format!("RPUSH list {value}"));
+    let mut ask = |reserved_bytes, commands: &Commands| {
+        leader.ask(Operation::Commands(Commands {
+            reserved_bytes,
+            ..commands.clone()
+        }))
+    };
+
+    let pipeline = request(["INCR n", "GETDEL a", "INCR n"].map(encoded).concat());
+    assert!(
+        matches!(ask(1000, &pipeline), Outcome::Replies(part) if part.replies == ":1\r\n" && part.ends == [4])
+    );
+
+    // The move fails after it has written its reply.
+    let commands = transaction(&["GETDEL a", "RPOPLPUSH list n", "INCR n"].map(encoded));
+    let Outcome::NeededBytes(needed) = ask(1000, &commands) else {
+        panic!("the transaction was answered")
+    };
+    let Outcome::Replies(whole) = ask(needed, &commands) else {
+        panic!("{needed} bytes were too few")
+    };
+
+    let reply = text(&decode_replies(&whole.replies).unwrap()[0]);
+    assert!(
+        reply.starts_with(&format!("{value} WRONGTYPE")) && reply.ends_with(" 2"),
+        "{reply}"
+    );
+    assert_eq!(whole.replies.len() as u64, needed);
+}
