@@ -2,15 +2,15 @@
 //! again, so a pipeline shares commits without any waiting.
 
 use crate::RedisListener;
+use crate::input_memory::InputMemory;
 use crate::limits::{DRAIN_TIME, READ_BYTES_MAX, READ_BYTES_MIN, UNRESERVED_BYTES_MAX};
 use crate::output::{Closed, output};
 use crate::session::Session;
 use raftline_listener::acceptor::Connection;
 use raftline_listener::connection_security::secure;
-use raftline_proto::resp::request::{COMMAND_BYTES_MAX, CommandScanner, split_command};
+use raftline_proto::resp::request::{CommandScanner, split_command};
 use raftline_services::request::REDIS;
 use std::sync::Arc;
-use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::time::timeout;
 
@@ -82,30 +82,17 @@ async fn read_commands(
     let broker = Arc::clone(&session.listener.broker);
     let mut input = Vec::new();
     let mut scanner = CommandScanner::default();
-    let mut memory = None;
+    let mut memory = InputMemory::default();
     let mut stopped = std::pin::pin!(broker.stop.cancelled());
 
     loop {
-        if memory.is_none() && input.len() + session.transaction.bytes() > UNRESERVED_BYTES_MAX {
-            let budget = &broker.budgets.redis_commands;
-            let principal = &session.context.principal;
-            memory = Some(
-                Box::pin(
-                    broker
-                        .admission
-                        .reserve_memory(budget, principal, COMMAND_BYTES_MAX),
-                )
-                .await,
-            );
-        }
-
+        let held = input.len() + session.transaction.bytes();
+        memory
+            .grow_to(&broker, &session.context.principal, held)
+            .await;
         input.reserve(READ_BYTES_MIN);
 
-        // A client that holds reserved memory must keep sending.
-        let patience = memory
-            .as_ref()
-            .map_or(Duration::MAX, |memory| memory.read_timeout());
-
+        let patience = memory.read_timeout();
         let mut limited = (&mut reader).take(READ_BYTES_MAX);
         tokio::select! {
             biased;
@@ -119,7 +106,7 @@ async fn read_commands(
         input.drain(..consumed);
 
         if consumed > 0 && session.transaction.bytes() <= UNRESERVED_BYTES_MAX {
-            memory = None;
+            memory = InputMemory::default();
             input.shrink_to(UNRESERVED_BYTES_MAX);
         }
 

@@ -1,12 +1,14 @@
 //! Redis' protocol, for the table that `--redis-table` names. The listener appears as a standalone server, or as a node
 //! of a Redis Cluster if the table is sharded.
 //!
-//! In reading order: this file (the listener), `connection` and `output` (the socket), `session` (a connection's
+//! In reading order: this file (the listener), `connection`, `input_memory` and `output` (the socket),
+//! `session` (a connection's
 //! pipeline), `transaction`, `local_commands` (the table of the commands that need no region), `login`, `introspection`
 //! and `cluster`. The data commands are in `raftline_tables::redis::commands`.
 
 mod cluster;
 mod connection;
+mod input_memory;
 mod introspection;
 mod limits;
 mod local_commands;

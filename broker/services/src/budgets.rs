@@ -20,6 +20,8 @@ pub struct Budgets {
     pub http_bodies: FairBudget,
     /// The memory budget, in bytes, for large Redis commands that are arriving or being served.
     pub redis_commands: FairBudget,
+    /// The memory budget, in bytes, that Redis connections use without waiting, before `redis_commands`.
+    pub redis_buffers: FairBudget,
     /// The memory budget for replies that Redis clients have not read yet.
     pub redis_replies: Arc<SharedResponses>,
     /// The memory budget for large responses that etcd's clients have not read yet.
@@ -56,6 +58,10 @@ impl Default for Budgets {
             redis_commands: FairBudget::new(
                 limits::REDIS_COMMANDS_BYTES,
                 limits::REDIS_COMMANDS_SHARE_BYTES,
+            ),
+            redis_buffers: FairBudget::new(
+                limits::REDIS_BUFFERS_BYTES,
+                limits::REDIS_BUFFERS_SHARE_BYTES,
             ),
             redis_replies: SharedResponses::new(limits::REDIS_REPLIES_KIBIBYTES),
             etcd_responses: SharedResponses::new(limits::ETCD_RESPONSES_KIBIBYTES),

@@ -128,6 +128,12 @@ pub const REDIS_COMMANDS_BYTES: usize = 256 << 20;
 /// The part of [`REDIS_COMMANDS_BYTES`] that one user may hold while ACLs are enforced.
 pub const REDIS_COMMANDS_SHARE_BYTES: usize = 64 << 20;
 
+/// The memory for open Redis transactions and incomplete commands, counted by their current size.
+pub(crate) const REDIS_BUFFERS_BYTES: usize = 128 << 20;
+
+/// The part of [`REDIS_BUFFERS_BYTES`] that one user may hold while ACLs are enforced.
+pub(crate) const REDIS_BUFFERS_SHARE_BYTES: usize = 32 << 20;
+
 /// The memory for replies that Redis clients have not read yet, beyond a small allowance per connection.
 pub const REDIS_REPLIES_KIBIBYTES: usize = 256 << 10;
 

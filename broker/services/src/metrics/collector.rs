@@ -309,6 +309,7 @@ impl Metrics {
             ("grpc_messages", &budgets.grpc_messages),
             ("http_bodies", &budgets.http_bodies),
             ("redis_commands", &budgets.redis_commands),
+            ("redis_buffers", &budgets.redis_buffers),
             ("etcd_watch_keys", &budgets.watch_keys),
         ] {
             found.budget(name, budget.used() as u64, budget.capacity() as u64);
