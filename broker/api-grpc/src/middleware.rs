@@ -13,6 +13,7 @@ use raftline_listener::connection_security::ConnectionInfo;
 use raftline_proto::CLIENT_ID_HEADER;
 use raftline_proto::access::Operation::{Alter, AlterConfigs, Describe, DescribeConfigs};
 use raftline_proto::limits::MESSAGE_BYTES_MAX;
+use raftline_services::admission::logins::Login;
 use raftline_services::admission::permissions::RequiredPermission::{
     self, ByName, OnCluster, Public,
 };
@@ -181,7 +182,7 @@ where
         Box::pin(async move {
             let is_of_etcd = &*context.listener == ETCD;
             let has_token = authorization.is_some();
-            let (context, _admitted) =
+            let (context, login, _admitted) =
                 match admit(&broker, &visitor, (context, right), authorization).await {
                     Ok(admitted) => admitted,
                     Err(refusal) if is_of_etcd => {
@@ -189,6 +190,10 @@ where
                     }
                     Err(refusal) => return Ok(refusal.into_http()),
                 };
+
+            if let Some(login) = login {
+                request.extensions_mut().insert(login);
+            }
 
             let budgeted = match is_from_client {
                 true => budget_body(&broker, (&context, right), &mut request).await,
@@ -294,8 +299,8 @@ async fn admit(
     visitor: &ClientIdentity,
     (mut context, right): (RequestContext, RequiredPermission),
     authorization: Option<http::HeaderValue>,
-) -> Result<(Arc<RequestContext>, Option<Admitted>), Status> {
-    visitor
+) -> Result<(Arc<RequestContext>, Option<Login>, Option<Admitted>), Status> {
+    let login = visitor
         .identify(
             broker,
             &mut context,
@@ -323,7 +328,7 @@ async fn admit(
         .require_declared(&context, right, None)
         .inspect_err(|_| broker.admission.count_error(&context))
         .map_err(errors::denial_status)?;
-    Ok((context, admitted))
+    Ok((context, login, admitted))
 }
 
 /// Returns the request context (the caller's identity and deadline) that `GatedService` attached after accepting the

@@ -214,7 +214,7 @@ impl Session {
         self.batch
             .has_login
             .then_some(())
-            .ok_or_else(|| "NOAUTH Authentication required.".into())
+            .ok_or_else(|| NO_LOGIN.into())
     }
 
     /// Returns the table if it exists, without creating it.
@@ -237,6 +237,26 @@ impl Session {
             return self.queue(encoded, route, Some(command.access_for(args)));
         }
         self.pipeline.push(route, &[encoded]);
+        Ok(())
+    }
+
+    /// Repeats the checks of a batch whose execution has begun.
+    fn reauthorize(&self, batch: &BatchChecks) -> Result<(), Refusal> {
+        let admission = &self.listener.broker.admission;
+        if self
+            .login
+            .as_ref()
+            .is_some_and(|login| !admission.is_login_valid(login))
+        {
+            return Err(NO_LOGIN.into());
+        }
+
+        if batch.may_read {
+            self.require(Operation::Read)?;
+        }
+        if batch.may_write {
+            self.require(Operation::Write)?;
+        }
         Ok(())
     }
 
@@ -292,6 +312,7 @@ impl Session {
 
         let mut last = None;
         let mut has_failed = false;
+        let mut is_checked = true;
         loop {
             let amplified = self.pipeline.take_amplified_bytes();
             self.charge(QuotaKind::Produce, amplified).await;
@@ -312,6 +333,15 @@ impl Session {
             }
             self.output.send(replies).await?;
 
+            // A client can delay the rest of its pipeline for long, by reading slowly.
+            if !std::mem::take(&mut is_checked)
+                && !self.pipeline.is_empty()
+                && let Err(refusal) = self.reauthorize(&batch)
+            {
+                self.pipeline.fail(&refusal);
+                continue;
+            }
+
             let Some(table) = self.table.as_mut().filter(|_| !self.pipeline.is_empty()) else {
                 break;
             };
@@ -331,6 +361,8 @@ impl Session {
 /// The names of a batch of commands in the metrics and in the audit log.
 const READ: (&str, Work) = ("RedisRead", Work::Fetch);
 const WRITE: (&str, Work) = ("RedisWrite", Work::Produce);
+
+const NO_LOGIN: &str = "NOAUTH Authentication required.";
 
 pub(crate) fn wrong_arity(name: &str) -> Refusal {
     format!("ERR wrong number of arguments for '{name}' command")

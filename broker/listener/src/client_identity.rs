@@ -129,13 +129,14 @@ impl ClientIdentity {
     }
 
     /// Sets the principal of a gRPC or HTTP request, from its `Authorization` header or else from the connection.
+    /// Returns the login that the header produced.
     pub async fn identify(
         &self,
         broker: &Broker,
         request: &mut RequestContext,
         right: RequiredPermission,
         header: Option<&[u8]>,
-    ) -> Result<(), LoginError> {
+    ) -> Result<Option<Login>, LoginError> {
         let header = header.filter(|_| self.policy.sasl);
         let is_of_brokers = &*request.listener == BROKERS;
         let lacks_login =
@@ -150,12 +151,14 @@ impl ClientIdentity {
             return Err(LoginError::Refused(why.to_owned()));
         }
 
+        let mut accepted = None;
         if is_of_brokers {
             self.trusted.cancel();
         } else if let Some(header) = header {
             let login = self.log_in(broker, request, header).await?;
-            request.principal = login.principal;
+            request.principal = Arc::clone(&login.principal);
             request.expires = login.expires;
+            accepted = Some(login);
         } else if broker.security.config.acls != AclMode::Off && right != RequiredPermission::Public
         {
             // Wait, so that the request is not checked against ACLs that changed while this broker was down.
@@ -163,7 +166,7 @@ impl ClientIdentity {
         }
 
         self.activity.note_request(request);
-        Ok(())
+        Ok(accepted)
     }
 
     /// Returns the login of the last request that had an `Authorization` header.

@@ -14,6 +14,7 @@ use raftline_proto::access::{self, QuotaKind, Resource};
 use raftline_proto::etcdserverpb::ResponseHeader;
 use raftline_proto::ids::GroupId;
 use raftline_proto::table::{Usage, UsageRequest, WatchEvents, WatchPoll};
+use raftline_services::admission::logins::Login;
 use raftline_services::admission::receive_memory::ReceiveMemory;
 use raftline_services::admission::response_memory::{ResponseAccount, ResponseMemory};
 use raftline_services::broker::Broker;
@@ -45,6 +46,8 @@ pub(super) struct TableCall {
     pub group: GroupId,
     pub account: Arc<ResponseAccount>,
     name: String,
+    /// `None` if the client is anonymous, or is identified by its certificate.
+    login: Option<Login>,
     needs: Needs,
     /// Whether the client wants its stream ended when the table has no leader.
     requires_leader: bool,
@@ -98,7 +101,7 @@ impl TableCall {
     ) -> Result<(Self, T), Status> {
         let context = context(&request)?;
         let account = table_body::account_of(&request)?;
-        let (headers, _, message) = request.into_parts();
+        let (headers, mut extensions, message) = request.into_parts();
         let is_of_etcd = &*context.listener == ETCD;
         let name = match headers.get(TABLE_HEADER).filter(|_| !is_of_etcd) {
             Some(name) => String::from_utf8_lossy(name.as_bytes()).into_owned(),
@@ -136,6 +139,7 @@ impl TableCall {
                 group,
                 account,
                 name,
+                login: extensions.remove(),
                 needs,
                 requires_leader,
             },
@@ -143,8 +147,19 @@ impl TableCall {
         ))
     }
 
-    /// Checks the permissions again, because they can change while a stream is open.
+    /// Checks the login and the permissions again, because they can change while a stream is open.
     pub fn reauthorize(&self) -> Result<(), Status> {
+        if self
+            .login
+            .as_ref()
+            .is_some_and(|login| !self.broker.admission.is_login_valid(login))
+        {
+            return Err(self.translated(Status::unauthenticated(
+                "the login of this stream has ended, because it expired or its user was changed or deleted: \
+                 log in again",
+            )));
+        }
+
         authorize(&self.broker, &self.context, &self.name, self.needs)
     }
 
@@ -308,8 +323,8 @@ impl TableCall {
         })
     }
 
-    /// Runs the work of a stream or of a long wait. Fails as soon as the broker stops, the login expires, the table is
-    /// deleted, or a client that requires a leader has been without one.
+    /// Runs the work of a stream or of a long wait. Fails as soon as the broker stops, the login ends, a permission is
+    /// removed, the table is deleted, or a client that requires a leader has been without one.
     pub async fn while_usable<T>(
         &self,
         work: impl Future<Output = Result<T, Status>>,
@@ -326,11 +341,11 @@ impl TableCall {
             () = sleep(login_left) => {
                 Err(self.translated(Status::unauthenticated("the login of this stream has expired: open a new stream")))
             }
-            status = self.table_lost() => Err(status),
+            status = self.access_lost() => Err(status),
         }
     }
 
-    async fn table_lost(&self) -> Status {
+    async fn access_lost(&self) -> Status {
         let mut changes = self.broker.view.changes();
         let mut give_up_at = None;
         while self
@@ -339,6 +354,10 @@ impl TableCall {
             .find(&self.name)
             .is_ok_and(|group| group == self.group)
         {
+            if let Err(refusal) = self.reauthorize() {
+                return refusal;
+            }
+
             let lacks_leader =
                 self.requires_leader && self.broker.tables.leader(self.group).is_none();
             give_up_at = lacks_leader

@@ -165,7 +165,7 @@ impl Auth for EtcdService {
             )
             .await
         {
-            Ok(()) => Ok(Response::new(AuthenticateResponse {
+            Ok(_) => Ok(Response::new(AuthenticateResponse {
                 header: Some(broker_header(&self.0)),
                 token,
             })),

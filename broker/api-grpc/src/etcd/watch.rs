@@ -134,6 +134,7 @@ impl WatchSession {
     }
 
     async fn create(&mut self, mut request: WatchCreateRequest) -> Result<(), Status> {
+        self.call.reauthorize()?;
         if request.key.is_empty() {
             request.key = [0].as_slice().into();
         }
