@@ -35,6 +35,13 @@ pub const BLOCKING_THREADS_MAX: usize = 8;
 /// How often an idle client connection is pinged.
 pub const SERVER_PING_INTERVAL: Duration = Duration::from_secs(10);
 
+/// How often an idle connection of the etcd listener is pinged, as in etcd. A paused process cannot answer a ping, and
+/// must not lose its watches.
+pub const ETCD_PING_INTERVAL: Duration = Duration::from_secs(2 * 3600);
+
+/// The idle time before, and between, the TCP keepalive probes that find etcd clients whose hosts have vanished.
+pub const ETCD_TCP_KEEPALIVE: Duration = Duration::from_secs(30);
+
 /// A client that does not answer a ping within this time is disconnected.
 pub const SERVER_PING_TIMEOUT: Duration = Duration::from_secs(10);
 

@@ -136,11 +136,13 @@ pub(super) fn start(
         .etcd
         .zip(config.tables.etcd.as_ref())
         .map(|((socket, _), listener)| {
+            enable_tcp_keepalive(&socket);
             let incoming = Incoming::new(socket, Arc::clone(&broker.slots.grpc), listener.security);
             let connections = etcd::connections(incoming, Arc::clone(broker), listener.security);
             let routes = etcd::routes(broker);
             http2_server()
                 .max_concurrent_streams(limits::ETCD_STREAMS_PER_CONNECTION_MAX)
+                .http2_keepalive_interval(Some(limits::ETCD_PING_INTERVAL))
                 .add_routes(routes)
                 .serve_with_incoming_shutdown(connections, stop.clone().cancelled_owned())
         });
@@ -258,6 +260,17 @@ fn grpc(
         .add_service(GatedService::for_brokers(peers, Arc::clone(broker)))
         .add_service(GatedService::for_brokers(forwarding, Arc::clone(broker)))
         .serve_with_incoming_shutdown(incoming, stop.clone().cancelled_owned())
+}
+
+/// Turns on TCP keepalive for the connections that a listener accepts, which inherit the option.
+fn enable_tcp_keepalive(listener: &tokio::net::TcpListener) {
+    let keepalive = socket2::TcpKeepalive::new()
+        .with_time(limits::ETCD_TCP_KEEPALIVE)
+        .with_interval(limits::ETCD_TCP_KEEPALIVE);
+    if let Err(error) = socket2::SockRef::from(listener).set_tcp_keepalive(&keepalive) {
+        tracing::warn!(%error, "TCP keepalive could not be turned on, so the connection of a vanished etcd \
+            client stays open for up to two hours");
+    }
 }
 
 fn http2_server() -> Server {
