@@ -70,11 +70,15 @@ impl Cache {
 
     /// Ends a read, and returns whether its result is still valid.
     pub fn end_read(&mut self, read: &QueueRead) -> bool {
+        if read.number <= self.outdated {
+            return false;
+        }
+
         match read.target {
             ReadTarget::Ahead => self.is_reading_ahead = false,
             ReadTarget::Records(_) => self.is_reloading = false,
         }
-        read.number > self.outdated
+        true
     }
 
     /// Stores the result of a reload. Requested records that compaction has removed are finished.
@@ -110,6 +114,10 @@ impl Cache {
     pub fn clear(&mut self, records: &mut Unfinished) {
         self.ahead.clear();
         self.outdated = self.reads;
+        // An outdated read may wait at the end of the log for a long time, so the next read must not wait for it.
+        self.is_reading_ahead = false;
+        self.is_reloading = false;
+
         for record in core::mem::take(&mut self.reloaded)
             .into_values()
             .flat_map(|batch| batch.records)

@@ -401,6 +401,23 @@ fn only_the_holder_can_acknowledge_and_a_request_applies_whole() {
 }
 
 #[test]
+fn the_fetch_after_a_slow_job_does_not_wait_for_an_outdated_read() {
+    let mut world = World::new(6, &[]);
+    assert_eq!(world.fetch(1, 1), [(0, 1)]);
+    let Some(Task::Read(parked)) = world.queue.next_task(world.coordinator.now(), 1 << 20) else {
+        panic!("a read waits at the end of the log")
+    };
+
+    world.wait(3000);
+    assert_eq!(world.fetch(1, 1), [(1, 1)]);
+
+    world
+        .queue
+        .read_finished(&parked, world.read(0, &parked.target));
+    assert_eq!(world.fetch(1, 10), [(2, 1), (3, 1), (4, 1), (5, 1)]);
+}
+
+#[test]
 fn a_deposed_leader_cannot_commit() {
     let mut world = World::new(2, &[]);
     world.fetch(1, 2);
