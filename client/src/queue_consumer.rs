@@ -80,6 +80,7 @@ setters!(QueueConsumerConfig {
 struct QueueContext {
     cluster: Arc<Cluster>,
     group: String,
+    member_id: String,
     in_flight_max: usize,
     inbox: Mutex<Inbox>,
     /// Wakes the streams when the application needs records.
@@ -116,6 +117,7 @@ impl Client {
         let shared = Arc::new(QueueContext {
             cluster: Arc::clone(&self.cluster),
             group: group.into(),
+            member_id: format!("{:032x}", rand::random::<u128>()),
             in_flight_max: config.in_flight_max.max(1),
             inbox: Mutex::default(),
             demand: watch::Sender::new(()),

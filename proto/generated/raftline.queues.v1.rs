@@ -456,6 +456,9 @@ pub mod queues_client {
         /// Fetches and acknowledges records of the partitions that this broker leads. The stream holds the locks: when it ends
         /// or its connection breaks, the broker releases its records. After the client has closed its side, the broker answers
         /// the remaining acknowledgements and ends the stream. Replies are sent in order of completion.
+        ///
+        /// A consumer should send its member id in the metadata entry `raftline-member-id`. The brokers can then give it a
+        /// record that may crash it while it holds no record from any other broker.
         pub async fn consume_queue(
             &mut self,
             request: impl tonic::IntoStreamingRequest<Message = super::QueueRequest>,
@@ -703,6 +706,9 @@ pub mod queues_server {
         /// Fetches and acknowledges records of the partitions that this broker leads. The stream holds the locks: when it ends
         /// or its connection breaks, the broker releases its records. After the client has closed its side, the broker answers
         /// the remaining acknowledgements and ends the stream. Replies are sent in order of completion.
+        ///
+        /// A consumer should send its member id in the metadata entry `raftline-member-id`. The brokers can then give it a
+        /// record that may crash it while it holds no record from any other broker.
         async fn consume_queue(
             &self,
             request: tonic::Request<tonic::Streaming<super::QueueRequest>>,

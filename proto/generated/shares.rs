@@ -2,7 +2,7 @@
 /// A request to another broker.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Call {
-    #[prost(oneof = "call::Call", tags = "1, 2, 3, 4")]
+    #[prost(oneof = "call::Call", tags = "1, 2, 3, 4, 5")]
     pub call: ::core::option::Option<call::Call>,
 }
 /// Nested message and enum types in `Call`.
@@ -18,6 +18,9 @@ pub mod call {
         Inspect(super::Inspect),
         #[prost(message, tag = "4")]
         DeadLetters(super::DeadLetters),
+        /// Since feature level 16.
+        #[prost(message, tag = "5")]
+        Pause(super::Pause),
     }
 }
 /// A request to a share coordinator.
@@ -62,7 +65,7 @@ pub struct Reply {
     /// Set instead of `response`.
     #[prost(message, optional, tag = "1")]
     pub failure: ::core::option::Option<Failure>,
-    #[prost(oneof = "reply::Response", tags = "2, 3, 4, 5, 6, 7, 8")]
+    #[prost(oneof = "reply::Response", tags = "2, 3, 4, 5, 6, 7, 8, 9")]
     pub response: ::core::option::Option<reply::Response>,
 }
 /// Nested message and enum types in `Reply`.
@@ -84,6 +87,9 @@ pub mod reply {
         Listings(super::Listings),
         #[prost(message, tag = "8")]
         Position(super::LogPosition),
+        /// The member of a `Pause` still holds records, or was not paused.
+        #[prost(message, tag = "9")]
+        Busy(super::Empty),
     }
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -287,6 +293,20 @@ pub struct LogPosition {
     /// The timestamp of the first record at or after the requested offset, if there is one.
     #[prost(int64, optional, tag = "3")]
     pub timestamp: ::core::option::Option<i64>,
+}
+/// Stops a broker's deliveries to one member for a few seconds, so that the sender can give that member a record alone.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Pause {
+    #[prost(string, tag = "1")]
+    pub group: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub member_id: ::prost::alloc::string::String,
+    /// The sender's node id.
+    #[prost(uint32, tag = "3")]
+    pub broker: u32,
+    /// Whether this ends the sender's pause, instead of starting or extending it.
+    #[prost(bool, tag = "4")]
+    pub ends: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DeadLetters {

@@ -66,6 +66,9 @@ pub mod queues {
 
     /// The most offsets in one [`Acknowledge`] request.
     pub const ACKNOWLEDGED_OFFSETS_MAX: usize = 10_000;
+
+    /// The metadata entry in which a `ConsumeQueue` stream names its member.
+    pub const MEMBER_ID_HEADER: &str = "raftline-member-id";
 }
 
 /// The peer transport, generated from `proto/peer.proto`.

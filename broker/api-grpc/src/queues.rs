@@ -54,10 +54,16 @@ impl Queues for QueueService {
     ) -> Result<Response<Self::ConsumeQueueStream>, Status> {
         let context = context(&request)?;
         let requests = ReaderExtension::take(&request)?;
+        let member_id = request
+            .metadata()
+            .get(pb::MEMBER_ID_HEADER)
+            .and_then(|id| id.to_str().ok());
+
         let (replies, receiver) = mpsc::channel(limits::QUEUE_REPLIES_QUEUED);
         tokio::spawn(stream::serve(
             Arc::clone(&self.0),
             context,
+            member_id.unwrap_or_default().to_owned(),
             requests,
             replies,
         ));

@@ -9,7 +9,7 @@ use raftline_kafka::api::Api;
 use raftline_kafka::error::ErrorCode;
 use raftline_kafka::shares::{ShareError, ShareRequest};
 use raftline_kafka::uuid::Uuid;
-use raftline_services::shares::{ShareGroups, ShareSession};
+use raftline_services::shares::{ShareGroups, ShareSession, WorkStyle};
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
@@ -64,7 +64,9 @@ impl ShareSessions {
             let kept = before
                 .filter(|before| before.connection == connection)
                 .map(|before| before.session);
-            let session = kept.unwrap_or_else(|| Arc::new(shares.open_session(&key.0)));
+            let session = kept.unwrap_or_else(|| {
+                Arc::new(shares.open_session(&key.0, &key.1, WorkStyle::Batches))
+            });
 
             sessions.insert(
                 key.clone(),

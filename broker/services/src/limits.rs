@@ -382,6 +382,15 @@ pub const SHARE_RETRY_PAUSE: Duration = Duration::from_millis(50);
 /// The pause before a queue tries again to write dead letters.
 pub const DEAD_LETTER_PAUSE: Duration = Duration::from_secs(1);
 
+/// How long a broker pauses a worker at another broker's request, unless that request is repeated.
+pub const SHARE_PAUSE_TIME: Duration = Duration::from_secs(4);
+
+/// How often a broker repeats its request to pause a worker, and how long it keeps a pause that it no longer needs.
+pub const SHARE_PAUSE_INTERVAL: Duration = Duration::from_millis(500);
+
+/// The longest time for which a worker gets no records because a suspect waits for it to finish its others.
+pub const SHARE_DRAIN_TIME_MAX: Duration = Duration::from_secs(30);
+
 /// The time without consumers after which a queue stops.
 pub const SHARE_IDLE_TIME: Duration = Duration::from_secs(60);
 

@@ -3,19 +3,20 @@
 //!
 //! This module routes requests to coordinators and to partition leaders, on any broker. `groups` serves heartbeats and
 //! operators, and `session` serves consumers. `queues` starts and stops the queues, `driver` runs one, and `dead_letters`
-//! writes its dead letters.
+//! writes its dead letters. `workers` tracks the records that each consumer holds.
 
 mod dead_letters;
 mod driver;
 mod groups;
 mod queues;
 mod session;
+mod workers;
 
 pub use groups::{PartitionStatus, ShareMembership};
 pub use raftline_coordinators::shares::queue::{
     Acknowledgement, AcquireLimits, AcquiredRange, Acquisition, Verdict,
 };
-pub use session::{FetchResult, PendingAcknowledgement, ShareSession};
+pub use session::{FetchResult, PendingAcknowledgement, ShareSession, WorkStyle};
 
 use super::cluster::Cluster;
 use super::groups::router::GroupRouter;
@@ -61,6 +62,7 @@ pub struct ShareGroups {
     partitions: Arc<Partitions>,
     consumer_groups: GroupRouter,
     queues: Queues,
+    workers: workers::Workers,
     /// The number of sessions that were opened so far.
     sessions: AtomicU64,
     warnings: KeyedLogLimit,
@@ -97,6 +99,7 @@ impl ShareGroups {
             partitions: Arc::clone(partitions),
             consumer_groups,
             queues: Queues::default(),
+            workers: workers::Workers::default(),
             sessions: AtomicU64::new(0),
             warnings: KeyedLogLimit::new(SHARE_WARNING_INTERVAL),
             stop: node.stop.clone(),
@@ -188,11 +191,15 @@ impl ShareGroups {
             return self.answer(target, call).await;
         }
 
+        self.ask_broker(leader, target, call).await
+    }
+
+    async fn ask_broker(&self, broker: NodeId, target: GroupId, call: Call) -> ShareAnswer {
         let encoded = (
             CallKind::Share,
             pb::Call { call: Some(call) }.encode_to_vec().into(),
         );
-        let answer = self.router.forward(leader, target, encoded).await.ok();
+        let answer = self.router.forward(broker, target, encoded).await.ok();
         let reply = answer
             .and_then(|answer| Reply::decode(answer).ok())
             .ok_or_else(unavailable)?;
@@ -220,6 +227,7 @@ impl ShareGroups {
             Call::Inspect(inspect) => Box::pin(self.log_position(target, inspect.offset))
                 .await
                 .map(Response::Position),
+            Call::Pause(pause) => Ok(self.pause_worker(&pause)),
             Call::DeadLetters(letters) => {
                 Box::pin(self.append_dead_letters(letters)).await.map(done)
             }

@@ -130,8 +130,15 @@ impl<'a> BrokerStream<'a> {
         let (session, _slot) = reserved.map_err(|error| Status::unavailable(error.to_string()))?;
         self.send(Request::Group(self.shared.group.clone()));
 
+        let mut request = tonic::Request::new(UnboundedReceiverStream::new(requests));
+        if let Ok(member_id) = self.shared.member_id.parse() {
+            request
+                .metadata_mut()
+                .insert(pb::MEMBER_ID_HEADER, member_id);
+        }
+
         let mut stub = queue_stub(session);
-        let opening = stub.consume_queue(UnboundedReceiverStream::new(requests));
+        let opening = stub.consume_queue(request);
         let mut replies = tokio::select! {
             opened = timeout(cluster.config.request_timeout, opening) => {
                 opened.map_err(|_| Status::unavailable("the broker did not answer"))??.into_inner()

@@ -39,7 +39,7 @@ impl ShareMember {
         let patience = shared.cluster.config.request_timeout;
         let heartbeat = ShareGroupHeartbeatRequest {
             group: shared.group.clone(),
-            member_id: format!("{:032x}", rand::random::<u128>()),
+            member_id: shared.member_id.clone(),
             member_epoch: JOIN,
             topics,
         };

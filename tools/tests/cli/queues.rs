@@ -347,6 +347,71 @@ async fn consumer_survives_a_transfer_and_a_killed_leader() {
     assert_eq!(delivered.len(), 300);
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn crashing_jobs_take_no_job_of_any_broker_with_them() {
+    let three = ThreeBrokers::start(3);
+    let configs = [
+        ("share.delivery.count.limit", "2"),
+        ("share.auto.offset.reset", "earliest"),
+    ];
+    let client = connect(&three.addresses, &configs).await;
+    send(&client, 0..30).await;
+
+    let mut consumer = join(&client, 100).await;
+    let held = take(&mut consumer, 30).await;
+    consumer.close().await.unwrap();
+    drop(held);
+
+    let is_bad = |number: &u32| number % 10 == 3;
+    let mut finished = BTreeSet::new();
+    let working = async {
+        let mut consumer = join(&client, 100).await;
+        loop {
+            let job = next(&mut consumer).await;
+            if !is_bad(&seen(&job).0) {
+                finished.insert(seen(&job).0);
+                job.ack().await.unwrap();
+                continue;
+            }
+
+            // As in a crash, the worker loses every record that it can get.
+            let mut lost = Vec::new();
+            while let Ok(other) = timeout(Duration::from_millis(200), consumer.next()).await {
+                lost.push(other);
+            }
+            consumer.close().await.unwrap();
+            consumer = join(&client, 100).await;
+        }
+    };
+
+    tokio::select! {
+        () = working => {}
+        () = wait_for_group(&client, is_drained) => {}
+    }
+    assert_eq!(finished, (0..30).filter(|number| !is_bad(number)).collect());
+}
+
+#[tokio::test]
+async fn suspect_does_not_wait_forever_behind_a_long_job() {
+    let configs = [
+        ("share.delivery.count.limit", "2"),
+        ("share.record.lock.duration.ms", "3000"),
+    ];
+    let (_broker, client) = start(&configs).await;
+    let mut consumer = join(&client, 10).await;
+    send(&client, 0..2).await;
+
+    let [long, _expiring] = take(&mut consumer, 2).await.try_into().unwrap();
+    let again = eventually_async("the second delivery", async || {
+        long.extend().await.unwrap();
+        consumer.prefetched() > 0
+    });
+    again.await;
+
+    assert_eq!(seen(&next(&mut consumer).await), (1, 2));
+    long.ack().await.unwrap();
+}
+
 #[tokio::test]
 async fn consumer_reads_a_topic_that_is_created_again() {
     let (_broker, client) = start(&[("share.heartbeat.interval.ms", "200")]).await;

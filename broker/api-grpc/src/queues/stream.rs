@@ -20,6 +20,7 @@ use raftline_services::broker::Broker;
 use raftline_services::request::RequestContext;
 use raftline_services::shares::{
     Acknowledgement, AcquireLimits, Acquisition, PendingAcknowledgement, ShareSession, Verdict,
+    WorkStyle,
 };
 use std::pin::pin;
 use std::sync::Arc;
@@ -33,11 +34,12 @@ type ReplySender = mpsc::Sender<Result<pb::QueueReply, Status>>;
 pub(super) async fn serve(
     broker: Arc<Broker>,
     context: Arc<RequestContext>,
+    member_id: String,
     requests: MessageReader,
     replies: ReplySender,
 ) {
     let served = tokio::select! {
-        served = run(&broker, Arc::clone(&context), requests, &replies) => served,
+        served = run(&broker, Arc::clone(&context), &member_id, requests, &replies) => served,
         () = replies.closed() => return,
         () = broker.stop.cancelled() => {
             return drop(replies.try_send(Err(Status::unavailable(errors::stopping().message))));
@@ -53,6 +55,7 @@ pub(super) async fn serve(
 async fn run(
     broker: &Broker,
     mut context: Arc<RequestContext>,
+    member_id: &str,
     requests: MessageReader,
     replies: &ReplySender,
 ) -> Result<(), Status> {
@@ -77,7 +80,9 @@ async fn run(
         }
         None => return Ok(()),
     };
-    let session = broker.shares.open_session(&group);
+    let session = broker
+        .shares
+        .open_session(&group, member_id, WorkStyle::Stream);
     let consumer = Consumer {
         broker,
         group: &group,

@@ -117,9 +117,15 @@ impl Pages {
 fn encode(records: &[(u64, Slot)]) -> Bytes {
     let mut runs: Vec<Run> = Vec::new();
     let mut next = 0;
-    for (offset, Slot { deliveries, status }) in records {
+    for (
+        offset,
+        Slot {
+            deliveries, status, ..
+        },
+    ) in records
+    {
         let (due, cause) = match *status {
-            Status::Available | Status::Acquired { .. } => (None, None),
+            Status::Available | Status::Acquired(_) => (None, None),
             Status::Delayed(due) => (Some(due.0), None),
             Status::Archiving { cause, .. } => (None, Some(cause.into())),
         };
@@ -172,6 +178,8 @@ pub(super) fn decode(content: &[u8]) -> Option<Vec<(u64, Slot)>> {
         let first = next.checked_add(gap)?;
         let slot = Slot {
             deliveries: deliveries.try_into().ok()?,
+            // The page does not say how the last delivery ended.
+            suspicion: (deliveries > 0).into(),
             status,
         };
 

@@ -15,8 +15,10 @@
 
 mod acknowledge;
 mod acquire;
+mod isolation;
 mod types;
 
+pub use isolation::{Company, Workload};
 pub use types::{
     Acknowledgement, AcquireLimits, AcquiredRange, Acquisition, Batch, DeadLetter, Holder,
     QueueCounts, QueueRead, ReadResult, ReadTarget, RecordInfo, Task, Verdict, WriteNumber,
@@ -54,6 +56,8 @@ pub struct Queue {
     wanted_until: Option<Monotonic>,
     /// When to search for expired locks.
     locks_checked_at: Option<Monotonic>,
+    /// The serial of the latest delivery.
+    serial: u64,
     /// The last write that was started. It is in flight while it is above `committed`.
     started: WriteNumber,
     committed: WriteNumber,
@@ -85,6 +89,7 @@ impl Queue {
             cache: Cache::default(),
             wanted_until: None,
             locks_checked_at: None,
+            serial: 0,
             started: WriteNumber(head.sequence),
             committed: WriteNumber(head.sequence),
             started_at: now.monotonic,
@@ -314,6 +319,7 @@ impl Queue {
             let Slot {
                 deliveries,
                 status: Status::Archiving { cause, write },
+                ..
             } = self.records.slots()[offset]
             else {
                 return None;

@@ -1,7 +1,7 @@
 //! The records that a queue has read but not finished, with an index for each state.
 
 use super::pages::{self, Pages};
-use super::queue::Holder;
+use super::queue::{Company, Holder};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use raftline_proto::shares::{Cause, StoredPage};
@@ -12,7 +12,34 @@ use raftline_proto::time::{Monotonic, Timestamp};
 pub(super) struct Slot {
     /// How often the record has been acquired.
     pub deliveries: u16,
+    /// How many deliveries in a row have failed in a way that another record may have caused. It is not stored.
+    pub suspicion: u8,
     pub status: Status,
+}
+
+/// A session's lock on a record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Lock {
+    pub holder: Holder,
+    pub until: Monotonic,
+    /// The position of this delivery among all deliveries of the queue.
+    pub serial: u64,
+    pub company: Company,
+}
+
+/// The summary of one session's locks. It exists while the session has any.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Holding {
+    pub records: usize,
+    /// The number of records whose company is limited, and the strictest of their limits.
+    limited: usize,
+    pub company: Company,
+    /// Whether the worker has held no other record since it received its only one.
+    pub is_alone: bool,
+    /// The highest serial among the records that the session has accepted.
+    pub accepted_serial: u64,
+    /// Whether the session's latest verdict was a release.
+    pub is_releasing: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -20,10 +47,7 @@ pub(super) enum Status {
     Available,
     /// The record becomes available at this time.
     Delayed(Timestamp),
-    Acquired {
-        holder: Holder,
-        until: Monotonic,
-    },
+    Acquired(Lock),
     /// The record awaits its dead letter, which may be appended once the write with this number has committed.
     Archiving {
         cause: Cause,
@@ -31,7 +55,7 @@ pub(super) enum Status {
     },
 }
 
-/// The unfinished records by offset. Only [`Unfinished::set`] changes them, so that the indexes stay consistent.
+/// The unfinished records by offset. Only [`Unfinished::set`] changes their states, so that the indexes stay consistent.
 #[derive(Debug, Default)]
 pub(super) struct Unfinished {
     slots: BTreeMap<u64, Slot>,
@@ -40,6 +64,7 @@ pub(super) struct Unfinished {
     pub delayed: BTreeSet<(Timestamp, u64)>,
     pub archiving: BTreeSet<u64>,
     pub acquired: usize,
+    pub holdings: BTreeMap<Holder, Holding>,
     pages: Pages,
 }
 
@@ -76,7 +101,7 @@ impl Unfinished {
         match before.map(|slot| slot.status) {
             Some(Status::Available) => _ = self.unread.remove(&offset),
             Some(Status::Delayed(due)) => _ = self.delayed.remove(&(due, offset)),
-            Some(Status::Acquired { .. }) => self.acquired -= 1,
+            Some(Status::Acquired(lock)) => self.remove_lock(lock),
             Some(Status::Archiving { .. }) => _ = self.archiving.remove(&offset),
             None => {}
         }
@@ -84,12 +109,25 @@ impl Unfinished {
         match slot.map(|slot| slot.status) {
             Some(Status::Available) => _ = self.unread.insert(offset),
             Some(Status::Delayed(due)) => _ = self.delayed.insert((due, offset)),
-            Some(Status::Acquired { .. }) => self.acquired += 1,
+            Some(Status::Acquired(lock)) => self.add_lock(lock),
             Some(Status::Archiving { .. }) => _ = self.archiving.insert(offset),
             None => {}
         }
 
         self.pages.touch(offset);
+    }
+
+    /// Moves the end of a record's lock.
+    pub fn renew(&mut self, offset: u64, until: Monotonic) {
+        if let Some(Slot {
+            status: Status::Acquired(lock),
+            ..
+        }) = self.slots.get_mut(&offset)
+        {
+            lock.until = until;
+            // The write proves that this queue still owns the partition.
+            self.pages.touch(offset);
+        }
     }
 
     /// Returns the records that match, so that the caller can change them.
@@ -108,5 +146,29 @@ impl Unfinished {
     /// Returns the pages that have changed since the last call.
     pub fn take_changes(&mut self) -> Vec<StoredPage> {
         self.pages.take_changes(&self.slots)
+    }
+
+    fn add_lock(&mut self, lock: Lock) {
+        self.acquired += 1;
+        let holding = self.holdings.entry(lock.holder).or_default();
+        holding.records += 1;
+        holding.limited += usize::from(lock.company != Company::Any);
+        holding.company = holding.company.min(lock.company);
+        holding.is_alone = false;
+    }
+
+    fn remove_lock(&mut self, lock: Lock) {
+        self.acquired -= 1;
+        let Some(holding) = self.holdings.get_mut(&lock.holder) else {
+            return;
+        };
+        holding.records -= 1;
+        holding.limited -= usize::from(lock.company != Company::Any);
+
+        if holding.records == 0 {
+            self.holdings.remove(&lock.holder);
+        } else if holding.limited == 0 {
+            holding.company = Company::Any;
+        }
     }
 }

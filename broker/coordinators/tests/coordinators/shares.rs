@@ -417,6 +417,98 @@ fn the_fetch_after_a_slow_job_does_not_wait_for_an_outdated_read() {
     assert_eq!(world.fetch(1, 10), [(2, 1), (3, 1), (4, 1), (5, 1)]);
 }
 
+/// The ways in which a bad record ends the deliveries of all records that its worker holds.
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Mishap {
+    Crash,
+    Hang,
+    Release,
+    LeaderChangeThenCrash,
+}
+
+/// Runs 100 jobs, of which those in `bad` fail, with a worker that prefetches. Returns the dead letters.
+fn run_jobs(bad: &[u64], limit: u16, mishap: Mishap) -> Vec<DeadLetter> {
+    let mut world = World::new(
+        100,
+        &[
+            DEAD_LETTERS,
+            ("share.delivery.count.limit", &limit.to_string()),
+        ],
+    );
+    for holder in 0..500 {
+        let held: Vec<_> = (0..4).flat_map(|_| world.fetch(holder, 30)).collect();
+        let verdicts = |verdict| {
+            held.iter()
+                .map(|(offset, _)| (*offset..=*offset, verdict))
+                .collect::<Vec<_>>()
+        };
+
+        match mishap {
+            _ if held.is_empty() => break,
+            _ if held.iter().all(|(offset, _)| !bad.contains(offset)) => world
+                .acknowledge(holder, &verdicts(Verdict::Accept))
+                .unwrap(),
+            Mishap::Release => world
+                .acknowledge(holder, &verdicts(Verdict::Release(None)))
+                .unwrap(),
+            Mishap::Hang => world.wait(30_000),
+            Mishap::LeaderChangeThenCrash if holder < 6 => drop(world.fail_over()),
+            Mishap::Crash | Mishap::LeaderChangeThenCrash => world
+                .queue
+                .release_all(world.coordinator.now(), Holder(holder)),
+        }
+    }
+
+    assert_eq!(world.queue.head().start, 100, "{mishap:?}, limit {limit}");
+    world.dead_letters
+}
+
+#[test]
+fn only_bad_records_use_up_their_attempts() {
+    let bad = [10, 11, 99];
+    for mishap in [
+        Mishap::Crash,
+        Mishap::Hang,
+        Mishap::Release,
+        Mishap::LeaderChangeThenCrash,
+    ] {
+        // With a limit of 1, a release is final.
+        for limit in [1, 2, 3, 5, 20]
+            .into_iter()
+            .skip(usize::from(mishap == Mishap::Release))
+        {
+            let letters = run_jobs(&bad, limit, mishap);
+            let mut offsets: Vec<_> = letters.iter().map(|letter| letter.offset).collect();
+            offsets.sort_unstable();
+            assert_eq!(offsets, bad, "{mishap:?}, limit {limit}");
+
+            if mishap != Mishap::LeaderChangeThenCrash {
+                assert!(
+                    letters
+                        .iter()
+                        .all(|letter| letter.deliveries == limit.max(2)),
+                    "{mishap:?}, limit {limit}: {letters:?}"
+                );
+            }
+        }
+    }
+}
+
+#[test]
+fn a_job_that_hangs_beside_others_does_not_slow_its_worker() {
+    let mut world = World::new(100, &[DEAD_LETTERS]);
+    for delivery in 1..=5 {
+        let held = world.fetch(1, 20);
+        assert_eq!((held[0], held.len()), ((0, delivery), 20));
+        world
+            .acknowledge(1, &[(held[1].0..=held[19].0, Verdict::Accept)])
+            .unwrap();
+        world.wait(30_000);
+    }
+
+    assert_eq!(world.dead_letters.len(), 1);
+}
+
 #[test]
 fn a_deposed_leader_cannot_commit() {
     let mut world = World::new(2, &[]);

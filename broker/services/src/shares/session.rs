@@ -1,6 +1,7 @@
 //! A consumer's session with this broker, through which it fetches and acknowledges records.
 
 use super::queues::QueueHandle;
+use super::workers::Worker;
 use super::{Acknowledgement, AcquireLimits, Acquisition, ShareGroups, not_leader};
 use crate::limits::{SHARE_COMMIT_WAIT, SHARE_RETRY_PAUSE};
 use parking_lot::Mutex;
@@ -21,6 +22,8 @@ pub struct ShareSession {
     shares: Arc<ShareGroups>,
     group: String,
     holder: Holder,
+    worker: Arc<Worker>,
+    style: WorkStyle,
     /// Wakes the waiting fetch when one of its queues has records.
     ready: Arc<Notify>,
     state: Mutex<SessionState>,
@@ -32,6 +35,28 @@ struct SessionState {
     queues: HashMap<Partition, Arc<QueueHandle>>,
     /// The position of the partition that the next fetch tries first, so that none is starved.
     turn: usize,
+    /// Whether the latest attempt to acquire records was held back for a suspect.
+    is_held_back: bool,
+}
+
+/// The way in which a consumer processes its records.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum WorkStyle {
+    /// It acknowledges all records of one poll before the next, as Kafka's clients do.
+    Batches,
+    /// It acknowledges single records, and fetches more meanwhile.
+    Stream,
+}
+
+/// The result of one attempt to acquire records.
+#[derive(Default)]
+struct Attempt {
+    unsent: Vec<Unsent>,
+    failures: Vec<FetchResult>,
+    /// Whether another broker has paused the worker.
+    is_paused: bool,
+    /// Whether records may have been withheld for a suspect. No queue wakes the fetch then.
+    is_held_back: bool,
 }
 
 /// The records or the error of one partition.
@@ -50,14 +75,23 @@ struct Unsent {
 }
 
 impl ShareGroups {
-    /// Starts a session for one consumer of a group.
-    pub fn open_session(self: &Arc<Self>, group: &str) -> ShareSession {
+    /// Starts a session for one consumer of a group. `member_id` is empty if the consumer has not sent it.
+    pub fn open_session(
+        self: &Arc<Self>,
+        group: &str,
+        member_id: &str,
+        style: WorkStyle,
+    ) -> ShareSession {
         let holder = Holder(self.sessions.fetch_add(1, Relaxed));
         let (ready, state) = Default::default();
         ShareSession {
             shares: Arc::clone(self),
             group: group.into(),
             holder,
+            worker: self
+                .workers
+                .get(group, member_id, self.links.clock.monotonic()),
+            style,
             ready,
             state,
         }
@@ -83,6 +117,10 @@ impl ShareSession {
             Ok((Arc::clone(&handle), queue.pending_write(), Instant::now() + SHARE_COMMIT_WAIT))
         });
 
+        if self.state.lock().is_held_back {
+            self.ready.notify_one();
+        }
+
         PendingAcknowledgement(applied)
     }
 
@@ -97,18 +135,23 @@ impl ShareSession {
         let clock = self.shares.links.clock;
         let mut deadline = clock.after(wait);
         let (unsent, mut results) = loop {
-            let (unsent, failures) = self.acquire(partitions, limits, deadline);
-            if !failures.is_empty() {
-                // The short wait keeps a client that ignores the error from spinning.
+            let attempt = self.acquire(partitions, limits, deadline);
+            // A client that fetches from one broker at a time must move on to the broker that has paused it.
+            let must_move_on = attempt.is_paused && self.style == WorkStyle::Batches;
+            if must_move_on || !attempt.failures.is_empty() {
+                // The short wait keeps the client from spinning.
                 deadline = deadline.min(clock.after(SHARE_RETRY_PAUSE));
             }
 
             let time_left = deadline.since(clock.monotonic());
-            if !unsent.is_empty()
-                || time_left.is_zero()
-                || timeout(time_left, self.ready.notified()).await.is_err()
-            {
-                break (unsent, failures);
+            if !attempt.unsent.is_empty() || time_left.is_zero() {
+                break (attempt.unsent, attempt.failures);
+            }
+
+            if attempt.is_held_back {
+                _ = timeout(time_left.min(SHARE_RETRY_PAUSE), self.ready.notified()).await;
+            } else if timeout(time_left, self.ready.notified()).await.is_err() {
+                break (attempt.unsent, attempt.failures);
             }
         };
 
@@ -153,11 +196,22 @@ impl ShareSession {
         partitions: &[Partition],
         mut limits: AcquireLimits,
         deadline: Monotonic,
-    ) -> (Vec<Unsent>, Vec<FetchResult>) {
-        let mut unsent = Vec::new();
-        let mut failures = Vec::new();
+    ) -> Attempt {
         let now = self.shares.links.clock.now();
         let first = self.state.lock().turn;
+        let mut worker = self.worker.state.lock();
+        let mut workload = self
+            .shares
+            .workload(&self.worker, &mut worker, now.monotonic);
+        workload.works_in_batches = self.style == WorkStyle::Batches;
+
+        let drain = worker.take_drain();
+        let is_paused = worker.is_paused(now.monotonic);
+        let mut attempt = Attempt {
+            is_paused,
+            is_held_back: is_paused || drain.is_some() || workload.is_full(),
+            ..Attempt::default()
+        };
 
         for position in
             (first..first + partitions.len()).map(|position| position % partitions.len())
@@ -165,51 +219,73 @@ impl ShareSession {
             let (handle, is_new) = match self.queue(partitions[position]) {
                 Ok(found) => found,
                 Err(failure) => {
-                    failures.push((partitions[position], Err(failure)));
+                    attempt.failures.push((partitions[position], Err(failure)));
                     continue;
                 }
             };
 
+            let may_acquire =
+                !is_paused && drain.is_none_or(|drain| drain.partition == handle.partition);
+            let mut acquired = None;
             let mut state = handle.state.lock();
             if let Some(queue) = &mut state.queue {
                 if is_new {
                     queue.check_owner();
                 }
 
-                let had_records = queue.is_ready();
-                let needs_driver = queue.want(now, deadline);
-                let acquisition = queue.acquire(now, self.holder, limits);
-                if needs_driver || had_records {
+                if queue.want(now, deadline) || queue.is_ready() {
                     handle.changed.notify_one();
                 }
 
-                if acquisition.records > 0 {
-                    limits.records_max = limits.records_max.saturating_sub(acquisition.records);
-                    limits.bytes_max = limits.bytes_max.saturating_sub(acquisition.bytes);
-                    let write = queue.pending_write();
-                    unsent.push(Unsent {
-                        queue: Arc::clone(&handle),
-                        holder: self.holder,
-                        write,
-                        acquisition,
-                    });
+                if may_acquire {
+                    let acquisition = queue.acquire_with(now, self.holder, limits, &mut workload);
+                    acquired =
+                        (acquisition.records > 0).then(|| (acquisition, queue.pending_write()));
                 }
             } else if handle.failure().is_some() {
                 self.ready.notify_one();
             }
 
-            if unsent.is_empty() && limits.records_max > 0 {
+            // A queue that withholds records stays ready, and would wake the fetch without end.
+            attempt.is_held_back |= workload.is_full();
+            if acquired.is_none()
+                && attempt.unsent.is_empty()
+                && !attempt.is_held_back
+                && limits.records_max > 0
+            {
                 state.waiters.insert(self.holder, Arc::clone(&self.ready));
             }
             drop(state);
 
-            if !unsent.is_empty() && (limits.records_max == 0 || limits.bytes_max == 0) {
+            if let Some((acquisition, write)) = acquired {
+                limits.records_max = limits.records_max.saturating_sub(acquisition.records);
+                limits.bytes_max = limits.bytes_max.saturating_sub(acquisition.bytes);
+                worker.add_source(&handle, self.holder);
+                attempt.unsent.push(Unsent {
+                    queue: Arc::clone(&handle),
+                    holder: self.holder,
+                    write,
+                    acquisition,
+                });
+            }
+
+            if workload.awaited.is_some() {
+                let earlier = drain.filter(|_| attempt.unsent.is_empty());
+                self.shares
+                    .await_suspect((&self.worker, &mut worker), &handle, &workload, earlier);
+                break;
+            }
+
+            if !attempt.unsent.is_empty()
+                && (limits.records_max == 0 || limits.bytes_max == 0 || workload.is_full())
+            {
                 self.state.lock().turn = position + 1;
                 break;
             }
         }
 
-        (unsent, failures)
+        self.state.lock().is_held_back = attempt.is_held_back;
+        attempt
     }
 
     /// Returns a partition's queue, and whether the session uses it for the first time.

@@ -3,12 +3,13 @@
 use super::{Acknowledgement, AcquiredRange, Holder, Queue, Verdict};
 use crate::shares::limits::{DELAY_MAX, LOCK_CHECK_INTERVAL};
 use crate::shares::unfinished::{Slot, Status};
+use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::vec::Vec;
 use core::sync::atomic::Ordering::Relaxed;
 use core::time::Duration;
 use raftline_proto::shares::{Cause, Code, Failure};
-use raftline_proto::time::{Now, Timestamp};
+use raftline_proto::time::{Monotonic, Now, Timestamp};
 
 impl Queue {
     /// Applies all acknowledgements or none. The caller must respond only after [`Queue::pending_write`] has committed.
@@ -40,7 +41,7 @@ impl Queue {
             let mut is_held = true;
             for (offset, slot) in self.records.slots().range(first..=last) {
                 is_held &= is_held_by(slot.status, holder);
-                held.push((*offset, slot.deliveries, *verdict));
+                held.push((*offset, *slot, *verdict));
             }
 
             if !is_held
@@ -55,7 +56,8 @@ impl Queue {
             }
         }
 
-        for (offset, deliveries, verdict) in held {
+        let is_bulk_release = self.note_verdicts(holder, &held);
+        for (offset, slot, verdict) in held {
             match verdict {
                 Verdict::Gap => self.records.set(offset, None),
                 Verdict::Accept => {
@@ -64,22 +66,18 @@ impl Queue {
                 }
                 Verdict::Release(delay) => {
                     self.counts.released.fetch_add(1, Relaxed);
-                    self.retry(now, offset, deliveries, delay);
+                    let suspicion = is_bulk_release.into();
+                    self.fail(now, offset, Slot { suspicion, ..slot }, delay);
                 }
                 Verdict::Reject => {
                     self.counts.rejected.fetch_add(1, Relaxed);
-                    self.archive(offset, deliveries, Cause::Rejected);
+                    self.archive(offset, slot, Cause::Rejected);
                 }
-                Verdict::Renew => self.lock(now, holder, offset, deliveries),
-                Verdict::Return => {
-                    self.records.set(
-                        offset,
-                        Some(Slot {
-                            deliveries: deliveries - 1,
-                            status: Status::Available,
-                        }),
-                    );
+                Verdict::Renew => {
+                    let until = self.lock_deadline(now);
+                    self.records.renew(offset, until);
                 }
+                Verdict::Return => self.undo_delivery(offset, slot),
             }
         }
 
@@ -89,12 +87,12 @@ impl Queue {
     /// Releases the records of a session that has ended. Their deliveries count, because a record may have crashed the
     /// consumer. No back-off applies, because most of them were only prefetched.
     pub fn release_all(&mut self, now: Now, holder: Holder) {
-        if self.records.acquired == 0 {
+        if !self.records.holdings.contains_key(&holder) {
             return;
         }
         for (offset, slot) in self.records.select(|_, status| is_held_by(status, holder)) {
             self.counts.released.fetch_add(1, Relaxed);
-            self.retry(now, offset, slot.deliveries, Some(Duration::ZERO));
+            self.lose(now, holder, offset, slot, Some(Duration::ZERO));
         }
     }
 
@@ -107,43 +105,57 @@ impl Queue {
                 .get(&offset)
                 .filter(|slot| is_held_by(slot.status, holder))
             {
-                self.records.set(
-                    offset,
-                    Some(Slot {
-                        deliveries: slot.deliveries - 1,
-                        status: Status::Available,
-                    }),
-                );
+                self.undo_delivery(offset, *slot);
             }
         }
     }
 
-    pub(super) fn lock(&mut self, now: Now, holder: Holder, offset: u64, deliveries: u16) {
+    /// Returns the end of a lock that starts now, and schedules the search for it.
+    pub(super) fn lock_deadline(&mut self, now: Now) -> Monotonic {
         let until = now.monotonic + self.settings.lock_duration;
         self.locks_checked_at = Some(self.locks_checked_at.map_or(until, |at| at.min(until)));
-        self.records.set(
-            offset,
-            Some(Slot {
-                deliveries,
-                status: Status::Acquired { holder, until },
-            }),
-        );
+        until
     }
 
     pub(super) fn expire_locks(&mut self, now: Now) {
         let mut next = None;
-        for (offset, slot) in self
-            .records
-            .select(|_, status| matches!(status, Status::Acquired { .. }))
-        {
-            let Status::Acquired { until, .. } = slot.status else {
+        let mut expired = BTreeMap::<Holder, Vec<_>>::new();
+        for (offset, slot) in self.records.slots() {
+            let Status::Acquired(lock) = slot.status else {
                 continue;
             };
-            if until <= now.monotonic {
-                self.counts.lock_expired.fetch_add(1, Relaxed);
-                self.retry(now, offset, slot.deliveries, None);
+            if lock.until <= now.monotonic {
+                expired
+                    .entry(lock.holder)
+                    .or_default()
+                    .push((*offset, *slot, lock.serial));
             } else {
-                next = Some(until.min(next.unwrap_or(until)));
+                next = Some(lock.until.min(next.unwrap_or(lock.until)));
+            }
+        }
+
+        for (holder, records) in expired {
+            self.counts
+                .lock_expired
+                .fetch_add(records.len() as u64, Relaxed);
+            if let [(offset, slot, serial)] = records[..]
+                && serial < self.records.holdings[&holder].accepted_serial
+            {
+                // The worker has finished a later record, so this one did not wait behind another.
+                self.fail(
+                    now,
+                    offset,
+                    Slot {
+                        suspicion: 0,
+                        ..slot
+                    },
+                    None,
+                );
+                continue;
+            }
+
+            for (offset, slot, _) in records {
+                self.lose(now, holder, offset, slot, None);
             }
         }
 
@@ -151,7 +163,7 @@ impl Queue {
     }
 
     /// Gives up on a record.
-    pub(super) fn archive(&mut self, offset: u64, deliveries: u16, cause: Cause) {
+    pub(super) fn archive(&mut self, offset: u64, slot: Slot, cause: Cause) {
         if self.settings.dead_letter_topic.is_none() {
             self.counts.skipped.fetch_add(1, Relaxed);
             return self.records.set(offset, None);
@@ -160,16 +172,65 @@ impl Queue {
             cause,
             write: self.started.0 + 1,
         };
-        self.records.set(offset, Some(Slot { deliveries, status }));
+        self.records.set(offset, Some(Slot { status, ..slot }));
     }
 
-    /// Schedules the next delivery of a record, or gives up on it after the last one.
-    fn retry(&mut self, now: Now, offset: u64, deliveries: u16, delay: Option<Duration>) {
-        if deliveries >= self.settings.deliveries_max {
-            return self.archive(offset, deliveries, Cause::DeliveryLimit);
+    /// Remembers how a session is progressing. Returns whether it has released several records together or in a row, as
+    /// a worker does that abandons its batch after one failure.
+    fn note_verdicts(&mut self, holder: Holder, verdicts: &[(u64, Slot, Verdict)]) -> bool {
+        let Some(holding) = self.records.holdings.get_mut(&holder) else {
+            return false;
+        };
+
+        let mut releases = usize::from(holding.is_releasing);
+        for (_, slot, verdict) in verdicts {
+            holding.is_releasing = matches!(verdict, Verdict::Release(_));
+            releases += usize::from(holding.is_releasing);
+            if let (Verdict::Accept, Status::Acquired(lock)) = (verdict, slot.status) {
+                holding.accepted_serial = holding.accepted_serial.max(lock.serial);
+            }
         }
 
-        let delay = delay.unwrap_or_else(|| self.settings.backoff_after(deliveries));
+        releases > 1
+    }
+
+    fn undo_delivery(&mut self, offset: u64, slot: Slot) {
+        let undone = Slot {
+            deliveries: slot.deliveries - 1,
+            status: Status::Available,
+            ..slot
+        };
+        self.records.set(offset, Some(undone));
+    }
+
+    /// Ends a delivery that got no verdict. It cannot be the last one, unless the worker held no other record.
+    fn lose(
+        &mut self,
+        now: Now,
+        holder: Holder,
+        offset: u64,
+        mut slot: Slot,
+        delay: Option<Duration>,
+    ) {
+        slot.suspicion = slot.suspicion.saturating_add(1);
+        if self.records.holdings[&holder].is_alone {
+            self.fail(now, offset, slot, delay);
+        } else {
+            self.retry(now, offset, slot, delay);
+        }
+    }
+
+    /// Schedules the next delivery of a record that has failed, or gives up on it after the last one.
+    fn fail(&mut self, now: Now, offset: u64, slot: Slot, delay: Option<Duration>) {
+        if slot.deliveries >= self.settings.deliveries_max {
+            self.archive(offset, slot, Cause::DeliveryLimit);
+        } else {
+            self.retry(now, offset, slot, delay);
+        }
+    }
+
+    fn retry(&mut self, now: Now, offset: u64, slot: Slot, delay: Option<Duration>) {
+        let delay = delay.unwrap_or_else(|| self.settings.backoff_after(slot.deliveries));
         // The wall clock is truncated to milliseconds, so one is added to avoid delivering early.
         let millis = i64::try_from(delay.as_micros().div_ceil(1000) + 1).unwrap_or(i64::MAX);
         let due = Timestamp(now.wall.0.saturating_add(millis));
@@ -178,7 +239,7 @@ impl Queue {
         } else {
             Status::Delayed(due)
         };
-        self.records.set(offset, Some(Slot { deliveries, status }));
+        self.records.set(offset, Some(Slot { status, ..slot }));
     }
 
     fn check(&self, verdict: Verdict) -> Result<(), Failure> {
@@ -199,5 +260,5 @@ impl Queue {
 }
 
 fn is_held_by(status: Status, by: Holder) -> bool {
-    matches!(status, Status::Acquired { holder, .. } if holder == by)
+    matches!(status, Status::Acquired(lock) if lock.holder == by)
 }

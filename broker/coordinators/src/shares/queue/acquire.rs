@@ -1,7 +1,9 @@
 //! Chooses the records of a fetch: first those that await redelivery, then new ones.
 
-use super::{AcquireLimits, AcquiredRange, Acquisition, Batch, Holder, Queue, RecordInfo};
-use crate::shares::unfinished::{Slot, Status};
+use super::{
+    AcquireLimits, AcquiredRange, Acquisition, Batch, Company, Holder, Queue, RecordInfo, Workload,
+};
+use crate::shares::unfinished::{Lock, Slot, Status};
 use core::sync::atomic::Ordering::Relaxed;
 use raftline_machines::machine::Expiry;
 use raftline_proto::shares::Cause;
@@ -12,19 +14,34 @@ struct Fetch {
     now: Now,
     holder: Holder,
     limits: AcquireLimits,
+    workload: Workload,
     acquired: Acquisition,
     /// The base offset of the last batch in `acquired`.
     last_batch: Option<u64>,
 }
 
 impl Queue {
-    /// Locks records that are ready, without waiting. The caller must send them only after [`Queue::pending_write`]
-    /// has committed, and otherwise pass them to [`Queue::give_back`].
+    /// Calls [`Queue::acquire_with`] for a worker that reads only this queue.
     pub fn acquire(&mut self, now: Now, holder: Holder, limits: AcquireLimits) -> Acquisition {
+        let mut workload = Workload::default();
+        self.add_workload(holder, &mut workload);
+        self.acquire_with(now, holder, limits, &mut workload)
+    }
+
+    /// Locks records that are ready, without waiting. The caller must send them only after [`Queue::pending_write`]
+    /// has committed, and otherwise pass them to [`Queue::give_back`]. They are added to `workload`.
+    pub fn acquire_with(
+        &mut self,
+        now: Now,
+        holder: Holder,
+        limits: AcquireLimits,
+        workload: &mut Workload,
+    ) -> Acquisition {
         let mut fetch = Fetch {
             now,
             holder,
             limits,
+            workload: *workload,
             acquired: Acquisition::default(),
             last_batch: None,
         };
@@ -48,6 +65,13 @@ impl Queue {
             self.advance_end(batch.up_to);
         }
 
+        *workload = fetch.workload;
+        if fetch.acquired.records > 0
+            && let Some(holding) = self.records.holdings.get_mut(&holder)
+        {
+            holding.is_alone = workload.records == 1 && !workload.has_other_sources;
+        }
+
         self.counts
             .acquired
             .fetch_add(fetch.acquired.records as u64, Relaxed);
@@ -67,12 +91,15 @@ impl Queue {
 
     fn acquire_reloaded(&mut self, batch: &mut Batch, fetch: &mut Fetch) {
         while let Some(record) = batch.records.pop_front_if(|_| fetch.takes_record()) {
-            if let Some(&Slot {
-                deliveries,
-                status: Status::Available,
-            }) = self.records.slots().get(&record.offset)
-            {
-                self.offer(batch, record, deliveries, fetch);
+            let slot = self.records.slots().get(&record.offset).copied();
+            let Some(slot) = slot.filter(|slot| slot.status == Status::Available) else {
+                continue;
+            };
+
+            let company = self.company_of(slot, &fetch.workload);
+            match fetch.workload.admit(company) {
+                Some(company) => self.offer(batch, record, slot, company, fetch),
+                None => return batch.records.push_front(record),
             }
         }
     }
@@ -90,11 +117,11 @@ impl Queue {
                 Some(due) => self.records.set(
                     record.offset,
                     Some(Slot {
-                        deliveries: 0,
                         status: Status::Delayed(due),
+                        ..UNDELIVERED
                     }),
                 ),
-                None => self.offer(batch, record, 0, fetch),
+                None => self.offer(batch, record, UNDELIVERED, Company::Any, fetch),
             }
         }
     }
@@ -106,7 +133,8 @@ impl Queue {
         RecordInfo {
             offset, timestamp, ..
         }: RecordInfo,
-        deliveries: u16,
+        slot: Slot,
+        company: Company,
         fetch: &mut Fetch,
     ) {
         // A negative timestamp means that the record has none.
@@ -119,11 +147,28 @@ impl Queue {
                 .age_max
                 .is_some_and(|max| age > Some(max.as_millis()))
         {
-            return self.archive(offset, deliveries, Cause::AgeLimit);
+            return self.archive(offset, slot, Cause::AgeLimit);
         }
 
-        let deliveries = deliveries.saturating_add(1);
-        self.lock(fetch.now, fetch.holder, offset, deliveries);
+        self.serial += 1;
+        let deliveries = slot.deliveries.saturating_add(1);
+        let status = Status::Acquired(Lock {
+            holder: fetch.holder,
+            until: self.lock_deadline(fetch.now),
+            serial: self.serial,
+            company,
+        });
+        self.records.set(
+            offset,
+            Some(Slot {
+                deliveries,
+                status,
+                ..slot
+            }),
+        );
+
+        fetch.workload.records += 1;
+        fetch.workload.company = fetch.workload.company.min(company);
         fetch.add(batch, offset, deliveries);
     }
 }
@@ -132,11 +177,13 @@ impl Fetch {
     fn takes(&self, batch: &Batch) -> bool {
         let Acquisition { records, bytes, .. } = self.acquired;
         records < self.limits.records_max
+            && !self.workload.is_full()
             && (records == 0 || bytes + batch.bytes.len() <= self.limits.bytes_max)
     }
 
     const fn takes_record(&self) -> bool {
-        !self.limits.is_strict || self.acquired.records < self.limits.records_max
+        !self.workload.is_full()
+            && (!self.limits.is_strict || self.acquired.records < self.limits.records_max)
     }
 
     fn add(&mut self, batch: &Batch, offset: u64, deliveries: u16) {
@@ -173,3 +220,9 @@ impl Fetch {
         *records += 1;
     }
 }
+
+const UNDELIVERED: Slot = Slot {
+    deliveries: 0,
+    suspicion: 0,
+    status: Status::Available,
+};
