@@ -137,6 +137,19 @@ pub struct Heartbeat {
     pub client_host: ::prost::alloc::string::String,
     #[prost(uint32, tag = "7")]
     pub session_timeout_ms: u32,
+    /// Set if the member reads only its share of the partitions.
+    #[prost(message, optional, tag = "8")]
+    pub spread: ::core::option::Option<Spread>,
+}
+/// The times after which other members also read a member's partitions.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Spread {
+    /// The time without a heartbeat.
+    #[prost(uint32, tag = "1")]
+    pub silence_ms: u32,
+    /// The time without a write for any of its partitions.
+    #[prost(uint32, tag = "2")]
+    pub stall_ms: u32,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Subscription {
@@ -159,7 +172,6 @@ pub struct Membership {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Assignment {
-    /// The topics, of which the member reads all partitions.
     #[prost(message, repeated, tag = "1")]
     pub topics: ::prost::alloc::vec::Vec<AssignedTopic>,
 }
@@ -171,8 +183,12 @@ pub struct AssignedTopic {
     pub id_high: u64,
     #[prost(fixed64, tag = "3")]
     pub id_low: u64,
+    /// The topic's number of partitions.
     #[prost(int32, tag = "4")]
     pub partitions: i32,
+    /// The partitions that the member reads, in ascending order. Empty if it reads all.
+    #[prost(int32, repeated, tag = "5")]
+    pub subset: ::prost::alloc::vec::Vec<i32>,
 }
 /// Makes the sender the only writer of a partition's progress.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -333,6 +349,9 @@ pub struct Member {
     pub client_host: ::prost::alloc::string::String,
     #[prost(uint32, tag = "5")]
     pub session_timeout_ms: u32,
+    /// A coordinator of version 0.2.0 ignores this, and assigns all partitions.
+    #[prost(message, optional, tag = "6")]
+    pub spread: ::core::option::Option<Spread>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Topic {

@@ -7,6 +7,7 @@ mod generated {
 
 use crate::ids::TopicId;
 use alloc::string::String;
+use alloc::vec::Vec;
 use core::fmt;
 pub use generated::*;
 pub use prost::Message;
@@ -78,6 +79,17 @@ impl AssignedTopic {
             id_high,
             id_low,
             partitions,
+            subset: Vec::new(),
+        }
+    }
+
+    /// Returns the partitions that the member reads.
+    #[must_use]
+    pub fn indexes(&self) -> Vec<i32> {
+        if self.subset.is_empty() {
+            (0..self.partitions).collect()
+        } else {
+            self.subset.clone()
         }
     }
 

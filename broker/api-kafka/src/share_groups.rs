@@ -24,7 +24,7 @@ use raftline_kafka::shares::offsets::{
 use raftline_proto::access::{Operation, Resource};
 use raftline_proto::ids::Offset;
 use raftline_proto::shares::description::DescribedMember;
-use raftline_proto::shares::{Code, Failure, Heartbeat, Partition, Subscription};
+use raftline_proto::shares::{Code, Failure, Heartbeat, Partition, Spread, Subscription};
 use raftline_services::shares::PartitionStatus;
 use raftline_shard::image::TopicImage;
 use std::sync::Arc;
@@ -55,6 +55,7 @@ pub(crate) async fn heartbeat(
         client_id: call.context.client_id.to_string(),
         client_host: call.context.host(),
         session_timeout_ms: 0,
+        spread: Some(Spread::default()),
     };
 
     let membership = match listener
@@ -81,7 +82,7 @@ pub(crate) async fn heartbeat(
         let topics = topics.map(|topic| {
             assigned::TopicPartitions::default()
                 .with_topic_id(metadata::uuid(topic.id()))
-                .with_partitions((0..topic.partitions).collect())
+                .with_partitions(topic.indexes())
         });
 
         assigned::Assignment::default().with_topic_partitions(topics.collect())
@@ -167,7 +168,7 @@ fn member(
         .map(|topic| {
             described::TopicPartitions::default()
                 .with_topic_id(metadata::uuid(topic.id()))
-                .with_partitions((0..topic.partitions).collect())
+                .with_partitions(topic.indexes())
                 .with_topic_name(TopicName(text(topic.name)))
         });
 

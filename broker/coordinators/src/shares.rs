@@ -9,8 +9,8 @@
 //! A queue answers a consumer only after the coordinator has committed the change. The coordinator accepts writes from
 //! one queue per partition, so a deposed leader can neither deliver nor acknowledge once its successor has started.
 //!
-//! Suggested reading order: [`queue`], `unfinished`, `pages` and `cache`; then `coordinator`, `record`, `membership` and
-//! `progress`; and [`limits`].
+//! Suggested reading order: [`queue`], `unfinished`, `pages` and `cache`; then `coordinator`, `record`, `membership`,
+//! `spread` and `progress`; and [`limits`].
 
 mod cache;
 mod coordinator;
@@ -20,6 +20,7 @@ mod pages;
 mod progress;
 pub mod queue;
 mod record;
+mod spread;
 mod unfinished;
 
 pub use coordinator::{ShareAnswer, ShareCoordinator};

@@ -349,6 +349,9 @@ pub const SHARE_REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a share group's fetch or acknowledgement waits for its commit. It outlasts an election.
 pub const SHARE_COMMIT_WAIT: Duration = Duration::from_secs(10);
 
+/// How late a share group member's heartbeat may be before other members also read its partitions.
+pub const SHARE_HEARTBEAT_GRACE: Duration = Duration::from_secs(2);
+
 /// How long a heartbeat waits for the start offsets of newly assigned partitions.
 pub const SHARE_PREPARE_WAIT: Duration = Duration::from_secs(3);
 

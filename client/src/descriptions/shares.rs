@@ -23,7 +23,7 @@ pub struct ShareGroupDescription {
     pub partitions: Vec<ShareGroupPartition>,
 }
 
-/// A member of a share group. It reads all partitions of its topics.
+/// A member of a share group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ShareGroupMember {

@@ -28,6 +28,7 @@ pub(super) async fn heartbeat(
         client_id: context.client_id.to_string(),
         client_host: context.host(),
         session_timeout_ms: 0,
+        spread: None,
     };
 
     let membership = broker

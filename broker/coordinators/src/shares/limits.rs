@@ -12,6 +12,13 @@ pub const RUNTIME: RuntimeConfig = RuntimeConfig {
 /// The most members of one group.
 pub const MEMBERS_MAX: usize = 1000;
 
+/// The shortest time without a write after which a member counts as stalled. It exceeds [`OWNER_CHECK_INTERVAL`], within
+/// which any fetch causes a write.
+pub const STALL_TIME_MIN: Duration = Duration::from_secs(15);
+
+/// How long other members also read the partitions of a member that has stalled.
+pub const STALL_COVER_TIME: Duration = Duration::from_secs(300);
+
 /// The most topics in one member's subscription.
 pub const SUBSCRIPTION_TOPICS_MAX: usize = 1000;
 

@@ -1,9 +1,10 @@
-//! The members of share groups. Every member is assigned all partitions of its topics, so a join or a leave changes
-//! nothing for the others, and no worker is idle while any partition has a backlog.
+//! The members of share groups. A member is assigned all partitions of its topics, unless it asks for a
+//! [share](super::spread) of them.
 
 use super::coordinator::Context;
 use super::limits::{MEMBERS_MAX, NAME_BYTES_MAX, SUBSCRIPTION_TOPICS_MAX};
 use super::record::{Item, ShareStore, Value};
+use super::spread::{Attendance, digest, share_of};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
 use alloc::string::String;
@@ -13,7 +14,7 @@ use raftline_proto::ids::TopicId;
 use raftline_proto::shares::listings::Listing;
 use raftline_proto::shares::{
     AssignedTopic, Assignment, Code, Failure, Group, Heartbeat, Listings, Member, Membership,
-    Partition, Topic,
+    Message, Partition, Topic,
 };
 use raftline_proto::time::Monotonic;
 
@@ -30,8 +31,9 @@ pub(super) struct Sessions {
 #[derive(Debug)]
 struct MemberSession {
     expires: Monotonic,
-    /// The id and partition count of each topic that the member was last assigned, if this leader has assigned any.
-    assigned: Option<Vec<(TopicId, i32)>>,
+    /// A hash of the member's last assignment, if this leader has sent it any.
+    assigned: Option<u64>,
+    attendance: Option<Attendance>,
 }
 
 impl Sessions {
@@ -45,6 +47,7 @@ impl Sessions {
                     MemberSession {
                         expires: now + timeout(member),
                         assigned: None,
+                        attendance: Attendance::of(member, now, None),
                     },
                 );
             }
@@ -143,6 +146,7 @@ impl Context<'_> {
             client_id,
             client_host,
             session_timeout_ms: heartbeat.session_timeout_ms,
+            spread: heartbeat.spread,
         };
 
         if before.as_ref() != Some(&member) {
@@ -157,30 +161,9 @@ impl Context<'_> {
             self.write([(Item::Group, Some(Value::Group(Group { epoch }))), stored]);
         }
 
-        let assignment = self.assignment(&member);
-        let assigned = Some(
-            assignment
-                .topics
-                .iter()
-                .map(|topic| (topic.id(), topic.partitions))
-                .collect(),
-        );
-
-        let key = (self.group.into(), id);
-        let is_news = self
-            .sessions
-            .remove(&key)
-            .is_none_or(|session| session.assigned != assigned);
-
-        self.sessions.insert(
-            key,
-            MemberSession {
-                expires: self.now + timeout(&member),
-                assigned,
-            },
-        );
-
-        let awaits_topic = assignment.topics.len() < member.topics.len();
+        let (assignment, is_news) = self.renew_session(&id, &member);
+        let subscribed = self.subscribed(&member);
+        let awaits_topic = subscribed.topics.len() < member.topics.len();
         let mut membership = Membership {
             member_epoch: epoch,
             awaits_topic,
@@ -188,7 +171,7 @@ impl Context<'_> {
         };
 
         if is_news || is_full_request {
-            for topic in &assignment.topics {
+            for topic in &subscribed.topics {
                 self.record_assignment(topic, old.topics.binary_search(&topic.name).is_ok());
                 let unprepared = (0..topic.partitions)
                     .filter(|index| self.store.head(self.group, topic.id(), *index).is_none());
@@ -211,7 +194,73 @@ impl Context<'_> {
         ]);
     }
 
-    pub(super) fn assignment(&self, member: &Member) -> Assignment {
+    /// Extends a member's session. Returns its assignment, and whether that has changed.
+    fn renew_session(&mut self, id: &str, member: &Member) -> (Assignment, bool) {
+        let key: MemberKey = (self.group.into(), id.into());
+        let earlier = self.sessions.remove(&key);
+        let session = MemberSession {
+            expires: self.now + timeout(member),
+            assigned: earlier.as_ref().and_then(|session| session.assigned),
+            attendance: Attendance::of(
+                member,
+                self.now,
+                earlier.and_then(|session| session.attendance),
+            ),
+        };
+        self.sessions.insert(key.clone(), session);
+
+        let assignment = self.assignment(id, member);
+        let assigned = digest(assignment.encode_to_vec().into_iter().map(u64::from));
+        let writes = member.spread.map(|_| self.writes(&assignment));
+        let Some(session) = self.sessions.sessions.get_mut(&key) else {
+            return (assignment, true);
+        };
+
+        if let Some((attendance, writes)) = session.attendance.as_mut().zip(writes) {
+            attendance.note_writes(writes, self.now);
+        }
+        (
+            assignment,
+            session.assigned.replace(assigned) != Some(assigned),
+        )
+    }
+
+    /// Returns a number that changes with each write for one of the assigned partitions.
+    fn writes(&self, assignment: &Assignment) -> u64 {
+        let heads = assignment.topics.iter().flat_map(|topic| {
+            topic
+                .indexes()
+                .into_iter()
+                .filter_map(move |index| self.store.head(self.group, topic.id(), index))
+        });
+        digest(heads.flat_map(|head| [head.owner, head.sequence]))
+    }
+
+    pub(super) fn assignment(&self, id: &str, member: &Member) -> Assignment {
+        let subscribed = self.subscribed(member);
+        let sessions = &self.sessions.sessions;
+        let key: MemberKey = (self.group.into(), id.into());
+        let Some(own) = sessions.get(&key).and_then(|session| session.attendance) else {
+            return subscribed;
+        };
+
+        let mut cohort = Vec::new();
+        let mut position = 0;
+        let members = sessions
+            .range((key.0, String::new())..)
+            .take_while(|((group, _), _)| group == self.group);
+        for ((_, other), session) in members {
+            if let Some(attendance) = session.attendance.filter(|it| it.cohort == own.cohort) {
+                position += usize::from(other.as_str() < id);
+                cohort.push(attendance.presence(self.now));
+            }
+        }
+
+        share_of(subscribed, &cohort, position)
+    }
+
+    /// Returns all partitions of a member's topics.
+    fn subscribed(&self, member: &Member) -> Assignment {
         let assigned = |name: &String| {
             let topic = self.topics.get(name)?;
             Some(AssignedTopic::new(

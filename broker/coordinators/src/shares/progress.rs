@@ -173,10 +173,10 @@ impl Context<'_> {
     }
 
     pub(super) fn describe(&self) -> Result<Description, Failure> {
-        let member = |(id, member): (&_, &Member)| DescribedMember {
+        let member = |(id, member): (&alloc::string::String, &Member)| DescribedMember {
             id: Clone::clone(id),
             member: Some(member.clone()),
-            assignment: Some(self.assignment(member)),
+            assignment: Some(self.assignment(id, member)),
         };
 
         let partitions = self

@@ -13,7 +13,8 @@ use raftline_proto::shares::reply::Response;
 use raftline_proto::shares::request::Operation;
 use raftline_proto::shares::reset::Start;
 use raftline_proto::shares::{
-    Cause, Code, Empty, Heartbeat, Membership, Open, Partition, Request, Reset, Subscription, Write,
+    Cause, Code, Empty, Heartbeat, Membership, Open, Partition, Request, Reset, Spread,
+    Subscription, Write,
 };
 use raftline_proto::time::{Monotonic, Now, Timestamp};
 use raftline_shard::controller::group_configs::ShareSettings;
@@ -133,6 +134,31 @@ impl Coordinator {
             panic!()
         };
         Ok(membership)
+    }
+
+    /// Sends two rounds of heartbeats from Kafka's clients, and returns each member's partitions.
+    fn spread(&mut self, members: &[&str]) -> Vec<Vec<i32>> {
+        let mut shares = Vec::new();
+        for member in members.repeat(2) {
+            let heartbeat = Heartbeat {
+                member_id: member.into(),
+                subscription: Some(Subscription {
+                    topics: vec!["jobs".into()],
+                }),
+                session_timeout_ms: 45_000,
+                spread: Some(Spread {
+                    silence_ms: 7000,
+                    stall_ms: 30_000,
+                }),
+                ..<_>::default()
+            };
+            let Ok(Response::Membership(joined)) = self.ask(Operation::Heartbeat(heartbeat)) else {
+                panic!("{member} cannot join")
+            };
+            shares.push(joined.assignment.unwrap().topics[0].indexes());
+        }
+
+        shares.split_off(members.len())
     }
 
     /// Sets the id and the partition count of the topic `jobs`.
@@ -856,6 +882,45 @@ fn a_reset_needs_an_empty_group_and_fences_the_queue() {
     assert_eq!(world.fetch(1, 10), [(8, 1), (9, 1)]);
     world.coordinator.ask(Operation::Delete(Empty {})).unwrap();
     assert_eq!(world.coordinator.log, BTreeMap::new());
+}
+
+#[test]
+fn partitions_are_spread_over_kafkas_clients() {
+    let mut coordinator = Coordinator::start(BTreeMap::new(), 0);
+    coordinator.set_topic(Some((7, 3)));
+    assert_eq!(coordinator.spread(&["a"]), [[0, 1, 2]]);
+    assert_eq!(coordinator.spread(&["a", "b"]), [vec![0, 2], vec![1]]);
+    assert_eq!(
+        coordinator.spread(&["a", "b", "c", "d"]),
+        [[0], [1], [2], [0]]
+    );
+
+    let native = coordinator.heartbeat(0).unwrap().assignment.unwrap();
+    assert_eq!(native.topics[0].indexes(), [0, 1, 2]);
+
+    let mut successor = Coordinator::start(coordinator.log, 0);
+    successor.set_topic(Some((7, 3)));
+    assert_eq!(successor.spread(&["c"]), [[2]]);
+}
+
+#[test]
+fn others_read_the_partitions_of_a_member_that_crashes_or_hangs() {
+    let mut coordinator = Coordinator::start(BTreeMap::new(), 0);
+    coordinator.set_topic(Some((7, 2)));
+    assert_eq!(coordinator.spread(&["a", "b"]), [[0], [1]]);
+
+    coordinator.millis += 8000;
+    assert_eq!(coordinator.spread(&["a"]), [[0, 1]]);
+    assert_eq!(coordinator.spread(&["a", "b"]), [[0], [1]]);
+
+    // Only partition 0 has a write in this time.
+    coordinator.millis += 31_000;
+    open(
+        &mut coordinator,
+        1,
+        &Arc::new(ShareSettings::of(&BTreeMap::new())),
+    );
+    assert_eq!(coordinator.spread(&["a", "b"]), [vec![0, 1], vec![1]]);
 }
 
 #[test]

@@ -3,11 +3,13 @@
 use super::{ShareGroups, not_leader, unavailable, unexpected};
 use crate::audit::{self, changes};
 use crate::limits::{
-    SHARE_CALLS_AT_ONCE, SHARE_LOOKUP_WAIT, SHARE_PREPARE_WAIT, SHARE_TOPIC_POLL_INTERVAL,
+    SHARE_CALLS_AT_ONCE, SHARE_HEARTBEAT_GRACE, SHARE_LOOKUP_WAIT, SHARE_PREPARE_WAIT,
+    SHARE_TOPIC_POLL_INTERVAL,
 };
 use futures_util::future::join_all;
 use futures_util::{StreamExt, stream};
 use raftline_coordinators::consumer_groups::types::{GroupError, GroupRequest};
+use raftline_coordinators::shares::limits::STALL_TIME_MIN;
 use raftline_proto::batch::{BatchHeader, BatchView, record_count};
 use raftline_proto::ids::GroupId;
 use raftline_proto::shares::call::Call;
@@ -81,7 +83,7 @@ impl ShareGroups {
             .with_image(|image| ShareSettings::of_group(image, group))
     }
 
-    /// Lets a member join, stay in or leave a group. The group's configs override `heartbeat.session_timeout_ms`.
+    /// Lets a member join, stay in or leave a group. The group's configs override the times in `heartbeat`.
     ///
     /// The start offsets of newly assigned partitions are fixed before the response, so that the member receives every
     /// record that is produced after it has its assignment.
@@ -94,11 +96,12 @@ impl ShareGroups {
         mut heartbeat: Heartbeat,
     ) -> Result<ShareMembership, Failure> {
         let settings = self.group_settings(group);
-        heartbeat.session_timeout_ms = settings
-            .session_timeout
-            .as_millis()
-            .try_into()
-            .unwrap_or(u32::MAX);
+        let millis = |time: Duration| u32::try_from(time.as_millis()).unwrap_or(u32::MAX);
+        heartbeat.session_timeout_ms = millis(settings.session_timeout);
+        if let Some(spread) = &mut heartbeat.spread {
+            spread.silence_ms = millis(settings.heartbeat_interval + SHARE_HEARTBEAT_GRACE);
+            spread.stall_ms = millis(settings.lock_duration.max(STALL_TIME_MIN));
+        }
 
         let joins = heartbeat.member_epoch == 0;
         let operation = Operation::Heartbeat(heartbeat);
