@@ -4,8 +4,8 @@
 
 use futures_util::TryStreamExt;
 use raftline_client::{
-    Client, ClientConfig, ConsumedRecord, ConsumerConfig, DUE_HEADER, NewTopic, PartitionIndex,
-    ProducerConfig, QueueConsumerConfig, QueueDelivery, Record, StartAt,
+    Client, ClientConfig, ConsumedRecord, ConsumerConfig, NewTopic, PartitionIndex, ProducerConfig,
+    QueueConsumerConfig, QueueDelivery, Record, StartAt,
 };
 use std::time::Duration;
 
@@ -35,7 +35,6 @@ pub async fn run(client: &Client) -> Result<(), Failure> {
         ("share.auto.offset.reset", "earliest"),
         ("raftline.retry.backoff.ms", "100"),
         ("raftline.retry.backoff.max.ms", "60000"),
-        ("raftline.due.header", DUE_HEADER),
         ("errors.deadletterqueue.topic.name", "dlq.emails"),
         ("errors.deadletterqueue.copy.record.enable", "true"),
     ];

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The header in which [`Record::due_at`] stores a due time, as decimal milliseconds since the Unix epoch. A share group
-/// honours it only if its config `raftline.due.header` has this value.
+/// honours it unless its config `raftline.due.header` was changed.
 pub const DUE_HEADER: &str = "raftline-due";
 
 /// A topic name and a partition number. Partitions are numbered from 0.

@@ -43,7 +43,6 @@ pub(super) struct RecordArgs {
     #[arg(long, value_name = "TIME", value_parser = time::parse_flag, allow_hyphen_values = true)]
     timestamp: Option<i64>,
     /// Delay each record's delivery to share groups, such as by 30s or 2h. Other consumers get the record at once.
-    /// Enable delays first with `raftline share alter GROUP -c raftline.due.header=raftline-due`.
     #[arg(long, value_name = "DURATION", value_parser = crate::units::seconds)]
     delay: Option<f64>,
 }

@@ -126,9 +126,7 @@ fn members_share_records_and_reset_repeats_them() {
 #[test]
 fn list_shows_delayed_records_and_waiting_dead_letters() {
     let broker = start();
-    let line = format!(
-        "share alter g -c {EARLIEST} -c raftline.due.header=raftline-due -c {DEAD_LETTERS}=dlq.t"
-    );
+    let line = format!("share alter g -c {EARLIEST} -c {DEAD_LETTERS}=dlq.t");
     let said = broker.run(&words(&line), b"");
     assert!(
         String::from_utf8_lossy(&said.stderr).contains("--create-dlq"),
@@ -172,8 +170,12 @@ fn list_shows_delayed_records_and_waiting_dead_letters() {
         json(&broker, "share list").to_string()
     });
 
-    // A group without the config says why it does not wait.
-    run(&broker, &format!("share alter hasty -c {EARLIEST}"), "");
+    // A group that ignores due times says why it does not wait.
+    run(
+        &broker,
+        &format!("share alter hasty -c {EARLIEST} -c raftline.due.header="),
+        "",
+    );
     let said = broker.run(&words("consume t --share hasty -n 1"), b"");
     assert!(
         String::from_utf8_lossy(&said.stderr).contains("raftline.due.header"),

@@ -164,7 +164,7 @@ async fn each_verdict_has_its_effect() {
 
 #[tokio::test]
 async fn record_is_not_delivered_before_its_due_time() {
-    let (_broker, client) = start(&[("raftline.due.header", DUE_HEADER)]).await;
+    let (_broker, client) = start(&[]).await;
     let mut consumer = join(&client, 10).await;
     let producer = client.producer(ProducerConfig::default());
     for (value, millis) in [("0", 3_600_000), ("1", 600)] {

@@ -347,7 +347,7 @@ const COPY_RECORD: ConfigKey = key(
 const DUE_HEADER: ConfigKey = key(
     "raftline.due.header",
     text("a header name, or empty"),
-    "",
+    "raftline-due",
     "The name of the record header that holds a record's earliest delivery time, as decimal milliseconds \
      since the Unix epoch.",
 );
