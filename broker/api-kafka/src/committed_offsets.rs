@@ -58,7 +58,11 @@ pub(crate) async fn commit(
         generation: request.generation_id_or_member_epoch,
         offsets: offsets.collect(),
     };
-    let answer = listener.groups.ask(GroupRequest::OffsetCommit(asked)).await;
+    let answer = if listener.broker.shares.conflicts_with(&asked).await {
+        Err(GroupError::GroupIdNotFound)
+    } else {
+        listener.groups.ask(GroupRequest::OffsetCommit(asked)).await
+    };
 
     // Until this broker has all the metadata, it cannot claim that a partition is unknown.
     let is_refused = answer.is_err()

@@ -376,6 +376,10 @@ pub(crate) async fn commit_offsets(
         generation: request.generation_id,
         offsets: offsets.collect(),
     };
+    if listener.broker.shares.conflicts_with(&commit).await {
+        return offsets_response(&request, |_| GroupError::GroupIdNotFound.code());
+    }
+
     let committing = async {
         let producer =
             producer(request.producer_id, request.producer_epoch).map_err(Refusal::Coordinator)?;

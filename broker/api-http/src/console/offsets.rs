@@ -149,6 +149,11 @@ pub(super) async fn commit(Action(viewer, query): Action, body: Body<NewOffsets>
         generation: -1,
         offsets,
     };
+    if viewer.broker.shares.conflicts_with(&commit).await {
+        let text = "nothing was reset, because this is a share group: use `raftline share reset`";
+        return Err(HttpError::unprocessable(422, text));
+    }
+
     let GroupResponse::Partitions(outcomes) =
         groups::change(&viewer, GroupRequest::OffsetCommit(commit), change).await?
     else {

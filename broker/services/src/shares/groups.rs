@@ -8,7 +8,7 @@ use crate::limits::{
 };
 use futures_util::future::join_all;
 use futures_util::{StreamExt, stream};
-use raftline_coordinators::consumer_groups::types::{GroupError, GroupRequest};
+use raftline_coordinators::consumer_groups::types::{GroupError, GroupRequest, OffsetCommit};
 use raftline_coordinators::shares::limits::STALL_TIME_MIN;
 use raftline_proto::batch::{BatchHeader, BatchView, record_count};
 use raftline_proto::ids::GroupId;
@@ -151,6 +151,15 @@ impl ShareGroups {
             self.ask(group, Operation::Find(Empty {}), false),
         ));
         matches!(asking.await, Ok(Ok(_)))
+    }
+
+    /// Returns whether a commit would create a consumer group with the id of a share group. The commits of an existing
+    /// consumer group never wait for a share coordinator.
+    pub async fn conflicts_with(self: &Arc<Self>, commit: &OffsetCommit) -> bool {
+        commit.generation < 0
+            && self.state_topic().is_some()
+            && Box::pin(self.is_consumer_group(&commit.group)).await != Ok(true)
+            && self.exists(&commit.group).await
     }
 
     /// Returns a group's members and its progress.
@@ -381,6 +390,18 @@ impl ShareGroups {
             answer => return answer,
         }
 
+        if self.is_consumer_group(group).await? {
+            let why = format!(
+                "{} is a consumer group, not a share group: choose another id, or delete that group",
+                DisplayName(group)
+            );
+            return Err(Failure::new(Code::GroupIdNotFound, why));
+        }
+
+        self.ask(group, operation, true).await
+    }
+
+    async fn is_consumer_group(&self, group: &str) -> Result<bool, Failure> {
         for request in [
             GroupRequest::Describe {
                 group: group.into(),
@@ -389,23 +410,15 @@ impl ShareGroups {
                 group: group.into(),
             },
         ] {
-            match Box::pin(self.consumer_groups.ask_group_coordinator(request, None))
-                .await
-                .map(|found| found.answer)
-            {
+            let asking = Box::pin(self.consumer_groups.ask_group_coordinator(request, None));
+            match asking.await.map(|found| found.answer) {
                 Ok(Err(GroupError::GroupIdNotFound)) => {}
-                Ok(Ok(_)) => {
-                    let why = format!(
-                        "{} is a consumer group, not a share group: choose another id, or delete that group",
-                        DisplayName(group)
-                    );
-                    return Err(Failure::new(Code::GroupIdNotFound, why));
-                }
+                Ok(Ok(_)) => return Ok(true),
                 Ok(Err(_)) | Err(_) => return Err(unavailable()),
             }
         }
 
-        self.ask(group, operation, true).await
+        Ok(false)
     }
 
     async fn list_where(

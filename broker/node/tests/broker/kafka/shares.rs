@@ -300,6 +300,18 @@ async fn operators_describe_reset_and_delete_a_group() {
     assert_eq!(admin.ask(0, &forget()).await.responses[0].error_code, 0);
     assert_eq!(start_offset(&mut admin).await, -1);
 
+    let topic = offset_commit_request::OffsetCommitRequestTopic::default()
+        .with_name(name("t"))
+        .with_partitions(vec![<_>::default()]);
+    let commit = OffsetCommitRequest::default()
+        .with_group_id(group())
+        .with_topics(vec![topic]);
+    assert_eq!(
+        admin.ask(9, &commit).await.topics[0].partitions[0].error_code,
+        69,
+        "a commit creates no consumer group with this id"
+    );
+
     let deletion = DeleteGroupsRequest::default().with_groups_names(vec![group()]);
     assert_eq!(admin.ask(2, &deletion).await.results[0].error_code, 0);
     assert_eq!(admin.ask(5, &ListGroupsRequest::default()).await.groups, []);
