@@ -136,9 +136,9 @@ impl Queues for QueueService {
         &self,
         request: Request<pb::AlterGroupConfigsRequest>,
     ) -> Result<Response<AdminReply>, Status> {
-        self.authorize(&request)?;
+        let context = self.authorize(&request)?;
         Ok(done(
-            groups::alter_configs(&self.0, request.into_inner()).await,
+            groups::alter_configs(&self.0, &context, request.into_inner()).await,
         ))
     }
 }

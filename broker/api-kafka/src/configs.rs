@@ -18,8 +18,9 @@ use raftline_kafka::kafka_protocol::messages::{
 use raftline_proto::access::{Operation, Resource};
 use raftline_proto::ids::NodeId;
 use raftline_services::cluster::configs::{ConfigChange, ConfigOwner};
+use raftline_services::shares::GroupConfigError;
 use raftline_shard::controller::broker_configs::BROKER_CONFIG_KEYS;
-use raftline_shard::controller::group_configs::{DEAD_LETTER_TOPIC, GROUP_CONFIG_KEYS};
+use raftline_shard::controller::group_configs::GROUP_CONFIG_KEYS;
 use raftline_shard::topic_configs::{CONFIG_KEYS, ConfigKey, ConfigKind, ListChange, effective};
 use std::collections::BTreeMap;
 
@@ -244,13 +245,20 @@ pub(crate) async fn alter(
             let wanted: BTreeMap<_, _> = wanted
                 .filter(|(name, value)| value.is_some() || is_known(owner, name))
                 .collect();
-            require_dead_letter_topic(
-                listener,
-                call,
-                wanted.get(DEAD_LETTER_TOPIC.name).and_then(Option::as_ref),
-            )?;
 
             let cluster = &listener.broker.cluster;
+            if let ConfigOwner::Group(group) = owner {
+                let omitted = cluster
+                    .configs_set(owner)
+                    .into_keys()
+                    .filter(|name| !wanted.contains_key(name));
+                let mut changes: Vec<_> = omitted.map(|name| (name, ConfigChange::Reset)).collect();
+                for (name, value) in wanted {
+                    changes.push((name, value.map_or(ConfigChange::Reset, ConfigChange::Set)));
+                }
+                return alter_group(listener, call, group, changes, request.validate_only).await;
+            }
+
             let done = cluster
                 .replace_configs(owner, wanted, request.validate_only)
                 .await;
@@ -319,12 +327,8 @@ pub(crate) async fn alter_incrementally(
             changes
                 .retain(|(name, change)| *change != ConfigChange::Reset || is_known(owner, name));
 
-            for (name, change) in &changes {
-                if let ConfigChange::Set(topic) = change
-                    && name == DEAD_LETTER_TOPIC.name
-                {
-                    require_dead_letter_topic(listener, call, Some(topic))?;
-                }
+            if let ConfigOwner::Group(group) = owner {
+                return alter_group(listener, call, group, changes, request.validate_only).await;
             }
 
             let cluster = &listener.broker.cluster;
@@ -347,17 +351,21 @@ pub(crate) async fn alter_incrementally(
     IncrementalAlterConfigsResponse::default().with_responses(responses)
 }
 
-/// Checks that the client may write to the topic that it makes a group's dead-letter topic.
-fn require_dead_letter_topic(
+async fn alter_group(
     listener: &ListenerState,
     call: &Call,
-    topic: Option<&String>,
+    group: &str,
+    changes: Vec<(String, ConfigChange)>,
+    validate_only: bool,
 ) -> Result<(), KafkaError> {
-    let topic = topic
-        .map(|topic| topic.trim())
-        .filter(|topic| !topic.is_empty());
-    topic.map_or(Ok(()), |topic| {
-        listener.require(call, Operation::Write, Resource::topic(topic))
+    let altering =
+        listener
+            .broker
+            .shares
+            .alter_configs(&call.context, group, changes, validate_only);
+    altering.await.map_err(|error| match error {
+        GroupConfigError::Denied(denial) => (ErrorCode::TopicAuthorizationFailed, denial.0),
+        GroupConfigError::Refused(why) => errors::no_topic(why),
     })
 }
 

@@ -160,6 +160,7 @@ impl Broker {
         let shares = Arc::new(ShareGroups::new(
             &node,
             (&threads, &router),
+            &admission,
             &cluster,
             &partitions,
             group_router(),

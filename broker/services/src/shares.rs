@@ -3,8 +3,9 @@
 //!
 //! This module routes requests to coordinators and to partition leaders, on any broker. `groups` serves heartbeats and
 //! operators, and `session` serves consumers. `queues` starts and stops the queues, `driver` runs one, and `dead_letters`
-//! writes its dead letters. `workers` tracks the records that each consumer holds.
+//! writes its dead letters. `workers` tracks the records that each consumer holds, and `configs` changes configs.
 
+mod configs;
 mod dead_letters;
 mod driver;
 mod groups;
@@ -12,12 +13,14 @@ mod queues;
 mod session;
 mod workers;
 
+pub use configs::GroupConfigError;
 pub use groups::{PartitionStatus, ShareMembership};
 pub use raftline_coordinators::shares::queue::{
     Acknowledgement, AcquireLimits, AcquiredRange, Acquisition, Verdict,
 };
 pub use session::{FetchResult, PendingAcknowledgement, ShareSession, WorkStyle};
 
+use super::admission::Admission;
 use super::cluster::Cluster;
 use super::groups::router::GroupRouter;
 use super::local_node::LocalNode;
@@ -58,6 +61,7 @@ pub struct ShareGroups {
     links: EngineHandles,
     machines: Arc<Machines<ShareCoordinator>>,
     router: Arc<MachineRouter>,
+    admission: Arc<Admission>,
     cluster: Arc<Cluster>,
     partitions: Arc<Partitions>,
     consumer_groups: GroupRouter,
@@ -77,6 +81,7 @@ impl ShareGroups {
     pub(crate) fn new(
         node: &LocalNode,
         (threads, router): (&Arc<MachineThreads>, &Arc<MachineRouter>),
+        admission: &Arc<Admission>,
         cluster: &Arc<Cluster>,
         partitions: &Arc<Partitions>,
         consumer_groups: GroupRouter,
@@ -95,6 +100,7 @@ impl ShareGroups {
             links: EngineHandles::of(node),
             machines: Arc::new(Machines::new(EngineHandles::of(node), kind, threads)),
             router: Arc::clone(router),
+            admission: Arc::clone(admission),
             cluster: Arc::clone(cluster),
             partitions: Arc::clone(partitions),
             consumer_groups,

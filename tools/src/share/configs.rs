@@ -1,6 +1,6 @@
 //! `raftline share configs` and `raftline share alter`.
 
-use crate::failure::{Code, failure, require};
+use crate::failure::{Code, fail, failure, require};
 use crate::global_options::GlobalOptions;
 use crate::output::note;
 use crate::timeouts::bounded;
@@ -56,7 +56,7 @@ pub(super) async fn alter(
         "nothing to change: give --config NAME=VALUE or --reset NAME"
     );
 
-    let mut set = configs
+    let set = configs
         .into_iter()
         .map(in_milliseconds)
         .collect::<anyhow::Result<BTreeMap<_, _>>>()?;
@@ -80,12 +80,20 @@ pub(super) async fn alter(
             DEAD_LETTER_TOPIC.name
         );
 
-        // Setting the name again makes the controller check that an existing topic accepts dead letters.
-        set.extend(
-            topic
-                .clone()
-                .map(|topic| (DEAD_LETTER_TOPIC.name.to_owned(), topic)),
-        );
+        // The controller checks a topic only when it is named. Naming it again would put this user's permissions behind
+        // another user's choice.
+        if let Some(topic) = topic
+            .as_ref()
+            .filter(|_| !set.contains_key(DEAD_LETTER_TOPIC.name))
+            && admin.describe_topic(topic).await.is_ok()
+            && let Some(problem) = dead_letter_problem(admin, &group).await
+        {
+            fail!(
+                Code::from(ErrorCode::InvalidConfig),
+                "nothing was changed: the group cannot write dead-letter records, because {problem}"
+            );
+        }
+
         admin.alter_group_configs(&group, set, reset).await?;
 
         let Some(topic) = topic else { return Ok(None) };

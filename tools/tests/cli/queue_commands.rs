@@ -322,33 +322,98 @@ fn redrive_stops_at_a_missing_record_unless_told_to_skip_it() {
     assert_refused(&broker, "dlq list dlq.nosuch", "unknown_topic");
 }
 
-#[test]
-fn commands_need_their_permissions_and_are_audited() {
-    let mut broker = start();
-    run(&broker, "produce t", "a");
+/// Restarts a broker with logins and ACLs, the super user `root`, and the user `ann` with these permissions.
+fn secure(broker: &mut Broker, permissions: &[&str]) {
     for user in ["root", "ann"] {
         run(
-            &broker,
+            broker,
             &format!("user create {user} --password-stdin"),
             "password-of-test",
         );
     }
 
-    run(&broker, "share reset g --topic t --to-earliest --new", "");
     broker.kill();
     broker.start_secured(&["--super-users=User:root", "--audit=true"]);
+    eventually_contains("\nt ", || run_as(broker, "root", "topic list").1);
+    for permission in permissions {
+        done_as(broker, "root", &format!("acl create ann {permission}"));
+    }
+}
 
-    let run_as = |user: &str, line: &str| {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_raftline"));
-        command
-            .args(["--brokers", &broker.address, "--username", user])
-            .env("RAFTLINE_PASSWORD", "password-of-test");
-        let output = command.args(words(line)).output().unwrap();
-        (
-            output.status.success(),
-            String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned(),
-        )
+/// Returns whether a command succeeded, and all that it printed.
+fn run_as(broker: &Broker, user: &str, line: &str) -> (bool, String) {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_raftline"));
+    command
+        .args(["--brokers", &broker.address, "--username", user])
+        .env("RAFTLINE_PASSWORD", "password-of-test");
+    let output = command.args(words(line)).output().unwrap();
+    (
+        output.status.success(),
+        String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned(),
+    )
+}
+
+#[track_caller]
+fn done_as(broker: &Broker, user: &str, line: &str) -> String {
+    let (is_done, said) = run_as(broker, user, line);
+    assert!(is_done, "{line}: {said}");
+    said
+}
+
+#[track_caller]
+fn assert_denied(broker: &Broker, user: &str, line: &str) {
+    let (is_done, said) = run_as(broker, user, &format!("{line} -o json"));
+    assert!(!is_done, "{line}: {said}");
+    error_message(&said, "not_authorized");
+}
+
+#[test]
+fn records_are_copied_only_if_the_authors_of_the_configs_may_read_them() {
+    let mut broker = start();
+    secure(&mut broker, &["alter-configs group:g", "write topic:dlq.t"]);
+    let root = |line: &str| done_as(&broker, "root", line);
+    let letters_after = |value: &str| {
+        root(&format!("produce t --template {value} --count 1"));
+        root("consume t --share g --reject --until-end");
+        root("consume dlq.t --until-end -f %s,")
     };
+
+    // The group reads no topic yet.
+    let copying = format!(
+        "share alter g -c {DEAD_LETTERS}=dlq.t -c errors.deadletterqueue.copy.record.enable=true"
+    );
+    done_as(
+        &broker,
+        "ann",
+        &format!("{copying} --reset raftline.author"),
+    );
+    done_as(
+        &broker,
+        "ann",
+        &format!("share alter g --reset {DEAD_LETTERS}.author"),
+    );
+    root(&format!(
+        "share alter g -c {EARLIEST} -c errors.deadletterqueue.copy.record.enable=true --create-dlq"
+    ));
+    assert!(!letters_after("secret").contains("secret"));
+    assert_denied(&broker, "ann", &copying);
+    assert_denied(
+        &broker,
+        "ann",
+        "share alter g -c raftline.record.age.max.ms=0",
+    );
+
+    root("acl create ann read topic:t");
+    assert!(letters_after("shared").contains("shared"));
+}
+
+#[test]
+fn commands_need_their_permissions_and_are_audited() {
+    let mut broker = start();
+    run(&broker, "produce t", "a");
+    run(&broker, "share reset g --topic t --to-earliest --new", "");
+    secure(&mut broker, &[]);
+    let run_as = |user: &str, line: &str| run_as(&broker, user, line);
 
     eventually_contains("\ng ", || run_as("root", "share list").1);
     assert_eq!(run_as("ann", "share list -o json"), (true, "[]\n".into()));

@@ -9,6 +9,7 @@ use raftline_proto::shares::{Code, Failure, Heartbeat, Partition, Subscription};
 use raftline_services::broker::Broker;
 use raftline_services::cluster::configs::{ConfigChange, ConfigOwner};
 use raftline_services::request::RequestContext;
+use raftline_services::shares::GroupConfigError;
 use raftline_shard::controller::group_configs::GROUP_CONFIG_KEYS;
 use raftline_shard::topic_configs::effective;
 
@@ -200,6 +201,7 @@ pub(super) fn describe_configs(broker: &Broker, group: &str) -> pb::DescribeGrou
 
 pub(super) async fn alter_configs(
     broker: &Broker,
+    context: &RequestContext,
     pb::AlterGroupConfigsRequest { group, set, reset }: pb::AlterGroupConfigsRequest,
 ) -> Result<(), Error> {
     let set = set
@@ -209,11 +211,14 @@ pub(super) async fn alter_configs(
         .chain(reset.into_iter().map(|name| (name, ConfigChange::Reset)))
         .collect();
     let altered = broker
-        .cluster
-        .alter_configs(ConfigOwner::Group(&group), changes, false)
+        .shares
+        .alter_configs(context, &group, changes, false)
         .await;
 
-    altered.map_err(|why| errors::no_topic(&group, why))
+    altered.map_err(|error| match error {
+        GroupConfigError::Denied(denial) => errors::not_authorized(denial),
+        GroupConfigError::Refused(why) => errors::no_topic(&group, why),
+    })
 }
 
 /// Converts the error of a request that creates its group. Such a group is not found only if its id is taken.

@@ -10,6 +10,7 @@ use raftline_config::security::{AclMode, SecurityConfig};
 use raftline_coordinators::consumer_groups::types::TopicFilter;
 use raftline_proto::access::{Acl, Operation, Permission, Resource, ResourceType};
 use raftline_proto::limits::TOPIC_NAME_BYTES_MAX;
+use raftline_shard::controller::group_configs::authors::Author;
 use raftline_shard::controller::internal_topics::AUDIT;
 use raftline_shard::image::access::{Acls, Ruling};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
@@ -117,6 +118,29 @@ impl Admission {
     ) -> bool {
         self.security.config.acls != AclMode::Enforce
             || self.has_permission(request, operation, Some(resource))
+    }
+
+    /// Returns the client as the author of a config, or `None` if ACLs are off, so that the name means nothing.
+    pub(crate) fn author<'a>(&self, request: &'a RequestContext) -> Option<Author<'a>> {
+        (self.security.config.acls != AclMode::Off).then(|| Author {
+            principal: &request.principal,
+            address: request.ip(),
+        })
+    }
+
+    /// Returns whether the current ACLs let the broker perform an operation on behalf of a config's author.
+    pub(crate) fn author_may(
+        &self,
+        author: Author<'_>,
+        operation: Operation,
+        resource: Resource<'_>,
+    ) -> bool {
+        let client = (author.principal, author.address);
+        self.security.config.acls != AclMode::Enforce
+            || self.view.with_image(|image| {
+                self.evaluate_acls(&image.access.acls, client, operation, resource)
+                    .allows()
+            })
     }
 
     pub fn may_see_topic(&self, request: &RequestContext, name: &str) -> bool {

@@ -8,6 +8,7 @@ use raftline_proto::access::{AccessRecord, Acl, QuotaRate};
 use raftline_proto::ids::NodeId;
 use raftline_shard::controller::broker_configs::BROKER_CONFIG_KEYS;
 use raftline_shard::controller::group_configs::GROUP_CONFIG_KEYS;
+use raftline_shard::controller::group_configs::authors::is_author;
 use raftline_shard::topic_configs::ConfigKey;
 use raftline_shard::types::{ControllerCommand, Removal, SchemaChange};
 use serde::Serialize;
@@ -51,7 +52,13 @@ pub(crate) fn of_command(command: &ControllerCommand) -> Vec<AuditedChange> {
             one("alter-configs", broker(node), redacted(configs))
         }
         Command::AlterGroup { group, configs } => {
-            one("alter-configs", format!("group:{group}"), redacted(configs))
+            let mut configs = configs.clone();
+            configs.retain(|name, _| !is_author(name));
+            one(
+                "alter-configs",
+                format!("group:{group}"),
+                redacted(&configs),
+            )
         }
         Command::AddPartitions { name, total, .. } => {
             one("add-partitions", topic(name), json!({ "total": total }))

@@ -11,7 +11,7 @@ use raftline_proto::batch;
 use raftline_proto::shares::call::Call;
 use raftline_proto::shares::{Code, DeadLetters, Failure, Partition};
 use raftline_proto::transactions::Isolation;
-use raftline_shard::controller::group_configs::{ShareSettings, check_dead_letter_topic};
+use raftline_shard::controller::group_configs::check_dead_letter_topic;
 use raftline_shard::topic_configs::Settings;
 use raftline_shard::types::{Durability, FetchError, Precondition, ProduceError};
 use std::sync::Arc;
@@ -24,9 +24,8 @@ impl ShareGroups {
         self: &Arc<Self>,
         handle: &QueueHandle,
         mut letters: Vec<DeadLetter>,
-        settings: &ShareSettings,
     ) -> Vec<DeadLetter> {
-        let written = self.try_dead_letters(handle, &letters, settings).await;
+        let written = self.try_dead_letters(handle, &letters).await;
         if let Err(why) = &written {
             self.warn(
                 &handle.group,
@@ -45,9 +44,9 @@ impl ShareGroups {
         self: &Arc<Self>,
         handle: &QueueHandle,
         mut letters: &[DeadLetter],
-        settings: &ShareSettings,
     ) -> Result<usize, String> {
-        let name = settings.dead_letter_topic.as_deref().unwrap_or_default();
+        let permit = self.dead_letter_permit(handle)?;
+        let name = &permit.topic;
         let topic = self.cluster.topic(name).ok_or_else(|| {
             format!(
                 "the topic {name} does not exist: create it with the topic config \
@@ -57,7 +56,7 @@ impl ShareGroups {
         check_dead_letter_topic(&topic).map_err(|error| error.to_string())?;
 
         let mut source = Vec::new();
-        if settings.copies_records {
+        if permit.copies_records {
             let limits = (SHARE_READ_BYTES, Duration::ZERO);
             match self
                 .fetch(

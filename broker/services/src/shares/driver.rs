@@ -204,9 +204,9 @@ impl ShareGroups {
                 Completion::Read(read, result)
             }
             Task::Write(write) => Completion::Write(self.write(handle, write).await),
-            Task::DeadLetters(letters) => Completion::DeadLetters(
-                Box::pin(self.write_dead_letters(handle, letters, &settings)).await,
-            ),
+            Task::DeadLetters(letters) => {
+                Completion::DeadLetters(Box::pin(self.write_dead_letters(handle, letters)).await)
+            }
         }
     }
 

@@ -1,5 +1,7 @@
 //! The configs of share groups. They are stored in the metadata, so they can be set before the group exists.
 
+pub mod authors;
+
 use super::feature_levels::upgrade_hint;
 use super::situation::{Plan, at_most, at_most_bytes, check_value_length};
 use super::topic_names::check_topic_name;
@@ -13,8 +15,10 @@ use crate::types::{ConfigFault, ControllerReply};
 use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::{String, ToString};
+use authors::{AUTHOR, AUTHORS_LEVEL, is_author};
 use core::fmt;
 use core::time::Duration;
+use raftline_proto::limits::TEXT_BYTES_MAX;
 use raftline_proto::metadata::MetadataRecord;
 use raftline_proto::transactions::Isolation;
 
@@ -165,9 +169,21 @@ pub(super) fn alter(
     let mut configs = before.clone();
     for (name, value) in changes {
         let Some(value) = value else {
-            configs.remove(name);
+            if !is_author(name) {
+                configs.remove(name);
+            }
             continue;
         };
+
+        if name == AUTHOR && image.feature_level >= AUTHORS_LEVEL {
+            at_most_bytes(
+                "length of the user's name and address",
+                value.len(),
+                TEXT_BYTES_MAX,
+                "Log in as a user with a shorter name",
+            )?;
+            continue;
+        }
 
         check_value_length(name, value, VALUE_BYTES_MAX)?;
         let Some(key) = GROUP_CONFIG_KEYS.iter().find(|key| key.name == name) else {
@@ -183,6 +199,8 @@ pub(super) fn alter(
         check(image, group, key, value.trim()).map_err(|why| invalid(name, value, fault(why)))?;
         configs.insert(name.clone(), value.clone());
     }
+
+    authors::record(&mut configs, changes);
 
     let settings = ShareSettings::of(&configs);
     if settings.heartbeat_interval >= settings.session_timeout {
