@@ -1,6 +1,8 @@
 //! `raftline dlq`: lists the dead letters of share groups, and sends their records back. `letter` parses a dead letter,
-//! `reader` reads a range of a partition, `progress` remembers the redriven letters, and `redrive` copies the records.
+//! `reader` reads a range of a partition, `progress` remembers the redriven letters, `destinations` guards against
+//! forged ones, and `redrive` copies the records.
 
+mod destinations;
 mod letter;
 mod progress;
 mod reader;

@@ -22,8 +22,10 @@ impl Origin {
                 .ok()?,
         );
 
+        // The name is printed, so it must hold no terminal escapes.
+        let topic = header(letter, "topic").filter(|name| !name.contains(char::is_control))?;
         Some(Self {
-            partition: TopicPartition::new(header(letter, "topic")?, index),
+            partition: TopicPartition::new(topic, index),
             offset,
         })
     }

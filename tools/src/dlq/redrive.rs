@@ -1,6 +1,7 @@
 //! `raftline dlq redrive`. Each transaction appends some records and marks their letters as handled. All redrives of a
 //! topic use one transactional id, so a later one fences an earlier one before it reads the progress.
 
+use super::destinations::{Route, Trust};
 use super::letter::{self, Origin};
 use super::progress::{self, LetterPartition, RedriveProgress};
 use super::reader::RangeReader;
@@ -25,6 +26,9 @@ use std::sync::Arc;
 pub struct RedriveArgs {
     /// Dead-letter topic whose records to resend.
     topic: String,
+    /// Resend only to this source topic, and trust the dead-letter records that name it. May be repeated.
+    #[arg(long, value_name = "TOPIC")]
+    to: Vec<String>,
     /// Stop after this many records.
     #[arg(long, short = 'n', value_name = "COUNT")]
     number: Option<u64>,
@@ -49,7 +53,15 @@ struct Redrive<'a> {
     hasher: RandomState,
     /// The offsets of each source partition of the current letters, or `None` if it does not exist.
     sources: HashMap<TopicPartition, Option<Range<Offset>>>,
+    /// The trust in each route of the current letters.
+    routes: HashMap<Route, Trust>,
     committed: Totals,
+}
+
+/// The reason why a letter cannot be redriven.
+struct Obstacle {
+    code: Code,
+    why: String,
 }
 
 #[derive(Clone, Default)]
@@ -75,6 +87,7 @@ pub(super) async fn run(
         handled: HashMap::new(),
         hasher: RandomState::new(),
         sources: HashMap::new(),
+        routes: HashMap::new(),
         committed: Totals::default(),
     };
 
@@ -172,7 +185,7 @@ impl Redrive<'_> {
         found: &LetterPartition,
         letters: Vec<ConsumedRecord>,
     ) -> anyhow::Result<()> {
-        let mut originals = self.originals(&letters).await?;
+        let originals = self.originals(&letters).await?;
         let mut totals = self.committed.clone();
         let mut records = Vec::new();
         let mut next = None;
@@ -195,23 +208,23 @@ impl Redrive<'_> {
             {
                 totals.duplicates += 1;
             } else {
-                match self.record(letter, &mut originals) {
+                match self.record(letter, &originals) {
                     Ok(record) => {
                         *totals.records.entry(record.topic.clone()).or_default() += 1;
                         self.handled.extend(origin.map(|origin| (origin, copy)));
                         records.push(record);
                     }
-                    Err(why) if self.args.skip_missing => {
+                    Err(Obstacle { why, .. }) if self.args.skip_missing => {
                         note(&format!(
                             "warning: skipped the dead-letter record at offset {offset} of {}, because {why}",
                             found.partition
                         ));
                         totals.missing += 1;
                     }
-                    Err(why) => {
+                    Err(Obstacle { code, why }) => {
                         let place = &found.partition;
                         failure = Some(failure!(
-                            Code::InvalidInput,
+                            code,
                             "the dead-letter record at offset {offset} of {place} cannot be redriven, because {why}. \
                              To skip it, add --skip-missing"
                         ));
@@ -239,39 +252,55 @@ impl Redrive<'_> {
     fn record(
         &self,
         letter: ConsumedRecord,
-        originals: &mut HashMap<Origin, ConsumedRecord>,
-    ) -> Result<Record, String> {
-        let origin =
-            Origin::of(&letter).ok_or("it lacks the headers that identify the original record")?;
+        originals: &HashMap<Origin, ConsumedRecord>,
+    ) -> Result<Record, Obstacle> {
+        let invalid = |why| Obstacle {
+            code: Code::InvalidInput,
+            why,
+        };
+        let origin = Origin::of(&letter).ok_or_else(|| {
+            invalid("it lacks the headers that identify the original record".to_owned())
+        })?;
         if self
             .sources
             .get(&origin.partition)
             .is_none_or(Option::is_none)
         {
-            return Err(format!(
+            return Err(invalid(format!(
                 "its source partition {} does not exist",
                 origin.partition
-            ));
+            )));
         }
 
-        let content = if letter::has_copy(&letter) {
-            Some(letter)
-        } else {
-            originals.remove(&origin)
+        let topic = &origin.partition.topic;
+        let unverified = |why: &str| Obstacle {
+            code: Code::NotAuthorized,
+            why: format!(
+                "its origin in topic {topic} is not verified: {why}. If `raftline dlq list` shows that it is \
+                 genuine, add --to {topic}"
+            ),
         };
         let gone = || {
-            format!(
+            invalid(format!(
                 "it only points to offset {} of {}, and that original record is no longer in the log",
                 origin.offset, origin.partition
-            )
+            ))
         };
 
-        content
-            .map(|content| origin.record(content))
-            .ok_or_else(gone)
+        let original = originals.get(&origin).cloned();
+        let content = match &self.routes[&route(&origin, &letter)] {
+            Trust::Nothing(why) => return Err(unverified(why)),
+            _ if !letter::has_copy(&letter) => original.ok_or_else(gone)?,
+            Trust::Copies => letter,
+            Trust::Originals(why) => original
+                .filter(|it| it.key == letter.key && it.value == letter.value)
+                .ok_or_else(|| unverified(&format!("the topic holds no such record, and {why}")))?,
+        };
+
+        Ok(origin.record(content))
     }
 
-    /// Looks up the letters' source partitions, and reads the records of which the letters have no copy.
+    /// Looks up the letters' source partitions, and reads the records of which the letters have no trusted copy.
     async fn originals(
         &mut self,
         letters: &[ConsumedRecord],
@@ -279,6 +308,7 @@ impl Redrive<'_> {
         let admin = self.client.admin();
         let mut wanted = Vec::new();
         self.sources.clear();
+        self.routes.clear();
 
         for (origin, letter) in letters
             .iter()
@@ -301,7 +331,18 @@ impl Redrive<'_> {
                 self.sources.insert(partition.clone(), offsets);
             }
 
-            if !letter::has_copy(letter)
+            let route = route(&origin, letter);
+            if !self.routes.contains_key(&route) {
+                let trust = route.trust(&admin, &self.args.topic, &self.args.to).await?;
+                self.routes.insert(route.clone(), trust);
+            }
+
+            let needs_original = match self.routes[&route] {
+                Trust::Copies => !letter::has_copy(letter),
+                Trust::Originals(_) => true,
+                Trust::Nothing(_) => false,
+            };
+            if needs_original
                 && self.sources[partition]
                     .as_ref()
                     .is_some_and(|it| it.contains(&origin.offset))
@@ -411,6 +452,15 @@ impl Totals {
         }
 
         Ok(())
+    }
+}
+
+fn route(origin: &Origin, letter: &ConsumedRecord) -> Route {
+    Route {
+        source: origin.partition.topic.to_string(),
+        group: letter::header(letter, "group")
+            .unwrap_or_default()
+            .to_owned(),
     }
 }
 

@@ -408,6 +408,53 @@ fn records_are_copied_only_if_the_authors_of_the_configs_may_read_them() {
 }
 
 #[test]
+fn a_forged_letter_is_redriven_only_where_its_writer_may_write() {
+    let mut broker = start();
+    run(&broker, "produce t", "genuine");
+    reject_all(&broker, "g", true);
+    run(&broker, "topic create payments -p 1", "");
+    secure(&mut broker, &["write topic:dlq.t"]);
+
+    let root = |line: &str| done_as(&broker, "root", line);
+    let records = |topic: &str| root(&format!("consume {topic} --until-end"));
+    let forge = |topic: &str, offset: u64| {
+        let headers = format!("topic={topic} partition=0 offset={offset} group=g")
+            .replace(' ', " -H __dlq.errors.");
+        done_as(
+            &broker,
+            "ann",
+            &format!("produce dlq.t -p 0 --template forged --count 1 -H __dlq.errors.{headers}"),
+        );
+    };
+
+    forge("payments", 0);
+    assert_denied(&broker, "root", "dlq redrive dlq.t");
+    assert_eq!(
+        records("t"),
+        "genuine\n",
+        "ann could have forged the first letter too"
+    );
+
+    root("acl create ann read topic:t");
+    forge("t", 1);
+    root("dlq redrive dlq.t --skip-missing");
+    assert_eq!(
+        [records("t"), records("payments")],
+        ["genuine\ngenuine\n", ""]
+    );
+
+    root("acl create ann write topic:t");
+    forge("t", 99);
+    root("dlq redrive dlq.t");
+    assert_eq!(records("t"), "genuine\ngenuine\nforged\n");
+
+    forge("payments", 1);
+    assert_denied(&broker, "root", "dlq redrive dlq.t --to t");
+    root("dlq redrive dlq.t --to payments");
+    assert_eq!(records("payments"), "forged\n");
+}
+
+#[test]
 fn commands_need_their_permissions_and_are_audited() {
     let mut broker = start();
     run(&broker, "produce t", "a");
