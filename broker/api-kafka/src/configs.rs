@@ -20,7 +20,7 @@ use raftline_proto::ids::NodeId;
 use raftline_services::cluster::configs::{ConfigChange, ConfigOwner};
 use raftline_services::shares::GroupConfigError;
 use raftline_shard::controller::broker_configs::BROKER_CONFIG_KEYS;
-use raftline_shard::controller::group_configs::GROUP_CONFIG_KEYS;
+use raftline_shard::controller::group_configs::known_keys;
 use raftline_shard::topic_configs::{CONFIG_KEYS, ConfigKey, ConfigKind, ListChange, effective};
 use std::collections::BTreeMap;
 
@@ -128,7 +128,7 @@ fn described(
                 .broker
                 .cluster
                 .configs_set(owner(GROUP, &resource.resource_name)?);
-            let keys = GROUP_CONFIG_KEYS.iter().filter(|key| asked(key.name));
+            let keys = known_keys().filter(|key| asked(key.name));
             Ok(keys
                 .map(|key| describe_key(key, (&set, FROM_GROUP), 1, synonyms, documentation))
                 .collect())

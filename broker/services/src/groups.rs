@@ -11,7 +11,7 @@ mod tests;
 use super::machines::threads::MachineThreads;
 use super::machines::{EngineHandles, MachineKind, Machines, NotSubmitted};
 use commit_counts::Commits;
-use raftline_coordinators::consumer_groups::limits::GroupsConfig;
+use raftline_coordinators::consumer_groups::limits::{GroupsConfig, MetadataSource};
 use raftline_coordinators::consumer_groups::types::{
     Answer, GroupError, GroupRequest, GroupResponse, ListGroups,
 };
@@ -54,9 +54,12 @@ impl GroupCoordinators {
     /// Creates the service without coordinators. [`GroupCoordinators::follow_metadata`] starts them.
     pub(crate) fn new(
         links: EngineHandles,
-        config: GroupsConfig,
+        mut config: GroupsConfig,
         threads: &Arc<MachineThreads>,
     ) -> Self {
+        let source = Arc::clone(&links.view);
+        config.group_configs = Some(MetadataSource(Arc::new(move || source.image())));
+
         let view = Arc::clone(&links.view);
         let own = links.own;
         let machines = Arc::new(Machines::new(links, kind(&config), threads));

@@ -10,7 +10,7 @@ use raftline_services::broker::Broker;
 use raftline_services::cluster::configs::{ConfigChange, ConfigOwner};
 use raftline_services::request::RequestContext;
 use raftline_services::shares::GroupConfigError;
-use raftline_shard::controller::group_configs::GROUP_CONFIG_KEYS;
+use raftline_shard::controller::group_configs::{GROUP_CONFIG_KEYS, known_keys};
 use raftline_shard::topic_configs::effective;
 
 pub(super) async fn heartbeat(
@@ -185,7 +185,9 @@ pub(super) async fn delete_offsets(
 
 pub(super) fn describe_configs(broker: &Broker, group: &str) -> pb::DescribeGroupConfigsReply {
     let set = broker.cluster.configs_set(ConfigOwner::Group(group));
-    let configs = GROUP_CONFIG_KEYS.iter().map(|key| ConfigEntry {
+    let keys =
+        known_keys().filter(|key| GROUP_CONFIG_KEYS.contains(key) || set.contains_key(key.name));
+    let configs = keys.map(|key| ConfigEntry {
         name: key.name.to_owned(),
         value: effective(key, &set, 1),
         default_value: key.default_for(&set, 1),

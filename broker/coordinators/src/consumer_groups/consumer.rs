@@ -80,7 +80,7 @@ impl ConsumerGroup {
             let revoking =
                 current.is_some_and(|current| current.state == MemberState::UnrevokedPartitions);
             let span = Duration::from_millis(u64::from(member.rebalance_timeout_ms));
-            let ends = convert::session_ends(Some(member), config.consumer_session_timeout, now);
+            let ends = convert::session_ends(Some(member), config.session_timeout_of(id), now);
             let revoke_by = revoking.then(|| now + span);
 
             (

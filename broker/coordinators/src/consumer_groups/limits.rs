@@ -1,8 +1,15 @@
 //! The group coordinator's configuration and limits. Each limit names the Kafka error returned for exceeding it.
 
+use alloc::sync::Arc;
+use core::fmt;
 use core::time::Duration;
 use raftline_machines::limits::SNAPSHOT_AFTER;
 use raftline_machines::machine::RuntimeConfig;
+use raftline_shard::controller::group_configs::{
+    CONSUMER_HEARTBEAT_INTERVAL, CONSUMER_SESSION_TIMEOUT, own_duration,
+};
+use raftline_shard::image::MetadataImage;
+use raftline_shard::topic_configs::ConfigKey;
 
 /// The operator's settings. Each field names the equivalent Kafka config.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -36,7 +43,27 @@ pub struct GroupsConfig {
     /// Whether ACLs are enforced, so that each heartbeat carries the topics that its member may see. Not a Kafka
     /// config.
     pub filters_topics: bool,
+    /// The source of the configs that single groups have set. Not a Kafka config.
+    pub group_configs: Option<MetadataSource>,
 }
+
+/// A function that returns the current metadata.
+#[derive(Clone)]
+pub struct MetadataSource(pub Arc<dyn Fn() -> Arc<MetadataImage> + Send + Sync>);
+
+impl fmt::Debug for MetadataSource {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("MetadataSource")
+    }
+}
+
+impl PartialEq for MetadataSource {
+    fn eq(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.0, &other.0)
+    }
+}
+
+impl Eq for MetadataSource {}
 
 /// The directions in which a group may change protocol while it has members.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -95,6 +122,27 @@ impl GroupsConfig {
             snapshot_after: self.snapshot_after,
         }
     }
+
+    /// Returns the session timeout of a group's KIP-848 members.
+    #[must_use]
+    pub fn session_timeout_of(&self, group: &str) -> Duration {
+        self.own_duration(group, &CONSUMER_SESSION_TIMEOUT)
+            .unwrap_or(self.consumer_session_timeout)
+    }
+
+    /// Returns the heartbeat interval of a group's KIP-848 members. It is capped, because a group may override only one of
+    /// the two times.
+    #[must_use]
+    pub fn heartbeat_interval_of(&self, group: &str) -> Duration {
+        self.own_duration(group, &CONSUMER_HEARTBEAT_INTERVAL)
+            .unwrap_or(self.consumer_heartbeat_interval)
+            .min(self.session_timeout_of(group) / 2)
+    }
+
+    fn own_duration(&self, group: &str, key: &ConfigKey) -> Option<Duration> {
+        let image = self.group_configs.as_ref()?.0();
+        own_duration(image.group_configs.get(group)?, key)
+    }
 }
 
 impl Default for GroupsConfig {
@@ -113,6 +161,7 @@ impl Default for GroupsConfig {
             snapshot_after: SNAPSHOT_AFTER,
             migration: MigrationPolicy::Bidirectional,
             filters_topics: false,
+            group_configs: None,
         }
     }
 }

@@ -7,8 +7,8 @@ use raftline_engine::threads::controller::{Reason, Refused};
 use raftline_proto::access::{AccessRecord, Acl, QuotaRate};
 use raftline_proto::ids::NodeId;
 use raftline_shard::controller::broker_configs::BROKER_CONFIG_KEYS;
-use raftline_shard::controller::group_configs::GROUP_CONFIG_KEYS;
 use raftline_shard::controller::group_configs::authors::is_author;
+use raftline_shard::controller::group_configs::known_keys;
 use raftline_shard::topic_configs::ConfigKey;
 use raftline_shard::types::{ControllerCommand, Removal, SchemaChange};
 use serde::Serialize;
@@ -224,7 +224,7 @@ fn redacted(configs: &BTreeMap<String, impl Serialize>) -> Value {
         ConfigKey::find(name).is_some()
             || BROKER_CONFIG_KEYS
                 .iter()
-                .chain(&GROUP_CONFIG_KEYS)
+                .chain(known_keys())
                 .any(|key| key.name == name)
     };
 

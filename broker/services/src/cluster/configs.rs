@@ -4,7 +4,7 @@ use super::{Cluster, TopicError};
 use raftline_engine::threads::controller::{Reason, Refused};
 use raftline_proto::ids::NodeId;
 use raftline_shard::controller::broker_configs::{BROKER_CONFIG_KEYS, CORDONED_LOG_DIRS};
-use raftline_shard::controller::group_configs::GROUP_CONFIG_KEYS;
+use raftline_shard::controller::group_configs::known_keys;
 use raftline_shard::limits::{MOVES_LEVEL, SHARES_LEVEL};
 use raftline_shard::topic_configs::{ConfigKey, ListChange, changed_list, effective};
 use raftline_shard::types::ControllerCommand;
@@ -158,7 +158,7 @@ impl Cluster {
     ) -> Result<String, TopicError> {
         let (key, replicas) = match owner {
             ConfigOwner::Topic(topic) => (ConfigKey::find(name), self.find(topic)?.replication()),
-            ConfigOwner::Group(_) => (GROUP_CONFIG_KEYS.iter().find(|key| key.name == name), 1),
+            ConfigOwner::Group(_) => (known_keys().find(|key| key.name == name), 1),
             ConfigOwner::Broker(_) => (BROKER_CONFIG_KEYS.iter().find(|key| key.name == name), 1),
         };
         let Some(key) = key else {

@@ -1,6 +1,7 @@
-//! The configs of share groups. They are stored in the metadata, so they can be set before the group exists.
+//! The configs of groups. They are stored in the metadata, so they can be set before the group exists.
 
 pub mod authors;
+mod inert;
 
 use super::feature_levels::upgrade_hint;
 use super::situation::{Plan, at_most, at_most_bytes, check_value_length};
@@ -106,6 +107,22 @@ impl ShareSettings {
     }
 }
 
+/// Returns all configs that a group accepts, including Kafka's that have no effect.
+pub fn known_keys() -> impl Iterator<Item = &'static ConfigKey> {
+    GROUP_CONFIG_KEYS.iter().chain(&inert::INERT_KEYS)
+}
+
+/// Returns a duration if the group has set it itself.
+#[must_use]
+pub fn own_duration(configs: &BTreeMap<String, String>, key: &ConfigKey) -> Option<Duration> {
+    configs
+        .get(key.name)?
+        .trim()
+        .parse()
+        .ok()
+        .map(Duration::from_millis)
+}
+
 /// A topic, by name, that cannot hold dead-letter records.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum UnfitDeadLetterTopic {
@@ -186,7 +203,7 @@ pub(super) fn alter(
         }
 
         check_value_length(name, value, VALUE_BYTES_MAX)?;
-        let Some(key) = GROUP_CONFIG_KEYS.iter().find(|key| key.name == name) else {
+        let Some(key) = known_keys().find(|key| key.name == name) else {
             let names = GROUP_CONFIG_KEYS.map(|key| key.name).join(", ");
             return Err(invalid(name, value, ConfigFault::UnknownForGroup { names }));
         };
@@ -227,6 +244,19 @@ pub(super) fn alter(
         };
 
         return Err(invalid(name, &format!("{value}"), ConfigFault::Value(why)));
+    }
+
+    if let Some(interval) = own_duration(&configs, &CONSUMER_HEARTBEAT_INTERVAL)
+        && let Some(timeout) = own_duration(&configs, &CONSUMER_SESSION_TIMEOUT)
+        && interval >= timeout
+    {
+        let name = CONSUMER_HEARTBEAT_INTERVAL.name;
+        let why = format!(
+            "it must be below {}, which is {}",
+            CONSUMER_SESSION_TIMEOUT.name,
+            timeout.as_millis()
+        );
+        return Err(invalid(name, &configs[name], ConfigFault::Value(why)));
     }
 
     if before.is_empty() && !configs.is_empty() {
@@ -448,8 +478,28 @@ const SESSION_TIMEOUT: ConfigKey = key(
     "The time without a heartbeat after which a member is removed from the group.",
 );
 
-/// All group configs, sorted by name.
-pub const GROUP_CONFIG_KEYS: [ConfigKey; 14] = [
+/// The config that overrides the broker's heartbeat interval for one consumer group.
+pub const CONSUMER_HEARTBEAT_INTERVAL: ConfigKey = key(
+    "consumer.heartbeat.interval.ms",
+    int(100, 60_000),
+    "5000",
+    "The interval between the heartbeats of a consumer group's KIP-848 members, up to half of their \
+     session timeout. If it is unset, the broker's --group-consumer-heartbeat-interval-ms applies.",
+);
+
+/// The config that overrides the broker's session timeout for one consumer group.
+pub const CONSUMER_SESSION_TIMEOUT: ConfigKey = key(
+    "consumer.session.timeout.ms",
+    int(1000, 3_600_000),
+    "45000",
+    "The time without a heartbeat after which a KIP-848 member is removed from a consumer group. If it is \
+     unset, the broker's --group-consumer-session-timeout-ms applies.",
+);
+
+/// The group configs that have an effect, sorted by name.
+pub const GROUP_CONFIG_KEYS: [ConfigKey; 16] = [
+    CONSUMER_HEARTBEAT_INTERVAL,
+    CONSUMER_SESSION_TIMEOUT,
     COPY_RECORD,
     DEAD_LETTER_TOPIC,
     DUE_HEADER,

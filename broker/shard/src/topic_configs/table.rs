@@ -4,7 +4,9 @@ use super::ConfigDefault::{ReplicasAwaited, Value};
 use super::ConfigKind::{Boolean, Double, Int, List, Long, Text};
 use super::ValidValues::{AnyOf, Fraction, Free, Integer, Only, Words};
 use super::{ConfigDefault, ConfigKey, ConfigKind, ValidValues};
-use raftline_proto::limits::{BATCH_BYTES_MAX, TOPIC_CONFIGS_MAX, VOTERS_MAX};
+use raftline_proto::limits::{
+    BATCH_BYTES_MAX, BATCH_DECOMPRESSED_BYTES_MAX, TOPIC_CONFIGS_MAX, VOTERS_MAX,
+};
 
 const fn key(
     name: &'static str,
@@ -315,7 +317,7 @@ pub(super) const SEGMENT_MS: ConfigKey = key(
 );
 
 /// All topic configs, sorted by name.
-pub const CONFIG_KEYS: [ConfigKey; 44] = [
+pub const CONFIG_KEYS: [ConfigKey; 47] = [
     CLEANUP_POLICY,
     key(
         "compression.gzip.level",
@@ -425,6 +427,17 @@ pub const CONFIG_KEYS: [ConfigKey; 44] = [
         "Accepted only as -2, which means that retention.ms applies: Raftline has no tiered storage.",
     ),
     MAX_COMPACTION_LAG_MS,
+    key(
+        "max.decompressed.message.bytes",
+        Int,
+        Value("2147483639"),
+        Integer {
+            min: BATCH_DECOMPRESSED_BYTES_MAX as i64,
+            max: 2_147_483_639,
+        },
+        "The maximum decompressed size of a record. It has no effect, because Raftline already limits a whole \
+         decompressed batch to 64 MiB.",
+    ),
     MAX_MESSAGE_BYTES,
     MESSAGE_TIMESTAMP_AFTER_MAX_MS,
     MESSAGE_TIMESTAMP_BEFORE_MAX_MS,
@@ -445,6 +458,26 @@ pub const CONFIG_KEYS: [ConfigKey; 44] = [
     RAFTLINE_TABLE_REGION_BYTES,
     RAFTLINE_TABLE_REGIONS,
     RAFTLINE_VALIDATE_COMPRESSED,
+    key(
+        "remote.copy.lag.bytes",
+        Long,
+        Value("-1"),
+        Integer {
+            min: -1,
+            max: i64::MAX,
+        },
+        "Accepted but has no effect: Raftline has no tiered storage.",
+    ),
+    key(
+        "remote.copy.lag.ms",
+        Long,
+        Value("0"),
+        Integer {
+            min: -1,
+            max: i64::MAX,
+        },
+        "Accepted but has no effect: Raftline has no tiered storage.",
+    ),
     only(
         "remote.log.copy.disable",
         Boolean,

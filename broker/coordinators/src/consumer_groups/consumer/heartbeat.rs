@@ -75,7 +75,7 @@ impl ConsumerGroup {
 
         // An old epoch means that the response with the current epoch was lost.
         let told = beat.member_epoch == before.member_epoch && before.assigned == after.assigned;
-        let usual = turn.config.consumer_heartbeat_interval;
+        let usual = turn.config.heartbeat_interval_of(&self.id);
         let interval = if self.is_reconciled() {
             usual
         } else {
@@ -85,7 +85,7 @@ impl ConsumerGroup {
             member_id: beat.member_id,
             member_epoch: after.member_epoch,
             heartbeat_interval_ms: millis(interval),
-            session_timeout_ms: millis(turn.config.consumer_session_timeout),
+            session_timeout_ms: millis(turn.config.session_timeout_of(&self.id)),
             assignment: (beat.member_epoch == 0 || full || !told).then_some(after.assigned),
         };
 
@@ -350,7 +350,7 @@ impl ConsumerGroup {
             MemberState::Stable | MemberState::UnreleasedPartitions => None,
         };
 
-        let ends = session_ends(member, turn.config.consumer_session_timeout, now);
+        let ends = session_ends(member, turn.config.session_timeout_of(&self.id), now);
         self.sessions.insert(
             String::from(member_id),
             Session {

@@ -117,7 +117,7 @@ impl ConsumerGroup {
         self.bump_epoch(catalog, turn.now.wall, &mut plan);
         turn.append(plan);
         if self.expressions().next().is_some() {
-            let interval = turn.config.consumer_heartbeat_interval;
+            let interval = turn.config.heartbeat_interval_of(&self.id);
             self.tracker.cooldown_until = Some(turn.now.monotonic + 2 * interval);
         }
     }

@@ -12,7 +12,8 @@ use kafka_protocol::messages::*;
 use raftline_kafka::uuid::Uuid;
 use raftline_proto::batch::{BatchView, Builder, Codec, Header, next};
 use raftline_proto::time::Timestamp;
-use std::time::UNIX_EPOCH;
+use raftline_wait::eventually_async;
+use std::time::{Duration, UNIX_EPOCH};
 
 const ACCEPT: i8 = 1;
 const RELEASE: i8 = 2;
@@ -425,6 +426,54 @@ async fn a_delayed_record_is_rejected_and_its_dead_letter_waits_for_the_topic() 
         (name("dlq.t"), 1)
     );
     assert_eq!(admin.fetch(12, "dlq.t", 0, 0).await.high_watermark, 1);
+
+    broker.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_consumer_group_follows_its_own_configs() {
+    let broker = SingleBroker::with_topic("t", 1).await;
+    let mut admin = broker.connect().await;
+    let configs = [
+        ("consumer.heartbeat.interval.ms", "123"),
+        ("consumer.session.timeout.ms", "1000"),
+        ("streams.num.standby.replicas", "1"),
+    ];
+    assert_eq!(configure(&mut admin, &configs).await, None);
+    assert!(
+        configure(&mut admin, &[("consumer.heartbeat.interval.ms", "1000")])
+            .await
+            .is_some()
+    );
+
+    let find = FindCoordinatorRequest::default().with_key(text("workers"));
+    let join = ConsumerGroupHeartbeatRequest::default()
+        .with_group_id(group())
+        .with_member_id(text("m"))
+        .with_rebalance_timeout_ms(60_000)
+        .with_subscribed_topic_names(Some(vec![name("t")]))
+        .with_topic_partitions(Some(Vec::new()));
+    let joined = eventually_async("the member joins", async || {
+        admin.ask(3, &find).await;
+        let answer = admin.ask(1, &join).await;
+        if answer.error_code == 0 {
+            Ok(answer)
+        } else {
+            Err(answer.error_code)
+        }
+    })
+    .await;
+    assert_eq!(joined.heartbeat_interval_ms, 123);
+
+    let describe = ConsumerGroupDescribeRequest::default().with_group_ids(vec![group()]);
+    let expiry = eventually_async("the session expires", async || {
+        admin.ask(0, &describe).await.groups[0].members.is_empty()
+    });
+    let expired = tokio::time::timeout(Duration::from_secs(40), expiry).await;
+    assert!(
+        expired.is_ok(),
+        "the broker's timeout of 45 s does not apply"
+    );
 
     broker.stop().await;
 }
