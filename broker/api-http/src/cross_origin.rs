@@ -21,15 +21,16 @@ pub(crate) fn check(
         ["host", "origin", "sec-fetch-site"].map(|name| header_text(request.headers(), name));
     let forbidden = |why: &str| Err(HttpError::new(StatusCode::FORBIDDEN, 40301, why));
     let config = &broker.security.config;
-    let trusts_loopback =
-        !config.http.authenticates() && !config.http.needs_tls() && !config.insecure_listen;
+    let allowed = &config.http_allowed_hosts;
+    let checks_host =
+        !allowed.is_empty() || (config.http_needs_host_check() && !config.insecure_listen);
 
     // DNS rebinding: any site can point its own name at 127.0.0.1, and then counts as the same origin.
-    if trusts_loopback && (is_for_browsers || !origin.is_empty()) && !is_ip_or_localhost(host) {
+    if checks_host && (is_for_browsers || !origin.is_empty()) && !is_allowed(host, allowed) {
         return forbidden(
-            "use localhost or the broker's IP address in the URL. This listener has no authentication, so \
-             it rejects host names, which other websites could abuse (DNS rebinding). To allow host names, \
-             start the broker with --insecure-listen",
+            "use localhost or the broker's IP address in the URL. This listener rejects unknown host names, \
+             which other websites could abuse (DNS rebinding). To allow a name, add it to the broker's \
+             --http-allowed-hosts",
         );
     }
 
@@ -54,8 +55,17 @@ pub(crate) fn check(
     Ok(())
 }
 
-fn is_ip_or_localhost(host: &str) -> bool {
-    host.parse::<Authority>().is_ok_and(|it| {
-        it.host() == "localhost" || it.host().trim_matches(['[', ']']).parse::<IpAddr>().is_ok()
-    })
+fn is_allowed(host: &str, allowed: &[String]) -> bool {
+    let Ok(authority) = host.parse::<Authority>() else {
+        return false;
+    };
+    let name = authority.host().to_ascii_lowercase();
+    let matches = |pattern: &String| match pattern.strip_prefix('*') {
+        Some(domain) => name.ends_with(domain),
+        None => name == *pattern,
+    };
+
+    name == "localhost"
+        || name.trim_matches(['[', ']']).parse::<IpAddr>().is_ok()
+        || allowed.iter().any(matches)
 }

@@ -563,6 +563,15 @@ pub const KEYS: &[Key] = &[
             "Allow listeners without authentication on addresses other than loopback",
         )
     },
+    Key {
+        arity: Arity::Many,
+        ..unset(
+            "http-allowed-hosts",
+            "HOST",
+            "Host name by which browsers may reach the HTTP listener, such as console.example.com or \
+             *.example.com. IP addresses and localhost are always allowed",
+        )
+    },
     unset(
         "tls-cert",
         "FILE",

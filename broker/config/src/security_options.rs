@@ -129,6 +129,7 @@ impl Reader<'_> {
                 rate: self.by_listener("max-connection-rate", kafka)?,
             },
             insecure_listen: self.switch("insecure-listen")?.unwrap_or_default(),
+            http_allowed_hosts: self.http_allowed_hosts()?,
         };
 
         if has_peers && peers != PeerTls::Required && !config.accepts_uncertified_peers() {
@@ -268,6 +269,24 @@ impl Reader<'_> {
             jwks_authorities: self.path("oauth-jwks-ca")?,
             rules,
         }))
+    }
+
+    fn http_allowed_hosts(&self) -> Result<Vec<String>, ConfigError> {
+        let host = |text: &str| {
+            let name = text.strip_prefix("*.").unwrap_or(text);
+            let is_name = !name.is_empty()
+                && name
+                    .chars()
+                    .all(|c| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_'));
+            is_name.then(|| text.trim_end_matches('.').to_ascii_lowercase())
+        };
+
+        let hosts = self.optional(
+            "http-allowed-hosts",
+            "host names without a scheme or port, such as console.example.com,*.example.org",
+            |text| text.split(',').map(str::trim).map(host).collect(),
+        )?;
+        Ok(hosts.unwrap_or_default())
     }
 
     /// Reads `--super-users`. The separator is a semicolon, because certificate subjects contain commas.

@@ -115,6 +115,12 @@ tls-key: /etc/raftline/tls/tls.key
 tls-ca: /etc/raftline/tls/ca.crt
 peer-tls: required
 peer-tls-name: "*.{{ $domain }}"
+{{- else }}
+http-allowed-hosts:
+  - {{ quote $name }}
+  - "{{ $name }}.{{ .Release.Namespace }}.svc"
+  - "{{ $name }}.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}"
+  - "*.{{ $domain }}"
 {{- end }}
 {{- if .Values.sasl.enabled }}
 acls: {{ quote .Values.sasl.acls }}
