@@ -665,6 +665,11 @@ fn host_port(text: &str) -> Option<String> {
     let (host, port) = text.rsplit_once(':')?;
     port.parse::<u16>().ok()?;
     let bracketed = host.starts_with('[') && host.ends_with(']') && host.len() > 2;
+    // A template that cannot know an address's family always writes brackets.
+    if bracketed && let Ok(address) = host[1..host.len() - 1].parse::<std::net::Ipv4Addr>() {
+        return Some(format!("{address}:{port}"));
+    }
+
     let plain = !host.is_empty()
         && host
             .chars()

@@ -529,6 +529,12 @@ fn invalid_config_files_are_rejected() {
 }
 
 #[test]
+fn only_ipv6_addresses_keep_their_brackets() {
+    assert_eq!(crate::host_port("[127.0.0.1]:1").unwrap(), "127.0.0.1:1");
+    assert_eq!(crate::host_port("[::1]:1").unwrap(), "[::1]:1");
+}
+
+#[test]
 fn sizes_have_binary_suffixes() {
     let cases = [
         ("17", Some(17)),

@@ -73,17 +73,37 @@ terminationMessagePolicy: FallbackToLogsOnError
 {{- end }}
 {{- end }}
 
+{{/* A host as it is written before a port: an IPv6 address needs brackets. */}}
+{{- define "raftline.host" -}}
+{{- and (contains ":" .) (not (hasPrefix "[" .)) | ternary (printf "[%s]" .) . -}}
+{{- end }}
+
+{{/* Half of the memory limit, or else of the request, in bytes. Without a limit, a broker would see its node's memory. */}}
+{{- define "raftline.tableMemory" -}}
+{{- $resources := .Values.resources | default dict }}
+{{- with ($resources.limits).memory | default ($resources.requests).memory }}
+{{- $units := dict "" 1 "m" 1e-3 "k" 1e3 "M" 1e6 "G" 1e9 "T" 1e12 "Ki" 1024 "Mi" 1048576 "Gi" 1073741824 "Ti" 1099511627776 }}
+{{- $unit := regexFind "[A-Za-z]*$" (toString .) }}
+{{- mulf (trimSuffix $unit (toString .)) (get $units $unit) 0.5 | int64 | default "" }}
+{{- end }}
+{{- end }}
+
 {{/* The options of every broker. They must not depend on `replicas`, or scaling would restart all brokers. */}}
 {{- define "raftline.config" -}}
 {{- $name := include "raftline.name" . }}
 {{- $domain := include "raftline.domain" . }}
 {{- $host := printf "%s-{id-1}.%s" $name $domain }}
 {{- $scheme := .Values.sasl.enabled | ternary "sasl+tls" (empty .Values.tls.secretName | ternary "plaintext" "tls") }}
-{{- $listen := printf "%s://%s" $scheme .Values.listenAddress -}}
+{{- $listen := printf "%s://%s" $scheme (include "raftline.host" .Values.listenAddress) }}
+{{- /* A node with both address families may report its IPv4 address. The broker then drops the brackets. */}}
+{{- $nodeAddress := contains "[" $listen | ternary "[$(HOST_IP)]" "$(HOST_IP)" -}}
 cluster: {{ quote $name }}
 hostname-pattern: "{{ $name }}-{id-1}"
 data-dir: /var/lib/raftline/data
 rejoin-after-removal: true
+{{- with include "raftline.tableMemory" . }}
+table-memory: {{ quote . }}
+{{- end }}
 peer:
   {{- range until (int .Values.initialReplicas) }}
   - "{{ add1 . }}={{ $name }}-{{ . }}.{{ $domain }}:9192"
@@ -101,9 +121,9 @@ advertise-kafka:
   - "INTERNAL={{ $host }}:9092"
   {{- with .Values.external }}
   {{- if and .enabled (eq .type "NodePort") }}
-  - "EXTERNAL={{ .host | default "$(HOST_IP)" }}:{id+{{ sub (int .firstNodePort) 1 }}}"
+  - "EXTERNAL={{ include "raftline.host" .host | default $nodeAddress }}:{id+{{ sub (int .firstNodePort) 1 }}}"
   {{- else if .enabled }}
-  - "EXTERNAL={{ .host }}:{{ int .port }}"
+  - "EXTERNAL={{ include "raftline.host" .host }}:{{ int .port }}"
   {{- end }}
   {{- end }}
 {{- if .Values.rack.podLabel }}

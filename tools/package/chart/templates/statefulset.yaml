@@ -57,7 +57,7 @@ spec:
             {{- range $key, $value := mergeOverwrite (include "raftline.config" . | fromYaml) .Values.config }}
             - name: RAFTLINE_{{ upper $key | replace "-" "_" }}
               {{- if kindIs "slice" $value }}
-              value: {{ join "," $value | quote }}
+              value: {{ join (eq $key "super-users" | ternary ";" ",") $value | quote }}
               {{- else if kindIs "float64" $value }}
               {{- /* Helm reads numbers as floats, and would print a large one with an exponent. */}}
               value: {{ int64 $value | quote }}
