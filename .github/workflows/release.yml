@@ -18,10 +18,9 @@ jobs:
   build:
     strategy:
       matrix:
-        # The package needs the builder's C library or a later one, so the builders are not the newest.
         include:
-          - {arch: amd64, runner: ubuntu-22.04}
-          - {arch: arm64, runner: ubuntu-22.04-arm}
+          - {arch: amd64, runner: ubuntu-24.04}
+          - {arch: arm64, runner: ubuntu-24.04-arm}
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 90
     env:
@@ -35,7 +34,11 @@ jobs:
       - name: Build the static binary and the Debian package
         env:
           TAG: ${{ github.ref_type == 'tag' && github.ref_name || '' }}
-        run: tools/package/release "${TAG#v}"
+        # The package needs the builder's C library or a later one, so the build runs in a container of Ubuntu 22.04.
+        run: |
+          docker run --rm --user "$(id -u):$(id -g)" --volume "$PWD:/source" --workdir /source \
+            --volume "$(rustc --print sysroot):/toolchain:ro" --env PATH=/toolchain/bin:/usr/bin:/bin --env HOME=/tmp \
+            buildpack-deps:jammy tools/package/release "${TAG#v}"
       - name: Build the image, and check that its broker starts
         run: |
           docker build --tag "raftline:$ARCH" target/package/image
