@@ -1,6 +1,7 @@
 //! `raftline topic`: creates, lists, describes, alters and deletes topics, and deletes records.
 
 mod delete_records;
+mod deletion_warning;
 mod lifecycle;
 pub(crate) mod names;
 mod usage;
@@ -493,9 +494,13 @@ async fn alter(common: &GlobalOptions, admin: &Admin, args: AlterArgs) -> anyhow
 
     let is_configured = !configs.is_empty() || !reset.is_empty();
     if is_configured {
-        admin
-            .alter_topic(&name, units::topic_configs(configs)?, reset)
-            .await?;
+        let set = units::topic_configs(configs)?;
+        let warnings =
+            deletion_warning::warnings(admin, &name, (&set, &reset), common.timeout() / 3).await;
+        admin.alter_topic(&name, set, reset).await?;
+        for warning in &warnings {
+            output::note(warning);
+        }
     }
 
     if let Some(total) = partitions {

@@ -366,3 +366,27 @@ fn produce_reads_the_json_of_kcat() {
         );
     }
 }
+
+#[test]
+fn alter_warns_of_the_records_that_it_can_delete() {
+    let broker = Broker::start();
+    broker.ok(&["topic", "create", "t", "-p", "1"], b"");
+    broker.ok(&["produce", "t", "--timestamp=-2h"], b"a\nb");
+    broker.ok(&["produce", "t", "--timestamp=-1m"], b"c");
+
+    for (config, records) in [
+        ("retention.ms=1d", None),
+        ("retention.ms=1h", Some("2")),
+        ("retention.ms=90m", None),
+        ("retention.bytes=1GiB", Some("3")),
+        ("retention.ms=30", Some("3")),
+    ] {
+        let output = broker.run(&["topic", "alter", "t", "--config", config], b"");
+        let warning = String::from_utf8_lossy(&output.stderr);
+        let counted = warning
+            .split_once("up to ")
+            .and_then(|(_, rest)| rest.split(' ').next());
+        assert!(output.status.success(), "{warning}");
+        assert_eq!(counted, records, "{config}: {warning}");
+    }
+}
