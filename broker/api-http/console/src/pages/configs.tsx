@@ -3,10 +3,11 @@
 import type { ComponentChildren } from "preact";
 import { useLayoutEffect, useRef, useState } from "preact/hooks";
 import { send, session, useView } from "../api";
-import { Form, type Values } from "../components/forms";
+import { Dialog, Form, type Values } from "../components/forms";
 import { Badge, Heading, Input, Note, Select, Status } from "../components/parts";
 import { Filter, Table } from "../components/table";
 import { configValue, editableValue, NONE, parseConfig, unitHint } from "../format";
+import { deletionWarning } from "../retention";
 
 interface Config {
   name: string;
@@ -21,7 +22,8 @@ const isChanged = (it: Config) => it.source != null && it.source !== "default";
 
 export function TopicConfigs({ name }: { name: string }) {
   const view = useView<{ rows: Config[]; may_alter: boolean }>("topic-configs", { name });
-  const value = (it: Config) => (view.data?.may_alter ? <Editor topic={name} config={it} /> : <Value config={it} />);
+  const value = (it: Config) =>
+    view.data?.may_alter ? <Editor topic={name} config={it} all={view.data.rows} /> : <Value config={it} />;
   return (
     <>
       <Status view={view} />
@@ -78,20 +80,32 @@ function Value({ config: { name, value } }: { config: Config }) {
   );
 }
 
-function Editor({ topic, config }: { topic: string; config: Config }) {
+function Editor({ topic, config, all }: { topic: string; config: Config; all: Config[] }) {
   const { name, value, choices } = config;
   const [isEditing, setEditing] = useState<boolean>();
+  const [unconfirmed, setUnconfirmed] = useState<{ wanted: string | null; warning: string }>();
   const cell = useRef<HTMLDivElement>(null);
   useLayoutEffect(() => {
-    if (isEditing != null) cell.current?.querySelector<HTMLElement>("input, select, button")?.focus();
-  }, [isEditing]);
+    if (isEditing != null && !unconfirmed) cell.current?.querySelector<HTMLElement>("input, select, button")?.focus();
+  }, [isEditing, unconfirmed]);
   // A changed config moves to the top, and a row that moves loses the focus.
   useLayoutEffect(() => {
     if (isEditing === false && document.activeElement === document.body) cell.current?.querySelector("button")?.focus();
   }, [isChanged(config)]);
   async function submit(values: Values) {
+    const typed = values("value").trim();
+    if (name === "retention.ms" && !values("reset") && typed !== value && /^\d+$/.test(typed))
+      throw new Error(`The retention needs a unit, such as ${typed}d or ${typed}ms.`);
+
     const wanted = values("reset") ? null : parseConfig(name, values("value"));
+    const before = Object.fromEntries(all.map((it) => [it.name, it.value]));
+    const warning = await deletionWarning(topic, before, { ...before, [name]: wanted ?? config.default });
+    if (!warning) return save(wanted);
+    setUnconfirmed({ wanted, warning });
+  }
+  async function save(wanted: string | null) {
     await send("PUT", "topic-configs", { name: topic }, { [name]: wanted });
+    setEditing(false);
     return wanted == null ? `Reset ${name} to its default.` : `Set ${name} to ${configValue(name, wanted)}.`;
   }
   const buttons = (
@@ -109,9 +123,24 @@ function Editor({ topic, config }: { topic: string; config: Config }) {
   );
   const hint = `${unitHint(name) ?? ""} Default: ${configValue(name, config.default ?? "") || "none"}.`;
   return (
-    <div ref={cell} class="editor" onKeyDown={(event) => event.key === "Escape" && isEditing && setEditing(false)}>
+    <div
+      ref={cell}
+      class="editor"
+      onKeyDown={(event) => event.key === "Escape" && isEditing && !unconfirmed && setEditing(false)}
+    >
+      {unconfirmed && (
+        <Dialog
+          title={`Change ${name} of ${topic}?`}
+          confirm="Change and delete records"
+          isDestructive
+          submit={() => save(unconfirmed.wanted)}
+          close={() => setUnconfirmed(undefined)}
+        >
+          <p>{unconfirmed.warning}</p>
+        </Dialog>
+      )}
       {isEditing ? (
-        <Form submit={submit} buttons={buttons} onDone={() => setEditing(false)}>
+        <Form submit={submit} buttons={buttons}>
           {choices?.length ? (
             <Select label="New value" name="value" options={choices} initial={value ?? ""} hint={hint} />
           ) : (
