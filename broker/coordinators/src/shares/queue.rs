@@ -29,6 +29,7 @@ use super::limits::{
     CLOCK_CHECK_INTERVAL, DEAD_LETTERS_AT_ONCE, OWNER_CHECK_INTERVAL, READ_AHEAD_TIME,
 };
 use super::unfinished::{Slot, Status, Unfinished};
+use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::sync::atomic::Ordering::Relaxed;
@@ -58,6 +59,8 @@ pub struct Queue {
     locks_checked_at: Option<Monotonic>,
     /// The serial of the latest delivery.
     serial: u64,
+    /// The sessions that have let a lock expire, and have acknowledged nothing since.
+    stalled: BTreeSet<Holder>,
     /// The last write that was started. It is in flight while it is above `committed`.
     started: WriteNumber,
     committed: WriteNumber,
@@ -90,6 +93,7 @@ impl Queue {
             wanted_until: None,
             locks_checked_at: None,
             serial: 0,
+            stalled: BTreeSet::new(),
             started: WriteNumber(head.sequence),
             committed: WriteNumber(head.sequence),
             started_at: now.monotonic,

@@ -521,6 +521,17 @@ fn only_bad_records_use_up_their_attempts() {
 }
 
 #[test]
+fn killing_a_worker_that_hangs_spares_the_record_that_it_prefetched() {
+    let mut world = World::new(2, &[("share.delivery.count.limit", "1")]);
+    assert_eq!(world.fetch(1, 1), [(0, 1)]);
+    world.wait(30_000);
+    assert_eq!(world.fetch(1, 1), [(1, 1)]);
+
+    world.queue.release_all(world.coordinator.now(), Holder(1));
+    assert_eq!(world.fetch(2, 2), [(1, 2)]);
+}
+
+#[test]
 fn a_job_that_hangs_beside_others_does_not_slow_its_worker() {
     let mut world = World::new(100, &[DEAD_LETTERS]);
     for delivery in 1..=5 {

@@ -23,6 +23,8 @@ impl Queue {
         holder: Holder,
         acknowledgements: &[Acknowledgement],
     ) -> Result<(), Failure> {
+        self.stalled.remove(&holder);
+
         let mut held = Vec::new();
         let mut previous = None;
         for Acknowledgement { offsets, verdict } in acknowledgements {
@@ -87,6 +89,11 @@ impl Queue {
     /// Releases the records of a session that has ended. Their deliveries count, because a record may have crashed the
     /// consumer. No back-off applies, because most of them were only prefetched.
     pub fn release_all(&mut self, now: Now, holder: Holder) {
+        // A worker that was killed because an earlier job hung has not started the record that it prefetched since.
+        if self.stalled.remove(&holder) {
+            self.note_company(holder);
+        }
+
         if !self.records.holdings.contains_key(&holder) {
             return;
         }
@@ -154,6 +161,7 @@ impl Queue {
                 continue;
             }
 
+            self.stalled.insert(holder);
             for (offset, slot, _) in records {
                 self.lose(now, holder, offset, slot, None);
             }
