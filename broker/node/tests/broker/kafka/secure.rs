@@ -6,6 +6,7 @@ mod authentication;
 mod http_permissions;
 mod permissions;
 mod quotas;
+mod tables;
 mod tls;
 
 use crate::common::{RunningBroker, configured};

@@ -1,0 +1,310 @@
+//! Logins, ACLs, quotas and memory budgets on the open streams and connections of tables.
+
+use super::admin_apis::quota;
+use super::{SecuredBroker, bearer, with_header};
+use crate::common::TEST_TIMEOUT;
+use raftline_proto::access::Permission;
+use raftline_proto::etcdserverpb::kv_client::KvClient;
+use raftline_proto::etcdserverpb::lease_client::LeaseClient;
+use raftline_proto::etcdserverpb::watch_client::WatchClient;
+use raftline_proto::etcdserverpb::watch_request::RequestUnion;
+use raftline_proto::etcdserverpb::{
+    DeleteRangeRequest, LeaseKeepAliveRequest, PutRequest, RangeRequest, WatchCreateRequest,
+    WatchRequest, WatchResponse,
+};
+use raftline_proto::resp::request::encode_command;
+use raftline_proto::v3electionpb::election_client::ElectionClient;
+use raftline_proto::v3electionpb::{CampaignRequest, LeaderRequest};
+use raftline_proto::{TABLE_HEADER, api};
+use raftline_wait::eventually_async;
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+use tokio_stream::StreamExt;
+use tonic::transport::Channel;
+use tonic::{Code, Request, Status, Streaming};
+
+/// The Basic credentials `ann:pencil`.
+const ANN: &str = "Basic YW5uOnBlbmNpbA==";
+
+/// Starts a broker on which `ann` may use the etcd table `kv` and the Redis listener.
+async fn start() -> (SecuredBroker, Channel) {
+    let secured = SecuredBroker::start("--redis=sasl://#").await;
+    let table = api::CreateTopicRequest {
+        name: "kv".into(),
+        partitions: 1,
+        configs: [("raftline.table".into(), "etcd".into())].into(),
+        ..<_>::default()
+    };
+    let created = secured
+        .grpc()
+        .create_topic(secured.request_as("root", table))
+        .await;
+    assert_eq!(created.unwrap().into_inner().error, None);
+    secured
+        .grant(Permission::Allow, "ann", "all topic:kv, all topic:redis")
+        .await;
+
+    let endpoint = Channel::from_shared(format!("http://{}", secured.broker.address)).unwrap();
+    (secured, endpoint.connect().await.unwrap())
+}
+
+async fn delete_ann(secured: &SecuredBroker) {
+    let user = api::SetUserRequest {
+        name: "ann".into(),
+        ..<_>::default()
+    };
+    let deleted = secured
+        .grpc()
+        .set_user(secured.request_as("root", user))
+        .await;
+    assert_eq!(deleted.unwrap().into_inner().error, None);
+}
+
+fn request<T>(login: &str, message: T) -> Request<T> {
+    let mut request = with_header(login, message);
+    request
+        .metadata_mut()
+        .insert(TABLE_HEADER, "kv".parse().unwrap());
+    request
+}
+
+async fn next<T>(stream: &mut Streaming<T>) -> Result<T, Status> {
+    timeout(TEST_TIMEOUT, stream.next())
+        .await
+        .expect("a message or an error")
+        .expect("the stream is open")
+}
+
+async fn watch(
+    channel: &Channel,
+    login: &str,
+    create: WatchCreateRequest,
+    count: usize,
+) -> Streaming<WatchResponse> {
+    let create = WatchRequest {
+        request_union: Some(RequestUnion::CreateRequest(create)),
+    };
+    let requests = request(login, tokio_stream::iter(vec![create; count]));
+    let mut stream = WatchClient::new(channel.clone())
+        .watch(requests)
+        .await
+        .unwrap()
+        .into_inner();
+    for _ in 0..count {
+        assert!(next(&mut stream).await.unwrap().created);
+    }
+    stream
+}
+
+/// A Redis connection of `ann`.
+struct RedisConnection(BufReader<TcpStream>);
+
+impl RedisConnection {
+    async fn open(secured: &SecuredBroker) -> Self {
+        let address = std::fs::read_to_string(secured.path("data/redis.addr")).unwrap();
+        let mut connection = Self(BufReader::new(
+            TcpStream::connect(address.trim()).await.unwrap(),
+        ));
+        assert_eq!(connection.ask(&["AUTH", "ann", "pencil"]).await, "+OK");
+        connection
+    }
+
+    /// Sends a command, and returns the first line of its reply.
+    async fn ask(&mut self, command: &[&str]) -> String {
+        self.0.write_all(&encode_command(command)).await.unwrap();
+        self.line().await
+    }
+
+    async fn line(&mut self) -> String {
+        let mut line = String::new();
+        assert!(
+            timeout(TEST_TIMEOUT, self.0.read_line(&mut line))
+                .await
+                .unwrap()
+                .unwrap()
+                > 0
+        );
+        line.trim_end().to_owned()
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn idle_streams_end_with_their_user_password_permission_or_token() {
+    for ended in ["user", "password", "permission", "token"] {
+        let (secured, channel) = start().await;
+        let login = if ended == "token" {
+            bearer(&secured.issuer, "ann", 6.0)
+        } else {
+            ANN.to_owned()
+        };
+
+        let mut events = watch(&channel, &login, <_>::default(), 1).await;
+        let renewals = request(&login, tokio_stream::pending::<LeaseKeepAliveRequest>());
+        let mut renewals = LeaseClient::new(channel.clone())
+            .lease_keep_alive(renewals)
+            .await
+            .unwrap()
+            .into_inner();
+        let election = request(&login, LeaderRequest { name: "e".into() });
+        let mut leaders = ElectionClient::new(channel)
+            .observe(election)
+            .await
+            .unwrap()
+            .into_inner();
+
+        let mut expected = Code::Unauthenticated;
+        match ended {
+            "user" => delete_ann(&secured).await,
+            "password" => secured.set_password("pen").await,
+            "permission" => {
+                secured.grant(Permission::Deny, "ann", "all topic:kv").await;
+                expected = Code::PermissionDenied;
+            }
+            _ => {}
+        }
+
+        let errors = [
+            next(&mut events).await.unwrap_err(),
+            next(&mut renewals).await.unwrap_err(),
+            next(&mut leaders).await.unwrap_err(),
+        ];
+        assert_eq!(errors.map(|error| error.code()), [expected; 3], "{ended}");
+        secured.stop().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn rewritten_values_count_against_the_quota_and_a_throttled_pipeline_ends_with_its_user() {
+    let (secured, _) = start().await;
+    let mut connection = RedisConnection::open(&secured).await;
+    assert_eq!(
+        connection.ask(&["SETBIT", "bits", "16000000", "1"]).await,
+        ":0"
+    );
+    let mut root = secured.connect("root").await;
+    root.ask(1, &quota("user=ann", "producer_byte_rate", 2e6))
+        .await;
+
+    let pipeline: String = (0..100)
+        .map(|bit| format!("SETBIT bits {bit} 1\n"))
+        .collect();
+    connection.0.write_all(pipeline.as_bytes()).await.unwrap();
+    eventually_async("the client to be throttled", async || {
+        secured.metric("quota_throttled_seconds_total").await > 0.0
+    })
+    .await;
+    delete_ann(&secured).await;
+
+    let mut last = String::new();
+    for _ in 0..100 {
+        last = connection.line().await;
+    }
+    assert!(last.starts_with("-NOAUTH"), "{last}");
+    secured.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn open_transactions_and_identical_unread_replies_take_only_their_real_size() {
+    let (secured, _) = start().await;
+    let used = async |budget: &str| {
+        secured
+            .metric(&format!("memory_budget_used_bytes{{budget=\"{budget}\"}}"))
+            .await
+    };
+    let mut connections = Vec::new();
+    for _ in 0..12 {
+        let mut connection = RedisConnection::open(&secured).await;
+        connection.ask(&["MULTI"]).await;
+        assert_eq!(
+            connection.ask(&["SET", "a", &"v".repeat(140_000)]).await,
+            "+QUEUED"
+        );
+        connections.push(connection);
+    }
+    assert!(used("redis_buffers").await + used("redis_commands").await < 2e6);
+
+    // The values differ only in the middle, which a reply's fingerprint does not cover.
+    let values = ["a", "b"].map(|middle| format!("{0}{middle}{0}", "v".repeat(4_000_000)));
+    for (value, readers) in values.iter().zip(connections.chunks_mut(6)) {
+        let mut writer = RedisConnection::open(&secured).await;
+        assert_eq!(writer.ask(&["SET", "large", value]).await, "+OK");
+        for reader in readers {
+            reader.ask(&["DISCARD"]).await;
+            assert_eq!(reader.ask(&["GET", "large"]).await, "$8000001");
+        }
+    }
+    assert!(used("redis_replies").await + used("responses").await < 20e6);
+
+    for (index, mut reader) in connections.into_iter().enumerate() {
+        assert!(reader.line().await == values[index / 6]);
+    }
+    secured.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn large_responses_and_announced_events_arrive_whole() {
+    let (secured, channel) = start().await;
+    let mut keys = KvClient::new(channel.clone());
+    let value = bytes::Bytes::from(vec![7; 1_000_000]);
+    for key in ["a", "b", "c"] {
+        let put = PutRequest {
+            key: key.into(),
+            value: value.clone(),
+            ..<_>::default()
+        };
+        keys.put(request(ANN, put)).await.unwrap();
+    }
+
+    let range = RangeRequest {
+        key: "a".into(),
+        range_end: "d".into(),
+        ..<_>::default()
+    };
+    let found = keys.range(request(ANN, range)).await.unwrap().into_inner();
+    assert_eq!((found.header.unwrap().revision, found.kvs.len()), (4, 3));
+
+    let create = WatchCreateRequest {
+        key: "a".into(),
+        range_end: "d".into(),
+        prev_kv: true,
+        fragment: true,
+        ..<_>::default()
+    };
+    let mut events = watch(&channel, ANN, create, 2).await;
+    let delete = DeleteRangeRequest {
+        key: "a".into(),
+        range_end: "d".into(),
+        prev_kv: true,
+    };
+    let deleted = keys
+        .delete_range(request(ANN, delete))
+        .await
+        .unwrap()
+        .into_inner();
+    assert!(deleted.prev_kvs == found.kvs);
+
+    for old in found.kvs.iter().cycle().take(6) {
+        let response = next(&mut events).await.unwrap();
+        assert_eq!(
+            (response.events.len(), response.fragment),
+            (1, old.key != "c")
+        );
+        assert!(response.events[0].prev_kv.as_ref() == Some(old));
+    }
+
+    let mut election = ElectionClient::new(channel);
+    let mut leaders = election
+        .observe(request(ANN, LeaderRequest { name: "e".into() }))
+        .await
+        .unwrap()
+        .into_inner();
+    let campaign = CampaignRequest {
+        name: "e".into(),
+        lease: 0,
+        value: value.clone(),
+    };
+    election.campaign(request(ANN, campaign)).await.unwrap();
+    assert!(next(&mut leaders).await.unwrap().kv.unwrap().value == value);
+    secured.stop().await;
+}
