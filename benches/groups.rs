@@ -40,6 +40,7 @@ fn log(commits: u32) -> Vec<Bytes> {
                 leader_epoch: 1,
                 metadata: String::new(),
                 commit_timestamp: NOW.wall,
+                stamp: None,
             };
             let record = GroupRecord::Offset {
                 group: format!("application-{group}"),

@@ -920,6 +920,12 @@ pub struct ReplicaStatus {
     /// The size of the replica's log. Absent from older brokers, and if the replica is not running.
     #[prost(uint64, optional, tag = "23")]
     pub log_bytes: ::core::option::Option<u64>,
+    /// Why the replica's coordinator or table cannot load its log. Empty if it can, or if the partition has neither.
+    #[prost(string, tag = "24")]
+    pub load_failure: ::prost::alloc::string::String,
+    /// How long the replica's coordinator or table has been busy with one step. Absent unless that is far too long.
+    #[prost(uint64, optional, tag = "25")]
+    pub stalled_ms: ::core::option::Option<u64>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct FollowerStatus {

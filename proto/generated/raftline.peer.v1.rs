@@ -41,7 +41,10 @@ pub struct TransactionCall {
     /// An unused producer id, if the coordinator has asked for one.
     #[prost(uint64, optional, tag = "3")]
     pub spare_producer_id: ::core::option::Option<u64>,
-    #[prost(oneof = "transaction_call::Operation", tags = "4, 5, 6, 7, 8, 9, 10, 11")]
+    #[prost(
+        oneof = "transaction_call::Operation",
+        tags = "4, 5, 6, 7, 8, 9, 10, 11, 12"
+    )]
     pub operation: ::core::option::Option<transaction_call::Operation>,
 }
 /// Nested message and enum types in `TransactionCall`.
@@ -111,6 +114,9 @@ pub mod transaction_call {
         List(States),
         #[prost(message, tag = "11")]
         Marker(Marker),
+        /// Lists the open transactions, once the coordinator knows this history stamp. Since feature level 16.
+        #[prost(uint64, tag = "12")]
+        ListOpen(u64),
     }
 }
 /// The answer to a `TransactionCall`. It has no outcome if a marker was written.
@@ -409,6 +415,9 @@ pub struct SettlePartition {
     /// The number of the completed reassignment (its assignment epoch), counted from 1 for each partition.
     #[prost(uint64, tag = "5")]
     pub wish: u64,
+    /// The end of the leader's log. Used since feature level 16, if the report completes an unsafe recovery.
+    #[prost(uint64, tag = "6")]
+    pub end_offset: u64,
 }
 /// A broker's report that its replica of a partition is lost or unusable.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -201,6 +201,9 @@ pub struct Open {
     /// The start offset, if the group has none yet.
     #[prost(uint64, optional, tag = "3")]
     pub start: ::core::option::Option<u64>,
+    /// The history stamp of the partition's last setback, which the coordinator must know. Since feature level 16.
+    #[prost(uint64, optional, tag = "4")]
+    pub setback_stamp: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Progress {
@@ -383,6 +386,9 @@ pub struct Head {
     pub delayed: u32,
     #[prost(uint32, tag = "8")]
     pub archiving: u32,
+    /// The history stamp at which the offsets are valid. Only the coordinator sets it. Since feature level 16.
+    #[prost(uint64, optional, tag = "15")]
+    pub stamp: ::core::option::Option<u64>,
 }
 /// Unfinished records, in offset order.
 #[derive(Clone, PartialEq, ::prost::Message)]

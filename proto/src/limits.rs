@@ -19,6 +19,9 @@ pub const RECORD_HEADERS_MAX: u32 = 1 << 12;
 /// The highest term, which still fits Kafka's signed 32-bit leader epoch.
 pub const TERM_MAX: u64 = i32::MAX as u64;
 
+/// The most restores and unsafe recoveries that the metadata lists separately for one partition.
+pub const SETBACKS_MAX: usize = 8;
+
 /// The maximum voters of one group.
 pub const VOTERS_MAX: usize = 9;
 

@@ -2,7 +2,8 @@
 
 use crate::access::AccessRecord;
 use crate::ids::{
-    ClusterId, GroupId, Incarnation, NodeId, PartitionIndex, ProducerId, SchemaId, Term, TopicId,
+    ClusterId, GroupId, Incarnation, NodeId, Offset, PartitionIndex, ProducerId, SchemaId, Term,
+    TopicId,
 };
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -204,6 +205,40 @@ pub struct ReplicaChanges {
     pub recovery: Option<UnsafeRecovery>,
     /// The brokers whose current or future replica stores no records, in ascending order. Since level 7.
     pub witnesses: Vec<NodeId>,
+    /// The restores and completed unsafe recoveries, oldest first. At most [`crate::limits::SETBACKS_MAX`]. Since
+    /// level 16.
+    pub setbacks: Vec<Setback>,
+}
+
+/// A point in the history of a cluster's logs (docs/internals/setbacks.md). Its value is the next Raft group id,
+/// which rises whenever a partition is created or set back.
+///
+/// State that refers to another log stores the stamp at which it was written. Comparing that stamp with the metadata
+/// shows whether the log has since been set back or recreated.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct HistoryStamp(pub u64);
+
+/// A restore or an unsafe recovery, in which a partition may have lost the end of its log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Setback {
+    /// The first stamp after the setback.
+    pub stamp: HistoryStamp,
+    /// The end of the kept log. The offsets from here on are used again, for other records.
+    pub end: Offset,
+}
+
+impl ReplicaChanges {
+    /// Adds the latest setback. If the list is full, its two oldest items are merged, so that a reader from that time
+    /// may repeat records but skips none.
+    pub fn add_setback(&mut self, setback: Setback) {
+        self.setbacks.retain(|earlier| earlier.end < setback.end);
+        self.setbacks.push(setback);
+
+        if self.setbacks.len() > crate::limits::SETBACKS_MAX {
+            let oldest = self.setbacks.remove(0);
+            self.setbacks[0].end = oldest.end;
+        }
+    }
 }
 
 /// A recovery in which a partition continues from the log of one replica (docs/decisions/0026).
@@ -231,6 +266,21 @@ impl PartitionRecord {
     #[must_use]
     pub fn recovery(&self) -> Option<UnsafeRecovery> {
         self.changes.as_ref()?.recovery
+    }
+
+    /// Returns whether an unsafe recovery has been ordered, but the end of the kept log is not recorded yet.
+    #[must_use]
+    pub fn is_recovering(&self) -> bool {
+        self.recovery()
+            .is_some_and(|recovery| recovery.survivor.is_some())
+    }
+
+    /// Returns the restores and completed unsafe recoveries; see [`ReplicaChanges::setbacks`].
+    #[must_use]
+    pub fn setbacks(&self) -> &[Setback] {
+        self.changes
+            .as_ref()
+            .map_or(&[], |changes| &changes.setbacks)
     }
 
     /// Returns the replicas that the partition should have after the current reassignment, with the preferred leader

@@ -34,6 +34,7 @@
 //!  24 LeadersPinned    u128 id, u8 1 if they are pinned, u32 partitions, u32 each, ascending; since level 8
 //!  25 Access           a user, an ACL or a quota, see `payload/access.rs`; since level 10
 //!  26 GroupConfigured  text group, configs; since level 15
+//!  27 PartitionPlaced  as 22, u32 setbacks (at least 1), each: u64 stamp, u64 end offset; since level 16
 //! partitions  u32 count, each: u64 group, u8 replicas, u32 each               preferred leader first
 //! listeners   u32 count, each: text name, text kafka address                  names ascending
 //! configs     u32 count, each: text name, text value                          names ascending
@@ -66,7 +67,7 @@ use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use partitions::{
-    get_extended, get_partitions, get_placed, is_extended, put_partitions, put_placed,
+    get_extended, get_partitions, get_placed, get_set_back, is_extended, put_partitions, put_placed,
 };
 use tags::*;
 
@@ -282,7 +283,9 @@ fn put_record(writer: &mut Writer, record: &MetadataRecord) -> Result<(), Payloa
             index,
             partition,
         } => {
-            writer.u8(if is_extended(partition) {
+            writer.u8(if !partition.setbacks().is_empty() {
+                TAG_PARTITION_SET_BACK
+            } else if is_extended(partition) {
                 TAG_PARTITION_EXTENDED
             } else {
                 TAG_PARTITION_PLACED
@@ -433,15 +436,17 @@ fn get_record(reader: &mut Reader<'_>) -> Result<MetadataRecord, PayloadError> {
         TAG_COORDINATOR_RECOVERED => MetadataRecord::CoordinatorRecovered {
             epoch: reader.u64()?,
         },
-        tag @ (TAG_PARTITION_PLACED | TAG_PARTITION_EXTENDED) => MetadataRecord::PartitionPlaced {
-            id: TopicId(reader.u128()?),
-            index: PartitionIndex(reader.u32()?),
-            partition: if tag == TAG_PARTITION_PLACED {
-                get_placed(reader)?
-            } else {
-                get_extended(reader)?
-            },
-        },
+        tag @ (TAG_PARTITION_PLACED | TAG_PARTITION_EXTENDED | TAG_PARTITION_SET_BACK) => {
+            MetadataRecord::PartitionPlaced {
+                id: TopicId(reader.u128()?),
+                index: PartitionIndex(reader.u32()?),
+                partition: match tag {
+                    TAG_PARTITION_PLACED => get_placed(reader)?,
+                    TAG_PARTITION_EXTENDED => get_extended(reader)?,
+                    _ => get_set_back(reader)?,
+                },
+            }
+        }
         TAG_BROKER_REMOVED => MetadataRecord::BrokerRemoved {
             node: NodeId(reader.u32()?),
             incarnation: Incarnation(reader.u64()?),

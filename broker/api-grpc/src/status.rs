@@ -11,7 +11,7 @@ use raftline_proto::api::{
 use raftline_proto::ids::{GroupId, NodeId};
 use raftline_proto::time::Monotonic;
 use raftline_raft::types::Role;
-use raftline_services::health::TROUBLE_KEPT;
+use raftline_services::health::{MachineProblem, TROUBLE_KEPT};
 use raftline_services::host;
 use raftline_services::leadership::TransferFailure;
 use raftline_services::replicas::{ReplicaReport, WaitingLog};
@@ -42,12 +42,19 @@ pub(crate) async fn node_status(broker: &Broker, request: NodeStatusRequest) -> 
     let reports = groups
         .iter()
         .zip(broker.replicas.reports_with_sizes(&groups).await);
+    let mut problems = broker.health.machine_problems();
     let replicas = reports
         .filter_map(|(group, (report, log_bytes))| {
-            Some(ReplicaStatus {
-                log_bytes,
-                ..replica(broker, *group, names.get(group)?, report)
-            })
+            let mut status = replica(broker, *group, names.get(group)?, report);
+            status.log_bytes = log_bytes;
+            match problems.remove(group) {
+                Some(MachineProblem::CannotLoad(why)) => status.load_failure = why,
+                Some(MachineProblem::Stalled(time)) => {
+                    status.stalled_ms = time.as_millis().try_into().ok()
+                }
+                None => {}
+            }
+            Some(status)
         })
         .collect();
 

@@ -84,7 +84,9 @@ fn health_response(
             .admission
             .may(client, Operation::Describe, Resource::CLUSTER);
     let (reasons, warnings) = if is_told {
-        (reasons, broker.health.warnings())
+        let mut warnings = broker.health.warnings();
+        warnings.extend(broker.health.machine_messages());
+        (reasons, warnings)
     } else {
         Default::default()
     };

@@ -45,7 +45,7 @@
 //!
 //! Suggested reading order: [`types`] (requests and responses), [`record`] and [`codec`] (the log format), `store` and
 //! `committed_offsets` (committed state), `pending_log` (uncommitted records), `classic`, `consumer` and `assignor`, `expression_cache` and
-//! `expression`, `offsets`, `transactional` and `pending_offsets`, `admin`, `expiry`, `rollback`, `validation`, [`limits`].
+//! `expression`, `offsets`, `transactional` and `pending_offsets`, `admin`, `expiry`, `rollback`, `setbacks`, `validation`, [`limits`].
 
 pub mod codec;
 pub mod limits;
@@ -67,6 +67,7 @@ mod offsets;
 mod pending_log;
 mod pending_offsets;
 mod rollback;
+mod setbacks;
 mod snapshot;
 mod store;
 mod subscription;
@@ -87,15 +88,17 @@ use consumer::{Topics, TopicsChange};
 use leader::{LeaderContext, LeaderState};
 use limits::GroupsConfig;
 use pending_log::{CallContext, CommitAction};
+use raftline_machines::history::LogHistory;
 use raftline_machines::machine::{
     Abort, EncodedRecord, Expiry, Integrity, KeyValue, LoadError, Machine, State, StatePart,
     TopicSummary,
 };
 use raftline_proto::batch::Record;
 use raftline_proto::ids::Term;
+use raftline_proto::metadata::HistoryStamp;
 use raftline_proto::time::{Monotonic, Now};
 use raftline_shard::types::RequestId;
-use record::GroupRecord;
+use record::{GroupRecord, OffsetValue};
 use store::Store;
 use types::{Answer, GroupError, GroupOutput, GroupRequest};
 
@@ -107,6 +110,7 @@ pub struct Groups {
     store: Store,
     /// The cluster's topics. `None` until the first call of `topics_changed`.
     topics: Option<Topics>,
+    history: LogHistory,
     /// The state that only the partition's leader keeps. `Some` exactly while this replica leads.
     lead: Option<LeaderState>,
     /// The record keys in Raftline's legacy format that are still in the log and not yet deleted by a tombstone.
@@ -125,6 +129,7 @@ impl Groups {
             config,
             store,
             topics: None,
+            history: LogHistory::default(),
             lead: None,
             legacy_keys,
             integrity: None,
@@ -144,11 +149,17 @@ impl Groups {
     }
 
     /// Applies a committed record, given as its key and value in the log.
-    fn load_encoded(&mut self, key: &[u8], value: Option<&[u8]>) -> Result<(), LoadError> {
+    fn load_encoded(
+        &mut self,
+        key: &[u8],
+        value: Option<&[u8]>,
+        stamp: Option<HistoryStamp>,
+    ) -> Result<(), LoadError> {
         if !codec::earlier::is_earlier(key) {
             match codec::decode_offset_commit(key, value)? {
                 Some((group, topic, partition, value)) => {
-                    self.store.commit(group, topic, partition, value)
+                    self.store
+                        .commit(group, topic, partition, OffsetValue { stamp, ..value })
                 }
                 None => self.store.apply(&GroupRecord::decode(key, value)?),
             }
@@ -197,6 +208,7 @@ impl Groups {
         Some(LeaderContext {
             store: &self.store,
             topics,
+            history: &self.history,
             groups,
             expressions,
             markers,
@@ -207,7 +219,11 @@ impl Groups {
 
 impl State for Groups {
     fn load(&mut self, record: &Record<'_>) -> Result<(), LoadError> {
-        self.load_encoded(record.key.unwrap_or_default(), record.value)
+        self.load_encoded(
+            record.key.unwrap_or_default(),
+            record.value,
+            codec::stamp_of(record),
+        )
     }
 
     fn restore(&mut self, part: &[u8]) -> Result<u64, LoadError> {
@@ -221,6 +237,9 @@ impl State for Groups {
     fn caught_up(&mut self) -> Integrity {
         *self.integrity.get_or_insert(Integrity::Exact)
     }
+
+    /// Changes nothing, because a log that was loaded from its start always counts as correct.
+    fn salvage(&mut self) {}
 
     fn clear(&mut self) {
         (self.store, self.legacy_keys, self.integrity) = Default::default();
@@ -246,7 +265,12 @@ impl Machine for Groups {
     }
 
     fn encode(&self, record: &GroupRecord) -> EncodedRecord {
-        self.key_and_value(record).into()
+        let (key, value) = self.key_and_value(record);
+        EncodedRecord {
+            key,
+            value,
+            headers: codec::headers(record),
+        }
     }
 
     fn loading_answer() -> Answer {
@@ -304,6 +328,16 @@ impl Machine for Groups {
         if let Some(leading) = self.leader_context(now, outputs) {
             leading.follow_topics(TopicsChange::Added);
         }
+        self.begin_review(now, outputs);
+    }
+
+    /// Corrects the offsets of partitions that were set back or recreated; see `setbacks`. A setback of this log needs
+    /// no action: the groups repeat records, and members that the coordinator has forgotten join again.
+    fn history_changed(&mut self, now: Now, history: &LogHistory, outputs: &mut Vec<GroupOutput>) {
+        let before = core::mem::replace(&mut self.history, history.clone());
+        if self.lead.is_some() && history.has_losses_since(&before) {
+            self.begin_review(now, outputs);
+        }
     }
 
     /// Updates the known topics. KIP-848 requests fail with `COORDINATOR_LOAD_IN_PROGRESS` before the first call. The
@@ -314,7 +348,8 @@ impl Machine for Groups {
         changed: BTreeMap<String, Option<TopicSummary>>,
         outputs: &mut Vec<GroupOutput>,
     ) {
-        let mut is_news = self.topics.is_none();
+        let is_first = self.topics.is_none();
+        let mut is_news = is_first;
         let topics = self.topics.get_or_insert_default();
         let mut gone = BTreeSet::new();
         for (name, topic) in changed {
@@ -346,6 +381,10 @@ impl Machine for Groups {
                 leading.delete_topic_offsets(&gone);
             }
             leading.follow_topics(change);
+        }
+
+        if is_first {
+            self.continue_review(now, outputs);
         }
     }
 
@@ -410,10 +449,13 @@ impl Machine for Groups {
 
     fn roll_back(&mut self, now: Now, abort: Abort, outputs: &mut Vec<GroupOutput>) {
         self.discard_uncommitted(now, abort, outputs);
+        self.postpone_review(now);
     }
 
     /// Handles commit timeouts, session and rebalance timeouts, and offset expiry.
     fn tick(&mut self, now: Now, expiry: Expiry, outputs: &mut Vec<GroupOutput>) {
+        self.tick_review(now, outputs);
+
         let Some(lead) = &mut self.lead else { return };
 
         while let Some(after) = lead.log.take_overdue(now.monotonic) {
@@ -466,6 +508,7 @@ impl Machine for Groups {
             .into_iter()
             .chain(lead.groups.deadline())
             .chain(cleanup)
+            .chain(lead.review.map(|review| review.at))
             .min()
     }
 }

@@ -20,6 +20,7 @@ mod pages;
 mod progress;
 pub mod queue;
 mod record;
+mod setbacks;
 mod spread;
 mod unfinished;
 

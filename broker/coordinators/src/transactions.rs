@@ -9,12 +9,13 @@
 //! A new leader repeats step 2 for every decision without a completion.
 //!
 //! Suggested reading order: [`types`] (requests), [`record`] (the state of one id), `transitions` (the rules), `leader`
-//! (ordering, timers and markers), `codec` and [`limits`].
+//! (ordering, timers and markers), `setbacks`, `codec` and [`limits`].
 
 mod codec;
 mod leader;
 pub mod limits;
 pub mod record;
+mod setbacks;
 mod transitions;
 pub mod types;
 
@@ -23,6 +24,7 @@ use alloc::string::String;
 use alloc::sync::Arc;
 use leader::{Coordinator, Leader};
 use limits::TransactionsConfig;
+use raftline_machines::history::LogHistory;
 use raftline_machines::machine::{
     Abort, CallId, EncodedRecord, Expiry, Integrity, LoadError, Machine, Outputs, State,
 };
@@ -39,6 +41,7 @@ pub struct Transactions {
     config: TransactionsConfig,
     counts: Arc<TransactionCounts>,
     committed: BTreeMap<String, Transaction>,
+    history: LogHistory,
     /// `Some` exactly while this replica leads.
     leader: Option<Leader>,
     /// `None` until the log has been loaded to its end once. Compaction that overtakes this replica afterwards may
@@ -49,11 +52,12 @@ pub struct Transactions {
 impl Transactions {
     /// Creates a coordinator without state. It adds the transactions that it decides to `counts`.
     #[must_use]
-    pub const fn new(config: TransactionsConfig, counts: Arc<TransactionCounts>) -> Self {
+    pub fn new(config: TransactionsConfig, counts: Arc<TransactionCounts>) -> Self {
         Self {
             config,
             counts,
             committed: BTreeMap::new(),
+            history: LogHistory::default(),
             leader: None,
             integrity: None,
         }
@@ -82,6 +86,7 @@ impl Transactions {
             config,
             counts,
             committed,
+            history,
             leader: Some(leader),
             ..
         } = self
@@ -94,6 +99,7 @@ impl Transactions {
             config,
             counts,
             committed,
+            history,
             leader,
             outputs,
         });
@@ -118,6 +124,9 @@ impl State for Transactions {
     fn caught_up(&mut self) -> Integrity {
         *self.integrity.get_or_insert(Integrity::Exact)
     }
+
+    /// Changes nothing, because a log that was loaded from its start always counts as correct.
+    fn salvage(&mut self) {}
 
     fn clear(&mut self) {
         (self.committed, self.integrity) = Default::default();
@@ -175,6 +184,15 @@ impl Machine for Transactions {
 
     fn call_completed(&mut self, now: Now, call: CallId, outputs: &mut Outputs<Self>) {
         self.as_leader(now, outputs, |context| context.marker_written(call));
+    }
+
+    /// Aborts the ongoing transactions that a setback interrupted. After a setback of this log, every id also needs a
+    /// new producer id; see `setbacks`.
+    fn history_changed(&mut self, now: Now, history: &LogHistory, outputs: &mut Outputs<Self>) {
+        let before = core::mem::replace(&mut self.history, history.clone());
+        if self.leader.is_some() && history.has_losses_since(&before) {
+            self.as_leader(now, outputs, |context| context.abort_interrupted());
+        }
     }
 
     fn tick(&mut self, now: Now, expiry: Expiry, outputs: &mut Outputs<Self>) {

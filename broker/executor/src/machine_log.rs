@@ -128,13 +128,24 @@ pub fn event(question: LogRequest, group: GroupId, now: Now) -> Result<EventBuil
 /// Returns the shard event that appends a transaction marker to `group`.
 #[must_use]
 pub fn marker_event(write: MarkerWrite, group: GroupId, now: Now) -> EventBuilder {
-    let (bytes, batch) = batch::marker::build(write.producer, write.marker, now.wall);
     let precondition = if write.raises_epoch {
         Precondition::RaisesEpoch
     } else {
         Precondition::None
     };
 
+    conditional_marker_event(write, precondition, group, now)
+}
+
+/// Returns the shard event that appends a transaction marker to `group` if `precondition` holds.
+#[must_use]
+pub fn conditional_marker_event(
+    write: MarkerWrite,
+    precondition: Precondition,
+    group: GroupId,
+    now: Now,
+) -> EventBuilder {
+    let (bytes, batch) = batch::marker::build(write.producer, write.marker, now.wall);
     let durability = Durability::Quorum;
     let deadline = now.monotonic + CALL_TIMEOUT;
     Box::new(move |request| {

@@ -12,7 +12,7 @@ use raftline_proto::ids::{
     ClusterId, EntryId, GroupId, HardState, Incarnation, Index, Membership, NodeId, Offset,
     Position, Term,
 };
-use raftline_proto::metadata::{PartitionRecord, ReplicaChanges};
+use raftline_proto::metadata::{HistoryStamp, PartitionRecord, ReplicaChanges, Setback};
 use raftline_shard::controller::apply::apply;
 use raftline_shard::controller::recovery::unused_producer_id;
 use raftline_shard::controller::snapshots;
@@ -242,7 +242,8 @@ impl Restore {
         for mut topic in topics {
             for (index, record) in topic.partitions.iter_mut().enumerate() {
                 let source = partition_log(backups, record)?;
-                *record = placed(record, &nodes, source.as_ref());
+                let stamp = HistoryStamp(image.next_group.0);
+                *record = placed(record, &nodes, source.as_ref(), stamp);
                 partitions.push(RestoredPartition {
                     name: format!("{}/{index}", topic.name),
                     record: record.clone(),
@@ -474,6 +475,7 @@ fn placed(
     old: &PartitionRecord,
     nodes: &BTreeMap<NodeId, u32>,
     source: Option<&BestLog>,
+    stamp: HistoryStamp,
 ) -> PartitionRecord {
     let mut replicas: Vec<NodeId> = old.wanted().chain(old.awaited()).collect();
     let count = replicas.len();
@@ -487,17 +489,27 @@ fn placed(
     replicas.extend(others);
     replicas.truncate(count);
 
-    let changes = source.map(|source| ReplicaChanges {
-        first: old.first().to_vec(),
-        settled: source.last.term.next(),
-        wish: 1,
-        ..ReplicaChanges::default()
-    });
+    let mut changes = match source {
+        Some(source) => ReplicaChanges {
+            first: old.first().to_vec(),
+            settled: source.last.term.next(),
+            wish: 1,
+            setbacks: old.setbacks().to_vec(),
+            ..ReplicaChanges::default()
+        },
+        None => ReplicaChanges {
+            first: replicas.clone(),
+            ..ReplicaChanges::default()
+        },
+    };
+
+    let end = source.map_or(Offset::ZERO, |source| source.offsets.end);
+    changes.add_setback(Setback { stamp, end });
 
     PartitionRecord {
         group: old.group,
         replicas,
-        changes: changes.map(Box::new),
+        changes: Some(Box::new(changes)),
     }
 }
 
@@ -668,7 +680,7 @@ fn inherited(old: &MetadataImage, cluster: (ClusterId, String)) -> MetadataImage
     MetadataImage {
         cluster: Some(cluster),
         feature_level: FEATURE_LEVEL_MAX,
-        next_group: old.next_group,
+        next_group: old.next_era(),
         next_producer: unused_producer_id(old),
         schemas: old.schemas.clone(),
         access: old.access.clone(),

@@ -11,6 +11,7 @@
 
 extern crate alloc;
 
+pub mod history;
 pub mod limits;
 pub mod machine;
 pub mod runtime;

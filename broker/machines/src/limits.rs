@@ -46,3 +46,11 @@ pub const CALL_PAUSE_MIN: Duration = Duration::from_millis(5);
 
 /// The longest pause between two attempts of a call.
 pub const CALL_PAUSE_MAX: Duration = Duration::from_millis(200);
+
+/// How often in a row an elected replica loads its log without reaching a correct state, before it concludes that
+/// records are missing. A single failure can be caused by a compaction that ran meanwhile.
+pub const LOAD_ATTEMPTS_MAX: u32 = 4;
+
+/// The most confirmed reads that are served in one step. Between steps, the runtime's caller can do other work, and
+/// drop the reads whose clients have left.
+pub const READS_AT_ONCE: usize = 4;

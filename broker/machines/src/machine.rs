@@ -1,5 +1,6 @@
 //! The traits that a state machine implements, and the types that it exchanges with the runtime.
 
+use crate::history::LogHistory;
 use alloc::collections::BTreeMap;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
@@ -34,6 +35,11 @@ pub trait State {
 
     /// Returns whether the state is correct. Called whenever this replica's last committed record has been loaded.
     fn caught_up(&mut self) -> Integrity;
+
+    /// Accepts the loaded records as the whole state, although [`State::caught_up`] has rejected them. Called before
+    /// the machine leads, if a restore or an unsafe recovery kept only a part of the compacted log. Any record may
+    /// then be missing, so the machine must restore its invariants.
+    fn salvage(&mut self);
 
     /// Forgets all records, so that the log can be loaded again.
     fn clear(&mut self);
@@ -130,6 +136,14 @@ pub trait Machine: State {
         _outputs: &mut Outputs<Self>,
     ) {
     }
+
+    /// Reports which logs were set back, emptied, deleted or recreated, including the machine's own. Called on every
+    /// replica, before [`Machine::lead`] and after each change of the metadata.
+    ///
+    /// A lost part of a log may have had effects elsewhere. The machine must not issue an identifier from that part
+    /// again, and must correct its references to other logs. It must derive this work from its stored state and the
+    /// history, because a leader can fail at any point.
+    fn history_changed(&mut self, now: Now, history: &LogHistory, outputs: &mut Outputs<Self>);
 
     /// Reports the configs of the machine's own topic, at the start and after each change.
     fn configure(&mut self, _configs: &BTreeMap<String, String>) {}
@@ -312,6 +326,8 @@ pub enum LoadError {
     NewerFormat { detail: String },
     /// The state does not fit into the broker's memory for tables.
     OutOfMemory { limit_bytes: u64 },
+    /// The leader's whole log does not produce the state that its checksum describes.
+    Inconsistent,
 }
 
 impl fmt::Display for LoadError {
@@ -319,6 +335,7 @@ impl fmt::Display for LoadError {
         match self {
             Self::Unreadable { detail } => write!(formatter, "unreadable data: {detail}"),
             Self::NewerFormat { detail } => write!(formatter, "data in a newer format: {detail}"),
+            Self::Inconsistent => formatter.write_str("the records do not match their checksum"),
             Self::OutOfMemory { limit_bytes } => {
                 write!(formatter, "the state does not fit into {limit_bytes} bytes")
             }

@@ -31,6 +31,7 @@ mod writer;
 pub use following::OVERTAKEN_BY_COMPACTION;
 pub use log::{LoadedPart, LogReply, LogRequest, LogState, Ticket};
 
+use crate::history::LogHistory;
 use crate::limits::{CLOCK_JUMP_MS, CLOCK_JUMP_PAUSE};
 use crate::machine::{
     Abort, Call, Expiry, Freshness, LoadError, Machine, Output, Outputs, RuntimeConfig,
@@ -56,6 +57,7 @@ pub struct Runtime<M: Machine> {
     elected: Option<Term>,
     /// When the caller last reported a change of leadership.
     elected_at: Monotonic,
+    history: LogHistory,
     feed: Feed,
     /// `Some` while the state machine leads.
     leadership: Option<Leadership<M>>,
@@ -108,6 +110,8 @@ pub enum RuntimeEvent {
     Reloads(&'static str),
     /// The log cannot be loaded, for this human-readable reason. The runtime keeps trying.
     CannotLoad(LoadError),
+    /// A setback kept only a part of the compacted log, and that part is now the state.
+    Salvaged,
     /// The log was loaded after a failure.
     LoadsAgain,
     /// A sentence from the state machine.
@@ -124,6 +128,7 @@ impl<M: Machine> Runtime<M> {
             config,
             elected: None,
             elected_at: now.monotonic,
+            history: LogHistory::default(),
             feed: Feed::default(),
             leadership: None,
             reads: ReplicaReads::default(),
@@ -161,6 +166,7 @@ impl<M: Machine> Runtime<M> {
         actions: &mut Actions<M>,
     ) {
         self.elected = elected;
+        self.feed.failed_loads = 0;
         self.elected_at = now.monotonic;
         match &self.leadership {
             // An append in flight is answered soon, and its outcome is worth waiting for.
@@ -239,6 +245,19 @@ impl<M: Machine> Runtime<M> {
         self.with_machine(now, actions, |machine, outputs| {
             machine.topics_changed(now, changed, outputs)
         });
+    }
+
+    /// Reports the history of the cluster's logs. It must be at least as recent as the reported leadership.
+    pub fn history_changed(&mut self, now: Now, history: LogHistory, actions: &mut Actions<M>) {
+        self.with_machine(now, actions, |machine, outputs| {
+            machine.history_changed(now, &history, outputs)
+        });
+
+        let has_recovered = self.history.is_recovering() && !history.is_recovering();
+        self.history = history;
+        if has_recovered && self.leadership.is_none() {
+            self.describe_again(actions);
+        }
     }
 
     /// Reports the configs of the state machine's own topic.

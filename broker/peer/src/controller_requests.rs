@@ -4,7 +4,7 @@ mod schemas;
 
 use raftline_engine::threads::controller::{Reason, Refused};
 use raftline_proto::ids::{
-    Incarnation, Index, NodeId, PartitionIndex, ProducerId, SchemaId, Term, TopicId,
+    Incarnation, Index, NodeId, Offset, PartitionIndex, ProducerId, SchemaId, Term, TopicId,
 };
 use raftline_proto::metadata::{BrokerRecord, MetadataRecord};
 use raftline_proto::payload::{decode_metadata, encode_metadata};
@@ -146,6 +146,7 @@ pub(crate) fn encode_command(
             index,
             voters,
             term,
+            end,
             assignment_epoch: wish,
         } => Command::SettlePartition(pb::SettlePartition {
             id: id_bytes(id),
@@ -153,6 +154,7 @@ pub(crate) fn encode_command(
             voters: numbers(voters),
             term: term.0,
             wish,
+            end_offset: end.0,
         }),
         ControllerCommand::ReportReplica(report) => Command::ReportReplica(pb::ReportReplica {
             id: id_bytes(report.id),
@@ -301,6 +303,7 @@ pub(crate) fn decode_command(asked: pb::CoordinateRequest) -> Option<ControllerC
             index: PartitionIndex(settled.partition),
             voters: settled.voters.into_iter().map(NodeId).collect(),
             term: Term(settled.term),
+            end: Offset(settled.end_offset),
             assignment_epoch: settled.wish,
         },
         Command::ReportReplica(report) => ControllerCommand::ReportReplica(RebuildStep {
@@ -588,6 +591,7 @@ mod tests {
                 index: PartitionIndex(4),
                 voters: vec![NodeId(1), NodeId(2)],
                 term: Term(9),
+                end: Offset(17),
                 assignment_epoch: 3,
             },
             ControllerCommand::AllocateProducerIds,

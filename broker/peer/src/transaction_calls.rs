@@ -9,6 +9,7 @@ use raftline_coordinators::transactions::types::{
 };
 use raftline_machines::machine::{CallRequest, MarkerWrite};
 use raftline_proto::ids::{GroupId, ProducerId};
+use raftline_proto::metadata::HistoryStamp;
 use raftline_proto::peer as pb;
 use raftline_proto::peer::transaction_call::{self as call, Operation as Wire};
 use raftline_proto::peer::transaction_reply::{self as reply, Outcome as Replied};
@@ -46,6 +47,9 @@ impl TransactionCall {
                     states: states.iter().map(|it| it.name().into()).collect(),
                 }),
             ),
+            Self::Coordinator(TransactionRequest::ListOpen(stamp)) => {
+                (None, Wire::ListOpen(stamp.0))
+            }
             Self::Coordinator(TransactionRequest::Count) => return Bytes::new(),
             Self::Participant(
                 request @ (CallRequest::Marker(write) | CallRequest::OffsetsMarker(write)),
@@ -95,6 +99,10 @@ impl TransactionCall {
                 return Some(Self::Coordinator(TransactionRequest::List(
                     states.collect::<Option<_>>()?,
                 )));
+            }
+            Wire::ListOpen(stamp) => {
+                let request = TransactionRequest::ListOpen(HistoryStamp(stamp));
+                return Some(Self::Coordinator(request));
             }
             Wire::Marker(call::Marker {
                 end,

@@ -173,7 +173,7 @@ impl Broker {
             (&security, &audit),
             &liveness,
             &replicas,
-            &tables,
+            (&tables, &threads.monitor),
             slots.clone(),
             stopping,
         ));
@@ -254,6 +254,7 @@ impl Broker {
         self.shares.spawn_tasks(tasks);
         self.tables.spawn_tasks(tasks);
         tasks.spawn(self.transactions.follow_metadata(self.stop.clone()));
+        tasks.spawn(Arc::clone(&self.transactions).abort_orphans());
         tasks.spawn(Arc::clone(&self.audit_writer).run());
         tasks.spawn(remote_metadata::follow_controller(
             Arc::clone(&self.view),

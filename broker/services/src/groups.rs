@@ -8,7 +8,7 @@ pub mod router;
 #[cfg(test)]
 mod tests;
 
-use super::machines::threads::MachineThreads;
+use super::machines::threads::{MachineThreads, Pool};
 use super::machines::{EngineHandles, MachineKind, Machines, NotSubmitted};
 use commit_counts::Commits;
 use raftline_coordinators::consumer_groups::limits::{GroupsConfig, MetadataSource};
@@ -42,6 +42,7 @@ fn kind(config: &GroupsConfig) -> MachineKind<Groups> {
     let of_each = config.clone();
     MachineKind {
         name: "group coordinator",
+        pool: Pool::Coordinators,
         is_bound_to: |topic| topic.name == GROUPS.name,
         follows_topics: true,
         caller: None,

@@ -1,12 +1,14 @@
 //! Decides whether this broker is live, ready and safe to stop. The HTTP API, the gRPC health service and `raftline
 //! cluster health` all report these results.
 
+pub use super::machines::monitor::MachineProblem;
 pub use raftline_engine::view::TROUBLE_KEPT;
 
 use super::audit::AuditLog;
 use super::broker_liveness::BrokerLiveness;
 use super::connection_slots::ListenerSlots;
 use super::local_node::LocalNode;
+use super::machines::monitor::MachineMonitor;
 use super::replicas::{ReplicaQueries, ReplicaReport};
 use super::tables::Tables;
 use parking_lot::Mutex;
@@ -41,6 +43,7 @@ pub struct Health {
     liveness: Arc<BrokerLiveness>,
     replicas: Arc<ReplicaQueries>,
     tables: Arc<Tables>,
+    machines: Arc<MachineMonitor>,
     slots: ListenerSlots,
     /// A token that is cancelled when a graceful shutdown begins. The broker keeps serving while it transfers its
     /// leaderships.
@@ -55,7 +58,7 @@ impl Health {
         (security, audit): (&Arc<Security>, &Arc<AuditLog>),
         liveness: &Arc<BrokerLiveness>,
         replicas: &Arc<ReplicaQueries>,
-        tables: &Arc<Tables>,
+        (tables, machines): (&Arc<Tables>, &Arc<MachineMonitor>),
         slots: ListenerSlots,
         stopping: CancellationToken,
     ) -> Self {
@@ -68,6 +71,7 @@ impl Health {
             liveness: Arc::clone(liveness),
             replicas: Arc::clone(replicas),
             tables: Arc::clone(tables),
+            machines: Arc::clone(machines),
             slots,
             stopping,
             behind: Mutex::default(),
@@ -158,6 +162,28 @@ impl Health {
             )
         }));
         warnings
+    }
+
+    /// Returns the local replicas whose coordinator or table serves no requests.
+    pub fn machine_problems(&self) -> BTreeMap<GroupId, MachineProblem> {
+        self.machines.problems(self.clock.monotonic())
+    }
+
+    /// Returns [`Health::machine_problems`] as sentences.
+    pub fn machine_messages(&self) -> Vec<String> {
+        let message = |(group, problem)| {
+            let partition = self.view.name_of(group);
+            match problem {
+                MachineProblem::CannotLoad(why) => {
+                    format!("this broker cannot serve {partition}, because {why}")
+                }
+                MachineProblem::Stalled(time) => format!(
+                    "{partition} has been busy with one step for {} s. If this persists, restart the broker",
+                    time.as_secs()
+                ),
+            }
+        };
+        self.machine_problems().into_iter().map(message).collect()
     }
 
     /// Returns whether a listener has recently refused a connection because of its connection limit or a lack of file

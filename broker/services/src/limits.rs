@@ -65,7 +65,16 @@ pub const MACHINE_REQUESTS_MAX: usize = 4096;
 /// The most requests that a state machine handles before it looks at its log again.
 pub(crate) const MACHINE_REQUESTS_AT_ONCE: usize = 256;
 
-/// The most threads that run state machines. A broker uses one for every two cores.
+/// How long a state machine handles requests before the other machines of its thread get a turn.
+pub(crate) const MACHINE_TIME_SLICE: Duration = Duration::from_millis(10);
+
+/// How long one step of a state machine may take before the broker's health reports it.
+pub(crate) const MACHINE_STALL_TIME: Duration = Duration::from_secs(5);
+
+/// The pause between two searches for transactions that a restore or an unsafe recovery has left open.
+pub(crate) const ORPHAN_CHECK_PAUSE: Duration = Duration::from_millis(500);
+
+/// The most threads in one pool of state machines. A pool has one for every two cores.
 pub(crate) const MACHINE_THREADS_MAX: usize = 8;
 
 /// How long a request to a table waits for a leader and for its answer, as in etcd.

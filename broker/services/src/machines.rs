@@ -2,15 +2,17 @@
 //! to.
 //!
 //! This module starts the tasks and hands requests to them. `driver` is the task, `threads` has the threads that run
-//! the tasks, and `router` reaches the state machines on other brokers.
+//! the tasks, `monitor` reports their problems, and `router` reaches the state machines on other brokers.
 
 pub(crate) mod driver;
+pub(crate) mod monitor;
 pub(crate) mod router;
 pub(crate) mod threads;
 
 use super::local_node::LocalNode;
 use crate::limits;
-use driver::{MachineDriver, MachineStatus, QueuedRequest};
+use driver::{MachineDriver, QueuedRequest};
+use monitor::MachineStatus;
 use parking_lot::{Mutex, RwLock};
 use raftline_common::clock::Clock;
 use raftline_engine::threads::handle::Shards;
@@ -24,7 +26,7 @@ use raftline_raft::types::Role;
 use raftline_shard::image::{MetadataImage, TopicImage, Topics};
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
-use threads::MachineThreads;
+use threads::{MachineThreads, Pool};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::AbortHandle;
 use tokio_util::sync::CancellationToken;
@@ -33,6 +35,7 @@ use tokio_util::sync::CancellationToken;
 pub(crate) struct MachineKind<M> {
     /// The machine's name in log lines.
     pub(crate) name: &'static str,
+    pub(crate) pool: Pool,
     /// A function that decides whether each partition of a topic stores such a machine.
     pub(crate) is_bound_to: fn(&TopicImage) -> bool,
     /// Whether the machine needs [`Machine::topics_changed`].
@@ -192,15 +195,16 @@ where
             .zip(&topic.partitions)
             .find(|(_, it)| it.group == group)?;
         let machine = (self.kind.make)(image, partition);
+        let status = self.threads.monitor.register(group);
         let driver = MachineDriver::new(
-            (topic.id, group),
+            (topic.id, partition, group),
             self.links.clone(),
             &self.kind,
             machine,
             inbox,
+            Arc::clone(&status),
         );
-        let status = Arc::clone(&driver.status);
-        let task = self.threads.spawn(group, driver.run())?;
+        let task = self.threads.spawn(self.kind.pool, group, driver.run())?;
 
         Some(RunningMachine {
             topic: topic.name.clone(),

@@ -25,7 +25,7 @@ use super::cluster::Cluster;
 use super::groups::router::GroupRouter;
 use super::local_node::LocalNode;
 use super::machines::router::{Attempt, MachineRouter};
-use super::machines::threads::MachineThreads;
+use super::machines::threads::{MachineThreads, Pool};
 use super::machines::{EngineHandles, MachineKind, Machines, NotSubmitted};
 use super::partitions::Partitions;
 use crate::limits::{SHARE_REQUEST_TIMEOUT, SHARE_WARNING_INTERVAL};
@@ -88,6 +88,7 @@ impl ShareGroups {
     ) -> Self {
         let kind = MachineKind {
             name: "share coordinator",
+            pool: Pool::Coordinators,
             is_bound_to: is_state_topic,
             follows_topics: true,
             caller: None,

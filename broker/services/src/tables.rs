@@ -15,7 +15,7 @@ use super::cluster::{Cluster, Reason, Refused, TopicError};
 use super::host;
 use super::local_node::LocalNode;
 use super::machines::router::MachineRouter;
-use super::machines::threads::MachineThreads;
+use super::machines::threads::{MachineThreads, Pool};
 use super::machines::{EngineHandles, MachineFactory, MachineKind, Machines};
 use crate::limits::{FORWARDED_ANSWERS_BYTES, TABLE_REQUEST_TIMEOUT};
 use bytes::Bytes;
@@ -94,6 +94,7 @@ impl Tables {
 
         let etcd = replicas(
             (node, threads, router),
+            Pool::Etcd,
             |topic| TableKind::of(&topic.configs) == Some(TableKind::Etcd),
             Box::new(move |image, _| {
                 Table::new(
@@ -105,6 +106,7 @@ impl Tables {
 
         let regions = replicas(
             (node, threads, router),
+            Pool::Redis,
             |topic| TableKind::of(&topic.configs).is_some_and(TableKind::is_redis),
             Box::new(move |_, partition| Region::new(partition, Arc::clone(&for_redis))),
         );
@@ -242,7 +244,7 @@ impl Tables {
         usages
     }
 
-    /// Returns health warnings about the local replicas that cannot be loaded, or that will soon reject writes.
+    /// Returns health warnings about the local replicas that will soon reject writes.
     pub(crate) fn warnings(&self) -> BTreeSet<String> {
         let mut warnings = BTreeSet::new();
         for (name, status) in self
@@ -252,11 +254,7 @@ impl Tables {
             .into_iter()
             .chain(self.regions.machines.statuses())
         {
-            if let Some(why) = status.failure {
-                warnings.insert(format!(
-                    "this broker cannot serve the table `{name}`, because {why}"
-                ));
-            } else if status.is_nearly_full {
+            if status.is_nearly_full {
                 warnings.insert(format!(
                     "the table `{name}` has used over 90 % of its quota. A full table rejects new keys, \
                      leases and locks. Delete keys, or raise the topic config raftline.table.quota.bytes"
@@ -287,6 +285,7 @@ impl Tables {
 
 fn replicas<M: TableMachine>(
     (node, threads, router): (&LocalNode, &Arc<MachineThreads>, &Arc<MachineRouter>),
+    pool: Pool,
     is_bound_to: fn(&TopicImage) -> bool,
     make: MachineFactory<M>,
 ) -> TableReplicas<M> {
@@ -296,6 +295,7 @@ fn replicas<M: TableMachine>(
     };
     let kind = MachineKind {
         name: "key-value table",
+        pool,
         is_bound_to,
         follows_topics: false,
         caller: None,

@@ -1,10 +1,12 @@
 //! Transactions: one coordinator for each local replica of `__transaction_state`, and the requests that reach the
 //! coordinators on any broker (docs/internals/transactions.md).
 //!
-//! `verification` admits batches and offsets to a transaction, `markers` delivers markers, and `admin` serves operators.
+//! `verification` admits batches and offsets to a transaction, `markers` delivers markers, `orphans` cleans up after a
+//! recovery, and `admin` serves operators.
 
 mod admin;
 mod markers;
+mod orphans;
 mod verification;
 
 pub use admin::ProducerSummary;
@@ -14,7 +16,7 @@ use super::cluster::Cluster;
 use super::groups::GroupCoordinators;
 use super::local_node::LocalNode;
 use super::machines::router::{Attempt, MachineRouter};
-use super::machines::threads::MachineThreads;
+use super::machines::threads::{MachineThreads, Pool};
 use super::machines::{EngineHandles, MachineKind, Machines, NotSubmitted};
 use crate::limits::TRANSACTION_REQUEST_TIMEOUT;
 use bytes::Bytes;
@@ -90,6 +92,7 @@ impl TransactionCoordinators {
         let shared = Arc::clone(&counts);
         let kind = MachineKind {
             name: "transaction coordinator",
+            pool: Pool::Coordinators,
             is_bound_to: is_state_topic,
             follows_topics: false,
             caller: Some(markers.caller()),

@@ -35,7 +35,7 @@ use copy_check::PendingCopyCheck;
 use core::time::Duration;
 use raftline_proto::entry::{EntryBody, EntryInfo};
 use raftline_proto::ids::{
-    EntryId, GroupId, Index, Membership, NodeId, PartitionIndex, Term, TopicId,
+    EntryId, GroupId, Index, Membership, NodeId, Offset, PartitionIndex, Term, TopicId,
 };
 use raftline_proto::metadata::{PartitionRecord, UnsafeRecovery};
 use raftline_proto::time::{Monotonic, Now};
@@ -89,6 +89,8 @@ pub(crate) struct Group {
     /// [`ReplicaChanges::wish`](raftline_proto::metadata::ReplicaChanges::wish).
     pending_assignment: Option<u64>,
     recovery: Option<UnsafeRecovery>,
+    /// The end of the log that the last restore or unsafe recovery kept, if there was one.
+    pub kept_end: Option<Offset>,
     /// Set while the replicas that will remain after a reassignment still have to be checked for corruption. Until
     /// then, the leader does not change the membership.
     copy_check: Option<Box<PendingCopyCheck>>,
@@ -190,6 +192,7 @@ impl Group {
             wanted: None,
             pending_assignment: None,
             recovery: None,
+            kept_end: None,
             copy_check: None,
             barriers: Vec::new(),
             reported: None,
@@ -239,6 +242,7 @@ impl Group {
     pub fn place(&mut self, partition: &PartitionRecord, preferred: Option<NodeId>) -> bool {
         self.replicas.clone_from(&partition.replicas);
         self.recovery = partition.recovery();
+        self.kept_end = partition.setbacks().last().map(|setback| setback.end);
         let is_another = core::mem::replace(&mut self.preferred, preferred) != preferred;
         let changes = partition.changes.as_deref();
         let wanted = changes

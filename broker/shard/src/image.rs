@@ -9,6 +9,7 @@ pub use schemas::Schemas;
 pub use topics::Topics;
 
 use crate::group_ranges::GroupRanges;
+use crate::limits::{ERA_GROUPS, SETBACKS_LEVEL};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::sync::Arc;
@@ -16,7 +17,7 @@ use alloc::vec::Vec;
 use raftline_proto::ids::{
     ClusterId, GroupId, Incarnation, Index, NodeId, PartitionIndex, ProducerId, Term, TopicId,
 };
-use raftline_proto::metadata::{BrokerRecord, PartitionRecord};
+use raftline_proto::metadata::{BrokerRecord, HistoryStamp, PartitionRecord};
 
 /// The cluster's state after applying every metadata record through `applied`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -83,9 +84,29 @@ impl MetadataImage {
                 .flat_map(|topic| &topic.partitions)
                 .any(|it| it.group == group)
         };
-        // An unsafe recovery of the metadata can lose topics without deleting them.
+        // A restore or an unsafe recovery of the metadata can lose topics without deleting them.
+        let may_lack_topics = self.recoveries > 0 || self.era_start().is_some();
         self.deleted_groups.contains(group)
-            || (self.recoveries > 0 && group < self.next_group && !exists())
+            || (may_lack_topics && group < self.next_group && !exists())
+    }
+
+    /// Returns the current history stamp, or `None` below the feature level at which stamps may be stored.
+    #[must_use]
+    pub fn stamp(&self) -> Option<HistoryStamp> {
+        (self.feature_level >= SETBACKS_LEVEL).then_some(HistoryStamp(self.next_group.0))
+    }
+
+    /// Returns the first stamp after the last restore or unsafe recovery of the metadata, if there was one.
+    #[must_use]
+    pub fn era_start(&self) -> Option<HistoryStamp> {
+        let era = self.next_group.0 / ERA_GROUPS;
+        (era > 0).then_some(HistoryStamp(era * ERA_GROUPS))
+    }
+
+    /// Returns the first Raft group id of the next era; see [`ERA_GROUPS`].
+    #[must_use]
+    pub const fn next_era(&self) -> GroupId {
+        GroupId((self.next_group.0 / ERA_GROUPS + 1).saturating_mul(ERA_GROUPS))
     }
 
     /// Returns the broker's rack, or `None` if it has none or is not registered.

@@ -155,6 +155,10 @@ pub const ACCESS_CHANGES_MAX: usize = 1_000;
 /// half this amount, so a replica can tell from a message's term that it missed a recovery.
 pub const RECOVERY_TERMS: u64 = 1 << 24;
 
+/// The number of Raft group ids in an *era*. A restore or an unsafe recovery of the metadata starts the next era, so
+/// that no id or history stamp in the lost metadata is used again.
+pub const ERA_GROUPS: u64 = 1_000_000_000;
+
 /// The default number of metadata voters, if the cluster has that many brokers.
 pub const METADATA_VOTERS: usize = 3;
 

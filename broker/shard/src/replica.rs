@@ -191,6 +191,7 @@ impl Replica {
                 index,
                 voters,
                 term,
+                end: self.group.tail.end_offset(),
                 assignment_epoch: wish,
             };
             turn.effects.push(Effect::Report(Box::new(report)));

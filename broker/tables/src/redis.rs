@@ -18,6 +18,7 @@ mod database;
 mod execution;
 mod leader;
 mod record;
+mod setbacks;
 mod sorted_cells;
 mod store;
 mod transfer;
@@ -41,6 +42,7 @@ use change_list::ChangeList;
 use core::ops::Range;
 use database::Database;
 use leader::{Proof, RegionLeader};
+use raftline_machines::history::LogHistory;
 use raftline_machines::machine::{
     Abort, EncodedRecord, Expiry, Freshness, Integrity, LoadError, Machine, Output, State,
 };
@@ -52,6 +54,7 @@ use raftline_shard::topic_configs::regions::RegionMap;
 use raftline_shard::topic_configs::tables::quota_bytes;
 use raftline_shard::types::RequestId;
 use record::RegionUpdate;
+use setbacks::Setbacks;
 use transfer::SplitRestart;
 
 /// The result of an [`Operation`]. It is never `Ok(Outcome::Error)`, which exists for forwarding.
@@ -68,6 +71,7 @@ pub struct Region {
     /// The slots that the metadata routes to this region. They can be out of date, so only the slots in the region's
     /// own log decide which commands it accepts.
     routed: Option<Range<u16>>,
+    setbacks: Setbacks,
     quota_bytes: u64,
     memory: MemoryShare,
     changes: ChangeList,
@@ -113,6 +117,7 @@ impl Region {
             db: Database::default(),
             integrity: Integrity::Exact,
             routed: None,
+            setbacks: Setbacks::default(),
             quota_bytes: quota_bytes(&BTreeMap::new()),
             memory: MemoryShare::new(memory),
             changes: ChangeList::default(),
@@ -243,6 +248,10 @@ impl State for Region {
         self.integrity
     }
 
+    fn salvage(&mut self) {
+        self.salvage_summary();
+    }
+
     fn clear(&mut self) {
         self.db = Database::default();
         self.integrity = Integrity::Exact;
@@ -266,7 +275,7 @@ impl Machine for Region {
             now.wall.get().cast_unsigned(),
         ]);
         self.leader = Some(RegionLeader::new(self.db.store.summary.clone()));
-        self.adopt_routed_slots();
+        self.follow_metadata();
         self.append_changes(now, outputs);
         self.schedule_upkeep(now);
     }
@@ -288,7 +297,7 @@ impl Machine for Region {
             .leader
             .as_ref()
             .map_or(!is_confirmed, RegionLeader::is_overloaded);
-        let answer = if is_refused {
+        let answer = if is_refused || self.awaits_repair() {
             Err(TableError::Unavailable)
         } else {
             self.answer(now, operation)
@@ -355,6 +364,16 @@ impl Machine for Region {
 
     fn next_deadline(&self) -> Option<Monotonic> {
         self.leader.as_ref()?.upkeep_at
+    }
+
+    /// Notes the setbacks after which the leader must check the region's slots and keys; see `setbacks`.
+    fn history_changed(&mut self, _: Now, history: &LogHistory, _: &mut RegionOutputs) {
+        self.setbacks.note(history);
+        if self.awaits_repair()
+            && let Some(leader) = &mut self.leader
+        {
+            leader.upkeep_at = Some(Monotonic::ZERO);
+        }
     }
 
     fn configure(&mut self, configs: &BTreeMap<String, String>) {

@@ -18,6 +18,7 @@ mod events;
 mod execution;
 mod leader;
 mod lease_clock;
+mod lineage;
 pub(crate) mod memory;
 mod polls;
 mod range_index;
@@ -40,8 +41,10 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use execution::Execution;
 use leader::{Planner, TableLeader};
+use lineage::Lineage;
 use memory::MemoryShare;
 use polls::Polls;
+use raftline_machines::history::LogHistory;
 use raftline_machines::machine::{
     Abort, EncodedRecord, Expiry, Freshness, Integrity, LoadError, Machine, Output, State,
 };
@@ -79,8 +82,7 @@ impl From<Operation> for BoundedOperation {
 /// One replica of a table.
 #[derive(Debug)]
 pub struct Table {
-    /// The id of the cluster, which changes when a backup is restored.
-    cluster: u128,
+    lineage: Lineage,
     quota_bytes: u64,
     store: TableStore,
     polls: Polls,
@@ -94,7 +96,7 @@ impl Table {
     #[must_use]
     pub fn new(cluster: u128, memory: Arc<MemoryBudget>) -> Self {
         Self {
-            cluster,
+            lineage: Lineage::new(cluster),
             quota_bytes: quota_bytes(&BTreeMap::new()),
             store: TableStore::default(),
             polls: Polls::default(),
@@ -166,6 +168,7 @@ impl Table {
 
 impl State for Table {
     fn load(&mut self, record: &Record<'_>) -> Result<(), LoadError> {
+        self.lineage.written_at = record.timestamp;
         let record = TableRecord::decode(record)?;
         let before = self.store.bytes();
         self.store.load(record);
@@ -188,6 +191,10 @@ impl State for Table {
         self.store.integrity()
     }
 
+    fn salvage(&mut self) {
+        self.store.salvage();
+    }
+
     fn clear(&mut self) {
         self.store = TableStore::default();
         self.polls.interrupt();
@@ -205,12 +212,13 @@ impl Machine for Table {
     fn lead(&mut self, now: Now, term: Term, outputs: &mut TableOutputs) {
         self.leader = Some(TableLeader::new(
             &self.store,
-            self.cluster,
+            self.lineage,
             term,
             now.monotonic,
         ));
         if let Some(mut planner) = self.planner(now, outputs) {
             planner.claim_lineage();
+            planner.replace_lost_leases();
         }
     }
 
@@ -303,6 +311,11 @@ impl Machine for Table {
             .into_iter()
             .chain(self.leader.as_ref().and_then(TableLeader::deadline))
             .min()
+    }
+
+    /// Notes whether the table may have lost its whole log. The next leader's revision then leaps; see `lineage`.
+    fn history_changed(&mut self, _: Now, history: &LogHistory, _: &mut TableOutputs) {
+        self.lineage.may_have_predecessor = history.era_start().is_some();
     }
 
     fn configure(&mut self, configs: &BTreeMap<String, String>) {

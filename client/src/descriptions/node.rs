@@ -160,6 +160,10 @@ received! {
         oldest_transaction: Option<super::OpenTransaction>,
         /// The size of the replica's log. Older brokers, and replicas that are not running, do not report it.
         log_bytes: Option<u64>,
+        /// Why the replica's coordinator or table cannot load its log. Empty if it can, or if the partition has neither.
+        load_failure: String,
+        /// How long the replica's coordinator or table has been busy with one step. `None` unless that is far too long.
+        stalled_ms: Option<u64>,
     }
 
     /// A follower's progress, as seen by the leader.

@@ -2,9 +2,9 @@
 
 use super::{PayloadError, at_most, get_nodes, put_count, put_nodes};
 use crate::cursor::{Reader, Writer};
-use crate::ids::{GroupId, NodeId, PartitionIndex, Term};
+use crate::ids::{GroupId, NodeId, Offset, PartitionIndex, Term};
 use crate::limits;
-use crate::metadata::{PartitionRecord, ReplicaChanges, UnsafeRecovery};
+use crate::metadata::{HistoryStamp, PartitionRecord, ReplicaChanges, Setback, UnsafeRecovery};
 use alloc::vec::Vec;
 
 pub(super) fn put_partitions(
@@ -99,6 +99,7 @@ pub(super) fn put_placed(
         returning,
         former,
         recovery,
+        setbacks,
         ..
     } = changes;
 
@@ -118,7 +119,7 @@ pub(super) fn put_placed(
         }
     }
 
-    if is_extended(partition) {
+    if is_extended(partition) || !setbacks.is_empty() {
         at_most("witnesses", changes.witnesses.len(), limits::VOTERS_MAX)?;
         put_nodes(writer, &changes.witnesses);
         writer.u32(recovery.map_or(0, |recovery| recovery.epoch));
@@ -128,6 +129,16 @@ pub(super) fn put_placed(
         writer.u64(term.0);
         put_nodes(writer, survivor.as_slice());
     }
+
+    if !setbacks.is_empty() {
+        at_most("setbacks", setbacks.len(), limits::SETBACKS_MAX)?;
+        put_count(writer, setbacks.len());
+        for setback in setbacks {
+            writer.u64(setback.stamp.0);
+            writer.u64(setback.end.0);
+        }
+    }
+
     Ok(())
 }
 
@@ -157,6 +168,7 @@ pub(super) fn get_placed(reader: &mut Reader<'_>) -> Result<PartitionRecord, Pay
         wish,
         recovery: None,
         witnesses: Vec::new(),
+        setbacks: Vec::new(),
     };
     let changes = Some(changes.into());
 
@@ -173,6 +185,33 @@ pub(super) fn is_extended(partition: &PartitionRecord) -> bool {
 }
 
 pub(super) fn get_extended(reader: &mut Reader<'_>) -> Result<PartitionRecord, PayloadError> {
+    let partition = get_with_recovery(reader)?;
+    if !is_extended(&partition) {
+        return Err(PayloadError::Order { what: "witnesses" });
+    }
+
+    Ok(partition)
+}
+
+pub(super) fn get_set_back(reader: &mut Reader<'_>) -> Result<PartitionRecord, PayloadError> {
+    let mut partition = get_with_recovery(reader)?;
+    let count = reader.count(limits::SETBACKS_MAX, size_of::<Setback>())?;
+    if count == 0 {
+        return Err(PayloadError::Order { what: "setbacks" });
+    }
+
+    let changes = partition.changes.get_or_insert_default();
+    for _ in 0..count {
+        changes.setbacks.push(Setback {
+            stamp: HistoryStamp(reader.u64()?),
+            end: Offset(reader.u64()?),
+        });
+    }
+
+    Ok(partition)
+}
+
+fn get_with_recovery(reader: &mut Reader<'_>) -> Result<PartitionRecord, PayloadError> {
     let mut partition = get_placed(reader)?;
     let changes = partition.changes.get_or_insert_default();
     changes.witnesses = get_nodes(reader)?;
@@ -190,7 +229,7 @@ pub(super) fn get_extended(reader: &mut Reader<'_>) -> Result<PartitionRecord, P
         });
     }
 
-    if is_sorted && is_extended(&partition) {
+    if is_sorted {
         Ok(partition)
     } else {
         Err(PayloadError::Order { what: "witnesses" })

@@ -26,3 +26,4 @@ pub(super) const TAG_COORDINATOR_RECOVERED: u8 = 23;
 pub(super) const TAG_LEADERS_PINNED: u8 = 24;
 pub(super) const TAG_ACCESS: u8 = 25;
 pub(super) const TAG_GROUP_CONFIGURED: u8 = 26;
+pub(super) const TAG_PARTITION_SET_BACK: u8 = 27;

@@ -269,6 +269,7 @@ fn placed() -> impl Strategy<Value = PartitionRecord> {
             settled,
             wish: settled.0,
             recovery: None,
+            setbacks: Vec::new(),
             witnesses: Vec::new(),
         };
 

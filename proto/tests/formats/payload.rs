@@ -127,6 +127,7 @@ fn a_reassigned_partition_matches_the_layout() {
         settled: Term(9),
         wish: 2,
         recovery: None,
+        setbacks: Vec::new(),
         witnesses: Vec::new(),
     };
 

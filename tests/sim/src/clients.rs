@@ -144,6 +144,9 @@ pub struct ClientEnv<'a> {
     pub schemas: Schemas,
     /// The newest metadata of the Redis table, if there is one.
     pub redis_table: Option<Arc<TopicImage>>,
+    /// In a run with unsafe recoveries, the committed end of each partition that consumer groups read. A recovery rightly
+    /// moves back any offset beyond that end.
+    pub group_ends: Option<Vec<i64>>,
 }
 
 impl ClientEnv<'_> {

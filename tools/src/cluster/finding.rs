@@ -56,6 +56,8 @@ pub enum FindingCode {
     ReplicaLoading,
     ReplicaOffline,
     ShardStalled,
+    StateNotLoaded,
+    StateStalled,
     UnevenLeaders,
     Unreachable,
     UpgradeNotFinalized,

@@ -163,8 +163,36 @@ impl Health {
         let mut problems = of_node(status);
         problems.extend(closed(status));
         problems.extend(joining(status));
+        problems.extend(
+            status
+                .replicas
+                .iter()
+                .filter_map(|replica| unserved(status.node, replica)),
+        );
         problems
     }
+}
+
+/// Reports a replica whose log works, but whose coordinator or table serves no requests.
+pub(crate) fn unserved(node: u32, replica: &ReplicaStatus) -> Option<Finding> {
+    let finding = if replica.load_failure.is_empty() {
+        let seconds = replica.stalled_ms? / 1000;
+        let message = format!(
+            "broker {node} has been busy with one step of {} for {seconds} s, so requests to it wait. If this \
+             persists, restart the broker",
+            group_name(replica)
+        );
+        Finding::new(FindingCode::StateStalled, message)
+    } else {
+        let message = format!(
+            "broker {node} cannot serve {}, because {}",
+            group_name(replica),
+            replica.load_failure
+        );
+        Finding::new(FindingCode::StateNotLoaded, message)
+    };
+
+    Some(finding.broker(node).replica(replica))
 }
 
 /// Reports brokers that were chosen as voters of the metadata group but are not voting yet. Until they are, the cluster

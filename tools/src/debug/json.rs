@@ -110,7 +110,7 @@ objects! {
         group, topic, partition, role, term, leader_node, voters, learners, last_index,
         commit_index, durable_index, start_offset, high_watermark, end_offset, followers, failure,
         last_term, voters_before, leaderless_ms, last_leader_node, last_stable_offset,
-        oldest_transaction, log_bytes
+        oldest_transaction, log_bytes, load_failure, stalled_ms
     }
     FollowerStatus { node, matched_index, alive, bytes_behind, bytes_per_second }
     OpenTransaction { producer_id, first_offset, age_ms }

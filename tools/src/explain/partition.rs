@@ -2,7 +2,7 @@
 
 use super::{Explanation, brokers};
 use crate::cluster::ClusterSnapshot;
-use crate::cluster::health::{STALL_ADVICE, replica};
+use crate::cluster::health::{STALL_ADVICE, replica, unserved};
 use raftline_client::AdminError;
 use raftline_client::descriptions::{NodeStatus, PartitionInfo, ReplicaStatus};
 
@@ -17,10 +17,13 @@ pub(super) fn explain(sight: &ClusterSnapshot, topic: &str, info: &PartitionInfo
     let hindered: Vec<String> = info
         .replicas
         .iter()
-        .filter_map(|node| seen.problem(*node))
+        .filter_map(|node| seen.problem(*node).or_else(|| seen.unserved(*node)))
         .collect();
     let (cause, what) = match info.leader_node {
         None => ("no-leader", seen.without_leader()),
+        Some(leader) if let Some(why) = seen.unserved(leader) => {
+            ("not-served", format!("has a leader, but {why}"))
+        }
         Some(leader) if seen.status(leader).is_some_and(is_full) => (
             "disk-full",
             format!(
@@ -93,6 +96,11 @@ impl PartitionView<'_> {
             .replicas
             .iter()
             .filter_map(|node| replica(self.sight, *node, self.info.group))
+    }
+
+    fn unserved(&self, node: u32) -> Option<String> {
+        let replica = replica(self.sight, node, self.info.group)?;
+        unserved(node, replica).map(|finding| finding.message)
     }
 
     fn without_leader(&self) -> String {

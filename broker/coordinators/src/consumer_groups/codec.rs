@@ -25,6 +25,9 @@
 //! in types 7 and 8. Kafka stores only topic ids there. A leader may load the log before it learns of a newly created
 //! topic, and must not forget who owns that topic's partitions.
 //!
+//! Since feature level 16, an offset has a history stamp. In type 1 it is the record header `stamp`, so that the value
+//! stays readable for tools that know only version 3. In type 10,000 it follows the order. Both are an `i64`.
+//!
 //! The legacy format of older Raftline versions is also readable; see [`earlier`].
 
 pub mod earlier;
@@ -38,8 +41,11 @@ pub use crate::fields::{OWN_TAG, RecordError};
 
 use super::record::{GroupRecord, OffsetValue};
 use crate::fields::int16;
+use alloc::vec::Vec;
 use raftline_machines::machine::KeyValue;
+use raftline_proto::batch::Record;
 use raftline_proto::cursor::Reader;
+use raftline_proto::metadata::HistoryStamp;
 
 /// A lookup from topic name to topic id. It returns `None` for an unknown or deleted topic.
 pub type TopicIds<'a> = &'a dyn Fn(&str) -> Option<u128>;
@@ -95,6 +101,33 @@ pub(super) fn decode_offset_commit<'a>(
     key.finish()?;
     Ok(read::offset_value(value)?.map(|value| (group, topic, partition, value)))
 }
+
+/// Returns the headers of a record.
+pub(super) fn headers(record: &GroupRecord) -> Vec<(&'static str, Vec<u8>)> {
+    let GroupRecord::Offset {
+        value: Some(value), ..
+    } = record
+    else {
+        return Vec::new();
+    };
+
+    let header = value
+        .stamp
+        .map(|stamp| (STAMP_HEADER, stamp.0.to_be_bytes().to_vec()));
+    header.into_iter().collect()
+}
+
+/// Returns the history stamp in a record's headers.
+pub(super) fn stamp_of(record: &Record<'_>) -> Option<HistoryStamp> {
+    let header = record
+        .headers
+        .into_iter()
+        .find(|header| header.name == STAMP_HEADER.as_bytes())?;
+    let bytes = header.value?.try_into().ok()?;
+    Some(HistoryStamp(u64::from_be_bytes(bytes)))
+}
+
+const STAMP_HEADER: &str = "stamp";
 
 /// Kafka's record type numbers, with which keys start.
 mod kind {

@@ -7,6 +7,7 @@ use super::expression_cache::{Catalog, ExpressionCache};
 use super::held_heartbeats::HeldHeartbeats;
 use super::limits::{GROUPS_MAX, GroupsConfig, MEMBERS_MAX};
 use super::pending_log::{CallContext, PendingLog};
+use super::setbacks::Review;
 use super::store::Store;
 use super::transactional::RecentMarkers;
 use super::types::{
@@ -17,6 +18,7 @@ use alloc::borrow::ToOwned;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::vec::Vec;
+use raftline_machines::history::LogHistory;
 use raftline_proto::time::{Monotonic, Now};
 use raftline_shard::types::RequestId;
 
@@ -29,6 +31,8 @@ pub(super) struct LeaderState {
     pub markers: RecentMarkers,
     /// The time of the next check for expired offsets.
     pub cleanup_at: Monotonic,
+    /// `Some` while stored offsets may disagree with the history of their logs.
+    pub review: Option<Review>,
 }
 
 /// The consumer groups that have members or a group record. Groups that have only offsets are not included.
@@ -61,6 +65,7 @@ pub(super) struct LeaderContext<'a> {
     pub store: &'a Store,
     /// The cluster's topics. `None` until the state machine's runtime has first reported them.
     pub topics: Option<&'a Topics>,
+    pub history: &'a LogHistory,
     pub groups: &'a mut LiveGroups,
     pub expressions: &'a mut ExpressionCache,
     pub markers: &'a mut RecentMarkers,
@@ -86,6 +91,7 @@ impl LeaderState {
             expressions: ExpressionCache::default(),
             markers,
             cleanup_at,
+            review: None,
         }
     }
 }
@@ -329,6 +335,22 @@ impl LeaderContext<'_> {
         for id in self.groups.held.groups().cloned().collect::<Vec<_>>() {
             self.release_held(&id);
         }
+    }
+
+    /// Removes all members of a group, as if their sessions had expired.
+    pub fn remove_members(&mut self, id: &str) {
+        let none = Topics::new();
+        let catalog = &mut Catalog {
+            topics: self.topics.unwrap_or(&none),
+            expressions: self.expressions,
+        };
+        match self.groups.get_mut(id) {
+            Some(ProtocolState::Classic(group)) => group.remove_members(&mut self.turn),
+            Some(ProtocolState::Consumer(group)) => group.remove_members(catalog, &mut self.turn),
+            None => {}
+        }
+
+        self.finish_update(id);
     }
 
     fn release_held(&mut self, id: &str) {

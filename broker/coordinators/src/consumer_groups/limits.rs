@@ -170,6 +170,12 @@ impl Default for GroupsConfig {
 /// member, and `INVALID_COMMIT_OFFSET_SIZE` for an offset commit from a client that is not a member.
 pub const GROUPS_MAX: usize = 20_000;
 
+/// The most offsets that are corrected or stamped in one step.
+pub const REVIEWED_OFFSETS_MAX: usize = 10_000;
+
+/// The pause between two such steps.
+pub const REVIEW_PAUSE: Duration = Duration::from_millis(200);
+
 /// The most members of one group, regardless of the configuration.
 pub const MEMBERS_MAX: usize = 4_096;
 

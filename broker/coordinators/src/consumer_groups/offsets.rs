@@ -10,6 +10,7 @@ use super::limits::{
 };
 use super::pending_offsets::tombstone;
 use super::record::{GroupRecord, OffsetValue};
+use super::setbacks::corrected;
 use super::store::OffsetKey;
 use super::types::{
     FetchedOffset, GroupError, GroupResponse, OffsetCommit, OffsetDelete, OffsetFetch,
@@ -75,6 +76,7 @@ impl LeaderContext<'_> {
                     leader_epoch: asked.leader_epoch,
                     metadata: asked.metadata,
                     commit_timestamp: self.turn.now.wall,
+                    stamp: self.stamp_for(&key),
                 };
 
                 if let Some(transaction) = transaction {
@@ -120,9 +122,10 @@ impl LeaderContext<'_> {
                     .get(&fetch.group)
                     .into_iter()
                     .flat_map(CommittedOffsets::iter);
-                let named = all.map(|((topic, partition), value)| {
+                let named = all.filter_map(|((topic, partition), value)| {
+                    let value = corrected(self.history.named(&topic), partition, value)?;
                     let topic_partition = TopicPartition { topic, partition };
-                    fetched_offset(topic_partition, Some(value))
+                    Some(fetched_offset(topic_partition, Some(&value)))
                 });
 
                 named.collect()
@@ -331,7 +334,10 @@ impl LeaderContext<'_> {
 
     fn fetched(&self, group: &str, asked: TopicPartition) -> FetchedOffset {
         let key = (asked.topic.clone(), asked.partition);
-        fetched_offset(asked, self.store.offset(group, &key))
+        let stored = self.store.offset(group, &key);
+        let value = stored
+            .and_then(|value| corrected(self.history.named(&asked.topic), asked.partition, value));
+        fetched_offset(asked, value.as_deref())
     }
 }
 

@@ -7,6 +7,7 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::vec::Vec;
 use raftline_proto::ids::ProducerId;
+use raftline_proto::metadata::HistoryStamp;
 use raftline_proto::time::Timestamp;
 use raftline_proto::transactions::Serial;
 
@@ -95,6 +96,8 @@ pub struct OffsetValue {
     pub metadata: String,
     /// The time of the commit, used for retention.
     pub commit_timestamp: Timestamp,
+    /// The history stamp at which the offset is valid, if it is known.
+    pub stamp: Option<HistoryStamp>,
 }
 
 /// The group, partition and producer of a pending offset.

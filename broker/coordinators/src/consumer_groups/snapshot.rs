@@ -6,6 +6,7 @@
 //! a part is one or more of
 //!   u8 1, text group, text topic, u32 count, each: i32 partition, i64 offset, i32 leader epoch, i64 commit time, text metadata
 //!   u8 2, bytes key, bytes value
+//!   u8 3, as 1, but each offset ends with a u64 history stamp, or 0 for none; since feature level 16
 //! text, bytes: u32 size, then the content
 //! ```
 
@@ -16,6 +17,7 @@ use alloc::vec::Vec;
 use core::ops::Bound::{Excluded, Included, Unbounded};
 use raftline_machines::machine::{KeyValue, LoadError, StatePart};
 use raftline_proto::cursor::{Reader, Writer};
+use raftline_proto::metadata::HistoryStamp;
 use raftline_proto::time::Timestamp;
 
 /// The last item of a snapshot part. The next part resumes after it.
@@ -43,6 +45,7 @@ pub enum Cursor {
 
 const OFFSETS: u8 = 1;
 const RECORD: u8 = 2;
+const STAMPED_OFFSETS: u8 = 3;
 
 /// The encoded size of an offset with empty metadata.
 const OFFSET_BYTES: usize = 28;
@@ -195,13 +198,18 @@ impl Groups {
 
         while reader.remaining() > 0 {
             match reader.u8().map_err(unreadable)? {
-                OFFSETS => {
+                kind @ (OFFSETS | STAMPED_OFFSETS) => {
                     let group = text(&mut reader)?;
                     let topic = text(&mut reader)?;
                     let count = reader.count(usize::MAX, OFFSET_BYTES).map_err(unreadable)?;
                     let mut offsets = Vec::with_capacity(count);
                     for _ in 0..count {
-                        offsets.push(offset(&mut reader)?);
+                        let (partition, mut value) = offset(&mut reader)?;
+                        if kind == STAMPED_OFFSETS {
+                            let stamp = reader.u64().map_err(unreadable)?;
+                            value.stamp = (stamp != 0).then_some(HistoryStamp(stamp));
+                        }
+                        offsets.push((partition, value));
                     }
 
                     records += count as u64;
@@ -217,7 +225,7 @@ impl Groups {
                     let key = bytes(&mut reader)?;
                     let value = bytes(&mut reader)?;
                     records += 1;
-                    self.load_encoded(key, Some(value))?;
+                    self.load_encoded(key, Some(value), None)?;
                 }
                 found => {
                     return Err(LoadError::unreadable(format_args!(
@@ -262,7 +270,9 @@ impl PartEncoder {
             }
         }
 
-        self.writer.u8(OFFSETS);
+        let is_stamped = taken.iter().any(|(_, value)| value.stamp.is_some());
+        self.writer
+            .u8(if is_stamped { STAMPED_OFFSETS } else { OFFSETS });
         self.bytes(group.as_bytes());
         self.bytes(topic.as_bytes());
         self.size(taken.len());
@@ -274,6 +284,9 @@ impl PartEncoder {
             self.writer
                 .u64(value.commit_timestamp.get().cast_unsigned());
             self.bytes(value.metadata.as_bytes());
+            if is_stamped {
+                self.writer.u64(value.stamp.map_or(0, |stamp| stamp.0));
+            }
         }
 
         self.records += taken.len() as u64;
@@ -319,6 +332,7 @@ fn offset(reader: &mut Reader<'_>) -> Result<(i32, OffsetValue), LoadError> {
         leader_epoch: reader.u32().map_err(unreadable)?.cast_signed(),
         commit_timestamp: Timestamp(reader.u64().map_err(unreadable)?.cast_signed()),
         metadata: text(reader)?,
+        stamp: None,
     };
     Ok((partition, value))
 }

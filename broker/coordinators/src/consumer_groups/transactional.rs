@@ -11,6 +11,7 @@ use super::limits::MARKERS_REMEMBERED;
 use super::offsets::offset_record;
 use super::pending_offsets::tombstone;
 use super::record::{GroupRecord, OffsetValue, PendingKey, PendingValue};
+use super::setbacks::corrected;
 use super::store::OffsetKey;
 use super::types::{GroupError, GroupResponse, PendingProducer, VerifiedTransaction};
 use alloc::collections::BTreeMap;
@@ -118,11 +119,14 @@ impl LeaderContext<'_> {
                     .filter(|(_, other)| other.order < value.order);
                 records.extend(earlier.map(tombstone));
 
-                let offset = OffsetValue {
-                    commit_timestamp: self.turn.now.wall,
-                    ..value.offset.clone()
-                };
-                records.push(offset_record(&key.group, at, Some(offset)));
+                let topic = self.history.named(&key.topic);
+                if let Some(valid) = corrected(topic, key.partition, &value.offset) {
+                    let offset = OffsetValue {
+                        commit_timestamp: self.turn.now.wall,
+                        ..valid.into_owned()
+                    };
+                    records.push(offset_record(&key.group, at, Some(offset)));
+                }
             }
 
             // The tombstone is last, so that a repeated marker finishes the work if only a part is committed.
@@ -163,6 +167,7 @@ impl LeaderContext<'_> {
                     id: key.producer,
                     epoch: value.epoch,
                 },
+                serial: value.serial,
                 since: value.offset.commit_timestamp,
             });
 

@@ -10,6 +10,7 @@ use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
+use raftline_machines::history::LogHistory;
 use raftline_machines::machine::{
     Abort, EncodedRecord, Expiry, Integrity, LoadError, Machine, Output, Outputs, State,
     TopicSummary,
@@ -32,6 +33,7 @@ pub struct ShareCoordinator {
     store: ShareStore,
     /// The cluster's topics. Empty until they are first reported.
     topics: BTreeMap<String, TopicSummary>,
+    history: LogHistory,
     /// The deleted topics whose progress may still be stored.
     deleted: BTreeSet<TopicId>,
     /// `Some` exactly while this replica leads.
@@ -58,6 +60,7 @@ pub(super) struct Context<'a> {
     pub group: &'a str,
     pub store: &'a mut ShareStore,
     pub topics: &'a BTreeMap<String, TopicSummary>,
+    pub history: &'a LogHistory,
     pub sessions: &'a mut Sessions,
     undo: &'a mut VecDeque<ShareRecord>,
     outputs: &'a mut Outputs<ShareCoordinator>,
@@ -165,6 +168,7 @@ impl ShareCoordinator {
         let Self {
             store,
             topics,
+            history,
             leader: Some(ShareLeader { sessions, undo, .. }),
             ..
         } = self
@@ -177,6 +181,7 @@ impl ShareCoordinator {
             group,
             store,
             topics,
+            history,
             sessions,
             undo,
             outputs,
@@ -223,6 +228,16 @@ impl ShareCoordinator {
         }
     }
 
+    /// Corrects the progress of all groups, if this replica leads.
+    fn follow_history(&mut self, now: Now, outputs: &mut Outputs<Self>) {
+        let groups: Vec<String> = self.store.groups.keys().cloned().collect();
+        for group in &groups {
+            if let Some(mut context) = self.context(now, group, outputs) {
+                context.follow_history();
+            }
+        }
+    }
+
     fn is_read(&self, topic: TopicId) -> bool {
         self.store
             .groups
@@ -252,6 +267,9 @@ impl State for ShareCoordinator {
         *self.integrity.get_or_insert(Integrity::Exact)
     }
 
+    /// Changes nothing, because a log that was loaded from its start always counts as correct.
+    fn salvage(&mut self) {}
+
     fn clear(&mut self) {
         (self.store, self.integrity) = Default::default();
     }
@@ -266,6 +284,16 @@ impl Machine for ShareCoordinator {
     fn lead(&mut self, now: Now, _: Term, outputs: &mut Outputs<Self>) {
         self.start_sessions(now);
         self.purge(now, outputs);
+        self.follow_history(now, outputs);
+    }
+
+    /// Rewinds the progress in partitions that were set back; see `setbacks`. A setback of this log needs no action:
+    /// it fences the running queues, and their successors deliver records again.
+    fn history_changed(&mut self, now: Now, history: &LogHistory, outputs: &mut Outputs<Self>) {
+        let before = core::mem::replace(&mut self.history, history.clone());
+        if self.leader.is_some() && history.has_losses_since(&before) {
+            self.follow_history(now, outputs);
+        }
     }
 
     fn resign(&mut self, _: Abort, outputs: &mut Outputs<Self>) {

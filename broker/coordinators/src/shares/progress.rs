@@ -6,6 +6,7 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use bytes::Bytes;
 use raftline_proto::ids::TopicId;
+use raftline_proto::metadata::HistoryStamp;
 use raftline_proto::shares::description::{DescribedMember, DescribedPartition};
 use raftline_proto::shares::reply::Response;
 use raftline_proto::shares::{
@@ -21,6 +22,7 @@ impl Context<'_> {
             partition,
             owner,
             start,
+            setback_stamp,
         }: Open,
     ) -> ShareAnswer {
         let (topic, index) = key(partition);
@@ -34,6 +36,15 @@ impl Context<'_> {
             return Err(Failure::new(Code::UnknownTopicOrPartition, why));
         }
 
+        if setback_stamp.map(HistoryStamp) > self.history.stamp() {
+            let why =
+                "the share coordinator has not yet learned of the partition's recovery: try again";
+            return Err(Failure::new(Code::CoordinatorLoadInProgress, why));
+        }
+
+        // The log may have rejected an earlier rewind.
+        self.rewind(topic, index);
+
         let head = match (self.store.head(self.group, topic, index), start) {
             (Some(head), _) => head,
             (None, Some(start)) => self.start_at(topic, index, start),
@@ -45,6 +56,7 @@ impl Context<'_> {
             owner,
             sequence: 0,
             acquired: 0,
+            stamp: head.stamp.max(self.stamp(topic, index)),
             ..head
         };
         self.write([(Item::Head(topic, index), Some(Value::Head(head)))]);
@@ -81,6 +93,11 @@ impl Context<'_> {
         {
             Some(stored) if head.sequence <= stored.sequence => Ok(()),
             Some(stored) if head.sequence == stored.sequence + 1 => {
+                let head = Head {
+                    stamp: stored.stamp,
+                    ..head
+                };
+
                 // A page that came from another broker shares the buffer of a whole message.
                 let value = |content: &[u8]| {
                     (!content.is_empty()).then(|| Value::Page(Bytes::copy_from_slice(content)))
@@ -205,6 +222,7 @@ impl Context<'_> {
         let head = Head {
             start,
             end: start,
+            stamp: self.stamp(topic, index),
             ..Head::default()
         };
         let pages = self.store.pages(self.group, topic, index);

@@ -277,6 +277,7 @@ impl Queue {
             acquired: count(records.acquired),
             delayed: count(records.delayed.len()),
             archiving: count(records.archiving.len()),
+            stamp: None,
         }
     }
 

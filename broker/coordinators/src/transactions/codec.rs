@@ -8,6 +8,7 @@
 //!   tag 1      i64 next producer id
 //!   tag 2      i16 client transaction version: 2 if the transaction's end raised the epoch
 //!   own tag    i32 serial, i16 previous epoch, u8 1 if the abort was forced, and an i64 Raft group per partition
+//!   next tag   i64 history stamp; since feature level 16
 //! ```
 
 use super::limits::PARTICIPANTS_MAX;
@@ -23,6 +24,7 @@ use core::time::Duration;
 use raftline_machines::machine::KeyValue;
 use raftline_proto::cursor::{Reader, Writer};
 use raftline_proto::ids::{GroupId, ProducerId};
+use raftline_proto::metadata::HistoryStamp;
 use raftline_proto::time::Timestamp;
 use raftline_proto::transactions::{Producer, Serial};
 
@@ -31,6 +33,7 @@ const VALUE_VERSION: i16 = 1;
 const PREVIOUS_ID_TAG: u32 = 0;
 const NEXT_ID_TAG: u32 = 1;
 const CLIENT_VERSION_TAG: u32 = 2;
+const STAMP_TAG: u32 = OWN_TAG + 1;
 
 impl TransactionRecord {
     /// Encodes the record's key and value.
@@ -123,6 +126,8 @@ impl Transaction {
             self.raises_epoch
                 .then(|| field(CLIENT_VERSION_TAG, &2_i16.to_be_bytes())),
             Some((OWN_TAG, own)),
+            self.stamp
+                .map(|stamp| field(STAMP_TAG, &stamp.0.to_be_bytes())),
         ];
         fields.into_iter().flatten().collect()
     }
@@ -154,6 +159,7 @@ impl Transaction {
         let mut next_id = None;
         let mut raises_epoch = false;
         let mut own = &[][..];
+        let mut stamp = None;
 
         tagged_fields(reader, |tag, field| {
             match tag {
@@ -161,6 +167,7 @@ impl Transaction {
                 NEXT_ID_TAG => next_id = Some(producer_id(field)?),
                 CLIENT_VERSION_TAG => raises_epoch = int16(field)? >= 2,
                 OWN_TAG => own = field.bytes(field.remaining())?,
+                STAMP_TAG => stamp = Some(HistoryStamp(int64(field)?.cast_unsigned())),
                 _ => return Ok(false),
             }
             Ok(true)
@@ -195,6 +202,7 @@ impl Transaction {
             participants: partitions.map(participant).collect::<Read<_>>()?,
             started: started.map(Timestamp),
             updated,
+            stamp,
         })
     }
 }

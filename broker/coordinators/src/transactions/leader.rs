@@ -21,6 +21,7 @@ use alloc::vec::Vec;
 use alloc::{format, vec};
 use core::sync::atomic::Ordering;
 use core::time::Duration;
+use raftline_machines::history::LogHistory;
 use raftline_machines::machine::{CallId, Expiry, MarkerWrite, Output, Outputs};
 use raftline_proto::ids::{ProducerId, Term};
 use raftline_proto::time::{Monotonic, Now, Timestamp};
@@ -81,6 +82,7 @@ pub(super) struct Coordinator<'a> {
     pub config: &'a TransactionsConfig,
     pub counts: &'a TransactionCounts,
     pub committed: &'a BTreeMap<String, Transaction>,
+    pub history: &'a LogHistory,
     pub leader: &'a mut Leader,
     pub outputs: &'a mut Outputs<Transactions>,
 }
@@ -164,6 +166,16 @@ impl Coordinator<'_> {
                 TransactionState::Empty | TransactionState::Complete(_) => {}
             }
         }
+
+        self.abort_interrupted();
+    }
+
+    /// Aborts the ongoing transactions that may have lost a part in a restore or an unsafe recovery.
+    pub fn abort_interrupted(&mut self) {
+        let ongoing: Vec<String> = self.leader.timers.by_id.keys().cloned().collect();
+        for id in &ongoing {
+            self.abort_if_interrupted(id);
+        }
     }
 
     pub fn handle(&mut self, request: RequestId, body: TransactionRequest) {
@@ -198,6 +210,10 @@ impl Coordinator<'_> {
                 return;
             }
             TransactionRequest::List(states) => Ok(TransactionResponse::Listed(self.list(&states))),
+            TransactionRequest::ListOpen(stamp) if self.history.stamp() < Some(stamp) => {
+                Err(TransactionError::Loading)
+            }
+            TransactionRequest::ListOpen(_) => return self.list_open(request),
             TransactionRequest::Count => {
                 let open = self.leader.timers.by_id.len() + self.leader.markers_left.len();
                 Ok(TransactionResponse::Counted {
@@ -363,18 +379,40 @@ impl Coordinator<'_> {
             .map_or_else(|| self.committed.get(id), |(_, planned)| planned.as_ref())
     }
 
+    fn abort_if_interrupted(&mut self, id: &str) {
+        let Some(current) = self
+            .planned(id)
+            .filter(|current| current.is_interrupted(self.history))
+        else {
+            return;
+        };
+
+        let aborted = transitions::force_abort(current, self.now.wall);
+        self.outputs.push(Output::Notice(format!(
+            "aborting the transaction of transactional id \"{}\", because a restore or an unsafe recovery may have \
+             lost a part of it. Restart its producer",
+            id.escape_debug()
+        )));
+        self.write(id, aborted);
+    }
+
     /// Decides an operation. Returns true if it must wait for the id's markers.
     fn decide(&mut self, id: &str, held: Held) -> bool {
+        // The log may have rejected an earlier abort.
+        self.abort_if_interrupted(id);
+
+        let is_new = matches!(held.operation, Operation::Init { .. }) && self.planned(id).is_none();
+        let is_full = is_new && !self.make_space();
+
         let current = self.planned(id);
         let request = held.request;
         let inputs = Inputs {
             config: self.config,
+            history: self.history,
             now: self.now.wall,
             spare: held.spare,
         };
 
-        let is_full =
-            current.is_none() && self.committed.len() + self.leader.planned.len() >= IDS_MAX;
         let response = match transitions::decide(current, &held.operation, inputs) {
             Ok(Decision {
                 response: Some(TransactionResponse::NeedsProducerId),
@@ -552,6 +590,82 @@ impl Coordinator<'_> {
             self.append(records);
         }
         has_more
+    }
+
+    /// Returns whether one more id fits. At the limit, deletes the ids that have been idle the longest, because some
+    /// applications use a new id for each transaction.
+    fn make_space(&mut self) -> bool {
+        let planned = &self.leader.planned;
+        if self.committed.len() + planned.len() < IDS_MAX {
+            return true;
+        }
+
+        let deleted = planned
+            .values()
+            .filter(|(_, value)| value.is_none())
+            .count();
+        let added_max = planned.len() - deleted;
+        if self.committed.len() + added_max < IDS_MAX + deleted {
+            return true;
+        }
+
+        let mut idle: Vec<(Timestamp, &String)> = self
+            .committed
+            .iter()
+            .filter(|(id, transaction)| !transaction.state.is_open() && !planned.contains_key(*id))
+            .map(|(id, transaction)| (transaction.updated, id))
+            .collect();
+        if idle.is_empty() {
+            return false;
+        }
+
+        // One search frees space for many ids.
+        let count = idle.len().div_ceil(10).min(EXPIRED_AT_ONCE);
+        idle.select_nth_unstable(count - 1);
+        let tombstones = idle[..count].iter().map(|(_, id)| TransactionRecord {
+            id: String::clone(id),
+            value: None,
+        });
+        self.append(tombstones.collect());
+        true
+    }
+
+    fn list_open(&mut self, request: RequestId) {
+        self.abort_interrupted();
+
+        let Leader {
+            timers,
+            markers_left,
+            planned,
+            ..
+        } = &*self.leader;
+        let ids: BTreeSet<&String> = timers
+            .by_id
+            .keys()
+            .chain(markers_left.keys())
+            .chain(planned.keys())
+            .collect();
+        let listings = ids.into_iter().filter_map(|id| {
+            let open = self.planned(id).filter(|current| current.state.is_open())?;
+            let mut producer = open.producer;
+            producer.epoch = producer.epoch.saturating_sub(open.raises_epoch.into());
+            Some(TransactionListing {
+                id: id.clone(),
+                producer,
+                state: open.state,
+                started: open.started,
+            })
+        });
+
+        let answer = Ok(TransactionResponse::Listed(listings.collect()));
+        let response = Output::RespondIfLeader { request, answer };
+        if planned.is_empty() {
+            self.outputs.push(response);
+        } else {
+            self.leader
+                .responses
+                .push_back((self.leader.appended, response));
+        }
     }
 
     fn list(&self, states: &[TransactionState]) -> Vec<TransactionListing> {

@@ -38,7 +38,8 @@ pub const RUNTIME: RuntimeConfig = RuntimeConfig {
 /// The longest transactional id, in bytes.
 pub const ID_BYTES_MAX: usize = 1_024;
 
-/// The most transactional ids in one partition of `__transaction_state`.
+/// The most transactional ids in one partition of `__transaction_state`. When a further id is initialised, the ids that
+/// have been idle the longest expire early.
 pub const IDS_MAX: usize = 100_000;
 
 /// The most partitions in one transaction.

@@ -5,6 +5,7 @@ use alloc::string::String;
 use core::time::Duration;
 use raftline_machines::machine::{Call, CallRequest, MarkerWrite};
 use raftline_proto::ids::{GroupId, ProducerId};
+use raftline_proto::metadata::HistoryStamp;
 use raftline_proto::time::Timestamp;
 use raftline_proto::transactions::{Outcome, Producer, Serial};
 use raftline_shard::controller::internal_topics::GROUPS;
@@ -39,6 +40,8 @@ pub struct Transaction {
     /// When the current or last transaction began, if there was one.
     pub started: Option<Timestamp>,
     pub updated: Timestamp,
+    /// The history stamp at which the producer was initialised, or began its last transaction.
+    pub stamp: Option<HistoryStamp>,
 }
 
 /// A partition that takes part in a transaction.

@@ -6,6 +6,7 @@ use super::types::{Operation, TransactionError, TransactionResponse};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use core::time::Duration;
+use raftline_machines::history::LogHistory;
 use raftline_proto::ids::ProducerId;
 use raftline_proto::time::Timestamp;
 use raftline_proto::transactions::{EPOCH_MAX, Outcome, Producer, Serial};
@@ -23,6 +24,7 @@ pub(super) struct Decision {
 #[derive(Clone, Copy)]
 pub(super) struct Inputs<'a> {
     pub config: &'a TransactionsConfig,
+    pub history: &'a LogHistory,
     pub now: Timestamp,
     pub spare: Option<ProducerId>,
 }
@@ -55,7 +57,12 @@ pub(super) fn decide(
     operation: &Operation,
     inputs: Inputs<'_>,
 ) -> Decided {
-    let owned = current.ok_or(TransactionError::WrongProducerId);
+    let owned = match current {
+        Some(current) if current.is_retired(inputs.history) => Err(TransactionError::Fenced),
+        Some(current) => Ok(current),
+        None => Err(TransactionError::WrongProducerId),
+    };
+
     match *operation {
         Operation::Init {
             timeout_ms,
@@ -64,7 +71,7 @@ pub(super) fn decide(
         Operation::Add {
             producer,
             ref participants,
-        } => add(owned?, producer, participants, inputs.now),
+        } => add(owned?, producer, participants, inputs),
         Operation::Verify {
             producer,
             ref participants,
@@ -97,6 +104,7 @@ fn init(
         return Err(TransactionError::InvalidTimeout);
     }
 
+    let is_retired = current.is_some_and(|current| current.is_retired(inputs.history));
     if let Some(current) = current {
         let is_retry = resumes.is_some() && resumes == current.previous;
         if !is_retry && resumes.is_some_and(|resumes| resumes != current.owner()) {
@@ -118,14 +126,14 @@ fn init(
             TransactionState::Empty | TransactionState::Complete(_) => {}
         }
 
-        if is_retry && current.producer.epoch < EPOCH_MAX {
+        if is_retry && !is_retired && current.producer.epoch < EPOCH_MAX {
             return answer(TransactionResponse::Owner(current.producer));
         }
     }
 
     let raised = current
         .map(|current| raised(current.producer))
-        .filter(|raised| raised.epoch < EPOCH_MAX);
+        .filter(|raised| raised.epoch < EPOCH_MAX && !is_retired);
     let Some(producer) = raised.or(inputs.spare.map(|id| Producer { id, epoch: 0 })) else {
         return answer(TransactionResponse::NeedsProducerId);
     };
@@ -142,6 +150,9 @@ fn init(
         participants: BTreeSet::new(),
         started: None,
         updated: inputs.now,
+        stamp: current
+            .and_then(|current| current.stamp)
+            .max(inputs.history.stamp()),
     })
 }
 
@@ -149,7 +160,7 @@ fn add(
     current: &Transaction,
     producer: Producer,
     participants: &[Participant],
-    now: Timestamp,
+    Inputs { now, history, .. }: Inputs<'_>,
 ) -> Decided {
     check_owner(current, producer)?;
     let joined = |serial| {
@@ -178,6 +189,7 @@ fn add(
             raises_epoch: false,
             is_forced: false,
             started: Some(now),
+            stamp: current.stamp.max(history.stamp()),
             ..current.clone()
         },
     };

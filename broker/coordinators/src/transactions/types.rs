@@ -6,6 +6,7 @@ use alloc::vec::Vec;
 use core::fmt;
 use core::sync::atomic::AtomicU64;
 use raftline_proto::ids::{GroupId, ProducerId};
+use raftline_proto::metadata::HistoryStamp;
 use raftline_proto::time::Timestamp;
 use raftline_proto::transactions::{Outcome, Producer, Serial};
 
@@ -21,6 +22,9 @@ pub enum TransactionRequest {
     },
     /// ListTransactions, for the ids in these states. No states means all.
     List(Vec<TransactionState>),
+    /// A linearizable list of the open transactions, each with the producer epoch of its batches. It is answered once
+    /// the coordinator has handled all setbacks through this stamp.
+    ListOpen(HistoryStamp),
     /// A query for the numbers of ids and open transactions.
     Count,
 }
@@ -139,7 +143,7 @@ errors! {
     NotCoordinator = 16, "this broker does not coordinate the transactional id; find the coordinator and try again";
     InvalidId = 42, "the transactional id is empty or longer than 1024 bytes";
     OverLimit = 44, "a limit was reached. If the producer was starting, its coordinator already has 100,000 \
-        transactional ids, so reuse an id. Otherwise the transaction exceeds 10,000 partitions, so use smaller \
+        open transactions, so end some. Otherwise the transaction exceeds 10,000 partitions, so use smaller \
         transactions";
     InvalidState = 48, "the transaction has not begun or has already ended, so nothing was changed. Run \
         `raftline transaction describe` to see whether it was committed or aborted";
@@ -149,7 +153,7 @@ errors! {
         --transaction-timeout-max-ms";
     Concurrent = 51, "the previous transaction is still being completed; try again";
     Fenced = 90, "the producer is fenced, and must be closed. Either another producer uses its \
-        transactional id, or its transaction timed out or was aborted by an operator. Creating a new \
+        transactional id, or its transaction timed out, or was aborted by an operator or a recovery. Creating a new \
         producer fences any other that uses this id";
     UnknownId = 105, "the transactional id does not exist";
 }

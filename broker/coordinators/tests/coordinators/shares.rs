@@ -343,6 +343,7 @@ impl World {
 
 fn open(coordinator: &mut Coordinator, owner: u64, settings: &Arc<ShareSettings>) -> Queue {
     let opened = coordinator.ask(Operation::Open(Open {
+        setback_stamp: None,
         partition: Some(PARTITION),
         owner,
         start: Some(0),

@@ -3,7 +3,7 @@
 use super::{
     Action, Actions, LoadedPart, LogReply, LogRequest, LogState, Runtime, RuntimeEvent, Ticket,
 };
-use crate::limits::{FAILURE_PAUSE, RETRY_PAUSE_MAX, SETTLE_PAUSE};
+use crate::limits::{FAILURE_PAUSE, LOAD_ATTEMPTS_MAX, RETRY_PAUSE_MAX, SETTLE_PAUSE};
 use crate::machine::{Integrity, LoadError, Machine};
 use core::time::Duration;
 use raftline_proto::batch::Record;
@@ -35,6 +35,8 @@ pub(super) struct Feed {
     pause: Duration,
     /// The reason why loading last failed, until it succeeds.
     failure: Option<LoadError>,
+    /// The number of loads in a row that reached the end of an elected replica's log without a correct state.
+    pub failed_loads: u32,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -119,11 +121,15 @@ impl<M: Machine> Runtime<M> {
         };
 
         if let Err(why) = loaded {
-            self.clear(now, actions);
-            self.feed.step = FeedStep::Failed(now.monotonic + FAILURE_PAUSE);
-            if self.feed.failure.replace(why.clone()).is_none() {
-                actions.push(Action::Report(RuntimeEvent::CannotLoad(why)));
-            }
+            self.fail(now, why, actions);
+        }
+    }
+
+    fn fail(&mut self, now: Now, why: LoadError, actions: &mut Actions<M>) {
+        self.clear(now, actions);
+        self.feed.step = FeedStep::Failed(now.monotonic + FAILURE_PAUSE);
+        if self.feed.failure.replace(why.clone()).is_none() {
+            actions.push(Action::Report(RuntimeEvent::CannotLoad(why)));
         }
     }
 
@@ -150,7 +156,9 @@ impl<M: Machine> Runtime<M> {
             self.restore_part(0, actions);
         } else {
             self.skip_to(state.start);
-            self.feed.lead_at = is_elected.then_some(state.end);
+            // The machine must know of its setback before it answers any request.
+            let may_lead = is_elected && !self.history.is_recovering();
+            self.feed.lead_at = may_lead.then_some(state.end);
             self.read_on(now, state.end, actions);
         }
     }
@@ -228,7 +236,19 @@ impl<M: Machine> Runtime<M> {
             match self.machine.caught_up() {
                 Integrity::Exact => self.became_exact(actions),
                 Integrity::Incomplete if !is_due_to_lead => self.feed.is_exact = false,
-                Integrity::Incomplete | Integrity::Broken => return self.reload(now, actions),
+                Integrity::Incomplete | Integrity::Broken => {
+                    self.feed.failed_loads += u32::from(is_due_to_lead);
+                    if !is_due_to_lead || self.feed.failed_loads < LOAD_ATTEMPTS_MAX {
+                        return self.reload(now, actions);
+                    }
+                    if !self.ends_at_setback() {
+                        return self.fail(now, LoadError::Inconsistent, actions);
+                    }
+
+                    self.machine.salvage();
+                    actions.push(Action::Report(RuntimeEvent::Salvaged));
+                    self.became_exact(actions);
+                }
             }
         }
 
@@ -247,7 +267,18 @@ impl<M: Machine> Runtime<M> {
         self.serve_applied_reads(now, actions);
     }
 
+    /// Returns whether the loaded log is exactly the part that a restore or an unsafe recovery kept. Only then has an
+    /// operator accepted that records are missing.
+    fn ends_at_setback(&self) -> bool {
+        match self.history.own_setback() {
+            Some(setback) => self.feed.position <= setback.end,
+            // Below feature level 16, only the term reveals a recovery.
+            None => self.feed.term.0 >= RECOVERY_TERMS,
+        }
+    }
+
     fn became_exact(&mut self, actions: &mut Actions<M>) {
+        self.feed.failed_loads = 0;
         self.feed.is_exact = true;
         if self.feed.failure.take().is_some() {
             actions.push(Action::Report(RuntimeEvent::LoadsAgain));
@@ -267,9 +298,11 @@ impl<M: Machine> Runtime<M> {
             None => (took * 2).clamp(RETRY_PAUSE_MAX, RETRY_PAUSE_MAX * 5),
         };
 
-        actions.push(Action::Report(RuntimeEvent::Reloads(
-            OVERTAKEN_BY_COMPACTION,
-        )));
+        if self.feed.failed_loads <= 1 && !self.ends_at_setback() {
+            actions.push(Action::Report(RuntimeEvent::Reloads(
+                OVERTAKEN_BY_COMPACTION,
+            )));
+        }
         self.clear(now, actions);
         self.feed.step = FeedStep::Paused(now.monotonic + pause);
     }
@@ -279,6 +312,7 @@ impl<M: Machine> Runtime<M> {
         self.feed = Feed {
             term: self.feed.term,
             failure: self.feed.failure.take(),
+            failed_loads: self.feed.failed_loads,
             ..Feed::default()
         };
         self.reads.forget_contact();

@@ -9,7 +9,7 @@
 //! acknowledged. A read at any replica also waits until the state machine has applied the leader's commit index.
 
 use super::{Action, Actions, LogRequest, Runtime, Ticket};
-use crate::limits::{APPLY_WAIT, READS_WAITING_MAX, RETRY_PAUSE_MAX};
+use crate::limits::{APPLY_WAIT, READS_AT_ONCE, READS_WAITING_MAX, RETRY_PAUSE_MAX};
 use crate::machine::{Freshness, Machine};
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -52,7 +52,7 @@ struct ConfirmedReads<R> {
     /// The offset that the state machine must reach.
     end: Offset,
     deadline: Monotonic,
-    reads: Vec<(RequestId, R)>,
+    reads: VecDeque<(RequestId, R)>,
 }
 
 /// How recently a replica was known to be up to date. Reads that it may not serve fail at once, so that they can go
@@ -130,6 +130,11 @@ impl<R> ReplicaReads<R> {
 
     pub fn forget_contact(&mut self) {
         self.contact = Contact::Never;
+    }
+
+    fn waiting(&self) -> usize {
+        let confirmed: usize = self.confirmed.iter().map(|round| round.reads.len()).sum();
+        confirmed + self.rounds.later.len()
     }
 
     fn lose_contact(&mut self) {
@@ -212,7 +217,7 @@ impl<M: Machine> Runtime<M> {
             self.with_machine(now, actions, |machine, outputs| {
                 machine.handle(now, id, request, outputs)
             });
-        } else if contact == Contact::Current && self.reads.rounds.later.len() < READS_WAITING_MAX {
+        } else if contact == Contact::Current && self.reads.waiting() < READS_WAITING_MAX {
             self.reads.rounds.later.push((id, request));
             self.ask_barrier(actions);
         } else {
@@ -249,7 +254,7 @@ impl<M: Machine> Runtime<M> {
                 self.reads.confirmed.push_back(ConfirmedReads {
                     end,
                     deadline,
-                    reads,
+                    reads: reads.into(),
                 });
                 self.serve_applied_reads(now, actions);
             }
@@ -280,25 +285,54 @@ impl<M: Machine> Runtime<M> {
         self.serve_applied_reads(now, actions);
     }
 
-    /// Serves the confirmed reads whose records the state machine has applied, and fails those that cannot wait.
-    pub(super) fn serve_applied_reads(&mut self, now: Now, actions: &mut Actions<M>) {
+    /// Returns whether [`Runtime::serve_applied_reads`] has reads to serve now. The next tick serves them too.
+    pub fn has_applied_reads(&self) -> bool {
+        let first = self.reads.confirmed.front();
+        first.is_some_and(|first| self.feed.is_exact && self.feed.position >= first.end)
+    }
+
+    /// Drops the confirmed reads for which `is_wanted` returns false. They get no answer.
+    pub fn retain_reads(&mut self, mut is_wanted: impl FnMut(RequestId) -> bool) {
+        for round in &mut self.reads.confirmed {
+            round.reads.retain(|(id, _)| is_wanted(*id));
+        }
+    }
+
+    /// Serves some of the confirmed reads whose records the state machine has applied, and fails those that cannot
+    /// wait.
+    pub fn serve_applied_reads(&mut self, now: Now, actions: &mut Actions<M>) {
+        let mut allowance = READS_AT_ONCE;
         while let Some(first) = self.reads.confirmed.front() {
             let is_applied = self.feed.is_exact && self.feed.position >= first.end;
             if self.feed.is_exact && !is_applied && now.monotonic < first.deadline {
                 return;
             }
-            let Some(ConfirmedReads { reads, .. }) = self.reads.confirmed.pop_front() else {
+            let Some(ConfirmedReads { end, mut reads, .. }) = self.reads.confirmed.pop_front()
+            else {
                 return;
             };
 
             if is_applied {
                 self.reads.note_contact();
+                let count = reads.len().min(allowance);
+                allowance -= count;
+
                 // A read can append records too: a leader deletes the expired keys that it meets.
                 self.with_machine(now, actions, |machine, outputs| {
-                    for (id, request) in reads {
+                    for (id, request) in reads.drain(..count) {
                         machine.handle(now, id, request, outputs);
                     }
                 });
+
+                if !reads.is_empty() {
+                    let deadline = now.monotonic;
+                    self.reads.confirmed.push_front(ConfirmedReads {
+                        end,
+                        deadline,
+                        reads,
+                    });
+                    return;
+                }
             } else {
                 self.reads.lose_contact();
                 actions.extend(reads.into_iter().map(|(id, _)| refuse::<M>(id)));

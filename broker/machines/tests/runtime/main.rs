@@ -3,6 +3,7 @@
 mod following;
 mod leading;
 
+use raftline_machines::history::LogHistory;
 use raftline_machines::limits::{CLOCK_JUMP_PAUSE, FAILURE_PAUSE, RETRY_PAUSE_MAX, SETTLE_PAUSE};
 use raftline_machines::machine::{
     Abort, EncodedRecord, Expiry, Freshness, Integrity, KeyValue, LoadError, Machine, Output,
@@ -74,6 +75,10 @@ impl State for CountingMachine {
         }
     }
 
+    fn salvage(&mut self) {
+        self.is_broken = false;
+    }
+
     fn clear(&mut self) {
         *self = Self::default();
     }
@@ -96,6 +101,8 @@ impl Machine for CountingMachine {
             next: (up_to < self.committed).then_some(up_to),
         })
     }
+
+    fn history_changed(&mut self, _: Now, _: &LogHistory, _: &mut Outputs<Self>) {}
 
     fn take_rewrites(&mut self) -> Vec<Vec<KeyValue>> {
         std::mem::take(&mut self.old)

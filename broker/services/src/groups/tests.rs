@@ -20,7 +20,9 @@ use raftline_engine::view::{GroupLeader, NodeView};
 use raftline_executor::payload::{FetchedBatches, OutReply, Payload};
 use raftline_machines::machine::{Freshness, KeyValue};
 use raftline_proto::batch::{BatchView, Builder, Codec};
-use raftline_proto::ids::{EntryId, GroupId, Index, Membership, NodeId, Offset, Term, TopicId};
+use raftline_proto::ids::{
+    EntryId, GroupId, Index, Membership, NodeId, Offset, PartitionIndex, Term, TopicId,
+};
 use raftline_proto::metadata::PartitionRecord;
 use raftline_proto::time::Timestamp;
 use raftline_raft::types::Role;
@@ -187,11 +189,12 @@ impl FakeShard {
         };
 
         let driver = MachineDriver::new(
-            (TopicId(1), GROUP),
+            (TopicId(1), PartitionIndex(0), GROUP),
             links,
             &kind(&config),
             Groups::new(config.clone()),
             inbox,
+            Arc::default(),
         );
 
         Coordinator {

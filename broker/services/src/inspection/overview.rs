@@ -189,6 +189,7 @@ impl Inspection {
         ];
 
         let mut problems = self.health.not_ready();
+        problems.extend(self.health.machine_messages());
         problems.extend(
             troubles
                 .into_iter()

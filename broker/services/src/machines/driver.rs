@@ -1,20 +1,26 @@
 //! The task that drives one replica's state machine: it feeds events to the [`Runtime`] and performs the resulting
 //! actions.
 
+use super::monitor::MachineStatus;
 use super::{Caller, EngineHandles, MachineKind};
-use crate::limits::MACHINE_REQUESTS_AT_ONCE;
+use crate::limits::{MACHINE_REQUESTS_AT_ONCE, MACHINE_TIME_SLICE};
 use parking_lot::Mutex;
 use raftline_common::log_fields::milliseconds;
 use raftline_engine::threads::handle::ReplySink;
 use raftline_engine::view::GroupLeader;
 use raftline_executor::machine_log;
 use raftline_executor::payload::OutReply;
+use raftline_machines::history::LogHistory;
 use raftline_machines::machine::{Freshness, LoadError, Machine};
 use raftline_machines::runtime::{Action, LogReply, LogRequest, Runtime, RuntimeEvent, Ticket};
-use raftline_proto::ids::{GroupId, TopicId};
+use raftline_proto::ids::{GroupId, Index, PartitionIndex, TopicId};
+use raftline_proto::time::{Monotonic, Now};
 use raftline_raft::types::Role;
 use raftline_shard::image::Topics;
 use raftline_shard::types::{ProduceError, RequestId};
+use std::collections::VecDeque;
+use std::future::{poll_fn, ready};
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -26,17 +32,10 @@ pub(crate) struct QueuedRequest<M: Machine> {
     pub(crate) answer: oneshot::Sender<M::Answer>,
 }
 
-/// The conditions of a state machine that the broker's health reports.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct MachineStatus {
-    /// The reason why the machine cannot load its log, while there is one.
-    pub(crate) failure: Option<String>,
-    pub(crate) is_nearly_full: bool,
-}
-
 /// The task that runs the state machine of one local replica.
 pub(crate) struct MachineDriver<M: Machine> {
     topic: TopicId,
+    partition: PartitionIndex,
     group: GroupId,
     links: EngineHandles,
     /// The machine's name in log lines.
@@ -49,9 +48,13 @@ pub(crate) struct MachineDriver<M: Machine> {
     topics: Option<Topics>,
     /// True if the metadata may have changed since `topics` was updated.
     are_topics_stale: bool,
+    /// The version of the metadata whose history was last reported to the runtime.
+    history_at: Option<Index>,
     runtime: Runtime<M>,
     actions: Vec<Action<M::Answer>>,
     inbox: mpsc::Receiver<QueuedRequest<M>>,
+    /// The requests that were taken from the inbox, and are not handled yet.
+    backlog: VecDeque<QueuedRequest<M>>,
     waiting: foldhash::HashMap<RequestId, oneshot::Sender<M::Answer>>,
     next_request: u64,
     /// The channel for the shard's replies, each tagged with its [`Ticket`].
@@ -61,16 +64,17 @@ pub(crate) struct MachineDriver<M: Machine> {
     /// The channel for the results of calls to other partitions.
     call_sender: mpsc::UnboundedSender<(Ticket, bool)>,
     call_results: mpsc::UnboundedReceiver<(Ticket, bool)>,
-    pub(crate) status: Arc<Mutex<MachineStatus>>,
+    status: Arc<Mutex<MachineStatus>>,
 }
 
 impl<M: Machine> MachineDriver<M> {
     pub(crate) fn new(
-        (topic, group): (TopicId, GroupId),
+        (topic, partition, group): (TopicId, PartitionIndex, GroupId),
         links: EngineHandles,
         kind: &MachineKind<M>,
         machine: M,
         inbox: mpsc::Receiver<QueuedRequest<M>>,
+        status: Arc<Mutex<MachineStatus>>,
     ) -> Self {
         let mut actions = Vec::new();
         let runtime = Runtime::new(machine, kind.pace, links.clock.now(), &mut actions);
@@ -79,6 +83,7 @@ impl<M: Machine> MachineDriver<M> {
 
         Self {
             topic,
+            partition,
             group,
             changes: links.view.changes(),
             links,
@@ -86,9 +91,11 @@ impl<M: Machine> MachineDriver<M> {
             leadership: None,
             topics: kind.follows_topics.then(Topics::default),
             are_topics_stale: true,
+            history_at: None,
             runtime,
             actions,
             inbox,
+            backlog: VecDeque::new(),
             waiting: <_>::default(),
             next_request: 0,
             reply_sender,
@@ -96,13 +103,27 @@ impl<M: Machine> MachineDriver<M> {
             caller: kind.caller.clone(),
             call_sender,
             call_results,
-            status: Arc::default(),
+            status,
         }
     }
 
     /// Runs the state machine until its inbox is closed. If the task ends or is aborted, the answer channels of the
     /// waiting requests close.
-    pub(crate) async fn run(mut self) {
+    pub(crate) async fn run(self) {
+        let status = Arc::clone(&self.status);
+        let clock = self.links.clock;
+        let mut serving = pin!(self.serve());
+
+        poll_fn(|context| {
+            status.lock().busy_since = Some(clock.monotonic());
+            let polled = serving.as_mut().poll(context);
+            status.lock().busy_since = None;
+            polled
+        })
+        .await;
+    }
+
+    async fn serve(mut self) {
         self.refresh_view();
         let mut requests = Vec::new();
         loop {
@@ -116,18 +137,31 @@ impl<M: Machine> MachineDriver<M> {
                     .tick(now, self.links.view.is_clock_doubted(), &mut self.actions);
             }
 
-            self.status.lock().is_nearly_full = self.runtime.machine().is_nearly_full();
+            let has_used_slice = self.has_work() && self.work(now.monotonic + MACHINE_TIME_SLICE);
+            {
+                let mut status = self.status.lock();
+                status.is_nearly_full = self.runtime.machine().is_nearly_full();
+                status.busy_since = Some(now.monotonic);
+            }
             self.perform_actions();
+
+            if has_used_slice {
+                tokio::task::yield_now().await;
+                self.drop_abandoned_reads();
+            }
+
+            let has_work = self.has_work();
             let wait = self
                 .runtime
                 .next_deadline()
                 .map(|at| at.since(now.monotonic));
-
             tokio::select! {
-                count = self.inbox.recv_many(&mut requests, MACHINE_REQUESTS_AT_ONCE) => match count {
-                    0 => return,
-                    _ => self.handle_requests(&mut requests),
-                },
+                count = self.inbox.recv_many(&mut requests, MACHINE_REQUESTS_AT_ONCE), if self.backlog.is_empty() => {
+                    if count == 0 {
+                        return;
+                    }
+                    self.backlog.extend(requests.drain(..));
+                }
                 Some((ticket, reply)) = self.replies.recv() => {
                     let now = self.links.clock.now();
                     machine_log::answered(&mut self.runtime, now, (Ticket(ticket), reply), &mut self.actions);
@@ -136,12 +170,18 @@ impl<M: Machine> MachineDriver<M> {
                     self.runtime.call_returned(self.links.clock.now(), ticket, succeeded, &mut self.actions);
                 }
                 Ok(()) = self.changes.changed() => self.refresh_view(),
-                () = tokio::time::sleep(wait.unwrap_or(Duration::MAX)), if wait.is_some() => {}
+                () = ready(()), if has_work && self.replies.is_empty() => {}
+                () = tokio::time::sleep(wait.unwrap_or(Duration::MAX)), if wait.is_some() && !has_work => {}
             }
         }
     }
 
-    fn handle_requests(&mut self, requests: &mut Vec<QueuedRequest<M>>) {
+    fn has_work(&self) -> bool {
+        !self.backlog.is_empty() || self.runtime.has_applied_reads()
+    }
+
+    /// Handles received requests and confirmed reads. Returns true if it stopped because `deadline` has passed.
+    fn work(&mut self, deadline: Monotonic) -> bool {
         // The client may have seen newer metadata, and an offset commit must not outlive its topic.
         if self.changes.has_changed().unwrap_or_default() {
             self.refresh_view();
@@ -152,22 +192,47 @@ impl<M: Machine> MachineDriver<M> {
         self.runtime
             .check_clock(now, self.links.view.is_clock_doubted());
 
-        for QueuedRequest {
+        while self.has_work() {
+            match self.backlog.pop_front() {
+                Some(queued) => self.handle_request(now, queued),
+                None => self.runtime.serve_applied_reads(now, &mut self.actions),
+            }
+
+            if self.links.clock.monotonic() >= deadline {
+                return true;
+            }
+        }
+
+        false
+    }
+
+    fn handle_request(&mut self, now: Now, queued: QueuedRequest<M>) {
+        let QueuedRequest {
             request,
             freshness,
             answer,
-        } in requests.drain(..)
-        {
-            self.next_request += 1;
-            self.waiting.insert(RequestId(self.next_request), answer);
-            self.runtime.handle_request(
-                now,
-                RequestId(self.next_request),
-                request,
-                freshness,
-                &mut self.actions,
-            );
+        } = queued;
+
+        // A client may send a write and disconnect, but a read has no use without its client.
+        if freshness != Freshness::Local && answer.is_closed() {
+            return;
         }
+
+        self.next_request += 1;
+        let id = RequestId(self.next_request);
+        self.waiting.insert(id, answer);
+        self.runtime
+            .handle_request(now, id, request, freshness, &mut self.actions);
+    }
+
+    fn drop_abandoned_reads(&mut self) {
+        self.runtime.retain_reads(|id| {
+            let has_left = self.waiting.get(&id).is_none_or(oneshot::Sender::is_closed);
+            if has_left {
+                self.waiting.remove(&id);
+            }
+            !has_left
+        });
     }
 
     /// Performs the actions that the runtime has requested, in order, including any further actions that result from
@@ -276,6 +341,12 @@ impl<M: Machine> MachineDriver<M> {
                 );
                 self.status.lock().failure = Some(why);
             }
+            RuntimeEvent::Salvaged => tracing::warn!(
+                event_type = "state_salvaged",
+                partition,
+                "the {name} serves incomplete data, because a restore or an unsafe recovery kept only a part of its \
+                 log. Any key may be missing or outdated, so check the data"
+            ),
             RuntimeEvent::LoadsAgain => {
                 tracing::info!(
                     partition,
@@ -289,13 +360,27 @@ impl<M: Machine> MachineDriver<M> {
     /// Reports the current configs, topics and leadership to the runtime.
     fn refresh_view(&mut self) {
         self.changes.mark_unchanged();
-        if let Some(topic) = self.links.view.image().topics.get(self.topic) {
+
+        // The leadership is read first, so that the metadata includes the recovery that may have caused it.
+        let leadership = self.links.view.leader(self.group);
+        let is_catching_up = self.links.view.may_lack_topics(self.links.own);
+        let image = self.links.view.image();
+        if let Some(topic) = image.topics.get(self.topic) {
             self.runtime.configure(&topic.configs);
         }
+
+        // After a restart, the log can be ahead of the metadata.
+        let history = LogHistory::new(&image, self.topic, self.partition);
+        let leadership =
+            leadership.filter(|known| !(is_catching_up && history.predates(known.term)));
+        if self.history_at.replace(image.applied) != Some(image.applied) {
+            self.runtime
+                .history_changed(self.links.clock.now(), history, &mut self.actions);
+        }
+
         self.are_topics_stale = true;
         self.refresh_topics();
 
-        let leadership = self.links.view.leader(self.group);
         if std::mem::replace(&mut self.leadership, leadership) != leadership {
             let elected = leadership
                 .filter(|known| known.role == Role::Leader)
@@ -337,7 +422,10 @@ fn explain(error: &LoadError) -> String {
         LoadError::NewerFormat { detail } => format!(
             "its stored data is in a newer format ({detail}): run a newer Raftline on this broker"
         ),
-        LoadError::OutOfMemory { limit_bytes } => format!(
+        LoadError::Inconsistent => "records are missing from its log. Move the leadership to another replica by stopping this \
+             broker. If all replicas fail, back up the cluster and run `raftline cluster restore`, which keeps the \
+             remaining records".to_owned(),
+LoadError::OutOfMemory { limit_bytes } => format!(
             "the broker's Redis and etcd keys do not fit into their {} MiB of memory. Raise \
              --table-memory, or move partitions to another broker with `raftline partition move`",
             limit_bytes >> 20

@@ -84,12 +84,27 @@ impl ShareGroups {
 
     /// Makes one attempt to become the owner of the progress.
     async fn take_over(self: &Arc<Self>, handle: &QueueHandle) -> Result<Progress, Failure> {
+        let image = self.links.view.image();
+        let topic = image.topics.get(handle.partition.topic());
+        let record = topic.and_then(|topic| {
+            topic
+                .partitions
+                .get(usize::try_from(handle.partition.index).ok()?)
+        });
+
+        // The coordinator can rewind the progress only after the recovery has recorded the end of the kept log.
+        let record = record
+            .filter(|record| !record.is_recovering())
+            .ok_or_else(unavailable)?;
+        let setback_stamp = record.setbacks().last().map(|setback| setback.stamp.0);
+
         let mut start = None;
         loop {
             let open = Open {
                 partition: Some(handle.partition),
                 owner: rand::random_range(1..=u64::MAX),
                 start,
+                setback_stamp,
             };
 
             match self.ask_once(&handle.group, Operation::Open(open)).await? {

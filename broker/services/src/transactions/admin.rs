@@ -211,7 +211,9 @@ impl TransactionCoordinators {
             return Ok(described.into_iter().map(summary).collect());
         }
 
-        let summary = |PendingProducer { producer, since }| {
+        let summary = |PendingProducer {
+                           producer, since, ..
+                       }| {
             let age = Duration::from_millis(
                 u64::try_from(now.wall.get().saturating_sub(since.get())).unwrap_or(0),
             );
@@ -255,7 +257,7 @@ impl TransactionCoordinators {
         sums
     }
 
-    fn coordinator_groups(&self) -> Vec<GroupId> {
+    pub(super) fn coordinator_groups(&self) -> Vec<GroupId> {
         self.topic()
             .iter()
             .flat_map(|topic| &topic.partitions)

@@ -6,7 +6,7 @@
 use super::rebuilds::{changed, without_lost_replica};
 use crate::image::schemas::SubjectVersion;
 use crate::image::{MetadataImage, MetadataVoters, TopicImage};
-use crate::limits::FEATURE_LEVEL_MAX;
+use crate::limits::{FEATURE_LEVEL_MAX, SETBACKS_LEVEL};
 use crate::types::ApplyError;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -93,7 +93,12 @@ pub fn apply(image: &mut MetadataImage, record: &MetadataRecord) -> Result<(), A
                 wanted: *wanted,
             });
         }
-        MetadataRecord::CoordinatorRecovered { epoch } => image.recoveries = *epoch,
+        MetadataRecord::CoordinatorRecovered { epoch } => {
+            image.recoveries = *epoch;
+            if image.feature_level >= SETBACKS_LEVEL {
+                image.next_group = image.next_era();
+            }
+        }
         MetadataRecord::Access(record) => image.access.apply(record),
         MetadataRecord::TopicCreated {
             id,
@@ -150,6 +155,10 @@ pub fn apply(image: &mut MetadataImage, record: &MetadataRecord) -> Result<(), A
             let mut placed = TopicImage::clone(topic);
             place_partition(&mut placed, *index, partition)?;
             image.topics.insert(Arc::new(placed));
+
+            if let Some(setback) = partition.setbacks().last() {
+                image.next_group = image.next_group.max(GroupId(setback.stamp.0));
+            }
         }
         MetadataRecord::LeadersPinned {
             id,

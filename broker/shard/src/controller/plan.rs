@@ -125,8 +125,9 @@ pub fn plan(situation: Situation<'_>, command: &ControllerCommand) -> Plan {
             index,
             voters,
             term,
+            end,
             assignment_epoch: wish,
-        } => reassignment::settle(situation, (*id, *index), voters, *term, *wish),
+        } => reassignment::settle(situation, (*id, *index), voters, (*term, *end), *wish),
         ControllerCommand::RecoverPartition {
             name,
             index,

@@ -16,8 +16,10 @@ use alloc::string::String;
 use alloc::vec;
 use alloc::vec::Vec;
 use core::slice;
-use raftline_proto::ids::{NodeId, PartitionIndex, Term, TopicId};
-use raftline_proto::metadata::{MetadataRecord, PartitionRecord, ReplicaChanges, UnsafeRecovery};
+use raftline_proto::ids::{NodeId, Offset, PartitionIndex, Term, TopicId};
+use raftline_proto::metadata::{
+    HistoryStamp, MetadataRecord, PartitionRecord, ReplicaChanges, Setback, UnsafeRecovery,
+};
 
 /// Plans a reassignment to the `wanted` brokers, with the preferred leader first. An empty list cancels the
 /// reassignment, and restores the replicas from before it began.
@@ -201,7 +203,7 @@ pub(super) fn settle(
     situation: Situation<'_>,
     (id, index): (TopicId, PartitionIndex),
     voters: &[NodeId],
-    term: Term,
+    (term, end): (Term, Offset),
     wish: u64,
 ) -> Plan {
     let done = |records| Ok((records, ControllerReply::Done));
@@ -236,8 +238,9 @@ pub(super) fn settle(
         .chain(&changes.leaving)
         .chain(&changes.lost);
     let former: BTreeSet<NodeId> = former.copied().collect();
-    let changes = ReplicaChanges {
+    let mut changes = ReplicaChanges {
         first: changes.first.clone(),
+        setbacks: changes.setbacks.clone(),
         witnesses: changes.witnesses.clone(),
         before: Vec::new(),
         leaving: Vec::new(),
@@ -255,6 +258,14 @@ pub(super) fn settle(
         }),
         wish,
     };
+
+    // The survivor of an unsafe recovery accepts no records until this record commits, so `end` is still exact.
+    if partition.is_recovering()
+        && let Some(current) = situation.image.stamp()
+    {
+        let stamp = HistoryStamp(current.0 + 1);
+        changes.add_setback(Setback { stamp, end });
+    }
 
     let replicas = partition.wanted().collect();
     let settled = PartitionRecord {
@@ -431,7 +442,13 @@ mod tests {
     /// (its assignment epoch).
     fn settles_by(image: &mut MetadataImage, wish: u64, voters: &[u32], term: u64) -> usize {
         let report = |situation: Situation<'_>| {
-            settle(situation, (TOPIC, FIRST), &nodes(voters), Term(term), wish)
+            settle(
+                situation,
+                (TOPIC, FIRST),
+                &nodes(voters),
+                (Term(term), Offset::ZERO),
+                wish,
+            )
         };
         decide(image, report).expect("a report is never rejected")
     }

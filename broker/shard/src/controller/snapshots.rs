@@ -408,6 +408,9 @@ fn record_bytes(record: &MetadataRecord) -> usize {
     if let MetadataRecord::LeadersPinned { partitions, .. } = record {
         return 32 + 4 * partitions.len();
     }
+    if let MetadataRecord::PartitionPlaced { partition, .. } = record {
+        return size_of_val(partition.setbacks());
+    }
 
     let MetadataRecord::TopicCreated {
         name,
@@ -467,10 +470,11 @@ pub fn restored(
             MetadataRecord::BrokerRemoved { .. }
             | MetadataRecord::BrokerConfigured { .. }
             | MetadataRecord::GroupConfigured { .. }
-            | MetadataRecord::CoordinatorRecovered { .. }
             | MetadataRecord::CoordinatorVoters { .. } => {
                 apply(&mut image, record)?;
             }
+            // The snapshot's group ids already include the recovery's leap.
+            MetadataRecord::CoordinatorRecovered { epoch } => image.recoveries = *epoch,
             MetadataRecord::TopicCreated {
                 id,
                 name,
@@ -598,6 +602,7 @@ mod tests {
             settled: Term(4),
             wish: 5,
             recovery: None,
+            setbacks: Vec::new(),
             witnesses: Vec::new(),
         };
 

@@ -33,6 +33,12 @@ impl Group {
         }
     }
 
+    /// Returns whether an unsafe recovery has been ordered, but the end of the kept log is not recorded yet.
+    pub fn is_recovering(&self) -> bool {
+        self.recovery
+            .is_some_and(|recovery| recovery.survivor.is_some())
+    }
+
     /// Returns whether this replica missed an unsafe recovery of its group, and must be replaced by an empty replica.
     pub fn is_of_old_epoch(&self) -> bool {
         let (

@@ -127,6 +127,10 @@ impl Partition {
             Some(status)
                 if status.leads() && request.in_term.is_none_or(|term| term == status.term()) =>
             {
+                if self.awaits_recovery(request, context.group()) {
+                    return Admission::Refused(ProduceError::Busy);
+                }
+
                 let admission = context.admission().of(request);
                 let judged = self.judge(
                     request,

@@ -8,15 +8,18 @@
 
 use super::Partition;
 use super::produce::Admission;
+use crate::group::Group;
 use crate::group::context::Context;
 use crate::group::tail::Tail;
 use crate::limits::OPEN_TRANSACTIONS_MAX;
-use crate::types::{Effect, Precondition, ProduceError, ProducerDescription, Reply, RequestId};
+use crate::types::{
+    Effect, Precondition, ProduceError, ProduceRequest, ProducerDescription, Reply, RequestId,
+};
 use core::cmp::Ordering;
 use raftline_proto::entry::ProducerBatch;
 use raftline_proto::ids::{EntryId, Offset, Term};
 use raftline_proto::producers::ProducerState;
-use raftline_proto::transactions::{BatchRole, Isolation, Marker, Producer, Serial};
+use raftline_proto::transactions::{BatchRole, Isolation, Marker, Outcome, Producer, Serial};
 
 impl Partition {
     /// Returns the offset below which every transaction has ended.
@@ -87,6 +90,34 @@ impl Partition {
         });
     }
 
+    /// Returns whether a batch must be retried because of a restore or an unsafe recovery
+    /// (docs/internals/setbacks.md).
+    ///
+    /// A transaction that is open in the kept log may have ended in the lost part. Neither the batches nor the commit
+    /// of a later transaction may join it, so they wait until it is aborted.
+    pub(super) fn awaits_recovery(&self, request: &ProduceRequest, group: &Group) -> bool {
+        if group.is_recovering() {
+            return true;
+        }
+
+        let (Some(kept_end), Some(stamp)) = (group.kept_end, request.batch.producer) else {
+            return false;
+        };
+        let inherited_epoch = || {
+            let state = self.producers.current(stamp.id)?;
+            (state.open()?.offset < kept_end).then_some(state.epoch)
+        };
+
+        match request.batch.role {
+            BatchRole::Transactional => inherited_epoch().is_some(),
+            BatchRole::Marker(marker) if marker.outcome == Outcome::Commit => {
+                let raise = u16::from(request.precondition == Precondition::RaisesEpoch);
+                inherited_epoch().is_some_and(|epoch| stamp.epoch > epoch + raise)
+            }
+            BatchRole::Marker(_) | BatchRole::Plain => false,
+        }
+    }
+
     /// Checks a batch of records, whose sequence is in order, against its producer's transaction.
     pub(super) fn check_batch_role(
         &self,
@@ -148,6 +179,13 @@ impl Partition {
         precondition: Precondition,
     ) -> Admission {
         let state = self.producers.current(stamp.id);
+        if let Precondition::OpenAt(expected) = precondition {
+            let start = state.as_ref().and_then(ProducerState::open);
+            if start.is_none_or(|start| start.offset != expected) {
+                return Admission::Refused(ProduceError::TransactionState);
+            }
+        }
+
         if marker.serial == Serial::NONE {
             return match state.filter(|state| state.open().is_some()) {
                 Some(state) if state.epoch == stamp.epoch => Admission::Append,

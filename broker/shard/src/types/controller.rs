@@ -10,7 +10,7 @@ use alloc::vec::Vec;
 use core::fmt::{self, Write as _};
 use raftline_proto::access::AccessRecord;
 use raftline_proto::ids::{
-    Incarnation, Index, NodeId, PartitionIndex, ProducerId, SchemaId, Term, TopicId,
+    Incarnation, Index, NodeId, Offset, PartitionIndex, ProducerId, SchemaId, Term, TopicId,
 };
 use raftline_proto::metadata::{BrokerRecord, Schema};
 use raftline_proto::released_texts::removal_clause;
@@ -107,6 +107,8 @@ pub enum ControllerCommand {
         voters: Vec<NodeId>,
         /// The reporting leader's term.
         term: Term,
+        /// The end of the leader's log, which is recorded if the report completes an unsafe recovery.
+        end: Offset,
         /// The assignment epoch (the partition's reassignment counter) of the completed reassignment: see
         /// [`raftline_proto::metadata::ReplicaChanges::wish`].
         assignment_epoch: u64,

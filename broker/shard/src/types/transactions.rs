@@ -23,6 +23,8 @@ pub enum Precondition {
     RaisesEpoch,
     /// The batch is appended only if its first record gets this offset.
     NextOffset(Offset),
+    /// The marker is appended only if its producer's open transaction starts at this offset.
+    OpenAt(Offset),
 }
 
 /// A transaction that has committed records in a partition, but no marker yet.

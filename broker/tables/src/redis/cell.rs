@@ -158,6 +158,11 @@ impl CollectionId {
         Self(Self::first_of(slot_of(name)).0 | number << 2 | kind as u64)
     }
 
+    /// Returns the `number` that the id was created with.
+    pub const fn number(self) -> u64 {
+        (self.0 & ((1 << COLLECTION_SLOT_SHIFT) - 1)) >> 2
+    }
+
     /// Returns the lowest id that belongs to a slot.
     pub fn first_of(slot: u16) -> Self {
         Self(u64::from(slot) << COLLECTION_SLOT_SHIFT)

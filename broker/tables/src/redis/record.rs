@@ -62,6 +62,8 @@ pub(super) struct RegionSummary {
     pub sequence: u64,
     /// A checksum of all cells, with which a replica verifies the state that it built from a compacted log.
     pub digest: u64,
+    /// The history stamp of the last setback that the region has handled, or 0 if there was none.
+    pub setback: u64,
 }
 
 impl CellChange {
@@ -127,6 +129,7 @@ impl RegionRecord {
                 collections,
                 sequence,
                 digest,
+                setback,
             }) => {
                 let slots = slots.clone().unwrap_or(0..0);
                 let cursor = cursor.unwrap_or_default();
@@ -140,6 +143,7 @@ impl RegionRecord {
                     cursor.sequence,
                     cursor.collection,
                     cursor.position,
+                    *setback,
                 ];
                 let headers = number_headers(SUMMARY_HEADERS, values);
 
@@ -163,7 +167,7 @@ impl RegionRecord {
 }
 
 const KEY_HEADERS: [&str; 3] = ["collection", "expires_at", "epoch"];
-const SUMMARY_HEADERS: [&str; 9] = [
+const SUMMARY_HEADERS: [&str; 10] = [
     "slots_from",
     "slots_up_to",
     "epoch",
@@ -173,6 +177,7 @@ const SUMMARY_HEADERS: [&str; 9] = [
     "copy_sequence",
     "copy_collection",
     "copy_position",
+    "setback",
 ];
 
 fn encode_change(
@@ -286,6 +291,7 @@ fn decode_summary(record: &Record<'_>) -> Option<RegionSummary> {
         copied,
         collection,
         position,
+        setback,
     ] = numbers(record, SUMMARY_HEADERS)?;
     let slots = u16::try_from(from).ok()?..u16::try_from(up_to).ok().filter(|end| *end <= SLOTS)?;
 
@@ -304,6 +310,7 @@ fn decode_summary(record: &Record<'_>) -> Option<RegionSummary> {
         collections,
         sequence,
         digest,
+        setback,
     })
 }
 

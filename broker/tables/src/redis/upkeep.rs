@@ -1,4 +1,4 @@
-//! The changes that a leader makes by itself: taking its slots, and deleting expired keys and garbage in small steps.
+//! The changes that a leader makes by itself: deleting expired keys and garbage in small steps.
 
 use super::Region;
 use super::cell::{Cell, CollectionId};
@@ -20,23 +20,6 @@ enum Cleanup {
 }
 
 impl Region {
-    /// Logs the slots of a new table's region. After an unsafe recovery has lost the end of a split, this also makes
-    /// the log agree with the metadata again.
-    pub(super) fn adopt_routed_slots(&mut self) {
-        let (Some(routed), summary) = (self.routed.clone(), &mut self.db.store.summary) else {
-            return;
-        };
-
-        if summary
-            .slots
-            .as_ref()
-            .is_none_or(|owned| owned.end > routed.end)
-        {
-            summary.slots = Some(routed);
-            summary.cursor = None;
-        }
-    }
-
     pub(super) fn run_upkeep(&mut self) {
         let Some(leader) = &mut self.leader else {
             return;
@@ -46,7 +29,7 @@ impl Region {
 
         // Clients' writes have priority.
         let is_busy = leader.planned_bytes() > REQUEST_OUTPUT_BYTES as u64;
-        self.adopt_routed_slots();
+        self.follow_metadata();
 
         match self.cleanup() {
             Cleanup::ForeignCells if !is_busy => {
@@ -72,6 +55,7 @@ impl Region {
             _ => Duration::from_millis(key.position.saturating_sub(now.wall.get().unsigned_abs())),
         };
         let wait = match self.cleanup() {
+            _ if self.awaits_repair() => Some(UPKEEP_PAUSE),
             Cleanup::Paused => None,
             Cleanup::ForeignCells => Some(UPKEEP_PAUSE),
             Cleanup::Regular if store.has_flushed_keys() || store.orphans().next().is_some() => {
@@ -136,6 +120,7 @@ impl Region {
         let is_abandoned = summary.slots.is_none() && summary.cursor.is_none();
         let is_settled = summary.slots.is_some() && summary.slots == self.routed;
         match store.has_foreign_cells() {
+            _ if self.awaits_repair() => Cleanup::Paused,
             true if is_settled || is_abandoned => Cleanup::ForeignCells,
             false if is_settled => Cleanup::Regular,
             _ => Cleanup::Paused,
@@ -170,7 +155,7 @@ impl Region {
     }
 
     /// Applies deletions until the batch is full. Returns true if all were applied.
-    fn delete_some(&mut self, deletions: Vec<CellChange>) -> bool {
+    pub(super) fn delete_some(&mut self, deletions: Vec<CellChange>) -> bool {
         deletions.into_iter().all(|deletion| {
             let has_space = self.db.pending_cost() < REQUEST_OUTPUT_BYTES as u64;
             if has_space {

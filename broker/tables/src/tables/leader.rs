@@ -4,11 +4,12 @@ use super::execution::{Execution, header};
 use super::lease_clock::LeaseClock;
 use super::limits::{
     AMPLIFIED_BYTES_MIN, CHECKPOINT_INTERVAL, ENTRY_OVERHEAD_BYTES, EXPIRIES_AT_ONCE, EXPIRY_RETRY,
-    HELD_ANSWERS_MAX, PLANNED_BYTES_MAX, TTL_MIN,
+    HELD_ANSWERS_MAX, LOST_LEASE_TTL, PLANNED_BYTES_MAX, TTL_MIN,
 };
+use super::lineage::Lineage;
 use super::memory::MemoryShare;
 use super::record::{LeaseTerms, TableRecord, Update};
-use super::store::{TableStore, hash};
+use super::store::TableStore;
 use super::{Operation, Outcome, TableAnswer, TableError, TableOutputs};
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
@@ -22,15 +23,15 @@ use raftline_proto::etcdserverpb::{
 use raftline_proto::ids::Term;
 use raftline_proto::table::{AmplifiedWrite, TableReply};
 use raftline_proto::time::{Monotonic, Now};
-use raftline_shard::limits::RECOVERY_TERMS;
 use raftline_shard::types::RequestId;
 
 /// The state that only a table's leader keeps.
 #[derive(Debug)]
 pub(super) struct TableLeader {
-    /// The lineage that this leader writes into summaries.
-    lineage: i64,
-    was_recovered: bool,
+    lineage: Lineage,
+    /// The number of the lineage, which this leader writes into summaries.
+    lineage_number: i64,
+    term: Term,
     leases: LeaseClock,
     /// When to log the time that long leases have left. `None` while there is no such lease.
     checkpoint_at: Option<Monotonic>,
@@ -56,7 +57,7 @@ struct HeldAnswer {
 
 impl TableLeader {
     /// Takes over a table. Each lease starts again, because its last renewal is known only to the previous leader.
-    pub fn new(store: &TableStore, cluster: u128, term: Term, now: Monotonic) -> Self {
+    pub fn new(store: &TableStore, lineage: Lineage, term: Term, now: Monotonic) -> Self {
         let mut leases = LeaseClock::default();
         for (id, terms) in store.leases() {
             leases.start(
@@ -70,10 +71,10 @@ impl TableLeader {
             );
         }
 
-        let recoveries = term.0 / RECOVERY_TERMS;
         Self {
-            lineage: hash(&cluster.to_le_bytes(), recoveries.cast_signed()) | 1,
-            was_recovered: recoveries > 0,
+            lineage,
+            lineage_number: lineage.number(term),
+            term,
             leases,
             checkpoint_at: store
                 .leases()
@@ -197,20 +198,39 @@ impl Planner<'_> {
 
     /// Writes this leader's lineage to the log, unless it is there. If the table was restored from a backup or
     /// recovered from one replica, it may have lost changes. The revision then leaps, so that no revision and no
-    /// fencing token is used twice. The wall clock keeps two restores of the same backup apart.
+    /// fencing token is used twice.
     pub fn claim_lineage(&mut self) {
         let head = &mut self.store.head;
-        if head.lineage == self.leader.lineage {
+        if head.lineage == self.leader.lineage_number {
             return;
         }
 
-        if head.lineage != 0 || self.leader.was_recovered {
-            head.revision =
-                (head.revision + (1 << 32)).max(self.now.wall.get().saturating_mul(1000));
+        if let Some(revision) = self
+            .leader
+            .lineage
+            .leap(head, self.leader.term, self.now.wall)
+        {
+            head.revision = revision;
             head.compacted = head.revision;
         }
-        head.lineage = self.leader.lineage;
+        head.lineage = self.leader.lineage_number;
         self.append(Vec::new(), 0);
+    }
+
+    /// Grants the leases that keys refer to, but whose records a setback has lost. Those keys would never expire.
+    pub fn replace_lost_leases(&mut self) {
+        for id in self.store.lost_leases() {
+            self.set_terms(
+                id,
+                LeaseTerms {
+                    ttl: LOST_LEASE_TTL,
+                    remaining: 0,
+                },
+            );
+            self.leader
+                .leases
+                .start(id, self.now.monotonic, LOST_LEASE_TTL);
+        }
     }
 
     /// Expires leases, and logs the time that long leases have left.

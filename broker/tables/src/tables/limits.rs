@@ -39,6 +39,9 @@ pub const PLANNED_BYTES_MAX: u64 = 32 << 20;
 /// The shortest time to live of a lease, in seconds. A shorter one is raised, so that a lease survives an election.
 pub const TTL_MIN: i64 = 2;
 
+/// The time to live, in seconds, of a lease whose record was lost in a restore or an unsafe recovery.
+pub const LOST_LEASE_TTL: i64 = 60;
+
 /// The longest time to live of a lease, in seconds, as in etcd.
 pub const TTL_MAX: i64 = 9_000_000_000;
 

@@ -261,6 +261,23 @@ impl TableStore {
         self.history.clear();
     }
 
+    /// Accepts the loaded keys although no summary confirms them.
+    pub fn salvage(&mut self) {
+        let revisions = self.keys.iter().map(Entry::revision);
+        self.committed.revision = revisions.fold(self.committed.revision, i64::max);
+        self.head = self.committed;
+        self.history_from = self.committed.revision + 1;
+        self.integrity = Integrity::Exact;
+    }
+
+    /// Returns the leases that have keys but no terms. Only a salvaged table has any.
+    pub fn lost_leases(&self) -> Vec<i64> {
+        let attached = self.attached.keys().copied();
+        attached
+            .filter(|id| !self.leases.contains_key(id))
+            .collect()
+    }
+
     /// Drops the revisions that clients have compacted, and then the oldest ones until the history fits `bytes_max`.
     pub fn trim_history(&mut self, bytes_max: u64) {
         self.history_from = self.history_from.max(self.committed.compacted);

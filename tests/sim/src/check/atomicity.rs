@@ -232,6 +232,7 @@ mod tests {
             leader_epoch: -1,
             metadata: String::new(),
             commit_timestamp: Timestamp(0),
+            stamp: None,
         };
 
         [GroupRecord::Offset {

@@ -244,6 +244,7 @@ mod tests {
             leader_epoch: -1,
             metadata,
             commit_timestamp,
+            stamp: None,
         });
 
         GroupRecord::Offset {

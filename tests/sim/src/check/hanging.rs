@@ -95,6 +95,7 @@ mod tests {
             leader_epoch: -1,
             metadata: String::new(),
             commit_timestamp: Timestamp(0),
+            stamp: None,
         };
         let value = Some(PendingValue {
             offset,

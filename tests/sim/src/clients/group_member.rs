@@ -342,6 +342,10 @@ impl Member {
         let partition = *around.rng.pick(&partitions)?;
         let position = self.positions.get_mut(&partition)?;
         *position += i64::from(around.rng.coin()) + 1;
+        if let Some(ends) = &around.group_ends {
+            let end = ends.get(usize::try_from(partition).ok()?)?;
+            *position = (*position).min(*end);
+        }
 
         let commit = CommitOffset {
             topic_partition: TopicPartition {
@@ -496,7 +500,7 @@ impl Member {
 }
 
 /// The topic to which all members subscribe.
-const TOPIC: &str = "topic-1";
+pub const TOPIC: &str = "topic-1";
 
 /// The number of successful responses that a member must receive after the faults stop, before it leaves its group.
 const SUCCESSES_TO_FINISH: u32 = 6;

@@ -339,7 +339,7 @@ impl TransactionalProducer {
             generation: -1,
             offsets: vec![CommitOffset {
                 topic_partition,
-                offset: 1,
+                offset: 0,
                 leader_epoch: -1,
                 metadata: String::new(),
             }],

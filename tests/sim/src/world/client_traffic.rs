@@ -228,6 +228,7 @@ impl World {
         act: impl FnOnce(&mut Client, &mut ClientEnv<'_>, &mut ClientOutput),
     ) {
         let nodes: Vec<NodeId> = self.nodes.keys().copied().collect();
+        let group_ends = self.group_ends();
         let now = self.heap.now();
         let users = &mut self.users;
         let mut around = ClientEnv {
@@ -238,6 +239,7 @@ impl World {
             faults_ended: self.faults_ended_at.is_some(),
             schemas: users.schemas.1.clone(),
             redis_table: users.image.topics.get(REDIS_TOPIC).cloned(),
+            group_ends,
         };
 
         let mut wishes = ClientOutput::default();

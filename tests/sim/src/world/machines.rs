@@ -1,6 +1,7 @@
 //! Runs the state machines of every type. Their logic, their runtime and their log are the broker's real code. Only the
 //! task that passes requests and replies between them is simulated.
 
+use raftline_machines::history::LogHistory;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
@@ -62,7 +63,7 @@ pub(super) trait Simulated: Machine + Sized {
 #[derive(Default)]
 pub struct Machines {
     /// The latest metadata that this process has published.
-    image: Option<Arc<MetadataImage>>,
+    pub(super) image: Option<Arc<MetadataImage>>,
     roles: BTreeMap<GroupId, Leadership>,
     pub(super) groups: BTreeMap<GroupId, HostedMachine<Groups>>,
     pub(super) tables: BTreeMap<GroupId, HostedMachine<Table>>,
@@ -204,6 +205,9 @@ impl World {
 
                 self.with_machine::<M>(life, group, |hosted, now, actions| {
                     hosted.runtime.configure(&topic.configs);
+                    let history = LogHistory::new(&image, topic.id, index);
+                    hosted.runtime.history_changed(now, history, actions);
+
                     let before = std::mem::replace(&mut hosted.topics, image.topics.clone());
                     let changed = machine_log::changed_topics(&before, &image.topics);
                     if !changed.is_empty() {

@@ -2,6 +2,7 @@
 //! code. This file replaces the services that connect them (`broker/services/src/shares`), and `share_relay` replaces
 //! their calls, which may be slow, lost or repeated.
 
+use raftline_proto::metadata::PartitionRecord;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -325,7 +326,20 @@ impl World {
         self.machines(life)?.queue.as_mut()
     }
 
+    /// Returns the share group's partition as the process's metadata describes it.
+    fn source_record(&mut self, life: Life) -> Option<&PartitionRecord> {
+        let image = self.machines(life)?.image.as_ref()?;
+        image.topics.get(SOURCE.topic())?.partitions.first()
+    }
+
     fn start_queue(&mut self, life: Life, group: GroupId) {
+        if self
+            .source_record(life)
+            .is_some_and(PartitionRecord::is_recovering)
+        {
+            return;
+        }
+
         let (Some(term), number) = (self.leads_in(life, group), self.rng.any()) else {
             return;
         };
@@ -369,10 +383,14 @@ impl World {
         operation: Operation,
         answer: Option<ShareAnswer>,
     ) {
+        let setback = self
+            .source_record(life)
+            .and_then(|record| record.setbacks().last().copied());
         let open = Operation::Open(Open {
             partition: Some(SOURCE),
             owner: self.rng.any(),
             start: Some(0),
+            setback_stamp: setback.map(|setback| setback.stamp.0),
         });
 
         match (

@@ -12,8 +12,10 @@ use raftline_shard::types::ControllerCommand;
 
 use super::disk_replacement::POLL_INTERVAL;
 use super::{Step, World};
+use crate::clients::group_member;
 use crate::marks::Mark;
 use crate::node::{CrashKind, Node};
+use crate::plan::Fault;
 use crate::trace::Place;
 
 /// The progress of recovering a partition from one replica after its majority was lost.
@@ -78,6 +80,23 @@ impl World {
             epoch: 0,
             away: [founder; 2],
         });
+    }
+
+    /// Returns the committed end of each partition that consumer groups read, if this run can have a recovery.
+    pub(super) fn group_ends(&self) -> Option<Vec<i64>> {
+        let recovered = [Fault::LostMajority, Fault::LostBrokers, Fault::LostFounder];
+        if !recovered.into_iter().any(|fault| self.plan.has(fault)) {
+            return None;
+        }
+
+        let topic = self.users.image().topics.named(group_member::TOPIC);
+        let partitions = topic.into_iter().flat_map(|topic| &topic.partitions);
+        let ledger = self.judge.checks.ledger();
+        Some(
+            partitions
+                .map(|partition| ledger.next_offset(partition.group).0.cast_signed())
+                .collect(),
+        )
     }
 
     fn recovery_by(&mut self, survivor: NodeId) -> Option<UnsafeRecovery> {

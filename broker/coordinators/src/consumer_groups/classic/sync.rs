@@ -149,6 +149,18 @@ impl ClassicGroup {
         }
     }
 
+    /// Removes all members, as if their sessions had expired.
+    pub fn remove_members(&mut self, turn: &mut CallContext<'_>) {
+        let members: Vec<_> = self.members.keys().cloned().collect();
+        for id in &members {
+            self.remove(id, turn);
+        }
+
+        if !members.is_empty() {
+            self.rebalance(turn);
+        }
+    }
+
     fn leave_one(
         &mut self,
         leaving: &LeavingMember,

@@ -20,6 +20,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use raftline_proto::cursor::Reader;
 use raftline_proto::ids::ProducerId;
+use raftline_proto::metadata::HistoryStamp;
 use raftline_proto::time::Timestamp;
 use raftline_proto::transactions::Serial;
 
@@ -38,6 +39,7 @@ fn offset_fields(reader: &mut Reader<'_>) -> Read<OffsetValue> {
         leader_epoch: int32(reader)?,
         metadata: text(reader)?,
         commit_timestamp: Timestamp(int64(reader)?),
+        stamp: None,
     })
 }
 
@@ -45,12 +47,17 @@ pub(super) fn pending_offset(key: &mut Reader<'_>, bytes: Option<&[u8]>) -> Read
     let (group, topic, partition) = offset_key(key)?;
     let producer = ProducerId(int64(key)?.cast_unsigned());
     let value = value(bytes, PLAIN_VERSION, |reader| {
-        Ok(PendingValue {
+        let mut value = PendingValue {
             offset: offset_fields(reader)?,
             epoch: int16(reader)?.cast_unsigned(),
             serial: Serial(int32(reader)?.cast_unsigned()),
             order: int64(reader)?.cast_unsigned(),
-        })
+        };
+        if reader.remaining() > 0 {
+            value.offset.stamp = Some(HistoryStamp(int64(reader)?.cast_unsigned()));
+        }
+
+        Ok(value)
     })?;
 
     let key = PendingKey {

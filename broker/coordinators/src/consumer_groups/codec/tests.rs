@@ -99,6 +99,7 @@ pub(super) fn record(rng: &mut Random) -> GroupRecord {
                 leader_epoch: int32(rng),
                 metadata: text(rng),
                 commit_timestamp: Timestamp(int64(rng)),
+                stamp: None,
             });
 
             GroupRecord::Offset {
@@ -305,6 +306,7 @@ fn offset_and_classic_byte_layout_is_stable() {
         leader_epoch: -1,
         metadata: "m".into(),
         commit_timestamp: Timestamp(9),
+        stamp: None,
     };
     let offset = GroupRecord::Offset {
         group: "g".into(),

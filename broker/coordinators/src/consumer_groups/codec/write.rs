@@ -64,6 +64,9 @@ pub(super) fn value(record: &GroupRecord, topic_id: TopicIds<'_>) -> Option<Vec<
             put_int16(&mut writer, value.epoch.cast_signed());
             put_int32(&mut writer, value.serial.0.cast_signed());
             put_int64(&mut writer, value.order.cast_signed());
+            if let Some(stamp) = value.offset.stamp {
+                put_int64(&mut writer, stamp.0.cast_signed());
+            }
         }
         GroupRecord::Classic { value, .. } => classic(&mut writer, value.as_ref()?),
         GroupRecord::Consumer { value, .. } => consumer(&mut writer, value.as_ref()?),

@@ -74,6 +74,18 @@ impl ConsumerGroup {
         }
     }
 
+    /// Removes all members, as if their sessions had expired.
+    pub fn remove_members(&mut self, catalog: &mut Catalog<'_>, turn: &mut CallContext<'_>) {
+        let members: Vec<String> = self.state.members.keys().cloned().collect();
+        if members.is_empty() {
+            return;
+        }
+
+        let mut plan = Vec::new();
+        self.fence(&members, catalog, turn, &mut plan);
+        turn.append_each(plan);
+    }
+
     fn check_leave(&self, beat: &ConsumerHeartbeat) -> Result<(), GroupError> {
         if let Some(instance_id) = &beat.instance_id {
             let holder = self

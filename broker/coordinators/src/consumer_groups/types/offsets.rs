@@ -40,7 +40,9 @@ pub struct VerifiedTransaction {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PendingProducer {
     pub producer: Producer,
-    /// When one of the offsets was written.
+    /// The transaction that wrote one of the offsets.
+    pub serial: Serial,
+    /// When that offset was written.
     pub since: Timestamp,
 }
 

@@ -32,6 +32,7 @@ pub(super) fn offset(key: &mut Reader<'_>, bytes: Option<&[u8]>) -> EarlierRead<
             leader_epoch: i32(reader)?,
             metadata: text(reader)?,
             commit_timestamp: Timestamp(i64(reader)?),
+            stamp: None,
         })
     })?;
 

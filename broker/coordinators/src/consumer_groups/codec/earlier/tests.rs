@@ -268,6 +268,7 @@ fn legacy_byte_layout_is_stable() {
         leader_epoch: -1,
         metadata: "m".into(),
         commit_timestamp: Timestamp(9),
+        stamp: None,
     };
     let record = GroupRecord::Offset {
         group: "g".into(),

@@ -1,0 +1,87 @@
+//! The conditions of all state machines on this broker. They can be read while a machine's thread is blocked.
+
+use crate::limits::MACHINE_STALL_TIME;
+use parking_lot::Mutex;
+use raftline_proto::ids::GroupId;
+use raftline_proto::time::Monotonic;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+/// The statuses of the running state machines.
+#[derive(Default)]
+pub(crate) struct MachineMonitor {
+    statuses: Mutex<BTreeMap<GroupId, Weak<Mutex<MachineStatus>>>>,
+}
+
+/// The conditions of a state machine that the broker's health reports.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct MachineStatus {
+    /// The reason why the machine cannot load its log, while there is one.
+    pub(crate) failure: Option<String>,
+    pub(crate) is_nearly_full: bool,
+    /// When the machine's current step began. `None` while its task waits.
+    pub(crate) busy_since: Option<Monotonic>,
+}
+
+/// The reason why a coordinator or table serves no requests.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum MachineProblem {
+    /// The log cannot be loaded, for this reason, which includes the next step.
+    CannotLoad(String),
+    /// One step has taken this long so far.
+    Stalled(Duration),
+}
+
+impl MachineMonitor {
+    /// Returns a new status for a partition's machine. It is reported until it is dropped.
+    pub(crate) fn register(&self, group: GroupId) -> Arc<Mutex<MachineStatus>> {
+        let status = Arc::default();
+        let mut statuses = self.statuses.lock();
+        statuses.retain(|_, other| other.strong_count() > 0);
+        statuses.insert(group, Arc::downgrade(&status));
+        status
+    }
+
+    pub(crate) fn problems(&self, now: Monotonic) -> BTreeMap<GroupId, MachineProblem> {
+        let statuses = self.statuses.lock();
+        statuses
+            .iter()
+            .filter_map(|(group, status)| Some((*group, status.upgrade()?.lock().problem(now)?)))
+            .collect()
+    }
+}
+
+impl MachineStatus {
+    fn problem(&self, now: Monotonic) -> Option<MachineProblem> {
+        if let Some(why) = &self.failure {
+            return Some(MachineProblem::CannotLoad(why.clone()));
+        }
+
+        let busy = now.since(self.busy_since?);
+        (busy >= MACHINE_STALL_TIME).then_some(MachineProblem::Stalled(busy))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_long_step_is_reported_while_its_machine_runs() {
+        let monitor = MachineMonitor::default();
+        let status = monitor.register(GroupId(7));
+        let late = Monotonic::ZERO + MACHINE_STALL_TIME;
+        assert!(monitor.problems(late).is_empty());
+
+        status.lock().busy_since = Some(Monotonic::ZERO);
+        assert!(monitor.problems(Monotonic(1)).is_empty());
+        assert_eq!(
+            monitor.problems(late)[&GroupId(7)],
+            MachineProblem::Stalled(MACHINE_STALL_TIME)
+        );
+
+        drop(status);
+        assert!(monitor.problems(late).is_empty());
+    }
+}
