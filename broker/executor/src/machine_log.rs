@@ -166,7 +166,10 @@ pub fn conditional_marker_event(
     })
 }
 
-fn batch_of(records: &[EncodedRecord], now: Timestamp) -> Result<bytes::Bytes, BatchError> {
+pub(crate) fn batch_of(
+    records: &[EncodedRecord],
+    now: Timestamp,
+) -> Result<bytes::Bytes, BatchError> {
     let mut builder = Builder::new(Codec::None);
     let mut borrowed = Vec::new();
     for EncodedRecord {

@@ -3,6 +3,8 @@
 //! The copies may have been taken at different times, and some may be missing, so their votes are meaningless. For each
 //! group, every new replica gets the most complete log. The copies are only read.
 
+mod amendments;
+
 use crate::salvage::{LogCopy, Salvage};
 use crate::shard_dirs::current_dir;
 use bytes::Bytes;
@@ -46,6 +48,8 @@ pub struct Restore {
     /// partition.
     pub corrupt_metadata_copies: Vec<NodeId>,
     image: MetadataImage,
+    /// The batches to append to the chosen logs; see [`Restore::amend`].
+    amendments: BTreeMap<GroupId, Vec<Bytes>>,
 }
 
 /// The plan for one partition.
@@ -159,14 +163,15 @@ impl<'p, D: Disk> Backup<'p, D> {
             shards,
         })
     }
-}
 
-impl Restore {
-    /// Reads every log of the copies, and plans the new cluster.
+    /// Opens the copies of the brokers of one cluster.
     ///
     /// # Errors
     /// See [`RestoreError`].
-    pub fn plan<D: Disk>(disk: &D, directories: &[PathBuf]) -> Result<Self, RestoreError> {
+    pub fn open_all(
+        disk: &D,
+        directories: &'p [PathBuf],
+    ) -> Result<BTreeMap<NodeId, Self>, RestoreError> {
         let mut backups = BTreeMap::new();
         let mut cluster = None;
         for directory in directories {
@@ -200,9 +205,11 @@ impl Restore {
             );
         }
 
-        Self::of_backups(&backups, ClusterId(rand::random()))
+        Ok(backups)
     }
+}
 
+impl Restore {
     /// Plans a cluster with the id `id` from copies that are known to belong together.
     ///
     /// # Errors
@@ -261,6 +268,7 @@ impl Restore {
             is_metadata_truncated: are_metadata_cut,
             corrupt_metadata_copies: metadata_passed_over,
             image,
+            amendments: BTreeMap::new(),
         })
     }
 
@@ -375,35 +383,46 @@ impl Restore {
             .iter()
             .filter(|it| it.record.replicas.contains(&node))
         {
-            let (Some(source), Some(changes)) = (source, &record.changes) else {
+            let batches = self
+                .amendments
+                .get(&record.group)
+                .map_or(&[][..], Vec::as_slice);
+            let Some(changes) = record
+                .changes
+                .as_ref()
+                .filter(|_| source.is_some() || !batches.is_empty())
+            else {
                 continue;
             };
 
             let dir = log_dir(directory, record.group);
             disk.create_dir_all(&dir)?;
-            for file in &source.files {
-                copy(
-                    source.node,
-                    file,
-                    &dir.join(file.file_name().unwrap_or_default()),
-                )?;
-            }
 
-            write_back(disk, directory, &source.journaled)?;
-            let end = match &source.salvage {
-                Some(salvage) => salvage.write(disk, &dir)?,
-                None => source.end,
-            };
+            let mut end = Position::ZERO;
+            if let Some(source) = source {
+                for file in &source.files {
+                    copy(
+                        source.node,
+                        file,
+                        &dir.join(file.file_name().unwrap_or_default()),
+                    )?;
+                }
+
+                write_back(disk, directory, &source.journaled)?;
+                end = match &source.salvage {
+                    Some(salvage) => salvage.write(disk, &dir)?,
+                    None => source.end,
+                };
+            }
 
             let members = EntryBody::Membership(Membership {
                 wish: changes.wish,
                 ..Membership::of_voters(record.replicas.clone())
             });
 
-            states.insert(
-                record.group,
-                commit(open(record.group, end)?, changes.settled, [members])?,
-            );
+            let mut log = open(record.group, end)?;
+            amendments::append(&mut log, changes.settled, batches)?;
+            states.insert(record.group, commit(log, changes.settled, [members])?);
         }
 
         (0..shards).try_for_each(|shard| {

@@ -2,6 +2,7 @@
 //! replica after a majority is permanently lost, which can lose data (docs/decisions/0026).
 
 use super::membership::print_outcome;
+use super::restore::TRANSACTIONS_NOTE;
 use super::{ClusterSnapshot, ensure_formed, take_snapshot};
 use crate::failure::{Code, OrCode as _, fail, failure, require};
 use crate::global_options::GlobalOptions;
@@ -11,6 +12,7 @@ use clap::Args;
 use raftline_client::ErrorCode;
 use raftline_client::descriptions::{BrokerInfo, PartitionInfo, PartitionRecovery, ReplicaStatus};
 use raftline_proto::ids::NodeId;
+use raftline_shard::controller::internal_topics::TRANSACTIONS;
 use serde_json::{Value, json};
 use std::io::{self, Write as _};
 use std::time::Duration;
@@ -357,8 +359,17 @@ pub async fn partitions(
         format!("{plan}{without_copy}").trim_end()
     );
 
-    let plan = plan
+    let mut plan = plan
         + "All other replicas of a recovered partition will be discarded, and later rebuilt from the recovered one.\n";
+    if sight
+        .metadata
+        .topics
+        .iter()
+        .any(|topic| topic.name == TRANSACTIONS.name)
+    {
+        plan += &format!("{TRANSACTIONS_NOTE}.\n");
+    }
+
     let document = json!({ "partitions": losses.iter().map(Loss::json).collect::<Vec<_>>(), "done": !args.dry_run });
     if args.dry_run {
         return print_outcome(common, &document, &plan);

@@ -1,14 +1,19 @@
 //! `raftline cluster restore`: creates the data directories of a new cluster from backups.
 
+mod regions;
+
 use super::membership::print_outcome;
 use crate::failure::{Code, failure};
 use crate::global_options::GlobalOptions;
 use crate::log::disk::ReadOnlyDisk;
 use crate::output;
 use clap::Args;
-use raftline_broker::restore::{BestLog, Restore, RestoreError, RestoredPartition};
+use raftline_broker::restore::{Backup, BestLog, Restore, RestoreError, RestoredPartition};
 use raftline_executor::salvage::Salvage;
-use raftline_proto::ids::{NodeId, Offset};
+use raftline_proto::ids::{ClusterId, NodeId, Offset};
+use raftline_proto::time::Timestamp;
+use raftline_shard::controller::internal_topics::TRANSACTIONS;
+use regions::MissingSlots;
 use serde_json::{Value, json};
 use std::ops::Range;
 use std::path::PathBuf;
@@ -28,8 +33,17 @@ pub struct RestoreArgs {
 }
 
 pub(super) fn run(common: &GlobalOptions, args: &RestoreArgs) -> anyhow::Result<()> {
-    let restore = Restore::plan(&ReadOnlyDisk, &args.copies)?;
+    let backups = Backup::open_all(&ReadOnlyDisk, &args.copies)?;
+    let mut restore = Restore::of_backups(&backups, ClusterId(rand::random()))?;
+    let now = Timestamp(crate::clock::wall_ms());
+    let missing = regions::complete(&mut restore, &backups, now).map_err(RestoreError::Unstable)?;
+
     let mut lines: Vec<String> = restore.partitions.iter().map(line).collect();
+    lines.extend(missing.iter().map(MissingSlots::line));
+    if restore.topics().named(TRANSACTIONS.name).is_some() {
+        lines.push(TRANSACTIONS_NOTE.to_owned());
+    }
+
     if restore.is_metadata_truncated {
         lines.push(
             "THE METADATA IS TRUNCATED because every copy is damaged. The latest changes to topics, configs, \
@@ -111,7 +125,8 @@ pub(super) fn run(common: &GlobalOptions, args: &RestoreArgs) -> anyhow::Result<
     print_outcome(
         common,
         &json!({ "partitions": partitions, "metadata_cut": restore.is_metadata_truncated,
-            "metadata_passed_over": numbers(&restore.corrupt_metadata_copies), "done": !args.dry_run }),
+            "metadata_passed_over": numbers(&restore.corrupt_metadata_copies), "done": !args.dry_run,
+            "missing_slots": missing.iter().map(MissingSlots::document).collect::<Value>() }),
         &lines.join("\n"),
     )
 }
@@ -237,3 +252,8 @@ fn document(
 
 /// The most ranges of offsets that one remark lists.
 const RANGES_SHOWN_MAX: usize = 10;
+
+/// The effect of a restore or an unsafe recovery on transactions.
+pub(super) const TRANSACTIONS_NOTE: &str = "A transaction may be visible in only some of its partitions, because their \
+    copies can end at different times. Unfinished transactions are resolved automatically. Restart the transactional \
+    producers";
