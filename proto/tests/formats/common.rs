@@ -15,8 +15,8 @@ use raftline_proto::ids::{
     ProducerId, SchemaId, Term, TopicId,
 };
 use raftline_proto::metadata::{
-    BrokerRecord, MetadataRecord, PLAINTEXT, PartitionRecord, ReplicaChanges, Schema,
-    SchemaReference,
+    BrokerRecord, HistoryStamp, MetadataRecord, PLAINTEXT, PartitionRecord, ReplicaChanges, Schema,
+    SchemaReference, Setback,
 };
 use raftline_proto::producers::{ProducerState, RememberedBatch, SEQUENCE_MAX};
 use raftline_proto::snapshot::SnapshotPart;
@@ -256,29 +256,36 @@ fn placed() -> impl Strategy<Value = PartitionRecord> {
         nodes(),
     );
 
-    (any::<(u64, u64)>(), lists).prop_map(|((group, settled), lists)| {
-        let (replicas, first, before, leaving, lost, returning, former) = lists;
-        let settled = Term(settled);
-        let changes = ReplicaChanges {
-            first,
-            before,
-            leaving,
-            lost,
-            returning,
-            former,
-            settled,
-            wish: settled.0,
-            recovery: None,
-            setbacks: Vec::new(),
-            witnesses: Vec::new(),
-        };
+    let setback = any::<(u64, u64)>().prop_map(|(stamp, end)| Setback {
+        stamp: HistoryStamp(stamp),
+        end: Offset(end),
+    });
 
-        PartitionRecord {
-            group: GroupId(group),
-            replicas,
-            changes: Some(changes.into()),
-        }
-    })
+    (any::<(u64, u64)>(), lists, vec(setback, 0..3)).prop_map(
+        |((group, settled), lists, setbacks)| {
+            let (replicas, first, before, leaving, lost, returning, former) = lists;
+            let settled = Term(settled);
+            let changes = ReplicaChanges {
+                first,
+                before,
+                leaving,
+                lost,
+                returning,
+                former,
+                settled,
+                wish: settled.0,
+                recovery: None,
+                setbacks,
+                witnesses: Vec::new(),
+            };
+
+            PartitionRecord {
+                group: GroupId(group),
+                replicas,
+                changes: Some(changes.into()),
+            }
+        },
+    )
 }
 
 /// Generates no listener, one with the default name, or several named ones.

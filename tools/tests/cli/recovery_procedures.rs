@@ -7,6 +7,7 @@ mod corruption;
 mod deployment;
 mod lost_brokers;
 mod page;
+mod setbacks;
 
 use page::Procedure;
 use std::collections::BTreeSet;

@@ -14,5 +14,6 @@ mod offsets;
 mod random;
 mod random_requests;
 mod rejected_appends;
+mod setbacks;
 mod transactional;
 mod world;

@@ -1,5 +1,7 @@
 //! Tests a share group's queue together with its coordinator, over a log in memory.
 
+mod setbacks;
+
 use bytes::Bytes;
 use raftline_coordinators::shares::queue::{
     Acknowledgement, AcquireLimits, Batch, DeadLetter, Holder, ReadResult, ReadTarget, RecordInfo,

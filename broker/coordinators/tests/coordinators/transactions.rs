@@ -1,5 +1,7 @@
 //! Tests of the transaction coordinator, with a log and partitions that the tests control.
 
+mod setbacks;
+
 use raftline_coordinators::transactions::Transactions;
 use raftline_coordinators::transactions::limits::{HOLD_MAX, ROLLBACK_PAUSE, TransactionsConfig};
 use raftline_coordinators::transactions::record::{
@@ -12,6 +14,7 @@ use raftline_coordinators::transactions::types::TransactionError::{
 use raftline_coordinators::transactions::types::{
     Operation, TransactionAnswer, TransactionError, TransactionRequest, TransactionResponse,
 };
+use raftline_machines::history::LogHistory;
 use raftline_machines::machine::{
     Abort, CallId, CallRequest, Expiry, Machine, MarkerWrite, Output, Outputs,
 };
@@ -35,6 +38,7 @@ struct World {
     /// Each answer, and whether it was sent without confirming the leadership.
     answers: BTreeMap<u64, (TransactionAnswer, bool)>,
     requests: u64,
+    history: LogHistory,
 }
 
 impl World {
@@ -53,6 +57,7 @@ impl World {
             markers,
             answers,
             requests: 0,
+            history: LogHistory::default(),
         };
 
         world.fail_over();
@@ -72,10 +77,12 @@ impl World {
                 }
                 Output::Anomaly(text) => panic!("{text}"),
                 Output::Notice(text) => {
-                    assert!(
-                        text.contains(r#""id""#) && text.contains("10000 ms"),
-                        "{text}"
-                    )
+                    let cause = if self.history.stamp().is_some() {
+                        "recovery"
+                    } else {
+                        "10000 ms"
+                    };
+                    assert!(text.contains(r#""id""#) && text.contains(cause), "{text}")
                 }
                 Output::Append { records } => self.uncommitted.extend(records),
                 Output::Call(id, call) => {
@@ -98,6 +105,8 @@ impl World {
             assert_eq!(&decoded, record);
             self.machine.apply(self.now, &decoded, &mut Vec::new());
         }
+        self.machine
+            .history_changed(self.now, &self.history, &mut Vec::new());
         self.act(|machine, now, outputs| machine.lead(now, Term(1), outputs));
     }
 
@@ -142,11 +151,15 @@ impl World {
     }
 
     fn send(&mut self, operation: Operation) -> u64 {
+        self.send_for("id", operation)
+    }
+
+    fn send_for(&mut self, id: &str, operation: Operation) -> u64 {
         self.requests += 1;
         let number = self.requests;
         let spare = Some(ProducerId(100 + self.requests));
         let request = TransactionRequest::One {
-            id: "id".into(),
+            id: id.into(),
             operation,
             spare,
         };

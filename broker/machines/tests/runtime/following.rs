@@ -1,6 +1,7 @@
 //! Loading and following the log, taking over, and reads at a follower.
 
 use super::*;
+use raftline_machines::limits::{LOAD_ATTEMPTS_MAX, READS_AT_ONCE};
 
 #[test]
 fn a_new_leader_reads_only_the_rest_of_its_log_once_that_is_committed() {
@@ -215,4 +216,52 @@ fn a_read_at_a_former_leader_waits_until_the_machine_has_applied_the_commit_inde
         world.take(),
         [Ask(LogRequest::Barrier), Respond(3, Reply::Loading)]
     );
+}
+
+#[test]
+fn a_leader_that_lacks_records_is_salvaged_only_after_a_recovery() {
+    for (term, outcome) in [
+        (TERM, RuntimeEvent::CannotLoad(LoadError::Inconsistent)),
+        (Term(TERM.0 + RECOVERY_TERMS), RuntimeEvent::Salvaged),
+    ] {
+        let mut world = World::begin(6);
+        world.elect(Some(term));
+        let state = LogState {
+            term,
+            ..world.log_state(true)
+        };
+
+        for _ in 0..LOAD_ATTEMPTS_MAX {
+            world.describe(state);
+            world.snapshot(None);
+            world.describe(state);
+            world.records(0, &[A]);
+            world.records(5, &[A]);
+            world.pass(RETRY_PAUSE_MAX, 0);
+        }
+
+        assert_eq!(
+            world.runtime.leads_in().is_some(),
+            outcome == RuntimeEvent::Salvaged
+        );
+        assert!(world.take().contains(&Report(outcome)));
+    }
+}
+
+#[test]
+fn confirmed_reads_are_served_in_steps_and_can_be_dropped_in_between() {
+    let mut world = World::leading(&[A]);
+    for _ in 0..100 {
+        world.ask_with(READ, Freshness::ReplicaLinearizable);
+    }
+    world.confirm(Some(1));
+    world.take();
+
+    world.confirm(Some(1));
+    assert_eq!(world.take().len(), READS_AT_ONCE);
+
+    world.runtime.retain_reads(|id| id == RequestId(77));
+    world.pass(Duration::ZERO, 0);
+    assert_eq!(world.take(), [Respond(77, Reply::Committed(1))]);
+    assert!(!world.runtime.has_applied_reads());
 }

@@ -6,6 +6,7 @@ mod commits;
 mod leases;
 mod replay;
 mod runtime;
+mod setbacks;
 mod watches;
 
 use bytes::Bytes;

@@ -3,3 +3,31 @@
 
 mod etcd;
 mod redis;
+
+use raftline_machines::history::LogHistory;
+use raftline_proto::ids::{GroupId, NodeId, Offset, PartitionIndex, TopicId};
+use raftline_proto::metadata::{HistoryStamp, PartitionRecord, Setback};
+use raftline_shard::image::{MetadataImage, TopicImage};
+
+/// Returns the history after a recovery of the metadata, and optionally of the table's own log.
+fn recovered_history(own_end: Option<Offset>) -> LogHistory {
+    let mut image = MetadataImage::default();
+    image.next_group = image.next_era();
+
+    let mut partition = PartitionRecord {
+        group: GroupId(1),
+        replicas: vec![NodeId(1)],
+        changes: None,
+    };
+    if let Some(end) = own_end {
+        let stamp = HistoryStamp(image.next_group.0);
+        partition
+            .changes
+            .get_or_insert_default()
+            .add_setback(Setback { stamp, end });
+    }
+
+    let topic = TopicImage::new(TopicId(1), "table".into(), vec![partition], <_>::default());
+    image.topics.insert(topic.into());
+    LogHistory::new(&image, TopicId(1), PartitionIndex(0))
+}

@@ -2,6 +2,7 @@
 //! Valkey's; these tests cover records, commits, failovers, expiry, limits and splits.
 
 mod budgets;
+mod setbacks;
 
 use raftline_machines::machine::{
     Abort, EncodedRecord, Expiry, Integrity, Machine, Output, Outputs, State,
@@ -68,6 +69,15 @@ impl Leader {
     fn fail_over(&mut self, compacts: bool) {
         self.call(|region, _, outputs| region.resign(Abort::Unknown, outputs));
         let digest = self.region.digest();
+        self.load(compacts);
+        assert_eq!(
+            (self.region.caught_up(), self.region.digest()),
+            (Integrity::Exact, digest)
+        );
+        self.lead();
+    }
+
+    fn load(&mut self, compacts: bool) {
         let last: BTreeMap<_, _> = self.log.iter().map(|it| &it.key).zip(0..).collect();
         self.planned.clear();
         self.region = empty_region(self.partition);
@@ -105,12 +115,9 @@ impl Leader {
                 .load(&view.records().next().unwrap().unwrap())
                 .unwrap();
         }
+    }
 
-        assert_eq!(
-            (self.region.caught_up(), self.region.digest()),
-            (Integrity::Exact, digest)
-        );
-
+    fn lead(&mut self) {
         self.now.monotonic = self.now.monotonic + Duration::from_micros(1);
         self.call(|region, now, outputs| region.lead(now, Term(1), outputs));
         self.commit();

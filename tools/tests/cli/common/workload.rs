@@ -11,6 +11,7 @@ use raftline_wait::{TEST_TIMEOUT, eventually};
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::process::{Command, Stdio};
+use std::time::Duration;
 
 /// The expected contents of the topic `t` and of the tables `etcd` and `redis`.
 pub struct Workload {
@@ -88,7 +89,12 @@ impl Workload {
         }
 
         self.required = stored;
-        self.with_client(async |client| self.abandon_transaction(client).await);
+        self.with_client(async |client| self.abandon_transaction(client, JOBS[0]).await);
+    }
+
+    /// Leaves a transaction open under an id that no round uses, and whose timeout no test reaches.
+    pub fn abandon(&self, id: &str) {
+        self.with_client(async |client| self.abandon_transaction(client, id).await);
     }
 
     /// Aborts and commits a transaction with each transactional id. Returns the committed values.
@@ -111,13 +117,10 @@ impl Workload {
         committed
     }
 
-    /// Leaves a transaction open, as a crashed producer does. The next round reuses its id, which must abort it.
-    async fn abandon_transaction(&self, client: &Client) {
-        let config = TransactionConfig::default();
-        let mut producer = client
-            .transactional_producer(JOBS[0], config)
-            .await
-            .unwrap();
+    /// Leaves a transaction open, as a crashed producer does. Reusing its id must abort it.
+    async fn abandon_transaction(&self, client: &Client, id: &str) {
+        let config = TransactionConfig::default().timeout(Duration::from_secs(900));
+        let mut producer = client.transactional_producer(id, config).await.unwrap();
 
         let transaction = producer.begin().await.unwrap();
         self.send(&transaction, "abandoned").await;

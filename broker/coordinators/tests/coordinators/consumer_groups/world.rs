@@ -8,6 +8,7 @@ use raftline_coordinators::consumer_groups::types::{
     JoinGroup, Joined, LeaveGroup, LeavingMember, MemberIdRule, OffsetCommit, OffsetFetch,
     SyncGroup, Synced, TopicPartition,
 };
+use raftline_machines::history::LogHistory;
 use raftline_machines::machine::{Abort, Expiry, Machine, State, StatePart, TopicSummary};
 use raftline_proto::ids::Term;
 use raftline_proto::time::{Monotonic, Now, Timestamp};
@@ -35,6 +36,7 @@ pub struct World {
     pub unanswered: usize,
     /// The topics last reported to the coordinator.
     pub topics: Option<BTreeMap<String, TopicSummary>>,
+    pub history: LogHistory,
     next: u64,
 }
 
@@ -60,6 +62,7 @@ impl World {
             answers: BTreeMap::new(),
             unanswered: 0,
             topics: None,
+            history: LogHistory::default(),
             next: 1,
         }
     }
@@ -140,9 +143,16 @@ impl World {
         }
 
         let (key, value) = record.encode(&|_| None);
+        let mut without_headers = record.clone();
+        if let GroupRecord::Offset {
+            value: Some(value), ..
+        } = &mut without_headers
+        {
+            value.stamp = None;
+        }
         assert_eq!(
-            GroupRecord::decode(&key, value.as_deref()).as_ref(),
-            Ok(&record)
+            GroupRecord::decode(&key, value.as_deref()),
+            Ok(without_headers)
         );
 
         let mut outputs = Vec::new();
@@ -252,6 +262,8 @@ impl World {
 
         self.groups = groups;
         let mut outputs = Vec::new();
+        self.groups
+            .history_changed(self.now, &self.history, &mut outputs);
         if let Some(topics) = self.topics.clone() {
             let all = topics.into_iter().map(|(name, topic)| (name, Some(topic)));
             self.groups

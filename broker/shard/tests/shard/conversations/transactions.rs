@@ -2,12 +2,12 @@
 
 use crate::conversations::node::Answer;
 use crate::conversations::world::{End, N1, N2, N3, World};
-use raftline_proto::ids::{GroupId, NodeId, Offset, ProducerId};
+use raftline_proto::ids::{GroupId, NodeId, Offset, PartitionIndex, ProducerId};
 use raftline_proto::transactions::{BatchRole, Isolation, Marker, Outcome, Producer, Serial};
 use raftline_shard::limits::{ABORTED_PER_READ, OPEN_TRANSACTIONS_MAX, PRODUCERS_MAX};
 use raftline_shard::types::{
-    DeleteUpTo, Durability, Event, FetchRequest, Precondition, ProduceError, Produced, Reply,
-    RequestId, ServedBy,
+    ControllerCommand, DeleteUpTo, Durability, Event, FetchRequest, Precondition, ProduceError,
+    Produced, Reply, RequestId, ServedBy,
 };
 use std::time::Duration;
 
@@ -414,4 +414,55 @@ fn an_operator_can_abort_only_an_open_transaction_in_its_epoch() {
         it.end((7, 3, 5), Outcome::Commit),
         "the earlier serial is still known"
     );
+}
+
+#[test]
+fn no_later_transaction_joins_one_that_a_recovery_left_open() {
+    let mut partition = Partition::new();
+    partition.write((1, 0, 0)).unwrap();
+    partition.write((2, 0, 0)).unwrap();
+
+    let survivor = partition.leader();
+    let term = partition
+        .world
+        .describe(survivor, partition.group)
+        .unwrap()
+        .term;
+    let recovery = ControllerCommand::RecoverPartition {
+        name: "t".into(),
+        index: PartitionIndex(0),
+        survivor,
+        term,
+        assignment_epoch: 0,
+    };
+    partition.world.command(recovery).unwrap();
+    partition.world.run_for(Duration::from_secs(10));
+
+    assert_eq!(partition.write((1, 0, 1)), Err(ProduceError::Busy));
+    assert_eq!(partition.write((1, 1, 0)), Err(ProduceError::Busy));
+    let later_commit = partition.append(
+        (1, 2, 2),
+        marker(2, Outcome::Commit),
+        Precondition::RaisesEpoch,
+    );
+    assert_eq!(later_commit, Err(ProduceError::Busy));
+
+    // The transaction's own commit still applies.
+    partition
+        .append(
+            (2, 1, 1),
+            marker(1, Outcome::Commit),
+            Precondition::RaisesEpoch,
+        )
+        .unwrap();
+
+    let abort = marker(Serial::NONE.0, Outcome::Abort);
+    partition
+        .append((1, 0, 0), abort, Precondition::OpenAt(Offset(0)))
+        .unwrap();
+    assert_eq!(partition.write((1, 0, 1)), Ok(4));
+
+    let repeated = partition.append((1, 0, 0), abort, Precondition::OpenAt(Offset(0)));
+    assert_eq!(repeated, Err(ProduceError::TransactionState));
+    assert_eq!(partition.stable(), 4);
 }

@@ -1,0 +1,80 @@
+//! Tests a table that has lost a part of its log.
+
+use super::*;
+use crate::recovered_history;
+use raftline_tables::tables::limits::LOST_LEASE_TTL;
+
+impl World {
+    /// Leads `log` in a new cluster, a millisecond later.
+    fn restore(&mut self, log: &[Option<EncodedRecord>]) {
+        self.now.wall.0 += 1;
+        self.log = log.to_vec();
+        self.table = empty_table(self.now.wall.0.unsigned_abs().into());
+        feed(&mut self.table, log).unwrap();
+        if self.table.caught_up() != Integrity::Exact {
+            self.table.salvage();
+        }
+
+        self.call(|table, now, outputs| {
+            table.history_changed(now, &recovered_history(None), outputs);
+            table.lead(now, Term(1), outputs);
+        });
+        self.commit();
+    }
+}
+
+#[test]
+fn revisions_rise_through_any_series_of_restores() {
+    let mut world = World::new();
+    world.run([put("a", "1")]);
+    let mut backups = vec![Vec::new(), world.log.clone()];
+
+    for chosen in [1, 2, 2, 0, 3, 1, 0] {
+        let issued = world.revision();
+        world.restore(&backups[chosen]);
+        assert!(world.revision() > issued, "backup {chosen}");
+
+        world.run([put("a", "2")]);
+        backups.push(world.log.clone());
+    }
+}
+
+#[test]
+fn two_restores_differ_although_the_clock_is_behind() {
+    let mut world = World::new();
+    world.restore(&[]);
+    let backup = world.log.clone();
+    world.now.wall.0 -= 60_000;
+
+    for _ in 0..2 {
+        world.run([put("a", "1")]);
+        let issued = world.revision();
+        world.restore(&backup);
+        assert!(world.revision() > issued);
+    }
+}
+
+#[test]
+fn a_part_of_a_compacted_log_is_served_and_its_locks_still_expire() {
+    let mut world = World::new();
+    world.run([
+        Operation::Grant(LeaseGrantRequest { ttl: 5, id: 1 }),
+        Operation::Put(PutRequest {
+            lease: 1,
+            ..put_request("lock", "1")
+        }),
+        put("kept", "2"),
+    ]);
+
+    let mut log = world.log.clone();
+    for record in &mut log {
+        record.take_if(|record| record.key.starts_with(b"__raftline/"));
+    }
+    world.restore(&log);
+    assert_eq!(world.contents(), "kept=2 lock=1");
+
+    world.fail_over();
+    world.pass(2 * LOST_LEASE_TTL.unsigned_abs());
+    world.commit();
+    assert_eq!(world.contents(), "kept=2");
+}
