@@ -5,7 +5,7 @@
 //! | Limit connections | `admit_connection`, `admit_unauthenticated` | `connections` |
 //! | List connections | `list_client`, `connected_clients` | `clients` |
 //! | Authenticate | `sasl_step`, `log_in` | `logins`, `backoff` |
-//! | Reserve memory | `reserve_memory` | `receive_memory`, `response_memory` |
+//! | Reserve memory | `reserve_memory`, `reserve_lists` | `receive_memory`, `list_memory`, `response_memory` |
 //! | Admit and time the request | `admit`, `admit_after_throttle` | this one, `gate`, `request_metrics` |
 //! | Check ACLs and audit denials | `demand`, `may` | `permissions`, `subjects` |
 //! | Charge quotas | `charge`, `throttle` | `quotas` |
@@ -17,6 +17,7 @@ mod backoff;
 pub mod clients;
 pub mod connections;
 pub mod gate;
+pub mod list_memory;
 pub mod logins;
 pub mod permissions;
 mod quotas;

@@ -33,6 +33,10 @@ pub struct Budgets {
     /// The budget for data that gRPC connections buffer for their handlers, with one permit per
     /// [`limits::READ_AHEAD_STEP_BYTES`].
     pub read_ahead: Arc<Semaphore>,
+    /// The memory budget, in bytes, for the decoded lists of requests and their results.
+    pub(crate) lists: FairBudget,
+    /// Like `lists`, for unusually long ones.
+    pub(crate) long_lists: FairBudget,
     /// The memory budget for responses that are being built, or that their clients have not read yet.
     pub responses: Arc<ResponseBudget>,
     /// The number of open subscription streams.
@@ -70,6 +74,11 @@ impl Default for Budgets {
             read_ahead: Arc::new(Semaphore::new(
                 limits::READ_AHEAD_BYTES / limits::READ_AHEAD_STEP_BYTES,
             )),
+            lists: FairBudget::new(
+                limits::ORDINARY_LISTS_BYTES,
+                limits::ORDINARY_LISTS_BYTES / 2,
+            ),
+            long_lists: FairBudget::new(limits::LONG_LISTS_BYTES, limits::LISTS_BYTES_MAX),
             responses: ResponseBudget::new(limits::RESPONSES_BYTES, limits::RESPONSES_SHARE_BYTES),
             subscriptions: AtomicU64::new(0),
         }

@@ -10,6 +10,7 @@ mod tests;
 
 use super::machines::threads::{MachineThreads, Pool};
 use super::machines::{EngineHandles, MachineKind, Machines, NotSubmitted};
+use crate::limits::{DESCRIPTIONS_AT_ONCE, SMALL_OFFSET_FETCH_MAX};
 use commit_counts::Commits;
 use raftline_coordinators::consumer_groups::limits::{GroupsConfig, MetadataSource};
 use raftline_coordinators::consumer_groups::types::{
@@ -24,6 +25,7 @@ use raftline_proto::metadata::PartitionRecord;
 use raftline_shard::controller::internal_topics::GROUPS;
 use raftline_shard::image::TopicImage;
 use std::sync::Arc;
+use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
 pub use router::{CoordinatorAnswer, no_group_coordinator};
@@ -34,6 +36,8 @@ pub struct GroupCoordinators {
     view: Arc<NodeView>,
     own: NodeId,
     machines: Arc<Machines<Groups>>,
+    /// The limit on large answers that are being built.
+    descriptions: Semaphore,
     pub(crate) commits: Commits,
 }
 
@@ -49,6 +53,19 @@ fn kind(config: &GroupsConfig) -> MachineKind<Groups> {
         pace: config.runtime_config(),
         make: Box::new(move |_, _| Groups::new(of_each.clone())),
     }
+}
+
+/// Returns whether the answer copies much of a group's state.
+fn may_have_large_answer(request: &GroupRequest) -> bool {
+    if let GroupRequest::OffsetFetch(fetch) = request {
+        let named = fetch.partitions.as_ref();
+        return named.is_none_or(|partitions| partitions.len() > SMALL_OFFSET_FETCH_MAX);
+    }
+
+    matches!(
+        request,
+        GroupRequest::Describe { .. } | GroupRequest::ConsumerDescribe { .. }
+    )
 }
 
 impl GroupCoordinators {
@@ -69,6 +86,7 @@ impl GroupCoordinators {
             view,
             own,
             machines,
+            descriptions: Semaphore::new(DESCRIPTIONS_AT_ONCE),
             commits: Commits::default(),
         }
     }
@@ -111,6 +129,11 @@ impl GroupCoordinators {
     /// Sends a request to its group coordinator on this broker, with the given consistency level. Internal callers use
     /// this when a stale answer is acceptable.
     pub(crate) async fn ask_with(&self, freshness: Freshness, request: GroupRequest) -> Answer {
+        let _building = match may_have_large_answer(&request) {
+            true => Some(self.descriptions.acquire().await),
+            false => None,
+        };
+
         match request.group().and_then(|group| self.partition_of(group)) {
             Some(partition) => self.ask_one(partition.group, request, freshness).await,
             None => Err(GroupError::CoordinatorNotAvailable),
@@ -120,6 +143,7 @@ impl GroupCoordinators {
     /// Lists the consumer groups that this broker coordinates. Also returns an error if a coordinator failed and the
     /// list is incomplete.
     pub async fn list(&self, list: &ListGroups) -> (CoordinatedGroups, Option<GroupError>) {
+        let _building = self.descriptions.acquire().await;
         let topic = self.topic();
         let partitions = topic.iter().flat_map(|topic| &topic.partitions);
         let mut found = CoordinatedGroups::default();

@@ -216,6 +216,39 @@ pub const SMALL_RESPONSE_BYTES_MAX: usize = 64 << 10;
 /// The memory that each connection has for small responses, outside [`RESPONSES_BYTES`].
 pub const RESPONSE_ALLOWANCE_BYTES: usize = 128 << 10;
 
+/// The unread responses of a Kafka connection above which its next request needs free response memory.
+pub(crate) const RESPONSE_BACKLOG_BYTES: usize = 4 << 20;
+
+/// The estimated memory for one list element of a request: its decoded form, its copies, and its result.
+pub(crate) const LIST_ELEMENT_BYTES: usize = 512;
+
+/// The estimated number of copies of a topic's name for each of its partitions in a request.
+pub(crate) const LIST_NAME_COPIES: usize = 4;
+
+/// Lists that need at most this much memory are not counted against a budget.
+pub(crate) const UNCOUNTED_LISTS_BYTES_MAX: usize = 512 << 10;
+
+/// Lists that need more memory than this use [`LONG_LISTS_BYTES`], so that they do not delay ordinary requests.
+pub(crate) const ORDINARY_LISTS_BYTES_MAX: usize = 8 << 20;
+
+/// The memory for the lists of ordinary requests. One principal may hold half while ACLs are enforced.
+pub(crate) const ORDINARY_LISTS_BYTES: usize = 128 << 20;
+
+/// The memory for the lists of unusually long requests.
+pub(crate) const LONG_LISTS_BYTES: usize = 224 << 20;
+
+/// The most memory for the lists of one request, which is also one principal's share of [`LONG_LISTS_BYTES`].
+pub(crate) const LISTS_BYTES_MAX: usize = 192 << 20;
+
+/// The most descriptions or listings that one kind of coordinator builds at a time. Their size is known only afterwards.
+pub(crate) const DESCRIPTIONS_AT_ONCE: usize = 8;
+
+/// A fetch of more committed offsets than this counts against [`DESCRIPTIONS_AT_ONCE`].
+pub(crate) const SMALL_OFFSET_FETCH_MAX: usize = 64;
+
+/// The most states and types by which one request filters the list of groups. Each is compared with every group.
+pub const GROUP_FILTERS_MAX: usize = 64;
+
 /// In the queue for response memory, this many bytes count as arriving one microsecond later.
 pub(crate) const RESPONSE_QUEUE_BYTES_PER_MICROSECOND: usize = 4;
 

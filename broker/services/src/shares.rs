@@ -28,7 +28,7 @@ use super::machines::router::{Attempt, MachineRouter};
 use super::machines::threads::{MachineThreads, Pool};
 use super::machines::{EngineHandles, MachineKind, Machines, NotSubmitted};
 use super::partitions::Partitions;
-use crate::limits::{SHARE_REQUEST_TIMEOUT, SHARE_WARNING_INTERVAL};
+use crate::limits::{DESCRIPTIONS_AT_ONCE, SHARE_REQUEST_TIMEOUT, SHARE_WARNING_INTERVAL};
 use bytes::Bytes;
 use queues::Queues;
 use raftline_common::log_limit::KeyedLogLimit;
@@ -52,6 +52,7 @@ use raftline_shard::types::DisplayName;
 use raftline_shard::upgrade_hint::upgrade_hint;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
+use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
@@ -67,6 +68,8 @@ pub struct ShareGroups {
     consumer_groups: GroupRouter,
     queues: Queues,
     workers: workers::Workers,
+    /// The limit on large answers that are being built.
+    descriptions: Semaphore,
     /// The number of sessions that were opened so far.
     sessions: AtomicU64,
     warnings: KeyedLogLimit,
@@ -107,6 +110,7 @@ impl ShareGroups {
             consumer_groups,
             queues: Queues::default(),
             workers: workers::Workers::default(),
+            descriptions: Semaphore::new(DESCRIPTIONS_AT_ONCE),
             sessions: AtomicU64::new(0),
             warnings: KeyedLogLimit::new(SHARE_WARNING_INTERVAL),
             stop: node.stop.clone(),

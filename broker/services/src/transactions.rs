@@ -18,6 +18,7 @@ use super::local_node::LocalNode;
 use super::machines::router::{Attempt, MachineRouter};
 use super::machines::threads::{MachineThreads, Pool};
 use super::machines::{EngineHandles, MachineKind, Machines, NotSubmitted};
+use crate::limits::DESCRIPTIONS_AT_ONCE;
 use crate::limits::TRANSACTION_REQUEST_TIMEOUT;
 use bytes::Bytes;
 use markers::Markers;
@@ -42,6 +43,7 @@ use raftline_shard::image::TopicImage;
 use raftline_shard::limits::TRANSACTIONS_LEVEL;
 use raftline_shard::upgrade_hint::upgrade_hint;
 use std::sync::Arc;
+use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
 /// The service that runs this broker's transaction coordinators, and routes requests to any coordinator.
@@ -51,6 +53,8 @@ pub struct TransactionCoordinators {
     links: EngineHandles,
     machines: Arc<Machines<Transactions>>,
     markers: Arc<Markers>,
+    /// The limit on large answers that are being built.
+    descriptions: Semaphore,
     router: Arc<MachineRouter>,
     cluster: Arc<Cluster>,
     groups: Arc<GroupCoordinators>,
@@ -105,6 +109,7 @@ impl TransactionCoordinators {
         let groups = Arc::clone(groups);
 
         Self {
+            descriptions: Semaphore::new(DESCRIPTIONS_AT_ONCE),
             config,
             counts,
             links,

@@ -11,9 +11,9 @@
 //! response waits for the budget, connections that hold memory and do not read are evicted: their sockets fail.
 
 use crate::limits::{
-    RESPONSE_ALLOWANCE_BYTES, RESPONSE_QUEUE_BYTES_PER_MICROSECOND, RESPONSE_READ_BYTES_MIN,
-    RESPONSE_STALL_CHECK_INTERVAL, RESPONSE_STALL_TIME, RESPONSE_UNREAD_TIME_MAX,
-    SMALL_RESPONSE_BYTES_MAX,
+    RESPONSE_ALLOWANCE_BYTES, RESPONSE_BACKLOG_BYTES, RESPONSE_QUEUE_BYTES_PER_MICROSECOND,
+    RESPONSE_READ_BYTES_MIN, RESPONSE_STALL_CHECK_INTERVAL, RESPONSE_STALL_TIME,
+    RESPONSE_UNREAD_TIME_MAX, SMALL_RESPONSE_BYTES_MAX,
 };
 use bytes::Bytes;
 use futures_util::task::AtomicWaker;
@@ -64,6 +64,14 @@ pub struct ResponseMemory {
     "the connection was closed, because the client did not read its responses and other clients needed the memory"
 )]
 pub struct Evicted;
+
+/// The error of a large response that was dropped, because unread responses have overdrawn the budget.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "the response was dropped, because unread responses have used up the broker's memory for them. The request may \
+     have taken effect. Try again in a few seconds"
+)]
+pub struct Exhausted;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Source {
@@ -260,6 +268,18 @@ impl ResponseAccount {
             .then_some(memory)
     }
 
+    /// Waits while the connection has a backlog of unread responses and may reserve no more. A connection that answers
+    /// in order calls this before each request.
+    ///
+    /// # Errors
+    /// Fails if this connection is evicted during the wait.
+    pub async fn wait_for_backlog(self: &Arc<Self>) -> Result<(), Evicted> {
+        if self.held() > RESPONSE_BACKLOG_BYTES {
+            drop(self.reserve(RESPONSE_ALLOWANCE_BYTES).await?);
+        }
+        Ok(())
+    }
+
     /// Records that the socket accepted `bytes`, which shows that the client reads.
     pub fn count_sent(&self, bytes: usize) {
         self.sent.fetch_add(bytes, Ordering::Relaxed);
@@ -410,6 +430,23 @@ impl ResponseMemory {
         }
     }
 
+    /// Like [`ResponseMemory::resize`], for a response that can neither wait nor be built again.
+    ///
+    /// # Errors
+    /// Fails if the response does not fit the connection's allowance, and would overdraw the budget by more than half.
+    pub fn try_overdraw(&mut self, bytes: usize) -> Result<(), Exhausted> {
+        if bytes > self.bytes && !self.try_grow_in_allowance(bytes) {
+            let budget = &self.account.budget;
+            if budget.used() - self.budget_bytes() + bytes > budget.capacity + budget.capacity / 2 {
+                budget.evict_stalled();
+                return Err(Exhausted);
+            }
+        }
+
+        self.resize(bytes);
+        Ok(())
+    }
+
     /// Records that the response has its final size and waits only for the client. From now on, the connection can be
     /// evicted for holding this memory.
     pub fn mark_unread(&mut self) {
@@ -434,6 +471,11 @@ impl ResponseMemory {
     /// their last clone or slice is dropped.
     pub fn attach(mut self, encoded: Bytes) -> Bytes {
         self.resize(encoded.len());
+        self.attach_unchanged(encoded)
+    }
+
+    /// Like [`ResponseMemory::attach`], but keeps the reservation's size, for bytes that are not all on the heap.
+    pub fn attach_unchanged(mut self, encoded: Bytes) -> Bytes {
         self.mark_unread();
         Bytes::from_owner(ReservedBytes {
             encoded,

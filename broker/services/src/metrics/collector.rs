@@ -305,6 +305,8 @@ impl Metrics {
         }
 
         for (name, budget) in [
+            ("lists", &budgets.lists),
+            ("long_lists", &budgets.long_lists),
             ("kafka_frames", &budgets.kafka_frames),
             ("grpc_messages", &budgets.grpc_messages),
             ("http_bodies", &budgets.http_bodies),

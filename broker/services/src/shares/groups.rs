@@ -167,6 +167,7 @@ impl ShareGroups {
     /// # Errors
     /// Fails if the group does not exist, or has no coordinator.
     pub async fn describe(self: &Arc<Self>, group: &str) -> Result<Description, Failure> {
+        let _building = self.descriptions.acquire().await;
         match self
             .ask(group, Operation::Describe(Empty {}), false)
             .await?
@@ -425,6 +426,7 @@ impl ShareGroups {
         self: &Arc<Self>,
         is_asked: impl Fn(GroupId) -> bool,
     ) -> Result<Vec<Listing>, Failure> {
+        let _building = self.descriptions.acquire().await;
         let call = Call::Coordinator(Request {
             operation: Some(Operation::List(Empty {})),
             ..Request::default()

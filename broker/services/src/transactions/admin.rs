@@ -58,6 +58,7 @@ impl TransactionCoordinators {
         states: Vec<TransactionState>,
         reach: Reach,
     ) -> Result<Vec<TransactionListing>, TransactionError> {
+        let _building = self.descriptions.acquire().await;
         let request = TransactionRequest::List(states);
         let mut found = Vec::new();
         let deadline = self.links.clock.after(TRANSACTION_REQUEST_TIMEOUT);
