@@ -158,7 +158,11 @@ pub(crate) async fn delete(
             .with_matching_acls(found.iter().flatten().map(deleted).collect());
         let (error, why) = outcome(found.map(drop));
 
-        results.push(result.with_error_code(error).with_error_message(why));
+        call.push(
+            &mut results,
+            result.with_error_code(error).with_error_message(why),
+        )
+        .await;
     }
 
     DeleteAclsResponse::default().with_filter_results(results)

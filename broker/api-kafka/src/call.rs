@@ -1,12 +1,15 @@
 //! A Kafka request handler's input, apart from the request body, and its output.
 
 use super::fetch_sessions::ConnectionId;
+use super::response_meter::ResponseMeter;
 use super::sequence_gaps::SequenceGaps;
 use bytes::Bytes;
 use parking_lot::Mutex;
+use raftline_kafka::kafka_protocol::protocol::Encodable;
 use raftline_kafka::messages;
 use raftline_proto::time::Monotonic;
 use raftline_services::admission::Admission;
+use raftline_services::admission::response_memory::Evicted;
 use raftline_services::admission::trace::Trace;
 use raftline_services::partitions::Permits;
 use raftline_services::request::RequestContext;
@@ -33,9 +36,19 @@ pub(crate) struct Call {
     /// The memory that a produce request has reserved within the broker-wide limits on in-flight data. It is held until
     /// the request's last batch completes.
     pub(crate) permits: Option<Permits>,
+    pub(crate) meter: Arc<ResponseMeter>,
 }
 
 impl Call {
+    /// Adds a result to a list of the response, and reserves its memory. A handler that looks up each name of a request
+    /// uses this, so that it stops as soon as the response is too large. See [`ResponseMeter::add`].
+    pub(crate) async fn push<T: Encodable>(&self, results: &mut Vec<T>, result: T) {
+        // Encoding the whole response reports any error.
+        let bytes = result.compute_size(self.version()).unwrap_or(0);
+        results.push(result);
+        self.meter.add(bytes).await;
+    }
+
     /// Returns the API version of the request and its response.
     pub(crate) fn version(&self) -> i16 {
         self.context.version
@@ -77,6 +90,9 @@ impl<A: messages::Response> HandlerOutput for A {
         call: &Call,
         admission: &Admission,
     ) -> Result<PendingResponse, CloseReason> {
+        let bytes = self.compute_size(call.version()).unwrap_or(0);
+        call.meter.reserve(bytes).map_err(CloseReason::refused)?;
+
         if self.has_error() {
             admission.count_error(&call.context);
         }
@@ -123,5 +139,11 @@ pub(crate) enum CloseReason {
 impl CloseReason {
     pub(crate) fn refused(why: impl fmt::Display) -> Self {
         Self::Refused(why.to_string())
+    }
+}
+
+impl From<Evicted> for CloseReason {
+    fn from(evicted: Evicted) -> Self {
+        Self::Gone(evicted.into())
     }
 }

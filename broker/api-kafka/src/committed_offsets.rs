@@ -4,6 +4,7 @@ use super::call::Call;
 use super::errors::OK;
 use super::groups::{ask_audited, owned, unexpected};
 use super::listener::{ListenerState, text};
+use super::request_lists::distinct;
 use raftline_coordinators::consumer_groups::types::{
     CommitOffset, FetchedOffset, GroupError, GroupRequest, GroupResponse, OffsetCommit,
     OffsetDelete, OffsetFetch, TopicPartition,
@@ -15,6 +16,7 @@ use raftline_kafka::kafka_protocol::messages::offset_commit_response::{
 use raftline_kafka::kafka_protocol::messages::offset_delete_response::{
     OffsetDeleteResponsePartition, OffsetDeleteResponseTopic,
 };
+use raftline_kafka::kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
 use raftline_kafka::kafka_protocol::messages::offset_fetch_response::{
     OffsetFetchResponseGroup, OffsetFetchResponsePartition, OffsetFetchResponsePartitions,
     OffsetFetchResponseTopic, OffsetFetchResponseTopics,
@@ -223,7 +225,15 @@ pub(crate) async fn fetch(
     let version = call.version();
     if version >= GROUPS_FROM {
         let mut groups = Vec::with_capacity(request.groups.len());
-        for group in request.groups {
+        let key = |group: &OffsetFetchRequestGroup| {
+            let topics = group.topics.iter().flatten();
+            let topics: Vec<_> = topics
+                .map(|topic| (topic.name.clone(), topic.partition_indexes.clone()))
+                .collect();
+            (group.group_id.clone(), group.topics.is_some(), topics)
+        };
+
+        for group in distinct(request.groups, key) {
             let partitions = group.topics.map(|topics| {
                 let topics = topics
                     .into_iter()
@@ -239,7 +249,7 @@ pub(crate) async fn fetch(
             };
 
             let response = OffsetFetchResponseGroup::default().with_group_id(group.group_id);
-            groups.push(match fetch_group_offsets(listener, call, asked).await {
+            let result = match fetch_group_offsets(listener, call, asked).await {
                 Ok(offsets) => response.with_topics(by_topic(offsets, |name, partitions| {
                     let partitions = partitions.into_iter().map(|(found, code)| {
                         OffsetFetchResponsePartitions::default()
@@ -254,7 +264,8 @@ pub(crate) async fn fetch(
                         .with_partitions(partitions.collect())
                 })),
                 Err(error) => response.with_error_code(error),
-            });
+            };
+            call.push(&mut groups, result).await;
         }
 
         return OffsetFetchResponse::default().with_groups(groups);

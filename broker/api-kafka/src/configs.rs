@@ -5,6 +5,7 @@ use super::call::Call;
 use super::errors::{self, KafkaError, OK, outcome};
 use super::listener::{ListenerState, text};
 use super::metadata;
+use super::request_lists::distinct;
 use raftline_kafka::error::ErrorCode;
 use raftline_kafka::kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use raftline_kafka::kafka_protocol::messages::describe_configs_response::{
@@ -32,7 +33,16 @@ pub(crate) async fn describe(
 ) -> DescribeConfigsResponse {
     let synonyms = request.include_synonyms;
     let documentation = request.include_documentation;
-    let results = request.resources.into_iter().map(|resource| {
+    let resources = distinct(request.resources, |resource| {
+        (
+            resource.resource_type,
+            resource.resource_name.clone(),
+            resource.configuration_keys.clone(),
+        )
+    });
+
+    let mut results = Vec::new();
+    for resource in resources {
         let result = DescribeConfigsResult::default()
             .with_resource_type(resource.resource_type)
             .with_resource_name(resource.resource_name.clone());
@@ -42,18 +52,20 @@ pub(crate) async fn describe(
             acl_resource(resource.resource_type, &resource.resource_name),
         );
 
-        match allowed.and_then(|()| described(listener, &resource, synonyms, documentation)) {
-            Ok(configs) => result
-                .with_error_code(OK)
-                .with_error_message(None)
-                .with_configs(configs),
-            Err((error, why)) => result
-                .with_error_code(error.code())
-                .with_error_message(Some(text(why))),
-        }
-    });
+        let result =
+            match allowed.and_then(|()| described(listener, &resource, synonyms, documentation)) {
+                Ok(configs) => result
+                    .with_error_code(OK)
+                    .with_error_message(None)
+                    .with_configs(configs),
+                Err((error, why)) => result
+                    .with_error_code(error.code())
+                    .with_error_message(Some(text(why))),
+            };
+        call.push(&mut results, result).await;
+    }
 
-    DescribeConfigsResponse::default().with_results(results.collect())
+    DescribeConfigsResponse::default().with_results(results)
 }
 
 fn described(
@@ -266,13 +278,12 @@ pub(crate) async fn alter(
         };
         let (error, why) = outcome(done.await);
 
-        responses.push(
-            alter_configs_response::AlterConfigsResourceResponse::default()
-                .with_error_code(error)
-                .with_error_message(why)
-                .with_resource_type(resource.resource_type)
-                .with_resource_name(resource.resource_name),
-        );
+        let result = alter_configs_response::AlterConfigsResourceResponse::default()
+            .with_error_code(error)
+            .with_error_message(why)
+            .with_resource_type(resource.resource_type)
+            .with_resource_name(resource.resource_name);
+        call.push(&mut responses, result).await;
     }
 
     AlterConfigsResponse::default().with_responses(responses)
@@ -339,13 +350,12 @@ pub(crate) async fn alter_incrementally(
         };
         let (error, why) = outcome(done.await);
 
-        responses.push(
-            incremental_alter_configs_response::AlterConfigsResourceResponse::default()
-                .with_error_code(error)
-                .with_error_message(why)
-                .with_resource_type(resource.resource_type)
-                .with_resource_name(resource.resource_name),
-        );
+        let result = incremental_alter_configs_response::AlterConfigsResourceResponse::default()
+            .with_error_code(error)
+            .with_error_message(why)
+            .with_resource_type(resource.resource_type)
+            .with_resource_name(resource.resource_name);
+        call.push(&mut responses, result).await;
     }
 
     IncrementalAlterConfigsResponse::default().with_responses(responses)

@@ -9,9 +9,10 @@ use super::call::{Call, CloseReason, PendingResponse, ResponseFrames};
 use super::dispatch::{ApiProperties, Overlap};
 use super::fetch_sessions::ConnectionId;
 use super::listener::ListenerState;
+use super::response_meter::ResponseMeter;
 use super::sasl::SaslSession;
 use super::sequence_gaps::SequenceGaps;
-use super::{dispatch, metadata, permissions};
+use super::{dispatch, metadata, permissions, request_lists};
 use crate::limits;
 use bytes::{Bytes, BytesMut};
 use parking_lot::Mutex;
@@ -20,19 +21,21 @@ use raftline_kafka::error::ErrorCode;
 use raftline_kafka::frame::Splitter;
 use raftline_kafka::limits::FRAME_RESERVE_BYTES_MIN;
 use raftline_kafka::messages::Body;
-use raftline_kafka::request::{self, Header, HeaderError};
+use raftline_kafka::request::{self, Header, HeaderError, Request};
 use raftline_kafka::{api_versions, unauthorized};
 use raftline_listener::acceptor::Connection;
 use raftline_listener::connection_security::{SecuredConnection, secure};
 use raftline_listener::protocol_mismatch::{ClientProtocol, go_away};
 use raftline_proto::access::QuotaKind;
+use raftline_services::admission::list_memory::ListSize;
 use raftline_services::admission::receive_memory::ReceiveMemory;
+use raftline_services::admission::response_memory::ResponseMemory;
 use raftline_services::admission::{Admitted, Denied};
 use raftline_services::inline_waker::poll_inline;
 use raftline_services::partitions::{ProduceFlow, with_batched_wakes};
 use raftline_services::request::RequestContext;
 use raftline_storage::pages_lost;
-use std::future::{pending, ready};
+use std::future::pending;
 use std::io::{self, IoSlice};
 use std::net::SocketAddr;
 use std::pin::pin;
@@ -40,7 +43,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf};
-use tokio::sync::{Semaphore, mpsc};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::time::timeout;
 
 /// Serves a connection until it ends.
@@ -73,6 +76,7 @@ pub(crate) async fn serve(listener: Arc<ListenerState>, connection: Connection) 
         number,
         address,
         client_id: Arc::default(),
+        meter: Arc::new(ResponseMeter::new(Arc::clone(&visitor.responses))),
         session: SaslSession::new(Arc::clone(&listener.broker), visitor),
         settled: Vec::new(),
         reader,
@@ -139,6 +143,7 @@ struct ConnectionReader {
     address: Option<SocketAddr>,
     /// The client id of the last request. It rarely changes, so it is reused.
     client_id: Arc<str>,
+    meter: Arc<ResponseMeter>,
     session: SaslSession,
     /// The kinds of quota for which this connection has already waited out the throttle time that its client still owed
     /// from earlier connections.
@@ -156,11 +161,19 @@ struct ConnectionReader {
 
 /// A response that is queued for writing.
 struct QueuedResponse {
-    later: PendingResponse,
+    content: ResponseContent,
+    /// Held until the response is written.
+    memory: ResponseMemory,
     /// The value of [`pages_lost`] before any records were read for this response. That counter grows when a
     /// memory-mapped log page becomes unreadable and is replaced by zeros, so a higher value means that the records may
     /// be corrupt.
     lost_before: u64,
+}
+
+enum ResponseContent {
+    Encoded(ResponseFrames),
+    /// The response to a produce request, which is encoded once its batches have their results.
+    Pending(PendingResponse),
 }
 
 impl ConnectionReader {
@@ -176,6 +189,8 @@ impl ConnectionReader {
                     () = answers.closed() => return Ok(()),
                 }
             }
+
+            self.meter.account.wait_for_backlog().await?;
 
             let splitter = Splitter::new(self.session.bytes_max());
             let frame = tokio::select! {
@@ -351,11 +366,32 @@ impl ConnectionReader {
             }
         };
 
+        // While it waits, a request with long lists keeps only its frame, which is far smaller and has its own budget.
+        let lists = request_lists::measure(&request, &body);
+        let kept = (!lists.is_counted()).then_some(body);
+        let place = self.wait_for_turn(properties.overlap).await?;
+        let (body, list_memory) = match kept {
+            Some(body) => (body, None),
+            None => {
+                let broker = &self.listener.broker;
+                let reserving =
+                    broker
+                        .admission
+                        .reserve_lists(&broker.budgets, &call.context.principal, lists);
+                let reserved = Box::pin(reserving).await.map_err(CloseReason::refused)?;
+                (
+                    Body::decode(&request).map_err(CloseReason::refused)?,
+                    Some(reserved),
+                )
+            }
+        };
+
         if properties.overlap == Overlap::Overlaps {
-            let place = Arc::clone(&self.undecided)
-                .acquire_owned()
-                .await
-                .map_err(|_| CloseReason::Stopping)?;
+            let mut results = self.meter.account.empty();
+            results
+                .try_overdraw(lists.response_bytes())
+                .map_err(CloseReason::refused)?;
+
             let share = self.flow.take(call.arrived, frame.len() as u64).await;
 
             // All batches that await a majority share one budget, including those of the gRPC API.
@@ -378,7 +414,7 @@ impl ConnectionReader {
                 )
                 .await?;
 
-            drop(call);
+            drop((call, list_memory));
             let later = async move {
                 let answer = decided.await;
                 drop((place, admitted));
@@ -387,23 +423,22 @@ impl ConnectionReader {
 
             return self
                 .queue(QueuedResponse {
-                    later: Box::pin(later),
+                    content: ResponseContent::Pending(Box::pin(later)),
+                    memory: results,
                     lost_before,
                 })
                 .await;
         }
 
-        // Once every permit has been returned, all earlier requests have completed.
-        let all = u32::try_from(limits::KAFKA_PIPELINE_MAX).unwrap_or(u32::MAX);
-        drop(
-            self.undecided
-                .acquire_many(all)
-                .await
-                .map_err(|_| CloseReason::Stopping)?,
-        );
-
         let context = Arc::clone(&call.context);
-        let later = self.serve(properties.overlap, call, body).await?;
+        let frames = self
+            .serve(
+                properties.overlap,
+                call,
+                (&request, body),
+                (lists, list_memory),
+            )
+            .await?;
         if matches!(request.header.api, Api::Fetch | Api::ShareFetch) {
             // The handler has already charged the response to the quota and reported the throttle time.
             self.muted = self.muted.max(self.listener.broker.admission.charge(
@@ -414,7 +449,26 @@ impl ConnectionReader {
         }
 
         drop((memory, admitted));
-        self.queue(QueuedResponse { later, lost_before }).await
+        self.queue_encoded(frames, lost_before).await
+    }
+
+    /// Waits until a request may start, and returns its permits among the connection's requests in flight.
+    async fn wait_for_turn(
+        &mut self,
+        overlap: Overlap,
+    ) -> Result<OwnedSemaphorePermit, CloseReason> {
+        let permits = match overlap {
+            Overlap::Overlaps => 1,
+            // Once every permit has been returned, all earlier requests have completed.
+            Overlap::EndsWithClient | Overlap::RunsToCompletion => {
+                u32::try_from(limits::KAFKA_PIPELINE_MAX).unwrap_or(u32::MAX)
+            }
+        };
+
+        let acquired = Arc::clone(&self.undecided)
+            .acquire_many_owned(permits)
+            .await;
+        acquired.map_err(|_| CloseReason::Stopping)
     }
 
     /// Sleeps for any throttle time that the client still owes from earlier connections. A client is throttled only
@@ -520,6 +574,7 @@ impl ConnectionReader {
             connection: self.number,
             gaps: Arc::clone(&self.gaps),
             permits: None,
+            meter: Arc::clone(&self.meter),
             trace: None,
         }
     }
@@ -529,9 +584,10 @@ impl ConnectionReader {
         &mut self,
         overlap: Overlap,
         call: Call,
-        body: Body,
-    ) -> Result<PendingResponse, CloseReason> {
-        let handled = pin!(dispatch::handle(&self.listener, &call, body));
+        request: (&Request, Body),
+        lists: (ListSize, Option<ReceiveMemory>),
+    ) -> Result<ResponseFrames, CloseReason> {
+        let handled = pin!(dispatch::respond(&self.listener, &call, request, lists));
         let deciding = self.listener.broker.admission.serve(&call.context, handled);
         if overlap == Overlap::RunsToCompletion {
             return deciding.await;
@@ -544,14 +600,26 @@ impl ConnectionReader {
     }
 
     async fn respond_now(&mut self, answer: ResponseFrames) -> Result<(), CloseReason> {
+        self.queue_encoded(answer, pages_lost()).await
+    }
+
+    async fn queue_encoded(
+        &mut self,
+        frames: ResponseFrames,
+        lost_before: u64,
+    ) -> Result<(), CloseReason> {
+        let memory = self.meter.finish(&frames).map_err(CloseReason::refused)?;
         self.queue(QueuedResponse {
-            later: Box::pin(ready(Ok(answer))),
-            lost_before: pages_lost(),
+            content: ResponseContent::Encoded(frames),
+            memory,
+            lost_before,
         })
         .await
     }
 
-    async fn queue(&mut self, answer: QueuedResponse) -> Result<(), CloseReason> {
+    async fn queue(&mut self, mut answer: QueuedResponse) -> Result<(), CloseReason> {
+        answer.memory.mark_unread();
+
         let gone = |_| CloseReason::Gone(io::ErrorKind::BrokenPipe.into());
         self.answers.send(answer).await.map_err(gone)
     }
@@ -607,8 +675,24 @@ async fn write_responses(
     mut writer: WriteHalf<SecuredConnection>,
     mut queue: mpsc::Receiver<QueuedResponse>,
 ) -> Result<(), CloseReason> {
-    while let Some(QueuedResponse { later, lost_before }) = queue.recv().await {
-        let answer = later.await?;
+    while let Some(QueuedResponse {
+        content,
+        mut memory,
+        lost_before,
+    }) = queue.recv().await
+    {
+        let answer = match content {
+            ResponseContent::Encoded(frames) => frames,
+            ResponseContent::Pending(later) => {
+                let frames = later.await?;
+                memory
+                    .try_overdraw(frames.iter().map(Bytes::len).sum())
+                    .map_err(CloseReason::refused)?;
+                memory.mark_unread();
+                frames
+            }
+        };
+
         if pages_lost() != lost_before {
             // Some of the response's bytes may now be zeros, and not every client verifies checksums.
             let why = "a response was discarded, because part of a log file became unreadable and the \

@@ -5,6 +5,7 @@ use super::call::Call;
 use super::groups::{owned, unexpected};
 use super::listener::{ListenerState, text};
 use super::metadata;
+use super::request_lists::distinct;
 use raftline_coordinators::consumer_groups::record::Assignment;
 use raftline_coordinators::consumer_groups::types::{
     ConsumerDescription, ConsumerHeartbeat, ConsumerHeartbeatAnswer, GroupError, GroupRequest,
@@ -149,13 +150,13 @@ pub(crate) async fn describe(
     request: ConsumerGroupDescribeRequest,
 ) -> ConsumerGroupDescribeResponse {
     let mut groups = Vec::with_capacity(request.group_ids.len());
-    for group in request.group_ids {
+    for group in distinct(request.group_ids, Clone::clone) {
         let asked = GroupRequest::ConsumerDescribe {
             group: group.to_string(),
         };
         let mut response = described::DescribedGroup::default().with_group_id(group.clone());
         if let Err(code) = listener.require_group(call, Operation::Describe, &group) {
-            groups.push(response.with_error_code(code));
+            call.push(&mut groups, response.with_error_code(code)).await;
             continue;
         }
 
@@ -166,7 +167,7 @@ pub(crate) async fn describe(
                 .allowed_operations(&call.context, Resource::group(&group));
         }
 
-        groups.push(match listener.groups.ask(asked).await {
+        let result = match listener.groups.ask(asked).await {
             Ok(GroupResponse::ConsumerDescribed(mut found)) => {
                 let is_shown = |topic: &String| {
                     listener
@@ -192,7 +193,8 @@ pub(crate) async fn describe(
                     .with_error_code(code)
                     .with_error_message(Some(text(error.message())))
             }
-        });
+        };
+        call.push(&mut groups, result).await;
     }
 
     ConsumerGroupDescribeResponse::default().with_groups(groups)

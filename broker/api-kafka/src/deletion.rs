@@ -54,13 +54,14 @@ pub(crate) async fn delete(
                 .await
             };
 
-            partitions.push(match deleted.await {
+            let result = match deleted.await {
                 Ok(low) => {
                     let low = i64::try_from(low.0).unwrap_or(i64::MAX);
                     result.with_error_code(OK).with_low_watermark(low)
                 }
                 Err(error) => result.with_error_code(error.code()).with_low_watermark(-1),
-            });
+            };
+            call.push(&mut partitions, result).await;
         }
 
         topics.push(

@@ -206,11 +206,14 @@ fn encode(listener: &ListenerState, call: &Call, told: SessionAnswer) -> Respons
 
     let mut call = call.clone();
     let records = partitions.iter().flat_map(|found| &found.answer.records);
-    call.throttle(listener.broker.admission.charge(
-        &call.context,
-        QuotaKind::Fetch,
-        records.map(|batch| batch.len()).sum(),
-    ));
+    let record_bytes = records.map(|batch| batch.len()).sum();
+    call.meter.exempt_records(record_bytes);
+    call.throttle(
+        listener
+            .broker
+            .admission
+            .charge(&call.context, QuotaKind::Fetch, record_bytes),
+    );
 
     let leaders: Vec<i32> = partitions
         .iter()

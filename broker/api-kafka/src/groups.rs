@@ -5,6 +5,7 @@ use super::call::Call;
 use super::errors::OK;
 use super::listener::{ListenerState, text};
 use super::metadata;
+use super::request_lists::distinct;
 use super::{share_groups, transactions};
 use bytes::Bytes;
 use raftline_coordinators::consumer_groups::types::{
@@ -31,6 +32,7 @@ use raftline_kafka::kafka_protocol::protocol::StrBytes;
 use raftline_kafka::leader::NodeEndpoint;
 use raftline_proto::access::{Operation, Resource};
 use raftline_services::audit::{self, changes};
+use raftline_services::limits::GROUP_FILTERS_MAX;
 use raftline_shard::controller::internal_topics;
 
 /// Handles FindCoordinator. The first request creates the internal topic.
@@ -56,6 +58,7 @@ pub(crate) async fn find(
                 "FindCoordinator supports only the key types GROUP and TRANSACTION".to_owned(),
             )),
         };
+        call.meter.add(key.len()).await;
         coordinators.push((key, found));
     }
 
@@ -316,13 +319,14 @@ pub(crate) async fn describe(
 ) -> DescribeGroupsResponse {
     let version = call.version();
     let mut groups = Vec::with_capacity(request.groups.len());
-    for group in request.groups {
+    for group in distinct(request.groups, Clone::clone) {
         let asked = GroupRequest::Describe {
             group: group.to_string(),
         };
         let mut described = DescribedGroup::default().with_group_id(group.clone());
         if let Err(code) = listener.require_group(call, Operation::Describe, &group) {
-            groups.push(described.with_error_code(code));
+            call.push(&mut groups, described.with_error_code(code))
+                .await;
             continue;
         }
 
@@ -333,7 +337,7 @@ pub(crate) async fn describe(
                 .allowed_operations(&call.context, Resource::group(&group));
         }
 
-        groups.push(match listener.groups.ask(asked).await {
+        let result = match listener.groups.ask(asked).await {
             Ok(GroupResponse::Described(found)) => described_group(described, found),
             Ok(other) => described.with_error_code(unexpected(&other)),
             // Before version 6, a group that does not exist is reported as `Dead`, without an error.
@@ -350,7 +354,8 @@ pub(crate) async fn describe(
                     described
                 }
             }
-        });
+        };
+        call.push(&mut groups, result).await;
     }
 
     DescribeGroupsResponse::default().with_groups(groups)
@@ -383,6 +388,10 @@ pub(crate) async fn list(
     call: &Call,
     request: ListGroupsRequest,
 ) -> ListGroupsResponse {
+    if request.states_filter.len() + request.types_filter.len() > GROUP_FILTERS_MAX {
+        return ListGroupsResponse::default().with_error_code(ErrorCode::InvalidRequest.code());
+    }
+
     let version = call.version();
     let words = |words: Vec<StrBytes>| words.iter().map(ToString::to_string).collect();
     let asked = ListGroups {
@@ -393,6 +402,11 @@ pub(crate) async fn list(
     if let Some(error) = refused {
         return ListGroupsResponse::default().with_error_code(error.code());
     }
+
+    // The listing stays in memory while the share groups are listed.
+    call.meter
+        .add(found.groups.iter().map(|listing| listing.group.len()).sum())
+        .await;
 
     let shown = found.groups.into_iter().filter(|found| {
         listener
@@ -447,11 +461,10 @@ pub(crate) async fn delete(
             Err(code) => code,
         };
 
-        results.push(
-            DeletableGroupResult::default()
-                .with_group_id(group)
-                .with_error_code(error),
-        );
+        let result = DeletableGroupResult::default()
+            .with_group_id(group)
+            .with_error_code(error);
+        call.push(&mut results, result).await;
     }
 
     DeleteGroupsResponse::default().with_results(results)

@@ -6,7 +6,8 @@
 //! `topics`, `reassignments`, `elections`, `configs`, `log_dirs`, `groups`, `consumer_protocol`, `committed_offsets`,
 //! `share_groups`, `share_sessions`, `share_fetch`,
 //! `transactions`, `transaction_admin`, `acls`, `users`, `quotas`. Before any handler runs, a connection passes `sasl`
-//! and a request passes `permissions`.
+//! and a request passes `permissions`. `request_lists` and `response_meter` bound the memory of a request and its
+//! response.
 //!
 //! Batches are validated once, on arrival, and never re-encoded. A batch is written from the request frame to the log,
 //! and from the log's memory map to the socket.
@@ -36,6 +37,8 @@ mod produce;
 mod quorum;
 mod quotas;
 mod reassignments;
+mod request_lists;
+mod response_meter;
 mod sasl;
 mod sequence_gaps;
 mod share_fetch;

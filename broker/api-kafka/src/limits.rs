@@ -37,6 +37,12 @@ pub const KAFKA_COPIED_BATCH_BYTES: usize = 4 << 10;
 /// The maximum size of one Kafka fetch response, whatever the client requests. A single batch may be larger.
 pub const KAFKA_FETCH_BYTES_MAX: u64 = 64 << 20;
 
+/// The maximum encoded size of a response other than those of Produce and the fetches.
+pub const RESPONSE_BYTES_MAX: usize = 64 << 20;
+
+/// The memory that is reserved for each encoded byte while a response is built, for its structures and its encoding.
+pub(crate) const RESPONSE_BUILD_FACTOR: usize = 3;
+
 /// The maximum fetch sessions over all connections, like Kafka's `max.incremental.fetch.session.cache.slots`.
 pub const KAFKA_SESSIONS_MAX: usize = 1000;
 

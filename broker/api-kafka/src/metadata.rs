@@ -3,6 +3,7 @@
 use super::call::Call;
 use super::errors;
 use super::listener::{ListenerState, text};
+use super::request_lists::distinct;
 use crate::limits;
 use raftline_kafka::error::ErrorCode;
 use raftline_kafka::kafka_protocol::messages::metadata_request::MetadataRequestTopic;
@@ -61,6 +62,7 @@ pub(crate) async fn metadata(
     let mut topics = match request.topics {
         // Version 0 has no null list, so an empty list means all topics.
         Some(topics) if !(topics.is_empty() && version == 0) => {
+            let topics = distinct(topics, |topic| topic.name.clone().ok_or(topic.topic_id));
             let image = broker.view.image();
             let known: Vec<_> = topics
                 .iter()
@@ -70,15 +72,14 @@ pub(crate) async fn metadata(
 
             let mut found = Vec::with_capacity(topics.len());
             for topic in topics {
-                found.push(
-                    describe_requested_topic(
-                        listener,
-                        call,
-                        topic,
-                        request.allow_auto_topic_creation,
-                    )
-                    .await,
-                );
+                let result = describe_requested_topic(
+                    listener,
+                    call,
+                    topic,
+                    request.allow_auto_topic_creation,
+                )
+                .await;
+                call.push(&mut found, result).await;
             }
 
             found
@@ -88,9 +89,12 @@ pub(crate) async fn metadata(
             all.retain(|topic| broker.admission.may_see_topic(&call.context, &topic.name));
             all.sort_by(|left, right| left.name.cmp(&right.name));
             broker.view.first_leaders(&all).await;
-            all.iter()
-                .map(|topic| describe(listener, version, topic))
-                .collect()
+            let mut found = Vec::with_capacity(all.len());
+            for topic in &all {
+                call.push(&mut found, describe(listener, version, topic))
+                    .await;
+            }
+            found
         }
     };
 

@@ -53,7 +53,7 @@ pub(crate) async fn list(
                 .await
             };
 
-            partitions.push(match found.await {
+            let result = match found.await {
                 Ok(found) => answer
                     .with_error_code(OK)
                     .with_offset(found.offset.map_or(-1, wire))
@@ -67,7 +67,8 @@ pub(crate) async fn list(
                     .with_error_code(error_for_version(version, error).code())
                     .with_offset(-1)
                     .with_timestamp(-1),
-            });
+            };
+            call.push(&mut partitions, result).await;
         }
 
         topics.push(
@@ -97,7 +98,7 @@ pub(crate) async fn of_leader_epochs(
         for wanted in topic.partitions {
             let answer = EpochEndOffset::default().with_partition(wanted.partition);
             let found = async { end_of_epoch(listener, image.clone()?.as_deref(), &wanted).await };
-            partitions.push(match found.await {
+            let result = match found.await {
                 Ok(Some((epoch, offset))) => answer
                     .with_leader_epoch(epoch)
                     .with_end_offset(wire(offset)),
@@ -106,7 +107,8 @@ pub(crate) async fn of_leader_epochs(
                     .with_error_code(error.code())
                     .with_leader_epoch(-1)
                     .with_end_offset(-1),
-            });
+            };
+            call.push(&mut partitions, result).await;
         }
 
         topics.push(

@@ -117,11 +117,10 @@ pub(crate) async fn alter(
             }
         });
 
-        results.push(
-            quota_result(entry)
-                .with_error_code(error)
-                .with_error_message(why),
-        );
+        let result = quota_result(entry)
+            .with_error_code(error)
+            .with_error_message(why);
+        call.push(&mut results, result).await;
     }
 
     AlterClientQuotasResponse::default().with_entries(results)

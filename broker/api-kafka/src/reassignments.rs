@@ -36,14 +36,14 @@ pub(crate) async fn alter(
         for partition in topic.partitions {
             let answer = ReassignablePartitionResponse::default()
                 .with_partition_index(partition.partition_index);
-            partitions.push(
+            let result =
                 match reassign(listener, call, &topic.name, partition, may_change_count).await {
                     Ok(()) => answer.with_error_code(OK).with_error_message(None),
                     Err((error, why)) => answer
                         .with_error_code(error.code())
                         .with_error_message(Some(text(why))),
-                },
-            );
+                };
+            call.push(&mut partitions, result).await;
         }
 
         topics.push(

@@ -6,6 +6,7 @@ use super::errors::{self, KafkaError, outcome};
 use super::groups::owned;
 use super::listener::{ListenerState, text};
 use super::metadata;
+use super::request_lists::distinct;
 use super::share_fetch::share_error;
 use raftline_coordinators::consumer_groups::types::ListGroups;
 use raftline_kafka::error::ErrorCode;
@@ -108,10 +109,10 @@ pub(crate) async fn describe(
     request: ShareGroupDescribeRequest,
 ) -> ShareGroupDescribeResponse {
     let mut groups = Vec::with_capacity(request.group_ids.len());
-    for group in request.group_ids {
+    for group in distinct(request.group_ids, Clone::clone) {
         let mut response = described::DescribedGroup::default().with_group_id(group.clone());
         if let Err(code) = listener.require_group(call, Operation::Describe, &group) {
-            groups.push(response.with_error_code(code));
+            call.push(&mut groups, response.with_error_code(code)).await;
             continue;
         }
 
@@ -122,7 +123,7 @@ pub(crate) async fn describe(
                 .allowed_operations(&call.context, Resource::group(&group));
         }
 
-        groups.push(match listener.broker.shares.describe(&group).await {
+        let result = match listener.broker.shares.describe(&group).await {
             Ok(found) => response
                 .with_group_state(text(state(found.members.len())))
                 .with_group_epoch(found.epoch)
@@ -138,7 +139,8 @@ pub(crate) async fn describe(
             Err(failure) => response
                 .with_error_code(code(&failure))
                 .with_error_message(Some(text(failure.message))),
-        });
+        };
+        call.push(&mut groups, result).await;
     }
 
     ShareGroupDescribeResponse::default().with_groups(groups)
@@ -242,15 +244,19 @@ pub(crate) async fn describe_offsets(
     request: ShareOffsetsRequest,
 ) -> EncodedResponse {
     let mut groups = Vec::with_capacity(request.groups.len());
-    for group in request.groups {
+    let key = |group: &RequestedGroup| (group.group_id.clone(), group.topics.clone());
+    for group in distinct(request.groups, key) {
         let answer = GroupOffsets {
             group_id: group.group_id.clone(),
             ..GroupOffsets::default()
         };
-        groups.push(match group_offsets(listener, call, group).await {
+        let answer = match group_offsets(listener, call, group).await {
             Ok(topics) => GroupOffsets { topics, ..answer },
             Err(error) => GroupOffsets { error, ..answer },
-        });
+        };
+
+        call.meter.add(offsets_bytes(&answer)).await;
+        groups.push(answer);
     }
 
     let partitions = || {
@@ -272,6 +278,12 @@ pub(crate) async fn describe_offsets(
         call.throttle_ms(),
         &groups,
     )]))
+}
+
+/// Estimates the encoded size of a group's offsets.
+fn offsets_bytes(group: &GroupOffsets) -> usize {
+    let topic_bytes = |topic: &TopicOffsets| topic.name.len() + size_of_val(&*topic.partitions);
+    group.group_id.len() + group.topics.iter().map(topic_bytes).sum::<usize>()
 }
 
 async fn group_offsets(
@@ -389,13 +401,12 @@ pub(crate) async fn alter_offsets(
 
         let answer = altered::AlterShareGroupOffsetsResponseTopic::default()
             .with_partitions(partitions.collect());
-        responses.push(
-            answer.with_topic_name(asked.topic_name).with_topic_id(
-                topic
-                    .map(|topic| metadata::uuid(topic.id))
-                    .unwrap_or_default(),
-            ),
+        let result = answer.with_topic_name(asked.topic_name).with_topic_id(
+            topic
+                .map(|topic| metadata::uuid(topic.id))
+                .unwrap_or_default(),
         );
+        call.push(&mut responses, result).await;
     }
 
     let response = AlterShareGroupOffsetsResponse::default();
@@ -437,7 +448,11 @@ pub(crate) async fn delete_offsets(
         let answer = deleted::DeleteShareGroupOffsetsResponseTopic::default()
             .with_topic_name(asked.topic_name)
             .with_topic_id(id);
-        responses.push(answer.with_error_code(error).with_error_message(why));
+        call.push(
+            &mut responses,
+            answer.with_error_code(error).with_error_message(why),
+        )
+        .await;
     }
 
     let response = DeleteShareGroupOffsetsResponse::default();

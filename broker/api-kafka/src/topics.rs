@@ -81,7 +81,7 @@ pub(crate) async fn create(
                 .with_num_partitions(-1)
                 .with_replication_factor(-1)
         });
-        results.push(result.with_name(name));
+        call.push(&mut results, result.with_name(name)).await;
     }
 
     CreateTopicsResponse::default().with_topics(results)
@@ -291,12 +291,11 @@ pub(crate) async fn delete(
                 .is_err()
         }) {
             // Echo only the request's fields, so that a denial reveals neither an id's name nor a name's id.
-            results.push(
-                DeletableTopicResult::default()
-                    .with_name(topic.name)
-                    .with_topic_id(topic.topic_id)
-                    .with_error_code(ErrorCode::TopicAuthorizationFailed.code()),
-            );
+            let result = DeletableTopicResult::default()
+                .with_name(topic.name)
+                .with_topic_id(topic.topic_id)
+                .with_error_code(ErrorCode::TopicAuthorizationFailed.code());
+            call.push(&mut results, result).await;
             continue;
         }
 
@@ -314,7 +313,8 @@ pub(crate) async fn delete(
             // This broker's metadata may be behind, so let the controller decide.
             (None, Some(name)) => name,
             (None, None) => {
-                results.push(result.with_error_code(unknown.code()));
+                call.push(&mut results, result.with_error_code(unknown.code()))
+                    .await;
                 continue;
             }
         };
@@ -331,7 +331,7 @@ pub(crate) async fn delete(
             .await;
 
         let result = result.with_name(Some(name));
-        results.push(match deleted {
+        let result = match deleted {
             Ok(_) => result.with_error_code(OK),
             Err(refused) => {
                 let code = match refused.reason {
@@ -342,7 +342,8 @@ pub(crate) async fn delete(
                     .with_error_code(code.code())
                     .with_error_message(Some(text(refused.text)))
             }
-        });
+        };
+        call.push(&mut results, result).await;
     }
 
     DeleteTopicsResponse::default().with_responses(results)
@@ -396,12 +397,13 @@ pub(crate) async fn add_partitions(
         };
 
         let result = CreatePartitionsTopicResult::default().with_name(topic.name);
-        results.push(match done {
+        let result = match done {
             Ok(()) => result.with_error_code(OK),
             Err((error, why)) => result
                 .with_error_code(error.code())
                 .with_error_message(Some(text(why))),
-        });
+        };
+        call.push(&mut results, result).await;
     }
 
     CreatePartitionsResponse::default().with_results(results)

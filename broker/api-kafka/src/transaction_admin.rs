@@ -5,6 +5,7 @@ use super::call::Call;
 use super::errors::{self, OK};
 use super::listener::{ListenerState, text};
 use super::metadata;
+use super::request_lists::distinct;
 use super::transactions::{code, producer, wire};
 use crate::limits::ID_PATTERN_BYTES_MAX;
 use raftline_coordinators::transactions::record::{Participant, Transaction, TransactionState};
@@ -57,11 +58,12 @@ pub(crate) async fn describe_producers(
                 producers.map_err(|found| errors::fetch(&found))
             };
 
-            results.push(match describing.await {
+            let result = match describing.await {
                 Ok(found) => PartitionResponse::default()
                     .with_active_producers(found.iter().map(producer_state).collect()),
                 Err(error) => PartitionResponse::default().with_error_code(error.code()),
-            });
+            };
+            call.push(&mut results, result).await;
         }
     }
 
@@ -91,11 +93,7 @@ pub(crate) async fn describe(
     request: m::DescribeTransactionsRequest,
 ) -> m::DescribeTransactionsResponse {
     let mut states = Vec::new();
-    let mut seen = BTreeSet::new();
-    let mut ids = request.transactional_ids;
-    ids.retain(|id| seen.insert(id.clone()));
-
-    for id in ids {
+    for id in distinct(request.transactional_ids, Clone::clone) {
         let found = match listener.require(call, Describe, Resource::transactional_id(&id)) {
             Ok(()) => listener
                 .broker
@@ -110,7 +108,8 @@ pub(crate) async fn describe(
             Ok(transaction) => description(listener, call, &transaction),
             Err(code) => described::TransactionState::default().with_error_code(code),
         };
-        states.push(state.with_transactional_id(id));
+        call.push(&mut states, state.with_transactional_id(id))
+            .await;
     }
 
     m::DescribeTransactionsResponse::default().with_transaction_states(states)

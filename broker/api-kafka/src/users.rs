@@ -139,12 +139,11 @@ pub(crate) async fn alter(
         };
         let (error, why) = outcome(done.await);
 
-        results.push(
-            AlterUserScramCredentialsResult::default()
-                .with_user(text(user))
-                .with_error_code(error)
-                .with_error_message(why),
-        );
+        let result = AlterUserScramCredentialsResult::default()
+            .with_user(text(user))
+            .with_error_code(error)
+            .with_error_message(why);
+        call.push(&mut results, result).await;
     }
 
     AlterUserScramCredentialsResponse::default().with_results(results)

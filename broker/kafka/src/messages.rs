@@ -251,7 +251,8 @@ pub fn encode<A: Response>(
     answer: &A,
 ) -> Result<Bytes, EncodeError> {
     let api = A::API;
-    let mut output = FrameWriter::frame(api.response_header_encoding(version), BYTES_HINT);
+    let bytes = HEADER_BYTES_MAX + answer.compute_size(version).unwrap_or(0);
+    let mut output = FrameWriter::frame(api.response_header_encoding(version), bytes);
     output.i32(correlation_id);
     output.no_tags();
     answer
@@ -393,5 +394,5 @@ impl fmt::Display for EncodeError {
 
 impl core::error::Error for EncodeError {}
 
-/// The initial buffer size, enough for most responses.
-const BYTES_HINT: usize = 512;
+/// The size prefix, the correlation id and an empty list of tagged fields.
+const HEADER_BYTES_MAX: usize = 9;

@@ -30,6 +30,9 @@ pub struct Cost {
     pub body_bytes: usize,
     /// The total number of array elements.
     pub elements: usize,
+    /// The bytes of the strings of nested structures, counted once for each array element that follows them in their
+    /// structure. Handlers copy a topic's name for each of its partitions.
+    pub repeated_name_bytes: usize,
     /// The number of unknown tagged fields.
     pub tags: usize,
     /// An upper bound on the memory used by decoded elements and tagged fields.
@@ -65,7 +68,7 @@ pub fn precheck(
         at: body.len() - error.at,
         ..error
     };
-    walk.structure(shape).map_err(from_start)?;
+    walk.structure(shape, 0).map_err(from_start)?;
 
     Ok(Cost {
         body_bytes: body.len() - walk.reader.remaining(),
@@ -83,14 +86,23 @@ struct Walk<'a> {
 impl Walk<'_> {
     /// Validates one structure of the request. Error positions count from the end of the body, because the reader knows
     /// only how many bytes remain.
-    fn structure(&mut self, shape: &Shape) -> Result<(), PrecheckError> {
+    fn structure(&mut self, shape: &Shape, depth: usize) -> Result<(), PrecheckError> {
+        let mut name_bytes = 0;
         for field in shape.fields(self.version) {
+            let remaining = self.reader.remaining();
+            let elements = self.cost.elements;
             let structure = self
                 .field(field)
                 .map_err(|reason| self.error(shape, field.name(), reason))?;
+
+            self.cost.repeated_name_bytes += name_bytes * (self.cost.elements - elements);
+            if depth > 0 && matches!(field.kind(), Kind::Text) {
+                name_bytes += remaining - self.reader.remaining();
+            }
+
             if let Some((element, count)) = structure {
                 for _ in 0..count {
-                    self.structure(element)?;
+                    self.structure(element, depth + 1)?;
                 }
             }
         }

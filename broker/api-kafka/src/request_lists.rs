@@ -1,0 +1,61 @@
+//! Measures the lists of a request, and removes repeated names from them.
+
+use raftline_kafka::messages::{self, Body};
+use raftline_kafka::request::Request;
+use raftline_services::admission::list_memory::ListSize;
+use std::collections::HashSet;
+use std::hash::Hash;
+
+/// Returns the size of the lists of `request`, which decodes to `body`.
+pub(crate) fn measure(request: &Request, body: &Body) -> ListSize {
+    let mut size = ListSize::default();
+    match body {
+        Body::Produce(produce) => {
+            for topic in &produce.topics {
+                size.elements += 1 + topic.partitions.len();
+                size.repeated_name_bytes += topic.name.len();
+            }
+        }
+        Body::Fetch(fetch) => {
+            for topic in &fetch.topics {
+                size.elements += 1 + topic.partitions.len();
+                size.repeated_name_bytes += topic.name.len() * topic.partitions.len();
+            }
+            for topic in &fetch.forgotten {
+                size.elements += 1 + topic.partitions.len();
+                size.repeated_name_bytes += topic.name.len() * topic.partitions.len();
+            }
+        }
+        Body::ShareFetch(share) | Body::ShareAcknowledge(share) => {
+            size.elements = share.partitions.len() + share.forgotten.len();
+        }
+        Body::DescribeShareGroupOffsets(offsets) => {
+            size.elements = offsets.groups.len();
+            for (name, partitions) in offsets
+                .groups
+                .iter()
+                .flat_map(|group| group.topics.iter().flatten())
+            {
+                size.elements += 1 + partitions.len();
+                size.repeated_name_bytes += name.len() * partitions.len();
+            }
+        }
+        // Every other request with lists has a shape, whose precheck has passed once already.
+        _ => {
+            let header = &request.header;
+            let cost =
+                messages::cost(header.api, header.version, &request.body).unwrap_or_default();
+            size.elements = cost.elements;
+            size.repeated_name_bytes = cost.repeated_name_bytes;
+        }
+    }
+
+    size
+}
+
+/// Keeps the first of the items that have the same key, so that a repeated name does not repeat stored data.
+pub(crate) fn distinct<T, K: Eq + Hash>(mut items: Vec<T>, key: impl Fn(&T) -> K) -> Vec<T> {
+    let mut seen = HashSet::new();
+    items.retain(|item| seen.insert(key(item)));
+    items
+}
