@@ -125,6 +125,9 @@ pub(crate) async fn delete(
     let access = current(listener, call).await;
     let mut results = Vec::new();
     for filter in request.filters {
+        // Each filter scans all ACLs.
+        tokio::task::yield_now().await;
+
         let codes = [
             filter.resource_type_filter,
             filter.pattern_type_filter,

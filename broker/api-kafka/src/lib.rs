@@ -63,6 +63,7 @@ use raftline_services::groups::GroupCoordinators;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use tokio::net::TcpListener;
+use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio_stream::StreamExt;
 use tokio_util::sync::CancellationToken;
@@ -92,6 +93,7 @@ pub async fn serve(
     let sessions = Arc::new(Sessions::default());
     let connections = Arc::default();
     let share_sessions = Arc::default();
+    let pattern_compiler = Arc::new(Semaphore::new(1));
     let closes = Arc::new(LogLimit::new(limits::KAFKA_CLOSE_LINES_PER_SECOND));
     let transactional = Arc::new(KeyedLogLimit::new(limits::REPEATED_LOG_INTERVAL));
 
@@ -125,6 +127,7 @@ pub async fn serve(
             log_limit: Arc::clone(&closes),
             transactional: Arc::clone(&transactional),
             hints: Arc::clone(&signposts),
+            pattern_compiler: Arc::clone(&pattern_compiler),
             stop: stop.clone(),
         });
 

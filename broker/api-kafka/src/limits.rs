@@ -76,9 +76,6 @@ pub const MUTE_MAX: Duration = Duration::from_secs(60);
 
 const _: () = assert!(KAFKA_SESSION_BYTES_MAX <= KAFKA_SESSIONS_BYTES_MAX);
 
-/// The maximum memory of the compiled regular expression in a ListTransactions request.
-pub const ID_PATTERN_BYTES_MAX: usize = 1 << 20;
-
 /// The most share sessions of Kafka clients on one broker. Each share consumer needs one.
 pub const SHARE_SESSIONS_MAX: usize = 4096;
 

@@ -11,6 +11,7 @@ use raftline_services::broker::Broker;
 use raftline_services::groups::GroupCoordinators;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64};
+use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
 /// The state shared by all connections of one listener. Apart from `name`, `security` and `registered`, it is also
@@ -37,6 +38,8 @@ pub(crate) struct ListenerState {
     pub(crate) transactional: Arc<KeyedLogLimit>,
     /// The addresses of all listeners, used to explain the mistake to a client that connects with the wrong protocol.
     pub(crate) hints: Arc<ListenerHints>,
+    /// The single permit to compile a client's regular expression.
+    pub(crate) pattern_compiler: Arc<Semaphore>,
     pub(crate) stop: CancellationToken,
 }
 

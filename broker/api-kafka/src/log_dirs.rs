@@ -13,7 +13,7 @@ use raftline_kafka::kafka_protocol::messages::{
 };
 use raftline_proto::ids::GroupId;
 use raftline_shard::image::TopicImage;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// Handles DescribeLogDirs. As in Kafka, partitions without a replica on this broker are omitted.
@@ -72,14 +72,16 @@ fn asked(
     match request.topics {
         Some(topics) => {
             let mut asked: Vec<(Arc<TopicImage>, BTreeSet<i32>)> = Vec::new();
+            let mut positions = BTreeMap::new();
             for wanted in topics {
                 let Some(topic) = metadata::topic(listener, &wanted.topic) else {
                     continue;
                 };
-                match asked.iter_mut().find(|(known, _)| known.id == topic.id) {
-                    Some((_, indexes)) => indexes.extend(wanted.partitions),
-                    None => asked.push((topic, wanted.partitions.into_iter().collect())),
+                let position = *positions.entry(topic.id).or_insert(asked.len());
+                if position == asked.len() {
+                    asked.push((topic, BTreeSet::new()));
                 }
+                asked[position].1.extend(wanted.partitions);
             }
 
             asked

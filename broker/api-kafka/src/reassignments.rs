@@ -20,7 +20,7 @@ use raftline_proto::ids::{NodeId, PartitionIndex};
 use raftline_proto::metadata::PartitionRecord;
 use raftline_shard::image::TopicImage;
 use raftline_shard::types::{ControllerCommand, Pinning};
-use std::collections::HashSet;
+use std::collections::{BTreeMap, HashSet};
 
 /// Handles AlterPartitionReassignments. Each partition succeeds or fails separately. On return, the reassignment is
 /// committed to the metadata; the replicas move later.
@@ -136,9 +136,17 @@ pub(crate) async fn list(
             .filter_map(|topic| ongoing_in_topic(topic, |_| true))
             .collect(),
         Some(asked) => {
-            let found = asked.iter().filter_map(|asked| {
-                let topic = image.topics.named(&asked.name)?;
-                let indexes: HashSet<i32> = asked.partition_indexes.iter().copied().collect();
+            // A repeated topic is scanned once.
+            let mut merged: BTreeMap<&str, HashSet<i32>> = BTreeMap::new();
+            for topic in &asked {
+                merged
+                    .entry(topic.name.as_str())
+                    .or_default()
+                    .extend(&topic.partition_indexes);
+            }
+
+            let found = merged.into_iter().filter_map(|(name, indexes)| {
+                let topic = image.topics.named(name)?;
                 ongoing_in_topic(topic, |index| indexes.contains(&index))
             });
             found.collect()

@@ -162,6 +162,8 @@ async fn create_one(
 
     let refused = |found| errors::placement(found, !assignment.is_empty());
     if validate_only {
+        // Validation places every partition, and waits for nothing.
+        tokio::task::yield_now().await;
         cluster.validate(&creation).map_err(refused)?;
         let count = |count: usize| u32::try_from(count).unwrap_or(u32::MAX);
         let (partitions, replication) = match assignment.first() {
@@ -390,7 +392,10 @@ pub(crate) async fn add_partitions(
 
             let cluster = &listener.broker.cluster;
             let done = match request.validate_only {
-                true => cluster.validate(&more),
+                true => {
+                    tokio::task::yield_now().await;
+                    cluster.validate(&more)
+                }
                 false => cluster.execute(more, call.context.deadline).await.map(drop),
             };
             done.map_err(|found| errors::placement(found, wants_places))

@@ -7,7 +7,7 @@ use super::listener::{ListenerState, text};
 use super::metadata;
 use super::request_lists::distinct;
 use super::transactions::{code, producer, wire};
-use crate::limits::ID_PATTERN_BYTES_MAX;
+use raftline_coordinators::consumer_groups::expression::Expression;
 use raftline_coordinators::transactions::record::{Participant, Transaction, TransactionState};
 use raftline_coordinators::transactions::types::TransactionListing;
 use raftline_kafka::error::ErrorCode;
@@ -23,8 +23,8 @@ use raftline_proto::access::Operation::{Describe, Read};
 use raftline_proto::access::Resource;
 use raftline_proto::time::Timestamp;
 use raftline_services::transactions::{ProducerSummary, Reach};
-use regex::{Regex, RegexBuilder};
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 /// The states that Kafka has, and that a Raftline coordinator never reports.
 const UNUSED_STATES: [&str; 2] = ["Dead", "PrepareEpochFence"];
@@ -168,8 +168,12 @@ pub(crate) async fn list(
         .as_deref()
         .filter(|pattern| !pattern.is_empty());
 
-    let Ok(pattern) = pattern.map(whole_id_pattern).transpose() else {
-        return answer.with_error_code(ErrorCode::InvalidRegularExpression.code());
+    let pattern = match pattern {
+        Some(pattern) => match compile_pattern(listener, pattern).await {
+            Some(compiled) => Some(compiled),
+            None => return answer.with_error_code(ErrorCode::InvalidRegularExpression.code()),
+        },
+        None => None,
     };
     if states.is_empty() && !names.is_empty() {
         return answer;
@@ -199,7 +203,7 @@ pub(crate) async fn list(
                 || it.started.is_some_and(|at| at.get() < started_before))
             && pattern
                 .as_ref()
-                .is_none_or(|pattern| pattern.is_match(&it.id))
+                .is_none_or(|pattern| pattern.matches(&it.id))
             && listener.broker.admission.may(
                 &call.context,
                 Describe,
@@ -216,15 +220,18 @@ pub(crate) async fn list(
     answer.with_transaction_states(states.collect())
 }
 
-/// Compiles a regular expression that must match whole transactional ids.
-fn whole_id_pattern(pattern: &str) -> Result<Regex, regex::Error> {
-    let compile = |pattern: &str| {
-        RegexBuilder::new(pattern)
-            .size_limit(ID_PATTERN_BYTES_MAX)
-            .build()
+/// Compiles a regular expression that must match whole transactional ids. Returns `None` if it is invalid or too large.
+///
+/// Any client may send one, so the broker compiles one at a time, and not on a socket thread.
+async fn compile_pattern(listener: &ListenerState, pattern: &str) -> Option<Expression> {
+    let permit = Arc::clone(&listener.pattern_compiler).acquire_owned().await;
+    let pattern = pattern.to_owned();
+    let compile = move || {
+        let _permit = permit;
+        Expression::compile_unicode(&pattern).ok()
     };
-    // Compiling the pattern alone rejects one that would close the group around it.
-    compile(pattern).and_then(|_| compile(&format!("^(?:{pattern})$")))
+
+    tokio::task::spawn_blocking(compile).await.ok()?
 }
 
 /// Handles WriteTxnMarkers, which only aborts: a commit needs the decision of the transaction's coordinator.

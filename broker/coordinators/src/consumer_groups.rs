@@ -58,7 +58,7 @@ mod classic;
 mod committed_offsets;
 mod consumer;
 mod expiry;
-mod expression;
+pub mod expression;
 mod expression_cache;
 mod held_heartbeats;
 mod leader;

@@ -16,8 +16,14 @@ use regex_syntax::hir::Hir;
 
 /// A compiled subscription pattern.
 #[derive(Debug)]
-pub(super) struct Expression {
+pub struct Expression {
     automaton: dense::DFA<Vec<u32>>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Alphabet {
+    Ascii,
+    Unicode,
 }
 
 impl Expression {
@@ -26,6 +32,19 @@ impl Expression {
     /// # Errors
     /// A human-readable reason if the expression is invalid or too large.
     pub fn compile(text: &str) -> Result<Self, String> {
+        Self::build(text, Alphabet::Ascii)
+    }
+
+    /// Builds the automaton for names that may not be ASCII. Classes match whole characters, unless the expression
+    /// ignores case or would become too large.
+    ///
+    /// # Errors
+    /// Fails like [`Expression::compile`].
+    pub fn compile_unicode(text: &str) -> Result<Self, String> {
+        Self::build(text, Alphabet::Unicode).or_else(|_| Self::compile(text))
+    }
+
+    fn build(text: &str, alphabet: Alphabet) -> Result<Self, String> {
         if text.len() > EXPRESSION_BYTES_MAX {
             return Err(format!(
                 "the expression is {} bytes long, and the limit is {EXPRESSION_BYTES_MAX}",
@@ -33,7 +52,7 @@ impl Expression {
             ));
         }
 
-        let expression = parse(&without_quotes(text))?;
+        let expression = parse(&without_quotes(text), alphabet)?;
         let too_large = || {
             format!(
                 "the expression is too complex: compiling it would exceed {EXPRESSION_AUTOMATON_BYTES_MAX} \
@@ -88,9 +107,15 @@ impl Expression {
     }
 }
 
-fn parse(text: &str) -> Result<Hir, String> {
+fn parse(text: &str, alphabet: Alphabet) -> Result<Hir, String> {
+    // Folding the case of one Unicode class takes milliseconds, and no size limit stops the parser.
+    let is_unicode = alphabet == Alphabet::Unicode;
+    if sets_flag(text, 'i') && (is_unicode || sets_flag(text, 'u')) {
+        return Err("the flags i and u cannot be combined: remove the flag u".into());
+    }
+
     let mut parser = ParserBuilder::new()
-        .unicode(false)
+        .unicode(is_unicode)
         .utf8(false)
         .nest_limit(EXPRESSION_NESTING_MAX)
         .build();
@@ -98,6 +123,14 @@ fn parse(text: &str) -> Result<Hir, String> {
         regex_syntax::Error::Parse(error) => error.kind().to_string(),
         regex_syntax::Error::Translate(error) => error.kind().to_string(),
         other => other.to_string(),
+    })
+}
+
+/// Returns whether the text has a group such as `(?i)` or `(?si:` that names `flag`.
+fn sets_flag(text: &str, flag: char) -> bool {
+    text.split('?').skip(1).any(|rest| {
+        let after = rest.trim_start_matches(['i', 'm', 's', 'u', 'x', 'R', 'U', '-']);
+        after.starts_with([')', ':']) && rest[..rest.len() - after.len()].contains(flag)
     })
 }
 

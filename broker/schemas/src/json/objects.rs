@@ -186,7 +186,7 @@ fn covering(
 
     for (pattern, node) in &rules.patterns {
         // Compiling a pattern costs as much as many comparisons.
-        comparison.work(PATTERN_WORK).ok()?;
+        comparison.work(pattern_work(pattern)).ok()?;
         if matches(pattern) {
             return Some(place.to(*node));
         }
@@ -202,9 +202,31 @@ fn covering(
     }
 }
 
+/// Estimates the cost of compiling a pattern, in comparisons. The size limit does not bound the parser, which takes
+/// milliseconds to fold the case of one large class.
+fn pattern_work(pattern: &str) -> usize {
+    let ignores_case = pattern.split('?').skip(1).any(|rest| {
+        rest.trim_start_matches(['m', 's', 'u', 'x', 'R', 'U'])
+            .starts_with('i')
+    });
+    let folded_classes: usize = match ignores_case {
+        true => ["[", r"\p", r"\P", "&&", "--", "~~"]
+            .map(|start| pattern.matches(start).count())
+            .iter()
+            .sum(),
+        false => 0,
+    };
+
+    PATTERN_WORK.max(pattern.len())
+        + pattern.matches('\\').count() * ESCAPE_WORK
+        + folded_classes * CASE_FOLDING_WORK
+}
+
 /// The memory limit of a compiled pattern.
 const PATTERN_BYTES_MAX: usize = 1 << 18;
 const PATTERN_WORK: usize = 64;
+const ESCAPE_WORK: usize = 16;
+const CASE_FOLDING_WORK: usize = 512;
 
 fn dependencies(
     before: Objects<'_>,
