@@ -82,6 +82,12 @@ pub(crate) fn with_own_body(mut response: http::Response<Body>) -> http::Respons
 #[derive(Clone)]
 pub(crate) struct OwnBody(pub Arc<Mutex<Body>>);
 
+impl OwnBody {
+    pub(crate) fn new(body: Body) -> Self {
+        Self(Arc::new(Mutex::new(body)))
+    }
+}
+
 /// An HTTP body that streams fetch replies. It ends when its sender is dropped.
 pub(crate) struct FetchBody {
     /// The replies that are still to be sent. `None` once the gRPC trailers have been sent.
@@ -118,7 +124,7 @@ impl FetchBody {
         let mut response = Response::new(unsent);
         response
             .extensions_mut()
-            .insert(OwnBody(Arc::new(Mutex::new(Body::new(self)))));
+            .insert(OwnBody::new(Body::new(self)));
         response
     }
 }

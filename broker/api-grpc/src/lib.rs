@@ -29,6 +29,8 @@ mod permissions;
 mod produce;
 pub mod queues;
 pub mod redis;
+mod request_lists;
+mod response_body;
 mod schemas;
 mod service;
 mod status;

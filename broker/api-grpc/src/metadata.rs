@@ -17,6 +17,7 @@ use raftline_shard::controller::broker_configs::{is_cordoned, leader_priority};
 use raftline_shard::controller::topic_names::check_topic_name;
 use raftline_shard::image::TopicImage;
 use raftline_shard::topic_configs::{CONFIG_KEYS, effective};
+use std::collections::HashSet;
 use tonic::Status;
 
 /// Serves a Metadata request. Missing topics are created first, if the client asks for that and is allowed to.
@@ -51,7 +52,12 @@ pub(crate) async fn metadata(
     }
 
     let too_many = request.topics.len() > limits::METADATA_TOPICS_MAX;
+    let mut seen = HashSet::new();
     for name in request.topics {
+        if !seen.insert(name.clone()) {
+            continue;
+        }
+
         let found = if too_many {
             Err(too_many_topics())
         } else if check_topic_name(&name).is_ok()

@@ -1,10 +1,9 @@
 //! The middleware in front of every gRPC method, for clients and for peers. It authenticates and admits the request,
-//! checks the permission that the method requires, and reserves memory for the body.
+//! checks the permission that the method requires, and reserves memory for the request and its response.
 
 use super::errors;
-use super::fetch_body::with_own_body;
-use super::message_reader::{MessageReader, ReaderExtension, ReceivedMessage};
-use super::{etcd, queues, redis};
+use super::message_reader::{MessageReader, PREFIX_BYTES, ReaderExtension, ReceivedMessage};
+use super::{etcd, queues, redis, request_lists, response_body};
 use crate::limits::AUTHORIZED_REQUEST_BYTES_MAX;
 use http_body_util::Full;
 use raftline_config::security::AclMode;
@@ -17,12 +16,13 @@ use raftline_services::admission::logins::Login;
 use raftline_services::admission::permissions::RequiredPermission::{
     self, ByName, OnCluster, Public,
 };
-use raftline_services::admission::receive_memory::ReceiveMemory;
+use raftline_services::admission::response_memory::ResponseAccount;
 use raftline_services::admission::{Admitted, Denied};
 use raftline_services::broker::Broker;
 use raftline_services::request::{BROKERS, ETCD, RequestContext, Work};
 use raftline_tables::tables::limits::REQUEST_BYTES_MAX;
 use std::convert::Infallible;
+use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -199,8 +199,8 @@ where
                 true => budget_body(&broker, (&context, right), &mut request).await,
                 false => Ok(None),
             };
-            let _memory = match budgeted {
-                Ok(memory) => memory,
+            let message = match budgeted {
+                Ok(message) => message,
                 Err(refusal) => {
                     broker.admission.count_error(&context);
                     return Ok(refusal.into_http());
@@ -215,28 +215,105 @@ where
                 .extensions_mut()
                 .insert((context.address, visitor.peer));
 
+            let responding = respond(
+                &mut service,
+                &broker,
+                (&context, &visitor.responses),
+                request,
+                message,
+            );
             let response = broker
                 .admission
-                .serve(&context, std::pin::pin!(service.call(request)))
-                .await?;
+                .serve(&context, std::pin::pin!(responding))
+                .await
+                .unwrap_or_else(Status::into_http);
             if response.headers().contains_key(Status::GRPC_STATUS)
                 || response.extensions().get::<errors::HasError>().is_some()
             {
                 broker.admission.count_error(&context);
             }
 
-            Ok(with_own_body(response))
+            Ok(response)
         })
     }
 }
 
+/// Calls the service, and ties its response to the budget for responses. `message` is the request of a unary call.
+///
+/// A request that only reads does not overdraw the budget. If its response does not fit, the response is dropped, and
+/// the request runs again once the memory is reserved.
+async fn respond<S>(
+    service: &mut S,
+    broker: &Broker,
+    (context, account): (&RequestContext, &Arc<ResponseAccount>),
+    request: http::Request<Body>,
+    message: Option<ReceivedMessage>,
+) -> Result<http::Response<Body>, Status>
+where
+    S: Service<http::Request<Body>, Response = http::Response<Body>, Error = Infallible>,
+{
+    let Some(ReceivedMessage {
+        framed,
+        memory: _received,
+    }) = message
+    else {
+        let Ok(response) = service.call(request).await;
+        // This stream carries the requests of many clients, whose own broker reserves the memory and always reads.
+        return Ok(match context.api {
+            "AskMachines" => response,
+            _ => response_body::metered(response, account),
+        });
+    };
+
+    let lists = request_lists::measure(request.uri().path(), &framed[PREFIX_BYTES..]);
+    let mut list_memory = None;
+    if lists.is_counted() {
+        let reserved = broker
+            .admission
+            .reserve_lists(&broker.budgets, &context.principal, lists)
+            .await;
+        list_memory = Some(reserved.map_err(|error| Status::out_of_range(error.to_string()))?);
+    }
+
+    let request = request.map(|_| Full::new(framed));
+    if !is_repeatable(context) {
+        let Ok(response) = service.call(request.map(Body::new)).await;
+        return Ok(response_body::metered(response, account));
+    }
+
+    let mut memory = account.empty();
+    loop {
+        let Ok(response) = service.call(request.clone().map(Body::new)).await;
+        let needed = match response_body::reserved(response, account, memory).await {
+            Ok(response) => return Ok(response),
+            Err(needed) => needed,
+        };
+
+        // The wait may be for this client, so it must hold no memory that other clients need.
+        drop(list_memory.take());
+        // Twice the size covers both the message and its encoding.
+        let reserving = account.reserve((2 * needed).max(lists.bytes()));
+        memory = reserving.await.map_err(response_body::unavailable)?;
+        let Ok(()) = poll_fn(|context| service.poll_ready(context)).await;
+    }
+}
+
+/// Returns whether running a unary request twice is harmless.
+fn is_repeatable(context: &RequestContext) -> bool {
+    match context.work {
+        Work::Describe => true,
+        Work::Groups => context.api == "FetchOffsets",
+        Work::Produce | Work::Fetch | Work::Alter => false,
+    }
+}
+
 /// Counts the messages of a client's call against the broker's memory limit for incoming gRPC messages. For a unary
-/// call, returns the memory reserved for its request.
+/// call, takes the body and returns its message.
 async fn budget_body(
     broker: &Arc<Broker>,
     (context, right): (&RequestContext, RequiredPermission),
     request: &mut http::Request<Body>,
-) -> Result<Option<ReceiveMemory>, Status> {
+) -> Result<Option<ReceivedMessage>, Status> {
     if SMALL_MESSAGES.contains(&context.api) {
         return Ok(None);
     }
@@ -270,17 +347,11 @@ async fn budget_body(
     }
 
     let received = reader.only_message().await;
-    let received = if is_of_tables {
+    if is_of_tables {
         received.map_err(etcd::errors::of_receiving)
     } else {
         received
-    };
-    let Some(ReceivedMessage { framed, memory }) = received? else {
-        return Ok(None);
-    };
-
-    *request.body_mut() = Body::new(Full::new(framed));
-    Ok(memory)
+    }
 }
 
 /// Checks that the content type is gRPC's, which tonic does not check. This prevents cross-site requests: any website

@@ -7,7 +7,9 @@ use crate::errors::{self, ErrorReply};
 use crate::message_reader::ReaderExtension;
 use crate::middleware::{GatedService, context};
 use crate::permissions::RequiresPermissions;
+use crate::response_body::reserving_stream;
 use crate::service::respond_with_result;
+use crate::table_body::account_of;
 use crate::{ReplyStream, limits};
 use raftline_proto::api::{AdminReply, Error, ErrorCode};
 use raftline_proto::limits::MESSAGE_BYTES_MAX;
@@ -67,7 +69,12 @@ impl Queues for QueueService {
             requests,
             replies,
         ));
-        Ok(Response::new(Box::pin(ReceiverStream::new(receiver))))
+        let unsent: Self::ConsumeQueueStream = Box::pin(tokio_stream::empty());
+        Ok(reserving_stream(
+            ReceiverStream::new(receiver),
+            account_of(&request)?,
+            unsent,
+        ))
     }
 
     async fn list_share_groups(

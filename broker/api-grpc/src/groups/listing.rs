@@ -7,6 +7,7 @@ use raftline_proto::api::{
 };
 use raftline_proto::ids::NodeId;
 use raftline_services::broker::Broker;
+use raftline_services::limits::GROUP_FILTERS_MAX;
 use raftline_services::request::RequestContext;
 
 pub(crate) async fn list(
@@ -16,6 +17,16 @@ pub(crate) async fn list(
     here_only: bool,
 ) -> ListConsumerGroupsReply {
     let ListConsumerGroupsRequest { states, types } = request;
+    if states.len() + types.len() > GROUP_FILTERS_MAX {
+        let text = format!(
+            "the request names more than {GROUP_FILTERS_MAX} states and types: name each only once"
+        );
+        return ListConsumerGroupsReply {
+            error: Some(errors::error(ErrorCode::LimitExceeded, text)),
+            ..ListConsumerGroupsReply::default()
+        };
+    }
+
     let asked = ListGroups { states, types };
     let found = match here_only {
         true => broker.group_router.list_groups_here(&asked).await,
