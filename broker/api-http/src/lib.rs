@@ -10,6 +10,7 @@ mod json;
 mod limits;
 mod metrics;
 mod path_aliases;
+mod response_body;
 mod schemas;
 mod write_timeout;
 
@@ -343,6 +344,7 @@ async fn handle_request(asked: Endpoint, mut request: Request, next: Next) -> Re
     }
 
     request.extensions_mut().insert(Arc::clone(&context));
+    let account = Arc::clone(&visitor.responses);
     let negotiates = matches!(audience, Audience::RegistryClients);
     if let Audience::Browsers(console) = audience {
         let broker = Arc::clone(&broker);
@@ -371,11 +373,19 @@ async fn handle_request(asked: Endpoint, mut request: Request, next: Next) -> Re
             ),
         };
 
-        if negotiates {
-            json::negotiate_media_type(request, next).await
-        } else {
-            next.run(request).await
-        }
+        let handler = |request| {
+            let next = next.clone();
+            async move {
+                if negotiates {
+                    json::negotiate_media_type(request, next).await
+                } else {
+                    next.run(request).await
+                }
+            }
+        };
+        response_body::respond(&account, request, handler)
+            .await
+            .into_response()
     };
 
     match timeout(
