@@ -307,17 +307,27 @@ impl<D: Disk> Executor<D> {
     }
 }
 
-/// Returns the aborted transactions that have a batch among `batches`. The others must not reach a client: compaction
-/// may have removed their markers since the shard listed them, and the client would skip the producer's later records.
+/// Returns the aborted transactions that have a batch or their marker among `batches`. `candidates` is in marker order.
+///
+/// The others must not reach a client: compaction may have removed their markers since the shard listed them, and the
+/// client would skip the producer's later records.
 fn aborted_among(batches: &[Bytes], candidates: &[AbortedRange]) -> Vec<AbortedRange> {
     if candidates.is_empty() {
         return Vec::new();
     }
 
-    let candidates = AbortedSet::new(candidates);
+    let by_producer = AbortedSet::new(candidates);
+    let transaction_of = |header: BatchHeader| {
+        if !header.attributes.is_control() {
+            return by_producer.of(&header);
+        }
+        let found = candidates.binary_search_by_key(&header.base_offset, |range| range.marker);
+        found.ok().map(|at| candidates[at])
+    };
+
     let mut found: Vec<AbortedRange> = batches
         .iter()
-        .filter_map(|batch| candidates.of(&BatchHeader::decode(batch).ok()?))
+        .filter_map(|batch| transaction_of(BatchHeader::decode(batch).ok()?))
         .collect();
     found.sort_unstable_by_key(|range| range.first);
     found.dedup();

@@ -668,3 +668,21 @@ async fn a_transaction_commits_in_every_version() {
 
     lone.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn fetch_from_an_abort_marker_lists_its_transaction() {
+    let lone = SingleBroker::with_topic("t", 1).await;
+    let mut writer = Writer::new(&lone, "x", V1).await;
+    for commits in [false, true] {
+        writer.write("value").await;
+        writer.end(commits).await;
+    }
+
+    for (from, expected) in [(0, vec![0]), (1, vec![0]), (2, vec![]), (3, vec![])] {
+        let request = fetch("t", &[(0, from, i32::MAX)]).with_isolation_level(1);
+        let listed = only_fetched(writer.connection.ask(11, &request).await).aborted_transactions;
+        let first_offsets: Vec<_> = listed.unwrap().iter().map(|it| it.first_offset).collect();
+        assert_eq!(first_offsets, expected, "from offset {from}");
+    }
+    lone.stop().await;
+}
