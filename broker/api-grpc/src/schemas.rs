@@ -350,6 +350,7 @@ fn draft(sent: Option<pb::SchemaText>) -> Result<SchemaDraft, Error> {
         references,
         details: Details::default(),
         id: None,
+        guid: None,
         version: None,
     })
 }

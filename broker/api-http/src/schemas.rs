@@ -13,6 +13,7 @@ use axum::Extension;
 use axum::extract::State;
 use axum::routing::{delete, get, post, put};
 use raftline_proto::access::Operation;
+use raftline_proto::metadata::Schema;
 use raftline_schemas::Language;
 use raftline_services::admission::permissions::RequiredPermission::{self, ByName};
 use raftline_services::broker::Broker;
@@ -231,6 +232,27 @@ const CONFIGURES: RequiredPermission = RequiredPermission::OnSubject(Operation::
 type BrokerState = State<Arc<Broker>>;
 type Context = Extension<Arc<RequestContext>>;
 type JsonResult<T> = Result<RegistryJson<T>, HttpError>;
+
+/// Returns the text of a schema of the context `within`, as the `format` query parameter asks. `resolved` reveals the
+/// referenced schemas, so it needs the permission to read them.
+async fn formatted_text(
+    broker: &Broker,
+    client: &RequestContext,
+    within: &str,
+    schema: &Arc<Schema>,
+    format: Option<&str>,
+) -> Result<String, HttpError> {
+    let inlines = format == Some("resolved")
+        && schema.language == Language::Avro.name()
+        && !schema.references.is_empty();
+    if !inlines {
+        return Ok(broker.schemas.text(within, schema, format).await?);
+    }
+
+    let references = broker.schemas.all_references(within, schema)?;
+    broker.admission.require_references(client, &references)?;
+    Ok(broker.schemas.resolved_text(within, schema).await?)
+}
 
 /// Formats the name of a schema context (namespace) for a response: `.context`, or `.` for the default context.
 fn context_name(within: &str) -> String {

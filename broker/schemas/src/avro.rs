@@ -11,7 +11,7 @@ mod normal_form;
 mod parser;
 mod resolution;
 
-pub use inline_form::inline_references;
+pub use inline_form::{inline_references, resolve_references};
 pub(crate) use resolution::incompatibilities;
 
 use crate::{Reference, SchemaError, Validation, json_text};

@@ -157,6 +157,9 @@ pub const HTTP_BODY_BYTES_MAX: usize = 4 << 20;
 /// checks.
 pub const HTTP_IDLE_MIN: Duration = Duration::from_secs(1);
 
+/// The most bytes of referenced schemas that are inlined into one response.
+pub(crate) const RESOLVED_REFERENCES_BYTES_MAX: usize = 4 << 20;
+
 /// The maximum schemas that are parsed or compared concurrently.
 pub const SCHEMA_READERS: usize = 2;
 
@@ -444,3 +447,6 @@ pub const SHARE_SUPERVISION_PAUSE: Duration = Duration::from_millis(10);
 
 /// The shortest interval between two warnings about one share group.
 pub const SHARE_WARNING_INTERVAL: Duration = Duration::from_secs(60);
+
+/// The feature level from which an imported schema keeps its GUID. Older brokers would report another one.
+pub(crate) const IMPORTED_GUIDS_LEVEL: u32 = 16;

@@ -32,6 +32,7 @@ use raftline_engine::view::NodeView;
 use raftline_proto::ids::SchemaId;
 use raftline_proto::metadata::{Schema, SchemaReference};
 use raftline_proto::time::Monotonic;
+use raftline_schemas::avro::resolve_references;
 use raftline_schemas::{Language, ParsedSchema, Reference, SchemaError, Validation, protobuf};
 use raftline_shard::image::schemas::{SubjectImage, SubjectVersion, context_of, qualified};
 use raftline_shard::image::{MetadataImage, Schemas};
@@ -143,20 +144,81 @@ impl SchemaRegistry {
         guid: Guid,
         deadline: Option<Monotonic>,
     ) -> Result<(Arc<Schema>, Vec<(Arc<str>, SchemaId)>), SchemaRefusal> {
-        let find = |image: &MetadataImage| {
-            let places = image
-                .schemas
-                .with_digest(guid.0)
-                .map(|(context, id)| (Arc::clone(context), id));
-            let places: Vec<(Arc<str>, SchemaId)> = places.collect();
-            let (context, id) = places.first()?;
-            Some((Arc::clone(image.schemas.schema(context, *id)?), places))
-        };
-        if let Some(found) = find(&self.view.image()) {
+        if let Some(found) = self.find_guid(guid, self.view.image()).await? {
             return Ok(found);
         }
 
-        find(&*self.current(deadline).await?).ok_or(SchemaRefusal::SchemaNotFound(None))
+        let found = self.find_guid(guid, self.current(deadline).await?).await?;
+        found.ok_or(SchemaRefusal::SchemaNotFound(None))
+    }
+
+    async fn find_guid(
+        &self,
+        guid: Guid,
+        image: Arc<MetadataImage>,
+    ) -> Result<Option<(Arc<Schema>, Vec<(Arc<str>, SchemaId)>)>, SchemaRefusal> {
+        let mut places = guid.computed_places(&image.schemas);
+        if places.is_empty() {
+            let image = Arc::clone(&image);
+            places = self
+                .run_blocking(move |_| guid.imported_places(&image.schemas))
+                .await?;
+        }
+
+        let schema = places
+            .first()
+            .and_then(|(context, id)| image.schemas.schema(context, *id))
+            .cloned();
+        Ok(schema.map(|schema| (schema, places)))
+    }
+
+    /// Returns every direct and indirect reference of a schema, with the subject's full name.
+    ///
+    /// # Errors
+    /// Fails if a referenced version does not exist.
+    pub fn all_references(
+        &self,
+        context: &str,
+        schema: &Schema,
+    ) -> Result<Vec<SchemaReference>, SchemaRefusal> {
+        let others = referenced(&self.view.image().schemas, context, &schema.references)?;
+        let indirect = others.iter().flat_map(|(_, other)| &other.references);
+        let qualify = |reference: &SchemaReference| SchemaReference {
+            subject: qualified(context, &reference.subject),
+            ..reference.clone()
+        };
+        Ok(schema
+            .references
+            .iter()
+            .chain(indirect)
+            .map(qualify)
+            .collect())
+    }
+
+    /// Returns an Avro schema's text with its references inlined. The caller checks the permissions on
+    /// [`SchemaRegistry::all_references`].
+    ///
+    /// # Errors
+    /// Fails if the schema and its references are too large together.
+    pub async fn resolved_text(
+        &self,
+        context: &str,
+        schema: &Arc<Schema>,
+    ) -> Result<String, SchemaRefusal> {
+        let others = referenced(&self.view.image().schemas, context, &schema.references)?;
+        let bytes: usize = others.iter().map(|(_, other)| other.text.len()).sum();
+        if bytes > limits::RESOLVED_REFERENCES_BYTES_MAX {
+            return Err(SchemaRefusal::InvalidSchema(format!(
+                "the schema's references have {bytes} bytes, and at most {} can be inlined. Request it without \
+                 format=resolved",
+                limits::RESOLVED_REFERENCES_BYTES_MAX
+            )));
+        }
+
+        let schema = Arc::clone(schema);
+        let resolve =
+            move |_: &CancellationToken| resolve_references(&schema.text, &as_references(&others));
+        Ok(self.run_blocking(resolve).await??)
     }
 
     /// Returns a schema's text in the requested format. `serialized` gives a Protobuf schema's file descriptor in

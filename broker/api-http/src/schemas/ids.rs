@@ -1,7 +1,7 @@
 //! Routes that look up schemas by id or GUID, as found in the prefix of a record.
 
 use super::json_types::{ListParams, SchemaResponse};
-use super::{BrokerState, Context, JsonResult, context_name};
+use super::{BrokerState, Context, JsonResult, context_name, formatted_text};
 use crate::json::{HttpError, PathParams, QueryParams, RegistryJson, SchemaText, flag};
 use axum::extract::State;
 use raftline_proto::ids::SchemaId;
@@ -43,10 +43,14 @@ pub(super) async fn schema(
         .admission
         .require_schema(&context, [(&*within, id_of(&id)?)])?;
 
-    let text = broker
-        .schemas
-        .text(&within, &schema, options.format.as_deref())
-        .await?;
+    let text = formatted_text(
+        &broker,
+        &context,
+        &within,
+        &schema,
+        options.format.as_deref(),
+    )
+    .await?;
 
     let mut told = SchemaResponse::new(&schema, text);
     if options.fetch_max_id {
@@ -72,14 +76,18 @@ pub(super) async fn text(
         .require_schema(&context, [(&*within, id_of(&id)?)])?;
 
     Ok(SchemaText(
-        broker
-            .schemas
-            .text(&within, &schema, options.format.as_deref())
-            .await?,
+        formatted_text(
+            &broker,
+            &context,
+            &within,
+            &schema,
+            options.format.as_deref(),
+        )
+        .await?,
     ))
 }
 
-fn guid_of(text: &str) -> Result<Guid, HttpError> {
+pub(super) fn guid_of(text: &str) -> Result<Guid, HttpError> {
     text.parse().map_err(|()| {
         HttpError::malformed(format!(
             "`{text}` is not a GUID: expected 32 hexadecimal digits"
@@ -103,10 +111,14 @@ pub(super) async fn by_guid(
         .require_schema(&context, places.iter().map(|(within, id)| (&**within, *id)))?;
 
     let within = places.first().map_or("", |(within, _)| within);
-    let text = broker
-        .schemas
-        .text(within, &schema, options.format.as_deref())
-        .await?;
+    let text = formatted_text(
+        &broker,
+        &context,
+        within,
+        &schema,
+        options.format.as_deref(),
+    )
+    .await?;
     Ok(RegistryJson(SchemaResponse::new(&schema, text)))
 }
 

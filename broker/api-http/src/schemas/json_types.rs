@@ -1,5 +1,6 @@
 //! The JSON request and response types, with the field names of Confluent's registry.
 
+use super::ids::guid_of;
 use crate::json::{HttpError, flag};
 use raftline_proto::ids::SchemaId;
 use raftline_proto::metadata::{Schema, SchemaReference};
@@ -21,6 +22,8 @@ pub(super) struct SchemaRequest {
     rule_set: Option<Value>,
     /// The id of a schema that is imported from another registry. -1 means none.
     id: Option<i64>,
+    /// The GUID of an imported schema. It is ignored without an id.
+    guid: Option<String>,
     version: Option<i64>,
 }
 
@@ -79,6 +82,9 @@ impl SchemaRequest {
             .into_iter()
             .map(reference);
 
+        let id = number(self.id).map(SchemaId);
+        let guid = self.guid.filter(|guid| id.is_some() && !guid.is_empty());
+
         Ok(SchemaDraft {
             language,
             text: self.schema.unwrap_or_default(),
@@ -87,7 +93,8 @@ impl SchemaRequest {
                 metadata: self.metadata,
                 rule_set: self.rule_set,
             },
-            id: number(self.id).map(SchemaId),
+            id,
+            guid: guid.as_deref().map(guid_of).transpose()?,
             version: number(self.version),
         })
     }

@@ -1,7 +1,7 @@
 //! The routes for subjects and their versions.
 
 use super::json_types::{ListParams, SchemaRequest, SchemaResponse};
-use super::{BrokerState, Context, JsonResult, context_name, parse_version};
+use super::{BrokerState, Context, JsonResult, context_name, formatted_text, parse_version};
 use crate::json::{
     HttpError, JsonBody, PathParams, QueryParams, RegistryJson, SchemaText, flag, stream_json_array,
 };
@@ -171,14 +171,14 @@ async fn find_version(
         which,
         options.deleted(),
     )?;
-    let text = broker
-        .schemas
-        .text(
-            context_of(&found.subject),
-            &found.schema,
-            options.format.as_deref(),
-        )
-        .await?;
+    let text = formatted_text(
+        &broker,
+        &context,
+        context_of(&found.subject),
+        &found.schema,
+        options.format.as_deref(),
+    )
+    .await?;
 
     Ok((found, text))
 }
@@ -218,14 +218,14 @@ pub(super) async fn with_metadata(
         .with_metadata(subject, properties, options.deleted(), context.deadline)
         .await?;
 
-    let text = broker
-        .schemas
-        .text(
-            context_of(subject),
-            &found.schema,
-            options.format.as_deref(),
-        )
-        .await?;
+    let text = formatted_text(
+        &broker,
+        &context,
+        context_of(subject),
+        &found.schema,
+        options.format.as_deref(),
+    )
+    .await?;
     Ok(RegistryJson(SchemaResponse::of(&found, text)))
 }
 
@@ -323,14 +323,14 @@ pub(super) async fn look_up(
         )
         .await?;
 
-    let text = broker
-        .schemas
-        .text(
-            context_of(&found.subject),
-            &found.schema,
-            options.format.as_deref(),
-        )
-        .await?;
+    let text = formatted_text(
+        &broker,
+        &context,
+        context_of(&found.subject),
+        &found.schema,
+        options.format.as_deref(),
+    )
+    .await?;
     Ok(RegistryJson(SchemaResponse::of(&found, text)))
 }
 

@@ -1163,3 +1163,88 @@ async fn registrations_wait_for_the_next_controller() {
     }
     cluster.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn imported_schema_keeps_its_guid_across_a_restart() {
+    const GUID: &str = "0f1e2d3c-4b5a-6978-8796-a5b4c3d2e1f0";
+    let directory = tempfile::tempdir().unwrap();
+    let broker = start_single_broker(directory.path(), &[]).await;
+    let http = broker.http.clone().unwrap();
+    assert_eq!(
+        http.ask("PUT", "/mode/a", r#"{"mode":"IMPORT"}"#)
+            .await
+            .status,
+        200
+    );
+
+    let plain = json!({ "schema": record(&["a"], &[]).to_string(), "metadata": { "properties": { "owner": "x" } } });
+    let mut import = plain.clone();
+    import["id"] = 7.into();
+    import["guid"] = GUID.into();
+    assert_eq!(
+        http.send("/subjects/a/versions", &import).await.json()["guid"],
+        GUID
+    );
+
+    let other = json!({ "schema": r#""int""#, "id": 8, "guid": GUID });
+    assert_eq!(
+        http.send("/subjects/a/versions", &other).await.code(),
+        (422, 42205)
+    );
+
+    broker.stop().await.unwrap();
+    let broker = start_single_broker(directory.path(), &[]).await;
+    let http = broker.http.clone().unwrap();
+    assert_eq!(
+        http.get(format!("/schemas/guids/{GUID}")).await.json(),
+        plain
+    );
+    assert_eq!(
+        http.get(format!("/schemas/guids/{GUID}/ids")).await.json()[0]["id"],
+        7
+    );
+    for path in ["/subjects/a", "/subjects/b/versions"] {
+        let found = http.send(path, &plain).await.json();
+        assert_eq!(
+            (&found["id"], &found["guid"]),
+            (&json!(7), &json!(GUID)),
+            "{path}"
+        );
+    }
+    broker.stop().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn resolved_format_inlines_avro_references() {
+    let directory = tempfile::tempdir().unwrap();
+    let broker = start_single_broker(directory.path(), &[]).await;
+    let http = broker.http.clone().unwrap();
+    http.send("/subjects/inner/versions", &avro(&record(&["a"], &[])))
+        .await;
+
+    let fields = json!([{ "name": "first", "type": ".R" }, { "name": "second", "type": ".R" }]);
+    let mut outer = avro(&json!({ "type": "record", "name": "shop.Outer", "fields": fields }));
+    outer["references"] = json!([{ "name": "R", "subject": "inner", "version": 1 }]);
+    assert_eq!(
+        http.send("/subjects/outer/versions", &outer).await.json()["id"],
+        2
+    );
+
+    for path in ["/schemas/ids/2", "/subjects/outer/versions/1"] {
+        let resolved = http
+            .get(format!("{path}/schema?format=resolved"))
+            .await
+            .json();
+        let inlined = &resolved["fields"][0]["type"];
+        assert_eq!(inlined["fields"][0]["name"], "a");
+        assert_eq!(inlined["namespace"], "");
+        assert_eq!(resolved["fields"][1]["type"], "R");
+        assert_eq!(
+            http.send("/subjects/alone/versions", &avro(&resolved))
+                .await
+                .status,
+            200
+        );
+    }
+    broker.stop().await.unwrap();
+}

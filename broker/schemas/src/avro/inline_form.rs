@@ -14,6 +14,29 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 /// # Errors
 /// Fails if the schema or a reference is not valid JSON.
 pub fn inline_references(text: &str, references: &[Reference<'_>]) -> Result<String, SchemaError> {
+    inline(text, references, NullNamespace::Implied)
+}
+
+/// Returns a self-contained schema that a client can parse without the references.
+///
+/// # Errors
+/// Fails if the schema or a reference is not valid JSON.
+pub fn resolve_references(text: &str, references: &[Reference<'_>]) -> Result<String, SchemaError> {
+    inline(text, references, NullNamespace::Stated)
+}
+
+/// How a type without a namespace is written. Unless that is stated, a parser gives it the enclosing type's namespace.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum NullNamespace {
+    Implied,
+    Stated,
+}
+
+fn inline(
+    text: &str,
+    references: &[Reference<'_>],
+    null_namespace: NullNamespace,
+) -> Result<String, SchemaError> {
     let mut known = BTreeMap::new();
     let mut names = HashSet::new();
     let mut read = |text: &str| {
@@ -32,6 +55,7 @@ pub fn inline_references(text: &str, references: &[Reference<'_>]) -> Result<Str
 
     let mut writer = Writer {
         known,
+        null_namespace,
         defined: BTreeSet::new(),
     };
     Ok(stacker::grow(STACK_BYTES, || {
@@ -86,6 +110,7 @@ fn plain(name: &str) -> &str {
 }
 
 struct Writer {
+    null_namespace: NullNamespace,
     known: BTreeMap<String, Value>,
     /// The types whose definitions are already in the output.
     defined: BTreeSet<String>,
@@ -117,6 +142,10 @@ impl Writer {
         if let Some(name) = defined(&attributes).map(str::to_owned) {
             // The full name already contains the namespace.
             attributes.remove("namespace");
+            if self.null_namespace == NullNamespace::Stated && !name.contains('.') {
+                attributes.insert("namespace".to_owned(), Value::from(""));
+            }
+
             attributes.insert("name".to_owned(), Value::from(name.as_str()));
             if let Some(repeated) = self.defined.replace(name) {
                 return repeated.into();

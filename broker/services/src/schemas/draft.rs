@@ -1,5 +1,6 @@
 //! Parses a schema that a client sends to register, look up or check.
 
+use super::Guid;
 use super::{Deleted, SchemaRefusal, WhichVersion, find, parse, referenced};
 use raftline_proto::ids::SchemaId;
 use raftline_proto::limits::SCHEMA_DETAILS_BYTES_MAX;
@@ -24,6 +25,8 @@ pub struct SchemaDraft {
     pub details: Details,
     /// The id to keep, when importing from another registry.
     pub id: Option<SchemaId>,
+    /// The GUID to keep, when importing.
+    pub guid: Option<Guid>,
     pub version: Option<u32>,
 }
 

@@ -4,6 +4,8 @@
 //! be improved, because brokers of every release derive ids and GUIDs from it. So when no digest matches, the schemas'
 //! canonical forms are compared. Those are computed on demand and never stored.
 
+use super::Details;
+use super::guid::imported_text;
 use super::{RegisteredSchema, as_references, referenced};
 use parking_lot::Mutex;
 use raftline_proto::metadata::Schema;
@@ -164,7 +166,9 @@ impl Matcher<'_> {
 }
 
 fn has_same_details(one: &Schema, other: &Schema) -> bool {
-    one.language == other.language && one.details == other.details
+    let has_guid = imported_text(one).or(imported_text(other)).is_some();
+    one.language == other.language
+        && (one.details == other.details || (has_guid && Details::of(one) == Details::of(other)))
 }
 
 /// Compares the references of two schemas, ignoring their order.

@@ -1,17 +1,65 @@
 //! A schema's GUID, which is the same in every schema context (namespace) and every Raftline registry. Some clients
 //! write it into record headers.
 
+use super::Schemas;
+use raftline_proto::ids::SchemaId;
 use raftline_proto::metadata::Schema;
 use std::fmt;
 use std::str::FromStr;
+use std::sync::Arc;
 
-/// The first 16 bytes of a schema's digest, formatted as a UUID.
+/// The GUID with which a schema was imported, or else the first 16 bytes of its digest. It is formatted as a UUID.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Guid(pub [u8; 16]);
 
+impl Guid {
+    /// Returns the JSON `details` of a schema, with this GUID as its first member. The digest does not cover it.
+    pub(super) fn stored_in(self, details: &str) -> String {
+        match details.strip_prefix('{') {
+            Some(members) => format!("{IMPORTED_PREFIX}{self}\",{members}"),
+            None => format!("{IMPORTED_PREFIX}{self}\"}}"),
+        }
+    }
+
+    /// Returns the context and id of each schema whose digest gives this GUID.
+    pub(super) fn computed_places(self, schemas: &Schemas) -> Vec<(Arc<str>, SchemaId)> {
+        let places = schemas.with_digest(self.0);
+        places
+            .map(|(context, id)| (Arc::clone(context), id))
+            .collect()
+    }
+
+    /// Returns the context and id of each schema that was imported with this GUID. It scans the whole registry.
+    pub(super) fn imported_places(self, schemas: &Schemas) -> Vec<(Arc<str>, SchemaId)> {
+        let wanted = self.to_string();
+        let mut places = Vec::new();
+        for context in schemas.contexts() {
+            for (id, schema) in schemas.schemas(context) {
+                if imported_text(schema) == Some(&wanted) {
+                    places.push((Arc::clone(context), id));
+                }
+            }
+        }
+        places
+    }
+}
+
+/// Returns the GUID with which a schema was imported.
+pub(super) fn imported_text(schema: &Schema) -> Option<&str> {
+    schema
+        .details
+        .strip_prefix(IMPORTED_PREFIX)?
+        .split('"')
+        .next()
+}
+
+/// The start of the details of a schema that has an imported GUID.
+const IMPORTED_PREFIX: &str = r#"{"guid":""#;
+
 impl From<&Schema> for Guid {
     fn from(schema: &Schema) -> Self {
-        Self(std::array::from_fn(|at| schema.digest[at]))
+        let imported = imported_text(schema).and_then(|text| text.parse().ok());
+        imported.unwrap_or_else(|| Self(std::array::from_fn(|at| schema.digest[at])))
     }
 }
 

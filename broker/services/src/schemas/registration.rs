@@ -7,10 +7,12 @@ use super::equivalence::Matcher;
 use super::explanation::{Reader, explain};
 use super::settings::{compatibility, compatibility_group, is_normalizing, mode, validation};
 use super::{
-    Compatibility, Deleted, Mode, RegisteredSchema, SchemaRefusal, SchemaRegistry, WhichVersion,
-    find, parse, referenced, versions,
+    Compatibility, Deleted, Guid, Mode, RegisteredSchema, SchemaRefusal, SchemaRegistry,
+    WhichVersion, find, parse, referenced, versions,
 };
+use crate::limits::IMPORTED_GUIDS_LEVEL;
 use raftline_engine::threads::controller::Reason;
+use raftline_proto::limits::SCHEMA_DETAILS_BYTES_MAX;
 use raftline_proto::metadata::Schema;
 use raftline_proto::time::Monotonic;
 use raftline_schemas::{Language, ParsedSchema, TooComplex, Validation};
@@ -57,7 +59,7 @@ impl SchemaRegistry {
             let asked = Arc::clone(&wanted);
             let forms = Arc::clone(&self.forms);
             let judge = move |cancelled: &CancellationToken| {
-                plan_registration(
+                let mut plan = plan_registration(
                     Matcher {
                         schemas: &at.schemas,
                         forms: &forms,
@@ -66,7 +68,14 @@ impl SchemaRegistry {
                     &name,
                     &asked,
                     wants_normal_form,
-                )
+                )?;
+
+                if let RegistrationPlan::New { schema, .. } = &mut plan
+                    && at.feature_level >= IMPORTED_GUIDS_LEVEL
+                {
+                    assign_guid(&at.schemas, context_of(&name), &asked, schema)?;
+                }
+                Ok::<_, SchemaRefusal>(plan)
             };
             let judged = self.run_blocking(judge).await?;
             let (version, schema) = match judged {
@@ -212,6 +221,55 @@ fn look_up(
     let completed = wanted.read(schemas, subject, false, Validation::Lenient)?;
     let found = matcher.version(subject, &versions, &completed.schema, &wanted.text);
     found.ok_or(SchemaRefusal::SchemaNotFound(None))
+}
+
+/// Gives `schema` the GUID of an import. A schema that the context already stores keeps the GUID that it has.
+fn assign_guid(
+    schemas: &Schemas,
+    context: &str,
+    wanted: &SchemaDraft,
+    schema: &mut Arc<Schema>,
+) -> Result<(), SchemaRefusal> {
+    let id = wanted.id.or_else(|| schemas.id_of(context, &schema.digest));
+    let computed = Guid::from(&**schema);
+    if let Some(stored) = id.and_then(|id| schemas.schema(context, id)) {
+        if stored.digest == schema.digest && Guid::from(&**stored) != computed {
+            *schema = Arc::clone(stored);
+        }
+        return Ok(());
+    }
+
+    let Some(guid) = wanted.guid.filter(|guid| *guid != computed) else {
+        return Ok(());
+    };
+
+    // The digest of a schema with references depends on its context, so equal contents count as the same schema too.
+    let is_same = |other: &Arc<Schema>| {
+        other.digest == schema.digest
+            || (other.text == schema.text
+                && other.references == schema.references
+                && Details::of(other) == wanted.details)
+    };
+    let places = [guid.computed_places(schemas), guid.imported_places(schemas)].concat();
+    if !places
+        .iter()
+        .filter_map(|(context, id)| schemas.schema(context, *id))
+        .all(is_same)
+    {
+        return Err(SchemaRefusal::NotPermitted(format!(
+            "The GUID {guid} already belongs to a different schema. Import this schema without a GUID"
+        )));
+    }
+
+    let details = guid.stored_in(&schema.details);
+    if details.len() > SCHEMA_DETAILS_BYTES_MAX {
+        return Err(SchemaRefusal::InvalidSchema(format!(
+            "the schema's GUID, metadata and rules exceed the limit of {SCHEMA_DETAILS_BYTES_MAX} bytes"
+        )));
+    }
+
+    Arc::make_mut(schema).details = details;
+    Ok(())
 }
 
 fn live(schemas: &Schemas, subject: &str) -> BTreeMap<u32, SubjectVersion> {
