@@ -234,6 +234,7 @@ impl Dialler {
         self.reach = Reach::Reached;
         tracing::info!(
             peer = %self.peer, address = %self.address, incarnation = %control.remote.incarnation, boot = %control.remote.boot, protocol = control.remote.protocol,
+            transport = %"Frames",
             "connected to broker {}", self.peer
         );
 

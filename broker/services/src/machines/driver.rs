@@ -329,6 +329,7 @@ impl<M: Machine> MachineDriver<M> {
             RuntimeEvent::Reloads(why) => {
                 tracing::info!(
                     event_type = "state_reloading",
+                    halted = %why,
                     partition,
                     "the {name} is loading its state again, because {why}"
                 );
@@ -337,6 +338,7 @@ impl<M: Machine> MachineDriver<M> {
                 let why = explain(&error);
                 tracing::error!(
                     partition,
+                    halted = %why,
                     "the {name} cannot serve requests on this broker, because {why}"
                 );
                 self.status.lock().failure = Some(why);
