@@ -7,6 +7,10 @@ use raftline_security::text;
 use std::io::{self, IsTerminal as _, Read as _};
 use std::path::Path;
 
+/// The error for JSON input whose first line is only the start of a document.
+pub(crate) const ONE_OBJECT_PER_LINE: &str = "expected one JSON object per line: convert a JSON list with \
+    `jq -c '.[]'`, or objects that span several lines with `jq -c .`";
+
 /// The file name that stands for standard input.
 pub(crate) const STDIN: &str = "-";
 

@@ -242,6 +242,7 @@ async fn send_all(
     let mut number = 0;
     let mut has_warned_of_time = false;
     let mut has_warned_of_blank = false;
+    let mut key_warnings = Vec::new();
 
     while settled.failure.is_none() {
         let line = tokio::select! {
@@ -275,6 +276,13 @@ async fn send_all(
                 "warning: {} is blank, and is sent as a record",
                 place()
             ));
+        }
+
+        if let Some(warning) = args.shape.key_warning(&line)
+            && !key_warnings.contains(&warning)
+        {
+            key_warnings.push(warning);
+            output::note(&format!("warning: {} {warning}", place()));
         }
 
         settled.bytes += line.len() as u64;

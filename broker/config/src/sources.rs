@@ -283,7 +283,7 @@ fn read_file(path: &Path, values: &mut Values) -> Result<(), ConfigError> {
         .is_some_and(|extension| extension.eq_ignore_ascii_case("json"))
         || text.trim_start().starts_with('{');
     let table: Result<toml::Table, String> = match is_json {
-        true => serde_json::from_str(&text).map_err(|error| describe_json_error(&text, &error)),
+        true => json_table(&text).map_err(|error| describe_json_error(&text, &error)),
         false => toml::from_str(&text).map_err(|error| {
             format!(
                 "{}{}",
@@ -316,6 +316,9 @@ fn read_file(path: &Path, values: &mut Values) -> Result<(), ConfigError> {
             origin: origin.clone(),
             expected: match key.arity {
                 Arity::Switch => "true or false".to_owned(),
+                Arity::One if value.is_float() => {
+                    "a whole number without a decimal point, or a string in quotes".to_owned()
+                }
                 Arity::One => "a single string or number".to_owned(),
                 Arity::Many => format!("a list of strings of the form {}", key.value),
             },
@@ -325,6 +328,15 @@ fn read_file(path: &Path, values: &mut Values) -> Result<(), ConfigError> {
     }
 
     Ok(())
+}
+
+/// Parses a JSON config file, in which `null` leaves a key unset.
+fn json_table(text: &str) -> serde_json::Result<toml::Table> {
+    let members: BTreeMap<String, Option<toml::Value>> = serde_json::from_str(text)?;
+    Ok(members
+        .into_iter()
+        .filter_map(|(name, value)| Some((name, value?)))
+        .collect())
 }
 
 fn file_texts(key: &Key, value: &toml::Value) -> Option<Vec<String>> {

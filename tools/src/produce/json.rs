@@ -1,6 +1,7 @@
 //! Parses a line of JSON into a record. This is the inverse of [`crate::format::record_json`].
 
 use super::kcat;
+use crate::input::ONE_OBJECT_PER_LINE;
 use crate::time;
 use anyhow::{Context as _, anyhow, bail};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
@@ -19,10 +20,7 @@ pub(super) struct JsonRecord<'a>(#[serde(borrow)] BTreeMap<String, &'a RawValue>
 impl<'a> JsonRecord<'a> {
     pub(super) fn parse(line: &'a [u8]) -> anyhow::Result<Self> {
         if matches!(line.trim_ascii(), [b'[', ..] | b"{") {
-            bail!(
-                "expected one JSON object per line: convert a JSON list with `jq -c '.[]'`, or objects that span \
-                 several lines with `jq -c .`"
-            );
+            bail!("{ONE_OBJECT_PER_LINE}");
         }
 
         if line.windows(3).any(|bytes| bytes == b"}\r{") {

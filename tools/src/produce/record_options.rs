@@ -65,6 +65,20 @@ impl RecordArgs {
                 .is_some_and(|it| memchr::memmem::find(line, it).is_none())
     }
 
+    /// Returns a warning if `--key-separator` probably does not split a line as intended.
+    pub(super) fn key_warning(&self, line: &[u8]) -> Option<&'static str> {
+        let separator = self.key_separator.as_ref()?;
+        if memchr::memmem::find(line, separator).is_none() {
+            let lacks_key = self.key.is_none() && !line.trim_ascii().is_empty();
+            return lacks_key.then_some("has no key separator, and is sent without a key: check that -K names the input's separator");
+        }
+
+        line.starts_with(b"\"").then_some(
+            "starts with a quote, which stays in the key: -K does not read CSV quotes, and splits at the first \
+             separator. For quoted fields, convert the input for --json",
+        )
+    }
+
     /// Returns a warning if a timestamp in `--json` input was probably not given in milliseconds.
     ///
     /// The timestamp is not corrected. A bare number always means milliseconds, so that the output of `consume -o json`

@@ -6,6 +6,7 @@ mod avro_schema;
 use super::avro_json;
 use super::avro_limits::LimitCheck;
 use crate::failure::{Code, OrCode as _, fail, failure};
+use crate::input::ONE_OBJECT_PER_LINE;
 use anyhow::{Context as _, anyhow};
 use apache_avro::reader::datum::GenericDatumReader;
 use apache_avro::writer::datum::GenericDatumWriter;
@@ -212,6 +213,10 @@ impl Codec {
 
 fn parse_json(text: &[u8]) -> anyhow::Result<Value> {
     serde_json::from_slice(text).map_err(|error| {
+        if error.is_eof() && matches!(text.trim_ascii(), [b'[', ..] | b"{") {
+            return failure!(Code::InvalidInput, "{ONE_OBJECT_PER_LINE}");
+        }
+
         failure!(
             Code::InvalidInput,
             "--schema needs JSON, but the value is not valid JSON ({error})"
