@@ -139,13 +139,18 @@ impl Connection {
 
     /// Reads the next frame, without its size prefix. Returns `None` once the broker has closed the connection.
     pub async fn frame(&mut self) -> Option<Bytes> {
+        self.frame_within(TEST_TIMEOUT).await
+    }
+
+    /// Like [`Connection::frame`], for a response that may take `time`.
+    pub async fn frame_within(&mut self, time: Duration) -> Option<Bytes> {
         let read = async {
             let size = self.stream.read_i32().await.ok()?;
             let mut frame = vec![0; usize::try_from(size).unwrap()];
             self.stream.read_exact(&mut frame).await.ok()?;
             Some(Bytes::from(frame))
         };
-        timeout(TEST_TIMEOUT, read)
+        timeout(time, read)
             .await
             .expect("an answer or the end comes in time")
     }

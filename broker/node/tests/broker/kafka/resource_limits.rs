@@ -1,5 +1,11 @@
 //! Large and numerous requests against a broker process that runs under a memory cap.
 
+mod grpc_lists;
+mod kafka_lists;
+mod long_lists;
+mod stored_data;
+mod unread_responses;
+
 use crate::common::http::HttpClient;
 use crate::common::{ANY, ProduceStream, TEST_TIMEOUT, connect, create};
 use crate::kafka::client::{Connection, kafka_address, produce};
@@ -37,11 +43,15 @@ struct Capped {
 
 impl Capped {
     async fn start(flags: &[&str]) -> Self {
+        Self::with_cap(CAP_MIB, flags).await
+    }
+
+    async fn with_cap(cap_mib: usize, flags: &[&str]) -> Self {
         let directory = tempfile::tempdir().unwrap();
         let child = Command::new("sh")
             .args([
                 "-c",
-                &format!("ulimit -d {} && exec \"$@\"", CAP_MIB << 10),
+                &format!("ulimit -d {} && exec \"$@\"", cap_mib << 10),
                 "sh",
             ])
             .args([
