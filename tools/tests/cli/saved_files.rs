@@ -131,11 +131,14 @@ fn lines_lose_their_byte_order_mark_and_other_surprises_are_reported() {
     assert_eq!(stored("split"), "ann=tea(3)bob=(-1)");
 
     produce("blank", b"ann:tea\n\n\n").reports(0, "blank line");
+    produce("keyless", b"a=1\nb=2\n").says(0, &["no key separator", "line 1"]);
+    produce("default -k x", b"a=1\n").ok();
+    produce("quoted", b"a:1\n\"b:c\":2\n\"d\":3\n").says(0, &["CSV quotes", "line 2"]);
     produce("cr", b"ann:tea\rbob:milk\r").says(0, &[r"-D '\r'"]);
 
     produce("bom", &utf16("ann:tea\nbob:milk\n")).says(1, &["in.txt", "UTF-16", "--binary"]);
     assert_eq!(stored("bom").matches('=').count(), 2, "nothing was added");
-    produce("latin1", b"a:b\nK\xf6ln:c\n\xff\n").reports(0, "Latin-1 line");
+    produce("latin1", b"a:b\nK\xf6ln:c\n\xff:\n").reports(0, "Latin-1 line");
 
     produce("binary -Z --binary", "\u{feff}ann:\r\n".as_bytes()).ok();
     assert_eq!(stored("binary"), "\u{feff}ann=\r(1)");
@@ -174,6 +177,7 @@ fn json_lines_are_read_as_other_tools_write_them() {
     produce("t --json", b"[\n{\"value\": 1}\n]\n").reports(1, "JSON list");
 
     run_on(&broker, "schema register o", "order.avsc", AVRO).ok();
+    produce("s --schema o", b"[\n{\"id\": 7}\n]\n").says(1, &["one JSON object per line"]);
     assert!(
         produce(
             "s --schema o -o json",

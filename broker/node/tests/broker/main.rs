@@ -5,6 +5,7 @@ mod api;
 mod broker_removal;
 mod cluster;
 mod common;
+mod config_files;
 mod groups;
 mod health;
 mod join;
