@@ -22,7 +22,7 @@ pub const ENTRY_OVERHEAD_BYTES: u64 = 100;
 pub const INDEX_ENTRY_BYTES: u64 = 40;
 
 /// The memory of a Redis collection, or of a lease's set of keys, without its elements.
-pub const CONTAINER_BYTES: u64 = 280;
+pub const CONTAINER_BYTES: u64 = 200;
 
 /// The size limit of the records that one request writes, so that they fit one batch of 16 MiB with their headers.
 pub const CHANGE_BYTES_MAX: u64 = 10 << 20;

@@ -153,7 +153,7 @@ fn small_collections_count_their_containers_against_the_memory_limit() {
     leader.region.configure(&leader.configs);
     leader.call(|region, now, outputs| region.lead(now, Term(1), outputs));
 
-    // Such a sorted set occupies over 400 bytes, of which the quota counts 230.
+    // Such a sorted set occupies about 360 bytes, of which the quota counts 230.
     let stored = (0..2000)
         .take_while(|key| leader.run(&format!("ZADD {key} 1 a")) == "1")
         .count();
