@@ -67,6 +67,9 @@ pub const SHORT_POLL_KEY_BYTES: usize = 1024;
 /// The memory of an event in an answer, beyond the cost of its entries.
 pub const EVENT_OVERHEAD_BYTES: u64 = 160;
 
+/// The most memory for the events of all polls that one batch of changes wakes. Further events are only announced.
+pub const WOKEN_EVENTS_BYTES: u64 = 64 << 20;
+
 /// How long announced events are kept for their watches after the last use, even if the history has dropped them.
 pub const ANNOUNCED_EVENTS_TIME: Duration = Duration::from_secs(10);
 

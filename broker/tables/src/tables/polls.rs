@@ -1,7 +1,9 @@
 //! Keeps the watch polls that have no events yet until a matching key changes.
 
 use super::events::{ChangeBatch, EventQuery};
-use super::limits::{ANNOUNCED_EVENTS_TIME, POLL_KEY_BYTES_MAX, POLLS_MAX, SHORT_POLL_KEY_BYTES};
+use super::limits::{
+    ANNOUNCED_EVENTS_TIME, POLL_KEY_BYTES_MAX, POLLS_MAX, SHORT_POLL_KEY_BYTES, WOKEN_EVENTS_BYTES,
+};
 use super::range_index::RangeIndex;
 use super::store::TableStore;
 use super::{Outcome, TableError, TableOutputs};
@@ -174,7 +176,11 @@ impl Polls {
 
         let batch = ChangeBatch::new(store, self.seen + 1);
         let mut kept_until = None;
-        for (id, waiting) in woken {
+
+        // The senders' limits are not enough, because a poll stays here after its watch has gone.
+        let share = WOKEN_EVENTS_BYTES / woken.len() as u64;
+        for (id, mut waiting) in woken {
+            waiting.reserved_bytes = waiting.reserved_bytes.map(|bytes| bytes.min(share));
             let found = waiting.query(store, self.seen).in_batch(&batch);
             if found.needed_bytes > 0 {
                 kept_until = kept_until.max(Some(waiting.deadline + ANNOUNCED_EVENTS_TIME));

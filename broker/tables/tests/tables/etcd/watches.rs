@@ -280,3 +280,21 @@ fn a_large_change_is_only_announced_and_can_be_fetched_after_its_compaction() {
     world.pass(10);
     assert_eq!(found(world.ask(fetch)).compact_revision, from + 1);
 }
+
+#[test]
+fn the_polls_that_one_change_wakes_share_a_limit() {
+    for (polls, events) in [(10, 1), (100, 0)] {
+        let mut world = World::new();
+        for _ in 0..polls {
+            world.send(reserving(2 << 20, poll("a", "", 2)));
+        }
+
+        world.run([put("a", &"v".repeat(1 << 20))]);
+        let counts: Vec<_> = world
+            .answers
+            .into_values()
+            .map(|answer| found(answer).events.len())
+            .collect();
+        assert_eq!(counts, vec![events; polls]);
+    }
+}
