@@ -65,9 +65,9 @@ fn a_flipped_bit_costs_at_most_one_entry() {
                     at,
                     bit: rng.random_range(0..8),
                 };
-                disk.corrupt_live(&file, flip).unwrap();
+                assert!(disk.corrupt_live(&file, flip).unwrap());
                 let found = salvaged(&disk);
-                disk.corrupt_live(&file, flip).unwrap();
+                assert!(disk.corrupt_live(&file, flip).unwrap());
 
                 let lost = entries
                     .iter()
@@ -110,13 +110,14 @@ fn a_record_that_looks_like_an_entry_is_not_salvaged() {
     log.append(header, [batch, Bytes::new()]);
     log.write().unwrap();
     let rest = fill(&mut log, 1, 2, 100);
+    sync(&mut log);
 
     let file = &segment_files(&disk)[0];
     for at in 64..64 + header.entry_bytes() {
         let flip = LiveCorruption::Flip { at, bit: 3 };
-        disk.corrupt_live(file, flip).unwrap();
+        assert!(disk.corrupt_live(file, flip).unwrap());
         assert_eq!(salvaged(&disk), rest, "{flip:?}");
-        disk.corrupt_live(file, flip).unwrap();
+        assert!(disk.corrupt_live(file, flip).unwrap());
     }
 }
 
