@@ -68,7 +68,7 @@ pub fn rolling_backups(page: &Procedure) {
 }
 
 pub fn corrupt_backups(page: &Procedure) {
-    let (mut brokers, mut workload) = Deployment::of_four();
+    let (mut brokers, mut workload) = Deployment::of_four_with("--cleanup-interval-ms 1000");
     for partition in ["t/0", "t/1", "etcd/0", "redis/0"] {
         brokers.place(partition, "1,2,3");
     }

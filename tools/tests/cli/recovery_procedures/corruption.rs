@@ -52,7 +52,7 @@ pub fn corrupt_replicas(page: &Procedure) {
 }
 
 pub fn corrupt_state_files(page: &Procedure) {
-    let (mut brokers, mut workload) = Deployment::of_four();
+    let (mut brokers, mut workload) = Deployment::of_four_with("--shards 2");
     let recover = page.command("partition recover --all");
 
     // A broker exits while the others are down, and rebuilds its files once they are back.

@@ -11,11 +11,12 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output};
 
-/// Brokers with two shards each. Commands and brokers run in one temporary directory, and broker N's data is in `node-N`.
+/// Brokers and commands that run in one temporary directory. Broker N's data is in `node-N`.
 pub struct Deployment {
     pub cluster: Cluster,
     /// Each broker's command line for its next start.
     pub flags: BTreeMap<u32, String>,
+    common_flags: &'static str,
 }
 
 pub const ALL: [u32; 4] = [1, 2, 3, 4];
@@ -23,7 +24,13 @@ pub const ALL: [u32; 4] = [1, 2, 3, 4];
 impl Deployment {
     /// Starts the metadata voters 1 to 3 and a fourth broker, and runs the workload's first round.
     pub fn of_four() -> (Self, Workload) {
-        let mut brokers = Self::unstarted(Cluster::unstarted(RAFTLINE, "recovery", 4));
+        Self::of_four_with("")
+    }
+
+    /// Works like [`Deployment::of_four`], and gives every broker these flags.
+    pub fn of_four_with(common_flags: &'static str) -> (Self, Workload) {
+        let mut brokers =
+            Self::unstarted(Cluster::unstarted(RAFTLINE, "recovery", 4), common_flags);
         let peers = [1, 2, 3].map(|node| format!("--peer {node}={}", brokers.address(node)));
 
         for node in 1..=3 {
@@ -36,7 +43,8 @@ impl Deployment {
     }
 
     pub fn of_one() -> (Self, Workload) {
-        let mut brokers = Self::unstarted(Cluster::unstarted(RAFTLINE, "recovery", 1));
+        let mut brokers =
+            Self::unstarted(Cluster::unstarted(RAFTLINE, "recovery", 1), "--shards 2");
         brokers.start_new(1, "");
         brokers.with_workload()
     }
@@ -45,7 +53,8 @@ impl Deployment {
     pub fn start_new(&mut self, node: u32, more: &str) {
         let address = self.address(node);
         let flags = format!(
-            "--node-id {node} --cluster recovery --shards 2 --data-dir node-{node} --grpc {address} {more}"
+            "--node-id {node} --cluster recovery --data-dir node-{node} --grpc {address} {} {more}",
+            self.common_flags
         );
 
         self.flags.insert(node, flags);
@@ -62,7 +71,6 @@ impl Deployment {
             let mut command = self.cluster.broker_command();
             command
                 .args(self.flags[node].split_whitespace())
-                .env("RAFTLINE_CLEANUP_INTERVAL_MS", "1000")
                 .current_dir(self.cluster.root());
 
             self.cluster.launch(NodeId(*node), &mut command);
@@ -270,10 +278,11 @@ impl Deployment {
         flip(&file, at);
     }
 
-    fn unstarted(cluster: Cluster) -> Self {
+    fn unstarted(cluster: Cluster, common_flags: &'static str) -> Self {
         Self {
             cluster,
             flags: BTreeMap::new(),
+            common_flags,
         }
     }
 
