@@ -33,7 +33,13 @@ pub async fn broker() -> Capped {
         &["--acls", "enforce", "--super-users", "User:ANONYMOUS"],
     )
     .await;
-    create(&mut connect(&broker.grpc).await, "t", PARTITIONS, &[]).await;
+    create(
+        &mut connect(&broker.grpc).await,
+        "t",
+        PARTITIONS,
+        &[("retention.ms", "-1")],
+    )
+    .await;
 
     let mut kafka = broker.kafka().await;
     let large = "v".repeat(LARGE_BYTES);
@@ -45,7 +51,6 @@ pub async fn broker() -> Capped {
         0
     );
     transactions::init(&mut kafka, "x").await;
-    store_groups(&broker, &mut kafka).await;
     store_acls(&mut kafka).await;
     store_tables(&broker, &large).await;
 
@@ -58,6 +63,9 @@ pub async fn broker() -> Capped {
         )
         .await;
     assert_eq!(registered.status, 200);
+
+    // The groups come last, because the sessions of their members expire.
+    store_groups(&broker, &mut kafka).await;
     broker
 }
 

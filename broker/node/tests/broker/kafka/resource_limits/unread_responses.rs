@@ -86,7 +86,7 @@ async fn clients_that_do_not_read_are_bounded_and_others_are_served() {
             10,
             200,
         ),
-        ("/etcdserverpb.KV/Range", range.encode_to_vec(), 1, 30),
+        ("/etcdserverpb.KV/Range", range.encode_to_vec(), 1, 10),
     ] {
         let mut unread = JoinSet::new();
         for _ in 0..connections {
