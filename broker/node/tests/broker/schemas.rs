@@ -4,7 +4,7 @@ use crate::common::cluster::Cluster;
 use crate::common::http::HttpClient;
 use crate::common::{ANY, RunningBroker, configured, create, start_single_broker};
 use raftline_broker::gate::{Denied, Gate, RequestContext};
-use raftline_proto::api::MetadataRequest;
+use raftline_proto::api::{Acl, AlterAclsRequest, MetadataRequest};
 use raftline_wait::eventually_async;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -1246,5 +1246,59 @@ async fn resolved_format_inlines_avro_references() {
             200
         );
     }
+
+    // Allows all operations on the subject `outer` only.
+    let acl = Acl {
+        resource_type: 2,
+        resource_name: "outer".into(),
+        pattern_type: 3,
+        principal: "User:ANONYMOUS".into(),
+        host: "*".into(),
+        operation: 2,
+        permission: 3,
+    };
+    let request = AlterAclsRequest {
+        create: vec![acl],
+        delete: Vec::new(),
+    };
+    let created = broker.client.clone().alter_acls(request).await.unwrap();
+    assert_eq!(created.into_inner().error, None);
+    broker.stop().await.unwrap();
+
+    let broker = start_single_broker(directory.path(), &["--acls", "enforce"]).await;
+    let http = broker.http.clone().unwrap();
+    assert_eq!(http.get("/subjects/outer/versions/1").await.status, 200);
+    assert_eq!(
+        http.get("/subjects/outer/versions/1?format=resolved")
+            .await
+            .status,
+        403
+    );
+    broker.stop().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn json_schema_with_a_costly_pattern_is_too_complex_to_compare() {
+    let directory = tempfile::tempdir().unwrap();
+    let broker = start_single_broker(directory.path(), &[]).await;
+    let http = broker.http.clone().unwrap();
+    let request = |schema: Value| json!({ "schemaType": "JSON", "schema": schema.to_string() });
+
+    let old = json!({ "type": "object", "properties": { "a": { "type": "string" } }, "additionalProperties": false });
+    assert_eq!(
+        http.send("/subjects/s/versions", &request(old))
+            .await
+            .status,
+        200
+    );
+
+    let pattern = format!("(?i){}", r"[\s\S]".repeat(1000));
+    let new = json!({ "type": "object", "patternProperties": { pattern: { "type": "string" } }, "additionalProperties": false });
+    assert_eq!(
+        http.send("/subjects/s/versions", &request(new))
+            .await
+            .code(),
+        (422, 42201)
+    );
     broker.stop().await.unwrap();
 }
