@@ -27,12 +27,18 @@ fn unpack(release: &str, into: &Path) {
         .expect("it is intact");
 }
 
+/// Starts a broker on a release's fixture, at that release's feature level.
+pub fn start_on(release: &str, more: &[&str]) -> Broker {
+    let mut broker = Broker::unstarted();
+    unpack(release, broker.data());
+    broker.start_again(&[&FLAGS[..], &["--shards", "2"], more].concat());
+    broker
+}
+
 /// Starts a broker on a release's fixture, and runs `check`. Then raises the feature level, restarts the broker, and
 /// runs `check` again.
 fn opens_whole(release: &str, check: impl Fn(&Broker)) -> Broker {
-    let mut broker = Broker::unstarted();
-    unpack(release, broker.data());
-    broker.start_again(&[&FLAGS[..], &["--shards", "2"]].concat());
+    let mut broker = start_on(release, &[]);
     check(&broker);
     broker.ok(&["cluster", "upgrade", "finalize"], b"");
     broker.ok(&["cluster", "snapshot"], b"");

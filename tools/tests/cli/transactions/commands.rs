@@ -1,10 +1,11 @@
 //! Tests the commands and console views that show or end transactions.
 
-use crate::common::three::ThreeBrokers;
 use crate::common::{Broker, eventually_contains};
+use crate::released_data::start_on;
 use crate::transactions::{committed, in_time, producer, start, write};
 use crate::wording::{assert_wording, masked, without_numbers};
 use raftline_client::*;
+use raftline_wait::eventually;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::io::{Read, Write};
@@ -243,10 +244,15 @@ async fn operator_lists_describes_and_aborts_a_transaction() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn transaction_that_an_unsafe_recovery_lost_is_found_and_aborted() {
-    let mut three = ThreeBrokers::start(1);
+async fn transaction_that_a_recovery_at_feature_level_15_lost_is_found_and_aborted() {
+    let broker = start_on("35f1a8a0", &["--default-replication", "1"]);
+    let text = |line: &str| broker.text(&words(line), b"");
+    let hanging = || broker.json(&words("transaction find-hanging"), b"");
+    text("topic create t --partitions 1");
+    let mut second = Broker::join(&broker, 2);
+
     in_time(async {
-        let client = Client::connect(&three.addresses, ClientConfig::default())
+        let client = Client::connect([broker.address.clone()], ClientConfig::default())
             .await
             .unwrap();
         let mut producer = producer(&client, "x").await;
@@ -258,31 +264,28 @@ async fn transaction_that_an_unsafe_recovery_lost_is_found_and_aborted() {
             .await
             .unwrap();
 
-        three.write("t", "behind\n");
-        assert_eq!(
-            three.run(&words("transaction find-hanging")),
-            (Some(0), json!([]))
-        );
+        broker.ok(&words("produce t"), b"behind\n");
+        assert_eq!(hanging(), json!([]));
 
-        let (_, state) = three.run(&words("topic describe __transaction_state"));
-        let used = state["partitions"]
-            .as_array()
-            .unwrap()
-            .iter()
-            .position(|it| it["high_watermark"] != 0);
-        let used = format!("__transaction_state/{}", used.unwrap());
-        assert_eq!(
-            three
-                .run(&["partition", "move", &used, "--replicas", "3"])
-                .0,
-            Some(0)
-        );
-
-        three.kill(3);
-        three.recover_one(&["partition", "recover", &used, "--empty"]);
+        // This partition stores the id `x`.
+        text("partition move __transaction_state/8 --replicas 2");
+        second.kill();
+        let recovery = eventually("the recovery", || {
+            let output = broker.run(
+                &words("partition recover __transaction_state/8 --empty"),
+                b"accept data loss\n",
+            );
+            output
+                .status
+                .success()
+                .then(|| format!("{output:?}"))
+                .ok_or(output)
+        });
+        assert!(recovery.contains("cluster upgrade finalize"), "{recovery}");
 
         let found = eventually_contains("raftline transaction abort", || {
-            three.text(&words("transaction find-hanging"))
+            let output = broker.run(&words("transaction find-hanging"), b"");
+            String::from_utf8(output.stdout).unwrap()
         });
         let commands: Vec<_> = found
             .lines()
@@ -297,14 +300,11 @@ async fn transaction_that_an_unsafe_recovery_lost_is_found_and_aborted() {
         assert_wording("find-hanging advises", introduction.lines().last().unwrap());
 
         for command in commands {
-            let aborted = without_numbers(three.text(&words(command)).lines().next().unwrap());
+            let aborted = without_numbers(text(command).lines().next().unwrap());
             assert_wording("abort in one partition", &masked(&aborted, r"\w+/N"));
         }
 
-        assert_eq!(
-            three.run(&words("transaction find-hanging")),
-            (Some(0), json!([]))
-        );
+        assert_eq!(hanging(), json!([]));
         assert_eq!(committed(&client, ("t", 0)).await, ["behind"]);
 
         let stable = client.admin().with_isolation(Isolation::ReadCommitted);
