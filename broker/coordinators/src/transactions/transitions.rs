@@ -63,7 +63,7 @@ pub(super) fn decide(
         None => Err(TransactionError::WrongProducerId),
     };
 
-    match *operation {
+    let decided = match *operation {
         Operation::Init {
             timeout_ms,
             resumes,
@@ -90,6 +90,14 @@ pub(super) fn decide(
         Operation::Describe => answer(TransactionResponse::Described(
             current.ok_or(TransactionError::UnknownId)?.clone(),
         )),
+    };
+
+    match decided {
+        // A setback has given the id a new producer id, so the sender is an earlier instance.
+        Err(TransactionError::WrongProducerId) if inputs.history.own_setback().is_some() => {
+            Err(TransactionError::Fenced)
+        }
+        decided => decided,
     }
 }
 

@@ -54,6 +54,7 @@ fn any_prefix_of_the_log_leads_to_a_new_producer_id() {
 
             let new = world.begin();
             assert_ne!(new.id, issued[0].id);
+            assert_eq!(world.ask(end(issued[0], COMMIT)), Err(Fenced));
 
             world.fail_over();
             assert_eq!(world.owner(end(new, COMMIT)).unwrap().id, new.id);

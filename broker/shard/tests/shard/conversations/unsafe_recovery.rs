@@ -140,6 +140,7 @@ fn metadata_recovery_is_allowed_only_without_a_majority() {
 
     let command = recover(&mut world, group, 2);
     world.command(command).expect("accepted");
+    world.run_for(Duration::from_secs(1));
     world.produce(group, "b").expect("written");
     assert_eq!(world.read_all(group), ["a", "b"]);
 
