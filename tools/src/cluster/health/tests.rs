@@ -203,6 +203,10 @@ fn every_kind_of_problem_is_reported() {
         |_, status| (status.condition, status.replicas[1]) = (Some(stuck), untold("stuck")),
         "shard 2 is stalled",
     );
+    check(
+        |_, status| status.replicas[1].stalled_ms = Some(7000),
+        "for 7 s",
+    );
 
     let alarm = AlarmStatus::default()
         .group(2)

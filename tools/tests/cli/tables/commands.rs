@@ -246,3 +246,30 @@ fn health_warns_while_a_table_is_nearly_full() {
     broker.ok(&words("table delete kv a"), b"");
     assert!(!warnings().to_string().contains("kv"));
 }
+
+#[test]
+fn health_and_explain_report_a_table_that_cannot_load() {
+    let mut broker = Broker::start();
+    broker.ok(&words("table create kv"), b"");
+    for key in ["a", "b", "c"] {
+        broker.ok(&["table", "put", "kv", key], &vec![b'x'; 1 << 20]);
+    }
+
+    broker.kill();
+    broker.start_no_wait(&["--table-memory", "1MiB"]);
+    raftline_wait::eventually("the table to be reported", || {
+        let output = broker.run(&words("explain partition kv/0 -o json"), b"");
+        let explained: serde_json::Value =
+            serde_json::from_slice(&output.stdout).unwrap_or_default();
+        (explained["cause"] == "not-served")
+            .then_some(())
+            .ok_or(output)
+    });
+
+    let problem = broker.until_problem("state_not_loaded");
+    assert_eq!(problem["topic"], "kv");
+    assert!(
+        problem["message"].to_string().contains("--table-memory"),
+        "{problem}"
+    );
+}
