@@ -155,6 +155,18 @@ impl TopicHistory<'_> {
         end.map_or(LogFate::Intact, |end| LogFate::SetBack { end })
     }
 
+    /// Returns the end of the kept log, if `leader_epoch` precedes the partition's last unsafe recovery. No record of
+    /// that epoch lies beyond this offset.
+    #[must_use]
+    pub fn end_of_epoch(self, partition: i32, leader_epoch: i32) -> Option<Offset> {
+        let partition = self.partition(partition).filter(|it| !it.is_recovering())?;
+        let earlier_epochs = 0..partition.recovery()?.term.leader_epoch();
+        let setback = partition.setbacks().last()?;
+        earlier_epochs
+            .contains(&leader_epoch)
+            .then_some(setback.end)
+    }
+
     fn partition(&self, index: i32) -> Option<&PartitionRecord> {
         self.topic?.partitions.get(usize::try_from(index).ok()?)
     }

@@ -71,8 +71,14 @@ impl LeaderContext<'_> {
 
             if error.is_none() {
                 room = room.saturating_sub(usize::from(!known));
+
+                // A consumer that is not a member may still commit a position in the lost part of a recovered log.
+                let end = self
+                    .history
+                    .named(&key.0)
+                    .end_of_epoch(key.1, asked.leader_epoch);
                 let value = OffsetValue {
-                    offset: asked.offset,
+                    offset: end.map_or(asked.offset, |end| asked.offset.min(end.0.cast_signed())),
                     leader_epoch: asked.leader_epoch,
                     metadata: asked.metadata,
                     commit_timestamp: self.turn.now.wall,

@@ -16,7 +16,7 @@ use raftline_machines::machine::{
     TopicSummary,
 };
 use raftline_proto::batch::Record;
-use raftline_proto::ids::{Term, TopicId};
+use raftline_proto::ids::{Offset, Term, TopicId};
 use raftline_proto::shares::reply::Response;
 use raftline_proto::shares::request::Operation;
 use raftline_proto::shares::{Code, Empty, Failure, Request};
@@ -34,6 +34,8 @@ pub struct ShareCoordinator {
     /// The cluster's topics. Empty until they are first reported.
     topics: BTreeMap<String, TopicSummary>,
     history: LogHistory,
+    /// The offset of the last committed record, unless this replica wrote that record.
+    last_loaded: Option<Offset>,
     /// The deleted topics whose progress may still be stored.
     deleted: BTreeSet<TopicId>,
     /// `Some` exactly while this replica leads.
@@ -46,6 +48,8 @@ pub struct ShareCoordinator {
 #[derive(Debug, Default)]
 struct ShareLeader {
     sessions: Sessions,
+    /// Whether this leader has looked for progress that a setback of the coordinator's log has lost.
+    has_checked_heads: bool,
     /// For each uncommitted record, oldest first, the record that reverts it.
     undo: VecDeque<ShareRecord>,
     /// The number of records that have committed in this leadership.
@@ -228,13 +232,38 @@ impl ShareCoordinator {
         }
     }
 
-    /// Corrects the progress of all groups, if this replica leads.
-    fn follow_history(&mut self, now: Now, outputs: &mut Outputs<Self>) {
+    /// Does nothing unless this replica leads.
+    fn for_each_group(
+        &mut self,
+        now: Now,
+        outputs: &mut Outputs<Self>,
+        act: impl Fn(&mut Context<'_>),
+    ) {
         let groups: Vec<String> = self.store.groups.keys().cloned().collect();
         for group in &groups {
             if let Some(mut context) = self.context(now, group, outputs) {
-                context.follow_history();
+                act(&mut context);
             }
+        }
+    }
+
+    /// Replaces the progress that a setback of this log has lost, if nothing has been written since that setback.
+    fn replace_lost_heads(&mut self, now: Now, outputs: &mut Outputs<Self>) {
+        let Some(leader) = self
+            .leader
+            .as_mut()
+            .filter(|leader| !leader.has_checked_heads)
+        else {
+            return;
+        };
+        leader.has_checked_heads = true;
+
+        if let Some(setback) = self.history.own_setback()
+            && self.last_loaded.is_some_and(|offset| offset < setback.end)
+        {
+            self.for_each_group(now, outputs, |context| {
+                context.replace_lost_heads(setback.stamp)
+            });
         }
     }
 
@@ -248,6 +277,7 @@ impl ShareCoordinator {
 
 impl State for ShareCoordinator {
     fn load(&mut self, record: &Record<'_>) -> Result<(), LoadError> {
+        self.last_loaded = Some(record.offset);
         self.store.apply(ShareRecord::decode(
             record.key.unwrap_or_default(),
             record.value,
@@ -271,7 +301,7 @@ impl State for ShareCoordinator {
     fn salvage(&mut self) {}
 
     fn clear(&mut self) {
-        (self.store, self.integrity) = Default::default();
+        (self.store, self.integrity, self.last_loaded) = Default::default();
     }
 }
 
@@ -283,16 +313,17 @@ impl Machine for ShareCoordinator {
 
     fn lead(&mut self, now: Now, _: Term, outputs: &mut Outputs<Self>) {
         self.start_sessions(now);
+        self.replace_lost_heads(now, outputs);
         self.purge(now, outputs);
-        self.follow_history(now, outputs);
+        self.for_each_group(now, outputs, |context| context.follow_history());
     }
 
-    /// Rewinds the progress in partitions that were set back; see `setbacks`. A setback of this log needs no action:
-    /// it fences the running queues, and their successors deliver records again.
+    /// Rewinds the progress in partitions that were set back; see `setbacks`. A setback of this log
+    /// fences the running queues, and their successors deliver records again.
     fn history_changed(&mut self, now: Now, history: &LogHistory, outputs: &mut Outputs<Self>) {
         let before = core::mem::replace(&mut self.history, history.clone());
         if self.leader.is_some() && history.has_losses_since(&before) {
-            self.follow_history(now, outputs);
+            self.for_each_group(now, outputs, |context| context.follow_history());
         }
     }
 
@@ -322,6 +353,9 @@ impl Machine for ShareCoordinator {
                 answer: Self::loading_answer(),
             });
         }
+
+        // The log may have rejected the first attempt.
+        self.replace_lost_heads(now, outputs);
 
         let answer = self.context(now, &group, outputs).map(|mut context| match operation {
             Some(operation) => context.perform(operation, may_create),
@@ -362,6 +396,7 @@ impl Machine for ShareCoordinator {
             return;
         };
 
+        self.last_loaded = None;
         undo.pop_front();
         *committed += 1;
         while let Some((_, request, answer)) =

@@ -1,11 +1,13 @@
 //! Metadata in which tests create, delete and set back topics of one partition each.
 
 use raftline_machines::history::LogHistory;
-use raftline_proto::ids::{GroupId, NodeId, Offset, PartitionIndex, TopicId};
-use raftline_proto::metadata::{HistoryStamp, MetadataRecord, PartitionRecord, Setback};
+use raftline_proto::ids::{GroupId, NodeId, Offset, PartitionIndex, Term, TopicId};
+use raftline_proto::metadata::{
+    HistoryStamp, MetadataRecord, PartitionRecord, Setback, UnsafeRecovery,
+};
 use raftline_shard::controller::apply::apply;
 use raftline_shard::image::MetadataImage;
-use raftline_shard::limits::SETBACKS_LEVEL;
+use raftline_shard::limits::{RECOVERY_TERMS, SETBACKS_LEVEL};
 
 /// The id of the topic that stores the coordinator.
 pub const OWN: u128 = 100;
@@ -52,10 +54,13 @@ impl Metadata {
             end: Offset(end),
         };
 
-        partition
-            .changes
-            .get_or_insert_default()
-            .add_setback(setback);
+        let changes = partition.changes.get_or_insert_default();
+        changes.add_setback(setback);
+        changes.recovery = Some(UnsafeRecovery {
+            epoch: 1,
+            term: Term(RECOVERY_TERMS),
+            survivor: None,
+        });
         self.apply(&MetadataRecord::PartitionPlaced {
             id,
             index: PartitionIndex(0),

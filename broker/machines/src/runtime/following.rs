@@ -273,7 +273,7 @@ impl<M: Machine> Runtime<M> {
         match self.history.own_setback() {
             Some(setback) => self.feed.position <= setback.end,
             // Below feature level 16, only the term reveals a recovery.
-            None => self.feed.term.0 >= RECOVERY_TERMS,
+            None => self.history.stamp().is_none() && self.feed.term.0 >= RECOVERY_TERMS,
         }
     }
 

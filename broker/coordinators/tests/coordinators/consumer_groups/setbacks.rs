@@ -34,8 +34,13 @@ impl World {
     }
 
     fn store(&mut self, offset: i64) {
-        self.call(GroupRequest::OffsetCommit(commit("", -1, 0, offset)))
-            .unwrap();
+        self.store_in_epoch(offset, -1);
+    }
+
+    fn store_in_epoch(&mut self, offset: i64, leader_epoch: i32) {
+        let mut request = commit("", -1, 0, offset);
+        request.offsets[0].leader_epoch = leader_epoch;
+        self.call(GroupRequest::OffsetCommit(request)).unwrap();
     }
 }
 
@@ -155,4 +160,17 @@ fn offsets_get_their_stamps_when_the_upgrade_is_finalized() {
     metadata.create("t", 2);
     world.fail_over_to(&metadata);
     assert!(offsets(&mut world).is_empty());
+}
+
+#[test]
+fn a_late_commit_of_a_lost_position_is_lowered() {
+    let (mut world, mut metadata) = World::at_offset(5);
+    metadata.set_back(1, 10);
+    world.follow(&metadata);
+
+    world.store_in_epoch(20, 3);
+    assert_eq!(offsets(&mut world), ["t-0=10"]);
+
+    world.store_in_epoch(20, i32::MAX);
+    assert_eq!(offsets(&mut world), ["t-0=20"]);
 }

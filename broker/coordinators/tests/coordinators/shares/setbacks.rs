@@ -1,7 +1,7 @@
 //! Tests a share group whose partition is set back or deleted.
 
 use super::*;
-use crate::metadata::Metadata;
+use crate::metadata::{Metadata, OWN};
 
 impl World {
     fn follow(&mut self, metadata: &Metadata) {
@@ -81,5 +81,36 @@ fn a_new_leader_drops_the_progress_in_a_topic_that_it_did_not_see_go() {
     assert_eq!(
         world.coordinator.machine.head("workers", TopicId(7), 0),
         None
+    );
+}
+
+#[test]
+fn a_group_whose_progress_was_lost_does_not_start_at_the_latest_offset() {
+    let mut before = Coordinator::start(BTreeMap::new(), 1000);
+    before.heartbeat(0).unwrap();
+    let mut metadata = Metadata::with_topic("jobs", 7);
+    metadata.set_back(OWN, 10);
+
+    let mut coordinator = Coordinator::start(before.log, 1000);
+    coordinator.with(|machine, now, outputs| {
+        machine.resign(Abort::Rejected, outputs);
+        machine.history_changed(now, &metadata.history(), outputs);
+        machine.lead(now, Term(2), outputs);
+    });
+
+    let open = Open {
+        partition: Some(PARTITION),
+        owner: 1,
+        start: Some(50),
+        setback_stamp: None,
+    };
+    coordinator.ask(Operation::Open(open)).unwrap();
+    assert_eq!(
+        coordinator
+            .machine
+            .head("workers", TopicId(7), 0)
+            .unwrap()
+            .end,
+        0
     );
 }
