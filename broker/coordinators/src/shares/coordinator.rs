@@ -261,9 +261,7 @@ impl ShareCoordinator {
         if let Some(setback) = self.history.own_setback()
             && self.last_loaded.is_some_and(|offset| offset < setback.end)
         {
-            self.for_each_group(now, outputs, |context| {
-                context.replace_lost_heads(setback.stamp)
-            });
+            self.for_each_group(now, outputs, |context| context.replace_lost_heads());
         }
     }
 

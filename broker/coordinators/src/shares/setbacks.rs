@@ -39,9 +39,9 @@ impl Context<'_> {
         }
     }
 
-    /// Starts the group in each of its partitions that has no progress after the coordinator's `setback`. The group's
-    /// reset policy could skip records that were written since.
-    pub(super) fn replace_lost_heads(&mut self, setback: HistoryStamp) {
+    /// Starts the group at the beginning of each of its partitions that has no progress. Its reset policy could skip
+    /// the records that were written since the coordinator's setback.
+    pub(super) fn replace_lost_heads(&mut self) {
         let mut partitions = Vec::new();
         for entry in self.store.items(self.group, Item::Topic(TopicId(0))) {
             let (&Item::Topic(topic), Value::Topic(assigned)) = entry else {
@@ -52,14 +52,7 @@ impl Context<'_> {
         partitions.retain(|(topic, index)| self.store.head(self.group, *topic, *index).is_none());
 
         for (topic, index) in partitions {
-            // Only a restore records where every log ended at that time.
-            let restored = self.history.era_start().filter(|start| *start == setback);
-            let before = restored.map(|start| HistoryStamp(start.0 - 1));
-            let start = match self.history.topic(topic).fate(index, before) {
-                LogFate::SetBack { end } if restored.is_some() => end.0,
-                LogFate::SetBack { .. } | LogFate::Intact | LogFate::Gone => 0,
-            };
-            self.start_at(topic, index, start);
+            self.start_at(topic, index, 0);
         }
     }
 
