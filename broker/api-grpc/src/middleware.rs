@@ -270,10 +270,13 @@ where
     if lists.is_counted() {
         let reserved = broker
             .admission
-            .reserve_lists(&broker.budgets, &context.principal, lists)
+            .reserve_lists(&broker.budgets, context, lists)
             .await;
         list_memory = Some(reserved.map_err(|error| Status::out_of_range(error.to_string()))?);
     }
+
+    // A native fetch has no lists. Its unknown fields are counted, but take no memory while it waits.
+    list_memory.take_if(|_| context.work == Work::Fetch);
 
     let request = request.map(|_| Full::new(framed));
     if !is_repeatable(context) {

@@ -377,7 +377,7 @@ impl ConnectionReader {
                 let reserving =
                     broker
                         .admission
-                        .reserve_lists(&broker.budgets, &call.context.principal, lists);
+                        .reserve_lists(&broker.budgets, &call.context, lists);
                 let reserved = Box::pin(reserving).await.map_err(CloseReason::refused)?;
                 (
                     Body::decode(&request).map_err(CloseReason::refused)?,

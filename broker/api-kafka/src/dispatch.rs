@@ -11,6 +11,7 @@ use super::{
     share_fetch, share_groups, topic_pages, topics, transaction_admin, transactions,
     unregister_broker, users,
 };
+use crate::limits::CROWDED_FETCH_WAIT_MS;
 use raftline_kafka::api::{Api, ServedApis};
 use raftline_kafka::api_versions::{ApiVersionsRequest, Features};
 use raftline_kafka::messages::Body;
@@ -161,6 +162,10 @@ pub(crate) async fn respond(
     } = properties(request.header.api);
     let account = &call.meter.account;
 
+    if list_memory.is_some() && !listener.broker.budgets.lets_fetch_wait() {
+        shorten_fetch_wait(&mut body);
+    }
+
     // Ordinary producers and consumers do not wait, and a parked fetch holds no response memory.
     let reserves_in_advance = match work {
         Work::Describe | Work::Alter => lists.is_counted(),
@@ -187,6 +192,14 @@ pub(crate) async fn respond(
         drop((call.meter.take(), list_memory.take()));
         memory = account.reserve(needed.max(lists.bytes())).await?;
         body = Body::decode(request).map_err(CloseReason::refused)?;
+    }
+}
+
+fn shorten_fetch_wait(body: &mut Body) {
+    if let Body::Fetch(fetch) = body {
+        fetch.wait_ms_max = fetch.wait_ms_max.min(CROWDED_FETCH_WAIT_MS);
+    } else if let Body::ShareFetch(fetch) = body {
+        fetch.wait_ms_max = fetch.wait_ms_max.min(CROWDED_FETCH_WAIT_MS);
     }
 }
 

@@ -43,6 +43,9 @@ pub const RESPONSE_BYTES_MAX: usize = 64 << 20;
 /// The memory that is reserved for each encoded byte while a response is built, for its structures and its encoding.
 pub(crate) const RESPONSE_BUILD_FACTOR: usize = 3;
 
+/// The longest wait of a fetch with long lists while memory for such lists is short. It is Kafka's default wait.
+pub(crate) const CROWDED_FETCH_WAIT_MS: i32 = 500;
+
 /// The maximum fetch sessions over all connections, like Kafka's `max.incremental.fetch.session.cache.slots`.
 pub const KAFKA_SESSIONS_MAX: usize = 1000;
 

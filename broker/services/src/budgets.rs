@@ -37,6 +37,8 @@ pub struct Budgets {
     pub(crate) lists: FairBudget,
     /// Like `lists`, for unusually long ones.
     pub(crate) long_lists: FairBudget,
+    /// Like `lists`, for fetches, which hold theirs while they wait for records.
+    pub(crate) fetch_lists: FairBudget,
     /// The memory budget for responses that are being built, or that their clients have not read yet.
     pub responses: Arc<ResponseBudget>,
     /// The number of open subscription streams.
@@ -78,6 +80,7 @@ impl Default for Budgets {
                 limits::ORDINARY_LISTS_BYTES,
                 limits::ORDINARY_LISTS_BYTES / 2,
             ),
+            fetch_lists: FairBudget::new(limits::FETCH_LISTS_BYTES, limits::LISTS_BYTES_MAX),
             long_lists: FairBudget::new(limits::LONG_LISTS_BYTES, limits::LISTS_BYTES_MAX),
             responses: ResponseBudget::new(limits::RESPONSES_BYTES, limits::RESPONSES_SHARE_BYTES),
             subscriptions: AtomicU64::new(0),

@@ -240,6 +240,9 @@ pub(crate) const ORDINARY_LISTS_BYTES: usize = 128 << 20;
 /// The memory for the lists of unusually long requests.
 pub(crate) const LONG_LISTS_BYTES: usize = 224 << 20;
 
+/// The memory for the lists of fetches.
+pub(crate) const FETCH_LISTS_BYTES: usize = 256 << 20;
+
 /// The most memory for the lists of one request, which is also one principal's share of [`LONG_LISTS_BYTES`].
 pub(crate) const LISTS_BYTES_MAX: usize = 192 << 20;
 

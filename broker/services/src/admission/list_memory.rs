@@ -10,7 +10,7 @@ use crate::limits::{
     LIST_ELEMENT_BYTES, LIST_NAME_COPIES, LISTS_BYTES_MAX, ORDINARY_LISTS_BYTES_MAX,
     UNCOUNTED_LISTS_BYTES_MAX,
 };
-use std::sync::Arc;
+use crate::request::{RequestContext, Work};
 
 /// The size of all lists of one request, including nested ones.
 #[derive(Clone, Copy, Debug, Default)]
@@ -56,6 +56,14 @@ impl ListSize {
     }
 }
 
+impl Budgets {
+    /// Returns whether a fetch that holds memory for its lists may wait long for records. Such fetches always leave
+    /// space for the largest request.
+    pub fn lets_fetch_wait(&self) -> bool {
+        self.fetch_lists.used() + LISTS_BYTES_MAX <= self.fetch_lists.capacity()
+    }
+}
+
 impl Admission {
     /// Waits for the memory to decode and handle a request's lists. Drop the result before waiting for the client.
     ///
@@ -64,7 +72,7 @@ impl Admission {
     pub async fn reserve_lists(
         &self,
         budgets: &Budgets,
-        principal: &Arc<str>,
+        request: &RequestContext,
         size: ListSize,
     ) -> Result<ReceiveMemory, ListsTooLong> {
         if size.is_too_long() {
@@ -72,9 +80,12 @@ impl Admission {
         }
 
         let budget = match size.is_long() {
+            _ if request.work == Work::Fetch => &budgets.fetch_lists,
             true => &budgets.long_lists,
             false => &budgets.lists,
         };
-        Ok(self.reserve_memory(budget, principal, size.bytes()).await)
+        Ok(self
+            .reserve_memory(budget, &request.principal, size.bytes())
+            .await)
     }
 }

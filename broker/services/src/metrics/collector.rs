@@ -305,6 +305,7 @@ impl Metrics {
         }
 
         for (name, budget) in [
+            ("fetch_lists", &budgets.fetch_lists),
             ("lists", &budgets.lists),
             ("long_lists", &budgets.long_lists),
             ("kafka_frames", &budgets.kafka_frames),

@@ -266,7 +266,7 @@ pub(crate) const METRICS: [MetricKey; 110] = [
         "Memory in use, by purpose (the label `budget`): `produce` for batches awaiting replication, `reads` for data \
          to consumers, `peers` for data to other brokers, `inboxes` for internal queues, and `redis_replies` for \
          replies that Redis clients have not read. `kafka_frames`, `grpc_messages`, `grpc_read_ahead`, `http_bodies` \
-         and `redis_commands` hold incoming requests, and `lists` and `long_lists` their decoded lists. `responses` holds \
+         and `redis_commands` hold incoming requests, and `lists`, `long_lists` and `fetch_lists` their decoded lists. `responses` holds \
          the unread responses of all APIs. Tables also use `redis_buffers`, `etcd_responses` and `etcd_watch_keys`. \
          One batch can count in several budgets, so do not sum them.",
     ),

@@ -2,8 +2,10 @@
 
 use super::stored_data::{self, Consumer, LARGE_BYTES, PEAK_MIB};
 use super::{Capped, grpc_lists, kafka_lists};
-use crate::kafka::client::text;
+use crate::common::{connect, create};
+use crate::kafka::client::{fetch, text};
 use crate::kafka::transactions;
+use kafka_protocol::messages::fetch_request::ForgottenTopic;
 use kafka_protocol::messages::{
     DescribeGroupsRequest, ListTransactionsRequest, ShareGroupDescribeRequest,
 };
@@ -186,4 +188,31 @@ async fn distinct_large_groups_are_described_up_to_the_response_limit() {
     kafka.send(5, &most.with_groups(groups)).await;
     assert!(kafka.frame().await.is_none());
     broker.assert_peak_below(PEAK_MIB).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn waiting_fetches_with_long_lists_delay_no_other_request() {
+    let broker = Capped::start(&[]).await;
+    create(&mut connect(&broker.grpc).await, "t", 1, &[]).await;
+
+    // The lists of each fetch count as 7.7 MiB, and its wait outlasts the test's timeout.
+    let forgotten = ForgottenTopic::default()
+        .with_topic(text(&"n".repeat(20_000)).into())
+        .with_partitions(vec![0; 100]);
+    let request = fetch("t", &[(0, 0, 1)])
+        .with_max_wait_ms(60_000)
+        .with_forgotten_topics_data(vec![forgotten]);
+    let mut fetches = JoinSet::new();
+    for _ in 0..40 {
+        let mut kafka = broker.kafka().await;
+        kafka.send(11, &request).await;
+        fetches.spawn(async move { kafka.frame().await });
+    }
+
+    for _ in 0..32 {
+        assert!(fetches.join_next().await.unwrap().unwrap().is_some());
+    }
+
+    let describe = DescribeGroupsRequest::default().with_groups(vec![text("g").into(); 15_000]);
+    assert_eq!(broker.kafka().await.ask(5, &describe).await.groups.len(), 1);
 }
