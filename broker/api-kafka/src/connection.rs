@@ -618,7 +618,10 @@ impl ConnectionReader {
     }
 
     async fn queue(&mut self, mut answer: QueuedResponse) -> Result<(), CloseReason> {
-        answer.memory.mark_unread();
+        // A pending response waits for replication, not for the client.
+        if matches!(answer.content, ResponseContent::Encoded(_)) {
+            answer.memory.mark_unread();
+        }
 
         let gone = |_| CloseReason::Gone(io::ErrorKind::BrokenPipe.into());
         self.answers.send(answer).await.map_err(gone)
@@ -701,7 +704,17 @@ async fn write_responses(
             return Err(CloseReason::refused(why));
         }
 
-        let written = timeout(limits::KAFKA_WRITE_TIMEOUT, write_all(&mut writer, answer)).await;
+        let mut writing = pin!(write_all(&mut writer, answer));
+        let mut written = timeout(limits::BLOCKED_WRITE_TIME, &mut writing).await;
+        if written.is_err() {
+            memory.mark_blocked();
+            written = timeout(
+                limits::KAFKA_WRITE_TIMEOUT - limits::BLOCKED_WRITE_TIME,
+                writing,
+            )
+            .await;
+        }
+
         match written {
             Ok(Ok(())) => {}
             Ok(Err(error)) => return Err(CloseReason::Gone(error)),

@@ -23,6 +23,9 @@ pub const KAFKA_PIPELINE_MAX: usize = 64;
 /// A Kafka connection is closed if its client reads nothing of a response for this long.
 pub const KAFKA_WRITE_TIMEOUT: Duration = Duration::from_secs(60);
 
+/// After a write has taken this long, even a small response counts as unread.
+pub(crate) const BLOCKED_WRITE_TIME: Duration = Duration::from_secs(1);
+
 /// The maximum log lines per second about closed Kafka connections, so that a client sending garbage cannot fill the
 /// disk.
 pub const KAFKA_CLOSE_LINES_PER_SECOND: u32 = 10;

@@ -467,6 +467,13 @@ impl ResponseMemory {
         self.source = Source::Unread(id);
     }
 
+    /// Like [`ResponseMemory::mark_unread`], even for a small response, which may block larger ones behind it.
+    pub fn mark_blocked(&mut self) {
+        let budget = Arc::clone(&self.account.budget);
+        self.record(&mut budget.ledger.lock(), self.bytes);
+        self.mark_unread();
+    }
+
     /// Resizes the reservation to `encoded` and marks it as unread. The returned bytes hold the reservation until
     /// their last clone or slice is dropped.
     pub fn attach(mut self, encoded: Bytes) -> Bytes {
