@@ -91,15 +91,19 @@ impl Capped {
         Connection::open(&kafka_address(self.directory.path())).await
     }
 
-    /// Asserts that the broker still serves, and that its resident memory has never exceeded `mib`.
-    async fn assert_peak_below(&self, mib: usize) {
-        assert!(self.kafka().await.is_served().await);
+    fn peak_mib(&self) -> usize {
         let status = std::fs::read_to_string(format!("/proc/{}/status", self.child.id())).unwrap();
         let line = status
             .lines()
             .find_map(|line| line.strip_prefix("VmHWM:"))
             .unwrap();
-        let peak = line.trim_end_matches("kB").trim().parse::<usize>().unwrap() >> 10;
+        line.trim_end_matches("kB").trim().parse::<usize>().unwrap() >> 10
+    }
+
+    /// Asserts that the broker still serves, and that its resident memory has never exceeded `mib`.
+    async fn assert_peak_below(&self, mib: usize) {
+        assert!(self.kafka().await.is_served().await);
+        let peak = self.peak_mib();
         println!("peak resident memory: {peak} MiB");
         assert!(peak < mib, "the broker used {peak} MiB");
     }

@@ -66,7 +66,11 @@ async fn clients_that_do_not_read_are_bounded_and_others_are_served() {
         kafka.send_bytes(&frame(5, 0, &describe()).repeat(64)).await;
         connections.push(kafka);
     }
-    await_used(&http, 200 * MIB..).await;
+    // A scrape could miss the full budget, because it waits for an eviction.
+    eventually_async("a full budget", async || {
+        (broker.peak_mib() > 256).then_some(())
+    })
+    .await;
     assert_served(&broker, &http).await;
     drop(connections);
     await_used(&http, ..=0).await;
@@ -79,14 +83,14 @@ async fn clients_that_do_not_read_are_bounded_and_others_are_served() {
         key: "k".into(),
         ..<_>::default()
     };
-    for (path, request, connections, held_mib) in [
+    for (path, request, connections, answered) in [
         (
             "/raftline.api.v1.Broker/GetSchema",
             schema.encode_to_vec(),
             10,
-            200,
+            300,
         ),
-        ("/etcdserverpb.KV/Range", range.encode_to_vec(), 1, 10),
+        ("/etcdserverpb.KV/Range", range.encode_to_vec(), 1, 50),
     ] {
         let mut unread = JoinSet::new();
         for _ in 0..connections {
@@ -96,9 +100,17 @@ async fn clients_that_do_not_read_are_bounded_and_others_are_served() {
             }
         }
 
-        await_used(&http, held_mib * MIB..).await;
+        // 300 schemas exceed the budget, so some of these calls end only after an eviction.
+        let mut responses = Vec::new();
+        for _ in 0..answered {
+            responses.push(timeout(TEST_TIMEOUT, unread.join_next()).await.unwrap());
+        }
+        if connections == 1 {
+            await_used(&http, MIB..).await;
+        }
+
         assert_served(&broker, &http).await;
-        drop(unread);
+        drop((unread, responses));
         await_used(&http, ..=0).await;
     }
 
