@@ -232,6 +232,17 @@ impl Region {
             return Ok(());
         }
 
+        // The least cost of `KEYS` is known in advance, so too many are refused without delaying other clients.
+        let scans = queued
+            .iter()
+            .filter(|(command, _)| command.name == "keys")
+            .count();
+        if scans > 0 {
+            self.db
+                .work
+                .check(scans * self.db.store.key_count() * KEYS_UNITS_MIN)?;
+        }
+
         out.array(queued.len());
         for command in queued {
             let savepoint = self.db.savepoint();
@@ -292,5 +303,8 @@ fn split_transaction<'a>(rest: &mut &'a [u8]) -> Vec<Vec<&'a [u8]>> {
     };
     core::iter::from_fn(next).collect()
 }
+
+/// The least work of `KEYS` for each key: one visit, and one match of the pattern.
+const KEYS_UNITS_MIN: usize = 2;
 
 const OTHER_VERSION: &str = "ERR the broker that holds the key does not know this command. Upgrade all brokers to the same version";

@@ -40,7 +40,12 @@ impl WorkMeter {
     /// Counts work, and fails if the total is then over the limit.
     pub fn spend(&self, units: usize) -> Result<(), WorkExceeded> {
         self.add(units);
-        if self.total() > self.limit {
+        self.check(0)
+    }
+
+    /// Fails if this much further work would exceed the limit.
+    pub fn check(&self, units: usize) -> Result<(), WorkExceeded> {
+        if self.total() + units as u64 > self.limit {
             return Err(WorkExceeded);
         }
         Ok(())

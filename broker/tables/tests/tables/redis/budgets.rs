@@ -126,6 +126,16 @@ fn costly_commands_fail_a_transaction_and_share_a_pipeline_with_other_clients() 
     };
     assert!((1..50).contains(&part.ends.len()), "{}", part.ends.len());
 
+    let before = leader.region.work();
+    let reply = leader.step(Operation::Commands(transaction(&[scans])));
+    assert!(matches!(reply, Some(RedisReply::Error(_))));
+    assert_eq!(
+        leader.region.work(),
+        before,
+        "the cost was known in advance"
+    );
+
+    let scans = encoded("SCAN 0 COUNT 10000 MATCH none").repeat(5000);
     let reply = leader.step(Operation::Commands(transaction(&[
         encoded("DEL k0"),
         scans,
