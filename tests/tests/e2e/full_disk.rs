@@ -191,6 +191,16 @@ async fn a_broker_with_a_full_disk_accepts_a_restarted_peer() {
         .await
         .expect("there is room");
 
+    // The write needed only two brokers, and a replica cannot create its log on a full disk.
+    eventually_async("the third broker to have the record", async || {
+        let replicas = client.admin().node_status(third).await.ok()?.replicas;
+        replicas
+            .iter()
+            .find(|replica| replica.topic == TOPIC && replica.high_watermark == 1)
+            .map(drop)
+    })
+    .await;
+
     eventually("the disk to be full", || {
         fill_completely(&disk.path().join("filler"));
         disk.free_bytes() == 0

@@ -416,7 +416,7 @@ mod tests {
     fn codec(language: Language, text: &str, message: Option<&str>) -> Codec {
         let kind = match language {
             Language::Avro => Kind::Avro {
-                schema: Box::new(apache_avro::Schema::parse_str(text).expect("Avro")),
+                schema: Box::new(avro_schema::parse(text, &[]).expect("Avro").0),
                 others: Vec::new(),
             },
             Language::Json => Kind::Json(Box::new(json::validator(text, &[]))),

@@ -280,11 +280,9 @@ async fn settle(first: &mut GroupConsumer, second: &mut GroupConsumer, counts: (
     let settled = async {
         let count = |consumer: &GroupConsumer| consumer.assignment().map_or(0, BTreeSet::len);
         while (count(first), count(second)) != counts {
-            tokio::select! {
-                record = first.next() => panic!("{record:?}"),
-                record = second.next() => panic!("{record:?}"),
-                () = tokio::time::sleep(Duration::from_millis(10)) => {}
-            }
+            let wait = Duration::from_millis(10);
+            let polled = tokio::join!(first.next_within(wait), second.next_within(wait));
+            assert!(matches!(polled, (Ok(None), Ok(None))), "{polled:?}");
         }
     };
 
