@@ -103,7 +103,7 @@ const MODULE_LAYERS: [ModuleLayers; 4] = [
     ModuleLayers {
         sources: "broker/machines/src",
         layers: &[("machine", &[]), ("runtime", &["machine"])],
-        shared: &["limits"],
+        shared: &["history", "limits"],
     },
     ModuleLayers {
         sources: "broker/coordinators/src",
