@@ -97,6 +97,12 @@ async fn delete_from_partition(
             DeleteUpTo::Offset(Offset(offset))
         }
     };
+
+    // Each deletion appends an entry, so a long list must not keep writing after its timeout.
+    if listener.broker.clock.monotonic() >= deadline {
+        return Err(ErrorCode::RequestTimedOut);
+    }
+
     let deleted = listener
         .broker
         .partitions

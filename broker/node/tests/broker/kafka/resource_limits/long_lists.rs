@@ -46,13 +46,15 @@ impl Row {
 
     /// Returns how often to repeat an element, if the size limit allows `limit` of them.
     pub fn repeats(&self, limit: usize, names: Names) -> usize {
-        let is_full_run = std::env::var_os("RAFTLINE_FULL_LISTS").is_some();
-        let quick = self.get("QUICK").filter(|_| !is_full_run);
-        let cap = quick
-            .or(self.get("REPEATS"))
-            .filter(|_| names == Names::Stored);
+        let cap = self
+            .get("QUICK")
+            .filter(|_| names == Names::Stored && !is_full_run());
         cap.map_or(limit, |cap| limit.min(cap.parse().unwrap()))
     }
+}
+
+fn is_full_run() -> bool {
+    std::env::var_os("RAFTLINE_FULL_LISTS").is_some()
 }
 
 fn rows() -> BTreeMap<String, Row> {
@@ -108,7 +110,7 @@ async fn every_request_with_repeated_lists_is_answered_or_refused_within_the_bud
         .collect();
     assert!(rows.is_empty(), "unknown requests: {:?}", rows.keys());
 
-    let broker = stored_data::broker().await;
+    let broker = stored_data::broker("enforce").await;
     let consumer = Consumer::start(&broker).await;
     describe_a_large_share_group_many_times(&broker).await;
     list_transactions_by_costly_patterns(&broker).await;
@@ -120,8 +122,8 @@ async fn every_request_with_repeated_lists_is_answered_or_refused_within_the_bud
         assert_eq!(lists == 0, row.get("NO_LISTS").is_some(), "{api:?}");
         broker.assert_peak_below(PEAK_MIB).await;
     }
-    for (method, row) in methods {
-        let lists = grpc_lists::send_all(&broker, &method, &row).await;
+    for (method, row) in &methods {
+        let lists = grpc_lists::send_all(&broker, method, row).await;
         assert_eq!(
             lists == 0,
             row.get("NO_LISTS").is_some(),
@@ -132,6 +134,19 @@ async fn every_request_with_repeated_lists_is_answered_or_refused_within_the_bud
     }
 
     consumer.assert_kept_its_partitions().await;
+
+    // Without enforced ACLs, a gRPC request may be eight times as large.
+    if is_full_run() {
+        let broker = stored_data::broker("off").await;
+        let consumer = Consumer::start(&broker).await;
+        for (method, mut row) in methods {
+            row.0
+                .insert("KIB".into(), (8 * row.number("KIB")).to_string());
+            grpc_lists::send_all(&broker, &method, &row).await;
+            broker.assert_peak_below(PEAK_MIB).await;
+        }
+        consumer.assert_kept_its_partitions().await;
+    }
 }
 
 async fn describe_a_large_share_group_many_times(broker: &Capped) {

@@ -27,12 +27,8 @@ const PARTITIONS: u32 = 50;
 
 /// Starts a broker with topic `t`, classic group `g`, consumer group `c`, share group `s`, offsets of group `o`,
 /// transactional id `x`, subject `t`, some ACLs, and key `k` in the tables `etcd` and `redis`.
-pub async fn broker() -> Capped {
-    let broker = Capped::with_cap(
-        2048,
-        &["--acls", "enforce", "--super-users", "User:ANONYMOUS"],
-    )
-    .await;
+pub async fn broker(acls: &str) -> Capped {
+    let broker = Capped::with_cap(2048, &["--acls", acls, "--super-users", "User:ANONYMOUS"]).await;
     create(
         &mut connect(&broker.grpc).await,
         "t",

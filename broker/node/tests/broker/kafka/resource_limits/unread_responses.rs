@@ -55,7 +55,7 @@ async fn assert_served(broker: &Capped, http: &HttpClient) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn clients_that_do_not_read_are_bounded_and_others_are_served() {
-    let broker = stored_data::broker().await;
+    let broker = stored_data::broker("enforce").await;
     let http = HttpClient(broker.address(HTTP_ADDRESS_FILE).await);
     let consumer = Consumer::start(&broker).await;
 
