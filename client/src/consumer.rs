@@ -60,6 +60,8 @@ pub struct Consumer {
     /// An error that occurred after `next_batch` had already collected some records. Those records were returned, and
     /// the next call returns the error.
     failure: Option<ConsumeError>,
+    /// Whether a group consumer owns this consumer, and handles every [`ConsumeError::SetBack`].
+    is_member: bool,
 }
 
 #[derive(Debug)]
@@ -151,6 +153,7 @@ impl Consumer {
             chunk: None,
             records: Vec::new().into_iter(),
             failure: None,
+            is_member: false,
         }
     }
 
@@ -163,6 +166,11 @@ impl Consumer {
         start: StartAt,
     ) {
         self.subscribe(topic.into(), partition, start, None);
+    }
+
+    pub(crate) const fn into_member(mut self) -> Self {
+        self.is_member = true;
+        self
     }
 
     fn subscribe(
@@ -186,6 +194,8 @@ impl Consumer {
             messages: self.sender.clone(),
             budget: self.budget.clone(),
             unknown_since: None,
+            setback_stamp: None,
+            is_member: self.is_member,
         };
         let task = tokio::spawn(subscription.run()).abort_handle();
         let assigned = Assigned::new(self.generation, Some(task), start, raft_group);

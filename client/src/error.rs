@@ -287,6 +287,18 @@ pub enum ConsumeError {
         topic: String,
         partition: PartitionIndex,
     },
+    /// A restore or an unsafe recovery has lost records that the consumer had read, and their offsets are used again. A
+    /// group consumer handles this automatically, by continuing at `end`.
+    #[error(
+        "topic `{topic}` partition {partition} lost its records from offset {end} on in a restore or a recovery, and \
+         new records reuse those offsets: continue at offset {end}"
+    )]
+    SetBack {
+        topic: String,
+        partition: PartitionIndex,
+        /// The end of the kept log, which is the offset of the first new record.
+        end: Offset,
+    },
     /// A received batch is corrupt.
     #[error(
         "reading of topic `{topic}` partition {partition} stopped at offset {offset}, because the broker \

@@ -98,7 +98,7 @@ impl GroupConsumer {
         Self {
             group,
             admin,
-            consumer: client.consumer(config.consumer.clone()),
+            consumer: client.consumer(config.consumer.clone()).into_member(),
             updates: told,
             commands,
             membership: tokio::spawn(membership.run()),
@@ -308,6 +308,7 @@ impl GroupConsumer {
                         return Ok(Some(record));
                     }
                     Err(ConsumeError::TopicReplaced { topic, partition }) => self.start_over(&topic, partition),
+                    Err(ConsumeError::SetBack { topic, partition, end }) => self.go_back(&topic, partition, end),
                     Err(error) => return Err(error.into()),
                 },
                 () = sleep_until(deadline) => return Ok(None),
@@ -331,10 +332,20 @@ impl GroupConsumer {
     fn start_over(&mut self, topic: &str, partition: PartitionIndex) {
         tracing::warn!(group = self.group, topic, %partition, "the topic was deleted and recreated, so this \
              consumer reads the partition again from its start");
+        self.restart(topic, partition, StartAt::Start);
+    }
+
+    fn go_back(&mut self, topic: &str, partition: PartitionIndex, end: Offset) {
+        tracing::warn!(group = self.group, topic, %partition, %end, "a restore or a recovery lost records that this \
+             consumer had read, so it continues with the first new record");
+        self.restart(topic, partition, StartAt::Offset(end));
+    }
+
+    fn restart(&mut self, topic: &str, partition: PartitionIndex, start: StartAt) {
         let replaced = TopicPartition::new(topic, partition);
         self.forget(&BTreeSet::from([replaced.clone()]));
         self.committing = None;
-        self.consumer.assign(topic, partition, StartAt::Start);
+        self.consumer.assign(topic, partition, start);
         self.reading.insert(replaced);
     }
 

@@ -226,6 +226,10 @@ pub struct FetchRequest {
     pub consistency: i32,
     #[prost(enumeration = "Isolation", tag = "11")]
     pub isolation: i32,
+    /// The `setback_stamp` of the reply that led to `offset`. If a restore or an unsafe recovery has since lost that
+    /// position, reading starts at the end of the kept log instead, which `from_offset` reports.
+    #[prost(uint64, optional, tag = "12")]
+    pub setback_stamp: ::core::option::Option<u64>,
     #[prost(oneof = "fetch_request::From", tags = "3, 4, 5, 6")]
     pub from: ::core::option::Option<fetch_request::From>,
 }
@@ -277,6 +281,9 @@ pub struct FetchReply {
     /// The first offset of the oldest open transaction, or else the high watermark. Absent from older brokers.
     #[prost(uint64, optional, tag = "8")]
     pub last_stable_offset: ::core::option::Option<u64>,
+    /// A number that rises with each restore or unsafe recovery of the partition. 0 if there was none.
+    #[prost(uint64, tag = "9")]
+    pub setback_stamp: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListOffsetRequest {

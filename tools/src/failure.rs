@@ -229,7 +229,9 @@ fn of_append(error: &AppendError) -> Code {
 fn of_consume(error: &ConsumeError) -> Code {
     match error {
         ConsumeError::Refused { refusal, .. } => of_refusal(refusal),
-        ConsumeError::OffsetOutOfRange { .. } => Code::OffsetOutOfRange,
+        ConsumeError::OffsetOutOfRange { .. } | ConsumeError::SetBack { .. } => {
+            Code::OffsetOutOfRange
+        }
         ConsumeError::UnknownPartition { .. } | ConsumeError::TopicReplaced { .. } => {
             Code::UnknownTopic
         }

@@ -3,7 +3,7 @@
 use super::consistency::await_consistency;
 use super::errors::{self, PartitionName};
 use super::fetch_body::ReplyPieces;
-use super::{Broker, find_group};
+use super::{Broker, find_group, find_topic, hosted_group};
 use crate::limits;
 use raftline_proto::access::{Operation, QuotaKind, Resource};
 use raftline_proto::api::fetch_request::From as FetchFrom;
@@ -29,6 +29,7 @@ use tokio::sync::mpsc;
 struct ResolvedFetch {
     group: GroupId,
     from: Offset,
+    setback_stamp: u64,
     bytes_min: u64,
     bytes_max: u64,
     wait: Duration,
@@ -244,14 +245,29 @@ async fn resolve(
     place: PartitionName<'_>,
     request: &FetchRequest,
 ) -> Result<ResolvedFetch, Error> {
-    let group = find_group(broker, place)?;
+    let topic = find_topic(broker, place.topic)?;
+    let group = hosted_group(broker, &topic, place)?;
+    let record = &topic.partitions[place.partition as usize];
+    if record.is_recovering() {
+        return Err(errors::busy());
+    }
+
+    let setbacks = record.setbacks();
+    let missed = setbacks.iter().filter(|setback| {
+        request
+            .setback_stamp
+            .is_some_and(|known| setback.stamp.0 > known)
+    });
+
     let freshness = await_consistency(broker, group, request.consistency)
         .await
         .map_err(|why| errors::fetch(place, &why))?;
     let isolation = isolation(request.isolation)?;
     let look_up = |query| offset(broker, place, group, (freshness, isolation), query);
     let from = match request.from {
-        Some(FetchFrom::Offset(offset)) => Offset(offset),
+        Some(FetchFrom::Offset(offset)) => missed
+            .map(|setback| setback.end)
+            .fold(Offset(offset), Ord::min),
         Some(FetchFrom::TimestampMs(ms)) => look_up(OffsetQuery::AtOrAfter(Timestamp(ms))).await?,
         Some(FetchFrom::Start(_)) => look_up(OffsetQuery::Earliest).await?,
         Some(FetchFrom::End(_)) => look_up(OffsetQuery::Latest).await?,
@@ -268,6 +284,7 @@ async fn resolve(
     Ok(ResolvedFetch {
         group,
         from,
+        setback_stamp: setbacks.last().map_or(0, |setback| setback.stamp.0),
         bytes_min,
         bytes_max,
         wait,
@@ -289,6 +306,7 @@ async fn read(
         wait,
         freshness,
         isolation,
+        ..
     } = resolved;
 
     let fetch = Fetch {
@@ -391,6 +409,7 @@ fn reply(resolved: ResolvedFetch, found: FetchedBatches) -> ReplyPieces {
         high_watermark: found.high_watermark.0,
         last_stable_offset: Some(found.last_stable_offset.0),
         from_offset: resolved.from.0,
+        setback_stamp: resolved.setback_stamp,
         freshness: resolved.freshness.into(),
         raft_group: resolved.group.0,
         ..FetchReply::default()

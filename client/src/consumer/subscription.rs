@@ -35,6 +35,10 @@ pub(crate) struct Subscription {
     pub(crate) budget: Arc<Semaphore>,
     /// When the partition was first reported as unknown.
     pub(crate) unknown_since: Option<Instant>,
+    /// The partition's last setback when `next` was reached, once a broker has reported it.
+    pub(crate) setback_stamp: Option<u64>,
+    /// Whether a group consumer handles every [`ConsumeError::SetBack`].
+    pub(crate) is_member: bool,
 }
 
 /// Why a stream of records ended.
@@ -212,6 +216,7 @@ impl Subscription {
             min_bytes: 1,
             max_bytes: SUBSCRIPTION_MESSAGE_BYTES,
             max_wait_ms: 0,
+            setback_stamp: self.setback_stamp,
             consistency: 0,
             isolation: self.config.isolation.convert().into(),
         };
@@ -255,6 +260,8 @@ impl Subscription {
         self.raft_group = self
             .raft_group
             .or((reply.raft_group != 0).then_some(reply.raft_group));
+
+        self.check_setback(&reply)?;
 
         let next = match self.next {
             StartAt::Offset(next) => next,
@@ -305,6 +312,43 @@ impl Subscription {
             .send(Message::Chunk(chunk))
             .await
             .map_err(|_| StreamEnd::Dropped)
+    }
+
+    /// Notices that the broker has moved the position back, because a restore or an unsafe recovery lost it.
+    fn check_setback(&mut self, reply: &api::FetchReply) -> Result<(), StreamEnd> {
+        let is_news = self
+            .setback_stamp
+            .is_some_and(|known| reply.setback_stamp > known);
+        self.setback_stamp = self.setback_stamp.max(Some(reply.setback_stamp));
+
+        let end = Offset(reply.from_offset);
+        let asked = match self.next {
+            StartAt::Offset(asked) if is_news && end < asked => asked,
+            _ => return Ok(()),
+        };
+
+        let topic = self.topic.to_string();
+        let partition = self.partition;
+        let high_watermark = Offset(reply.high_watermark);
+        Err(match self.config.out_of_range {
+            OutOfRange::Start | OutOfRange::End if !self.is_member => {
+                self.resume_at(StartAt::Offset(end))
+            }
+            _ if asked > high_watermark && !self.is_member => {
+                StreamEnd::Failed(ConsumeError::OffsetOutOfRange {
+                    topic,
+                    partition,
+                    asked,
+                    start: Offset(reply.start_offset),
+                    high_watermark,
+                })
+            }
+            _ => StreamEnd::Failed(ConsumeError::SetBack {
+                topic,
+                partition,
+                end,
+            }),
+        })
     }
 
     fn handle_error(&mut self, error: api::Error) -> StreamEnd {

@@ -2,14 +2,18 @@
 //! every guarantee must hold for data written after the recovery.
 
 use super::deployment::{ALL, Deployment};
+use crate::common::output_in_time;
+use crate::common::three::ThreeBrokers;
 use crate::common::workload::Workload;
 use raftline_proto::ids::NodeId;
 use raftline_wait::eventually;
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
 use rand::{Rng, SeedableRng};
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
 use std::fs;
+use std::io::{BufRead, BufReader};
 
 /// Runs one seed: `RAFTLINE_SEED`, or a random one.
 #[test]
@@ -208,6 +212,42 @@ fn a_topic_that_is_recreated_while_its_coordinator_is_down_is_read_from_its_star
     brokers.start(&[4]);
     brokers.until_healthy();
     assert_eq!(read(&brokers), 50);
+}
+
+#[test]
+fn running_consumers_notice_that_their_position_was_lost() {
+    let mut three = ThreeBrokers::start(1);
+    three.until_ok(&["partition", "move", "t/0", "--replicas", "3"]);
+    three.write("t", "lost-0\nlost-1\n");
+
+    let [member, lone] = [
+        &["consume", "t", "-n", "3", "--group", "g"][..],
+        &["consume", "t", "-n", "3"],
+    ]
+    .map(|command| {
+        let mut consumer = three.spawn(command);
+        let lines = BufReader::new(consumer.stdout.as_mut().unwrap()).lines();
+        assert_eq!(lines.take(2).count(), 2);
+        consumer
+    });
+
+    // The member sees a log that ends before its position, and the other consumer one that has grown beyond it.
+    kill_process(Pid::from_child(&lone), Signal::STOP).unwrap();
+    three.kill(3);
+    three.recover_one(&["partition", "recover", "t/0", "--empty"]);
+    three.write("t", "new-0\n");
+    let member = output_in_time("the member", member);
+
+    three.write("t", "new-1\nnew-2\n");
+    kill_process(Pid::from_child(&lone), Signal::CONT).unwrap();
+    let lone = output_in_time("the consumer without a group", lone);
+
+    assert_eq!(member.stdout, b"new-0\n", "{member:?}");
+    assert_eq!(lone.stdout, b"", "{lone:?}");
+    assert!(
+        String::from_utf8_lossy(&lone.stderr).contains("continue at offset 0"),
+        "{lone:?}"
+    );
 }
 
 /// Copies a paused broker, as a file system snapshot would.
