@@ -523,10 +523,13 @@ fn leaderless(sight: &ClusterSnapshot) -> Vec<Finding> {
         let has = if places.len() == 1 { "has" } else { "have" };
         let names = abbreviate(&places);
         let replicas = output::nodes(&replicas);
+        let recovery = match sight.metadata.coordinator_node {
+            Some(_) => "`raftline partition recover`",
+            None => "`raftline cluster recover`, and then `raftline partition recover`",
+        };
         let message = format!(
             "{names} {has} no leader: a majority of brokers {replicas} has to be up, with their replicas \
-             online{witness}{start}. If too many replicas are permanently lost, see `raftline partition \
-             recover`"
+             online{witness}{start}. If too many replicas are permanently lost, see {recovery}"
         );
         Finding::new(FindingCode::NoLeader, message).partitions(&places)
     };

@@ -74,7 +74,8 @@ impl MissingSlots {
         let slots = format!("hash slots {} to {}", self.slots.start, self.slots.end - 1);
         match self.source {
             Some(node) => format!(
-                "{}: {slots} come from broker {node}'s backup, which was taken before a split moved them",
+                "{}: {slots} come from broker {node}'s backup, which was taken before a split moved them. Their keys \
+                 are added to the partition that owns them, even if it is listed as empty",
                 self.table
             ),
             None => format!(
