@@ -9,7 +9,7 @@ use raftline_sim::run::{self, TraceDetail};
 const SMOKE_SEEDS: u64 = 54;
 
 /// Seeds that reach the remaining marks. `just sim` prints the first seed that reaches each mark.
-const RARE_SEEDS: [u64; 6] = [83, 85, 97, 156, 161, 227];
+const RARE_SEEDS: [u64; 10] = [57, 76, 83, 85, 97, 115, 156, 161, 227, 244];
 
 #[test]
 fn a_short_campaign_upholds_every_property() {
