@@ -110,6 +110,19 @@ async fn every_request_with_repeated_lists_is_answered_or_refused_within_the_bud
         .collect();
     assert!(rows.is_empty(), "unknown requests: {:?}", rows.keys());
 
+    // Without enforced ACLs, a gRPC request may be eight times as large.
+    if is_full_run() {
+        let broker = stored_data::broker("log").await;
+        let consumer = Consumer::start(&broker).await;
+        for (method, mut row) in methods.clone() {
+            row.0
+                .insert("KIB".into(), (8 * row.number("KIB")).to_string());
+            grpc_lists::send_all(&broker, &method, &row).await;
+            broker.assert_peak_below(PEAK_MIB).await;
+        }
+        consumer.assert_kept_its_partitions().await;
+    }
+
     let broker = stored_data::broker("enforce").await;
     let consumer = Consumer::start(&broker).await;
     describe_a_large_share_group_many_times(&broker).await;
@@ -134,19 +147,6 @@ async fn every_request_with_repeated_lists_is_answered_or_refused_within_the_bud
     }
 
     consumer.assert_kept_its_partitions().await;
-
-    // Without enforced ACLs, a gRPC request may be eight times as large.
-    if is_full_run() {
-        let broker = stored_data::broker("off").await;
-        let consumer = Consumer::start(&broker).await;
-        for (method, mut row) in methods {
-            row.0
-                .insert("KIB".into(), (8 * row.number("KIB")).to_string());
-            grpc_lists::send_all(&broker, &method, &row).await;
-            broker.assert_peak_below(PEAK_MIB).await;
-        }
-        consumer.assert_kept_its_partitions().await;
-    }
 }
 
 async fn describe_a_large_share_group_many_times(broker: &Capped) {
