@@ -11,6 +11,7 @@ use crate::types::{
     Replicated, Round,
 };
 use alloc::vec::Vec;
+use core::time::Duration;
 use raftline_proto::entry::HEADER_BYTES;
 use raftline_proto::ids::{EntryId, Index, Membership, NodeId, Term};
 use raftline_proto::time::Monotonic;
@@ -217,6 +218,21 @@ impl Raft {
         }
     }
 
+    /// Gives slow followers more time before the next [`crate::types::Input::Tick`] would probe them. For each follower
+    /// whose [`crate::config::Config::resend`] timer has expired, `is_slow` gets the node and the time for which it has
+    /// made no progress. If it returns true, the timer restarts. It must return false eventually, or a lost message is
+    /// never sent again.
+    pub fn postpone_resends(&mut self, now: Monotonic, is_slow: impl Fn(NodeId, Duration) -> bool) {
+        let RoleState::Leader(leading) = &mut self.state else {
+            return;
+        };
+
+        for progress in &mut leading.peers {
+            let node = progress.node;
+            progress.postpone_resend(now, &self.config, |waited| is_slow(node, waited));
+        }
+    }
+
     /// Runs the leader's expired timers, and steps down if the quorum is lost.
     pub(crate) fn tick_leader(&mut self, now: Monotonic, outputs: &mut Vec<Output>) {
         let RoleState::Leader(leading) = &mut self.state else {
@@ -318,7 +334,14 @@ impl Raft {
 
                 let start = self.log.start().previous.index;
                 let has_advanced = progress.acknowledged(durable, claimed, commit, start);
-                progress.rearm(has_advanced, last, self.commit, now, &self.config);
+
+                // The peer cannot acknowledge a commit index that is withheld from it.
+                let announced = if self.holds_commit_notices {
+                    progress.sent_commit
+                } else {
+                    self.commit
+                };
+                progress.rearm(has_advanced, last, announced, now, &self.config);
                 self.advance_leader_commit(outputs);
                 self.advance_transfer(outputs);
             }

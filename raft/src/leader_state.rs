@@ -163,6 +163,11 @@ impl LeaderState {
         local_node: NodeId,
     ) -> Option<Round> {
         let (latest, _) = self.round;
+        if self.confirmed == latest {
+            self.lease.confirmed(latest);
+            return None;
+        }
+
         let confirmed = quorum::majority_reached(membership, |voter| match voter == local_node {
             true => latest,
             false => self.counted(voter, |progress| progress.confirmed.min(latest)),

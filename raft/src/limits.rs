@@ -63,3 +63,6 @@ const _: () =
     assert!(RESEND.as_micros() / (BUSY_RETRY_FRACTION as u128) < BUSY_RETRY_MAX.as_micros());
 const _: () = assert!(PROBE_BYTES_MAX <= IN_FLIGHT_BYTES_MAX);
 const _: () = assert!(VOTERS_MAX <= REPLICAS_MAX);
+
+/// The number of unacknowledged messages for which a leader keeps memory while a peer is idle.
+pub(crate) const IN_FLIGHT_SLOTS_KEPT: usize = 4;

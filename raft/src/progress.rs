@@ -54,7 +54,7 @@ pub(crate) struct Progress {
     /// The number of the last leadership confirmation request that was handed to the transport for this peer.
     sent_round: Round,
     /// The last commit index handed to the transport for this peer.
-    sent_commit: Index,
+    pub(crate) sent_commit: Index,
     /// The append that the engine has asked its caller to send to this peer. It is kept until the caller reports the
     /// outcome with a `Replicated` input.
     ordered: Option<NextAppend>,
@@ -64,6 +64,8 @@ pub(crate) struct Progress {
     /// When to check the peer's log again if it makes no progress. Invariant: set while the peer is up, has been sent
     /// an append, and has not acknowledged everything.
     resend_at: Option<Monotonic>,
+    /// The time by which the caller has postponed `resend_at` since the peer last made progress.
+    postponed: Duration,
     /// When the leader retries sending to this peer, after the transport's queue was full. Until then, the peer is not
     /// timed out for making no progress.
     busy_until: Option<Monotonic>,
@@ -159,6 +161,7 @@ impl Progress {
             in_flight: VecDeque::new(),
             in_flight_bytes: 0,
             resend_at: None,
+            postponed: Duration::ZERO,
             busy_until: None,
             busy_wait: None,
             asked_since: None,
@@ -200,9 +203,10 @@ impl Progress {
             && self.notice == EmptyAppend::None
     }
 
-    /// Returns whether the peer has not replied to any append for `span`.
+    /// Returns whether the peer has not replied to any append for `span`, not counting a delay of its probe.
     pub(crate) fn is_silent(&self, now: Monotonic, span: core::time::Duration) -> bool {
-        self.asked_since.is_some_and(|since| now >= since + span)
+        self.asked_since
+            .is_some_and(|since| now >= since + span + self.postponed)
     }
 
     /// Returns when this peer's next timer expires.
@@ -427,6 +431,7 @@ impl Progress {
             matched > self.matched || received > self.received || commit > self.commit;
         if has_advanced {
             self.errors = 0;
+            self.postponed = Duration::ZERO;
         }
         self.matched = self.matched.max(matched);
         self.received = self.received.max(received);
@@ -460,7 +465,7 @@ impl Progress {
         config: &Config,
     ) {
         if self.is_idle(last, commit) {
-            self.in_flight.shrink_to_fit();
+            self.in_flight.shrink_to(limits::IN_FLIGHT_SLOTS_KEPT);
             self.errors = 0;
             self.resend_at = None;
         } else if has_advanced || self.resend_at.is_none() {
@@ -576,6 +581,24 @@ impl Progress {
         self.resend_at = None;
         self.clear_backoff();
         self.asked_since = None;
+    }
+
+    /// Restarts an expired resend timer if `is_slow` accepts the time for which the peer has made no progress.
+    pub(crate) fn postpone_resend(
+        &mut self,
+        now: Monotonic,
+        config: &Config,
+        is_slow: impl FnOnce(Duration) -> bool,
+    ) {
+        let Some(due) = self.resend_at.filter(|due| *due <= now) else {
+            return;
+        };
+
+        let waited = config.resend + self.postponed + now.since(due);
+        if self.phase == Phase::Stream && self.errors == 0 && is_slow(waited) {
+            self.postponed = waited;
+            self.resend_at = Some(now + config.resend);
+        }
     }
 
     /// Runs the leader's two timers for this peer if they have expired: one for a lack of progress, and one for

@@ -325,8 +325,7 @@ impl Raft {
     }
 
     /// Sets whether this replica, as the leader, withholds appends that would only announce a new commit index. Other
-    /// appends still carry the index. End the hold within [`crate::config::Config::resend`], or the followers count as
-    /// making no progress.
+    /// appends still carry the index. The followers learn of the last commit only when the hold ends.
     pub fn hold_commit_notices(&mut self, is_held: bool) {
         self.holds_commit_notices = is_held;
     }
