@@ -98,7 +98,7 @@ impl Broker {
         let deadline = Monotonic(u64::MAX);
         self.turn([Event::ControllerCommand {
             request: RequestId(1),
-            command,
+            command: Box::new(command),
             deadline,
         }]);
     }
@@ -195,7 +195,13 @@ fn opened(group: GroupId, found: &[EntryInfo]) -> Vec<Event<()>> {
         commit_hint: last.index,
         entries: found.to_vec(),
     };
-    vec![replay, Event::Opened { group, recovered }]
+    vec![
+        replay,
+        Event::Opened {
+            group,
+            recovered: Box::new(recovered),
+        },
+    ]
 }
 
 fn changes(criterion: &mut Criterion) {

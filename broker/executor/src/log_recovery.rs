@@ -352,7 +352,10 @@ impl<D: Disk> Executor<D> {
                     };
 
                     self.openings.torn.remove(&group);
-                    answers.push(Event::Opened { group, recovered });
+                    answers.push(Event::Opened {
+                        group,
+                        recovered: Box::new(recovered),
+                    });
                 }
                 // The log is intact, but its files were closed as idle or never opened.
                 Err(ReplayError::Short(error)) => {

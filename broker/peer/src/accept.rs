@@ -513,7 +513,7 @@ async fn receive(
                     from: remote.node,
                     group,
                     message,
-                    entries,
+                    entries: entries.into(),
                     payload: payload.map(Payload::Entries),
                 },
             };

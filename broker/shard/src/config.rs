@@ -125,6 +125,13 @@ pub struct Timings {
     pub clock_drift_percent: Option<u8>,
 }
 
+impl Timings {
+    /// Returns how long a busy shard with few partitions waits for the next batch before it announces a commit.
+    pub(crate) fn notice_delay_min(&self) -> Duration {
+        self.resend / 2
+    }
+}
+
 impl Default for Timings {
     fn default() -> Self {
         Self {

@@ -195,13 +195,13 @@ impl Controller {
 
     /// Fails the commands whose deadline has passed.
     pub fn time_out<P>(&mut self, now: Monotonic, effects: &mut Vec<Effect<P>>) {
-        while let Some(parked) = self.parked.take_overdue(now) {
-            effects.push(answer(parked.request, Err(ControllerError::OutcomeUnknown)));
+        for request in self.parked.take_overdue(now) {
+            effects.push(answer(request, Err(ControllerError::OutcomeUnknown)));
         }
         // No majority confirmed this replica's leadership in time.
-        while let Some(parked) = self.unconfirmed.take_overdue(now) {
+        for request in self.unconfirmed.take_overdue(now) {
             effects.push(answer(
-                parked.request,
+                request,
                 Err(ControllerError::NotLeader { leader: None }),
             ));
         }

@@ -13,11 +13,13 @@ pub(crate) mod parked_requests;
 mod reads;
 mod recovery_epochs;
 mod repair;
+pub(crate) mod resends;
 mod shipments;
 pub(crate) mod status;
 pub(crate) mod tail;
 
 use crate::config::ShardConfig;
+use crate::deadlines::earliest;
 use crate::image::MetadataImage;
 use crate::limits::RECOVERY_TERMS;
 use crate::pacer::Pacer;
@@ -65,7 +67,13 @@ pub(crate) struct Group {
     pub saved_commit: Index,
     /// Whether the shard's timer for saving commit indexes includes this group.
     pub is_commit_save_due: bool,
-    commit_notices: CommitNotices,
+    /// Whether the shard's timer for in-sync checks includes this group.
+    pub is_in_sync_check_due: bool,
+    /// Whether the shard's list of groups to flush at the end of this turn includes this group.
+    pub is_dirty: bool,
+    /// The widest change since the group was last flushed.
+    pub change: Change,
+    pub commit_notices: CommitNotices,
     /// An error from proposing an entry that does not continue the log. The replica is taken offline with this error as
     /// soon as the proposing code returns.
     failure: Option<Box<ShardAlarm>>,
@@ -100,6 +108,17 @@ pub(crate) struct Group {
     /// The waiting linearizable reads, oldest first. Invariant: empty unless the replica is running.
     barriers: Vec<Barrier>,
     shipments: Vec<Shipment>,
+}
+
+/// The extent of a group's changes in one turn, which selects the checks at the end of that turn.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Change {
+    /// Entries were appended, sent, fsynced or acknowledged.
+    Progress,
+    /// Entries were committed, so retention or compaction may have work.
+    Commit,
+    /// The role, the members, their liveness or the configuration may have changed too.
+    Any,
 }
 
 /// The lifecycle stage of a replica: starting, running, or offline after a failure.
@@ -205,6 +224,9 @@ impl Group {
             armed: None,
             saved_commit: Index::ZERO,
             is_commit_save_due: false,
+            is_in_sync_check_due: false,
+            is_dirty: false,
+            change: Change::Progress,
             commit_notices: CommitNotices::default(),
             failure: None,
             shipments: Vec::new(),
@@ -364,6 +386,11 @@ impl Group {
             leader: None,
             role,
         });
+    }
+
+    /// Records a change for the end of this turn.
+    pub fn note(&mut self, change: Change) {
+        self.change = self.change.max(change);
     }
 
     /// Returns the group's initial membership.
@@ -604,14 +631,12 @@ impl Group {
     /// Returns when the group next needs a tick.
     pub fn deadline(&self) -> Option<Monotonic> {
         match &self.stage {
-            Stage::Open(raft) => raft
-                .deadline()
-                .into_iter()
-                .chain(self.reopened)
-                .chain(self.commit_notices.held_until)
-                .chain(self.shipments.iter().filter_map(Shipment::deadline))
-                .chain(self.barriers.first().map(|first| first.deadline))
-                .min(),
+            Stage::Open(raft) => earliest([
+                raft.deadline(),
+                self.reopened,
+                self.shipments.iter().filter_map(Shipment::deadline).min(),
+                self.barriers.first().map(|first| first.deadline),
+            ]),
             Stage::Closed(closed) => {
                 let healing = closed.repair.as_ref().and_then(|healing| healing.due);
                 closed

@@ -5,7 +5,7 @@
 use crate::controller::Controller;
 use crate::group::context::Context;
 use crate::group::tail::{Tail, TailEntry};
-use crate::group::{Group, WriteAdmission};
+use crate::group::{Change, Group, WriteAdmission};
 use crate::partition::Partition;
 use crate::partition::retention::CleanupScope;
 use crate::topic_configs::Settings;
@@ -254,9 +254,9 @@ impl GroupKind {
 
     /// Returns whether recomputing the in-sync replicas can be skipped until their next scheduled check. A busy Raft
     /// group calls this after every batch of events.
-    pub fn is_in_sync_known(&self, group: &Group, is_due_later: bool) -> bool {
+    pub fn is_in_sync_known(&self, group: &Group, change: Change) -> bool {
         match self {
-            Self::Partition(partition) => partition.is_in_sync_known(group, is_due_later),
+            Self::Partition(partition) => partition.is_in_sync_known(group, change),
             Self::Controller(_) => true,
         }
     }

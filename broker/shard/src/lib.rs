@@ -26,6 +26,7 @@ extern crate alloc;
 
 pub mod config;
 pub mod controller;
+mod deadlines;
 pub mod group_ranges;
 pub mod heartbeat;
 pub mod image;

@@ -139,6 +139,16 @@ pub const UNFINISHED_RECORDS_MAX: i64 = 200_000;
 /// The most regions of one table. Their first slots must fit into one config value.
 pub const REGIONS_MAX: u16 = 128;
 
+/// The delay of commit announcements for each partition of a busy shard that delays its own. The announcements thus
+/// cost a shard about a thousand messages per second and follower.
+pub const NOTICE_DELAY_PER_GROUP: Duration = Duration::from_millis(1);
+
+/// The longest that a busy shard waits for a partition's next batch before it announces the last commit.
+pub const NOTICE_DELAY_MAX: Duration = Duration::from_secs(1);
+
+/// The time without progress after which a busy shard probes a follower even if its broker is merely slow.
+pub const RESEND_DELAY_MAX: Duration = Duration::from_secs(1);
+
 /// How often a follower that serves consumers reminds its leader to announce commits without delay.
 pub const READERS_ANNOUNCE_INTERVAL: Duration = Duration::from_secs(2);
 

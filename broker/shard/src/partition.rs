@@ -18,6 +18,7 @@ pub(crate) mod tombstone_horizon;
 pub(crate) mod transaction_index;
 pub(crate) mod transactions;
 
+use crate::deadlines::earliest;
 use crate::group::Group;
 use crate::group::context::Context;
 use crate::group::parked_requests::Parking;
@@ -144,7 +145,9 @@ impl Partition {
             TailBody::Plain | TailBody::Metadata(_) | TailBody::Snapshot(_) => {}
         }
 
-        if let Ok((status, tail, effects)) = context.read_access() {
+        if self.parked_writes() > 0
+            && let Ok((status, tail, effects)) = context.read_access()
+        {
             self.acknowledge(entry.id, &status, effects);
             self.acknowledge_deletions(entry.id, (tail.start_offset(), status.leader()), effects);
         }
@@ -253,7 +256,7 @@ impl Partition {
         let compaction = group
             .status()
             .and_then(|status| self.compaction.deadline(status.durable));
-        self.first_deadline().into_iter().chain(compaction).min()
+        earliest([self.first_deadline(), compaction])
     }
 
     /// Frees the buffers that were kept for the next batch.
@@ -286,16 +289,13 @@ impl Partition {
 
     /// Returns the earliest deadline of any waiting request.
     fn first_deadline(&self) -> Option<Monotonic> {
-        [
+        earliest([
             self.quorum.first_deadline(),
             self.memory.first_deadline(),
             self.leader.first_deadline(),
             self.fetches.first_deadline(),
             self.queries.first_deadline(),
             self.deletions.first_deadline(),
-        ]
-        .into_iter()
-        .flatten()
-        .min()
+        ])
     }
 }

@@ -2,6 +2,7 @@
 //! event, it carries out Raft's outputs and passes the relevant ones on in order.
 
 use crate::controller::Controller;
+use crate::deadlines::earliest;
 use crate::group::context::Context;
 use crate::group::outputs::{KindNotice, Received};
 use crate::group::{Group, ReplayError, Turn};
@@ -9,8 +10,8 @@ use crate::kind::GroupKind;
 use crate::limits::MOVES_LEVEL;
 use crate::partition::Partition;
 use crate::types::{
-    ControllerCommand, Effect, FailureCause, OpenedGroup, RebuildStep, RepairOrder,
-    ReplicaDescription, ReplicaFate, ShardAlarm, SideMessage,
+    ControllerCommand, Effect, FailureCause, OpenedGroup, RebuildStep, ReceivedEntries,
+    RepairOrder, ReplicaDescription, ReplicaFate, ShardAlarm, SideMessage,
 };
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -37,7 +38,7 @@ impl Replica {
             return false;
         };
         ask(partition, &mut Context::new(&mut self.group, turn));
-        self.process_outputs(None, turn);
+        self.settle(turn);
         true
     }
 
@@ -51,7 +52,7 @@ impl Replica {
             return false;
         };
         ask(controller, &mut Context::new(&mut self.group, turn));
-        self.process_outputs(None, turn);
+        self.settle(turn);
         true
     }
 
@@ -63,7 +64,7 @@ impl Replica {
     ) -> R {
         let told = tell(&mut self.kind, &mut Context::new(&mut self.group, turn));
         if !turn.outputs.is_empty() || self.group.has_unprocessed() {
-            self.process_outputs(None, turn);
+            self.settle(turn);
         }
         told
     }
@@ -71,7 +72,7 @@ impl Replica {
     /// Feeds Raft an input that carries no entries.
     pub fn step<P>(&mut self, input: Input<'_>, turn: &mut Turn<'_, P>) {
         if self.group.step(input, turn) {
-            self.process_outputs(None, turn);
+            self.settle(turn);
         }
     }
 
@@ -80,7 +81,7 @@ impl Replica {
         &mut self,
         from: NodeId,
         message: Message,
-        entries: Vec<EntryInfo>,
+        entries: ReceivedEntries,
         payload: Option<P>,
         turn: &mut Turn<'_, P>,
     ) {
@@ -104,10 +105,10 @@ impl Replica {
         }
 
         if self.group.message(from, message, &entries, turn) {
-            let received = payload
+            let mut received = payload
                 .filter(|_| !entries.is_empty())
                 .map(|payload| Received { entries, payload });
-            self.process_outputs(received, turn);
+            self.process_outputs(&mut received, turn);
         }
     }
 
@@ -154,7 +155,7 @@ impl Replica {
     /// Steps down as the leader, without choosing a successor.
     pub fn resign<P>(&mut self, turn: &mut Turn<'_, P>) {
         self.group.resign(turn);
-        self.process_outputs(None, turn);
+        self.settle(turn);
     }
 
     /// Returns the partition's preferred leader, if this replica is the leader but another replica is the preferred
@@ -201,7 +202,7 @@ impl Replica {
         self.group.flush(turn);
         self.pace(turn);
         self.ship(turn);
-        self.process_outputs(None, turn);
+        self.settle(turn);
         self.group.answer_reads(turn);
         self.with_kind(turn, GroupKind::end_turn);
 
@@ -233,6 +234,9 @@ impl Replica {
 
         if let Some(partition) = self.kind.partition_mut() {
             partition.update_pacer(turn.pacer, &status, turn.now.monotonic);
+        }
+        if turn.outputs.is_empty() {
+            return;
         }
 
         let mut outputs = core::mem::take(turn.outputs);
@@ -296,6 +300,10 @@ impl Replica {
     }
 
     fn ship<P>(&mut self, turn: &mut Turn<'_, P>) {
+        if self.group.shipment_targets().next().is_none() {
+            return;
+        }
+
         let paced: Vec<NodeId> = self
             .group
             .shipment_targets()
@@ -327,17 +335,13 @@ impl Replica {
         self.step(Input::Tick, turn);
         self.group.announce_step_down(turn);
         self.group.tick_repair(turn);
-        self.group.tick_commit_notices(turn.now.monotonic);
+
         self.with_kind(turn, GroupKind::tick);
     }
 
     /// Returns when this replica next needs a tick.
     pub fn deadline(&self) -> Option<Monotonic> {
-        self.group
-            .deadline()
-            .into_iter()
-            .chain(self.kind.deadline(&self.group))
-            .min()
+        earliest([self.group.deadline(), self.kind.deadline(&self.group)])
     }
 
     /// Describes the replica for operators.
@@ -445,9 +449,19 @@ impl Replica {
         self.close(cause, &reason, turn);
     }
 
+    /// Processes Raft's outputs and new entries, if there are any, and acknowledges the writes that are now durable enough.
+    #[inline]
+    fn settle<P>(&mut self, turn: &mut Turn<'_, P>) {
+        if turn.outputs.is_empty() && !self.group.has_unprocessed() {
+            self.kind.settled(&mut Context::new(&mut self.group, turn));
+        } else {
+            self.process_outputs(&mut None, turn);
+        }
+    }
+
     /// Processes Raft's outputs and notifies the partition or controller, until no output is left. `received` holds the
     /// entries of the message that caused them.
-    fn process_outputs<P>(&mut self, mut received: Option<Received<P>>, turn: &mut Turn<'_, P>) {
+    fn process_outputs<P>(&mut self, received: &mut Option<Received<P>>, turn: &mut Turn<'_, P>) {
         loop {
             self.notify_appended();
             if let Some(alarm) = self.group.take_failure() {
@@ -460,12 +474,14 @@ impl Replica {
                 if self.group.is_closed() {
                     break;
                 }
-                is_elected |= self.carry_out(output, &mut received, turn);
+                is_elected |= self.carry_out(output, received, turn);
             }
 
             // Put the buffer back, to reuse its capacity.
             core::mem::swap(&mut outputs, turn.outputs);
-            turn.outputs.append(&mut outputs);
+            if !outputs.is_empty() {
+                turn.outputs.append(&mut outputs);
+            }
             self.kind.settled(&mut Context::new(&mut self.group, turn));
             if is_elected {
                 self.kind.elected(&mut Context::new(&mut self.group, turn));
@@ -517,7 +533,12 @@ impl Replica {
     }
 
     /// Passes the newly appended entries to the partition or controller.
+    #[inline]
     fn notify_appended(&mut self) {
+        if !self.group.tail.has_unseen() {
+            return;
+        }
+
         for entry in self.group.tail.take_unseen() {
             self.kind.appended(entry);
         }

@@ -10,15 +10,21 @@ mod liveness;
 mod preferred_leaders;
 mod reconcile;
 mod timers;
+mod turn_end;
 
 use crate::config::ShardConfig;
 use crate::controller::Controller;
+use crate::deadlines::earliest;
 use crate::group::commit_notices::ProduceRate;
 use crate::group::context::Context;
-use crate::group::{Group, Turn};
+use crate::group::resends::Acknowledgements;
+use crate::group::{Change, Group, Turn};
 use crate::image::MetadataImage;
 use crate::kind::GroupKind;
-use crate::limits::{IN_SYNC_CHECK_INTERVAL, RETENTION_CHECKS_AT_ONCE, RETENTION_PACE};
+use crate::limits::{
+    IN_SYNC_CHECK_INTERVAL, NOTICE_DELAY_MAX, NOTICE_DELAY_PER_GROUP, RETENTION_CHECKS_AT_ONCE,
+    RETENTION_PACE,
+};
 use crate::pacer::Pacer;
 use crate::partition::Partition;
 use crate::partition::retention::CleanupScope;
@@ -34,22 +40,23 @@ use drain::Drain;
 use preferred_leaders::PreferredTransfers;
 use raftline_proto::entry::ProducerBatch;
 use raftline_proto::group_map::GroupMap;
-use raftline_proto::ids::{GroupId, Index, NodeId, Term};
+use raftline_proto::ids::{GroupId, Index, NodeId};
 use raftline_proto::time::{Monotonic, Now};
-use raftline_raft::types::Output;
+use raftline_raft::types::{Message, Output};
 use timers::Timers;
+use turn_end::DirtyGroups;
 
 /// A set of Raft groups, driven as a pure function from events to effects.
 #[derive(Debug)]
 pub struct Shard {
     pub(crate) config: ShardConfig,
     pub(crate) groups: GroupMap<Box<Replica>>,
-    /// The Raft groups that have handled an event since the last [`Shard::end_turn`].
-    pub(crate) dirty: BTreeSet<GroupId>,
+    pub(crate) dirty: DirtyGroups,
     pub(crate) timers: Timers,
     pub(crate) peers: Peers,
     pacer: Pacer,
     produce_rate: ProduceRate,
+    acknowledgements: Acknowledgements,
     /// The Raft groups whose files were found at startup, and that the metadata has not yet shown to be in use or
     /// deleted.
     pub(crate) found: BTreeSet<GroupId>,
@@ -90,10 +97,11 @@ impl Shard {
         Self {
             timers: Timers::default(),
             groups: GroupMap::default(),
-            dirty: BTreeSet::new(),
+            dirty: DirtyGroups::default(),
             peers: Peers::new(config.node),
             pacer: Pacer::default(),
             produce_rate: ProduceRate::default(),
+            acknowledgements: Acknowledgements::default(),
             found: BTreeSet::new(),
             ignored_image: None,
             followed: config.joined.map_or(Index::ZERO, |joined| joined.applied),
@@ -168,7 +176,12 @@ impl Shard {
         effects: &mut Vec<Effect<P>>,
         mut watch: impl FnMut(&Self, &Event<P>),
     ) {
-        for event in answers.into_iter().chain(events) {
+        self.peers.note_clock(now);
+        for answer in answers {
+            watch(self, &answer);
+            self.handle(now, answer, effects);
+        }
+        for event in events {
             watch(self, &event);
             self.handle(now, event, effects);
         }
@@ -183,42 +196,16 @@ impl Shard {
         self.end_turn(now, effects);
     }
 
-    /// Sends the queued messages of every group that had an event in this batch, and updates its timers.
-    fn end_turn<P>(&mut self, now: Now, effects: &mut Vec<Effect<P>>) {
-        while let Some(id) = self.dirty.pop_first() {
-            let level = self.image.feature_level;
-            let mut is_void = false;
-            self.visit(now, id, effects, |replica, turn| {
-                replica.end_turn(level, turn);
-                is_void = replica.group.is_of_old_epoch();
-            });
-
-            if is_void {
-                self.replace_with_empty(now, id, effects);
-            }
-            self.rearm(now, id);
-            self.check_in_sync(now, id, effects);
-            self.schedule_preferred_check(now, id);
-
-            if id == GroupId::COORDINATOR {
-                self.publish_image(now, effects);
-            }
-        }
-
-        self.end_drain(now, effects);
-    }
-
     /// Returns when the next [`Shard::turn`] is due even if no event arrives.
     #[must_use]
     pub fn deadline(&self) -> Option<Monotonic> {
         let drain = self.drain.as_ref().and_then(Drain::deadline);
-        self.timers
-            .first()
-            .into_iter()
-            .chain(drain)
-            .chain(self.shedding_due)
-            .chain(self.preferred_transfers.deadline())
-            .min()
+        earliest([
+            self.timers.first(),
+            drain,
+            self.shedding_due,
+            self.preferred_transfers.deadline(),
+        ])
     }
 
     /// Returns the counts of dropped messages so far.
@@ -254,12 +241,19 @@ impl Shard {
     }
 
     fn tick<P>(&mut self, now: Now, effects: &mut Vec<Effect<P>>) {
+        let is_busy =
+            self.produce_rate.recent(now.monotonic) >= self.config.timings.busy_batches_per_second;
         while let Some(id) = self.timers.pop_group(now.monotonic) {
             let Some(replica) = self.groups.get_mut(&id) else {
                 continue;
             };
 
             replica.group.armed = None;
+            if is_busy && id != GroupId::COORDINATOR {
+                self.acknowledgements
+                    .postpone_resends(&mut replica.group, now.monotonic);
+            }
+
             match replica
                 .group
                 .raft_request_deadline()
@@ -278,12 +272,9 @@ impl Shard {
             self.touch(now, id, effects, Replica::tick);
         }
 
-        if self.timers.are_commit_hints_due(now.monotonic) {
-            self.note_commits(effects);
-        }
-        if self.timers.are_in_sync_checks_due(now.monotonic) {
-            self.recheck_in_sync(now, effects);
-        }
+        self.release_commit_notices(now.monotonic);
+        self.note_commits(now.monotonic, effects);
+        self.recheck_in_sync(now, effects);
         if self.timers.pop_retention(now.monotonic) {
             self.retain(now, CleanupScope::Due, effects);
         }
@@ -291,40 +282,6 @@ impl Shard {
         self.tick_shedding(now, effects);
         self.tick_preferred(now, effects);
         self.tick_drain(now, effects);
-    }
-
-    /// Sets the Raft group's timer to its next deadline. Also schedules its retention check, and the saving of its
-    /// commit index to disk.
-    fn rearm(&mut self, now: Now, id: GroupId) {
-        let Some(replica) = self.groups.get_mut(&id) else {
-            return;
-        };
-
-        let deadline = replica.deadline();
-        let Replica { group, kind } = &mut **replica;
-
-        // A busy group's deadline moves with every entry. One early tick costs less than moving its timer each time.
-        let is_early = group.is_commit_save_due
-            && group
-                .armed
-                .zip(deadline)
-                .is_some_and(|(set, due)| set <= due);
-
-        if group.armed != deadline && !is_early {
-            self.timers.rearm(id, group.armed, deadline);
-            group.armed = deadline;
-        }
-
-        if !group.is_commit_save_due && group.commit_hint() > group.saved_commit {
-            group.is_commit_save_due = true;
-            self.timers
-                .schedule_commit_hint(id, now.monotonic + self.config.timings.commit_hint_interval);
-        }
-
-        if let Some(due) = kind.cleanup_due(group) {
-            let soonest = now.monotonic + self.config.timings.retention_interval;
-            self.timers.schedule_retention(due.max(soonest));
-        }
     }
 
     /// Runs the retention and compaction checks of the partitions that `look` selects.
@@ -369,29 +326,59 @@ impl Shard {
         }
     }
 
-    /// Checks the in-sync replicas of a group that had an event.
-    fn check_in_sync<P>(&mut self, now: Now, id: GroupId, effects: &mut Vec<Effect<P>>) {
-        let is_due_later = self.timers.has_in_sync_check(id);
-        let is_known =
-            |replica: &Replica| replica.kind.is_in_sync_known(&replica.group, is_due_later);
-        if self.groups.get(&id).is_none_or(|replica| is_known(replica)) {
-            return;
-        }
+    /// Lets the groups that have had neither a produce nor a commit for a while announce their commit index. The delay
+    /// grows with the number of groups, because each of them then receives batches less often.
+    fn release_commit_notices(&mut self, now: Monotonic) {
+        let ids = self.timers.commit_notices.take_due(now);
+        let count = u32::try_from(ids.len()).unwrap_or(u32::MAX);
+        let delay = (NOTICE_DELAY_PER_GROUP * count)
+            .min(NOTICE_DELAY_MAX)
+            .max(self.config.timings.notice_delay_min());
+        let next_check = now + delay / 8;
 
-        let mut again = false;
-        self.visit(now, id, effects, |replica, turn| {
-            again = replica.with_kind(turn, GroupKind::check_in_sync)
+        for id in ids {
+            let Some(replica) = self.groups.get_mut(&id) else {
+                continue;
+            };
+
+            let group = &mut replica.group;
+            let expects_commit = group.leading.is_some() && group.tail.pending().len() > 0;
+            if group
+                .commit_notices
+                .held_since
+                .is_some_and(|since| expects_commit || now < since + delay)
+            {
+                self.timers.commit_notices.add(id, next_check);
+            } else {
+                group.commit_notices.is_listed = false;
+                group.release_commit_notices();
+                self.dirty.add(group, Change::Progress);
+            }
+        }
+    }
+
+    /// Checks a group's in-sync replicas, and schedules another check if a follower lags.
+    fn check_in_sync<P>(&mut self, now: Now, id: GroupId, effects: &mut Vec<Effect<P>>) {
+        let mut needs_timer = false;
+        self.visit(now, id, None, effects, |replica, turn| {
+            let lags = replica.with_kind(turn, GroupKind::check_in_sync);
+            needs_timer = lags && !replica.group.is_in_sync_check_due;
+            replica.group.is_in_sync_check_due |= lags;
         });
 
-        if again {
+        if needs_timer {
             self.timers
-                .schedule_in_sync_check(id, now.monotonic + IN_SYNC_CHECK_INTERVAL);
+                .in_sync_checks
+                .add(id, now.monotonic + IN_SYNC_CHECK_INTERVAL);
         }
     }
 
     /// Checks again the groups that had a lagging follower at their last check.
     fn recheck_in_sync<P>(&mut self, now: Now, effects: &mut Vec<Effect<P>>) {
-        for id in self.timers.take_in_sync_checks() {
+        for id in self.timers.in_sync_checks.take_due(now.monotonic) {
+            if let Some(replica) = self.groups.get_mut(&id) {
+                replica.group.is_in_sync_check_due = false;
+            }
             self.check_in_sync(now, id, effects);
         }
     }
@@ -403,8 +390,8 @@ impl Shard {
         self.note(ids, effects);
     }
 
-    fn note_commits<P>(&mut self, effects: &mut Vec<Effect<P>>) {
-        let ids = self.timers.take_commit_hints();
+    fn note_commits<P>(&mut self, now: Monotonic, effects: &mut Vec<Effect<P>>) {
+        let ids = self.timers.commit_hints.take_due(now);
         for id in &ids {
             if let Some(Replica { group, kind }) =
                 self.groups.get_mut(id).map(|replica| &mut **replica)
@@ -442,17 +429,27 @@ impl Shard {
         effects: &mut Vec<Effect<P>>,
         act: impl FnOnce(&mut Replica, &mut Turn<'_, P>),
     ) -> bool {
-        let found = self.visit(now, id, effects, act);
-        if found {
-            self.dirty.insert(id);
-        }
-        found
+        self.visit(now, id, Some(Change::Any), effects, act)
     }
 
-    pub(crate) fn visit<P>(
+    /// Runs `act` like [`Shard::touch`], for a step in the replication of entries. Raft's outputs report any wider change.
+    #[inline]
+    fn advance<P>(
         &mut self,
         now: Now,
         id: GroupId,
+        effects: &mut Vec<Effect<P>>,
+        act: impl FnOnce(&mut Replica, &mut Turn<'_, P>),
+    ) -> bool {
+        self.visit(now, id, Some(Change::Progress), effects, act)
+    }
+
+    #[inline]
+    fn visit<P>(
+        &mut self,
+        now: Now,
+        id: GroupId,
+        change: Option<Change>,
         effects: &mut Vec<Effect<P>>,
         act: impl FnOnce(&mut Replica, &mut Turn<'_, P>),
     ) -> bool {
@@ -460,6 +457,10 @@ impl Shard {
         let Some(replica) = self.groups.get_mut(&id) else {
             return false;
         };
+
+        if let Some(change) = change {
+            self.dirty.add(&mut replica.group, change);
+        }
 
         let mut turn = Turn {
             now,
@@ -503,15 +504,18 @@ impl Shard {
         });
     }
 
-    fn count_dropped(&mut self, group: GroupId, term: Term) {
-        match self
-            .groups
-            .get_mut(&group)
-            .map(|replica| replica.group.observe_term(term))
-        {
-            Some(true) => {}
-            Some(false) => self.counters.messages_to_closed_groups += 1,
-            None => self.counters.messages_to_unknown_groups += 1,
+    /// Counts a peer's message if it will be dropped, and otherwise records how fast the peer responds.
+    #[inline]
+    fn observe_message(&mut self, from: NodeId, group: GroupId, message: &Message) {
+        let Some(replica) = self.groups.get_mut(&group) else {
+            self.counters.messages_to_unknown_groups += 1;
+            return;
+        };
+
+        if replica.group.observe_term(message.term()) {
+            self.acknowledgements.observe(&replica.group, from, message);
+        } else {
+            self.counters.messages_to_closed_groups += 1;
         }
     }
 

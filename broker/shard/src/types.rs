@@ -7,6 +7,7 @@ mod client;
 mod condition;
 mod controller;
 mod effect;
+mod entries;
 mod event;
 mod metadata_errors;
 mod replica_rpc;
@@ -24,6 +25,7 @@ pub use controller::{
     Pinning, RebuildStep, Removal, ReplicaFate, SchemaChange, SplitPhase,
 };
 pub use effect::{CopyCheck, Effect};
+pub use entries::ReceivedEntries;
 pub use event::{Event, FailureCause};
 pub use metadata_errors::{ApplyError, InvalidTopicName};
 pub use replica_rpc::{

@@ -89,6 +89,7 @@ const MODULE_LAYERS: [ModuleLayers; 4] = [
         shared: &[
             "clock_skew",
             "config",
+            "deadlines",
             "group_ranges",
             "heartbeat",
             "image",
@@ -124,7 +125,7 @@ const MODULE_LAYERS: [ModuleLayers; 4] = [
 /// Pure crates, with the only outside dependencies that they may have. Neither they nor these use the standard library.
 const PURE: [(&str, &[&str]); 5] = [
     ("raft", &[]),
-    ("broker/shard", &["rpds"]),
+    ("broker/shard", &["rpds", "smallvec"]),
     ("broker/machines", &["bytes"]),
     (
         "broker/coordinators",

@@ -92,7 +92,7 @@ impl LocalController {
         let busy = busy_text(&command);
         let event = |request| Event::ControllerCommand {
             request,
-            command,
+            command: Box::new(command),
             deadline,
         };
         let decided = match self.shards.ask(event).await {

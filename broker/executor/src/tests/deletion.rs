@@ -160,7 +160,7 @@ fn recreated_replica_starts_empty() {
 
         assert_eq!(
             found,
-            Some(OpenedGroup::default()),
+            Some(Box::<OpenedGroup>::default()),
             "elsewhere: {elsewhere}"
         );
         assert_eq!(machine.executor.waiting(), 0);

@@ -31,7 +31,7 @@ pub(super) fn from_leader(message: Message) -> Event<Payload> {
         from: PEER,
         group: GROUP,
         message,
-        entries: Vec::new(),
+        entries: Vec::new().into(),
         payload: None,
     }
 }

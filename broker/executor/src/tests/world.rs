@@ -181,7 +181,7 @@ impl Machine {
             for answer in self.turn() {
                 match answer {
                     Event::Replay { entries, .. } => found.extend(entries),
-                    Event::Opened { recovered, .. } => return (found, recovered),
+                    Event::Opened { recovered, .. } => return (found, *recovered),
                     other => panic!("{other:?}"),
                 }
             }
@@ -239,7 +239,7 @@ impl Machine {
 
         self.effects.push(Effect::Accept {
             group: GROUP,
-            entries,
+            entries: entries.into(),
             skip_bytes: skipped,
             payload,
         });

@@ -279,7 +279,7 @@ fn produced(log: &mut Log, batch: &[u8]) -> OutReply {
         start_offset: Offset::ZERO,
         max_timestamp: Timestamp(1),
         term: TERM,
-        durable_on: Vec::new(),
+        durable_on: Vec::new().into(),
         duplicate: false,
     })))
 }

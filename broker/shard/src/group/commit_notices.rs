@@ -12,16 +12,17 @@ use raftline_proto::time::Monotonic;
 
 /// A replica's state for delaying the announcement of commits.
 #[derive(Debug, Default)]
-pub(super) struct CommitNotices {
-    /// The end of the current delay.
-    pub(super) held_until: Option<Monotonic>,
+pub(crate) struct CommitNotices {
+    /// The time of the last produce or commit, while announcements are delayed.
+    pub held_since: Option<Monotonic>,
+    /// Whether the shard's list of groups that delay announcements includes this group.
+    pub is_listed: bool,
     /// When this replica last reported consumers to its leader, or received such a report.
     readers_at: Option<Monotonic>,
 }
 
 impl Group {
-    /// Delays announcing commits after a produce, unless a follower has consumers. The delay ends before the leader
-    /// would conclude that its followers make no progress.
+    /// Delays announcing commits after a produce, unless a follower has consumers. The shard ends the delay.
     pub fn hold_commit_notices<P>(&mut self, turn: &Turn<'_, P>) {
         let now = turn.now.monotonic;
         if let Stage::Open(raft) = &mut self.stage
@@ -32,18 +33,7 @@ impl Group {
                 .is_none_or(|at| now >= at + READERS_REMEMBERED)
         {
             raft.hold_commit_notices(true);
-            self.commit_notices.held_until = Some(now + turn.config.timings.resend / 2);
-        }
-    }
-
-    /// Ends the delay in announcing commits if its time is up.
-    pub fn tick_commit_notices(&mut self, now: Monotonic) {
-        if self
-            .commit_notices
-            .held_until
-            .is_some_and(|until| until <= now)
-        {
-            self.release_commit_notices();
+            self.commit_notices.held_since = Some(now);
         }
     }
 
@@ -72,8 +62,9 @@ impl Group {
         }
     }
 
-    fn release_commit_notices(&mut self) {
-        self.commit_notices.held_until = None;
+    /// Lets Raft announce the commit index when it is next flushed.
+    pub fn release_commit_notices(&mut self) {
+        self.commit_notices.held_since = None;
         if let Stage::Open(raft) = &mut self.stage {
             raft.hold_commit_notices(false);
         }
@@ -88,11 +79,20 @@ pub(crate) struct ProduceRate {
     last_second: u32,
 }
 
+const SECOND: Duration = Duration::from_secs(1);
+
 impl ProduceRate {
+    /// Returns the result of the last [`ProduceRate::count`], or zero if that is outdated.
+    pub fn recent(&self, now: Monotonic) -> u32 {
+        if now < self.second_began + SECOND * 2 {
+            self.this_second.max(self.last_second)
+        } else {
+            0
+        }
+    }
+
     /// Counts a batch, and returns the number of batches in this second or the last one, whichever is higher.
     pub fn count(&mut self, now: Monotonic) -> u32 {
-        const SECOND: Duration = Duration::from_secs(1);
-
         if now >= self.second_began + SECOND {
             let last_second = if now < self.second_began + SECOND * 2 {
                 self.this_second

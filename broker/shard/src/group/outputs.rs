@@ -2,8 +2,8 @@
 //! partition or controller are returned as [`KindNotice`].
 
 use super::tail::{TailEntry, TailError};
-use super::{Group, Stage, Turn};
-use crate::types::{DiskSpace, Effect, ShardAlarm};
+use super::{Change, Group, Stage, Turn};
+use crate::types::{DiskSpace, Effect, ReceivedEntries, ShardAlarm};
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use raftline_proto::entry::{EntryBody, EntryHeader, EntryInfo, EntryKind};
@@ -12,10 +12,11 @@ use raftline_raft::Pursuit;
 use raftline_raft::types::{
     Alarm, Entry, Input, LogStart, Message, Output, ProposeError, Role, Round, Urgency,
 };
+use smallvec::SmallVec;
 
 /// The entries received from a leader, and their encoded bytes.
 pub(crate) struct Received<P> {
-    pub entries: Vec<EntryInfo>,
+    pub entries: ReceivedEntries,
     pub payload: P,
 }
 
@@ -188,12 +189,16 @@ impl Group {
         entries: &[EntryInfo],
         turn: &mut Turn<'_, P>,
     ) -> bool {
-        let entries: Vec<Entry> = entries.iter().map(plain_entry).collect();
+        let mut plain = SmallVec::<[Entry; 2]>::new();
+        for entry in entries {
+            plain.push(plain_entry(entry));
+        }
+
         self.step(
             Input::Message {
                 from,
                 message,
-                entries: &entries,
+                entries: &plain,
             },
             turn,
         )
@@ -263,6 +268,11 @@ impl Group {
                 urgency: Urgency::Unhurried,
             }),
             Output::Committed { through } => {
+                self.note(Change::Commit);
+                if let Some(since) = &mut self.commit_notices.held_since {
+                    *since = turn.now.monotonic;
+                }
+
                 if let (Some(term), Stage::Open(raft)) = (self.leading, &self.stage)
                     && raft
                         .id_at(self.tail.applied())
@@ -275,6 +285,7 @@ impl Group {
             Output::Received { through } => return KindNotice::Received(through),
             Output::Confirmed { through } => return KindNotice::Confirmed(through),
             Output::RoleChanged { role, term, leader } => {
+                self.note(Change::Any);
                 turn.effects.push(Effect::LeaderChanged {
                     group,
                     term,
@@ -287,7 +298,10 @@ impl Group {
                     return KindNotice::Leadership { leader, leads };
                 }
             }
-            Output::MembershipChanged(membership) => self.sync_member_liveness(&membership, turn),
+            Output::MembershipChanged(membership) => {
+                self.note(Change::Any);
+                self.sync_member_liveness(&membership, turn);
+            }
             Output::Alarm(alarm) => match alarm {
                 // This replica's own state can no longer be trusted.
                 Alarm::TwoLeaders { .. } | Alarm::TruncateCommitted { .. } | Alarm::Lost { .. } => {
@@ -342,13 +356,14 @@ impl Group {
 
         let (skipped, taken) = entries.split_at(skip.min(entries.len()));
         let skip_bytes = skipped.iter().map(|entry| entry.header.entry_bytes()).sum();
+        let mut entries = SmallVec::<[EntryHeader; 1]>::new();
         for entry in taken {
             if let Err(error) = self.tail.push(entry) {
                 return KindNotice::Failed(error.into());
             }
+            entries.push(entry.header);
         }
 
-        let entries: Vec<EntryHeader> = taken.iter().map(|entry| entry.header).collect();
         if entries.iter().any(|entry| entry.kind == EntryKind::Data) && self.must_spare_disk(turn) {
             turn.effects.push(Effect::RefuseAppends { group: self.id });
         }

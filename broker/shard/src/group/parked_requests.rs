@@ -1,8 +1,8 @@
-//! Holds requests that wait for a log entry, indexed by entry and by deadline.
+//! Holds requests that wait for a log entry, in the order of their entries.
 
 use crate::types::RequestId;
 use alloc::boxed::Box;
-use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use raftline_proto::ids::{EntryId, Index};
 use raftline_proto::time::Monotonic;
@@ -13,12 +13,12 @@ use raftline_proto::time::Monotonic;
 #[derive(Debug)]
 pub(crate) struct Parking<T>(Option<Box<ParkedRequests<T>>>);
 
-/// The contents of a set of waiting requests. Invariant: `deadlines` has exactly one item for each item of
-/// `waiting`.
 #[derive(Debug)]
 struct ParkedRequests<T> {
-    waiting: BTreeMap<(Index, RequestId), Parked<T>>,
-    deadlines: BTreeSet<(Monotonic, Index, RequestId)>,
+    /// Invariant: sorted by entry index.
+    waiting: VecDeque<Parked<T>>,
+    /// Invariant: no request has an earlier deadline. The request that had this one may be answered already.
+    earliest: Monotonic,
 }
 
 /// A request that waits for an entry.
@@ -39,24 +39,31 @@ impl<T> Default for Parking<T> {
 impl<T> Parking<T> {
     /// Stores `request` as waiting for `entry`. The caller takes it out again when the log reaches that entry, or when
     /// `deadline` passes.
-    pub fn park(&mut self, request: RequestId, entry: EntryId, deadline: Monotonic, what: T) {
+    pub fn park(&mut self, request: RequestId, entry: EntryId, deadline: Monotonic, value: T) {
         let all = self.0.get_or_insert_with(|| {
             Box::new(ParkedRequests {
-                waiting: BTreeMap::new(),
-                deadlines: BTreeSet::new(),
+                waiting: VecDeque::new(),
+                earliest: deadline,
             })
         });
-        all.deadlines.insert((deadline, entry.index, request));
+        if all.waiting.is_empty() || deadline < all.earliest {
+            all.earliest = deadline;
+        }
 
-        all.waiting.insert(
-            (entry.index, request),
-            Parked {
-                request,
-                entry,
-                deadline,
-                value: what,
-            },
-        );
+        let parked = Parked {
+            request,
+            entry,
+            deadline,
+            value,
+        };
+        let precedes = |other: &Parked<T>| other.entry.index <= entry.index;
+        if all.waiting.back().is_none_or(precedes) {
+            all.waiting.push_back(parked);
+        } else {
+            // A retry waits for the entry of its first attempt.
+            let position = all.waiting.partition_point(precedes);
+            all.waiting.insert(position, parked);
+        }
     }
 
     pub fn len(&self) -> usize {
@@ -65,9 +72,7 @@ impl<T> Parking<T> {
 
     /// Returns the total size of the internal collections, for leak checks.
     pub fn footprint(&self) -> usize {
-        self.0
-            .as_ref()
-            .map_or(0, |all| all.waiting.len() + all.deadlines.len())
+        self.len()
     }
 
     pub fn is_empty(&self) -> bool {
@@ -79,50 +84,82 @@ impl<T> Parking<T> {
         self.0.take_if(|all| all.waiting.is_empty());
     }
 
+    /// Returns when to call [`Parking::take_overdue`] next, which may be before any request is overdue.
     pub fn first_deadline(&self) -> Option<Monotonic> {
-        self.0
-            .as_ref()?
-            .deadlines
-            .first()
-            .map(|(deadline, _, _)| *deadline)
+        let all = self.0.as_ref()?;
+        (!all.waiting.is_empty()).then_some(all.earliest)
     }
 
     /// Takes the request with the lowest entry index, if that is at or below `through`.
     pub fn take_through(&mut self, through: Index) -> Option<Parked<T>> {
-        let (key, _) = self
-            .0
-            .as_ref()?
+        self.0
+            .as_mut()?
             .waiting
-            .first_key_value()
-            .filter(|((index, _), _)| *index <= through)?;
-        let key = *key;
-        self.take(key)
+            .pop_front_if(|parked| parked.entry.index <= through)
     }
 
     /// Takes all requests that wait for an entry at `from` or later.
     pub fn take_from(&mut self, from: Index) -> Vec<Parked<T>> {
-        let keys: Vec<_> = self
-            .0
-            .iter()
-            .flat_map(|all| all.waiting.range((from, RequestId(0))..))
-            .map(|(key, _)| *key)
-            .collect();
-        keys.into_iter().filter_map(|key| self.take(key)).collect()
+        let Some(all) = &mut self.0 else {
+            return Vec::new();
+        };
+
+        let position = all
+            .waiting
+            .partition_point(|parked| parked.entry.index < from);
+        all.waiting.drain(position..).collect()
     }
 
-    /// Takes one request whose deadline has passed.
-    pub fn take_overdue(&mut self, now: Monotonic) -> Option<Parked<T>> {
-        let (deadline, index, request) = *self.0.as_ref()?.deadlines.first()?;
-        if deadline > now {
-            return None;
+    /// Removes the requests whose deadline has passed, and returns their ids.
+    pub fn take_overdue(&mut self, now: Monotonic) -> Vec<RequestId> {
+        let Some(all) = self.0.as_mut().filter(|all| all.earliest <= now) else {
+            return Vec::new();
+        };
+
+        let mut overdue = Vec::new();
+        let mut earliest = Monotonic(u64::MAX);
+        all.waiting.retain(|parked| {
+            let is_waiting = now < parked.deadline;
+            if is_waiting {
+                earliest = earliest.min(parked.deadline);
+            } else {
+                overdue.push(parked.request);
+            }
+            is_waiting
+        });
+
+        all.earliest = earliest;
+        overdue
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use raftline_proto::ids::Term;
+
+    #[test]
+    fn requests_leave_by_entry_or_by_deadline_whatever_their_order_of_arrival() {
+        let mut parking = Parking::default();
+        for (request, index, deadline) in [(1, 5, 10), (2, 7, 90), (3, 6, 50), (4, 8, 30)] {
+            let entry = EntryId::new(Term(1), Index(index));
+            parking.park(RequestId(request), entry, Monotonic(deadline), ());
         }
-        self.take((index, request))
-    }
 
-    fn take(&mut self, key: (Index, RequestId)) -> Option<Parked<T>> {
-        let all = self.0.as_mut()?;
-        let parked = all.waiting.remove(&key)?;
-        all.deadlines.remove(&(parked.deadline, key.0, key.1));
-        Some(parked)
+        assert_eq!(
+            parking.take_through(Index(5)).unwrap().request,
+            RequestId(1)
+        );
+        assert_eq!(parking.take_overdue(Monotonic(10)), []);
+        assert_eq!(parking.first_deadline(), Some(Monotonic(30)));
+        assert_eq!(parking.take_overdue(Monotonic(30)), [RequestId(4)]);
+
+        assert_eq!(
+            parking.take_through(Index(6)).unwrap().request,
+            RequestId(3)
+        );
+        assert!(parking.take_through(Index(6)).is_none());
+        assert_eq!(parking.take_from(Index(7)).len(), 1);
+        assert_eq!(parking.first_deadline(), None);
     }
 }

@@ -4,6 +4,7 @@ use crate::types::{FetchError, FollowerDescription, ProduceError};
 use alloc::vec::Vec;
 use raftline_proto::ids::{Index, Membership, NodeId, Term};
 use raftline_raft::Raft;
+use smallvec::SmallVec;
 
 /// The Raft state of a running replica.
 #[derive(Clone, Copy, Debug)]
@@ -68,14 +69,15 @@ impl<'a> RaftStatus<'a> {
     }
 
     /// Returns the replicas known to have fsynced `index`. Exact only on the leader.
-    pub fn durable_on(&self, index: Index) -> Vec<NodeId> {
-        let own = (self.durable >= index).then_some(self.node);
-        let peers = self
-            .raft
-            .peers()
-            .filter(|peer| peer.matched >= index)
-            .map(|peer| peer.node);
-        let mut nodes: Vec<NodeId> = peers.chain(own).collect();
+    pub fn durable_on(&self, index: Index) -> SmallVec<[NodeId; 4]> {
+        let mut nodes = SmallVec::new();
+        if self.durable >= index {
+            nodes.push(self.node);
+        }
+        for peer in self.raft.peers().filter(|peer| peer.matched >= index) {
+            nodes.push(peer.node);
+        }
+
         nodes.sort_unstable();
         nodes
     }

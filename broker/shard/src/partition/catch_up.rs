@@ -76,10 +76,13 @@ impl Partition {
             timed.get_or_insert((status.last(), now));
         }
 
-        copies.retain(|node, copy| !self.in_sync.has(*node) && now < copy.since + RATE_SPAN * 5);
-        if copies.is_empty() {
-            // Free the root node that an empty `BTreeMap` keeps, since most groups are idle.
-            copies.clear();
+        if !copies.is_empty() {
+            copies
+                .retain(|node, copy| !self.in_sync.has(*node) && now < copy.since + RATE_SPAN * 5);
+            if copies.is_empty() {
+                // Free the root node that an empty `BTreeMap` keeps, since most groups are idle.
+                copies.clear();
+            }
         }
 
         if let Some(before) = committed_bytes.replace(self.committed_bytes) {

@@ -189,8 +189,8 @@ impl Partition {
 
     /// Fails the deletions whose deadline has passed.
     pub fn time_out_deletions<P>(&mut self, now: Monotonic, effects: &mut Vec<Effect<P>>) {
-        while let Some(parked) = self.deletions.take_overdue(now) {
-            effects.push(answer(parked.request, Err(DeleteError::TimedOut)));
+        for request in self.deletions.take_overdue(now) {
+            effects.push(answer(request, Err(DeleteError::TimedOut)));
         }
     }
 }

@@ -7,8 +7,8 @@
 //! [`IN_SYNC_CHECK_INTERVAL`].
 
 use super::Partition;
-use crate::group::Group;
 use crate::group::context::Context;
+use crate::group::{Change, Group};
 use crate::limits::{IN_SYNC_CHECK_INTERVAL, IN_SYNC_LAG_MAX};
 use crate::types::{Effect, FollowerDescription};
 use alloc::collections::BTreeSet;
@@ -26,6 +26,9 @@ pub(crate) struct InSync {
     reported: Option<Vec<NodeId>>,
     /// The lag of each lagging follower, in entries, as this leader last reported it for the metrics.
     behind: Option<Vec<(NodeId, u64)>>,
+    /// Whether every follower that was up at the last check is reported as in sync. No acknowledgement can then change
+    /// the set.
+    is_complete: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -132,6 +135,10 @@ impl InSync {
         if let Some(news) = &news {
             self.reported = Some(news.clone());
         }
+        self.is_complete = self.reported.is_some()
+            && followers
+                .iter()
+                .all(|seen| !seen.alive || self.has(seen.node));
 
         InSyncCheck {
             changed: news,
@@ -161,8 +168,15 @@ impl InSync {
 
 impl Partition {
     /// Returns whether recomputing the in-sync replicas can be skipped until their next scheduled check, because all
-    /// voters are in sync and up. A busy partition calls this after every batch of events.
-    pub fn is_in_sync_known(&self, group: &Group, is_due_later: bool) -> bool {
+    /// voters that are up are in sync. A busy partition calls this after every batch of events.
+    pub fn is_in_sync_known(&self, group: &Group, change: Change) -> bool {
+        let is_due_later = group.is_in_sync_check_due;
+        if change < Change::Any
+            && (group.leading.is_none() || (is_due_later && self.in_sync.is_complete))
+        {
+            return true;
+        }
+
         let Some(status) = group.status() else {
             return true;
         };

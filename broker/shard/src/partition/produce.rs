@@ -17,7 +17,7 @@ use crate::types::{
 };
 use alloc::vec::Vec;
 use raftline_proto::entry::{BatchInfo, EntryBody};
-use raftline_proto::ids::{EntryId, Index, NodeId, Offset, Term};
+use raftline_proto::ids::{EntryId, Index, Offset, Term};
 use raftline_proto::producers::RememberedBatch;
 use raftline_proto::time::{Monotonic, Timestamp};
 use raftline_proto::transactions::BatchRole;
@@ -388,8 +388,8 @@ impl Partition {
     /// Fails the produces whose deadline has passed.
     pub fn time_out_produces<P>(&mut self, now: Monotonic, effects: &mut Vec<Effect<P>>) {
         for parking in [&mut self.quorum, &mut self.memory, &mut self.leader] {
-            while let Some(parked) = parking.take_overdue(now) {
-                effects.push(refuse(parked.request, ProduceError::TimedOut));
+            for request in parking.take_overdue(now) {
+                effects.push(refuse(request, ProduceError::TimedOut));
             }
         }
     }
@@ -423,7 +423,7 @@ fn acknowledge<P>(
     receipt: Receipt,
     status: &RaftStatus<'_>,
 ) -> Effect<P> {
-    let durable_on: Vec<NodeId> = status.durable_on(entry.index);
+    let durable_on = status.durable_on(entry.index);
     let produced = Produced {
         base_offset: receipt.base_offset,
         start_offset: receipt.start_offset,

@@ -8,6 +8,7 @@
 
 use super::Partition;
 use super::delete_records::deleted_below;
+use crate::deadlines::earliest;
 use crate::group::Group;
 use crate::group::context::Context;
 use crate::group::tail::{TailBody, TailEntry};
@@ -79,10 +80,7 @@ pub(crate) enum CleanupScope {
 impl Partition {
     /// Returns when the partition next needs a retention or compaction check.
     pub fn cleanup_due(&self, group: &Group) -> Option<Monotonic> {
-        self.retention_due(group)
-            .into_iter()
-            .chain(self.compaction_due(group))
-            .min()
+        earliest([self.retention_due(group), self.compaction_due(group)])
     }
 
     /// Runs the retention and compaction checks that `look` selects.

@@ -20,7 +20,6 @@ use raftline_raft::types::Input;
 impl Shard {
     /// Handles one event, appending the resulting effects.
     pub(super) fn handle<P>(&mut self, now: Now, event: Event<P>, effects: &mut Vec<Effect<P>>) {
-        self.peers.note_clock(now);
         match event {
             Event::Tick => self.tick(now, effects),
             Event::Produce { produce, payload } => {
@@ -38,7 +37,11 @@ impl Shard {
                     }
                 };
 
-                if !self.with_partition(now, produce.group, effects, ask) {
+                let mut is_partition = false;
+                self.advance(now, produce.group, effects, |replica, turn| {
+                    is_partition = replica.with_partition(turn, ask)
+                });
+                if !is_partition {
                     effects.push(refuse(produce.request, ProduceError::UnknownGroup));
                 }
             }
@@ -186,8 +189,8 @@ impl Shard {
                 entries,
                 payload,
             } => {
-                self.count_dropped(group, message.term());
-                self.touch(now, group, effects, |replica, turn| {
+                self.observe_message(from, group, &message);
+                self.advance(now, group, effects, |replica, turn| {
                     replica.message(from, message, entries, payload, turn);
                 });
             }
@@ -213,7 +216,7 @@ impl Shard {
             }
             Event::Opened { group, recovered } => {
                 self.touch(now, group, effects, |replica, turn| {
-                    replica.opened(recovered, turn)
+                    replica.opened(*recovered, turn)
                 });
             }
             Event::Failed {
@@ -244,7 +247,7 @@ impl Shard {
             }
             Event::LogDurable { group, last } => {
                 let input = Input::LogDurable { last };
-                self.touch(now, group, effects, |replica, turn| {
+                self.advance(now, group, effects, |replica, turn| {
                     replica.step(input, turn)
                 });
             }
@@ -255,7 +258,7 @@ impl Shard {
                 });
             }
             Event::Replicated { group, replicated } => {
-                self.touch(now, group, effects, |replica, turn| {
+                self.advance(now, group, effects, |replica, turn| {
                     replica.replicated(replicated, turn)
                 });
             }

@@ -1,5 +1,6 @@
 //! Passes the liveness changes that the broker's [`HeartbeatMonitor`](crate::heartbeat::HeartbeatMonitor) detects to the affected groups.
 
+use crate::group::Change;
 use crate::replica::Replica;
 use crate::shard::Shard;
 use crate::types::{Effect, LivenessChange};
@@ -55,12 +56,10 @@ impl Shard {
                 (true, true, LivenessChange::Reset) => Input::PeerReset { node },
                 _ => {
                     // A read that waits for this broker's feature level can be sent now.
-                    if self
-                        .groups
-                        .get(&id)
-                        .is_some_and(|replica| replica.group.has_waiting_reads())
+                    if let Some(replica) = self.groups.get_mut(&id)
+                        && replica.group.has_waiting_reads()
                     {
-                        self.dirty.insert(id);
+                        self.dirty.add(&mut replica.group, Change::Any);
                     }
                     continue;
                 }

@@ -2,7 +2,7 @@
 //! of the metadata. Every shard then starts, configures and deletes its replicas accordingly.
 
 use crate::controller::broker_configs::preferred_leader;
-use crate::group::{Group, Stage};
+use crate::group::{Change, Group, Stage};
 use crate::image::{MetadataImage, TopicImage};
 use crate::kind::GroupKind;
 use crate::limits::MOVES_LEVEL;
@@ -75,12 +75,11 @@ impl Shard {
 
         if before.feature_level != image.feature_level {
             // Corrupt replicas may have been waiting for this level to request a rebuild.
-            self.dirty.extend(
-                self.groups
-                    .iter()
-                    .filter(|(_, it)| it.group.is_closed())
-                    .map(|(id, _)| *id),
-            );
+            self.groups.for_each_mut(|replica| {
+                if replica.group.is_closed() {
+                    self.dirty.add(&mut replica.group, Change::Any);
+                }
+            });
         }
 
         let changed = image.topics.changed_since(&before.topics);
@@ -180,7 +179,7 @@ impl Shard {
             && let Some(replica) = self.groups.get_mut(&group)
             && replica.group.follow_brokers(image)
         {
-            self.dirty.insert(group);
+            self.dirty.add(&mut replica.group, Change::Any);
         }
     }
 
@@ -200,7 +199,6 @@ impl Shard {
             return;
         }
 
-        self.dirty.remove(&group);
         if let Some(removed) = self.groups.remove(&group) {
             self.timers.rearm(group, removed.group.armed, None);
         }
@@ -328,7 +326,7 @@ impl Shard {
                 if let Some(placed) = replica.kind.partition_mut() {
                     placed.place(partition, self.image.feature_level);
                 }
-                self.dirty.insert(id);
+                self.dirty.add(group, Change::Any);
             }
 
             if group.log_config != config {

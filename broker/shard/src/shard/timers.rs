@@ -1,7 +1,9 @@
 //! The shard's timers. An idle group has none.
 
+use crate::deadlines::earliest;
 use crate::limits::{STAGGER_INTERVAL, STAGGERED_AT_ONCE};
 use alloc::collections::BTreeSet;
+use alloc::vec::Vec;
 use raftline_proto::ids::GroupId;
 use raftline_proto::time::Monotonic;
 
@@ -9,14 +11,13 @@ use raftline_proto::time::Monotonic;
 #[derive(Debug, Default)]
 pub(crate) struct Timers {
     groups: BTreeSet<(Monotonic, GroupId)>,
-    /// The groups whose commit index must be saved to disk at `note_at`. Invariant: `note_at` is `Some` exactly if
-    /// there are any.
-    notes: BTreeSet<GroupId>,
-    note_at: Option<Monotonic>,
+    /// The groups whose commit index must be saved to disk.
+    pub commit_hints: SharedTimer,
+    /// The groups whose in-sync replicas must be checked again.
+    pub in_sync_checks: SharedTimer,
+    /// The groups that delay announcing commits.
+    pub commit_notices: SharedTimer,
     retention_at: Option<Monotonic>,
-    /// The groups whose in-sync check is due at `look_at`. Invariant: `look_at` is `Some` exactly if there are any.
-    looks: BTreeSet<GroupId>,
-    look_at: Option<Monotonic>,
     /// The Raft groups whose timer has expired, but that must wait because only a limited number may start an election
     /// or probe a follower per interval.
     queued: BTreeSet<(Monotonic, GroupId)>,
@@ -30,18 +31,23 @@ impl Timers {
     pub fn first(&self) -> Option<Monotonic> {
         let group = self.groups.first().map(|(deadline, _)| *deadline);
         let queued = self.queued.first().map(|_| self.stagger.0);
-        group
-            .into_iter()
-            .chain(queued)
-            .chain(self.note_at)
-            .chain(self.retention_at)
-            .chain(self.look_at)
-            .min()
+        earliest([
+            group,
+            queued,
+            self.commit_hints.due,
+            self.in_sync_checks.due,
+            self.commit_notices.due,
+            self.retention_at,
+        ])
     }
 
     /// Returns the number of scheduled items, for leak checks.
     pub fn len(&self) -> usize {
-        self.groups.len() + self.queued.len() + self.notes.len() + self.looks.len()
+        self.groups.len()
+            + self.queued.len()
+            + self.commit_hints.groups.len()
+            + self.in_sync_checks.groups.len()
+            + self.commit_notices.groups.len()
     }
 
     /// Replaces a group's deadline `from` with `to`.
@@ -92,45 +98,6 @@ impl Timers {
         None
     }
 
-    /// Schedules saving the group's commit index to disk. All scheduled groups are saved together.
-    pub fn schedule_commit_hint(&mut self, group: GroupId, at: Monotonic) {
-        self.notes.insert(group);
-        self.note_at.get_or_insert(at);
-    }
-
-    /// Returns whether it is time to save the scheduled groups' commit indexes to disk.
-    pub fn are_commit_hints_due(&mut self, now: Monotonic) -> bool {
-        self.note_at.is_some_and(|at| at <= now)
-    }
-
-    /// Takes the groups whose commit index must be saved to disk.
-    pub fn take_commit_hints(&mut self) -> BTreeSet<GroupId> {
-        self.note_at = None;
-        core::mem::take(&mut self.notes)
-    }
-
-    /// Schedules another in-sync check for the group. All scheduled checks run together.
-    pub fn schedule_in_sync_check(&mut self, group: GroupId, at: Monotonic) {
-        self.looks.insert(group);
-        self.look_at.get_or_insert(at);
-    }
-
-    /// Returns whether an in-sync check is scheduled for the group.
-    pub fn has_in_sync_check(&self, group: GroupId) -> bool {
-        self.looks.contains(&group)
-    }
-
-    /// Returns whether the in-sync checks are due.
-    pub fn are_in_sync_checks_due(&mut self, now: Monotonic) -> bool {
-        self.look_at.is_some_and(|at| at <= now)
-    }
-
-    /// Takes the groups whose in-sync check is scheduled.
-    pub fn take_in_sync_checks(&mut self) -> BTreeSet<GroupId> {
-        self.look_at = None;
-        core::mem::take(&mut self.looks)
-    }
-
     /// Schedules the retention timer to fire no later than `at`.
     pub fn schedule_retention(&mut self, at: Monotonic) {
         self.retention_at = Some(self.retention_at.map_or(at, |planned| planned.min(at)));
@@ -143,5 +110,29 @@ impl Timers {
             self.retention_at = None;
         }
         due
+    }
+}
+
+/// One timer for a list of groups. Each group has a flag that keeps it from being listed twice.
+#[derive(Debug, Default)]
+pub(crate) struct SharedTimer {
+    groups: Vec<GroupId>,
+    /// Invariant: `Some` exactly if any group is listed.
+    due: Option<Monotonic>,
+}
+
+impl SharedTimer {
+    /// Adds a group, and sets the timer to `at` unless it is running.
+    pub fn add(&mut self, group: GroupId, at: Monotonic) {
+        self.groups.push(group);
+        self.due.get_or_insert(at);
+    }
+
+    /// Takes all groups if the timer has expired, and otherwise none.
+    pub fn take_due(&mut self, now: Monotonic) -> Vec<GroupId> {
+        match self.due.take_if(|due| *due <= now) {
+            Some(_) => core::mem::take(&mut self.groups),
+            None => Vec::new(),
+        }
     }
 }

@@ -16,6 +16,7 @@ use raftline_proto::ids::{
 use raftline_proto::time::{Monotonic, Timestamp};
 use raftline_proto::transactions::{AbortedRange, Isolation};
 use raftline_raft::types::Role;
+use smallvec::SmallVec;
 
 /// The id of a client's request, which its [`Effect::Reply`] repeats. The shard's caller allocates ids, and never
 /// reuses one within a process.
@@ -203,7 +204,7 @@ pub struct Produced {
     /// The term of the entry that holds the batch.
     pub term: Term,
     /// The replicas that are known to have fsynced the batch.
-    pub durable_on: Vec<NodeId>,
+    pub durable_on: SmallVec<[NodeId; 4]>,
     /// True if the batch was an idempotent producer's retry, and was already in the log.
     pub duplicate: bool,
 }

@@ -18,6 +18,7 @@ use raftline_proto::ids::{
 use raftline_proto::time::Timestamp;
 use raftline_proto::transactions::AbortedRange;
 use raftline_raft::types::{LogStart, Message, Role, Urgency};
+use smallvec::SmallVec;
 
 /// An action for the executor. Effects must be performed in order.
 #[derive(Clone, Debug)]
@@ -73,7 +74,7 @@ pub enum Effect<P> {
     Accept {
         group: GroupId,
         /// The headers of the entries to append.
-        entries: Vec<EntryHeader>,
+        entries: SmallVec<[EntryHeader; 1]>,
         /// The number of bytes to skip in `payload` before the first entry to append.
         skip_bytes: u64,
         /// The encoded entries.

@@ -5,9 +5,10 @@ use super::Effect;
 use super::{
     Assurance, CompactionFacts, CompactionRule, ControllerCommand, DeleteUpTo, DiskSpace,
     ExpiredPrefix, FetchRequest, LivenessChange, LogRead, OffsetQuery, OpenedGroup, ProduceRequest,
-    RepairOutcome, RequestId, SideMessage, SnapshotWrite,
+    ReceivedEntries, RepairOutcome, RequestId, SideMessage, SnapshotWrite,
 };
 use crate::image::MetadataImage;
+use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -93,7 +94,7 @@ pub enum Event<P> {
     /// A command to the controller, from a client, a tool or a broker.
     ControllerCommand {
         request: RequestId,
-        command: ControllerCommand,
+        command: Box<ControllerCommand>,
         /// When to stop waiting for the commit.
         deadline: Monotonic,
     },
@@ -114,7 +115,7 @@ pub enum Event<P> {
         group: GroupId,
         message: Message,
         /// The entries of an append. Empty for other messages.
-        entries: Vec<EntryInfo>,
+        entries: ReceivedEntries,
         /// The encoded entries, concatenated.
         payload: Option<P>,
     },
@@ -134,7 +135,7 @@ pub enum Event<P> {
     Opened {
         group: GroupId,
         /// The state that was recovered from disk.
-        recovered: OpenedGroup,
+        recovered: Box<OpenedGroup>,
     },
     /// Entries that were read from the log, in order, while a replica starts. This event is sent any number of times
     /// before [`Event::Opened`].

@@ -424,7 +424,7 @@ impl World {
                     RequestInfo::Other,
                     Event::ControllerCommand {
                         request,
-                        command,
+                        command: Box::new(command),
                         deadline,
                     },
                 )

@@ -228,7 +228,7 @@ impl World {
                         from,
                         group,
                         message,
-                        entries,
+                        entries: entries.into(),
                         payload,
                     },
                 );

@@ -149,7 +149,7 @@ fn each_block_of_producer_ids_costs_one_entry() {
         let command = ControllerCommand::AllocateProducerIds;
         asked.push(world.ask(leader, |request| Event::ControllerCommand {
             request,
-            command,
+            command: Box::new(command),
             deadline,
         }));
     }
@@ -470,7 +470,7 @@ fn two_commands_in_flight_do_not_contradict_each_other() {
         let command = world.topic("orders", Some(1), &[]);
         asked.push(world.ask(leader, |request| Event::ControllerCommand {
             request,
-            command,
+            command: Box::new(command),
             deadline,
         }));
     }

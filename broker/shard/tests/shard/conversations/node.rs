@@ -474,7 +474,11 @@ impl Node {
                 assert_eq!(skipped, skip_bytes, "whole entries are skipped");
                 let rest: Vec<Stored> = rest.collect();
                 let headers: Vec<_> = rest.iter().map(|stored| stored.info.header).collect();
-                assert_eq!(headers, entries, "the headers match the appended entries");
+                assert_eq!(
+                    headers,
+                    entries[..],
+                    "the headers match the appended entries"
+                );
 
                 self.append(group, rest, failed);
             }
@@ -738,7 +742,10 @@ impl Node {
             torn: false,
             term_starts: files.log.term_starts(),
         };
-        self.submit(Event::Opened { group, recovered });
+        self.submit(Event::Opened {
+            group,
+            recovered: Box::new(recovered),
+        });
     }
 
     fn append(

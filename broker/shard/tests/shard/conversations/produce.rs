@@ -58,7 +58,7 @@ fn an_acknowledgement_lists_the_replicas_that_fsynced_the_batch() {
     let produced = world.produce(group, "a").expect("two are a majority");
     let mut expected = vec![leader, quick];
     expected.sort();
-    assert_eq!(produced.durable_on, expected);
+    assert_eq!(produced.durable_on[..], expected);
     assert!(!produced.duplicate);
 }
 

@@ -91,7 +91,7 @@ fn too_many_waiting_commands_are_rejected_as_busy() {
         let command = command.clone();
         world.ask(leader, |request| Event::ControllerCommand {
             request,
-            command,
+            command: Box::new(command),
             deadline,
         })
     });
@@ -112,7 +112,7 @@ fn messages_for_unknown_groups_are_dropped_and_counted() {
         from: N2,
         group,
         message,
-        entries: Vec::new(),
+        entries: Vec::new().into(),
         payload: None,
     });
 

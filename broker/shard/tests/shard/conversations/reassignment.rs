@@ -279,7 +279,7 @@ fn a_removed_leader_reports_an_unknown_outcome_for_appended_batches() {
         from: leader,
         group,
         message,
-        entries: vec![],
+        entries: vec![].into(),
         payload: None,
     });
 

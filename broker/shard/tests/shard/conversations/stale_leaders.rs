@@ -107,7 +107,7 @@ fn a_deposed_controller_answers_no_command_from_stale_metadata() {
     let asked = [unknown.clone(), same].map(|command| {
         world.ask(old, |request| Event::ControllerCommand {
             request,
-            command,
+            command: Box::new(command),
             deadline,
         })
     });

@@ -233,7 +233,7 @@ fn an_interrupted_metadata_recovery_is_atomic() {
         let deadline = world.deadline(Duration::from_secs(5));
         world.ask(N1, |request| Event::ControllerCommand {
             request,
-            command,
+            command: Box::new(command),
             deadline,
         });
 
@@ -338,7 +338,7 @@ fn interrupt_recovery(
     let deadline = world.deadline(Duration::from_secs(5));
     world.ask(asked, |request| Event::ControllerCommand {
         request,
-        command,
+        command: Box::new(command),
         deadline,
     });
     world.until("the entry is written", |world| {

@@ -313,7 +313,7 @@ impl World {
             for command in core::mem::take(&mut self.reports) {
                 self.ask(leader, |request| Event::ControllerCommand {
                     request,
-                    command,
+                    command: Box::new(command),
                     deadline,
                 });
             }
@@ -367,7 +367,11 @@ impl World {
                 group,
                 message,
                 payload: (!entries.is_empty()).then(|| Payload::Entries(entries.clone())),
-                entries: entries.into_iter().map(|stored| stored.info).collect(),
+                entries: entries
+                    .into_iter()
+                    .map(|stored| stored.info)
+                    .collect::<Vec<_>>()
+                    .into(),
             },
         };
 
@@ -434,7 +438,7 @@ impl World {
         let deadline = self.deadline(Duration::from_secs(5));
         let request = self.ask(node, |request| Event::ControllerCommand {
             request,
-            command,
+            command: Box::new(command),
             deadline,
         });
         match self.shard_answer(request) {
