@@ -33,10 +33,6 @@ pub const KAFKA_CLOSE_LINES_PER_SECOND: u32 = 10;
 /// The minimum time that a Kafka produce waits for its commit. Some clients send no timeout.
 pub const KAFKA_PRODUCE_TIMEOUT_MIN: Duration = Duration::from_millis(100);
 
-/// Batches up to this size are copied out of their request's buffer, so that a small batch does not keep a large buffer
-/// in memory.
-pub const KAFKA_COPIED_BATCH_BYTES: usize = 4 << 10;
-
 /// The maximum size of one Kafka fetch response, whatever the client requests. A single batch may be larger.
 pub const KAFKA_FETCH_BYTES_MAX: u64 = 64 << 20;
 

@@ -7,7 +7,6 @@ use super::errors;
 use super::listener::{ListenerState, text};
 use super::metadata;
 use crate::limits;
-use bytes::Bytes;
 use raftline_kafka::batch::{check_codec, error_code};
 use raftline_kafka::error::ErrorCode;
 use raftline_kafka::kafka_protocol::protocol::StrBytes;
@@ -25,7 +24,7 @@ use raftline_proto::transactions::BatchRole;
 use raftline_services::batches::scan::ScanBudget;
 use raftline_services::batches::{BatchRefusal, OVER_BUDGET, SCHEMAS_UNDECIDED};
 use raftline_services::partitions::{
-    Append, NotHosted, OutReply, Permits, ReplySink, Writable, produced,
+    Append, NotHosted, OutReply, ReplySet, ReplySink, Writable, produced,
 };
 use raftline_services::request::Arrival;
 use raftline_shard::image::TopicImage;
@@ -34,7 +33,6 @@ use raftline_shard::types::{Durability, Precondition, ProduceError, Produced};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::oneshot;
 
 /// Handles Produce. On return, every batch has been submitted to its shard, in order. The returned future waits for the
 /// results.
@@ -52,12 +50,18 @@ pub(crate) async fn submit(
         limits::KAFKA_PRODUCE_TIMEOUT_MIN,
         limits::PRODUCE_TIMEOUT_MAX,
     );
+    let batch_count = request
+        .topics
+        .iter()
+        .map(|topic| topic.partitions.len())
+        .sum();
+    let (replies, collected) = ReplySet::new(batch_count, call.permits.clone());
     let terms = ProduceParams {
         acks,
         transactional: request.transactional_id.is_some(),
         version,
         deadline: listener.broker.clock.after(wait),
-        permits: call.permits.clone(),
+        replies,
         arrival: Arrival {
             at: call.arrived,
             trace: call.trace.clone(),
@@ -77,6 +81,7 @@ pub(crate) async fn submit(
     };
 
     let mut topics = Vec::with_capacity(request.topics.len());
+    let mut position = 0;
     for topic in request.topics {
         let image = find(listener, version, &topic.name, TopicId(topic.id.as_u128()));
         // A name is authorised whether or not the topic exists. An unknown id has no name to authorise.
@@ -92,17 +97,23 @@ pub(crate) async fn submit(
                 Some(error) => PendingPartition::Decided(Box::new(
                     ProducePartitionResponse::of_error(partition.index, error),
                 )),
-                None => begin(listener, &terms, &mut work, image.as_ref(), partition).await,
+                None => {
+                    begin(
+                        listener,
+                        &terms,
+                        &mut work,
+                        image.as_ref(),
+                        position,
+                        partition,
+                    )
+                    .await
+                }
             });
+            position += 1;
         }
 
         // Copy the name: the original would keep the whole request in memory until the client reads the response.
-        topics.push((
-            text(topic.name.to_string()),
-            topic.id,
-            image.map(|image| image.id),
-            waiting,
-        ));
+        topics.push((text(topic.name.to_string()), topic.id, image, waiting));
     }
 
     if let Some(id) = &request.transactional_id {
@@ -117,6 +128,7 @@ pub(crate) async fn submit(
     let gaps = Arc::clone(&call.gaps);
     let context = Arc::clone(&call.context);
     EncodedResponse(Box::pin(async move {
+        let mut replies = collected.await.unwrap_or_default().into_iter();
         let mut answer = ProduceResponse {
             throttle_ms,
             ..ProduceResponse::default()
@@ -125,11 +137,12 @@ pub(crate) async fn submit(
         for (name, id, known, waiting) in topics {
             let mut partitions = Vec::with_capacity(waiting.len());
             for partition in waiting {
-                let mut answer = partition.finish(&listener).await;
-                if let Some(topic) = known {
+                let mut answer =
+                    partition.finish(&listener, known.as_deref(), replies.next().flatten());
+                if let Some(topic) = &known {
                     answer.error = gaps
                         .lock()
-                        .error_to_report((topic, answer.index), answer.error);
+                        .error_to_report((topic.id, answer.index), answer.error);
                 }
                 partitions.push(answer);
             }
@@ -160,7 +173,8 @@ struct ProduceParams {
     transactional: bool,
     version: i16,
     deadline: Monotonic,
-    permits: Option<Permits>,
+    /// The results, which are numbered by the position of their batch in the request.
+    replies: Arc<ReplySet>,
     arrival: Arrival,
 }
 
@@ -178,9 +192,6 @@ enum PendingPartition {
     Unverified(Box<transactional::ValidBatch>),
     Asked {
         index: i32,
-        record: PartitionRecord,
-        times: TimestampType,
-        reply: oneshot::Receiver<OutReply>,
     },
 }
 
@@ -189,6 +200,7 @@ async fn begin(
     terms: &ProduceParams,
     work: &mut RequestWork<'_>,
     topic: Option<&Arc<TopicImage>>,
+    position: usize,
     partition: ProducePartition,
 ) -> PendingPartition {
     let index = partition.index;
@@ -277,7 +289,7 @@ async fn begin(
     let group = record.group;
     let deadline = terms.deadline;
     let arrival = terms.arrival.clone();
-    let bytes = detached(bytes);
+
     let precondition = Precondition::None;
     let append = Append {
         group,
@@ -290,7 +302,7 @@ async fn begin(
     };
 
     match (info.role, terms.transactional) {
-        (BatchRole::Plain, _) => send(listener, terms, (writable, index, record), append).await,
+        (BatchRole::Plain, _) => send(listener, terms, (writable, index, position), append).await,
         (_, false) => refused(
             error_code(&BatchError::Transactional),
             BatchError::Transactional.to_string(),
@@ -301,6 +313,7 @@ async fn begin(
             PendingPartition::Unverified(Box::new(transactional::ValidBatch {
                 topic,
                 index,
+                position,
                 record,
                 append,
             }))
@@ -312,25 +325,12 @@ async fn begin(
 async fn send(
     listener: &ListenerState,
     terms: &ProduceParams,
-    (topic, index, record): (Writable<'_>, i32, &PartitionRecord),
+    (topic, index, position): (Writable<'_>, i32, usize),
     append: Append,
 ) -> PendingPartition {
-    let (sender, reply) = oneshot::channel();
-    let mut sink = ReplySink::One(sender);
-    if let Some(permits) = terms.permits.clone() {
-        sink = ReplySink::Holding(Box::new(sink), permits);
-    }
-
+    let sink = ReplySink::Part(Arc::clone(&terms.replies), position);
     match listener.broker.partitions.append(topic, append, sink).await {
-        Ok(()) => {
-            let times = timestamp_type(&topic.topic().configs);
-            PendingPartition::Asked {
-                index,
-                record: record.clone(),
-                times,
-                reply,
-            }
-        }
+        Ok(()) => PendingPartition::Asked { index },
         Err(_) => PendingPartition::refused(
             index,
             ErrorCode::NotLeaderOrFollower,
@@ -368,15 +368,6 @@ fn requested_durability(
     }
 }
 
-/// Copies a small batch out of its request frame, so that the batch does not keep the whole frame in memory.
-fn detached(bytes: Bytes) -> Bytes {
-    if bytes.len() <= limits::KAFKA_COPIED_BATCH_BYTES {
-        Bytes::copy_from_slice(&bytes)
-    } else {
-        bytes
-    }
-}
-
 impl PendingPartition {
     fn refused(index: i32, error: ErrorCode, why: String) -> Self {
         let message = (!why.is_empty()).then(|| text(why));
@@ -386,8 +377,13 @@ impl PendingPartition {
         }))
     }
 
-    async fn finish(self, listener: &ListenerState) -> ProducePartitionResponse {
-        let (index, record, times, reply) = match self {
+    fn finish(
+        self,
+        listener: &ListenerState,
+        topic: Option<&TopicImage>,
+        reply: Option<OutReply>,
+    ) -> ProducePartitionResponse {
+        let index = match self {
             Self::Decided(answer) => return *answer,
             Self::Unverified(batch) => {
                 return failed(
@@ -397,18 +393,15 @@ impl PendingPartition {
                     &ProduceError::Unverified,
                 );
             }
-            Self::Asked {
-                index,
-                record,
-                times,
-                reply,
-            } => (index, record, times, reply),
+            Self::Asked { index } => index,
         };
+        let topic = topic.expect("a submitted batch has a topic");
+        let record = &topic.partitions[index.cast_unsigned() as usize];
 
         // The reply is dropped only when the broker stops, and then another broker will take over.
-        match reply.await.map_or(Err(ProduceError::Stopping), produced) {
-            Ok(produced) => appended(index, times, &produced),
-            Err(found) => failed(listener, index, &record, &found),
+        match reply.map_or(Err(ProduceError::Stopping), produced) {
+            Ok(produced) => appended(index, timestamp_type(&topic.configs), &produced),
+            Err(found) => failed(listener, index, record, &found),
         }
     }
 }

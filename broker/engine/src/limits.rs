@@ -28,8 +28,9 @@ pub const INBOX_BYTES_MAX: usize = 64 << 20;
 pub const DEFERRED_WAKE_BYTES_MAX: usize = 64 << 10;
 
 /// The maximum events that a shard handles in one iteration of its event loop. This bounds how long writes and sends
-/// are held back for batching, and how long peers wait during a burst.
-pub const TURN_EVENTS_MAX: usize = 128;
+/// are held back for batching, and how long peers wait during a burst. A peer's frame is never split, so the
+/// last one may exceed the limit.
+pub const TURN_EVENTS_MAX: usize = 256;
 
 /// The longest that an idle shard sleeps without being woken. The protocol does not need this; it limits the harm of a
 /// lost wake-up.

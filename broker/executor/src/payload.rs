@@ -8,6 +8,7 @@ use raftline_proto::transactions::{AbortedRange, AbortedSet, Isolation};
 use raftline_raft::types::Message;
 use raftline_shard::heartbeat::HeartbeatPayload;
 use raftline_shard::types::{ReplicaDescription, Reply, SideMessage};
+use smallvec::SmallVec;
 use std::sync::Arc;
 
 /// Record bytes that pass through a shard, which never reads them.
@@ -72,20 +73,22 @@ pub enum PeerBody {
     Raft {
         message: Message,
         /// The encoded entries that an append carries, split over any number of buffers.
-        entries: Vec<Bytes>,
+        entries: SmallVec<[Bytes; 2]>,
     },
 }
 
 impl PeerMessage {
     /// Returns the size of the message's entries. A queue with a byte limit should count this, plus its own overhead.
     #[must_use]
+    #[inline]
     pub fn entry_bytes(&self) -> u64 {
+        let total = |parts: &[Bytes]| parts.iter().map(|part| part.len() as u64).sum();
+
         match &self.body {
             PeerBody::Alive(_) | PeerBody::Leads(_) | PeerBody::Applied(_) => 0,
             PeerBody::Closed { groups } => 8 * groups.len() as u64,
-            PeerBody::Raft { entries, .. } | PeerBody::Side { entries, .. } => {
-                entries.iter().map(|part| part.len() as u64).sum()
-            }
+            PeerBody::Raft { entries, .. } => total(entries),
+            PeerBody::Side { entries, .. } => total(entries),
         }
     }
 }

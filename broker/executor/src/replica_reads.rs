@@ -246,7 +246,7 @@ impl<D: Disk> Executor<D> {
         };
         let body = PeerBody::Raft {
             message: replicate.message.clone(),
-            entries: parts,
+            entries: parts.into(),
         };
 
         answers.push(
@@ -286,7 +286,7 @@ impl<D: Disk> Executor<D> {
 
         let body = PeerBody::Raft {
             message,
-            entries: Vec::new(),
+            entries: Default::default(),
         };
 
         // A rejected message is like a lost one, which Raft tolerates.

@@ -1,8 +1,8 @@
-//! Incoming peer connections: performs the handshake, then validates batches and delivers their messages to the shards.
+//! Incoming peer connections: performs the handshake, and then reads frames until the connection ends.
 
 use super::SharedPeers;
 use super::controller_requests;
-use super::convert::{self, Impact, Inbound};
+use super::delivery::Delivery;
 use super::handshake::Remote;
 use super::inbound_queue::InboundQueue;
 use super::outbox::ConnectionClass;
@@ -13,20 +13,18 @@ use raftline_common::clock::Clock;
 use raftline_common::log_limit::KeyedLogLimit;
 use raftline_engine::threads::controller::{LocalController, Reason, Refused};
 use raftline_engine::threads::handle::Shards;
-use raftline_engine::threads::heartbeat::{HeartbeatEvent, HeartbeatSender};
+use raftline_engine::threads::heartbeat::HeartbeatSender;
 use raftline_engine::threads::inbox_lock::with_batched_wakes;
 use raftline_engine::view::NodeView;
-use raftline_executor::payload::Payload;
-use raftline_proto::ids::{Incarnation, NodeId};
+use raftline_proto::ids::NodeId;
 use raftline_proto::peer::peer_frame::Frame;
 use raftline_proto::peer::peer_server::Peer;
 use raftline_proto::peer::peer_verdict::Verdict;
 use raftline_proto::peer::{
-    Batch, CoordinateReply, CoordinateRequest, Hello, PeerFrame, PeerVerdict, Refusal,
-    RefusalReason,
+    CoordinateReply, CoordinateRequest, Hello, PeerVerdict, Refusal, RefusalReason,
 };
 use raftline_proto::time::Monotonic;
-use raftline_shard::types::{ControllerCommand, ControllerReply, Event, FailureCause};
+use raftline_shard::types::{ControllerCommand, ControllerReply};
 use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::io;
@@ -41,11 +39,11 @@ use tonic::{Request, Response, Status};
 /// The server side of peer connections, and of the `Peer` service in `peer.proto`.
 #[derive(Clone)]
 pub struct PeerService {
-    shared: Arc<SharedPeers>,
-    shards: Shards,
-    heartbeat: HeartbeatSender,
-    view: Arc<NodeView>,
-    clock: Clock,
+    pub(crate) shared: Arc<SharedPeers>,
+    pub(crate) shards: Shards,
+    pub(crate) heartbeat: HeartbeatSender,
+    pub(crate) view: Arc<NodeView>,
+    pub(crate) clock: Clock,
     controller: LocalController,
     stop: CancellationToken,
     /// A cancellation token for each peer's current connection of each kind: log entries (bulk), or votes and
@@ -319,14 +317,6 @@ impl Peer for PeerService {
     }
 }
 
-/// Returns `None` when the connection has ended. Fails if the frame is too large or cannot be decoded.
-async fn next_frame(reader: &mut FrameReader) -> Result<Option<PeerFrame>, String> {
-    match reader.frame().await {
-        Err(error) if error.kind() == io::ErrorKind::InvalidData => Err(error.to_string()),
-        frame => Ok(frame.ok()),
-    }
-}
-
 /// An accepted incoming connection.
 struct InboundConnection {
     service: PeerService,
@@ -401,152 +391,20 @@ async fn receive(
     frames: &mut FrameReader,
     queue: InboundQueue<'_>,
 ) -> Result<(), String> {
-    let dropped = KeyedLogLimit::new(limits::PEER_LOG_INTERVAL);
+    let mut delivery = Delivery::new(service, remote);
     loop {
-        let batch = match next_frame(frames).await? {
-            Some(PeerFrame {
-                frame: Some(Frame::Batch(batch)),
-            }) => batch,
-            Some(_) => {
-                return Err(
-                    "expected Raft messages after the handshake, but received another type of \
-                    message"
-                        .to_owned(),
-                );
+        match frames.next().await {
+            Ok(frame) => delivery.decode(frame)?,
+            Err(error) if error.kind() == io::ErrorKind::InvalidData => {
+                return Err(error.to_string());
             }
-            None => return Ok(()),
-        };
+            Err(_) => return Ok(()),
+        }
 
-        check_incarnations(service, remote, &batch)?;
-        let mut has_news = false;
-        for message in batch.messages {
-            let inbound = match convert::decode(message) {
-                Ok(inbound) => inbound,
-                Err(malformed) => match malformed.impact() {
-                    Impact::Connection => return Err(malformed.to_string()),
-                    Impact::Message => {
-                        service.view.drops.count_damaged();
-                        let reason = malformed.to_string();
-                        if dropped.admit(&reason, service.clock.monotonic()) {
-                            tracing::warn!(peer = %remote.node, %reason, "dropped invalid log entries from \
-                                broker {}, which will send them again. If this repeats, check for a faulty \
-                                network or faulty RAM on both machines, or report it with `raftline debug \
-                                bundle`", remote.node);
-                        }
-                        continue;
-                    }
-                    Impact::Replica(group) => {
-                        let reason = format!("broker {} sent {malformed}", remote.node);
-                        if dropped.admit(&format!("{group} {reason}"), service.clock.monotonic()) {
-                            tracing::error!(
-                                partition = service.view.name_of(group), %reason,
-                                "replica closed: this broker took its replica offline"
-                            );
-                        }
-
-                        service.view.set_failed(group, reason.clone());
-                        let failed = Event::Failed {
-                            group,
-                            cause: FailureCause::Other,
-                            reason,
-                        };
-                        if queue.submit(failed).await.is_err() {
-                            return Ok(());
-                        }
-
-                        continue;
-                    }
-                },
-            };
-
-            let event = match inbound {
-                Inbound::Leads { group, news }
-                    if news.leader == Some(service.shared.local.identity.node()) =>
-                {
-                    service.view.deny_stale_leadership(group, news);
-                    continue;
-                }
-                Inbound::Leads { group, news } => {
-                    has_news |= service.view.record_announcement(group, news, remote.node);
-                    continue;
-                }
-                Inbound::Applied { index } => {
-                    service.view.set_peer_applied(remote.node, index);
-                    continue;
-                }
-                Inbound::Closed { groups } => {
-                    service.view.set_peer_closed(remote.node, groups);
-                    continue;
-                }
-                Inbound::Heartbeat { boot, sign } => {
-                    let at = service.clock.now();
-                    service.shared.local.identity.heard(
-                        remote.node,
-                        remote.incarnation,
-                        sign.recorded,
-                    );
-                    service.heartbeat.send(HeartbeatEvent::Sign {
-                        from: remote.node,
-                        boot,
-                        sign,
-                        at,
-                    });
-
-                    continue;
-                }
-                Inbound::Side {
-                    group,
-                    message,
-                    payload,
-                } => Event::Side {
-                    from: remote.node,
-                    group,
-                    message,
-                    payload: payload.map(Payload::Entries),
-                },
-                Inbound::Raft {
-                    group,
-                    message,
-                    entries,
-                    payload,
-                } => Event::Peer {
-                    from: remote.node,
-                    group,
-                    message,
-                    entries: entries.into(),
-                    payload: payload.map(Payload::Entries),
-                },
-            };
-
-            if queue.submit(event).await.is_err() {
+        while let Some(frame) = delivery.take_shard_frame() {
+            if queue.submit(frame).await.is_err() {
                 return Ok(());
             }
         }
-
-        if has_news {
-            service.view.changed();
-        }
     }
-}
-
-/// Checks that a batch of messages carries the same sender and receiver data directory ids as the handshake did. Votes
-/// and acknowledgements are valid only between those two data directories.
-fn check_incarnations(service: &PeerService, remote: Remote, batch: &Batch) -> Result<(), String> {
-    let ours = service.shared.local.identity.incarnation();
-    let pair = (
-        Incarnation(batch.from_incarnation),
-        Incarnation(batch.to_incarnation),
-    );
-    if pair == (remote.incarnation, ours) {
-        return Ok(());
-    }
-
-    let (whose, expected, found) = if pair.0 == remote.incarnation {
-        ("receiver", ours, pair.1)
-    } else {
-        ("sender", remote.incarnation, pair.0)
-    };
-    Err(format!(
-        "the id of the {whose}'s data directory changed from {expected} to {found} during the connection"
-    ))
 }

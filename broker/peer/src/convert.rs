@@ -5,7 +5,7 @@ mod side;
 use bytes::{Bytes, BytesMut};
 use raftline_executor::payload::{LeaderAnnouncement, PeerBody, PeerMessage};
 use raftline_proto::entry::{
-    EntryError, EntryHeader, EntryInfo, HEADER_BYTES, decode_run, starts_with_intact_entry,
+    EntryError, EntryHeader, EntryInfo, HEADER_BYTES, decode_entries, starts_with_intact_entry,
 };
 use raftline_proto::ids::{BootId, EntryId, GroupId, Index, NodeId, Offset, Term};
 use raftline_proto::limits::{TERM_MAX, VOTERS_MAX};
@@ -17,10 +17,11 @@ use raftline_proto::time::{Monotonic, Timestamp};
 use raftline_raft::types::{AckWanted, AppendResult, LogStart, Message, Round};
 use raftline_shard::heartbeat::{Echo, HeartbeatPayload};
 use raftline_shard::types::{Condition, SideMessage};
+use std::ops::Range;
 use std::time::Duration;
 
 /// A decoded and validated peer message.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Inbound {
     /// A node's heartbeat.
     Heartbeat {
@@ -46,7 +47,8 @@ pub(crate) enum Inbound {
     Raft {
         group: GroupId,
         message: Message,
-        entries: Vec<EntryInfo>,
+        /// The positions of the message's entries in the list of its frame.
+        entries: Range<usize>,
         payload: Option<Bytes>,
     },
 }
@@ -56,6 +58,10 @@ pub(crate) enum Inbound {
 pub(crate) enum Malformed {
     #[error("a message for Raft group {group} arrived without a body, or is of an unknown kind")]
     NoBody { group: GroupId },
+    #[error("a frame ends in the middle of a message")]
+    Truncated,
+    #[error("a message for Raft group {group} cannot be decoded: {reason}")]
+    Undecodable { group: GroupId, reason: String },
     #[error("field `{field}` is missing from a message for Raft group {group}")]
     Missing { group: GroupId, field: &'static str },
     #[error(
@@ -101,6 +107,8 @@ impl Malformed {
     pub(crate) const fn impact(&self) -> Impact {
         match *self {
             Self::NoBody { .. }
+            | Self::Truncated
+            | Self::Undecodable { .. }
             | Self::Missing { .. }
             | Self::OutOfRange { .. }
             | Self::Membership { .. } => Impact::Connection,
@@ -166,7 +174,7 @@ pub(crate) fn encode(message: PeerMessage, boot: BootId) -> pb::GroupMessage {
         }),
         PeerBody::Applied(index) => Body::Applied(pb::Applied { index: index.0 }),
         PeerBody::Side { message, entries } => Body::Side(side::encode(message, entries)),
-        PeerBody::Raft { message, entries } => encode_raft(message, entries),
+        PeerBody::Raft { message, entries } => encode_raft(message, &entries),
     };
 
     pb::GroupMessage {
@@ -175,7 +183,7 @@ pub(crate) fn encode(message: PeerMessage, boot: BootId) -> pb::GroupMessage {
     }
 }
 
-fn encode_raft(message: Message, entries: Vec<Bytes>) -> Body {
+fn encode_raft(message: Message, entries: &[Bytes]) -> Body {
     match message {
         Message::PreVote { term, last } => Body::PreVote(pb::PreVote {
             term: term.0,
@@ -275,13 +283,13 @@ fn encode_raft(message: Message, entries: Vec<Bytes>) -> Body {
 }
 
 /// Concatenates the byte slices of a message's entries. There are several slices only if the entries span segments.
-fn joined(mut parts: Vec<Bytes>) -> Bytes {
+fn joined(parts: &[Bytes]) -> Bytes {
     match parts.len() {
         0 => Bytes::new(),
-        1 => parts.swap_remove(0),
+        1 => parts[0].clone(),
         _ => {
             let mut bytes = BytesMut::with_capacity(parts.iter().map(Bytes::len).sum());
-            for part in &parts {
+            for part in parts {
                 bytes.extend_from_slice(part);
             }
             bytes.freeze()
@@ -290,14 +298,18 @@ fn joined(mut parts: Vec<Bytes>) -> Bytes {
 }
 
 /// Decodes and validates one message. It verifies the entries' checksums, so it should run on a network thread.
-pub(crate) fn decode(message: pb::GroupMessage) -> Result<Inbound, Malformed> {
+/// The entries are added to `decoded`.
+pub(crate) fn decode(
+    message: pb::GroupMessage,
+    decoded: &mut Vec<EntryInfo>,
+) -> Result<Inbound, Malformed> {
     let group = GroupId(message.group);
     let fields = Fields { group };
     let body = message.message.ok_or(Malformed::NoBody { group })?;
     let raft = |message| Inbound::Raft {
         group,
         message,
-        entries: Vec::new(),
+        entries: 0..0,
         payload: None,
     };
 
@@ -395,19 +407,14 @@ pub(crate) fn decode(message: pb::GroupMessage) -> Result<Inbound, Malformed> {
             granted: body.granted,
         }),
         Body::Side(body) => side::decode(&fields, body)?,
-        Body::Append(body) => fields.append(body)?,
+        Body::Append(body) => fields.append(body, decoded)?,
         Body::AppendReply(body) => {
             let result = body.result.ok_or(Malformed::Missing {
                 group,
                 field: "result",
             })?;
             let result = match result {
-                ReplyResult::Matched(matched) => AppendResult::Matched {
-                    durable: fields.index("durable", matched.durable)?,
-                    received: fields.index("received", matched.received)?,
-                    commit: fields.index("commit", matched.commit)?,
-                    joining: matched.joining,
-                },
+                ReplyResult::Matched(matched) => fields.matched(matched)?,
                 ReplyResult::Rejected(rejected) => AppendResult::Rejected {
                     previous: fields.index("previous", rejected.previous)?,
                     hint: fields.entry_id("hint", rejected.hint)?,
@@ -460,12 +467,27 @@ pub(crate) fn decode(message: pb::GroupMessage) -> Result<Inbound, Malformed> {
 }
 
 /// A validating reader for the fields of one group's message.
-struct Fields {
-    group: GroupId,
+pub(crate) struct Fields {
+    pub(crate) group: GroupId,
 }
 
 impl Fields {
-    fn append(&self, body: pb::Append) -> Result<Inbound, Malformed> {
+    #[inline]
+    pub(crate) fn matched(&self, matched: pb::Matched) -> Result<AppendResult, Malformed> {
+        Ok(AppendResult::Matched {
+            durable: self.index("durable", matched.durable)?,
+            received: self.index("received", matched.received)?,
+            commit: self.index("commit", matched.commit)?,
+            joining: matched.joining,
+        })
+    }
+
+    #[inline]
+    pub(crate) fn append(
+        &self,
+        body: pb::Append,
+        decoded: &mut Vec<EntryInfo>,
+    ) -> Result<Inbound, Malformed> {
         let group = self.group;
         let previous = self.entry_id("previous", body.previous)?;
         let message = Message::Append {
@@ -484,15 +506,15 @@ impl Fields {
             return Ok(Inbound::Raft {
                 group,
                 message,
-                entries: Vec::new(),
+                entries: 0..0,
                 payload: None,
             });
         }
 
-        let entries = decode_run(&body.entries)
-            .map_err(|error| classify_entry_error(group, &body.entries, error))?;
+        let first = decoded.len();
         let mut before = previous;
-        for entry in &entries {
+        for entry in decode_entries(&body.entries) {
+            let entry = entry.map_err(|error| classify_entry_error(group, &body.entries, error))?;
             let found = entry.header.id;
             if entry.header.group != group {
                 return Err(Malformed::Misdirected {
@@ -511,17 +533,18 @@ impl Fields {
             }
 
             before = found;
+            decoded.push(entry);
         }
 
         Ok(Inbound::Raft {
             group,
             message,
-            entries,
+            entries: first..decoded.len(),
             payload: Some(body.entries),
         })
     }
 
-    fn term(&self, found: u64) -> Result<Term, Malformed> {
+    pub(crate) fn term(&self, found: u64) -> Result<Term, Malformed> {
         self.bounded("term", found, TERM_MAX).map(Term)
     }
 
@@ -616,16 +639,32 @@ mod tests {
         }
     }
 
-    /// Encodes a message to bytes and decodes it again.
-    fn through_the_wire(message: Message, entries: Vec<Bytes>) -> Result<Inbound, Malformed> {
-        let sent = encode(
-            PeerMessage {
-                group: GROUP,
-                body: PeerBody::Raft { message, entries },
-            },
-            BOOT,
+    /// Encodes a message in both layouts, and checks that they decode alike. Returns the result and its entries.
+    fn in_both_layouts(message: &PeerMessage) -> (Result<Inbound, Malformed>, Vec<EntryInfo>) {
+        let sent = encode(message.clone(), BOOT).encode_to_vec();
+        let mut entries = Vec::new();
+        let inbound = decode(
+            pb::GroupMessage::decode(sent.as_slice()).unwrap(),
+            &mut entries,
         );
-        decode(pb::GroupMessage::decode(sent.encode_to_vec().as_slice()).unwrap())
+
+        let fixed = crate::fixed_layout::round_trip(message.clone(), BOOT);
+        assert_eq!((&fixed.0, &fixed.1), (&inbound, &entries));
+        fixed
+    }
+
+    fn raft_message(message: Message, entries: Vec<Bytes>) -> PeerMessage {
+        PeerMessage {
+            group: GROUP,
+            body: PeerBody::Raft {
+                message,
+                entries: entries.into(),
+            },
+        }
+    }
+
+    fn through_the_wire(message: Message, entries: Vec<Bytes>) -> Result<Inbound, Malformed> {
+        in_both_layouts(&raft_message(message, entries)).0
     }
 
     #[test]
@@ -752,18 +791,15 @@ mod tests {
             echo,
         };
         let body = PeerBody::Alive(sign.clone());
-        let alive = encode(
-            PeerMessage {
-                group: GroupId::COORDINATOR,
-                body,
-            },
-            BOOT,
-        );
+        let alive = PeerMessage {
+            group: GroupId::COORDINATOR,
+            body,
+        };
 
         let Inbound::Heartbeat {
             boot: BOOT,
             sign: come,
-        } = decode(alive).unwrap()
+        } = in_both_layouts(&alive).0.unwrap()
         else {
             panic!("not a heartbeat")
         };
@@ -773,15 +809,16 @@ mod tests {
     #[test]
     fn entries_in_several_parts_arrive_concatenated() {
         let parts = vec![no_op(GROUP, id(4, 10)), no_op(GROUP, id(5, 11))];
+        let (inbound, decoded) = in_both_layouts(&raft_message(append(id(4, 9)), parts.clone()));
         let Inbound::Raft {
             entries, payload, ..
-        } = through_the_wire(append(id(4, 9)), parts.clone()).unwrap()
+        } = inbound.unwrap()
         else {
             panic!("not a raft message")
         };
 
         assert_eq!(
-            entries
+            decoded[entries]
                 .iter()
                 .map(|entry| entry.header.id)
                 .collect::<Vec<_>>(),
@@ -841,7 +878,7 @@ mod tests {
                 group: GROUP.0,
                 message: body,
             };
-            decode(message).unwrap_err().to_string()
+            decode(message, &mut Vec::new()).unwrap_err().to_string()
         };
 
         let vote = |term, last| {

@@ -5,28 +5,30 @@ mod connection;
 
 pub use connection::error_chain;
 
-use super::handshake::{Remote, is_removal};
+use super::handshake::{FIXED_LAYOUT_VERSION, Remote, is_removal};
 use super::known::KnownPeer;
 use super::outbox::{ConnectionClass, PeerQueue};
 use super::{Rejection, SharedPeers, convert};
+use crate::fixed_layout::{self, Endpoints};
 use crate::limits;
+use crate::wire::SendBuffer;
 use connection::OutboundConnection;
 use raftline_common::clock::Clock;
 use raftline_common::log_limit::KeyedLogLimit;
 use raftline_engine::threads::heartbeat::{HeartbeatEvent, HeartbeatSender};
+use raftline_executor::payload::PeerMessage;
 use raftline_proto::ids::NodeId;
 use raftline_proto::peer::peer_frame::Frame;
 use raftline_proto::peer::peer_verdict::Verdict;
 use raftline_proto::peer::{Batch, Hello, PeerFrame, PeerVerdict, Refusal, RefusalReason};
 use raftline_proto::time::Monotonic;
 use raftline_security::tls::Duplex;
-use std::pin::Pin;
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 use tokio::time::timeout;
-use tokio_stream::Stream;
 
 /// The task that maintains the connections to one peer.
 pub(crate) struct Dialler {
@@ -283,6 +285,7 @@ impl Dialler {
             queue,
             connection: guard.connection,
             remote: Arc::clone(&remote),
+            batch: VecDeque::new(),
         };
 
         let Ok(called) = timeout(
@@ -523,43 +526,67 @@ impl Drop for QueueGuard {
 
 /// The stream of frames that a connection sends: the handshake request, followed by batches of messages from its send
 /// queue.
-struct Frames {
+pub(crate) struct Frames {
     hello: Option<Hello>,
     shared: Arc<SharedPeers>,
     queue: Arc<PeerQueue>,
     connection: u64,
     /// The peer's identity, which is set before the queue opens.
     remote: Arc<std::sync::OnceLock<Remote>>,
+    /// A reusable buffer for the messages of one frame.
+    batch: VecDeque<PeerMessage>,
 }
 
-impl Stream for Frames {
-    type Item = PeerFrame;
-
-    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<PeerFrame>> {
+impl Frames {
+    /// Encodes the next frame into `outgoing`. Returns false once another connection has taken over.
+    pub(crate) fn poll_encode(
+        &mut self,
+        outgoing: &mut SendBuffer,
+        context: &mut Context<'_>,
+    ) -> Poll<bool> {
         if let Some(hello) = self.hello.take() {
-            return Poll::Ready(Some(PeerFrame {
+            outgoing.push_frame(PeerFrame {
                 frame: Some(Frame::Hello(hello)),
-            }));
+            });
+            return Poll::Ready(true);
         }
 
-        let Some(messages) = ready!(self.queue.poll_batch(self.connection, context)) else {
-            return Poll::Ready(None);
-        };
-        let Some(remote) = self.remote.get() else {
-            return Poll::Ready(None);
+        let is_current = ready!(
+            self.queue
+                .poll_batch(self.connection, context, &mut self.batch)
+        );
+        let Some(remote) = self.remote.get().filter(|_| is_current) else {
+            return Poll::Ready(false);
         };
 
         let local = &self.shared.local;
-        let messages = messages
-            .into_iter()
-            .map(|message| convert::encode(message, local.boot));
-        let batch = Batch {
-            from_incarnation: local.identity.incarnation().0,
-            to_incarnation: remote.incarnation.0,
-            messages: messages.collect(),
+        let endpoints = Endpoints {
+            from: local.identity.incarnation(),
+            to: remote.incarnation,
         };
-        Poll::Ready(Some(PeerFrame {
-            frame: Some(Frame::Batch(batch)),
-        }))
+        if remote.protocol >= FIXED_LAYOUT_VERSION {
+            fixed_layout::encode(
+                self.batch.make_contiguous(),
+                endpoints,
+                local.boot,
+                outgoing,
+            );
+            self.batch.clear();
+        } else {
+            let messages = self
+                .batch
+                .drain(..)
+                .map(|message| convert::encode(message, local.boot));
+            let batch = Batch {
+                from_incarnation: endpoints.from.0,
+                to_incarnation: endpoints.to.0,
+                messages: messages.collect(),
+            };
+            outgoing.push_frame(PeerFrame {
+                frame: Some(Frame::Batch(batch)),
+            });
+        }
+
+        Poll::Ready(true)
     }
 }

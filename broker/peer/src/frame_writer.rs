@@ -1,17 +1,15 @@
 //! The writing side of a Raft connection between brokers. A thread that has queued only a little data writes it to the
 //! socket itself, because waking the connection's task would cost more than the write.
 
+use super::dial::Frames;
 use super::outbox::PeerQueue;
 use super::wire::SendBuffer;
 use crate::limits;
 use parking_lot::Mutex;
-use raftline_proto::peer::PeerFrame;
 use std::io;
-use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Wake, Waker, ready};
 use tokio::io::AsyncWrite;
-use tokio_stream::Stream;
 
 /// The writer that moves frames from a send queue to a socket. It acts as the queue's [`Waker`], so a thread that
 /// queues a message can write it immediately. If the socket is full, the connection's task continues once the socket is
@@ -24,7 +22,7 @@ pub(crate) struct FrameWriter {
 }
 
 struct WriterState {
-    frames: Pin<Box<dyn Stream<Item = PeerFrame> + Send>>,
+    frames: Frames,
     outgoing: SendBuffer,
     to: Box<dyn AsyncWrite + Send + Unpin>,
     /// The error of a write made by a queueing thread, kept until the connection's task takes it.
@@ -35,12 +33,12 @@ impl FrameWriter {
     /// Creates a writer that sends the bytes already in `outgoing`, and then `frames`, which come from `queue`.
     pub(crate) fn new(
         queue: Arc<PeerQueue>,
-        frames: impl Stream<Item = PeerFrame> + Send + 'static,
+        frames: Frames,
         outgoing: SendBuffer,
         to: impl AsyncWrite + Send + Unpin + 'static,
     ) -> Arc<Self> {
         let writing = WriterState {
-            frames: Box::pin(frames),
+            frames,
             outgoing,
             to: Box::new(to),
             failure: None,
@@ -117,14 +115,15 @@ impl WriterState {
                 .poll_write(&mut self.to, &mut Context::from_waker(of_stream))
         )?;
 
-        let frame = ready!(
+        if !ready!(
             self.frames
-                .as_mut()
-                .poll_next(&mut Context::from_waker(of_queue))
-        );
-        self.outgoing.push_frame(frame.ok_or_else(|| {
-            io::Error::other("the connection was replaced by a newer connection to the same broker")
-        })?);
+                .poll_encode(&mut self.outgoing, &mut Context::from_waker(of_queue))
+        ) {
+            return Poll::Ready(Err(io::Error::other(
+                "the connection was replaced by a newer connection to the same broker",
+            )));
+        }
+
         Poll::Ready(Ok(()))
     }
 }

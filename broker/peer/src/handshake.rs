@@ -14,7 +14,10 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 /// The versions of the protocol in `peer.proto` that this broker supports. Two brokers use the newest common version.
-const PROTOCOL_VERSIONS: RangeInclusive<u32> = 6..=6;
+const PROTOCOL_VERSIONS: RangeInclusive<u32> = 6..=FIXED_LAYOUT_VERSION;
+
+/// The protocol version from which batches of messages have a fixed layout.
+pub(crate) const FIXED_LAYOUT_VERSION: u32 = 7;
 
 /// This node's side of a handshake.
 #[derive(Clone, Debug)]
@@ -508,7 +511,7 @@ mod tests {
 
         let versions = [
             format!("speaks protocol version {},", newest + 1),
-            format!("speaks {newest}"),
+            format!("speaks {} to {newest}", PROTOCOL_VERSIONS.start()),
         ];
         assert!(
             versions.iter().all(|version| text.contains(version)),

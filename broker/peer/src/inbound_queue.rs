@@ -5,9 +5,7 @@
 
 use super::outbox::ConnectionClass;
 use crate::limits;
-use raftline_engine::threads::handle::{Busy, Shards};
-use raftline_executor::payload::Payload;
-use raftline_shard::types::Event;
+use raftline_engine::threads::handle::{Busy, ShardFrame, Shards};
 use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
@@ -17,7 +15,7 @@ pub(crate) struct InboundQueue<'a> {
     class: ConnectionClass,
     /// The queue's capacity. A message holds a permit until it has entered its shard's inbox.
     permits: Arc<Semaphore>,
-    waiting: mpsc::UnboundedSender<(Event<Payload>, OwnedSemaphorePermit)>,
+    waiting: mpsc::UnboundedSender<(ShardFrame, OwnedSemaphorePermit)>,
 }
 
 impl<'a> InboundQueue<'a> {
@@ -29,8 +27,8 @@ impl<'a> InboundQueue<'a> {
     ) -> (Self, impl Future<Output = ()>) {
         let (waiting, mut queued) = mpsc::unbounded_channel();
         let handing_over = async move {
-            while let Some((event, _place)) = queued.recv().await {
-                if shards.submit_when_room(event).await.is_err() {
+            while let Some((frame, _place)) = queued.recv().await {
+                if shards.submit_frame(frame).await.is_err() {
                     return;
                 }
             }
@@ -48,40 +46,31 @@ impl<'a> InboundQueue<'a> {
         )
     }
 
-    /// Delivers a peer's message to its shard. If the shard's inbox is full, votes and replies wait in this queue in
+    /// Delivers a peer's messages to their shard. If the shard's inbox is full, votes and replies wait in this queue in
     /// order, and the caller blocks only once this queue is full too. Log entries bypass this queue and block the
     /// caller, which slows down their sender.
     ///
     /// # Errors
     /// [`Busy`] if the process is stopping.
-    pub(crate) async fn submit(&self, mut event: Event<Payload>) -> Result<(), Busy> {
-        let has_entries = matches!(
-            event,
-            Event::Peer {
-                payload: Some(_),
-                ..
-            } | Event::Side {
-                payload: Some(_),
-                ..
-            }
-        );
-
-        if has_entries || self.class == ConnectionClass::Bulk {
-            return self.shards.submit_when_room(event).await;
+    pub(crate) async fn submit(&self, mut frame: ShardFrame) -> Result<(), Busy> {
+        if frame.payload_bytes > 0 || self.class == ConnectionClass::Bulk {
+            return self.shards.submit_frame(frame).await;
         }
 
         if self.permits.available_permits() == limits::PEER_CONTROL_WAITING_MAX {
-            let Some(refused) = self.shards.offer(event) else {
+            let Some(refused) = self.shards.offer_frame(frame) else {
                 return Ok(());
             };
-            event = refused;
+            frame = refused;
         }
 
-        let place = Arc::clone(&self.permits)
-            .acquire_owned()
+        let count = frame.events.len().min(limits::PEER_CONTROL_WAITING_MAX);
+        let count = u32::try_from(count).expect("the limit is small");
+        let places = Arc::clone(&self.permits)
+            .acquire_many_owned(count)
             .await
             .map_err(|_| Busy)?;
-        self.waiting.send((event, place)).map_err(|_| Busy)
+        self.waiting.send((frame, places)).map_err(|_| Busy)
     }
 }
 
@@ -90,6 +79,7 @@ mod tests {
     use super::*;
     use raftline_engine::threads::inbox::{InboxBounds, inbox};
     use raftline_proto::ids::GroupId;
+    use raftline_shard::types::Event;
     use std::pin::pin;
     use std::task::{Context, Waker};
 
@@ -104,8 +94,11 @@ mod tests {
         let (sender, mut shard) = inbox(InboxBounds::default());
         let shards = Shards::new(vec![sender]);
         let (queue, handing_over) = InboundQueue::new(&shards, ConnectionClass::Control);
-        let numbered = |number: usize| Event::CompactionFailed {
-            group: GroupId(number as u64),
+        let numbered = |number: usize| ShardFrame {
+            events: vec![Event::CompactionFailed {
+                group: GroupId(number as u64),
+            }],
+            ..ShardFrame::default()
         };
         let room = raftline_engine::limits::INBOX_QUEUED_MAX + limits::PEER_CONTROL_WAITING_MAX;
         assert!((0..room - 1).all(|number| is_ready(queue.submit(numbered(number)))));
@@ -131,7 +124,7 @@ mod tests {
         assert_eq!(taken.len(), room);
         for (number, it) in (0..).zip(taken) {
             assert!(
-                matches!(it.event, Event::CompactionFailed { group } if group.0 == number),
+                matches!(it.events(), [Event::CompactionFailed { group }] if group.0 == number),
                 "{number}"
             );
         }

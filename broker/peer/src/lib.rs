@@ -13,7 +13,9 @@
 mod accept;
 pub mod controller_requests;
 mod convert;
+mod delivery;
 mod dial;
+mod fixed_layout;
 pub mod forwarding;
 mod frame_writer;
 pub mod group_requests;
@@ -54,6 +56,8 @@ use vacancies::Vacancies;
 pub use accept::PeerProof;
 pub use accept::PeerService;
 pub use dial::error_chain;
+#[doc(hidden)]
+pub use fixed_layout::check_round_trip;
 pub use outbox::Outbox;
 pub use wire::FIRST_BYTE;
 

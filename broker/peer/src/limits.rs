@@ -18,6 +18,9 @@ pub const PEER_CONTROL_WAITING_MAX: usize = 65_536;
 /// The bytes that a peer message counts toward the send queue's limit, in addition to its entries.
 pub const PEER_MESSAGE_OVERHEAD_BYTES: u64 = 128;
 
+/// The number of decoded messages for which an incoming connection keeps memory between frames, per shard.
+pub(crate) const DECODED_MESSAGES_KEPT: usize = 256;
+
 /// A shard thread writes up to this many queued bytes to a peer itself. More is left to the connection's task.
 pub const PEER_INLINE_BYTES_MAX: u64 = 64 << 10;
 

@@ -196,22 +196,31 @@ impl PeerQueue {
         waker.into_iter().for_each(Waker::wake);
     }
 
-    /// Takes the messages for one batch, at least one. Returns `None` once another connection has taken over.
+    /// Replaces `batch` with the messages for one frame, at least one. Returns false once another connection has taken
+    /// over.
     pub(crate) fn poll_batch(
         &self,
         connection: u64,
         context: &mut Context<'_>,
-    ) -> Poll<Option<Vec<PeerMessage>>> {
+        batch: &mut VecDeque<PeerMessage>,
+    ) -> Poll<bool> {
         let mut state = self.state.lock();
         if state.connection != connection {
-            return Poll::Ready(None);
+            return Poll::Ready(false);
         }
         if state.queue.is_empty() {
             state.waker = Some(context.waker().clone());
             return Poll::Pending;
         }
 
-        let mut batch = Vec::new();
+        batch.clear();
+        batch.shrink_to(QUEUE_KEPT);
+        if state.bytes <= PEER_BATCH_BYTES {
+            std::mem::swap(&mut state.queue, batch);
+            state.bytes = 0;
+            return Poll::Ready(true);
+        }
+
         let mut batch_bytes = 0;
         while let Some(next) = state.queue.front().map(weight) {
             if !batch.is_empty() && batch_bytes + next > PEER_BATCH_BYTES {
@@ -225,7 +234,7 @@ impl PeerQueue {
         if state.queue.is_empty() && state.queue.capacity() > QUEUE_KEPT {
             state.queue = VecDeque::new();
         }
-        Poll::Ready(Some(batch))
+        Poll::Ready(true)
     }
 }
 
@@ -330,7 +339,7 @@ mod tests {
             round: raftline_raft::types::Round(0),
         };
 
-        let entries = vec![Bytes::from(vec![0; entry_bytes])];
+        let entries = vec![Bytes::from(vec![0; entry_bytes])].into();
         PeerMessage {
             group: GroupId(1),
             body: PeerBody::Raft { message, entries },
@@ -351,9 +360,14 @@ mod tests {
     }
 
     fn taken(queue: &PeerQueue, connection: u64) -> Option<usize> {
-        match queue.poll_batch(connection, &mut Context::from_waker(Waker::noop())) {
-            Poll::Ready(Some(batch)) => Some(batch.len()),
-            Poll::Ready(None) => None,
+        let mut batch = VecDeque::new();
+        match queue.poll_batch(
+            connection,
+            &mut Context::from_waker(Waker::noop()),
+            &mut batch,
+        ) {
+            Poll::Ready(true) => Some(batch.len()),
+            Poll::Ready(false) => None,
             Poll::Pending => Some(0),
         }
     }
@@ -416,8 +430,12 @@ mod tests {
             let left = wakes.try_recv().ok().and_then(|()| taken(bulk, connection));
             if left.is_some() {
                 assert!(
-                    bulk.poll_batch(connection, &mut Context::from_waker(&waker))
-                        .is_pending()
+                    bulk.poll_batch(
+                        connection,
+                        &mut Context::from_waker(&waker),
+                        &mut VecDeque::new()
+                    )
+                    .is_pending()
                 );
             }
 
@@ -425,8 +443,12 @@ mod tests {
         };
 
         assert!(
-            bulk.poll_batch(connection, &mut Context::from_waker(&waker))
-                .is_pending()
+            bulk.poll_batch(
+                connection,
+                &mut Context::from_waker(&waker),
+                &mut VecDeque::new()
+            )
+            .is_pending()
         );
 
         outbox.send_by(Monotonic(5), PEER, append(0));

@@ -93,7 +93,9 @@ fn shards(
             }
 
             for submission in submissions.drain(..) {
-                drop(events.send(Delivery::Shard(submission.event)));
+                for event in submission.events() {
+                    drop(events.send(Delivery::Shard(event.clone())));
+                }
             }
             receiver.park(Duration::from_millis(50));
         }
@@ -240,7 +242,7 @@ fn alive() -> PeerMessage {
     }
 }
 
-fn append(group: u64, entries: Vec<Bytes>) -> PeerMessage {
+pub(crate) fn append(group: u64, entries: Vec<Bytes>) -> PeerMessage {
     let previous = EntryId::new(Term(1), Index(4));
     let message = Message::Append {
         term: Term(2),
@@ -252,11 +254,14 @@ fn append(group: u64, entries: Vec<Bytes>) -> PeerMessage {
 
     PeerMessage {
         group: GroupId(group),
-        body: PeerBody::Raft { message, entries },
+        body: PeerBody::Raft {
+            message,
+            entries: entries.into(),
+        },
     }
 }
 
-fn entry(group: u64, index: u64) -> Bytes {
+pub(crate) fn entry(group: u64, index: u64) -> Bytes {
     let id = EntryId::new(Term(2), Index(index));
     let info = EntryInfo::new(GroupId(group), id, Offset(0), EntryBody::NoOp);
     Bytes::copy_from_slice(&info.header.encode(&[]))
@@ -284,7 +289,7 @@ async fn nodes_connect_and_messages_arrive_intact() {
 
     let body = PeerBody::Raft {
         message: vote.clone(),
-        entries: Vec::new(),
+        entries: Vec::new().into(),
     };
     assert_eq!(
         outbox.send(
@@ -348,7 +353,7 @@ async fn a_heartbeat_arrives_behind_more_replies_than_the_inbox_holds() {
         };
         let body = PeerBody::Raft {
             message,
-            entries: Vec::new(),
+            entries: Vec::new().into(),
         };
         assert_eq!(
             outbox.send(NodeId(2), PeerMessage { group, body }),

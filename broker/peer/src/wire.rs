@@ -1,5 +1,5 @@
-//! The framing of peer connections (docs/decisions/0029). A frame is a message of `peer.proto` followed by its entries,
-//! so that entries are sent as slices of the log and received into one buffer. Works on any byte stream.
+//! The framing of peer connections (docs/decisions/0029). A frame has the layout of `fixed_layout.rs`, or is a message
+//! of `peer.proto` followed by its entries. Works on any byte stream.
 
 use super::outbox::ConnectionClass;
 use crate::limits;
@@ -9,6 +9,7 @@ use raftline_proto::limits::MESSAGE_BYTES_MAX;
 use raftline_proto::peer::group_message::Message as Body;
 use raftline_proto::peer::peer_frame::Frame;
 use raftline_proto::peer::{GroupMessage, PeerFrame, PeerVerdict};
+use smallvec::SmallVec;
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -52,6 +53,17 @@ impl SendBuffer {
         self.parts.push_back(Bytes::from_static(&[0; SIZE_BYTES]));
     }
 
+    /// Queues bytes of a frame.
+    pub(crate) fn push_part(&mut self, part: Bytes) {
+        if !part.is_empty() {
+            self.parts.push_back(part);
+        }
+    }
+
+    pub(crate) fn into_bytes(mut self) -> Bytes {
+        self.parts.make_contiguous().concat().into()
+    }
+
     pub(crate) fn push_verdict(&mut self, verdict: &PeerVerdict) {
         self.push(verdict, Vec::new());
     }
@@ -88,8 +100,7 @@ impl SendBuffer {
             }
         }
 
-        self.parts
-            .extend(Some(small.freeze()).filter(|rest| !rest.is_empty()));
+        self.push_part(small.freeze());
     }
 
     /// Writes and flushes all buffered bytes, in as few calls as the stream allows.
@@ -99,13 +110,14 @@ impl SendBuffer {
         context: &mut Context<'_>,
     ) -> Poll<io::Result<()>> {
         while !self.parts.is_empty() {
-            let slices: Vec<IoSlice<'_>> = self
+            let slices: SmallVec<[IoSlice<'_>; 8]> = self
                 .parts
                 .iter()
                 .take(SLICES_MAX)
                 .map(|it| IoSlice::new(it))
                 .collect();
             let mut written = ready!(Pin::new(&mut *to).poll_write_vectored(context, &slices))?;
+            drop(slices);
             if written == 0 {
                 return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
             }
@@ -174,24 +186,15 @@ impl FrameReader {
         take_head(&mut self.next().await?)
     }
 
+    /// Reads a protobuf frame, such as the handshake request. Later frames may have the full size.
     pub(crate) async fn frame(&mut self) -> io::Result<PeerFrame> {
-        let mut bytes = self.next().await?;
+        let bytes = self.next().await?;
         self.bytes_max = MESSAGE_BYTES_MAX;
-        let mut frame: PeerFrame = take_head(&mut bytes)?;
-        while !bytes.is_empty() {
-            let number = take_size(&mut bytes)?;
-            let entries = take_sized(&mut bytes)?;
-            let place = messages_of(&mut frame).get_mut(number).and_then(entries_of);
-            *place.ok_or_else(|| {
-                invalid("log entries are attached to a type of message that cannot carry any")
-            })? = entries;
-        }
-
-        Ok(frame)
+        decode_protobuf(bytes)
     }
 
     /// Returns the next non-empty frame, without its size prefix.
-    async fn next(&mut self) -> io::Result<Bytes> {
+    pub(crate) async fn next(&mut self) -> io::Result<Bytes> {
         let mut size = 0;
         while size == 0 {
             self.fill(SIZE_BYTES).await?;
@@ -296,6 +299,21 @@ impl KeepAliveTimer {
     }
 }
 
+/// Decodes a frame that holds a protobuf message and its entries.
+pub(crate) fn decode_protobuf(mut bytes: Bytes) -> io::Result<PeerFrame> {
+    let mut frame: PeerFrame = take_head(&mut bytes)?;
+    while !bytes.is_empty() {
+        let number = take_size(&mut bytes)?;
+        let entries = take_sized(&mut bytes)?;
+        let place = messages_of(&mut frame).get_mut(number).and_then(entries_of);
+        *place.ok_or_else(|| {
+            invalid("log entries are attached to a type of message that cannot carry any")
+        })? = entries;
+    }
+
+    Ok(frame)
+}
+
 fn messages_of(frame: &mut PeerFrame) -> &mut [GroupMessage] {
     match &mut frame.frame {
         Some(Frame::Batch(batch)) => &mut batch.messages,
@@ -303,7 +321,7 @@ fn messages_of(frame: &mut PeerFrame) -> &mut [GroupMessage] {
     }
 }
 
-fn entries_of(message: &mut GroupMessage) -> Option<&mut Bytes> {
+pub(crate) fn entries_of(message: &mut GroupMessage) -> Option<&mut Bytes> {
     match message.message.as_mut()? {
         Body::Append(append) => Some(&mut append.entries),
         Body::Side(side) => Some(&mut side.entries),
@@ -312,7 +330,7 @@ fn entries_of(message: &mut GroupMessage) -> Option<&mut Bytes> {
 }
 
 /// Writes a 32-bit size field. A larger size is written as the maximum value, which every reader rejects.
-fn put_size(into: &mut BytesMut, size: usize) {
+pub(crate) fn put_size(into: &mut impl BufMut, size: usize) {
     into.put_u32_le(u32::try_from(size).unwrap_or(u32::MAX));
 }
 
@@ -337,10 +355,10 @@ fn invalid(what: impl Into<String>) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, what.into())
 }
 
-const SIZE_BYTES: usize = 4;
+pub(crate) const SIZE_BYTES: usize = 4;
 /// Entries up to this size are copied into the frame's buffer, because writing them as a separate slice would cost as
 /// much as the copy.
-const COPIED_BYTES_MAX: usize = 512;
+pub(crate) const COPIED_BYTES_MAX: usize = 2048;
 /// The maximum slices in one vectored write on Linux.
 const SLICES_MAX: usize = 1024;
 /// Frames up to this size share a buffer, so that one read can receive many.

@@ -581,8 +581,9 @@ pub(crate) mod tests {
                     receiver.park(Duration::from_millis(50));
                 }
 
-                let Some(Event::ControllerCommand { request, .. }) =
-                    submissions.pop().map(|submission| submission.event)
+                let Some(Event::ControllerCommand { request, .. }) = submissions
+                    .pop()
+                    .map(|submission| submission.events()[0].clone())
                 else {
                     panic!("the controller received an unexpected event")
                 };

@@ -5,6 +5,7 @@ pub(crate) mod traffic;
 
 pub use raftline_engine::threads::handle::{Busy, Permits, ReplySink};
 pub use raftline_engine::threads::inbox_lock::with_batched_wakes;
+pub use raftline_engine::threads::reply_set::ReplySet;
 pub use raftline_engine::view::window::ProduceFlow;
 pub use raftline_executor::payload::{FetchedBatches, OutReply};
 
@@ -253,7 +254,7 @@ impl Partitions {
             trace_id: trace.as_ref().map(|trace| trace.id),
         };
         self.shards
-            .request_traced(ReplySink::Timed(Box::new((sink, timer))), trace, event)
+            .request_traced(sink, trace, Some(timer), event)
             .await
     }
 

@@ -23,6 +23,8 @@ const VERSION_TWO_FROM: i16 = 12;
 pub(super) struct ValidBatch {
     pub topic: Arc<TopicImage>,
     pub index: i32,
+    /// The batch's position in its request.
+    pub position: usize,
     pub record: PartitionRecord,
     pub append: Append,
 }
@@ -94,6 +96,7 @@ pub(super) async fn admit(
         let ValidBatch {
             topic,
             index,
+            position,
             record,
             append,
         } = *batch;
@@ -103,7 +106,7 @@ pub(super) async fn admit(
                 send(
                     listener,
                     terms,
-                    (topic, index, &record),
+                    (topic, index, position),
                     Append {
                         precondition,
                         ..append

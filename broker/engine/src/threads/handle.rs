@@ -13,11 +13,13 @@ use raftline_shard::types::{
 use raftline_storage::Suspect;
 use tokio::sync::oneshot;
 
+use crate::telemetry::latency::BatchTimer;
 use crate::telemetry::trace::Trace;
 use crate::threads::completion::{Completion, ShardSizes};
 use crate::threads::inbox::{Class, Sender};
 use crate::threads::sinks::{Kind, Sinks};
 pub use crate::threads::sinks::{Permits, ReplySink};
+pub use crate::threads::submission::{ShardFrame, Submission};
 use raftline_executor::payload::{OutReply, Payload};
 use raftline_executor::readmission::Readmitted;
 
@@ -26,13 +28,6 @@ use raftline_executor::readmission::Readmitted;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the broker is busy: nothing was done, try again")]
 pub struct Busy;
-
-/// One item in a shard's inbox.
-#[derive(Debug)]
-pub struct Submission {
-    pub event: Event<Payload>,
-    pub(crate) trace: Option<Arc<Trace>>,
-}
 
 /// A handle to all shards of this broker. Cloning is cheap, and each long-lived task should have its own clone, so that
 /// tasks submit in parallel.
@@ -132,27 +127,37 @@ impl Shards {
         }
 
         let (class, bytes) = weigh(&event);
-        tokio::select! {
-            pushed = self.senders[shard].push_when_room(Submission { event, trace: None }, bytes, class) => pushed.map_err(|_| Busy),
-            () = self.sinks.until_stuck(shard) => Ok(()),
-        }
+        self.push_unless_stuck(shard, Submission::Event(event, None), bytes, class)
+            .await
     }
 
-    /// Submits a group's event if its shard's inbox has space and the shard does not hang. Otherwise returns the event,
-    /// which the caller can pass to [`Shards::submit_when_room`].
-    pub fn offer(&self, event: Event<Payload>) -> Option<Event<Payload>> {
-        let shard = match route(&event) {
-            Route::Group(group) if !self.sinks.is_stuck(self.shard_of(group)) => {
-                self.shard_of(group)
-            }
-            Route::Group(_) | Route::First | Route::All => return Some(event),
+    /// Submits a peer's messages like [`Shards::submit_when_room`].
+    ///
+    /// # Errors
+    /// Returns [`Busy`] if the process is stopping.
+    pub async fn submit_frame(&self, frame: ShardFrame) -> Result<(), Busy> {
+        let Some(frame) = self.offer_frame(frame) else {
+            return Ok(());
         };
 
-        let (class, bytes) = weigh(&event);
-        self.senders[shard]
-            .push(Submission { event, trace: None }, bytes, class)
-            .err()
-            .map(|refused| refused.event)
+        let bytes = frame.weight();
+        let class = Class::Frame(frame.events.len());
+        self.push_unless_stuck(frame.shard, Submission::Frame(frame.events), bytes, class)
+            .await
+    }
+
+    /// Submits a peer's messages without waiting. Returns them if the inbox is full.
+    pub fn offer_frame(&self, frame: ShardFrame) -> Option<ShardFrame> {
+        if self.sinks.is_stuck(frame.shard) {
+            return None;
+        }
+
+        let bytes = frame.weight();
+        let class = Class::Frame(frame.events.len());
+        match self.senders[frame.shard].push(Submission::Frame(frame.events), bytes, class) {
+            Err(Submission::Frame(events)) => Some(ShardFrame { events, ..frame }),
+            Ok(()) | Err(Submission::Event(..)) => None,
+        }
     }
 
     /// Submits a request whose response goes to `sink`, and returns its id. `make` builds the event from that id. If
@@ -186,14 +191,15 @@ impl Shards {
         sink: ReplySink,
         make: impl FnOnce(RequestId) -> Event<Payload>,
     ) -> Result<(), Busy> {
-        self.request_traced(sink, None, make).await
+        self.request_traced(sink, None, None, make).await
     }
 
-    /// Submits like `request_when_room`, with an optional trace.
+    /// Submits like `request_when_room`, with an optional trace, and a timer that the response stops.
     pub async fn request_traced(
         &self,
         sink: ReplySink,
         trace: Option<Arc<Trace>>,
+        timer: Option<BatchTimer>,
         make: impl FnOnce(RequestId) -> Event<Payload>,
     ) -> Result<(), Busy> {
         let request = self.next_request();
@@ -202,23 +208,26 @@ impl Shards {
             Route::Group(group) => self.shard_of(group),
             Route::First | Route::All => 0,
         };
-        if !self.park(shard, request, &event, sink) {
+        if !self.park(shard, request, &event, sink, timer) {
             return Ok(());
         }
 
         let class = Class::Producer;
         let (_, bytes) = weigh(&event);
+        let Err(submission) =
+            self.senders[shard].push(Submission::Event(event, trace), bytes, class)
+        else {
+            return Ok(());
+        };
+
         let mut unsent = UnsentRequest {
             sinks: &self.sinks,
             shard,
             request: Some(request),
         };
 
-        tokio::select! {
-            pushed = self.senders[shard].push_when_room(Submission { event, trace }, bytes, class) => pushed.map_err(|_| Busy)?,
-            // The sink has already received an error.
-            () = self.sinks.until_stuck(shard) => {}
-        }
+        // If the shard hangs, the sink has already received an error. The box keeps the common case's future small.
+        Box::pin(self.push_unless_stuck(shard, submission, bytes, class)).await?;
         unsent.request.take();
         Ok(())
     }
@@ -310,7 +319,10 @@ impl Shards {
         RequestId(self.next_request.fetch_add(1, Ordering::Relaxed))
     }
 
-    fn shard_of(&self, group: GroupId) -> usize {
+    /// Returns the shard that runs a group.
+    #[must_use]
+    #[inline]
+    pub fn shard_of(&self, group: GroupId) -> usize {
         let shards = self.senders.len() as u64;
         usize::try_from(group.0 % shards).expect("smaller than the number of shards")
     }
@@ -318,8 +330,23 @@ impl Shards {
     fn push(&self, shard: usize, event: Event<Payload>) -> Result<(), Busy> {
         let (class, bytes) = weigh(&event);
         self.senders[shard]
-            .push(Submission { event, trace: None }, bytes, class)
+            .push(Submission::Event(event, None), bytes, class)
             .map_err(|_| Busy)
+    }
+
+    /// Waits for space in the inbox. Drops the submission if the shard hangs meanwhile.
+    async fn push_unless_stuck(
+        &self,
+        shard: usize,
+        submission: Submission,
+        bytes: usize,
+        class: Class,
+    ) -> Result<(), Busy> {
+        tokio::select! {
+            biased;
+            pushed = self.senders[shard].push_when_room(submission, bytes, class) => pushed.map_err(|_| Busy),
+            () = self.sinks.until_stuck(shard) => Ok(()),
+        }
     }
 
     fn push_request(
@@ -329,7 +356,7 @@ impl Shards {
         event: Event<Payload>,
         sink: ReplySink,
     ) -> Result<(), Busy> {
-        if !self.park(shard, request, &event, sink) {
+        if !self.park(shard, request, &event, sink, None) {
             return Ok(());
         }
         self.push(shard, event)
@@ -344,9 +371,10 @@ impl Shards {
         request: RequestId,
         event: &Event<Payload>,
         sink: ReplySink,
+        timer: Option<BatchTimer>,
     ) -> bool {
         let kind = Kind::of(event).expect("a request");
-        self.sinks.park(shard, request, sink, kind)
+        self.sinks.park(shard, request, sink, kind, timer)
     }
 
     /// Returns the response channels of the pending requests.
@@ -485,14 +513,7 @@ mod tests {
             .unwrap();
         assert!(
             sender
-                .push(
-                    Submission {
-                        event: Event::Tick,
-                        trace: None
-                    },
-                    0,
-                    Class::Producer
-                )
+                .push(Submission::Event(Event::Tick, None), 0, Class::Producer)
                 .is_ok()
         );
     }

@@ -66,16 +66,22 @@ pub enum Class {
     Client,
     /// A peer's message.
     Peer,
+    /// This many messages of a peer, which arrived together.
+    Frame(usize),
     /// An event from this broker itself, such as the end of a fetch's wait. It has the same limit as a peer's message.
     Notice,
 }
 
 impl Class {
-    /// Returns 1 if values of this class count toward `backlog_max`, the limit at which producers must wait, and
-    /// otherwise 0. Fetches do not count, because a consumer of many partitions could otherwise keep producers waiting
+    /// Returns how much a value of this class counts toward `backlog_max`, the limit at which producers must wait.
+    /// Fetches do not count, because a consumer of many partitions could otherwise keep producers waiting
     /// forever.
     fn backlog(self) -> usize {
-        usize::from(matches!(self, Self::Producer | Self::Peer))
+        match self {
+            Self::Producer | Self::Peer => 1,
+            Self::Frame(messages) => messages,
+            Self::Client | Self::Notice => 0,
+        }
     }
 }
 
@@ -179,7 +185,7 @@ impl<T: Send + 'static, N: Send + 'static> Sender<T, N> {
 
         let _first = match class {
             Class::Producer => Some(self.shared.first_producer.lock().await),
-            Class::Client | Class::Peer | Class::Notice => None,
+            Class::Client | Class::Peer | Class::Frame(_) | Class::Notice => None,
         };
 
         loop {
@@ -347,7 +353,7 @@ impl<N> InboxState<N> {
                 return false;
             }
             Class::Producer | Class::Client => self.bounds.queued_by_clients_max,
-            Class::Peer | Class::Notice => self.bounds.queued_max,
+            Class::Peer | Class::Frame(_) | Class::Notice => self.bounds.queued_max,
         };
 
         // A rejected attempt is counted briefly, and may harmlessly cause a concurrent one to be rejected.

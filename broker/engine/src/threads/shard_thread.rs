@@ -67,7 +67,9 @@ pub(crate) struct ShardThread<S: PeerSender> {
     inbox: Receiver<Submission, Completion>,
     clock: Clock,
     environment: ShardEnvironment<S>,
+    /// The items that were taken from the inbox. Those that do not fit into one turn stay for the next.
     submissions: Vec<Submission>,
+    events: Vec<Event<Payload>>,
     completions: Vec<Completion>,
     effects: Vec<Effect<Payload>>,
     answers: Vec<Event<Payload>>,
@@ -114,6 +116,7 @@ impl<S: PeerSender> ShardThread<S> {
                 turn_times,
                 environment: ShardEnvironment::new(links, peers, clock),
                 submissions: Vec::new(),
+                events: Vec::new(),
                 completions: Vec::new(),
                 effects: Vec::new(),
                 answers: Vec::new(),
@@ -146,11 +149,13 @@ impl<S: PeerSender> ShardThread<S> {
     /// Runs one iteration of the event loop, and records its start and end so that the heartbeat thread can detect a
     /// hang.
     fn timed_turn(&mut self) {
-        self.inbox.take(
-            limits::TURN_EVENTS_MAX,
-            &mut self.submissions,
-            &mut self.completions,
-        );
+        let count_max = if self.submissions.is_empty() {
+            limits::TURN_EVENTS_MAX
+        } else {
+            0
+        };
+        self.inbox
+            .take(count_max, &mut self.submissions, &mut self.completions);
 
         // Read the clock after the inbox. In the other order, a pause could let a request use a lease that expired
         // before it arrived.
@@ -174,10 +179,9 @@ impl<S: PeerSender> ShardThread<S> {
     }
 
     fn turn(&mut self, now: Now) {
-        let mut events = Vec::new();
         for completion in self.completions.drain(..) {
             match completion {
-                Completion::Event(event) => events.push(*event),
+                Completion::Event(event) => self.events.push(*event),
                 Completion::Synced { round, result } => {
                     self.environment.synced();
                     let before = self.executor.recorded();
@@ -247,20 +251,16 @@ impl<S: PeerSender> ShardThread<S> {
             }
         }
 
-        if !self.tracer.is_idle() || self.submissions.iter().any(|it| it.trace.is_some()) {
-            self.tracer
-                .begin_turn(&mut self.submissions, &self.answers, now.monotonic);
-        }
-
-        let events = events
-            .into_iter()
-            .chain(self.submissions.drain(..).map(|it| it.event));
+        self.unpack_submissions(now.monotonic);
         self.environment.feature_level = self.shard.image().feature_level;
 
         let appends = |produce: &_| self.shard.may_append(produce);
-        let events = self
-            .executor
-            .admit(now.monotonic, events, appends, &mut self.environment);
+        let events = self.executor.admit(
+            now.monotonic,
+            self.events.drain(..),
+            appends,
+            &mut self.environment,
+        );
         self.shard
             .turn(now, self.answers.drain(..), events, &mut self.effects);
 
@@ -315,9 +315,28 @@ impl<S: PeerSender> ShardThread<S> {
         }
     }
 
+    /// Moves submissions to this turn's events, until those reach their limit.
+    fn unpack_submissions(&mut self, now: Monotonic) {
+        let mut count = 0;
+        let mut events = 0;
+        while count < self.submissions.len() && events < limits::TURN_EVENTS_MAX {
+            events += self.submissions[count].events().len();
+            count += 1;
+        }
+
+        let taken = &mut self.submissions[..count];
+        if !self.tracer.is_idle() || taken.iter().any(Submission::is_traced) {
+            self.tracer.begin_turn(taken, &self.answers, now);
+        }
+
+        for submission in self.submissions.drain(..count) {
+            submission.unpack(&mut self.events);
+        }
+    }
+
     /// Returns how long the thread may sleep if no event arrives.
     fn wait(&self) -> Duration {
-        if !self.answers.is_empty() {
+        if !self.answers.is_empty() || !self.submissions.is_empty() {
             return Duration::ZERO;
         }
 
@@ -366,6 +385,7 @@ impl<S: PeerSender> Turns for ShardThread<S> {
         }
 
         if self.executor.take_became_idle() {
+            self.events.shrink_to_fit();
             self.effects.shrink_to_fit();
             self.answers.shrink_to_fit();
             self.completions.shrink_to_fit();

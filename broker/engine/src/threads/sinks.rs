@@ -4,6 +4,7 @@
 use crate::inline_waker;
 use crate::limits;
 use crate::telemetry::latency::BatchTimer;
+use crate::threads::reply_set::ReplySet;
 use foldhash::HashMap;
 use parking_lot::Mutex;
 use raftline_executor::fetch_budget::FetchShare;
@@ -35,8 +36,8 @@ pub enum ReplySink {
     Holding(Box<ReplySink>, Permits),
     /// A response channel for one partition of a fetch, with that partition's share of the response's size limit.
     Sharing(Box<ReplySink>, FetchShare),
-    /// A sink that records the request's latency.
-    Timed(Box<(ReplySink, BatchTimer)>),
+    /// A numbered place in the set of responses to one client request.
+    Part(Arc<ReplySet>, usize),
 }
 
 /// The permits that one request holds for the broker's limits on in-flight data. All batches of the request share them.
@@ -49,10 +50,7 @@ impl ReplySink {
             Self::One(sender) => drop(sender.send(reply)),
             Self::Stream { replies, tag } => drop(replies.send((tag, reply))),
             Self::Sharing(sink, _) => sink.send(reply),
-            Self::Timed(timed) => {
-                timed.1.stop(&reply);
-                timed.0.send(reply);
-            }
+            Self::Part(set, number) => set.insert(number, reply),
             Self::Holding(sink, permits) => {
                 drop(permits);
                 sink.send(reply);
@@ -67,13 +65,16 @@ pub struct Sinks(Arc<[ShardSinks]>);
 
 #[derive(Debug, Default)]
 struct ShardSinks {
-    waiting: Mutex<HashMap<u64, (ReplySink, Kind)>>,
+    waiting: Mutex<HashMap<u64, PendingRequest>>,
     /// True while the shard's thread or disk hangs. The flag is set before the waiting requests are failed, and a new
     /// request checks it under the lock. No request can therefore start waiting for a hung shard.
     stuck: AtomicBool,
     /// Notified when the shard's thread or disk is found to hang.
     became_stuck: Notify,
 }
+
+/// A request's response channel, the type of its response, and the timer of a produced batch.
+type PendingRequest = (ReplySink, Kind, Option<BatchTimer>);
 
 /// The type of response that a request expects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -152,6 +153,7 @@ impl Sinks {
         request: RequestId,
         sink: ReplySink,
         kind: Kind,
+        timer: Option<BatchTimer>,
     ) -> bool {
         let sinks = &self.0[shard];
         let mut waiting = sinks.waiting.lock();
@@ -160,7 +162,7 @@ impl Sinks {
             sink.send(kind.refusal());
             return false;
         }
-        waiting.insert(request.0, (sink, kind));
+        waiting.insert(request.0, (sink, kind, timer));
         true
     }
 
@@ -170,12 +172,12 @@ impl Sinks {
             .waiting
             .lock()
             .remove(&request.0)
-            .map(|(sink, _)| sink)
+            .map(|(sink, ..)| sink)
     }
 
     pub(crate) fn fetch_share(&self, shard: usize, request: RequestId) -> Option<FetchShare> {
         match self.0[shard].waiting.lock().get(&request.0)? {
-            (ReplySink::Sharing(_, share), _) => Some(share.clone()),
+            (ReplySink::Sharing(_, share), ..) => Some(share.clone()),
             _ => None,
         }
     }
@@ -187,7 +189,7 @@ impl Sinks {
             if !sinks.stuck.swap(is_stuck, Ordering::AcqRel) && is_stuck {
                 sinks.became_stuck.notify_waiters();
                 let waiting = std::mem::take(&mut *sinks.waiting.lock());
-                for (sink, kind) in waiting.into_values() {
+                for (sink, kind, _) in waiting.into_values() {
                     sink.send(kind.refusal());
                 }
             }
@@ -227,9 +229,16 @@ impl TurnReplies {
     pub(crate) fn send(&mut self, sinks: &Sinks, shard: usize) {
         let are_few = self.0.len() <= limits::INLINE_REPLIES_MAX;
         for (request, reply) in self.0.drain(..) {
-            match sinks.take(shard, request) {
-                Some(sink) if are_few => inline_waker::with_inline_polling(|| sink.send(reply)),
-                Some(sink) => sink.send(reply),
+            let pending = sinks.0[shard].waiting.lock().remove(&request.0);
+            if let Some((.., Some(timer))) = &pending {
+                timer.stop(&reply);
+            }
+
+            match pending {
+                Some((sink, ..)) if are_few => {
+                    inline_waker::with_inline_polling(|| sink.send(reply))
+                }
+                Some((sink, ..)) => sink.send(reply),
                 // The shard was stuck, and the request has already received an error.
                 None => tracing::debug!(
                     request = request.0,
@@ -251,7 +260,7 @@ mod tests {
         let sinks = Sinks::new(1);
         let mut replies = TurnReplies::default();
         let (sender, receiver) = oneshot::channel();
-        assert!(sinks.park(0, FIRST, ReplySink::One(sender), Kind::Produce));
+        assert!(sinks.park(0, FIRST, ReplySink::One(sender), Kind::Produce, None));
         replies.push(FIRST, OutReply::Shard(Reply::Transferring(7)));
         // The disk hangs during the turn's writes.
         sinks.set_stuck(&[0]);
@@ -289,10 +298,10 @@ mod tests {
     async fn requests_for_a_stuck_shard_get_an_error() {
         let sinks = Sinks::new(2);
         let (sender, receiver) = oneshot::channel();
-        assert!(sinks.park(1, FIRST, ReplySink::One(sender), Kind::Produce));
+        assert!(sinks.park(1, FIRST, ReplySink::One(sender), Kind::Produce, None));
 
         let (sender, other) = oneshot::channel();
-        assert!(sinks.park(0, RequestId(2), ReplySink::One(sender), Kind::Produce));
+        assert!(sinks.park(0, RequestId(2), ReplySink::One(sender), Kind::Produce, None));
 
         let ((), ()) = tokio::join!(sinks.until_stuck(1), async { sinks.set_stuck(&[1]) });
         assert!(lost(receiver.await.unwrap()));
@@ -302,7 +311,7 @@ mod tests {
         );
 
         let (sender, receiver) = oneshot::channel();
-        assert!(!sinks.park(1, RequestId(3), ReplySink::One(sender), Kind::Produce));
+        assert!(!sinks.park(1, RequestId(3), ReplySink::One(sender), Kind::Produce, None));
         assert!(lost(receiver.await.unwrap()), "at once");
         assert!(sinks.take(0, RequestId(2)).is_some(), "the other shard's");
 
@@ -310,7 +319,7 @@ mod tests {
 
         sinks.set_stuck(&[]);
         let (sender, receiver) = oneshot::channel();
-        assert!(sinks.park(1, RequestId(4), ReplySink::One(sender), Kind::Fetch));
+        assert!(sinks.park(1, RequestId(4), ReplySink::One(sender), Kind::Fetch, None));
 
         let sink = sinks.take(1, RequestId(4)).expect("it is still available");
         sink.send(OutReply::Shard(Reply::Transferring(7)));

@@ -60,13 +60,17 @@ impl Tracer {
         now: Monotonic,
     ) {
         for batch in &self.0 {
-            for event in answers.iter().chain(submissions.iter().map(|it| &it.event)) {
+            for event in answers
+                .iter()
+                .chain(submissions.iter().flat_map(Submission::events))
+            {
                 batch.observe_event(event, now);
             }
         }
 
-        for Submission { event, trace } in submissions {
-            if let (Some(trace), Event::Produce { produce, payload }) = (trace.take(), event)
+        for submission in submissions {
+            if let Submission::Event(Event::Produce { produce, payload }, trace) = submission
+                && let Some(trace) = trace.take()
                 && self.0.len() < FOLLOWED_MAX
             {
                 trace.advance(QUEUE, TURN, now);

@@ -37,7 +37,7 @@ pub(super) fn encode(message: SideMessage, entries: Vec<Bytes>) -> pb::Side {
 
     pb::Side {
         message: Some(body),
-        entries: joined(entries),
+        entries: joined(&entries),
     }
 }
 

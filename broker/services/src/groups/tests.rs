@@ -258,7 +258,8 @@ fn serve(
             replies.extend(
                 submissions
                     .drain(..)
-                    .filter_map(|submission| decide(submission.event, log)),
+                    .flat_map(|submission| submission.events().to_vec())
+                    .filter_map(|event| decide(event, log)),
             );
         }
 
