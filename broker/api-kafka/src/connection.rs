@@ -94,6 +94,7 @@ pub(crate) async fn serve(listener: Arc<ListenerState>, connection: Connection) 
         () = listener.stop.cancelled() => Err(CloseReason::Stopping),
     };
 
+    drop(listener.consumers.take(number));
     listener.share_sessions.close_all(number);
     let ended = match written.await {
         Ok(Err(close)) => Err(close),

@@ -1,28 +1,32 @@
 //! Fetch: returns the available records, or waits until all partitions together have enough.
+//!
+//! In reading order: this file (the request), `consumer` (the state that a connection keeps for its next request),
+//! `partition_read` (one partition), `cache` (the memory limit of the kept state).
+
+mod cache;
+mod consumer;
+mod partition_read;
 
 use super::call::{Call, CloseReason, EncodedResponse, ResponseFrames};
-use super::fetch_sessions::{self, FetchedPartition, SessionAnswer, TopicKey};
-use super::listener::ListenerState;
-use super::{errors, metadata};
-use crate::limits;
-use raftline_kafka::error::ErrorCode;
-use raftline_kafka::fetch::{
-    AbortedTransaction, FetchPartition, FetchPartitionResponse, FetchRequest, FetchResponse,
-    FetchTopicResponse, Isolation,
+use super::fetch_sessions::{
+    FetchedPartition, Listing, Naming, SessionAnswer, SessionUse, TopicKey,
 };
+use super::listener::ListenerState;
+use super::metadata;
+use crate::limits;
+use consumer::Consumer;
+use raftline_kafka::error::ErrorCode;
+use raftline_kafka::fetch::{FetchRequest, FetchResponse, FetchTopicResponse};
 use raftline_kafka::kafka_protocol::protocol::StrBytes;
 use raftline_kafka::uuid::Uuid;
-use raftline_proto::access::{Operation, QuotaKind};
-use raftline_proto::ids::{Term, TopicId};
-use raftline_proto::metadata::PartitionRecord;
-use raftline_proto::transactions::AbortedRange;
+use raftline_proto::access::QuotaKind;
 use raftline_services::admission::trace;
-use raftline_services::partitions::NotHosted;
-use raftline_services::partitions::fetches::{FetchLimits, PartitionFetch, ReadRoute};
-use raftline_shard::image::{MetadataImage, TopicImage};
-use raftline_shard::types::FetchError;
+use raftline_services::partitions::fetches::FetchLimits;
 use std::collections::HashMap;
 use std::time::Duration;
+
+/// The consumers that are between two Fetch requests.
+pub(crate) type ConsumerCache = cache::ConnectionCache<Box<Consumer>>;
 
 /// Handles Fetch.
 pub(crate) async fn fetch(
@@ -38,10 +42,12 @@ async fn handle_fetch(
     call: &Call,
     request: FetchRequest,
 ) -> Result<ResponseFrames, CloseReason> {
+    let mut consumer = take_consumer(listener, call, &request).await;
+    let listing = consumer.listing(&request);
     let version = call.version();
     let begun = listener
         .sessions
-        .begin(call.arrived, call.connection, version, &request);
+        .begin(call.arrived, call.connection, version, &request, listing);
     let (turn, partitions) = match begun {
         Ok(begun) => begun,
         Err(error) => {
@@ -54,39 +60,24 @@ async fn handle_fetch(
         }
     };
 
-    let FetchRequest {
-        wait_ms_max,
-        bytes_min,
-        bytes_max,
-        isolation,
-        rack_id,
-        ..
-    } = request;
+    if listing == Listing::Changes && matches!(turn, SessionUse::Next { .. }) {
+        consumer.update(partitions, &request.forgotten, Naming::of(version));
+    } else {
+        consumer.replace(partitions);
+    }
+    consumer.resolve(listener, call, &request);
 
-    let bytes = |bytes: i32| u64::try_from(bytes).unwrap_or(0);
-    let wait = Duration::from_millis(bytes(wait_ms_max)).min(limits::FETCH_WAIT_MAX);
-    let bytes_max = bytes(bytes_max)
-        .min(limits::KAFKA_FETCH_BYTES_MAX)
-        .min(listener.broker.admission.fetch_bytes_max(&call.context));
-    let shared = SharedOptions {
-        bytes_max,
-        rack: &rack_id,
-        isolation,
-    };
-    let (topics, mut reads) = reads(listener, call, partitions, shared);
-
-    // If any partition has an error, respond at once.
-    let waits = !wait.is_zero() && reads.iter().all(|read| read.fetch.is_ok());
-    let deadline = waits.then(|| listener.broker.clock.after(wait));
-    let mut fetches: Vec<_> = reads
-        .iter_mut()
-        .filter_map(|read| read.fetch.as_mut().ok())
-        .collect();
-
+    let unsigned = |value: i32| u64::try_from(value).unwrap_or(0);
     let enough = FetchLimits {
-        bytes_min: bytes(bytes_min),
-        bytes_max,
-        deadline,
+        bytes_min: if may_wait(&request) {
+            unsigned(request.bytes_min)
+        } else {
+            0
+        },
+        bytes_max: unsigned(request.bytes_max)
+            .min(limits::KAFKA_FETCH_BYTES_MAX)
+            .min(listener.broker.admission.fetch_bytes_max(&call.context)),
+        wait: Duration::from_millis(unsigned(request.wait_ms_max)).min(limits::FETCH_WAIT_MAX),
     };
     let advance = |from, to| {
         call.trace
@@ -95,97 +86,44 @@ async fn handle_fetch(
     };
 
     advance(trace::API_STAGE, trace::READ);
-    listener
-        .broker
-        .partitions
-        .fetch_all(&mut fetches, enough)
-        .await;
+    let found = consumer.fetch(listener, enough).await?;
     advance(trace::READ, trace::ENCODE);
-
-    if listener.stop.is_cancelled()
-        && fetches
-            .iter()
-            .any(|read| matches!(read.found, Some(Err(FetchError::Busy))))
-    {
-        return Err(CloseReason::Stopping);
-    }
-
-    let found = topics
-        .into_iter()
-        .zip(reads)
-        .map(|(topic, read)| FetchedPartition {
-            topic,
-            asked: read.wanted,
-            answer: read.answer(listener, isolation),
-        });
 
     let told = listener
         .sessions
-        .finish(listener.broker.clock.monotonic(), turn, found.collect());
+        .finish(listener.broker.clock.monotonic(), turn, found);
+    if may_wait(&request) && told.error == ErrorCode::None && consumer.is_worth_keeping() {
+        consumer.note_session(told.session_id, request.session_epoch);
+        listener
+            .consumers
+            .insert(call.connection, consumer.bytes(), consumer);
+    } else {
+        consumer.close().await;
+    }
+
     Ok(encode(listener, call, told))
 }
 
-/// The options of a fetch that apply to all its partitions.
-#[derive(Clone, Copy)]
-struct SharedOptions<'a> {
-    bytes_max: u64,
-    rack: &'a str,
-    isolation: Isolation,
-}
-
-/// Prepares the read of each partition. Also returns the name or id by which the request identified each partition's
-/// topic.
-fn reads(
+/// Returns the state that the connection's previous fetch left, if it is valid for this request, or else a new state.
+async fn take_consumer(
     listener: &ListenerState,
     call: &Call,
-    partitions: Vec<fetch_sessions::RequestedPartition>,
-    shared: SharedOptions<'_>,
-) -> (Vec<TopicKey>, Vec<PartitionRead>) {
-    let image = listener.broker.view.image();
-    let mut last: Option<(TopicKey, Result<&TopicImage, ErrorCode>)> = None;
-    let reads =
-        partitions
-            .into_iter()
-            .map(|fetch_sessions::RequestedPartition { topic, partition }| {
-                let known = match &last {
-                    Some((same, known)) if *same == topic => *known,
-                    _ => {
-                        let known = readable(listener, call, &image, &topic);
-                        last = Some((topic.clone(), known));
-                        known
-                    }
-                };
-
-                (
-                    topic,
-                    PartitionRead::new(listener, (partition, shared), known),
-                )
-            });
-
-    reads.unzip()
-}
-
-/// Looks up a topic and checks the `Read` permission. Runs on every fetch, even within a session, because a permission
-/// can be revoked.
-fn readable<'a>(
-    listener: &ListenerState,
-    call: &Call,
-    image: &'a MetadataImage,
-    topic: &TopicKey,
-) -> Result<&'a TopicImage, ErrorCode> {
-    let (name, found) = match topic {
-        TopicKey::Name(name) => (name.as_str(), image.topics.named(name)),
-        TopicKey::Id(id) => {
-            let found = image
-                .topics
-                .get(TopicId(id.as_u128()))
-                .ok_or_else(|| listener.missing_partition(ErrorCode::UnknownTopicId))?;
-            (found.name.as_str(), Some(found))
+    request: &FetchRequest,
+) -> Box<Consumer> {
+    if let Some(consumer) = listener.consumers.take(call.connection) {
+        // A producer's acknowledgement can overtake the reply to a kept wait. A request that does not wait would then
+        // miss an acknowledged record, so it reads every partition.
+        if may_wait(request) && consumer.is_valid_for(listener, call, request) {
+            return consumer;
         }
-    };
+        consumer.close().await;
+    }
 
-    listener.require_topic(call, Operation::Read, name)?;
-    Ok(found.ok_or_else(|| listener.missing_partition(ErrorCode::UnknownTopicOrPartition))?)
+    Box::new(Consumer::new(listener, call, request))
+}
+
+const fn may_wait(request: &FetchRequest) -> bool {
+    request.wait_ms_max > 0 && request.bytes_min > 0
 }
 
 /// Charges the response to the fetch quota and encodes it, with the partitions grouped by topic.
@@ -229,8 +167,16 @@ fn encode(listener: &ListenerState, call: &Call, told: SessionAnswer) -> Respons
 
     let mut topics: Vec<FetchTopicResponse> = Vec::new();
     let mut places: HashMap<TopicKey, usize> = HashMap::new();
+    let mut previous: Option<(TopicKey, usize)> = None;
     for FetchedPartition { topic, answer, .. } in partitions {
-        let place = *places.entry(topic).or_insert_with_key(|topic| {
+        if let Some((same, place)) = &previous
+            && *same == topic
+        {
+            topics[*place].partitions.push(answer);
+            continue;
+        }
+
+        let place = *places.entry(topic.clone()).or_insert_with_key(|topic| {
             let (name, id) = match topic {
                 TopicKey::Name(name) => (name.clone(), Uuid::nil()),
                 TopicKey::Id(id) => (StrBytes::new(), *id),
@@ -245,6 +191,7 @@ fn encode(listener: &ListenerState, call: &Call, told: SessionAnswer) -> Respons
         });
 
         topics[place].partitions.push(answer);
+        previous = Some((topic, place));
     }
 
     let answer = FetchResponse {
@@ -255,134 +202,4 @@ fn encode(listener: &ListenerState, call: &Call, told: SessionAnswer) -> Respons
         node_endpoints,
     };
     answer.encode(call.version(), call.correlation_id)
-}
-
-/// The read of one partition within a fetch.
-struct PartitionRead {
-    wanted: FetchPartition,
-    record: Option<PartitionRecord>,
-    /// The fetch to submit for this partition, or the error that prevents fetching it.
-    fetch: Result<PartitionFetch, ErrorCode>,
-}
-
-impl PartitionRead {
-    fn new(
-        listener: &ListenerState,
-        (wanted, shared): (FetchPartition, SharedOptions<'_>),
-        topic: Result<&TopicImage, ErrorCode>,
-    ) -> Self {
-        let topic = match topic {
-            Ok(topic) => topic,
-            Err(error) => {
-                return Self {
-                    wanted,
-                    record: None,
-                    fetch: Err(error),
-                };
-            }
-        };
-
-        let (record, fetch) = match listener.broker.partitions.find(topic, wanted.index) {
-            Ok(record) => (
-                Some(record),
-                Self::begin(listener, record, (wanted, shared)),
-            ),
-            Err(NotHosted::Elsewhere(record)) => {
-                (Some(record), Err(ErrorCode::NotLeaderOrFollower))
-            }
-            Err(NotHosted::Unknown) => (
-                None,
-                Err(listener.missing_partition(ErrorCode::UnknownTopicOrPartition)),
-            ),
-        };
-
-        Self {
-            wanted,
-            record: record.cloned(),
-            fetch,
-        }
-    }
-
-    fn begin(
-        listener: &ListenerState,
-        record: &PartitionRecord,
-        (
-            wanted,
-            SharedOptions {
-                bytes_max,
-                rack,
-                isolation,
-            },
-        ): (FetchPartition, SharedOptions<'_>),
-    ) -> Result<PartitionFetch, ErrorCode> {
-        metadata::check_epoch(listener, record, wanted.current_leader_epoch)?;
-        Ok(PartitionFetch {
-            group: record.group,
-            from: wanted.fetch_offset.ok_or(ErrorCode::OffsetOutOfRange)?,
-            bytes_max: u64::try_from(wanted.bytes_max)
-                .unwrap_or(0)
-                .min(bytes_max)
-                .max(1),
-            route: listener.broker.liveness.read_route(record, rack),
-            known_term: wanted
-                .current_leader_epoch
-                .and_then(|epoch| u64::try_from(epoch).ok())
-                .map(Term),
-            isolation,
-            found: None,
-        })
-    }
-
-    fn answer(self, listener: &ListenerState, isolation: Isolation) -> FetchPartitionResponse {
-        let index = self.wanted.index;
-        let preferred_read_replica = match self.fetch {
-            Ok(PartitionFetch {
-                route: ReadRoute::Follower(node),
-                ..
-            }) => Some(metadata::node_id(node)),
-            _ => None,
-        };
-
-        let found = self.fetch.and_then(|fetch| {
-            if let Some(record) = &self.record {
-                // The leader may have changed while the fetch waited.
-                metadata::check_epoch(listener, record, self.wanted.current_leader_epoch)?;
-            }
-            match fetch.found {
-                Some(found) => found.map_err(|found| errors::fetch(&found)),
-                // The broker is stopping, and another broker will take over.
-                None => Err(ErrorCode::NotLeaderOrFollower),
-            }
-        });
-
-        match found {
-            Ok(found) => FetchPartitionResponse {
-                high_watermark: Some(found.high_watermark),
-                last_stable_offset: Some(found.last_stable_offset),
-                log_start_offset: Some(found.start_offset),
-                aborted_transactions: (isolation == Isolation::ReadCommitted).then(|| {
-                    let aborted = |range: &AbortedRange| AbortedTransaction {
-                        producer_id: range.producer.0.cast_signed(),
-                        first_offset: range.first,
-                    };
-                    found.aborted.iter().map(aborted).collect()
-                }),
-                preferred_read_replica,
-                records: found.batches,
-                ..FetchPartitionResponse::of_error(index, ErrorCode::None)
-            },
-            // Include the current leader in the response (KIP-951).
-            Err(error @ (ErrorCode::NotLeaderOrFollower | ErrorCode::FencedLeaderEpoch)) => {
-                let current_leader = self
-                    .record
-                    .as_ref()
-                    .and_then(|record| metadata::leader_hint(listener, record));
-                FetchPartitionResponse {
-                    current_leader,
-                    ..FetchPartitionResponse::of_error(index, error)
-                }
-            }
-            Err(error) => FetchPartitionResponse::of_error(index, error),
-        }
-    }
 }

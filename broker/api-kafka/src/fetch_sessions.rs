@@ -46,6 +46,14 @@ pub(crate) enum Naming {
     Ids,
 }
 
+/// The partitions of a session that [`Sessions::begin`] returns for an incremental fetch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Listing {
+    All,
+    /// Only those that the request adds or updates. The caller knows the others from the previous request.
+    Changes,
+}
+
 /// One partition to fetch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct RequestedPartition {
@@ -87,7 +95,7 @@ pub(crate) struct SessionAnswer {
 }
 
 impl Sessions {
-    /// Returns the partitions to fetch, in order. For an incremental fetch, these are all partitions of the session.
+    /// Returns the partitions to fetch, in order. For an incremental fetch, `listing` selects them.
     ///
     /// # Errors
     /// Fails if the session cannot be continued. The consumer then starts a new one.
@@ -97,16 +105,13 @@ impl Sessions {
         connection: ConnectionId,
         version: i16,
         request: &FetchRequest,
+        listing: Listing,
     ) -> Result<(SessionUse, Vec<RequestedPartition>), ErrorCode> {
-        let naming = if version >= TOPIC_IDS_FROM {
-            Naming::Ids
-        } else {
-            Naming::Names
-        };
+        let naming = Naming::of(version);
         let id = request.session_id;
         let epoch = request.session_epoch;
         if epoch != FIRST_EPOCH && epoch != NO_EPOCH {
-            return self.next(now, naming, request);
+            return self.next(now, naming, request, listing);
         }
 
         if id != NO_SESSION {
@@ -127,6 +132,7 @@ impl Sessions {
         now: Monotonic,
         naming: Naming,
         request: &FetchRequest,
+        listing: Listing,
     ) -> Result<(SessionUse, Vec<RequestedPartition>), ErrorCode> {
         let id = request.session_id;
         let epoch = request.session_epoch;
@@ -164,7 +170,10 @@ impl Sessions {
         }
 
         session.advance();
-        let wanted = session.wanted();
+        let wanted = match listing {
+            Listing::All => session.wanted(),
+            Listing::Changes => wanted(request, naming),
+        };
 
         // The cache may now exceed its total limit, in which case this session is evicted.
         cache
@@ -221,8 +230,18 @@ impl Sessions {
     }
 }
 
+impl Naming {
+    pub(crate) const fn of(version: i16) -> Self {
+        if version >= TOPIC_IDS_FROM {
+            Self::Ids
+        } else {
+            Self::Names
+        }
+    }
+}
+
 impl TopicKey {
-    fn of(naming: Naming, name: &StrBytes, id: Uuid) -> Self {
+    pub(crate) fn of(naming: Naming, name: &StrBytes, id: Uuid) -> Self {
         match naming {
             Naming::Names => Self::Name(name.clone()),
             Naming::Ids => Self::Id(id),
@@ -230,7 +249,7 @@ impl TopicKey {
     }
 
     /// Returns a copy that does not keep the request frame in memory.
-    fn detached(&self) -> Self {
+    pub(crate) fn detached(&self) -> Self {
         match self {
             Self::Name(name) => Self::Name(StrBytes::from_string(name.to_string())),
             Self::Id(id) => Self::Id(*id),
@@ -238,7 +257,7 @@ impl TopicKey {
     }
 
     /// Returns the key's heap size in bytes.
-    fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         match self {
             Self::Name(name) => name.len(),
             Self::Id(_) => 0,

@@ -92,6 +92,7 @@ pub async fn serve(
 ) {
     let sessions = Arc::new(Sessions::default());
     let connections = Arc::default();
+    let consumers = Arc::default();
     let share_sessions = Arc::default();
     let pattern_compiler = Arc::new(Semaphore::new(1));
     let closes = Arc::new(LogLimit::new(limits::KAFKA_CLOSE_LINES_PER_SECOND));
@@ -122,6 +123,7 @@ pub async fn serve(
             broker: Arc::clone(&broker),
             groups: Arc::clone(&groups),
             sessions: Arc::clone(&sessions),
+            consumers: Arc::clone(&consumers),
             share_sessions: Arc::clone(&share_sessions),
             connections: Arc::clone(&connections),
             log_limit: Arc::clone(&closes),

@@ -61,6 +61,13 @@ pub const KAFKA_SESSIONS_BYTES_MAX: usize = 64 << 20;
 /// this long, or a smaller session that was created this long ago.
 pub const KAFKA_SESSION_EVICTION_AGE: Duration = Duration::from_secs(120);
 
+/// The maximum memory of the waits that all connections keep between their Fetch requests. Beyond it, the connections
+/// that have not fetched for the longest time lose their waits.
+pub(crate) const KEPT_WAITS_BYTES_MAX: usize = 64 << 20;
+
+/// The maximum memory of the waits that one connection keeps, enough for the largest fetch session.
+pub(crate) const CONNECTION_WAITS_BYTES_MAX: usize = 16 << 20;
+
 /// After a Kafka request larger than this, the connection replaces its receive buffer, which would otherwise stay that
 /// large.
 pub const KAFKA_BUFFER_KEPT_BYTES_MAX: usize = 2 << 20;

@@ -1,5 +1,6 @@
 //! The state of a Kafka listener that request handlers use.
 
+use super::fetch::ConsumerCache;
 use super::fetch_sessions::Sessions;
 use super::share_sessions::ShareSessions;
 use raftline_common::log_limit::{KeyedLogLimit, LogLimit};
@@ -28,6 +29,8 @@ pub(crate) struct ListenerState {
     pub(crate) groups: Arc<GroupCoordinators>,
     /// The cache of fetch sessions.
     pub(crate) sessions: Arc<Sessions>,
+    /// The partitions and waits of each connection's last Fetch request.
+    pub(crate) consumers: Arc<ConsumerCache>,
     pub(crate) share_sessions: Arc<ShareSessions>,
     /// The number of connections accepted so far, which provides connection ids.
     pub(crate) connections: Arc<AtomicU64>,

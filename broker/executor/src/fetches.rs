@@ -132,7 +132,7 @@ impl<D: Disk> Executor<D> {
 
         if outside
             .fetch_share(request)
-            .is_some_and(|share| !share.has_room())
+            .is_some_and(|share| !share.admit(request))
         {
             return self.answer(
                 &LogRead {

@@ -61,6 +61,7 @@ pub fn event(question: LogRequest, group: GroupId, now: Now) -> Result<EventBuil
                 served_by: ServedBy::AnyReplica,
                 isolation: Isolation::ReadUncommitted,
                 known_term: Some(term),
+                known_offsets: None,
             })
         }),
         LogRequest::Snapshot { part } => Box::new(move |request| Event::ReadSnapshot {

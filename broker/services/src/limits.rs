@@ -240,6 +240,10 @@ pub(crate) const ORDINARY_LISTS_BYTES: usize = 128 << 20;
 /// The memory for the lists of unusually long requests.
 pub(crate) const LONG_LISTS_BYTES: usize = 224 << 20;
 
+/// The longest that a consumer's wait stays registered with a partition before it is renewed. A renewal also makes a
+/// follower report its readers again, so this is shorter than the time for which a leader remembers them.
+pub(crate) const FETCH_WAIT_LIFETIME: Duration = Duration::from_secs(40);
+
 /// The memory for the lists of fetches.
 pub(crate) const FETCH_LISTS_BYTES: usize = 256 << 20;
 

@@ -1,5 +1,6 @@
 //! Produce, fetch, offset queries and record deletion on this broker's replicas, for every API.
 
+pub mod fetch_set;
 pub mod fetches;
 pub(crate) mod traffic;
 
@@ -33,7 +34,8 @@ use raftline_shard::topic_configs::tables::is_table;
 use raftline_shard::topic_configs::{TimestampType, timestamp_type};
 use raftline_shard::types::{
     Assurance, DeleteError, DeleteUpTo, Durability, Event, FetchError, FetchRequest, OffsetQuery,
-    Precondition, ProduceError, ProduceRequest, Produced, Reply, RequestId, ServedBy,
+    OffsetsVersion, Precondition, ProduceError, ProduceRequest, Produced, Reply, RequestId,
+    ServedBy,
 };
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -262,9 +264,15 @@ impl Partitions {
     ///
     /// # Errors
     /// Returns [`Busy`] if the shard's inbox is full or the process is stopping.
-    pub(crate) fn begin_fetch(&self, fetch: Fetch, sink: ReplySink) -> Result<RequestId, Busy> {
+    pub(crate) fn begin_fetch(
+        &self,
+        fetch: Fetch,
+        known_offsets: Option<OffsetsVersion>,
+        sink: ReplySink,
+    ) -> Result<RequestId, Busy> {
+        self.view.counts.partition_fetches.add(1);
         self.shards
-            .request(sink, |request| fetch_event(request, fetch))
+            .request(sink, |request| fetch_event(request, fetch, known_offsets))
     }
 
     /// Makes a fetch that is waiting for records respond now with the records that are available.
@@ -297,7 +305,10 @@ impl Partitions {
     /// Fetches records without counting them as consumer traffic.
     pub(crate) async fn peek(&self, fetch: Fetch) -> Result<FetchedBatches, FetchError> {
         self.retry_for_new_leader(|| async {
-            let reply = self.shards.ask(|request| fetch_event(request, fetch)).await;
+            let reply = self
+                .shards
+                .ask(|request| fetch_event(request, fetch, None))
+                .await;
             let mut found = fetched(reply.map_err(|Busy| FetchError::Busy)?)?;
             found.hide_markers_and_aborted();
             Ok(found)
@@ -538,7 +549,11 @@ fn found_offset(reply: OutReply) -> Result<FoundOffset, FetchError> {
     }
 }
 
-fn fetch_event(request: RequestId, fetch: Fetch) -> Event<Payload> {
+fn fetch_event(
+    request: RequestId,
+    fetch: Fetch,
+    known_offsets: Option<OffsetsVersion>,
+) -> Event<Payload> {
     let Fetch {
         group,
         from,
@@ -560,6 +575,7 @@ fn fetch_event(request: RequestId, fetch: Fetch) -> Event<Payload> {
         served_by,
         isolation,
         known_term,
+        known_offsets,
     })
 }
 

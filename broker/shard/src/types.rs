@@ -16,8 +16,8 @@ mod transactions;
 
 pub use client::{
     DeleteError, DeleteUpTo, Durability, EmptyFetch, FetchError, FetchRequest, FindBy,
-    FollowerDescription, LogRead, OffsetQuery, ProduceError, ProduceRequest, Produced,
-    ReplicaDescription, Reply, RequestId, ServedBy, SnapshotWrite,
+    FollowerDescription, LogRead, OffsetQuery, OffsetsVersion, ProduceError, ProduceRequest,
+    Produced, ReplicaDescription, Reply, RequestId, ServedBy, SnapshotWrite,
 };
 pub use condition::Condition;
 pub use controller::{

@@ -1,6 +1,6 @@
 use super::session::Session;
 use super::{
-    ConnectionId, FetchedPartition, Naming, SessionAnswer, SessionUse, Sessions, TopicKey,
+    ConnectionId, FetchedPartition, Listing, Naming, SessionAnswer, SessionUse, Sessions, TopicKey,
 };
 use crate::limits::{
     KAFKA_SESSION_BYTES_MAX, KAFKA_SESSION_EVICTION_AGE, KAFKA_SESSIONS_BYTES_MAX,
@@ -101,7 +101,7 @@ fn fetch_at(
     request: &FetchRequest,
     world: World<'_>,
 ) -> (Vec<i32>, SessionAnswer) {
-    let begun = sessions.begin(now, ConnectionId(connection), 12, request);
+    let begun = sessions.begin(now, ConnectionId(connection), 12, request, Listing::All);
     let (turn, wanted) = match begun {
         Ok(begun) => begun,
         Err(error) => {
@@ -231,7 +231,13 @@ fn request_that_does_not_match_its_session_gets_the_specific_error() {
     let id = begin(&sessions, NOW, 1, 2);
     let error = |session, version| {
         sessions
-            .begin(NOW, ConnectionId(1), version, &request(session, &[], &[]))
+            .begin(
+                NOW,
+                ConnectionId(1),
+                version,
+                &request(session, &[], &[]),
+                Listing::All,
+            )
             .expect_err("refused")
     };
     assert_eq!(error((id ^ 1, 1), 12), ErrorCode::FetchSessionIdNotFound);
@@ -257,12 +263,24 @@ fn request_that_does_not_match_its_session_gets_the_specific_error() {
 
     // Of two concurrent requests on two connections, the earlier one fails.
     let turn = sessions
-        .begin(NOW, ConnectionId(1), 12, &request((id, 2), &[], &[]))
+        .begin(
+            NOW,
+            ConnectionId(1),
+            12,
+            &request((id, 2), &[], &[]),
+            Listing::All,
+        )
         .expect("in turn")
         .0;
 
     sessions
-        .begin(NOW, ConnectionId(2), 12, &request((id, 3), &[], &[]))
+        .begin(
+            NOW,
+            ConnectionId(2),
+            12,
+            &request((id, 3), &[], &[]),
+            Listing::All,
+        )
         .expect("in turn");
 
     let late = sessions.finish(NOW, turn, Vec::new());
@@ -270,7 +288,13 @@ fn request_that_does_not_match_its_session_gets_the_specific_error() {
 
     // A request whose session is closed during the fetch gets all results, and no session id.
     let (turn, wanted) = sessions
-        .begin(NOW, ConnectionId(1), 12, &request((id, 4), &[], &[]))
+        .begin(
+            NOW,
+            ConnectionId(1),
+            12,
+            &request((id, 4), &[], &[]),
+            Listing::All,
+        )
         .expect("in turn");
     fetch(&sessions, &request((id, -1), &[], &[]), &[]);
 
@@ -502,7 +526,26 @@ fn versions_before_7_have_no_session() {
     let sessions = Sessions::default();
     // Versions before 7 are decoded with session id 0 and epoch -1.
     let (turn, wanted) = sessions
-        .begin(NOW, ConnectionId(1), 6, &request((0, -1), &[0], &[]))
+        .begin(
+            NOW,
+            ConnectionId(1),
+            6,
+            &request((0, -1), &[0], &[]),
+            Listing::All,
+        )
         .expect("nothing to refuse");
     assert_eq!((turn, wanted.len()), (SessionUse::Sessionless, 1));
+}
+
+#[test]
+fn listing_of_changes_omits_the_other_partitions() {
+    let sessions = Sessions::default();
+    let id = begin(&sessions, NOW, 1, 1000);
+    let request = request((id, 1), &[7], &[8]);
+    let (_, wanted) = sessions
+        .begin(NOW, ConnectionId(1), 12, &request, Listing::Changes)
+        .expect("in turn");
+
+    assert_eq!(wanted.len(), 1);
+    assert_eq!(wanted[0].partition, partition(7));
 }

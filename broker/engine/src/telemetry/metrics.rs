@@ -25,6 +25,8 @@ pub struct EngineMetrics {
     pub appended_bytes: Count,
     /// Bytes read for fetches, including those that did not fit into the response.
     pub fetched_bytes: Count,
+    /// The reads and waits that Kafka fetches have submitted to partitions.
+    pub partition_fetches: Count,
     /// Elections started by this broker's replicas.
     pub elections: Count,
     pub leaderships_won: Count,

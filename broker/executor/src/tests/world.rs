@@ -389,6 +389,7 @@ pub fn read_effect(from: u64, up_to: u64, bytes_min: u64, bytes_max: u64) -> Eff
         deadline,
         served_by: ServedBy::Leader,
         known_term: None,
+        known_offsets: None,
         isolation: Isolation::ReadUncommitted,
     };
 

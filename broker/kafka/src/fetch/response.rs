@@ -184,7 +184,9 @@ impl Encoder {
 
         let records_bytes = partition.records.iter().map(Bytes::len).sum();
         output.size(Some(records_bytes));
-        self.records.push((output.len(), partition.records));
+        if records_bytes > 0 {
+            self.records.push((output.len(), partition.records));
+        }
 
         if self.version >= DIVERGENCE_FROM {
             output.tags(&[

@@ -14,6 +14,7 @@ mod every_version;
 mod fenced_brokers;
 mod fetch;
 mod fetch_sessions;
+mod fetch_waits;
 mod gate;
 mod handshake;
 mod internal_topic;

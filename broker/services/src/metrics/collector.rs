@@ -382,6 +382,7 @@ impl Metrics {
         found.set("raftline_produce_window_bytes", self.view.window.size());
         found.set("raftline_log_appended_bytes", counts.appended_bytes.get());
         found.set("raftline_log_fetched_bytes", counts.fetched_bytes.get());
+        found.set("raftline_partition_fetches", counts.partition_fetches.get());
         found.set("raftline_log_deferred_reads", counts.deferred_reads.get());
         found.count("raftline_shard_inbox_events_max", limits::INBOX_QUEUED_MAX);
         found.set("raftline_elections", counts.elections.get());

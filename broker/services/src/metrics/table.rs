@@ -36,7 +36,7 @@ const fn key(
 }
 
 /// All metrics, in output order.
-pub(crate) const METRICS: [MetricKey; 110] = [
+pub(crate) const METRICS: [MetricKey; 111] = [
     key(
         "raftline_build_info",
         Gauge,
@@ -391,6 +391,12 @@ pub(crate) const METRICS: [MetricKey; 110] = [
         &[],
         "Bytes read from partition logs for consumers and group coordinators. Includes bytes that were read \
          but not sent because the response was full.",
+    ),
+    key(
+        "raftline_partition_fetches",
+        Counter,
+        &[],
+        "Reads and waits that Kafka Fetch requests started on single partitions. A wait serves many requests.",
     ),
     key(
         "raftline_elections",

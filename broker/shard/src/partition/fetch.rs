@@ -11,7 +11,8 @@ use crate::group::status::RaftStatus;
 use crate::group::tail::Tail;
 use crate::limits::{FETCH_BYTES_MAX, PARKED_FETCHES_MAX};
 use crate::types::{
-    Effect, EmptyFetch, FetchError, FetchRequest, LogRead, Reply, RequestId, ServedBy,
+    Effect, EmptyFetch, FetchError, FetchRequest, LogRead, OffsetsVersion, Reply, RequestId,
+    ServedBy,
 };
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -29,6 +30,8 @@ pub(crate) struct ParkedFetches {
     /// bytes.
     by_bytes: BTreeSet<(u64, RequestId)>,
     by_deadline: BTreeSet<(Monotonic, RequestId)>,
+    /// The oldest [`FetchRequest::known_offsets`] that a waiting fetch may have.
+    known_offsets: Option<OffsetsVersion>,
 }
 
 /// Whether a fetch may still wait.
@@ -55,6 +58,7 @@ impl ParkedFetches {
     }
 
     fn park(&mut self, want: FetchRequest, wake_at: u64) {
+        self.known_offsets = self.known_offsets.or(want.known_offsets);
         self.by_bytes.insert((wake_at, want.request));
         self.by_deadline.insert((want.deadline, want.request));
         self.waiting.insert(want.request, (want, wake_at));
@@ -85,6 +89,27 @@ impl ParkedFetches {
             return None;
         }
         self.take(request)
+    }
+
+    /// Takes the fetches that wait for a change of the partition's offsets, if the offsets have changed.
+    fn take_outdated(&mut self, current: OffsetsVersion) -> Vec<FetchRequest> {
+        if self
+            .known_offsets
+            .take_if(|known| *known != current)
+            .is_none()
+        {
+            return Vec::new();
+        }
+
+        let waiting = self.waiting.values().map(|(want, _)| *want);
+        let outdated: Vec<_> = waiting
+            .filter(|want| want.known_offsets.is_some())
+            .collect();
+        for want in &outdated {
+            self.take(want.request);
+        }
+
+        outdated
     }
 
     fn take_any(&mut self) -> Option<FetchRequest> {
@@ -191,7 +216,10 @@ impl Partition {
             bytes_min: want.bytes_min.min(want.bytes_max).min(FETCH_BYTES_MAX),
             ..want
         };
-        let last_stable_offset = self.last_stable_offset(tail);
+        let offsets = self.offsets(tail);
+        let has_changed = want
+            .known_offsets
+            .is_some_and(|known| known != offsets.version());
         let end = self.readable_end(want.isolation, tail);
 
         if want.from < end {
@@ -206,19 +234,23 @@ impl Partition {
                 force,
                 start_offset,
                 high_watermark,
-                last_stable_offset,
+                last_stable_offset: offsets.last_stable_offset,
                 aborted,
             };
 
             effects.push(Effect::Read(read));
-        } else if policy == WaitPolicy::Answer || want.bytes_min == 0 {
-            effects.push(reply(Ok(EmptyFetch {
-                start_offset,
-                high_watermark,
-                last_stable_offset,
-            })));
+        } else if policy == WaitPolicy::Answer || want.bytes_min == 0 || has_changed {
+            effects.push(reply(Ok(offsets)));
         } else {
             self.park_fetch(want, want.bytes_min, effects);
+        }
+    }
+
+    fn offsets(&self, tail: &Tail) -> EmptyFetch {
+        EmptyFetch {
+            start_offset: tail.start_offset(),
+            high_watermark: tail.high_watermark(),
+            last_stable_offset: self.last_stable_offset(tail),
         }
     }
 
@@ -247,13 +279,20 @@ impl Partition {
         );
     }
 
-    /// Serves the waiting fetches for which enough bytes have been committed.
+    /// Serves the waiting fetches for which enough bytes have been committed, or whose known offsets have changed.
     pub fn wake_fetches<P>(&mut self, context: &mut Context<'_, '_, P>) {
         let Ok((status, tail, effects)) = context.read_access() else {
             return;
         };
         while let Some(want) = self.fetches.take_enough(self.committed_bytes) {
             self.serve(want, WaitPolicy::Wait, &status, tail, effects);
+        }
+
+        if self.fetches.known_offsets.is_some() {
+            let current = self.offsets(tail).version();
+            for want in self.fetches.take_outdated(current) {
+                self.serve(want, WaitPolicy::Wait, &status, tail, effects);
+            }
         }
     }
 

@@ -9,6 +9,7 @@ use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
+use core::num::NonZeroU64;
 use raftline_proto::entry::BatchInfo;
 use raftline_proto::ids::{
     EntryId, GroupId, Index, Membership, NodeId, Offset, PartitionIndex, Term, TopicId,
@@ -95,6 +96,8 @@ pub struct FetchRequest {
     /// fetch is already waiting. Otherwise the client would receive records of a newer epoch, and wrongly conclude that
     /// the log was truncated.
     pub known_term: Option<Term>,
+    /// The partition's offsets as the client last saw them. If set, the fetch waits only while they are unchanged.
+    pub known_offsets: Option<OffsetsVersion>,
 }
 
 /// The replicas that may answer a fetch. Each serves only the records that it knows to be committed.
@@ -277,6 +280,23 @@ pub struct EmptyFetch {
     pub high_watermark: Offset,
     pub last_stable_offset: Offset,
 }
+
+impl EmptyFetch {
+    #[must_use]
+    pub const fn version(&self) -> OffsetsVersion {
+        // None of the offsets decreases, so their sum changes whenever one of them does.
+        let sum = self
+            .start_offset
+            .0
+            .wrapping_add(self.high_watermark.0)
+            .wrapping_add(self.last_stable_offset.0);
+        OffsetsVersion(NonZeroU64::MIN.saturating_add(sum))
+    }
+}
+
+/// A value that changes whenever a replica's log start offset, high watermark or last stable offset changes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct OffsetsVersion(NonZeroU64);
 
 /// Why a fetch or an offset query failed.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -395,6 +395,7 @@ impl World {
                     deadline,
                     served_by,
                     known_term,
+                    known_offsets: None,
                     isolation,
                 });
 

@@ -142,6 +142,7 @@ impl World {
             served_by,
             isolation,
             known_term: None,
+            known_offsets: None,
         };
 
         self.deliver(life.node, self.shard_of(group), Event::Fetch(fetch));

@@ -562,6 +562,7 @@ impl World {
             served_by,
             isolation,
             known_term: None,
+            known_offsets: None,
         };
 
         self.deliver(life.node, self.shard_of(group), Event::Fetch(fetch));

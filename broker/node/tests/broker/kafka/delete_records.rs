@@ -12,7 +12,7 @@ use kafka_protocol::messages::{
 use raftline_wait::eventually_async;
 
 /// Deletes the records below an offset in each partition. Returns each partition's error code and low watermark.
-async fn delete(
+pub async fn delete(
     connection: &mut Connection,
     version: i16,
     topic: &str,

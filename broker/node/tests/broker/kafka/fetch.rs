@@ -268,6 +268,11 @@ async fn mismatched_leader_epoch_is_rejected() {
 
 /// Returns the bytes read from logs and the bytes sent to consumers, from the metrics.
 async fn read_and_sent(lone: &SingleBroker) -> [usize; 2] {
+    counters(lone, ["raftline_log_fetched_bytes", "raftline_sent_bytes"]).await
+}
+
+/// Returns the sum of each metric's series.
+pub async fn counters<const N: usize>(lone: &SingleBroker, names: [&str; N]) -> [usize; N] {
     let address =
         std::fs::read_to_string(lone.directory.path().join(HTTP_ADDRESS_FILE)).expect("it listens");
     let page = HttpClient(address.trim().to_owned())
@@ -275,7 +280,7 @@ async fn read_and_sent(lone: &SingleBroker) -> [usize; 2] {
         .await
         .body;
 
-    ["raftline_log_fetched_bytes", "raftline_sent_bytes"].map(|name| {
+    names.map(|name| {
         let lines = page.lines().filter(|line| line.starts_with(name));
         lines
             .filter_map(|line| line.rsplit(' ').next()?.parse::<usize>().ok())

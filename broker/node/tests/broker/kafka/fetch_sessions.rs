@@ -7,7 +7,7 @@ use kafka_protocol::messages::{DeleteTopicsRequest, FetchRequest, FetchResponse}
 use std::time::Duration;
 
 /// Returns each partition's index, error code and batch base offsets.
-fn found(answer: &FetchResponse) -> Vec<(i32, i16, Vec<u64>)> {
+pub fn found(answer: &FetchResponse) -> Vec<(i32, i16, Vec<u64>)> {
     let partitions = answer.responses.iter().flat_map(|topic| &topic.partitions);
     let mut found: Vec<_> = partitions
         .map(|found| {

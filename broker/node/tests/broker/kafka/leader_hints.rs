@@ -76,6 +76,13 @@ async fn follower_names_the_leader_and_its_endpoint() {
         }
     }
 
+    // This consumer keeps a wait on the leader during the transfer.
+    let mut consumer = three.connect(leader).await;
+    let waiting = fetch("t", &[(0, 0, i32::MAX)]);
+    consumer
+        .ask(12, &waiting.clone().with_max_wait_ms(20))
+        .await;
+
     // A client with an old leader epoch gets the current epoch from the new leader.
     let to = leader % 3 + 1;
     let transfer = TransferRequest {
@@ -94,6 +101,9 @@ async fn follower_names_the_leader_and_its_endpoint() {
     })
     .await;
     assert!(later > epoch);
+
+    let answer = consumer.ask(12, &waiting).await;
+    assert_eq!(answer.responses[0].partitions[0].error_code, 6);
 
     let mut connection = three.connect(to).await;
     for version in [12, 16, 18] {

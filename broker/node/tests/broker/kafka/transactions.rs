@@ -686,3 +686,28 @@ async fn fetch_from_an_abort_marker_lists_its_transaction() {
     }
     lone.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn kept_fetch_wait_follows_an_open_transaction() {
+    let lone = SingleBroker::with_topic("t", 1).await;
+    let mut writer = Writer::new(&lone, "x", V1).await;
+    let mut consumer = lone.connect().await;
+    let request = fetch("t", &[(0, 0, i32::MAX)])
+        .with_isolation_level(1)
+        .with_max_wait_ms(20);
+    consumer.ask(11, &request).await;
+
+    writer.write("value").await;
+    let has_grown = |it: &FetchResponse| only_fetched(it.clone()).high_watermark == 1;
+    let open = only_fetched(ask_until(&mut consumer, (11, &request), has_grown).await);
+    assert_eq!(open.last_stable_offset, 0);
+    assert!(open.records.unwrap().is_empty());
+
+    let waiting = consumer.send(11, &request.with_max_wait_ms(60_000)).await;
+    writer.end(false).await;
+
+    let ended = only_fetched(consumer.answer::<FetchRequest>(11, waiting).await);
+    assert_eq!(ended.last_stable_offset, 2);
+    assert_eq!(ended.aborted_transactions.unwrap().len(), 1);
+    lone.stop().await;
+}

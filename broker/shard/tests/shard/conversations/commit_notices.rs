@@ -78,6 +78,7 @@ fn a_follower_with_a_consumer_learns_of_each_commit_at_once() {
             deadline,
             served_by: ServedBy::AnyReplica,
             known_term: None,
+            known_offsets: None,
             isolation: Isolation::ReadUncommitted,
         })
     });

@@ -5,7 +5,9 @@ use crate::conversations::world::{N1, N2, N3, World};
 use raftline_proto::ids::{GroupId, NodeId, Offset};
 use raftline_proto::time::Timestamp;
 use raftline_proto::transactions::Isolation;
-use raftline_shard::types::{Event, FetchError, FetchRequest, OffsetQuery, Reply, ServedBy};
+use raftline_shard::types::{
+    EmptyFetch, Event, FetchError, FetchRequest, OffsetQuery, Reply, ServedBy,
+};
 use std::time::Duration;
 
 const LONG: Duration = Duration::from_secs(5);
@@ -404,6 +406,7 @@ fn a_fetch_that_waits_on_a_follower_gets_no_records_of_a_later_term() {
                 deadline,
                 served_by,
                 known_term,
+                known_offsets: None,
                 isolation: Isolation::ReadUncommitted,
             })
         });
@@ -423,5 +426,38 @@ fn a_fetch_that_waits_on_a_follower_gets_no_records_of_a_later_term() {
             matches!(answer, Err(FetchError::NotLeader { term, .. }) if Some(term) > known_term),
             "{answer:?}"
         );
+    }
+}
+
+#[test]
+fn a_fetch_with_known_offsets_waits_only_while_they_are_current() {
+    let (mut world, group) = World::with_topic();
+    let leader = world.leader(group);
+    world.produce(group, "a").expect("acknowledged");
+
+    for (known_end, waits) in [(Offset(0), false), (Offset(1), true)] {
+        let known = EmptyFetch {
+            start_offset: Offset(0),
+            high_watermark: known_end,
+            last_stable_offset: known_end,
+        };
+        let deadline = world.deadline(LONG);
+        let fetch = world.ask(leader, |request| {
+            Event::Fetch(FetchRequest {
+                request,
+                group,
+                from: Offset(1),
+                bytes_min: 1,
+                bytes_max: 1 << 20,
+                deadline,
+                served_by: ServedBy::Leader,
+                known_term: None,
+                known_offsets: Some(known.version()),
+                isolation: Isolation::ReadUncommitted,
+            })
+        });
+
+        world.run_for(Duration::from_millis(100));
+        assert_eq!(!world.answers.contains_key(&fetch), waits);
     }
 }

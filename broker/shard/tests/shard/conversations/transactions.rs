@@ -141,6 +141,7 @@ impl Partition {
                 served_by,
                 isolation,
                 known_term,
+                known_offsets: None,
             })
         })
     }

@@ -642,6 +642,7 @@ impl World {
                 deadline,
                 served_by: ServedBy::Leader,
                 known_term: None,
+                known_offsets: None,
                 isolation: Isolation::ReadUncommitted,
             })
         })

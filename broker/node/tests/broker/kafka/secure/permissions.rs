@@ -750,3 +750,18 @@ async fn allow_everyone_opens_uncovered_resources_but_not_the_audit_log() {
     assert_eq!(ann.described("t").await.error_code, 29);
     secured.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn kept_fetch_waits_end_with_their_permission() {
+    let secured = SecuredBroker::start("").await;
+    secured.grant(Allow, "ann", "read topic:t").await;
+    let mut ann = secured.connect("ann").await;
+    let request = fetch("t", &[(0, 0, 100)]).with_max_wait_ms(20);
+    for _ in 0..2 {
+        assert_eq!(only_fetched(ann.ask(12, &request).await).error_code, 0);
+    }
+
+    secured.grant(Deny, "*", "read topic:*").await;
+    assert_eq!(only_fetched(ann.ask(12, &request).await).error_code, 29);
+    secured.stop().await;
+}
