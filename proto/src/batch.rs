@@ -398,13 +398,22 @@ fn stamp(base_offset: Offset, leader_epoch: i32, batch_bytes: u32) -> [u8; STAMP
 /// Panics if `batch` is shorter than a header, which validation rules out.
 #[must_use]
 pub fn stamped(batch: &Bytes, base_offset: Offset, term: Term) -> [Bytes; 2] {
+    let stamp = stamp_of(batch, base_offset, term);
+    [Bytes::copy_from_slice(&stamp), batch.slice(STAMP_BYTES..)]
+}
+
+/// Returns the first part of [`stamped`] without allocating.
+///
+/// # Panics
+/// As [`stamped`].
+#[must_use]
+pub fn stamp_of(batch: &[u8], base_offset: Offset, term: Term) -> [u8; STAMP_BYTES] {
     assert!(
         batch.len() >= HEADER_BYTES,
         "a validated batch has a header"
     );
     let batch_bytes = u32::try_from(batch.len()).expect("a validated batch is within the bound");
-    let stamp = stamp(base_offset, term.leader_epoch(), batch_bytes);
-    [Bytes::copy_from_slice(&stamp), batch.slice(STAMP_BYTES..)]
+    stamp(base_offset, term.leader_epoch(), batch_bytes)
 }
 
 /// Returns the record count in a validated batch's header, without any checks. Returns zero for less than a header.

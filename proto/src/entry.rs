@@ -30,7 +30,7 @@ use alloc::vec::Vec;
 pub mod gap;
 mod info;
 
-pub use info::{decode_run, starts_with_intact_entry};
+pub use info::{decode_entries, decode_run, starts_with_intact_entry};
 
 /// The header of a log entry, as it is stored and sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -250,13 +250,19 @@ impl EntryHeader {
             });
         }
 
+        Self::check_crc(bytes)?;
+        Ok(header)
+    }
+
+    /// Compares the stored and the computed checksum of exactly one entry.
+    fn check_crc(bytes: &[u8]) -> Result<(), EntryError> {
         let stored = u32::from_le_bytes([bytes[0], bytes[1], bytes[2], bytes[3]]);
         let computed = crc32fast::hash(&bytes[4..]);
         if stored != computed {
             return Err(EntryError::Crc { stored, computed });
         }
 
-        Ok(header)
+        Ok(())
     }
 
     fn check_ranges(&self) -> Result<(), EntryError> {

@@ -25,12 +25,14 @@ impl<V> Default for GroupMap<V> {
 
 impl<V> GroupMap<V> {
     #[must_use]
+    #[inline]
     pub fn get(&self, group: &GroupId) -> Option<&V> {
         self.values
             .find(hash(*group), |(key, _)| key == group)
             .map(|(_, value)| value)
     }
 
+    #[inline]
     pub fn get_mut(&mut self, group: &GroupId) -> Option<&mut V> {
         self.values
             .find_mut(hash(*group), |(key, _)| key == group)
@@ -40,6 +42,16 @@ impl<V> GroupMap<V> {
     #[must_use]
     pub fn contains_key(&self, group: &GroupId) -> bool {
         self.get(group).is_some()
+    }
+
+    #[must_use]
+    pub fn len(&self) -> usize {
+        self.values.len()
+    }
+
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.values.is_empty()
     }
 
     /// Returns the group's value, after inserting the result of `create` if the group has none.
@@ -103,6 +115,7 @@ impl<V> GroupMap<V> {
 
 /// Hashes an id without a secret, because brokers choose the ids. The ids of one shard have equal low bits, so the
 /// product's high bits are mixed into its low ones.
+#[inline]
 const fn hash(group: GroupId) -> u64 {
     let product = group.0.wrapping_mul(0x9e37_79b9_7f4a_7c15);
     product ^ (product >> 32)

@@ -181,24 +181,38 @@ impl EntryBody {
 /// # Errors
 /// Returns the error of the first invalid entry. The caller must then discard the whole run.
 pub fn decode_run(bytes: &Bytes) -> Result<Vec<EntryInfo>, EntryError> {
-    let mut rest: &[u8] = bytes;
-    let mut entries = Vec::new();
-    while !rest.is_empty() {
-        let header = EntryHeader::decode(rest)?;
-        let entry_bytes = usize::try_from(header.entry_bytes()).unwrap_or(usize::MAX);
-        let Some((entry, after)) = rest.split_at_checked(entry_bytes) else {
-            return Err(EntryError::Truncated {
-                needed: header.entry_bytes(),
-                available: rest.len() as u64,
-            });
-        };
+    decode_entries(bytes).collect()
+}
 
-        EntryHeader::verify(entry)?;
-        entries.push(EntryInfo::decode(header, &entry[HEADER_BYTES..])?);
-        rest = after;
-    }
+/// Verifies and decodes consecutive entries one at a time. Ends after the first error, on which the caller must discard
+/// the whole run.
+pub fn decode_entries(mut bytes: &[u8]) -> impl Iterator<Item = Result<EntryInfo, EntryError>> {
+    core::iter::from_fn(move || {
+        if bytes.is_empty() {
+            return None;
+        }
 
-    Ok(entries)
+        let entry = take_entry(&mut bytes);
+        if entry.is_err() {
+            bytes = &[];
+        }
+        Some(entry)
+    })
+}
+
+/// Verifies and decodes the first entry, and removes it from `rest`.
+fn take_entry(rest: &mut &[u8]) -> Result<EntryInfo, EntryError> {
+    let header = EntryHeader::decode(rest)?;
+    let entry_bytes = usize::try_from(header.entry_bytes()).unwrap_or(usize::MAX);
+    let Some(entry) = rest.split_off(..entry_bytes) else {
+        return Err(EntryError::Truncated {
+            needed: header.entry_bytes(),
+            available: rest.len() as u64,
+        });
+    };
+
+    EntryHeader::check_crc(entry)?;
+    EntryInfo::decode(header, &entry[HEADER_BYTES..])
 }
 
 /// Returns whether the bytes start with an entry that has a valid checksum, even one from a newer version. If so, an
