@@ -17,10 +17,6 @@ use std::io;
 impl<D: Disk> Log<D> {
     /// Returns a cursor at the entry `from`, or at the placeholder that compaction left in its place.
     pub(crate) fn cursor_from_index(&self, from: Index) -> EntryCursor<'_, D> {
-        if let Some(cursor) = self.cursor_in_copy(from) {
-            return cursor;
-        }
-
         match self.segment_of(from) {
             Some(nth) => {
                 let in_tail = self.point_in_tail(nth, |header| header.id.index <= from);
@@ -33,36 +29,6 @@ impl<D: Disk> Log<D> {
             }
             None => self.cursor_from(self.segments.len(), None),
         }
-    }
-
-    /// Returns a cursor over the log's latest appends if they are still in memory and include the entry `from`. The log
-    /// keeps that copy for the write-ahead journal. Reading it lets a leader send new entries without a system call.
-    fn cursor_in_copy(&self, from: Index) -> Option<EntryCursor<'_, D>> {
-        let last = self.segments.last()?;
-        let redo = self.durability.redo.as_ref()?;
-        let bytes = redo.latest();
-        if (last.header.sequence, last.end) != (redo.sequence, redo.end) {
-            return None;
-        }
-
-        let first = EntryHeader::decode(bytes)
-            .ok()
-            .filter(|first| first.id.index <= from)?;
-        let nth = self.segments.len() - 1;
-        let at = last.end - bytes.len() as u64;
-
-        Some(EntryCursor {
-            at,
-            index: first.id.index,
-            offset: first.base_offset,
-            skip_below: from,
-            window: Window {
-                bytes: bytes.clone(),
-                nth,
-                at,
-            },
-            ..self.cursor_from(nth, None)
-        })
     }
 
     /// Returns the last place in the tail of segment `nth` at which a cursor can start and whose entry satisfies

@@ -11,13 +11,12 @@
 //! 3. The fsync completes. The last entry at or below its position is now 3, so only 3 counts as durable.
 
 use crate::disk::{DirHold, Disk};
-use crate::journal::{Appends, REDO_BYTES_MAX};
+use crate::journal::REDO_BYTES_MAX;
 use crate::log::{Durability, Log};
-use crate::segment::SegmentHeader;
-use crate::sync::{Evictable, SyncPoint, SyncTicket};
+use crate::sync::{Evictable, SyncPoint, SyncTicket, UnsyncedDirs};
 use crate::trim::PendingStart;
-use bytes::Bytes;
 use raftline_proto::ids::{EntryId, Position};
+use smallvec::SmallVec;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -31,6 +30,7 @@ impl<D: Disk> Log<D> {
     pub fn begin_sync(&mut self) -> Option<SyncTicket<D>> {
         let through = self.end_position();
         let evictable = self.evictable();
+        let is_one_append = self.journal_bytes().is_some();
         let durability = &mut self.durability;
         if durability.files.is_empty() && durability.dirs.is_empty() && self.pending_start.is_none()
         {
@@ -38,11 +38,10 @@ impl<D: Disk> Log<D> {
         }
 
         durability.note_ticket(through);
-        let mut files: Vec<Arc<D::File>> = durability
-            .files
-            .iter()
-            .map(|(file, _)| Arc::clone(file))
-            .collect();
+        let mut files = SmallVec::new();
+        for (file, _) in &durability.files {
+            files.push(Arc::clone(file));
+        }
 
         if let Some(PendingStart { file, .. }) = &self.pending_start
             && !files.iter().any(|other| Arc::ptr_eq(other, file))
@@ -50,39 +49,47 @@ impl<D: Disk> Log<D> {
             files.push(Arc::clone(file));
         }
 
-        // The redo bytes must start at the confirmed position, because the previous ticket may have been dropped.
-        let covers_unsynced = |redo: &Appends| {
-            (redo.base_position + redo.at, redo.base_position + redo.end)
-                == (durability.through, through)
-        };
-        let is_one_append =
-            files.len() == 1 && durability.dirs.is_empty() && self.pending_start.is_none();
+        let dirs = (!durability.dirs.is_empty()).then(|| {
+            let (paths, _holds) = durability
+                .dirs
+                .iter()
+                .map(|(dir, _, hold)| (dir.clone(), Arc::clone(hold)))
+                .unzip();
+            Box::new(UnsyncedDirs {
+                disk: self.files.disk.clone(),
+                paths,
+                _holds,
+            })
+        });
 
         Some(SyncTicket {
-            redo: durability
-                .redo
-                .take()
-                .filter(|redo| is_one_append && covers_unsynced(redo)),
-            disk: self.files.disk.clone(),
+            redo: durability.redo.take().filter(|_| is_one_append),
             files,
             tail: self.tail.clone(),
             evictable,
-            _holds: durability
-                .dirs
-                .iter()
-                .map(|(_, _, hold)| Arc::clone(hold))
-                .collect(),
-            dirs: durability
-                .dirs
-                .iter()
-                .map(|(dir, ..)| dir.clone())
-                .collect(),
+            dirs,
             through: SyncPoint {
                 position: through,
                 ticket: durability.tickets,
                 is_for_journal: false,
             },
         })
+    }
+
+    /// Returns the size of the journal record that could replace the log's next fsync, or `None` if no record can.
+    #[must_use]
+    pub fn journal_bytes(&self) -> Option<u64> {
+        let durability = &self.durability;
+        let redo = durability.redo.get()?;
+
+        // The redo bytes must start at the confirmed position, because the previous ticket may have been dropped.
+        let covers_unsynced = redo.base_position + redo.at == durability.through
+            && redo.base_position + redo.end == self.end_position();
+        let is_one_append = durability.files.len() == 1
+            && durability.dirs.is_empty()
+            && self.pending_start.is_none();
+
+        (covers_unsynced && is_one_append).then(|| redo.record_bytes())
     }
 
     /// Returns the part of the active segment that a follower can evict from the page cache, each time the segment
@@ -163,17 +170,6 @@ impl<D: Disk> Durability<D> {
     /// at `through`.
     pub(crate) fn fits_journal(&self, through: Position) -> bool {
         through.since(self.ticketed) <= REDO_BYTES_MAX
-    }
-
-    /// Keeps the entries appended at file offset `at` for the shared journal. Without a `copy`, the next fsync cannot
-    /// use the journal.
-    pub(crate) fn note_appended(&mut self, header: &SegmentHeader, at: u64, copy: Option<Bytes>) {
-        match (&mut self.redo, copy) {
-            (Some(redo), Some(copy)) if (redo.sequence, redo.end) == (header.sequence, at) => {
-                redo.push(copy)
-            }
-            (redo, copy) => *redo = copy.map(|copy| Box::new(Appends::new(header, at, copy))),
-        }
     }
 
     /// Records that `file` needs an fsync for the log to be durable through `up_to`.

@@ -6,7 +6,7 @@ use parking_lot::Mutex;
 use raftline_proto::ids::GroupId;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 /// Returns the directory that holds all logs of a data directory.
 #[must_use]
@@ -29,6 +29,9 @@ pub(crate) struct OpenFiles<D: Disk> {
     /// The open file of a segment that a compacted file is about to replace, with its segment number. Reads use it
     /// until the replacement is complete.
     pinned: Mutex<Option<(u64, Arc<D::File>)>>,
+    /// The newest closed file that the journal or an fsync still had open, with its segment number. Reusing it keeps a
+    /// busy log at one descriptor, however often its files are closed.
+    lent: Mutex<Option<(u64, Weak<D::File>)>>,
     /// The queue of obsolete files that the caller must remove. `None` if the log removes such files itself,
     /// immediately.
     removed: Mutex<Option<Vec<PathBuf>>>,
@@ -46,6 +49,7 @@ impl<D: Disk> OpenFiles<D> {
             dir,
             open: Mutex::new(Vec::new()),
             pinned: Mutex::new(None),
+            lent: Mutex::new(None),
             removed: Mutex::new(None),
             unlinked: Mutex::new(Vec::new()),
         }
@@ -75,7 +79,10 @@ impl<D: Disk> OpenFiles<D> {
             return Ok(Arc::clone(&open[last].1));
         }
 
-        let file = self.disk.open(&self.path(sequence))?;
+        let file = match self.take_lent(sequence) {
+            Some(file) => file,
+            None => self.disk.open(&self.path(sequence))?,
+        };
         Self::push(&mut open, sequence, &file);
         Ok(file)
     }
@@ -87,9 +94,7 @@ impl<D: Disk> OpenFiles<D> {
 
     /// Removes the file of segment `sequence`. A missing file is not an error.
     pub(crate) fn remove(&self, sequence: u64) -> io::Result<()> {
-        self.open
-            .lock()
-            .retain(|(open_sequence, _)| *open_sequence != sequence);
+        self.forget(sequence);
         if let Some(removed) = &mut *self.removed.lock() {
             removed.push(self.path(sequence));
             return Ok(());
@@ -106,17 +111,17 @@ impl<D: Disk> OpenFiles<D> {
     }
 
     /// Takes the queued paths, which the caller must remove.
-    pub(crate) fn take_removed(&self) -> Vec<PathBuf> {
+    pub(crate) fn take_removed(&mut self) -> Vec<PathBuf> {
         self.removed
-            .lock()
+            .get_mut()
             .as_mut()
             .map(std::mem::take)
             .unwrap_or_default()
     }
 
     /// Takes the unlinked files, which the caller must close.
-    pub(crate) fn take_unlinked(&self) -> Vec<Arc<D::File>> {
-        std::mem::take(&mut *self.unlinked.lock())
+    pub(crate) fn take_unlinked(&mut self) -> Vec<Arc<D::File>> {
+        std::mem::take(self.unlinked.get_mut())
     }
 
     /// Keeps using the current file of segment `sequence`, even if it is replaced by a rename.
@@ -134,9 +139,7 @@ impl<D: Disk> OpenFiles<D> {
     /// name.
     pub(crate) fn unpin(&self) {
         if let Some((sequence, file)) = self.pinned.lock().take() {
-            self.open
-                .lock()
-                .retain(|(open_sequence, _)| *open_sequence != sequence);
+            self.forget(sequence);
             if self.removed.lock().is_some() {
                 self.unlinked.lock().push(file);
             }
@@ -152,12 +155,36 @@ impl<D: Disk> OpenFiles<D> {
     pub(crate) fn keep_one(&self) {
         let mut open = self.open.lock();
         let unused = open.len().saturating_sub(1);
-        open.drain(..unused);
+        self.note_lent(open.drain(..unused));
     }
 
     /// Closes all cached files. They are reopened on demand.
     pub(crate) fn close(&self) {
-        *self.open.lock() = Vec::new();
+        let open = std::mem::take(&mut *self.open.lock());
+        self.note_lent(open.into_iter());
+    }
+
+    fn note_lent(&self, closed: impl Iterator<Item = (u64, Arc<D::File>)>) {
+        let mut lent = self.lent.lock();
+        lent.take_if(|(_, file)| file.strong_count() == 0);
+
+        for (sequence, file) in closed {
+            let is_newest = lent.as_ref().is_none_or(|(other, _)| *other < sequence);
+            if is_newest && Arc::strong_count(&file) > 1 {
+                *lent = Some((sequence, Arc::downgrade(&file)));
+            }
+        }
+    }
+
+    fn take_lent(&self, sequence: u64) -> Option<Arc<D::File>> {
+        let (_, file) = self.lent.lock().take_if(|(other, _)| *other == sequence)?;
+        file.upgrade()
+    }
+
+    /// Stops using the open file of segment `sequence`, because its name is removed or belongs to another file.
+    fn forget(&self, sequence: u64) {
+        self.open.lock().retain(|(other, _)| *other != sequence);
+        self.take_lent(sequence);
     }
 
     fn push(open: &mut Vec<(u64, Arc<D::File>)>, sequence: u64, file: &Arc<D::File>) {

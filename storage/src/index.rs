@@ -226,19 +226,25 @@ pub(crate) fn batch_time_max(kind: EntryKind, payload: [&[u8]; 2]) -> Option<Tim
         return None;
     }
 
-    let byte = |at: usize| {
-        payload[0]
-            .get(at)
-            .copied()
-            .unwrap_or_else(|| payload[1][at - payload[0].len()])
-    };
-    if (RECORD_COUNT_AT..BATCH_HEADER_BYTES).all(|at| byte(at) == 0) {
+    if field_at(payload, RECORD_COUNT_AT) == [0; 4] {
         return None;
     }
 
-    Some(Timestamp(i64::from_be_bytes(std::array::from_fn(|nth| {
-        byte(MAX_TIMESTAMP_AT + nth)
-    }))))
+    let time_max = i64::from_be_bytes(field_at(payload, MAX_TIMESTAMP_AT));
+    Some(Timestamp(time_max))
+}
+
+/// Returns the `N` bytes at `at` of two consecutive parts, which must be long enough.
+fn field_at<const N: usize>([first, second]: [&[u8]; 2], at: usize) -> [u8; N] {
+    let rest = match at.checked_sub(first.len()) {
+        Some(at) => &second[at..],
+        None => &first[at..],
+    };
+    let byte = |nth: usize| *rest.get(nth).unwrap_or_else(|| &second[nth - rest.len()]);
+
+    rest.first_chunk()
+        .copied()
+        .unwrap_or_else(|| std::array::from_fn(byte))
 }
 
 const MAX_TIMESTAMP_AT: usize = 35;

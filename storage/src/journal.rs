@@ -8,28 +8,33 @@
 //! A record names a file and an offset, and the bytes there never change. The order of records is therefore irrelevant,
 //! and replaying one twice is harmless as long as the file is the same. See [`SharedJournal::release`].
 //!
-//! Reading order: this file, `appends`, `jobs`, `layout`, `replay`, `overlay`.
+//! Reading order: this file, `appends`, `jobs`, `lap_writer`, `layout`, `replay`, `overlay`.
 
 mod appends;
 mod jobs;
+mod lap_writer;
 mod layout;
 mod overlay;
 mod replay;
 
-pub(crate) use appends::Appends;
+pub(crate) use appends::{Appends, PendingAppends};
 pub use jobs::{JournalJob, JournalJobDone, JournalWrite};
 pub use layout::Redo;
 pub use overlay::{Overlay, OverlayFile};
 pub use replay::{Replayed, mark_torn, replay, replay_and_keep, sync_logs, write_back};
 
+use crate::allocate::AllocationMode;
 use crate::disk::Disk;
 use crate::sync::SyncTicket;
 use crate::tail::UnsyncedFile;
 use jobs::{JobOutcome, JournalTask};
+use lap_writer::LapWriter;
 use layout::HalfHeader;
+use parking_lot::Mutex;
 use raftline_proto::group_map::GroupMap;
 use raftline_proto::ids::{GroupId, Incarnation};
 use raftline_proto::time::Monotonic;
+use smallvec::SmallVec;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -45,6 +50,9 @@ pub(crate) const REDO_BYTES_MAX: u64 = 128 << 10;
 /// needs one fsync either way, and the journal would only write its data twice.
 const ROUND_LOGS_MIN: usize = 2;
 
+/// The size of one log's records at which a lap ends. Replay holds all records of a log in memory together.
+const LOG_LAP_BYTES_MAX: u64 = 64 << 20;
+
 /// The limits on each of the journal file's two halves, which are filled alternately. When a limit is reached, the
 /// journal switches to the other half, and the segments that the full half covers are fsynced so that it can be
 /// reused.
@@ -52,17 +60,46 @@ const ROUND_LOGS_MIN: usize = 2;
 pub struct LapLimits {
     /// The size of each of the two halves of a newly created journal file: a multiple of 8, at most 1 GiB.
     pub bytes: u64,
-    /// The size to which the halves are enlarged once many logs use the journal. A checkpoint costs one fsync per log,
-    /// so it must then be rarer.
+    /// The largest size of a half. A checkpoint costs one fsync per log, so the halves grow with the number of logs.
     pub large_bytes: u64,
-    /// The number of segment files in one half from which the journal is enlarged.
+    /// The number of segment files in one half from which the halves have twice the size of `bytes`. They double again
+    /// with each doubling of the files.
     pub large_from_files: usize,
     /// How long one half of the journal file accepts records, counted from its first record.
     pub age: Duration,
     /// The maximum number of segment files that one half of the journal file may hold appends for. The limit
     /// is needed because those files stay open until they are fsynced: the kernel may forget a closed file's write
-    /// error.
+    /// error. A log's newest file is open anyway, so only a quarter of the limit applies to further files of the same
+    /// logs.
     pub files: usize,
+}
+
+impl LapLimits {
+    /// Returns the size of a half that suits this number of segment files.
+    fn bytes_for(&self, files: usize) -> u64 {
+        match (files / self.large_from_files.max(1)) as u64 {
+            0 => self.bytes.min(self.large_bytes),
+            steps => (2 * self.bytes * steps.next_power_of_two()).min(self.large_bytes),
+        }
+    }
+
+    /// Returns how a journal with halves of `bytes` is allocated. Zero-filling an enlarged one would take seconds.
+    const fn mode_for(&self, bytes: u64) -> AllocationMode {
+        if bytes > self.bytes {
+            AllocationMode::Reserved
+        } else {
+            AllocationMode::Filled
+        }
+    }
+}
+
+/// The space that the journal has for the next round.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct JournalSpace {
+    /// The size of the records that fit now. Zero until a [`JournalJob`] has finished.
+    pub free_bytes: u64,
+    /// The size of the records that fit into an empty half.
+    pub lap_bytes: u64,
 }
 
 /// The write-ahead file that the logs of one shard share, so that one fsync covers all their small appends. The shard's
@@ -82,15 +119,13 @@ pub struct SharedJournal<D: Disk> {
     growth: Growth,
 }
 
-/// The progress of replacing the journal file with a larger one, which is tried once per process. Meanwhile the logs
-/// fsync their own files.
+/// The progress of replacing the journal file with one whose halves have the given size.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Growth {
     NotNeeded,
     /// The old file accepts no records, and waits for its checkpoints.
-    Draining,
-    Creating,
-    Tried,
+    Draining(u64),
+    Creating(u64),
 }
 
 enum JournalFile<D: Disk> {
@@ -111,10 +146,19 @@ struct JournalHalf<D: Disk> {
     /// The total size of the records in this half.
     end: u64,
     /// The segment files whose appends this half holds, by Raft group.
-    files: GroupMap<Vec<UnsyncedFile<D::File>>>,
+    files: GroupMap<LogFiles<D::File>>,
     file_count: usize,
+    /// The largest total size of one log's records.
+    log_bytes_max: u64,
+    writer: Arc<Mutex<LapWriter>>,
     /// Whether the half filled up so quickly that the other one may be full before a slow checkpoint has finished.
     is_urgent: bool,
+}
+
+/// One log's segment files with records in a half, and the size of those records.
+struct LogFiles<F> {
+    files: SmallVec<[UnsyncedFile<F>; 1]>,
+    bytes: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -133,13 +177,17 @@ enum HalfStage {
 }
 
 impl<D: Disk> JournalHalf<D> {
-    fn new(header: HalfHeader) -> Self {
+    fn new(header: HalfHeader, limits: &LapLimits) -> Self {
+        let writer = LapWriter::new(header, limits.mode_for(header.bytes));
+
         Self {
             header,
             stage: HalfStage::Empty,
             end: 0,
             files: GroupMap::default(),
             file_count: 0,
+            log_bytes_max: 0,
+            writer: Arc::new(Mutex::new(writer)),
             is_urgent: false,
         }
     }
@@ -148,38 +196,72 @@ impl<D: Disk> JournalHalf<D> {
         matches!(self.stage, HalfStage::Open(_))
     }
 
-    /// Reserves space in this half of the journal for a record that belongs to the segment `file`. Returns false if
-    /// the record does not fit.
-    fn take(&mut self, redo: &Appends, segment: &UnsyncedFile<D::File>, files_max: usize) -> bool {
-        if self.end + redo.record_bytes() > self.header.bytes {
-            return false;
+    /// Moves the ticket's appends and its file into a record, and reserves the record's space in this half. Returns
+    /// `None`, and leaves the ticket unchanged, if the record does not fit.
+    fn take(
+        &mut self,
+        ticket: &mut SyncTicket<D>,
+        files_max: usize,
+    ) -> Option<(Appends, UnsyncedFile<D::File>)> {
+        let redo = ticket.redo.as_ref()?;
+        let file = ticket.files.first()?;
+        let bytes = redo.record_bytes();
+        if self.end + bytes > self.header.bytes {
+            return None;
         }
 
-        let group_files = self.files.get_mut(&redo.group).into_iter().flatten();
-        match group_files
-            .rev()
-            .find(|unsynced| Arc::ptr_eq(&unsynced.file, &segment.file))
-        {
-            // A log replaces its tail only when that is empty.
-            Some(unsynced) => unsynced.tail.clone_from(&segment.tail),
-            None if self.file_count >= files_max => return false,
-            None => {
-                self.files
-                    .get_or_insert_with(redo.group, || Vec::with_capacity(1))
-                    .push(segment.clone());
+        let may_add_log = self.file_count < files_max;
+        let may_add_file =
+            may_add_log && self.file_count - self.files.len() < files_max.div_ceil(4);
+        let log = match self.files.get_mut(&redo.group) {
+            Some(log) => log,
+            None if may_add_log => self.files.get_or_insert_with(redo.group, || LogFiles {
+                files: SmallVec::new(),
+                bytes: 0,
+            }),
+            None => return None,
+        };
+
+        match log.files.last_mut() {
+            Some(last) if Arc::ptr_eq(&last.file, file) => {
+                // A log replaces its tail only when that is empty.
+                if last.tail.as_ref().map(Arc::as_ptr) != ticket.tail.as_ref().map(Arc::as_ptr) {
+                    last.tail.clone_from(&ticket.tail);
+                }
+            }
+            Some(_) if !may_add_file => return None,
+            Some(_) | None => {
+                log.files.push(UnsyncedFile {
+                    file: Arc::clone(file),
+                    tail: ticket.tail.clone(),
+                });
                 self.file_count += 1;
             }
         }
 
-        self.end += redo.record_bytes();
-        true
+        log.bytes += bytes;
+        self.log_bytes_max = self.log_bytes_max.max(log.bytes);
+        self.end += bytes;
+
+        ticket.through.is_for_journal = true;
+        let segment = UnsyncedFile {
+            file: ticket.files.pop()?,
+            tail: ticket.tail.take(),
+        };
+        Some((ticket.redo.take()?, segment))
     }
 
-    /// Returns whether so many logs write so much that the journal should be larger.
-    fn is_too_small(&self, limits: &LapLimits) -> bool {
-        self.header.bytes < limits.large_bytes
-            && self.file_count >= limits.large_from_files
-            && self.end >= self.header.bytes / 8
+    /// Returns a larger size for the halves, if many logs write much.
+    fn wanted_bytes(&self, limits: &LapLimits) -> Option<u64> {
+        let bytes = limits.bytes_for(self.file_count);
+        (bytes > self.header.bytes && self.end >= self.header.bytes / 8).then_some(bytes)
+    }
+
+    /// Ends the lap because it is full. The checkpoint is urgent unless the lap took two thirds of its time.
+    fn end_full(&mut self, now: Monotonic, limits: &LapLimits) {
+        self.is_urgent =
+            !matches!(self.stage, HalfStage::Open(until) if until <= now + limits.age / 3);
+        self.stage = HalfStage::Ended;
     }
 }
 
@@ -216,7 +298,47 @@ impl<D: Disk> SharedJournal<D> {
 
     fn begin(&mut self, file: Arc<D::File>, headers: [HalfHeader; 2]) {
         self.file = JournalFile::Open(file);
-        self.halves = headers.map(JournalHalf::new).into();
+        self.halves = headers
+            .map(|header| JournalHalf::new(header, &self.limits))
+            .into();
+    }
+
+    /// Returns the space for the next round, or `None` if the journal has no space and no job will provide any soon.
+    #[must_use]
+    pub fn space(&self) -> Option<JournalSpace> {
+        let lap_bytes = self.halves.first()?.header.bytes;
+        let is_refused = |half: &JournalHalf<D>| matches!(half.stage, HalfStage::Refused(_));
+        let free_bytes = match self.next_half() {
+            Some(nth) => lap_bytes - self.halves[nth].end,
+            None if self.halves.iter().any(is_refused) => return None,
+            None => 0,
+        };
+
+        Some(JournalSpace {
+            free_bytes,
+            lap_bytes,
+        })
+    }
+
+    /// Returns the number of the half that would accept records now.
+    fn next_half(&self) -> Option<usize> {
+        if self.growth != Growth::NotNeeded {
+            return None;
+        }
+
+        let open = self.halves.iter().position(JournalHalf::is_open);
+        open.or_else(|| {
+            self.halves
+                .iter()
+                .position(|half| half.stage == HalfStage::Empty)
+        })
+    }
+
+    /// Ends the open lap, if there is one, because it lacks the space for waiting records.
+    pub fn end_full_lap(&mut self, now: Monotonic) {
+        for half in self.halves.iter_mut().filter(|half| half.is_open()) {
+            half.end_full(now, &self.limits);
+        }
     }
 
     /// Replaces the pending fsyncs of several logs with one journal write, for the logs that appended only a little.
@@ -245,7 +367,8 @@ impl<D: Disk> SharedJournal<D> {
             return None;
         };
 
-        let mut small_tickets: Vec<_> = tickets.filter(|ticket| ticket.redo.is_some()).collect();
+        let mut small_tickets = SmallVec::<[_; 16]>::with_capacity(tickets.len());
+        small_tickets.extend(tickets.filter(|ticket| ticket.redo.is_some()));
         if small_tickets.len() >= ROUND_LOGS_MIN {
             // Also mark the tickets that will not fit. Otherwise their logs would start zero-filling just when the disk
             // is behind with a checkpoint.
@@ -254,68 +377,47 @@ impl<D: Disk> SharedJournal<D> {
             }
         }
 
-        if matches!(self.growth, Growth::Draining | Growth::Creating) {
+        // An open lap also accepts a single log, because an fsync of that log's file would have to write all its
+        // journaled bytes.
+        let nth = self.next_half()?;
+        let half = &mut self.halves[nth];
+        if !half.is_open() && small_tickets.len() < ROUND_LOGS_MIN {
             return None;
         }
 
-        // An open lap also accepts a single log, because an fsync of that log's file would have to write all its
-        // journaled bytes.
-        let nth = self
-            .halves
-            .iter()
-            .position(JournalHalf::is_open)
-            .or_else(|| {
-                let empty = self
-                    .halves
-                    .iter()
-                    .position(|half| half.stage == HalfStage::Empty);
-                empty.filter(|_| small_tickets.len() >= ROUND_LOGS_MIN)
-            })?;
-        let half = &mut self.halves[nth];
-        let mut write = JournalWrite::new(
-            Arc::clone(file),
-            half.header,
-            half.end,
-            Arc::clone(&self.has_hole),
-        );
-
+        let at = half.end;
+        let mut records = Vec::with_capacity(small_tickets.len());
         let mut is_full = false;
         for ticket in small_tickets {
-            let segment = UnsyncedFile {
-                file: Arc::clone(&ticket.files[0]),
-                tail: ticket.tail.clone(),
-            };
-
-            let accepted = ticket
-                .redo
-                .take_if(|redo| half.take(redo, &segment, self.limits.files));
-            match accepted {
-                Some(redo) => {
-                    write.push(*redo, segment);
-                    ticket.files.clear();
-                    ticket.through.is_for_journal = true;
-                }
+            match half.take(ticket, self.limits.files) {
+                Some(record) => records.push(record),
                 None => is_full = true,
             }
         }
-
-        // End the lap if another round of this size would not fit.
-        is_full |= half.end + write.bytes() > half.header.bytes;
-        if self.growth == Growth::NotNeeded && half.is_too_small(&self.limits) {
-            self.growth = Growth::Draining;
-            is_full = true;
+        if half.end == 0 {
+            return None;
         }
 
-        half.is_urgent = is_full
-            && !matches!(half.stage, HalfStage::Open(until) if until <= now + self.limits.age * 2 / 3);
-        half.stage = match half.stage {
-            _ if half.end == 0 => HalfStage::Empty,
-            _ if is_full => HalfStage::Ended,
-            HalfStage::Empty => HalfStage::Open(now + self.limits.age),
-            stage => stage,
-        };
+        // End the lap if another round of this size would not fit.
+        is_full |= half.end + (half.end - at) > half.header.bytes;
+        is_full |= half.log_bytes_max >= LOG_LAP_BYTES_MAX;
+        if let Some(bytes) = half.wanted_bytes(&self.limits) {
+            self.growth = Growth::Draining(bytes);
+            half.stage = HalfStage::Ended;
+            half.is_urgent = true;
+        } else if is_full {
+            half.end_full(now, &self.limits);
+        } else if !half.is_open() {
+            half.stage = HalfStage::Open(now + self.limits.age);
+        }
 
-        (write.logs() > 0).then_some(write)
+        (!records.is_empty()).then(|| JournalWrite {
+            file: Arc::clone(file),
+            writer: Arc::clone(&half.writer),
+            at,
+            records,
+            is_refused: Arc::clone(&self.has_hole),
+        })
     }
 
     /// Returns whether the journal holds no record of the group. If it holds any, schedules the checkpoint that removes
@@ -375,14 +477,14 @@ impl<D: Disk> SharedJournal<D> {
         let bytes = if matches!(self.file, JournalFile::Wanted) {
             self.file = JournalFile::Creating;
             self.limits.bytes
-        } else if self.growth == Growth::Draining
+        } else if let Growth::Draining(bytes) = self.growth
             && self
                 .halves
                 .iter()
                 .all(|half| half.stage == HalfStage::Empty)
         {
-            self.growth = Growth::Creating;
-            self.limits.large_bytes
+            self.growth = Growth::Creating(bytes);
+            bytes
         } else {
             return self.next_checkpoint();
         };
@@ -390,6 +492,7 @@ impl<D: Disk> SharedJournal<D> {
         let task = JournalTask::Create {
             dir: self.dir.clone(),
             headers: HalfHeader::first(bytes, self.owner),
+            mode: self.limits.mode_for(bytes),
         };
 
         Some(JournalJob {
@@ -412,7 +515,8 @@ impl<D: Disk> SharedJournal<D> {
         half.stage = HalfStage::InCheckpoint;
 
         let mut segments = Vec::with_capacity(half.file_count);
-        half.files.for_each_mut(|files| segments.append(files));
+        half.files
+            .for_each_mut(|log| segments.extend(log.files.drain(..)));
         let task = JournalTask::Checkpoint {
             file: Arc::clone(file),
             segments,
@@ -432,23 +536,39 @@ impl<D: Disk> SharedJournal<D> {
     /// An fsync failed. Never retry: stop the process.
     pub fn done(&mut self, now: Monotonic, done: JournalJobDone<D>) -> io::Result<()> {
         let retry_at = now + self.limits.age;
-        // No checkpoint runs while a larger file is created, so `done` is the result of creating it.
-        let was_growing = self.growth == Growth::Creating;
-        if was_growing {
-            self.growth = Growth::Tried;
-        }
-
         match done.0? {
-            JobOutcome::NotCreated if was_growing => {}
-            JobOutcome::Created(file, headers) => self.begin(file, headers),
-            JobOutcome::NotCreated => self.file = JournalFile::Refused(retry_at),
-            JobOutcome::Renewed(header) => self.halves[header.half] = JournalHalf::new(header),
+            JobOutcome::Created(file, headers) => {
+                self.growth = Growth::NotNeeded;
+                self.begin(file, headers);
+            }
+            JobOutcome::NotCreated => match self.growth {
+                Growth::Creating(bytes) => self.limit_growth(bytes / 2),
+                Growth::NotNeeded | Growth::Draining(_) => {
+                    self.file = JournalFile::Refused(retry_at)
+                }
+            },
+            JobOutcome::Renewed(header) => {
+                self.halves[header.half] = JournalHalf::new(header, &self.limits)
+            }
             JobOutcome::NotRenewed { half } => {
                 self.halves[half].stage = HalfStage::Refused(retry_at)
             }
         }
 
         Ok(())
+    }
+
+    /// Tries halves of `bytes` after larger ones could not be created. The limit stays until the process ends.
+    fn limit_growth(&mut self, bytes: u64) {
+        let bytes = bytes.next_multiple_of(8);
+        let is_larger = self.halves.iter().all(|half| half.header.bytes < bytes);
+
+        self.limits.large_bytes = bytes;
+        self.growth = if is_larger {
+            Growth::Draining(bytes)
+        } else {
+            Growth::NotNeeded
+        };
     }
 }
 

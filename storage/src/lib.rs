@@ -65,7 +65,9 @@ pub use error::{
 };
 pub use files::{OPEN_FILES_MAX, log_dir, logs_dir};
 pub use footer::FooterJob;
-pub use journal::{JournalJob, JournalJobDone, JournalWrite, LapLimits, Overlay, SharedJournal};
+pub use journal::{
+    JournalJob, JournalJobDone, JournalSpace, JournalWrite, LapLimits, Overlay, SharedJournal,
+};
 pub use listing::SegmentListing;
 pub use log::{Log, LogOptions};
 pub use map::{lease_file, pages_lost};

@@ -8,7 +8,7 @@ use crate::compact::{self, TempFiles};
 use crate::disk::{DirHold, Disk, DiskFile};
 use crate::error::OpenError;
 use crate::files::OpenFiles;
-use crate::journal::Appends;
+use crate::journal::PendingAppends;
 use crate::memberships::Memberships;
 use crate::recover::{self, Footers, Recovery};
 use crate::roll::NEW_LOG_DIRS;
@@ -19,8 +19,9 @@ use crate::tail::LogTail;
 use crate::trim::{PendingStart, TrimReport};
 use crate::truncate::PendingSegment;
 use crate::write_buffer::WriteBuffer;
-use bytes::Bytes;
-use raftline_proto::entry::EntryHeader;
+use bytes::{Buf, Bytes};
+use raftline_proto::batch::{STAMP_BYTES, stamp_of};
+use raftline_proto::entry::{EntryHeader, EntryKind};
 use raftline_proto::ids::{EntryId, GroupId, Index, Offset, Position, Term};
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
@@ -110,7 +111,7 @@ pub(crate) struct Durability<D: Disk> {
     pub(crate) tickets: u64,
     /// A copy of the bytes written since the last fsync was requested, for the shared journal. Kept only while the
     /// writes are small and contiguous.
-    pub(crate) redo: Option<Box<Appends>>,
+    pub(crate) redo: PendingAppends,
     /// Whether the last fsynced writes were small enough for the shared write-ahead journal. See [`crate::SyncPoint`].
     pub(crate) is_for_journal: bool,
 }
@@ -306,7 +307,7 @@ impl<D: Disk> Log<D> {
                 sync_bytes_mean: 0,
                 dead: Vec::new(),
                 tickets: 0,
-                redo: None,
+                redo: PendingAppends::default(),
                 is_for_journal: false,
             },
             pending_segment: None,
@@ -556,6 +557,7 @@ impl<D: Disk> Log<D> {
             self.tail = None;
         }
         self.write_buffer.shrink();
+        self.durability.redo.shrink();
         self.durability.marks.shrink_to_fit();
         self.durability.files.shrink_to_fit();
     }
@@ -568,7 +570,30 @@ impl<D: Disk> Log<D> {
     pub fn append(&mut self, header: EntryHeader, payload: [Bytes; 2]) {
         self.assert_follows(&header);
         self.is_following = false;
-        self.write_buffer.push(header, payload);
+
+        let [first, second] = payload;
+        match first[..].try_into() {
+            Ok(stamp) if header.kind == EntryKind::Data => {
+                self.write_buffer.push(header, Some(stamp), second)
+            }
+            _ if second.is_empty() => self.write_buffer.push(header, None, first),
+            _ => self
+                .write_buffer
+                .push(header, None, [first, second].concat().into()),
+        }
+    }
+
+    /// Buffers a client's validated batch, stamped with the entry's base offset and term.
+    ///
+    /// # Panics
+    /// As [`Log::append`].
+    pub fn append_batch(&mut self, header: EntryHeader, mut batch: Bytes) {
+        self.assert_follows(&header);
+        self.is_following = false;
+
+        let stamp = stamp_of(&batch, header.base_offset, header.id.term);
+        batch.advance(STAMP_BYTES);
+        self.write_buffer.push(header, Some(stamp), batch);
     }
 
     /// Buffers entries in the leader's encoding, byte for byte. The caller must have verified their checksums.
@@ -597,7 +622,7 @@ impl<D: Disk> Log<D> {
         let (last, offset) = self
             .write_buffer
             .end()
-            .unwrap_or((self.last(), self.next_offset()));
+            .unwrap_or_else(|| (self.last(), self.next_offset()));
         assert!(
             !self.read_only,
             "the log of group {} was opened for reading only",

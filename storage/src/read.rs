@@ -19,13 +19,14 @@ use raftline_proto::entry::gap::Gap;
 use raftline_proto::entry::{EntryHeader, EntryKind};
 use raftline_proto::ids::{Index, Offset, Term};
 use raftline_proto::time::Timestamp;
+use smallvec::{SmallVec, smallvec};
 
 /// The result of a read by index: encoded entries as stored in the log.
 #[derive(Debug, Default)]
 pub struct EntriesRead {
     /// The entries, complete and contiguous. Each buffer is a slice of a segment, or holds generated placeholders for
     /// entries that compaction removed.
-    pub parts: Vec<Bytes>,
+    pub parts: SmallVec<[Bytes; 2]>,
     /// One past the last entry read.
     pub up_to: Index,
     /// The size of all parts.
@@ -132,6 +133,12 @@ impl<D: Disk> Log<D> {
             return Err(self.trimmed());
         }
 
+        if matches!(receiver, Receiver::Checks)
+            && let Some(read) = self.latest_append(from, up_to, bytes_max)
+        {
+            return Ok(read);
+        }
+
         let mut read = EntriesRead {
             up_to: from,
             ..EntriesRead::default()
@@ -144,6 +151,25 @@ impl<D: Disk> Log<D> {
                 Ok(read)
             }
         }
+    }
+
+    /// Returns the journal's copy of the latest append, if that starts at `from` and is within both limits. A leader
+    /// thus sends new entries without a system call.
+    fn latest_append(&self, from: Index, up_to: Index, bytes_max: u64) -> Option<EntriesRead> {
+        let last = self.segments.last()?;
+        let redo = self.durability.redo.get()?;
+        let bytes = redo.latest().len() as u64;
+        let is_wanted = (last.header.sequence, last.end) == (redo.sequence, redo.end)
+            && last.up_to <= up_to
+            && bytes <= bytes_max
+            && EntryHeader::decode(redo.latest()).is_ok_and(|first| first.id.index == from);
+
+        is_wanted.then(|| EntriesRead {
+            parts: smallvec![redo.latest().clone()],
+            up_to: last.up_to,
+            bytes,
+            failed: None,
+        })
     }
 
     fn read_entries_into(

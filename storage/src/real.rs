@@ -10,6 +10,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use rustix::buffer::spare_capacity;
 use rustix::fs::{Advice, FallocateFlags};
+use smallvec::SmallVec;
 use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::fs::{File, OpenOptions};
@@ -290,7 +291,7 @@ impl RealFile {
     }
 
     fn write_some(&self, parts: &[IoSlice<'_>], mut at: u64) -> io::Result<()> {
-        let mut rest: Vec<IoSlice<'_>> = parts.to_vec();
+        let mut rest = SmallVec::<[IoSlice<'_>; 8]>::from_slice(parts);
         let mut rest: &mut [IoSlice<'_>] = &mut rest;
 
         // Drop leading empty parts, so that an empty write is not mistaken for a failure.

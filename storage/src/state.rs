@@ -16,6 +16,7 @@ pub use record::SlotError;
 
 use crate::disk::{Disk, DiskFile};
 use floors::Floors;
+use raftline_proto::group_map::GroupMap;
 use raftline_proto::ids::{GroupId, HardState, Index, Position, Term};
 use record::StateChange;
 pub(crate) use rewrite::Rewrite;
@@ -95,11 +96,11 @@ pub enum LazyWrites {
 pub struct StateFile<D: Disk> {
     slot_file: SlotFile<D>,
     floors: Floors<D>,
-    groups: BTreeMap<GroupId, GroupState>,
+    groups: GroupMap<TrackedState>,
     /// The groups whose hard state changed, or that were removed, since the last write.
     due: BTreeSet<GroupId>,
     /// The groups whose known commit index or fsynced log position changed since the last write.
-    lazily_due: BTreeSet<GroupId>,
+    lazily_due: Vec<GroupId>,
     /// The index of the last metadata entry whose replica deletions this shard has applied.
     deletions_through: Index,
     /// Whether `deletions_through`, the metadata index through which replica deletions are applied, still has to be
@@ -108,6 +109,13 @@ pub struct StateFile<D: Disk> {
     /// The sequence number of the last record that holds a term and vote, or a group's removal.
     last_critical_record: u64,
     recovery: StateRecovery,
+}
+
+#[derive(Default)]
+struct TrackedState {
+    state: GroupState,
+    /// Whether the group is listed in `StateFile::lazily_due`.
+    is_lazily_due: bool,
 }
 
 /// The findings of opening a state file, for logging.
@@ -269,12 +277,23 @@ impl<D: Disk> StateFile<D> {
         let floors =
             Floors::begin(disk, dir, file.known_synced(), known_floors, stale).map_err(failed)?;
 
+        let mut tracked = GroupMap::default();
+        for (group, state) in groups {
+            tracked.insert(
+                group,
+                TrackedState {
+                    state,
+                    is_lazily_due: false,
+                },
+            );
+        }
+
         Ok(Self {
             slot_file: file,
             floors,
-            groups,
+            groups: tracked,
             due: BTreeSet::new(),
-            lazily_due: BTreeSet::new(),
+            lazily_due: Vec::new(),
             deletions_through,
             deletions_due: false,
             last_critical_record,
@@ -431,12 +450,17 @@ impl<D: Disk> StateFile<D> {
     /// Returns a group's state, or the default if none is stored.
     #[must_use]
     pub fn get(&self, group: GroupId) -> GroupState {
-        self.groups.get(&group).copied().unwrap_or_default()
+        self.groups
+            .get(&group)
+            .map(|tracked| tracked.state)
+            .unwrap_or_default()
     }
 
     /// Returns all groups that have stored state.
     pub fn groups(&self) -> impl Iterator<Item = (GroupId, GroupState)> + '_ {
-        self.groups.iter().map(|(group, state)| (*group, *state))
+        self.groups
+            .iter()
+            .map(|(group, tracked)| (*group, tracked.state))
     }
 
     /// Sets a hard state, which the next [`StateFile::begin_sync`] writes.
@@ -444,7 +468,10 @@ impl<D: Disk> StateFile<D> {
     /// # Panics
     /// If the term decreases or the vote changes within a term. Either bug could elect two leaders.
     pub fn set_hard_state(&mut self, group: GroupId, hard_state: HardState) {
-        let state = self.groups.entry(group).or_default();
+        let state = &mut self
+            .groups
+            .get_or_insert_with(group, TrackedState::default)
+            .state;
         let before = state.hard_state;
         assert!(
             hard_state.term >= before.term,
@@ -468,20 +495,30 @@ impl<D: Disk> StateFile<D> {
     /// Raises the index known to be committed in a Raft group. The value is not urgent, and is written to the file
     /// later. Ignores a lower value.
     pub fn note_commit(&mut self, group: GroupId, commit: Index) {
-        let state = self.groups.entry(group).or_default();
+        let TrackedState {
+            state,
+            is_lazily_due,
+        } = self.groups.get_or_insert_with(group, TrackedState::default);
         if commit > state.commit_hint {
             state.commit_hint = commit;
-            self.lazily_due.insert(group);
+            if !std::mem::replace(is_lazily_due, true) {
+                self.lazily_due.push(group);
+            }
         }
     }
 
     /// Raises the position up to which a Raft group's log is known to be fsynced. The value is not urgent, and is
     /// written to the file later. Ignores a lower value.
     pub fn note_floor(&mut self, group: GroupId, floor: Position) {
-        let state = self.groups.entry(group).or_default();
+        let TrackedState {
+            state,
+            is_lazily_due,
+        } = self.groups.get_or_insert_with(group, TrackedState::default);
         if floor > state.floor {
             state.floor = floor;
-            self.lazily_due.insert(group);
+            if !std::mem::replace(is_lazily_due, true) {
+                self.lazily_due.push(group);
+            }
             self.floors.note(group, floor);
         }
     }
@@ -501,7 +538,6 @@ impl<D: Disk> StateFile<D> {
     /// the replica. The log's directory may be removed only after both are durable.
     pub fn remove(&mut self, group: GroupId, deletions_through: Index) {
         if self.groups.remove(&group).is_some() {
-            self.lazily_due.remove(&group);
             self.floors.forget(group);
             self.due.insert(group);
         }
@@ -559,10 +595,11 @@ impl<D: Disk> StateFile<D> {
             return Ok(None);
         }
 
-        let mut due_groups = self.due.clone();
-        if lazy == LazyWrites::Flush {
-            due_groups.extend(&self.lazily_due);
-        }
+        let flushed = match lazy {
+            LazyWrites::Flush => &self.lazily_due[..],
+            LazyWrites::Hold => &[],
+        };
+        let due_groups: BTreeSet<GroupId> = self.due.iter().chain(flushed).copied().collect();
 
         let mut bodies = self.bodies(&due_groups);
         if self.deletions_due {
@@ -584,7 +621,16 @@ impl<D: Disk> StateFile<D> {
 
         self.due.clear();
         self.deletions_due = false;
-        self.lazily_due.retain(|group| !due_groups.contains(group));
+        for group in &due_groups {
+            if let Some(tracked) = self.groups.get_mut(group) {
+                tracked.is_lazily_due = false;
+            }
+        }
+        self.lazily_due.retain(|group| {
+            self.groups
+                .get(group)
+                .is_some_and(|tracked| tracked.is_lazily_due)
+        });
 
         let written = self.slot_file.written();
         let group_count = self.groups.len() + self.floors.stale.len();
@@ -628,7 +674,7 @@ impl<D: Disk> StateFile<D> {
 
     fn bodies(&self, groups: &BTreeSet<GroupId>) -> Vec<StateChange> {
         let body = |group: &GroupId| match self.groups.get(group) {
-            Some(state) => StateChange::State(*group, *state),
+            Some(tracked) => StateChange::State(*group, tracked.state),
             None => StateChange::Removed(*group),
         };
         groups.iter().map(body).collect()

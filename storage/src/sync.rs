@@ -5,6 +5,7 @@ use crate::journal::{Appends, JournalWrite};
 use crate::state::{Rewrite, StateTicket, StateWork};
 use crate::tail::{LogTail, UnsyncedFile};
 use raftline_proto::ids::Position;
+use smallvec::SmallVec;
 use std::collections::BTreeSet;
 use std::io;
 use std::path::PathBuf;
@@ -12,18 +13,23 @@ use std::sync::Arc;
 
 /// The fsyncs that make a log durable through [`SyncTicket::through`]. May be run on any thread.
 pub struct SyncTicket<D: Disk> {
-    pub(crate) disk: D,
-    pub(crate) files: Vec<Arc<D::File>>,
+    pub(crate) files: SmallVec<[Arc<D::File>; 1]>,
     /// The log's unwritten entries, which must be written before `files` are fsynced.
     pub(crate) tail: Option<Arc<LogTail<D::File>>>,
-    pub(crate) dirs: Vec<PathBuf>,
-    /// The open descriptors of `dirs`, so that the fsyncs need no new ones.
-    pub(crate) _holds: Vec<DirHold>,
+    pub(crate) dirs: Option<Box<UnsyncedDirs<D>>>,
     pub(crate) through: SyncPoint,
     /// A copy of the written bytes, if they are one small append to one file. The shared journal can then make them
     /// durable in place of this fsync.
-    pub(crate) redo: Option<Box<Appends>>,
+    pub(crate) redo: Option<Appends>,
     pub(crate) evictable: Option<Evictable<D>>,
+}
+
+/// The directories in which a log has created files.
+pub(crate) struct UnsyncedDirs<D> {
+    pub(crate) disk: D,
+    pub(crate) paths: Vec<PathBuf>,
+    /// The open descriptors of `paths`, so that the fsyncs need no new ones.
+    pub(crate) _holds: Vec<DirHold>,
 }
 
 /// A prefix of a segment that may be evicted from the page cache.
@@ -51,7 +57,10 @@ impl<D: Disk> SyncTicket<D> {
     /// # Errors
     /// Returns the first failure, which names the file. Never retry: stop the process.
     pub fn run(&self) -> io::Result<()> {
-        sync_each(&self.disk, &self.unsynced().collect::<Vec<_>>(), &self.dirs)
+        sync_each(&self.unsynced().collect::<Vec<_>>())?;
+        self.dirs
+            .as_ref()
+            .map_or(Ok(()), |dirs| sync_dirs(&dirs.disk, &dirs.paths))
     }
 
     /// Returns each file with the log's tail. Whichever file is fsynced first causes the tail to be written.
@@ -77,7 +86,7 @@ impl<D: Disk> SyncTicket<D> {
     /// Returns the directories to fsync.
     #[must_use]
     pub fn dirs(&self) -> &[PathBuf] {
-        &self.dirs
+        self.dirs.as_ref().map_or(&[], |dirs| &dirs.paths)
     }
 
     /// Returns the value to pass to [`crate::Log::durable_through`] on success.
@@ -127,7 +136,7 @@ impl<D: Disk> SyncSet<D> {
             });
         }
 
-        for dir in &ticket.dirs {
+        for dir in ticket.dirs() {
             if !self.dirs.contains(dir) {
                 self.dirs.insert(dir.clone());
             }
@@ -270,7 +279,9 @@ pub(crate) fn sync_files<D: Disk>(
             return result;
         }
     }
-    sync_each(disk, files, dirs)
+
+    sync_each(files)?;
+    sync_dirs(disk, dirs)
 }
 
 /// The minimum number of steps in which a large set of files is fsynced. Within each step, the files are written to disk
@@ -281,11 +292,7 @@ const SYNC_STEPS: usize = 16;
 /// The most files in one such step, which bounds how long a step can delay a concurrent fsync.
 const STEP_FILES_MAX: usize = 16;
 
-fn sync_each<D: Disk>(
-    disk: &D,
-    files: &[UnsyncedFile<D::File>],
-    dirs: &[PathBuf],
-) -> io::Result<()> {
+fn sync_each<F: DiskFile>(files: &[UnsyncedFile<F>]) -> io::Result<()> {
     let files_per_step = files.len().div_ceil(SYNC_STEPS).clamp(1, STEP_FILES_MAX);
     for step in files.chunks(files_per_step) {
         for unsynced in step {
@@ -299,6 +306,10 @@ fn sync_each<D: Disk>(
         }
     }
 
+    Ok(())
+}
+
+fn sync_dirs(disk: &impl Disk, dirs: &[PathBuf]) -> io::Result<()> {
     for dir in dirs {
         disk.sync_dir(dir)?;
     }

@@ -8,11 +8,13 @@
 //! so the file always holds a prefix of the segment's entries.
 
 use crate::disk::DiskFile;
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use parking_lot::Mutex;
 use raftline_proto::entry::EntryHeader;
+use smallvec::SmallVec;
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -32,7 +34,7 @@ impl TailBudget {
         })
     }
 
-    /// Returns the total size of the entries in all tails.
+    /// Returns the memory of all tails, including the unused ends of their buffers.
     #[must_use]
     pub fn held(&self) -> u64 {
         self.held.load(Ordering::Relaxed)
@@ -40,7 +42,7 @@ impl TailBudget {
 
     /// Takes `bytes` from the budget, and returns false if they are not available. Small appends stay for seconds, so
     /// they may use only half. The rest remains available for large appends, which stay for one fsync.
-    pub(crate) fn take(&self, bytes: u64, is_small: bool) -> bool {
+    fn take(&self, bytes: u64, is_small: bool) -> bool {
         let limit = if is_small {
             self.bytes_max / 2
         } else {
@@ -103,12 +105,32 @@ pub(crate) struct LogTail<F> {
 struct Unwritten<F> {
     /// `None` exactly if there are no chunks, so that an empty tail keeps no file open.
     file: Option<Arc<F>>,
-    /// Invariant: contiguous, and charged to the budget.
+    /// Invariant: contiguous.
     chunks: VecDeque<Chunk>,
+    /// The unused end of the buffer that holds the latest small appends.
+    spare: BytesMut,
+    /// The bytes taken from the budget for the buffers of `chunks` and `spare`.
+    charged: u64,
     direct_bytes_min: u64,
 }
 
 impl<F> Unwritten<F> {
+    fn push(&mut self, file: &Arc<F>, chunk: Chunk) {
+        let is_same_file = self
+            .file
+            .as_ref()
+            .is_some_and(|current| Arc::ptr_eq(current, file));
+        if !is_same_file {
+            self.file = Some(Arc::clone(file));
+        }
+
+        assert!(
+            self.chunks.back().is_none_or(|last| last.end() == chunk.at),
+            "a tail has no holes"
+        );
+        self.chunks.push_back(chunk);
+    }
+
     fn bytes(&self) -> u64 {
         self.chunks
             .front()
@@ -122,6 +144,8 @@ impl<F: DiskFile> LogTail<F> {
         let unwritten = Unwritten {
             file: None,
             chunks: VecDeque::new(),
+            spare: BytesMut::new(),
+            charged: 0,
             direct_bytes_min: u64::MAX,
         };
 
@@ -133,34 +157,62 @@ impl<F: DiskFile> LogTail<F> {
         }
     }
 
-    /// Appends chunks whose size the caller has taken from the budget. `direct_bytes_min` is the size from which the
-    /// tail may now be written with direct I/O.
+    /// Appends large chunks of `bytes` in total without a copy, or returns false if the budget does not allow it.
+    /// `direct_bytes_min` is the size from which the tail may now be written with direct I/O.
     pub(crate) fn push(
         &self,
         file: &Arc<F>,
         chunks: impl Iterator<Item = Chunk>,
+        bytes: u64,
         direct_bytes_min: u64,
-    ) {
-        let mut unwritten = self.unwritten.lock();
-        let is_same_file = unwritten
-            .file
-            .as_ref()
-            .is_some_and(|current| Arc::ptr_eq(current, file));
-        if !is_same_file {
-            unwritten.file = Some(Arc::clone(file));
+    ) -> bool {
+        if !self.budget.take(bytes, false) {
+            return false;
         }
 
+        let mut unwritten = self.unwritten.lock();
+        unwritten.charged += bytes;
         unwritten.direct_bytes_min = direct_bytes_min;
         for chunk in chunks {
-            assert!(
-                unwritten
-                    .chunks
-                    .back()
-                    .is_none_or(|last| last.end() == chunk.at),
-                "a tail has no holes"
-            );
-            unwritten.chunks.push_back(chunk);
+            unwritten.push(file, chunk);
         }
+        true
+    }
+
+    /// Appends the small, non-empty `range` of the file, whose bytes `fill` provides, and returns the tail's copy.
+    /// Returns `None` if the tail would exceed `bytes_max` or the budget.
+    pub(crate) fn push_copy(
+        &self,
+        file: &Arc<F>,
+        range: Range<u64>,
+        bytes_max: u64,
+        direct_bytes_min: u64,
+        fill: impl FnOnce(&mut BytesMut),
+    ) -> Option<Bytes> {
+        let bytes = range.end - range.start;
+        let mut unwritten = self.unwritten.lock();
+        if (unwritten.spare.capacity() as u64) < bytes {
+            let buffer_bytes = next_buffer_bytes(unwritten.bytes(), bytes, bytes_max)?;
+            let capacity = usize::try_from(buffer_bytes).ok()?;
+            if !self.budget.take(buffer_bytes, true) {
+                return None;
+            }
+
+            unwritten.charged += buffer_bytes;
+            unwritten.spare = BytesMut::with_capacity(capacity);
+        }
+
+        fill(&mut unwritten.spare);
+        let copy = unwritten.spare.split().freeze();
+        unwritten.direct_bytes_min = direct_bytes_min;
+        unwritten.push(
+            file,
+            Chunk {
+                at: range.start,
+                bytes: copy.clone(),
+            },
+        );
+        Some(copy)
     }
 
     /// Returns the size of the unwritten entries.
@@ -206,7 +258,7 @@ impl<F: DiskFile> LogTail<F> {
 
     fn write_with(&self, may_block: bool) -> io::Result<()> {
         let mut last_block = self.last_block.lock();
-        let unwritten = self.unwritten.lock();
+        let mut unwritten = self.unwritten.lock();
         let Some(file) = unwritten.file.clone() else {
             return Ok(());
         };
@@ -217,11 +269,15 @@ impl<F: DiskFile> LogTail<F> {
         let at = first.at;
         let bytes = unwritten.bytes();
         let is_direct = may_block && bytes >= unwritten.direct_bytes_min;
-        let chunks: Vec<Bytes> = unwritten
+        let chunks: SmallVec<[Bytes; 4]> = unwritten
             .chunks
             .iter()
             .map(|chunk| chunk.bytes.clone())
             .collect();
+
+        // Appends during the write start a new buffer, so that the write frees all the current ones.
+        unwritten.spare = BytesMut::new();
+        let charged = unwritten.charged;
         drop(unwritten);
 
         let previous_block = last_block.take().filter(|block| block.end() == at);
@@ -237,16 +293,35 @@ impl<F: DiskFile> LogTail<F> {
         if unwritten.chunks.is_empty() {
             unwritten.file = None;
         }
-        self.budget.release(bytes);
+        unwritten.charged -= charged;
+        self.budget.release(charged);
         Ok(())
     }
 }
 
 impl<F> Drop for LogTail<F> {
     fn drop(&mut self) {
-        self.budget.release(self.unwritten.get_mut().bytes());
+        self.budget.release(self.unwritten.get_mut().charged);
     }
 }
+
+/// Returns the size of a tail's next buffer, or `None` if the append would extend the tail beyond `tail_bytes_max`.
+/// Buffers grow with the tail, so a busy log seldom allocates and a quiet one wastes little.
+fn next_buffer_bytes(tail_bytes: u64, append_bytes: u64, tail_bytes_max: u64) -> Option<u64> {
+    let spare_bytes_max = tail_bytes_max.checked_sub(tail_bytes + append_bytes)?;
+    let spare_bytes = (tail_bytes / 2)
+        .max(SPARE_APPENDS * append_bytes)
+        .min(SPARE_BYTES_MAX)
+        .min(spare_bytes_max);
+
+    Some(append_bytes + spare_bytes - spare_bytes % append_bytes)
+}
+
+/// The number of further appends of the same size for which a tail's first buffer has space.
+const SPARE_APPENDS: u64 = 3;
+
+/// The most space for further appends in a tail's buffer.
+const SPARE_BYTES_MAX: u64 = 16 << 10;
 
 /// Writes `chunks` at `at` with direct I/O, and returns their incomplete last block. Returns `None` if direct I/O is not
 /// possible, in which case the caller must write them all.
@@ -297,7 +372,7 @@ fn write_direct<F: DiskFile>(
     }))
 }
 
-fn slices<'a>(chunks: impl IntoIterator<Item = &'a Bytes>) -> Vec<IoSlice<'a>> {
+fn slices<'a>(chunks: impl IntoIterator<Item = &'a Bytes>) -> SmallVec<[IoSlice<'a>; 4]> {
     chunks
         .into_iter()
         .map(|chunk| IoSlice::new(chunk))

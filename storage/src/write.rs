@@ -4,9 +4,9 @@ use crate::disk::{Disk, DiskFile};
 use crate::error::AppendError;
 use crate::log::{Log, LogOptions};
 use crate::roll::grow;
-use crate::tail::{Chunk, LogTail, TailLimits};
+use crate::tail::{LogTail, TailLimits};
 use crate::write_buffer::Run;
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use std::io::{self, IoSlice};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -75,14 +75,14 @@ impl<D: Disk> Log<D> {
             return Ok(());
         };
 
-        let header = active.header;
+        let sequence = active.header.sequence;
         let at = active.end;
         let free_bytes = segment_bytes.saturating_sub(at);
         let run = self.write_buffer.run(
             free_bytes,
             active.index.time_first(),
             segment_ms,
-            header.base_offset,
+            active.header.base_offset,
         );
 
         grow(
@@ -93,25 +93,21 @@ impl<D: Disk> Log<D> {
             segment_bytes,
         )?;
 
-        let file = self.files.get(header.sequence)?;
-
-        // Small appends are copied, because they would keep much larger socket buffers alive.
-        let position = header.position(at + run.bytes);
-        let copy = self
-            .durability
-            .fits_journal(position)
-            .then(|| self.write_buffer.copy(&run));
-        let chunk = copy.clone().map(|bytes| Chunk { at, bytes });
-
-        let is_in_tail = match limits {
-            Some(limits) => self.keep_in_tail(limits, &file, &run, chunk),
-            None => false,
-        };
-        if !is_in_tail {
-            self.write_to_file(&file, &run, copy.as_ref())?;
+        let position = active.position(at + run.bytes);
+        let file = self.files.get(sequence)?;
+        if let Some(limits) = limits {
+            self.tail.get_or_insert_with(|| {
+                Arc::new(LogTail::new(sequence, Arc::clone(&limits.budget)))
+            });
         }
-        self.durability.note_appended(&header, at, copy);
-        self.note_run(&run);
+
+        let copy = if self.durability.fits_journal(position) {
+            Some(self.store_small(limits, &file, &run, at)?)
+        } else {
+            self.store_large(limits, &file, &run, at)?;
+            None
+        };
+        self.note_run(&run, copy);
         self.durability.note_written(&file, position);
 
         let last = self.last();
@@ -119,52 +115,75 @@ impl<D: Disk> Log<D> {
         Ok(())
     }
 
-    /// Adds the run to the tail, or returns false if it must be written now. `copy` holds the run if it is small.
-    fn keep_in_tail(
+    /// Puts a small run into the tail or the file at offset `at`, and returns a copy for the journal. The run is copied
+    /// because it would keep much larger socket buffers alive.
+    fn store_small(
         &mut self,
-        limits: &TailLimits,
+        limits: Option<&TailLimits>,
         file: &Arc<D::File>,
         run: &Run,
-        copy: Option<Chunk>,
-    ) -> bool {
-        let Some(active) = self.segments.last() else {
-            return false;
-        };
+        at: u64,
+    ) -> io::Result<Bytes> {
+        let fill = |buffer: &mut BytesMut| self.write_buffer.copy_into(run, buffer);
+        if let Some((limits, tail)) = limits.zip(self.tail.as_ref()) {
+            let direct_bytes_min = if self.may_bypass_cache() {
+                limits.direct_bytes_min
+            } else {
+                u64::MAX
+            };
+            let push = || {
+                tail.push_copy(
+                    file,
+                    at..at + run.bytes,
+                    limits.log_bytes_max,
+                    direct_bytes_min,
+                    fill,
+                )
+            };
+            if let Some(copy) = push() {
+                return Ok(copy);
+            }
 
-        // A leader's consumers, and its followers, are about to read the entries from the page cache.
-        let is_direct = self.is_following && !self.has_consumers.load(Ordering::Relaxed);
-        let is_allowed = if copy.is_some() {
-            self.tail_bytes() + run.bytes <= limits.log_bytes_max
-        } else {
-            is_direct
-        };
-        if !is_allowed || !limits.budget.take(run.bytes, copy.is_some()) {
-            return false;
+            // Writing the tail frees its memory, so the run usually needs no write of its own.
+            tail.write()?;
+            if let Some(copy) = push() {
+                return Ok(copy);
+            }
         }
 
-        let create = || {
-            Arc::new(LogTail::new(
-                active.header.sequence,
-                Arc::clone(&limits.budget),
-            ))
-        };
-        let tail = self.tail.get_or_insert_with(create);
-        let direct_bytes_min = if is_direct {
-            limits.direct_bytes_min
-        } else {
-            u64::MAX
-        };
+        let mut buffer = BytesMut::with_capacity(usize::try_from(run.bytes).unwrap_or_default());
+        fill(&mut buffer);
+        let copy = buffer.freeze();
+        self.write_to_file(file, run, Some(&copy))?;
+        Ok(copy)
+    }
 
-        match copy {
-            Some(chunk) => tail.push(file, [chunk].into_iter(), direct_bytes_min),
-            None => tail.push(
+    /// Puts a large run into the tail, if it may be written with direct I/O, and otherwise into the file.
+    fn store_large(
+        &mut self,
+        limits: Option<&TailLimits>,
+        file: &Arc<D::File>,
+        run: &Run,
+        at: u64,
+    ) -> io::Result<()> {
+        if let Some((limits, tail)) = limits.zip(self.tail.as_ref())
+            && self.may_bypass_cache()
+            && tail.push(
                 file,
-                self.write_buffer.chunks(run, active.end),
-                direct_bytes_min,
-            ),
+                self.write_buffer.chunks(run, at),
+                run.bytes,
+                limits.direct_bytes_min,
+            )
+        {
+            return Ok(());
         }
 
-        true
+        self.write_to_file(file, run, None)
+    }
+
+    /// Returns false if consumers or followers are about to read new entries from the page cache.
+    fn may_bypass_cache(&self) -> bool {
+        self.is_following && !self.has_consumers.load(Ordering::Relaxed)
     }
 
     fn write_to_file(&mut self, file: &D::File, run: &Run, copy: Option<&Bytes>) -> io::Result<()> {
@@ -187,14 +206,15 @@ impl<D: Disk> Log<D> {
         result
     }
 
-    /// Removes the run from the buffer, and adds its entries to the last segment's index.
-    fn note_run(&mut self, run: &Run) {
+    /// Removes the run from the buffer, and adds its entries to the last segment's index. Keeps `copy` for the journal.
+    fn note_run(&mut self, run: &Run, copy: Option<Bytes>) {
         let Some(active) = self.segments.last_mut() else {
             return;
         };
 
+        self.durability.redo.note(&active.header, active.end, copy);
         active.is_snapshot = self.write_buffer.begins_in_snapshot();
-        for entry in self.write_buffer.take(run) {
+        for entry in self.write_buffer.entries(run) {
             let header = entry.header;
             let time_max = entry.time_max;
             self.drafts
@@ -219,5 +239,6 @@ impl<D: Disk> Log<D> {
         }
 
         active.written = active.end;
+        self.write_buffer.advance(run);
     }
 }

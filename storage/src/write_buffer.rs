@@ -3,28 +3,32 @@
 use crate::index::batch_time_max;
 use crate::roll::exceeds_segment_ms;
 use crate::tail::Chunk;
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
+use raftline_proto::batch::STAMP_BYTES;
 use raftline_proto::command::Command;
 use raftline_proto::entry::{EntryHeader, EntryKind, HEADER_BYTES};
 use raftline_proto::ids::{EntryId, Index, Offset};
 use raftline_proto::snapshot::SnapshotPart;
 use raftline_proto::time::Timestamp;
-use std::collections::VecDeque;
 use std::io::IoSlice;
 
 /// The entries buffered since the last write.
 #[derive(Default)]
 pub(crate) struct WriteBuffer {
-    entries: VecDeque<BufferedEntry>,
+    entries: Vec<BufferedEntry>,
+    /// The number of leading entries that are written. Invariant: zero, except during a write of the log.
+    written: usize,
 }
 
 pub(crate) struct BufferedEntry {
     pub(crate) header: EntryHeader,
     pub(crate) time_max: Option<Timestamp>,
     place: EntryPlace,
-    /// The encoded header, unless the first part already starts with it.
-    encoded_header: Option<[u8; HEADER_BYTES]>,
-    parts: [Bytes; 2],
+    /// The start of the entry's encoding: nothing, the header, or the header and a batch's stamp.
+    head: [u8; HEAD_BYTES_MAX],
+    head_bytes: usize,
+    /// The rest of the entry's encoding.
+    body: Bytes,
 }
 
 /// A constraint on an entry's position within a segment.
@@ -52,24 +56,16 @@ pub(crate) struct Run {
 impl BufferedEntry {
     /// Returns the payload as two consecutive parts.
     pub(crate) fn payload(&self) -> [&[u8]; 2] {
-        let [first, second] = &self.parts;
-        let first = if self.encoded_header.is_some() {
-            &first[..]
-        } else {
-            &first[HEADER_BYTES..]
-        };
-        [first, second]
+        match self.head_bytes {
+            0 => [&self.body[HEADER_BYTES..], &[]],
+            HEADER_BYTES => [&self.body, &[]],
+            end => [&self.head[HEADER_BYTES..end], &self.body],
+        }
     }
 
-    /// Returns the entry's encoding in three consecutive parts, of which two may be empty.
-    fn encoded(&self) -> [&[u8]; 3] {
-        [
-            self.encoded_header
-                .as_ref()
-                .map_or(&[][..], |head| &head[..]),
-            &self.parts[0],
-            &self.parts[1],
-        ]
+    /// Returns the entry's encoding in two consecutive parts, of which one may be empty.
+    fn encoded(&self) -> [&[u8]; 2] {
+        [&self.head[..self.head_bytes], &self.body]
     }
 
     /// Returns a copy of a membership entry's payload, so that it does not keep a larger buffer alive.
@@ -105,16 +101,25 @@ impl EntryPlace {
 }
 
 impl WriteBuffer {
-    pub(crate) fn push(&mut self, header: EntryHeader, payload: [Bytes; 2]) {
-        let encoded_header = Some(header.encode(&[&payload[0], &payload[1]]));
-        let time_max = batch_time_max(header.kind, [&payload[0], &payload[1]]);
-        let place = EntryPlace::of(&header, &payload[0]);
-        self.entries.push_back(BufferedEntry {
+    /// Buffers an entry whose payload is `body`, preceded by `stamp` if it is a batch that the leader has stamped.
+    pub(crate) fn push(
+        &mut self,
+        header: EntryHeader,
+        stamp: Option<[u8; STAMP_BYTES]>,
+        body: Bytes,
+    ) {
+        let payload = [stamp.as_ref().map_or(&[][..], |stamp| stamp), &body];
+        let mut head = [0; HEAD_BYTES_MAX];
+        head[..HEADER_BYTES].copy_from_slice(&header.encode(&payload));
+        head[HEADER_BYTES..].copy_from_slice(&stamp.unwrap_or_default());
+
+        self.entries.push(BufferedEntry {
             header,
-            time_max,
-            place,
-            encoded_header,
-            parts: payload,
+            time_max: batch_time_max(header.kind, payload),
+            place: EntryPlace::of(&header, &body),
+            head,
+            head_bytes: HEADER_BYTES + payload[0].len(),
+            body,
         });
     }
 
@@ -122,27 +127,27 @@ impl WriteBuffer {
     pub(crate) fn push_encoded(&mut self, header: EntryHeader, frame: Bytes) {
         let time_max = batch_time_max(header.kind, [&frame[HEADER_BYTES..], &[]]);
         let place = EntryPlace::of(&header, &frame[HEADER_BYTES..]);
-        let parts = [frame, Bytes::new()];
-        self.entries.push_back(BufferedEntry {
+        self.entries.push(BufferedEntry {
             header,
             time_max,
             place,
-            encoded_header: None,
-            parts,
+            head: [0; HEAD_BYTES_MAX],
+            head_bytes: 0,
+            body: frame,
         });
     }
 
     /// Returns the last buffered entry and the offset after it.
     pub(crate) fn end(&self) -> Option<(EntryId, Offset)> {
         self.entries
-            .back()
+            .last()
             .map(|entry| (entry.header.id, entry.header.next_offset()))
     }
 
     /// Returns the first buffered entry's size, maximum timestamp and placement constraint.
     pub(crate) fn first(&self) -> Option<(u64, Option<Timestamp>, EntryPlace)> {
         self.entries
-            .front()
+            .get(self.written)
             .map(|entry| (entry.header.entry_bytes(), entry.time_max, entry.place))
     }
 
@@ -159,7 +164,7 @@ impl WriteBuffer {
         let mut run = Run { count: 0, bytes: 0 };
         let mut time_first = time_first;
         let in_snapshot = self.begins_in_snapshot();
-        for entry in &self.entries {
+        for entry in &self.entries[self.written..] {
             let bytes = run.bytes + entry.header.entry_bytes();
             let fits = bytes <= bytes_max
                 && !exceeds_segment_ms(time_first, entry.time_max, segment_ms)
@@ -183,35 +188,38 @@ impl WriteBuffer {
     /// Returns whether the first buffered entry is part of a snapshot.
     pub(crate) fn begins_in_snapshot(&self) -> bool {
         matches!(
-            self.entries.front().map(|entry| entry.place),
+            self.entries.get(self.written).map(|entry| entry.place),
             Some(EntryPlace::Snapshot { .. })
         )
     }
 
     /// Returns the bytes of the first buffered entries, as selected in `run`, for a vectored write.
     pub(crate) fn slices(&self, run: &Run) -> Vec<IoSlice<'_>> {
-        self.parts(run)
+        self.entries(run)
+            .flat_map(BufferedEntry::encoded)
             .filter(|part| !part.is_empty())
             .map(IoSlice::new)
             .collect()
     }
 
-    /// Copies the entries of `run` into one buffer of exactly their size.
-    pub(crate) fn copy(&self, run: &Run) -> Bytes {
-        let mut bytes = Vec::with_capacity(usize::try_from(run.bytes).unwrap_or_default());
-        for part in self.parts(run) {
-            bytes.extend_from_slice(part);
+    /// Appends the encoded entries of `run` to `buffer`.
+    pub(crate) fn copy_into(&self, run: &Run, buffer: &mut BytesMut) {
+        for entry in self.entries(run) {
+            let [head, body] = entry.encoded();
+            if !head.is_empty() {
+                buffer.extend_from_slice(head);
+            }
+            buffer.extend_from_slice(body);
         }
-        bytes.into()
     }
 
     /// Returns each entry of `run` with its file offset, given that the run starts at `at`. Entries from another replica
     /// are not copied.
     pub(crate) fn chunks(&self, run: &Run, mut at: u64) -> impl Iterator<Item = Chunk> {
-        self.entries.iter().take(run.count).map(move |entry| {
-            let bytes = match entry.encoded_header {
-                None => entry.parts[0].clone(),
-                Some(_) => entry.encoded().concat().into(),
+        self.entries(run).map(move |entry| {
+            let bytes = match entry.head_bytes {
+                0 => entry.body.clone(),
+                _ => entry.encoded().concat().into(),
             };
             let chunk = Chunk { at, bytes };
             at = chunk.end();
@@ -219,15 +227,13 @@ impl WriteBuffer {
         })
     }
 
-    fn parts(&self, run: &Run) -> impl Iterator<Item = &[u8]> + use<'_> {
-        self.entries
-            .iter()
-            .take(run.count)
-            .flat_map(BufferedEntry::encoded)
+    pub(crate) fn entries(&self, run: &Run) -> impl Iterator<Item = &BufferedEntry> + use<'_> {
+        self.entries[self.written..][..run.count].iter()
     }
 
-    pub(crate) fn take(&mut self, run: &Run) -> impl Iterator<Item = BufferedEntry> + '_ {
-        self.entries.drain(..run.count)
+    /// Moves past the entries of `run`. [`WriteBuffer::clear`] frees them.
+    pub(crate) fn advance(&mut self, run: &Run) {
+        self.written += run.count;
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -238,15 +244,16 @@ impl WriteBuffer {
     pub(crate) fn truncate(&mut self, from: Index) {
         while self
             .entries
-            .back()
+            .last()
             .is_some_and(|entry| entry.header.id.index >= from)
         {
-            self.entries.pop_back();
+            self.entries.pop();
         }
     }
 
     /// Removes all entries. Keeps the memory for a few, so that a busy log does not allocate for each append.
     pub(crate) fn clear(&mut self) {
+        self.written = 0;
         self.entries.clear();
         self.entries.shrink_to(ENTRIES_KEPT);
     }
@@ -259,3 +266,5 @@ impl WriteBuffer {
 
 /// The number of entries for which an empty buffer keeps memory.
 const ENTRIES_KEPT: usize = 4;
+
+const HEAD_BYTES_MAX: usize = HEADER_BYTES + STAMP_BYTES;

@@ -174,7 +174,7 @@ impl<D: Disk> Executor<D> {
                 Ok(None) => answers.push(Event::Compacted { group, rule }),
                 Ok(Some(compaction)) => {
                     // Starting the compaction may have sealed a segment.
-                    self.logs.dirty.insert(group);
+                    self.logs.mark_dirty(group);
                     let cancel = compaction.canceller();
                     self.compactions.running = Some(Running {
                         group,
@@ -193,7 +193,7 @@ impl<D: Disk> Executor<D> {
                 Err(error) => {
                     tracing::warn!(partition = self.logs.name_of(group), %error, "a log compaction could \
                         not start and is postponed");
-                    self.logs.dirty.insert(group);
+                    self.logs.mark_dirty(group);
                     answers.push(Event::CompactionFailed { group });
                 }
             }

@@ -139,7 +139,6 @@ impl<D: Disk> Executor<D> {
         let is_being_opened = self.openings.cancel(group);
         let allocations = self.logs.close(group);
         self.logs.needing_segment.remove(&group);
-        self.logs.dirty.remove(&group);
         self.shipments.forget(group);
 
         let jobs = allocations + self.repairs.forget(group) + usize::from(is_being_opened);

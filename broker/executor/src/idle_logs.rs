@@ -63,8 +63,9 @@ impl IdleTracker {
 impl<D: Disk> OpenLogs<D> {
     /// Returns an open log that is about to be read or written, and marks it as active.
     pub(crate) fn touch(&mut self, group: GroupId) -> Option<&mut OpenLog<D>> {
-        let is_asleep = self.groups.get(&group).is_some_and(|open| !open.is_active);
-        if is_asleep && self.idle.active.len() >= self.idle.active_max {
+        if self.idle.active.len() >= self.idle.active_max
+            && self.groups.get(&group).is_some_and(|open| !open.is_active)
+        {
             self.count_files();
         }
         let open = self.groups.get_mut(&group)?;
@@ -162,7 +163,9 @@ impl<D: Disk> OpenLogs<D> {
         for group in std::mem::take(&mut self.idle.previously_active) {
             match self.groups.get_mut(&group).filter(|open| !open.is_active) {
                 // Written data must be fsynced through the descriptor that wrote it.
-                Some(open) if open.unwritten || self.dirty.contains(&group) => busy.push(group),
+                Some(open) if open.unwritten || open.is_dirty || open.is_postponed => {
+                    busy.push(group)
+                }
                 Some(open) => {
                     open.log.close_idle();
                     self.idle.closed += 1;

@@ -59,7 +59,8 @@ pub fn open_journal<D: Disk>(
 
 impl<D: Disk> Executor<D> {
     /// Sets the size and the age at which the write-ahead journal's records are checkpointed (fsynced in their
-    /// segments). Short simulations use this, because they write too little to reach the defaults. The size doubles once four logs use the journal.
+    /// segments). Short simulations use this, because they write too little to reach the defaults.
+    /// The size doubles once four logs use the journal, and two logs are enough to wait for its space.
     #[must_use]
     pub fn with_laps_of(mut self, bytes: u64, age: Duration) -> Self {
         self.journal.limits = LapLimits {
@@ -69,6 +70,8 @@ impl<D: Disk> Executor<D> {
             age,
             ..self.journal.limits
         };
+        self.logs.unsynced.wait_from_logs = 2;
+        self.logs.unsynced.wait_max = limits::JOURNAL_WAIT_MAX.min(age / 5);
         self
     }
 

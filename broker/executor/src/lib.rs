@@ -53,6 +53,7 @@ pub mod share_batches;
 mod shipping;
 mod shortages;
 mod space_wait;
+mod sync_queue;
 mod sync_round;
 #[cfg(test)]
 mod tests;
@@ -179,8 +180,8 @@ impl<D: Disk> Executor<D> {
     /// written may exceed the limit.
     #[must_use]
     pub fn with_files_max(mut self, files_max: usize) -> Self {
-        // Most files that the journal's two laps keep open are also open in a log, and cost nothing extra.
-        self.journal.limits.files = (files_max / 4).max(2);
+        // A log and the journal's two laps share one descriptor for the log's newest file.
+        self.journal.limits.files = files_max.max(2);
         self.logs.idle = IdleTracker::new(files_max);
         self
     }
@@ -242,8 +243,12 @@ impl<D: Disk> Executor<D> {
         self.rounds.end_turn(now.monotonic);
 
         if self.rounds.is_idle()
-            && let Some(round) =
-                self.begin_round(now.monotonic, self.rounds.lazy_due(now.monotonic), outside)
+            && let Some(round) = self.begin_round(
+                now.monotonic,
+                self.rounds.lazy_due(now.monotonic),
+                self.journal.space(),
+                outside,
+            )
         {
             self.rounds.start();
             outside.start_sync(round);
@@ -339,6 +344,10 @@ impl<D: Disk> Executor<D> {
             self.openings.deadline(),
             self.space_wait.deadline(),
             self.journal.deadline(),
+            self.logs
+                .unsynced
+                .deadline(self.journal.space())
+                .filter(|_| self.rounds.is_idle()),
         ];
         deadlines.into_iter().flatten().min()
     }
@@ -391,7 +400,8 @@ impl<D: Disk> Executor<D> {
 
         // The second round persists the floors that the first round raised.
         for _ in 0..2 {
-            let Some(round) = self.begin_round(Monotonic::ZERO, LazyWrites::Flush, outside) else {
+            let Some(round) = self.begin_round(Monotonic::ZERO, LazyWrites::Flush, None, outside)
+            else {
                 break;
             };
             self.rounds.start();
@@ -595,7 +605,6 @@ impl<D: Disk> Executor<D> {
             outside.group_damaged(group);
         }
         self.logs.close(group);
-        self.logs.dirty.remove(&group);
         outside.group_failed(group, cause, &reason);
 
         answers.push(Event::Failed {

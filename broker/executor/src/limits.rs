@@ -10,16 +10,22 @@ pub const REPLAY_ENTRIES_MAX: usize = 4096;
 /// The maximum payload bytes read for one `Replay` event.
 pub const REPLAY_BYTES_MAX: u64 = 8 << 20;
 
-/// The size of each of the two regions of a shard's write-ahead journal file. The regions are filled alternately, so
-/// startup replays at most twice this size.
+/// The size of each of the two regions of a shard's write-ahead journal file, until it is enlarged.
 pub const LAP_BYTES: u64 = 16 << 20;
 
-/// The size of each region once [`LARGE_LAP_FROM_FILES`] logs use the journal. With 1,024 logs, a checkpoint then writes
-/// 64 KiB for each fsync.
-pub const LARGE_LAP_BYTES: u64 = 64 << 20;
+/// The largest size of each region. With 4,096 logs, a checkpoint then writes 64 KiB for each fsync. Startup replays at
+/// most twice this size.
+pub const LARGE_LAP_BYTES: u64 = 256 << 20;
 
 /// The number of busy logs in one shard from which its journal is enlarged.
 pub const LARGE_LAP_FROM_FILES: usize = 256;
+
+/// The number of logs with unsynced writes from which small appends wait for space in the journal. Fewer logs fsync
+/// their own files.
+pub const JOURNAL_WAIT_FROM_LOGS: usize = 64;
+
+/// The longest wait for space in the journal. The thread that runs checkpoints may be busy with other work.
+pub const JOURNAL_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// The longest delay before a shard saves how far each log is fsynced and committed. It saves these values in its file
 /// of Raft terms and votes.

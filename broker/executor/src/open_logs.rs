@@ -7,7 +7,6 @@ use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 
-use raftline_proto::batch;
 use raftline_proto::command::TrimReason;
 use raftline_proto::entry::{EntryHeader, EntryInfo, EntryKind};
 use raftline_proto::group_map::GroupMap;
@@ -16,11 +15,12 @@ use raftline_proto::time::Timestamp;
 use raftline_shard::types::{
     CompactionFacts, Event, ExpiredPrefix, FailureCause, FetchError, Trim,
 };
-use raftline_storage::{AppendError, Disk, Log, SyncTicket, is_out_of_descriptors};
+use raftline_storage::{AppendError, Disk, Log, is_out_of_descriptors};
 
 use super::idle_logs::IdleTracker;
 use super::lazy_writes::LazyWritePolicy;
 use super::shortages::Shortages;
+use super::sync_queue::SyncQueue;
 use super::{Environment, Executor};
 use crate::payload::Payload;
 
@@ -31,8 +31,7 @@ pub(crate) struct OpenLogs<D: Disk> {
     unwritten: Vec<GroupId>,
     /// Groups with a failed append in this iteration of the event loop, each listed once.
     refused: Vec<GroupId>,
-    /// Groups with writes for which no fsync has been started yet.
-    pub(crate) dirty: BTreeSet<GroupId>,
+    pub(crate) unsynced: SyncQueue,
     /// The Raft groups whose log was truncated, and that still need disk space for the new segment file that every
     /// truncation starts.
     pub(crate) needing_segment: BTreeSet<GroupId>,
@@ -49,6 +48,12 @@ pub(crate) struct OpenLog<D: Disk> {
     pub(crate) log: Log<D>,
     /// True while entries are buffered. The group is then listed in `OpenLogs::unwritten`.
     pub(crate) unwritten: bool,
+    /// True while the log is queued for the next sync round.
+    pub(crate) is_dirty: bool,
+    /// True while the log waits for space in the journal.
+    pub(crate) is_postponed: bool,
+    /// The place of the log's latest claim in `SpaceWait::claims`. It is outdated if that claim names another group.
+    pub(crate) claim: usize,
     /// True after an append failed in this iteration of the event loop. Later appends in the same iteration would leave
     /// a gap in the log, so they are dropped.
     pub(crate) refused: bool,
@@ -74,7 +79,7 @@ impl<D: Disk> OpenLogs<D> {
             groups: GroupMap::default(),
             unwritten: Vec::new(),
             refused: Vec::new(),
-            dirty: BTreeSet::new(),
+            unsynced: SyncQueue::new(),
             needing_segment: BTreeSet::new(),
             idle: IdleTracker::new(usize::MAX),
             lazy_writes: LazyWritePolicy::default(),
@@ -88,6 +93,9 @@ impl<D: Disk> OpenLogs<D> {
         let open = OpenLog {
             log,
             unwritten: false,
+            is_dirty: false,
+            is_postponed: false,
+            claim: 0,
             refused: false,
             full: false,
             trim_reason: None,
@@ -118,35 +126,14 @@ impl<D: Disk> OpenLogs<D> {
 
     /// Counts the logs with a pending write, an unreported append failure or a pending fsync.
     pub(crate) fn waiting(&self) -> usize {
-        self.unwritten.len() + self.refused.len() + self.dirty.len() + self.needing_segment.len()
+        self.unwritten.len() + self.refused.len() + self.unsynced.len() + self.needing_segment.len()
     }
 
-    /// Collects the fsyncs that each log with unsynced writes needs, and starts any disk space preallocation that those
-    /// logs request.
-    pub(crate) fn begin_sync(
-        &mut self,
-        outside: &mut impl Environment<D>,
-    ) -> Vec<(GroupId, SyncTicket<D>)> {
-        let mut logs = Vec::with_capacity(self.dirty.len());
-        for group in std::mem::take(&mut self.dirty) {
-            let Some(open) = self.groups.get_mut(&group) else {
-                continue;
-            };
-
-            if let Some(ticket) = open.log.begin_sync() {
-                logs.push((group, ticket));
-            }
-
-            if !open.allocating
-                && let Some(allocation) = open.log.allocation_wanted()
-            {
-                open.allocating = true;
-                open.allocations += 1;
-                outside.allocate(group, allocation);
-            }
+    /// Adds the log, if it is open, to the next sync round.
+    pub(crate) fn mark_dirty(&mut self, group: GroupId) {
+        if let Some(open) = self.groups.get_mut(&group) {
+            self.unsynced.push(open);
         }
-
-        logs
     }
 
     /// Buffers an entry that this replica created as the leader.
@@ -159,9 +146,9 @@ impl<D: Disk> OpenLogs<D> {
             return;
         }
 
-        let parts = match (header.kind, payload) {
-            (EntryKind::Data, Some(payload)) => {
-                batch::stamped(payload.bytes(), header.base_offset, header.id.term)
+        match (header.kind, payload) {
+            (EntryKind::Data, Some(Payload::Batch(batch) | Payload::Entries(batch))) => {
+                open.log.append_batch(header, batch);
             }
             (EntryKind::Data, None) => {
                 panic!(
@@ -181,13 +168,15 @@ impl<D: Disk> OpenLogs<D> {
                     .body
                     .encode_payload()
                     .expect("only data entries have no encoding");
-                [encoded.into(), bytes::Bytes::new()]
+                open.log
+                    .append(header, [encoded.into(), bytes::Bytes::new()]);
             }
-        };
+        }
 
-        open.log.append(header, parts);
+        if !std::mem::replace(&mut open.unwritten, true) {
+            self.unwritten.push(header.group);
+        }
         self.bytes_appended += header.entry_bytes();
-        self.stage(header.group);
     }
 
     /// Buffers, on a follower, the entries that it received from its leader, byte for byte. Returns true if any were
@@ -211,8 +200,11 @@ impl<D: Disk> OpenLogs<D> {
         let up_to = skip + usize::try_from(entry_bytes).expect("within a message");
         open.log
             .append_encoded(entries, payload.bytes().slice(skip..up_to));
+
+        if !std::mem::replace(&mut open.unwritten, true) {
+            self.unwritten.push(group);
+        }
         self.bytes_appended += entry_bytes;
-        self.stage(group);
         true
     }
 
@@ -226,15 +218,6 @@ impl<D: Disk> OpenLogs<D> {
             .is_some_and(|open| !std::mem::replace(&mut open.refused, true))
         {
             self.refused.push(group);
-        }
-    }
-
-    fn stage(&mut self, group: GroupId) {
-        if let Some(open) = self.groups.get_mut(&group)
-            && !open.unwritten
-        {
-            open.unwritten = true;
-            self.unwritten.push(group);
         }
     }
 
@@ -256,7 +239,7 @@ impl<D: Disk> OpenLogs<D> {
         open.unwritten = false;
 
         // Even a failed write may have written its first entries.
-        self.dirty.insert(group);
+        self.unsynced.push(open);
         let written = match self.lazy_writes.limits_for(group) {
             Some(limits) => open.log.write_lazily(limits),
             None => open.log.write(),
@@ -325,7 +308,7 @@ impl<D: Disk> OpenLogs<D> {
 
             match open.log.create_pending_segment() {
                 Ok(()) => {
-                    self.dirty.insert(group);
+                    self.mark_dirty(group);
                 }
                 Err(_) => {
                     self.needing_segment.insert(group);
@@ -407,7 +390,7 @@ impl<D: Disk> Executor<D> {
                     self.logs.needing_segment.insert(group);
                 }
 
-                self.logs.dirty.insert(group);
+                self.logs.mark_dirty(group);
             }
             // The log still holds entries that Raft has dropped, so the replica must stay closed.
             Err(AppendError { last, source }) => {
@@ -474,7 +457,7 @@ impl<D: Disk> Executor<D> {
             Ok(false) => {}
             Ok(true) => {
                 open.trim_reason = reason;
-                self.logs.dirty.insert(group);
+                self.logs.unsynced.push(open);
             }
             // The remaining segments stay until the next retention check.
             Err(error) => {

@@ -243,7 +243,7 @@ impl<D: Disk> Executor<D> {
                 group,
                 to,
                 SideMessage::Range(range),
-                read.unwrap_or_default().parts,
+                read.unwrap_or_default().parts.into_vec(),
                 outside,
             ),
             Err(error) => self.read_failed(group, &error, outside, answers),

@@ -246,7 +246,7 @@ impl<D: Disk> Executor<D> {
         };
         let body = PeerBody::Raft {
             message: replicate.message.clone(),
-            entries: parts.into(),
+            entries: parts,
         };
 
         answers.push(

@@ -25,7 +25,7 @@ pub(crate) struct SpaceWait {
     /// The total size of the entries that wait for disk space to be preallocated, over all Raft groups.
     bytes: u64,
     /// For each group, the preallocated space that the events admitted in this iteration of the event loop will use.
-    let_in: BTreeMap<GroupId, SpaceDemand>,
+    claims: Vec<(GroupId, SpaceDemand)>,
 }
 
 /// The events of one Raft group that wait for disk space to be preallocated for their entries. Never empty.
@@ -139,14 +139,15 @@ impl SpaceWait {
             return Ok(());
         }
 
-        logs.touch(group);
-        let Some(open) = logs.groups.get_mut(&group).filter(|open| !open.full) else {
+        let Some(open) = logs.touch(group).filter(|open| !open.full) else {
             return Ok(());
         };
 
         // Preallocate only for a group's first event of the turn. A preallocation borrows the next segment file, which
         // admitted events may need.
-        if let Some(before) = self.let_in.get_mut(&group) {
+        if let Some((claimant, before)) = self.claims.get_mut(open.claim)
+            && *claimant == group
+        {
             let coming = before.and(demand);
             if !open.log.has_space(coming) {
                 return Err(Preallocation::NotStarted);
@@ -165,7 +166,8 @@ impl SpaceWait {
             }
         }
 
-        self.let_in.insert(group, demand);
+        open.claim = self.claims.len();
+        self.claims.push((group, demand));
         Ok(())
     }
 }
@@ -178,58 +180,61 @@ impl WaitingEvent {
 }
 
 impl<D: Disk> Executor<D> {
-    /// Returns the events that the shard may process now: first the waiting events that now have disk space, then the
-    /// new events that need not wait. `appends` must return whether the shard would currently append a producer's
+    /// Leaves in `events` those that the shard may process now: first the waiting events that now have disk space, then
+    /// the new events that need not wait. `appends` must return whether the shard would currently append a producer's
     /// batch.
     pub fn admit(
         &mut self,
         now: Monotonic,
-        events: impl IntoIterator<Item = Event<Payload>>,
+        events: &mut Vec<Event<Payload>>,
         appends: impl Fn(&ProduceRequest) -> bool,
         outside: &mut impl Environment<D>,
-    ) -> Vec<Event<Payload>> {
-        self.space_wait.let_in.clear();
-        let events = events.into_iter();
-        let mut admitted = Vec::with_capacity(events.size_hint().0);
-        let groups: Vec<GroupId> = self.space_wait.queues.keys().copied().collect();
+    ) {
+        let wait = &mut self.space_wait;
+        wait.claims.clear();
+
+        let mut resumed = Vec::new();
+        let groups: Vec<GroupId> = wait.queues.keys().copied().collect();
         for group in groups {
-            self.space_wait
-                .admit_some(now, group, &mut self.logs, outside, &mut admitted);
+            wait.admit_some(now, group, &mut self.logs, outside, &mut resumed);
         }
 
-        for event in events {
-            let Some((group, demand)) = space_needed(&event, &appends) else {
-                admitted.push(event);
-                continue;
+        let mut demands = Vec::new();
+        let must_wait = |event: &mut Event<Payload>| {
+            let Some((group, demand)) = space_needed(event, &appends) else {
+                return false;
+            };
+            let Err(room) = wait.let_in(group, demand, &mut self.logs, outside) else {
+                return false;
             };
 
-            match self
-                .space_wait
-                .let_in(group, demand, &mut self.logs, outside)
-            {
-                Ok(()) => admitted.push(event),
-                Err(room) => {
-                    let new = || Queue {
-                        events: VecDeque::new(),
-                        room,
-                    };
-                    let queue = self.space_wait.queues.entry(group).or_insert_with(new);
-                    queue.events.push_back(WaitingEvent {
-                        event,
-                        demand,
-                        since: now,
-                    });
+            // The queue must exist now, so that the group's later events wait too.
+            wait.queues.entry(group).or_insert(Queue {
+                events: VecDeque::new(),
+                room,
+            });
+            demands.push((group, demand));
+            true
+        };
+        let held: Vec<_> = events.extract_if(.., must_wait).collect();
 
-                    self.space_wait.bytes += demand.bytes();
-                }
-            }
+        for (event, (group, demand)) in held.into_iter().zip(demands) {
+            let queue = wait.queues.get_mut(&group).expect("created above");
+            queue.events.push_back(WaitingEvent {
+                event,
+                demand,
+                since: now,
+            });
+            wait.bytes += demand.bytes();
+        }
+        if !resumed.is_empty() {
+            events.splice(..0, resumed);
         }
 
-        self.pending_fetches.note_completed(&admitted);
+        self.pending_fetches.note_completed(events);
         self.logs
             .lazy_writes
-            .begin_turn(outside.may_write_lazily(), &admitted);
-        admitted
+            .begin_turn(outside.may_write_lazily(), events);
     }
 }
 

@@ -8,7 +8,7 @@ use raftline_proto::time::Monotonic;
 use raftline_raft::types::LogStart;
 use raftline_shard::types::Event;
 use raftline_storage::{
-    Disk, JournalWrite, LazyWrites, StateTicket, SyncPart, SyncSet, SyncTicket,
+    Disk, JournalSpace, JournalWrite, LazyWrites, StateTicket, SyncPart, SyncSet, SyncTicket,
     is_out_of_descriptors,
 };
 
@@ -173,30 +173,38 @@ impl SyncRounds {
 }
 
 impl<D: Disk> Executor<D> {
-    /// Collects the fsyncs for all unsynced writes into one batch. Returns `None` if there are none.
+    /// Collects the fsyncs for all unsynced writes into one batch. Returns `None` if there are none. Small appends
+    /// that exceed the journal's `space` may be left for a later batch.
     pub(crate) fn begin_round(
         &mut self,
         now: Monotonic,
         lazy: LazyWrites,
+        space: Option<JournalSpace>,
         outside: &mut impl Environment<D>,
     ) -> Option<SyncRound<D>> {
         let state = self.begin_state(now, lazy);
-        let mut logs = self.logs.begin_sync(outside);
+        let mut logs = self.logs.begin_sync(now, space, outside);
         if !self.state.is_due(LazyWrites::Hold) {
             // Every pending state file record is in this round or an earlier one.
             self.deletions.round_begun();
+        }
+
+        let mut journal = None;
+        if !logs.is_empty() {
+            let tickets = logs.iter_mut().map(|(_, ticket)| ticket);
+            journal = self
+                .journal
+                .absorb_tickets(now, tickets, || outside.may_journal())
+                .map(Arc::new);
+        }
+        if self.logs.unsynced.waits_for_journal() {
+            self.journal.end_full_lap(now);
         }
 
         if state.is_none() && logs.is_empty() {
             self.deletions.round_done();
             return None;
         }
-
-        let tickets = logs.iter_mut().map(|(_, ticket)| ticket);
-        let journal = self
-            .journal
-            .absorb_tickets(now, tickets, || outside.may_journal())
-            .map(Arc::new);
 
         Some(SyncRound {
             disk: self.disk.clone(),
@@ -231,7 +239,7 @@ impl<D: Disk> Executor<D> {
 
         self.rounds.sync = SyncState::Idle;
         self.deletions.round_done();
-        for (group, ticket) in round.logs {
+        for &(group, ref ticket) in &round.logs {
             // The group may have been deleted or closed meanwhile.
             if let Some(open) = self.logs.groups.get_mut(&group) {
                 let last = open.log.durable_through(ticket.through());

@@ -21,7 +21,7 @@ pub(crate) struct Appends {
 
 impl Appends {
     /// Starts with the complete entries `bytes`, which were appended at file offset `at`.
-    pub(crate) fn new(header: &SegmentHeader, at: u64, bytes: Bytes) -> Self {
+    fn new(header: &SegmentHeader, at: u64, bytes: Bytes) -> Self {
         let SegmentHeader {
             group,
             sequence,
@@ -41,7 +41,7 @@ impl Appends {
     }
 
     /// Adds the complete entries that directly follow.
-    pub(crate) fn push(&mut self, bytes: Bytes) {
+    fn push(&mut self, bytes: Bytes) {
         self.end += bytes.len() as u64;
         self.earlier
             .push(std::mem::replace(&mut self.latest, bytes));
@@ -54,5 +54,39 @@ impl Appends {
 
     pub(super) fn parts(&self) -> impl Iterator<Item = &Bytes> {
         self.earlier.iter().chain([&self.latest])
+    }
+}
+
+/// A log's appends since its last requested fsync, if they are small and contiguous. A busy log reuses the allocation,
+/// and an idle log frees it.
+#[derive(Default)]
+pub(crate) struct PendingAppends(Option<Box<Option<Appends>>>);
+
+impl PendingAppends {
+    pub(crate) fn get(&self) -> Option<&Appends> {
+        self.0.as_deref()?.as_ref()
+    }
+
+    pub(crate) fn take(&mut self) -> Option<Appends> {
+        self.0.as_deref_mut()?.take()
+    }
+
+    /// Keeps the entries appended at file offset `at`. Without a `copy`, the next fsync cannot use the journal.
+    pub(crate) fn note(&mut self, header: &SegmentHeader, at: u64, copy: Option<Bytes>) {
+        let Some(copy) = copy else {
+            self.0 = None;
+            return;
+        };
+
+        match &mut **self.0.get_or_insert_default() {
+            Some(appends) if (appends.sequence, appends.end) == (header.sequence, at) => {
+                appends.push(copy)
+            }
+            slot => *slot = Some(Appends::new(header, at, copy)),
+        }
+    }
+
+    pub(crate) fn shrink(&mut self) {
+        self.0.take_if(|slot| slot.is_none());
     }
 }

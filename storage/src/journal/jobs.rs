@@ -1,13 +1,16 @@
 //! The journal's work for other threads: writing records, checkpointing, and creating the file.
 
 use super::appends::Appends;
+use super::lap_writer::LapWriter;
 use super::layout::HalfHeader;
 use super::path;
 use super::replay::FILES_PER_THREAD_MIN;
+use crate::allocate::AllocationMode;
 use crate::disk::{Disk, DiskFile};
 use crate::sync::sync_files;
 use crate::tail::UnsyncedFile;
-use std::io::{self, IoSlice};
+use parking_lot::Mutex;
+use std::io;
 use std::panic::resume_unwind;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -16,43 +19,17 @@ use std::thread;
 
 /// One write and fsync of the shared journal, which makes the small appends of several logs durable.
 pub struct JournalWrite<D: Disk> {
-    file: Arc<D::File>,
-    header: HalfHeader,
+    pub(super) file: Arc<D::File>,
+    pub(super) writer: Arc<Mutex<LapWriter>>,
     /// The offset of this write within a half of the journal file. The file has two halves, which are filled
     /// alternately.
-    at: u64,
-    records: Vec<Appends>,
-    /// The segment file of each record.
-    segments: Vec<UnsyncedFile<D::File>>,
-    is_refused: Arc<AtomicBool>,
+    pub(super) at: u64,
+    /// The records, each with its segment file.
+    pub(super) records: Vec<(Appends, UnsyncedFile<D::File>)>,
+    pub(super) is_refused: Arc<AtomicBool>,
 }
 
 impl<D: Disk> JournalWrite<D> {
-    pub(super) const fn new(
-        file: Arc<D::File>,
-        header: HalfHeader,
-        at: u64,
-        is_refused: Arc<AtomicBool>,
-    ) -> Self {
-        Self {
-            file,
-            header,
-            at,
-            records: Vec::new(),
-            segments: Vec::new(),
-            is_refused,
-        }
-    }
-
-    pub(super) fn push(&mut self, redo: Appends, segment: UnsyncedFile<D::File>) {
-        self.records.push(redo);
-        self.segments.push(segment);
-    }
-
-    pub(super) fn bytes(&self) -> u64 {
-        self.records.iter().map(Appends::record_bytes).sum()
-    }
-
     /// Returns the number of logs that this write makes durable.
     #[must_use]
     pub fn logs(&self) -> usize {
@@ -65,20 +42,17 @@ impl<D: Disk> JournalWrite<D> {
     /// # Errors
     /// An fsync failed. Never retry: stop the process.
     pub fn run(&self) -> io::Result<()> {
-        let mut bytes = Vec::with_capacity(usize::try_from(self.bytes()).unwrap_or_default());
-        for redo in self.records.iter() {
-            redo.encode(self.header.lap, self.at, &mut bytes);
-        }
+        let records = self.records.iter().map(|(redo, _)| redo);
+        let written = self.writer.lock().write(&*self.file, self.at, records);
 
-        let position = self.header.records_at() + self.at;
-        match self.file.write_at(&[IoSlice::new(&bytes)], position) {
+        match written {
             Ok(()) => {
                 self.file.sync_data()?;
                 self.write_behind();
             }
             Err(_) => {
                 self.is_refused.store(true, Ordering::Relaxed);
-                for segment in &self.segments {
+                for (_, segment) in &self.records {
                     segment.write_tail()?;
                     segment.file.sync_data()?;
                 }
@@ -93,11 +67,7 @@ impl<D: Disk> JournalWrite<D> {
     /// would delay concurrent fsyncs.
     fn write_behind(&self) {
         let is_due = |redo: &Appends| redo.at / WRITE_BEHIND_BYTES != redo.end / WRITE_BEHIND_BYTES;
-        let due = self
-            .records
-            .iter()
-            .zip(&self.segments)
-            .filter(|(redo, _)| is_due(redo));
+        let due = self.records.iter().filter(|(redo, _)| is_due(redo));
 
         for (_, UnsyncedFile { file, tail }) in due.take(WRITE_BEHIND_FILES_MAX) {
             // After a failure, the checkpoint writes the tail again and reports the error.
@@ -126,6 +96,7 @@ pub(super) enum JournalTask<D: Disk> {
     Create {
         dir: PathBuf,
         headers: [HalfHeader; 2],
+        mode: AllocationMode,
     },
     Checkpoint {
         file: Arc<D::File>,
@@ -151,7 +122,9 @@ impl<D: Disk> JournalJob<D> {
     #[must_use]
     pub fn run(self) -> JournalJobDone<D> {
         JournalJobDone(match self.task {
-            JournalTask::Create { dir, headers } => create_journal(&self.disk, &dir, headers),
+            JournalTask::Create { dir, headers, mode } => {
+                create_journal(&self.disk, &dir, headers, mode)
+            }
             JournalTask::Checkpoint {
                 file,
                 segments,
@@ -215,6 +188,7 @@ fn create_journal<D: Disk>(
     disk: &D,
     dir: &Path,
     headers: [HalfHeader; 2],
+    mode: AllocationMode,
 ) -> io::Result<JobOutcome<D>> {
     let temporary = temporary_path(dir);
     let len = headers[0].file_bytes();
@@ -237,11 +211,20 @@ fn create_journal<D: Disk>(
         return refused();
     };
 
-    for at in (0..len).step_by(FILL_BYTES) {
-        if file.allocate(at, len.min(at + FILL_BYTES as u64)).is_err() {
-            return refused();
+    match mode {
+        AllocationMode::Reserved => {
+            if file.reserve(0, len).is_err() {
+                return refused();
+            }
         }
-        file.sync_data()?;
+        AllocationMode::Filled => {
+            for at in (0..len).step_by(FILL_BYTES) {
+                if file.allocate(at, len.min(at + FILL_BYTES as u64)).is_err() {
+                    return refused();
+                }
+                file.sync_data()?;
+            }
+        }
     }
 
     for header in headers {
@@ -276,6 +259,6 @@ const FREE_SPACE_DIVISOR: u64 = 16;
 /// delayed.
 const FILL_BYTES: usize = 1 << 20;
 
-/// The number of threads for a checkpoint that must keep up with a journal that fills quickly. Other checkpoints use one
-/// thread, which delays commits less.
-const CHECKPOINT_THREADS_MAX: usize = 4;
+/// The number of threads for a checkpoint that must keep up with a journal that fills quickly. Their fsyncs share
+/// the disk's flushes. Other checkpoints use one thread, which delays commits less.
+const CHECKPOINT_THREADS_MAX: usize = 8;

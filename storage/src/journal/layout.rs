@@ -176,7 +176,7 @@ impl Redo {
 
 impl Appends {
     /// Returns the record's size in the journal, including padding.
-    pub(super) const fn record_bytes(&self) -> u64 {
+    pub(crate) const fn record_bytes(&self) -> u64 {
         padded_record_bytes(self.end - self.at)
     }
 
@@ -184,23 +184,17 @@ impl Appends {
     /// already durable.
     pub(super) fn encode(&self, lap: u64, synced: u64, into: &mut Vec<u8>) {
         let start = into.len();
-        into.extend_from_slice(&[0; 4]);
-        into.extend_from_slice(
-            &u32::try_from(self.end - self.at)
-                .unwrap_or(u32::MAX)
-                .to_le_bytes(),
-        );
-
-        for field in [
+        // The first word holds the checksum, which is still zero, and the length.
+        let head = [
+            (self.end - self.at) << 32,
             lap,
             synced,
             self.group.0,
             self.sequence,
             self.base_position.0,
             self.at,
-        ] {
-            into.extend_from_slice(&field.to_le_bytes());
-        }
+        ];
+        into.extend_from_slice(head.map(u64::to_le_bytes).as_flattened());
 
         for part in self.parts() {
             into.extend_from_slice(part);
@@ -217,21 +211,24 @@ const fn padded_record_bytes(entry_bytes: u64) -> u64 {
     (RECORD_HEAD_BYTES as u64 + entry_bytes).next_multiple_of(ALIGN as u64)
 }
 
-/// The headers and records read from a journal file.
+/// The findings of reading a journal file.
 #[derive(Default)]
 pub(super) struct JournalContent {
     /// The headers of the journal file's two halves. `None` if a header, the file's length or an fsynced record is
     /// corrupt.
     pub(super) headers: Option<[HalfHeader; 2]>,
-    /// All valid records in the journal file.
-    pub(super) records: Vec<Redo>,
     /// Whether any record is invalid, usually because of an incomplete write.
     pub(super) is_torn: bool,
 }
 
 impl JournalContent {
-    /// Reads the whole journal file. Fails if `owner` is given and the journal belongs to another data directory.
-    pub(super) fn read(file: &impl DiskFile, owner: Option<Incarnation>) -> io::Result<Self> {
+    /// Reads the whole journal file, and passes each valid record to `found`. Fails if `owner` is given and the journal
+    /// belongs to another data directory.
+    pub(super) fn read(
+        file: &impl DiskFile,
+        owner: Option<Incarnation>,
+        mut found: impl FnMut(Redo),
+    ) -> io::Result<Self> {
         let len = file.len()?;
         let mut content = Self::default();
         let mut intact_headers = Vec::new();
@@ -247,7 +244,7 @@ impl JournalContent {
                 return Err(io::Error::new(io::ErrorKind::InvalidData, text));
             }
 
-            if content.read_half(file, header)? && header.file_bytes() == len {
+            if content.read_half(file, header, &mut found)? && header.file_bytes() == len {
                 intact_headers.push(header);
             }
         }
@@ -261,7 +258,12 @@ impl JournalContent {
     /// Collects the valid records in one half of the journal file. Reading continues after an invalid record,
     /// because later records may belong to other logs. Returns true if the half is readable and any missing records
     /// are from the last write, which may simply have been incomplete.
-    fn read_half(&mut self, file: &impl DiskFile, header: HalfHeader) -> io::Result<bool> {
+    fn read_half(
+        &mut self,
+        file: &impl DiskFile,
+        header: HalfHeader,
+        found: &mut impl FnMut(Redo),
+    ) -> io::Result<bool> {
         let mut half = HalfReader {
             file,
             header,
@@ -291,7 +293,7 @@ impl JournalContent {
                 is_whole &= first_gap.is_none_or(|gap| gap >= synced);
                 at += padded_record_bytes(redo.bytes.len() as u64);
                 intact_end = at;
-                self.records.push(redo);
+                found(redo);
             } else {
                 self.is_torn |= is_current;
                 first_gap.get_or_insert(at);

@@ -41,17 +41,13 @@ impl<D: Disk> Overlay<D> {
                 continue;
             };
 
-            let JournalContent {
-                headers, records, ..
-            } = JournalContent::read(&*file, owner).map_err(|error| {
-                io::Error::new(error.kind(), format!("{name}/journal: {error}"))
-            })?;
+            let found = |redo: Redo| by_file.entry(redo.path(data_dir)).or_default().push(redo);
+            let JournalContent { headers, .. } = JournalContent::read(&*file, owner, found)
+                .map_err(|error| {
+                    io::Error::new(error.kind(), format!("{name}/journal: {error}"))
+                })?;
             if headers.is_none() {
                 damaged.push(path);
-            }
-
-            for redo in records {
-                by_file.entry(redo.path(data_dir)).or_default().push(redo);
             }
         }
 

@@ -9,7 +9,7 @@ use crate::allocate::whole_pages;
 use crate::disk::{Disk, DiskFile};
 use crate::files::{log_dir, logs_dir};
 use raftline_proto::ids::{GroupId, Incarnation};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::io::{self, IoSlice};
 use std::panic::resume_unwind;
 use std::path::{Path, PathBuf};
@@ -21,6 +21,9 @@ const THREADS_MAX: usize = 16;
 
 /// The minimum number of files per thread of a replay or checkpoint. Fewer are not worth another thread.
 pub(super) const FILES_PER_THREAD_MIN: usize = 128;
+
+/// The divisor that limits the records in memory during replay to a fraction of the journal's size.
+const PASS_DIVISOR: u64 = 4;
 
 /// The name of the file that marks the shard's logs as possibly having lost their last entries. See [`mark_torn`].
 const TORN: &str = "torn";
@@ -107,34 +110,79 @@ fn write_journal_back<D: Disk>(
         file => file?,
     };
 
-    let JournalContent {
-        headers,
-        records,
-        is_torn,
-    } = JournalContent::read(&*file, Some(owner))?;
-    let is_torn = !write_back(disk, data_dir, &records)? || is_torn || headers.is_none();
-    let groups: BTreeSet<GroupId> = records.iter().map(|redo| redo.group).collect();
-    let missing_groups = groups
-        .into_iter()
-        .filter(|group| disk.list(&log_dir(data_dir, *group)).is_err())
-        .collect();
+    let mut replayed = Replayed {
+        is_torn: is_marked,
+        ..Replayed::default()
+    };
+    let mut from = GroupId(0);
+    let headers = loop {
+        let mut pass = Pass::new(from, file.len()? / PASS_DIVISOR);
+        let content = JournalContent::read(&*file, Some(owner), |redo| pass.add(redo))?;
+        let is_missing = |group: &&GroupId| disk.list(&log_dir(data_dir, **group)).is_err();
+        replayed
+            .missing_groups
+            .extend(pass.records.keys().filter(is_missing));
 
-    let was_damaged = headers.is_none();
-    let is_torn = is_torn || is_marked;
-    if was_damaged {
+        let records: Vec<Redo> = pass.records.into_values().flatten().collect();
+        replayed.records += records.len();
+        replayed.is_torn |= !write_back(disk, data_dir, &records)? || content.is_torn;
+        replayed.was_damaged |= content.headers.is_none();
+
+        match pass.up_to {
+            Some(group) => from = group,
+            None => break content.headers.filter(|_| !replayed.was_damaged),
+        }
+    };
+
+    if replayed.was_damaged {
+        replayed.is_torn = true;
         // After a process crash, the page cache still holds the data of the lost records.
         sync_logs(disk, data_dir)?;
     }
 
-    Ok((
-        Replayed {
-            records: records.len(),
-            was_damaged,
-            is_torn,
-            missing_groups,
-        },
-        Some((file, headers)),
-    ))
+    Ok((replayed, Some((file, headers))))
+}
+
+/// The records that one reading of the journal keeps in memory: all those of a range of groups. A group's records stay
+/// together, because one of them may show that none belongs to its segment.
+struct Pass {
+    from: GroupId,
+    /// The first group that is left for the next pass.
+    up_to: Option<GroupId>,
+    records: BTreeMap<GroupId, Vec<Redo>>,
+    bytes: u64,
+    /// The limit on `bytes`, which a single group may exceed.
+    bytes_max: u64,
+}
+
+impl Pass {
+    const fn new(from: GroupId, bytes_max: u64) -> Self {
+        Self {
+            from,
+            up_to: None,
+            records: BTreeMap::new(),
+            bytes: 0,
+            bytes_max,
+        }
+    }
+
+    fn add(&mut self, redo: Redo) {
+        if redo.group < self.from || self.up_to.is_some_and(|up_to| redo.group >= up_to) {
+            return;
+        }
+
+        let memory = |redo: &Redo| (size_of::<Redo>() + redo.bytes.len()) as u64;
+        self.bytes += memory(&redo);
+        self.records.entry(redo.group).or_default().push(redo);
+
+        while self.bytes > self.bytes_max
+            && self.records.len() > 1
+            && let Some((group, records)) = self.records.pop_last()
+        {
+            self.bytes -= records.iter().map(memory).sum::<u64>();
+            self.up_to = Some(group);
+        }
+    }
 }
 
 pub(super) fn replay_and_renew<D: Disk>(
@@ -178,8 +226,13 @@ pub(super) fn replay_and_renew<D: Disk>(
 /// As [`replay`].
 pub fn write_back<D: Disk>(disk: &D, data_dir: &Path, records: &[Redo]) -> io::Result<bool> {
     let mut by_file = BTreeMap::<PathBuf, Vec<&Redo>>::new();
-    for redo in records {
-        by_file.entry(redo.path(data_dir)).or_default().push(redo);
+    for run in
+        records.chunk_by(|one, next| (one.group, one.sequence) == (next.group, next.sequence))
+    {
+        by_file
+            .entry(run[0].path(data_dir))
+            .or_default()
+            .extend(run);
     }
 
     let files: Vec<(PathBuf, Vec<&Redo>)> = by_file.into_iter().collect();
@@ -269,4 +322,35 @@ pub fn sync_logs(disk: &impl Disk, data_dir: &Path) -> io::Result<()> {
     }
 
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use raftline_proto::ids::Position;
+
+    #[test]
+    fn passes_stay_within_their_memory_and_return_each_group_whole() {
+        let mut next = Some(GroupId(0));
+        let mut passes = Vec::new();
+        while let Some(from) = next {
+            let mut pass = Pass::new(from, 25_000);
+            for at in 0..50 {
+                pass.add(Redo {
+                    group: GroupId(at * 3 % 5),
+                    sequence: 1,
+                    base_position: Position::ZERO,
+                    at,
+                    bytes: vec![0; 1000],
+                });
+                assert!(pass.bytes <= 25_000);
+            }
+
+            assert!(pass.records.values().all(|records| records.len() == 10));
+            passes.push(pass.records.keys().map(|group| group.0).collect::<Vec<_>>());
+            next = pass.up_to;
+        }
+
+        assert_eq!(passes, [vec![0, 1], vec![2, 3], vec![4]]);
+    }
 }

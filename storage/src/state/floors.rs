@@ -71,13 +71,13 @@ pub(super) struct Floors<D: Disk> {
     /// startup.
     file: Option<Arc<D::File>>,
     birth: u64,
-    /// The file's fixed-size records: one for the state file, followed by one per group. `None` marks a removed group.
-    slots: Vec<Option<FloorSlot>>,
+    /// The file's fixed-size records: one for the state file, followed by one per group. Zeros mark a removed group.
+    slots: Vec<[u8; SLOT_BYTES]>,
     places: GroupMap<usize>,
     /// The positions in `slots` that removed groups have freed, for new groups to reuse.
     free: Vec<usize>,
-    /// The positions in `slots` that changed since they were written.
-    changed: BTreeSet<usize>,
+    /// One bit for each of `slots`, set if the slot changed since it was written.
+    changed: Vec<u64>,
     /// Set when the fsynced positions of deleted logs must be erased from this file durably, for example because a
     /// deleted replica is being created again. The next write then replaces the file.
     is_outdated: bool,
@@ -96,9 +96,7 @@ enum FloorSlot {
 /// The maximum number of deleted Raft groups whose fsynced log positions may still be listed on disk in the `floors`
 /// file. Above it, the file is rewritten.
 const STALE_MAX: usize = 4096;
-/// The maximum number of unchanged records between two changed ones for which a single write covers them all. With more
-/// in between, two write calls are faster.
-const SLOTS_WORTH_A_WRITE: usize = 64;
+const SLOTS_PER_WORD: usize = u64::BITS as usize;
 const SLOT_BYTES: usize = 32;
 const MAGIC: u16 = 0x4c46;
 const KIND_STATE_SYNCED: u8 = 1;
@@ -146,10 +144,10 @@ impl<D: Disk> Floors<D> {
             dir: dir.to_path_buf(),
             file: None,
             birth: 0,
-            slots: vec![Some(FloorSlot::StateSynced(state_synced, 0))],
+            slots: vec![FloorSlot::StateSynced(state_synced, 0).encode()],
             places: GroupMap::default(),
             free: Vec::new(),
-            changed: BTreeSet::new(),
+            changed: Vec::new(),
             is_outdated: false,
             stale,
         };
@@ -186,7 +184,7 @@ impl<D: Disk> Floors<D> {
         file.write_at(
             &[
                 IoSlice::new(&first.encode()),
-                IoSlice::new(&self.encode(1, self.slots.len())),
+                IoSlice::new(self.bytes(1, self.slots.len())),
             ],
             0,
         )?;
@@ -196,7 +194,7 @@ impl<D: Disk> Floors<D> {
         self.disk.sync_dir(&self.dir)?;
 
         self.birth = birth;
-        self.slots[0] = Some(first);
+        self.slots[0] = first.encode();
         self.stale.clear();
         Ok(file)
     }
@@ -207,7 +205,7 @@ impl<D: Disk> Floors<D> {
         // All slots are written: on disk, one that was reused may still name the removed group.
         let slots = usize::try_from(file.len()?).map_err(io::Error::other)? / SLOT_BYTES;
         file.write_at(
-            &[IoSlice::new(&self.encode(0, slots.min(self.slots.len())))],
+            &[IoSlice::new(self.bytes(0, slots.min(self.slots.len())))],
             0,
         )?;
         file.sync_data()
@@ -217,7 +215,7 @@ impl<D: Disk> Floors<D> {
     pub(super) fn note(&mut self, group: GroupId, floor: Position) {
         let place = *self.places.get_or_insert_with(group, || {
             self.free.pop().unwrap_or_else(|| {
-                self.slots.push(None);
+                self.slots.push([0; SLOT_BYTES]);
                 self.slots.len() - 1
             })
         });
@@ -247,10 +245,17 @@ impl<D: Disk> Floors<D> {
     }
 
     fn put(&mut self, place: usize, slot: Option<FloorSlot>) {
-        if self.slots[place] != slot {
-            self.slots[place] = slot;
-            self.changed.insert(place);
+        let encoded = slot.map_or([0; SLOT_BYTES], FloorSlot::encode);
+        if self.slots[place] == encoded {
+            return;
         }
+        self.slots[place] = encoded;
+
+        let word = place / SLOTS_PER_WORD;
+        if self.changed.len() <= word {
+            self.changed.resize(word + 1, 0);
+        }
+        self.changed[word] |= 1 << (place % SLOTS_PER_WORD);
     }
 
     /// Writes the fsynced log positions that have changed, with one call for records that are close together in the
@@ -260,7 +265,7 @@ impl<D: Disk> Floors<D> {
             match (self.rewrite(state_synced), &self.file) {
                 (Ok(file), _) => {
                     self.file = Some(file);
-                    self.changed = BTreeSet::new();
+                    self.changed.clear();
                 }
                 // Erase in place: the new replica's vote is written regardless, and supersedes the state file's removal
                 // record.
@@ -275,25 +280,27 @@ impl<D: Disk> Floors<D> {
             return Ok(());
         };
 
-        let mut changed = self.changed.iter().copied().peekable();
-        while let Some(first) = changed.next() {
-            let mut last = first;
-            while let Some(next) = changed.next_if(|next| next - last <= SLOTS_WORTH_A_WRITE) {
-                last = next;
+        // One write covers adjacent words with changes, because a system call costs more than the unchanged slots.
+        let mut start = 0;
+        for words in self.changed.split(|word| *word == 0) {
+            let end = start + words.len() * SLOTS_PER_WORD;
+            if let Some((first, last)) = words.first().zip(words.last()) {
+                let from = start + first.trailing_zeros() as usize;
+                let up_to = end - last.leading_zeros() as usize;
+                file.write_at(
+                    &[IoSlice::new(self.bytes(from, up_to))],
+                    (from * SLOT_BYTES) as u64,
+                )?;
             }
-            file.write_at(
-                &[IoSlice::new(&self.encode(first, last + 1))],
-                (first * SLOT_BYTES) as u64,
-            )?;
+            start = end + SLOTS_PER_WORD;
         }
 
         self.changed.clear();
         Ok(())
     }
 
-    fn encode(&self, from: usize, up_to: usize) -> Vec<u8> {
-        let encoded = |slot: &Option<FloorSlot>| slot.map_or([0; SLOT_BYTES], FloorSlot::encode);
-        self.slots[from..up_to].iter().flat_map(encoded).collect()
+    fn bytes(&self, from: usize, up_to: usize) -> &[u8] {
+        self.slots[from..up_to].as_flattened()
     }
 }
 

@@ -166,6 +166,17 @@ fn lap_ends_by_age_size_or_file_count_and_releases_its_files() {
 }
 
 #[test]
+fn a_log_that_closes_its_files_shares_the_journals_descriptor() {
+    let mut rig = Rig::new(SEGMENT_BYTES);
+    rig.journal.limits.files = LOGS;
+    for _ in 0..5 {
+        rig.append_to_all(100);
+        assert_eq!((rig.sync(), rig.disk.descriptors()), (LOGS, 1 + LOGS));
+        rig.logs.iter_mut().for_each(Log::close_idle);
+    }
+}
+
+#[test]
 fn records_of_an_old_lap_are_never_replayed() {
     let mut rig = Rig::new(SEGMENT_BYTES);
     for rounds in [3, 1] {

@@ -255,14 +255,18 @@ impl<S: PeerSender> ShardThread<S> {
         self.environment.feature_level = self.shard.image().feature_level;
 
         let appends = |produce: &_| self.shard.may_append(produce);
-        let events = self.executor.admit(
+        self.executor.admit(
             now.monotonic,
-            self.events.drain(..),
+            &mut self.events,
             appends,
             &mut self.environment,
         );
-        self.shard
-            .turn(now, self.answers.drain(..), events, &mut self.effects);
+        self.shard.turn(
+            now,
+            self.answers.drain(..),
+            self.events.drain(..),
+            &mut self.effects,
+        );
 
         if !self.tracer.is_idle() {
             self.tracer.decided(&self.effects, self.clock.monotonic());

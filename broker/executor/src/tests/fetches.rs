@@ -48,9 +48,7 @@ fn complete(machine: &mut Machine, request: u64) {
         group: GROUP,
         request: RequestId(request),
     };
-    machine
-        .executor
-        .admit(machine.now.monotonic, [event], |_| true, &mut machine.world);
+    machine.admit(machine.now.monotonic, [event], |_| true);
 }
 
 /// Returns the request id and batch count of each response.

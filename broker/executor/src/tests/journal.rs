@@ -156,3 +156,117 @@ fn a_failed_sync_of_a_checkpoint_stops_the_process() {
     machine.turn();
     assert_eq!((machine.world.syncs_failed, records_left(&machine)), (1, 2));
 }
+
+/// Appends to two logs, with as few descriptors as logs, while no checkpoint runs. Returns the broker, and the index of
+/// the first entries that find the journal full.
+fn full_journal() -> (Machine, u64) {
+    let (mut machine, _) = two_logs(true);
+    machine.executor = machine.executor.with_files_max(2);
+    machine.world.removes_elsewhere = true;
+
+    for index in 3..100 {
+        for group in [GROUP, OTHER] {
+            machine.append_to_at(group, index, 1);
+        }
+        machine.turn();
+
+        let Some(round) = machine.world.rounds.first() else {
+            return (machine, index);
+        };
+        assert_eq!((round.journaled(), round.files()), (2, 1));
+        machine.finish_sync();
+    }
+
+    panic!("the journal never filled up");
+}
+
+fn finish_file_work(machine: &mut Machine) {
+    for work in std::mem::take(&mut machine.world.removals) {
+        machine
+            .executor
+            .files_done(work.run(), &mut machine.world, &mut Vec::new());
+    }
+}
+
+fn assert_durable(machine: &Machine, index: u64) {
+    let mut after = Machine::on_shard(machine.disk.durable(), 0);
+    assert_eq!(
+        [GROUP, OTHER].map(|group| after.open(group).1.last),
+        [id(1, index); 2]
+    );
+}
+
+#[test]
+fn small_appends_wait_for_the_checkpoint_of_a_full_journal() {
+    let (mut machine, index) = full_journal();
+    assert!(machine.executor.deadline() > Some(machine.now.monotonic));
+    assert_durable(&machine, index - 1);
+
+    finish_file_work(&mut machine);
+    machine.turn();
+    assert_eq!(machine.world.rounds[0].journaled(), 2);
+
+    machine.finish_sync();
+    assert_durable(&machine, index);
+}
+
+#[test]
+fn the_wait_for_a_checkpoint_ends_at_its_timeout_or_at_shutdown() {
+    let (mut machine, index) = full_journal();
+    while machine.executor.logs.unsynced.waits_for_journal() {
+        machine.wait_for_deadline();
+        settle(&mut machine);
+    }
+    assert_eq!(
+        machine.now.monotonic,
+        Monotonic::ZERO + limits::JOURNAL_WAIT_MAX
+    );
+    assert_durable(&machine, index);
+
+    let (mut machine, index) = full_journal();
+    machine.executor.shutdown(&mut machine.world).unwrap();
+    assert_durable(&machine, index);
+}
+
+#[test]
+fn votes_and_deletions_proceed_while_appends_wait_for_the_journal() {
+    let (mut machine, _) = full_journal();
+    let hard_state = HardState {
+        term: Term(2),
+        ..HardState::default()
+    };
+    machine.effects.push(Effect::SaveHardState {
+        group: OTHER,
+        hard_state,
+    });
+    machine.effects.push(Effect::Delete {
+        group: GROUP,
+        followed: Index(5),
+    });
+    machine.turn();
+    assert!(matches!(
+        machine.finish_sync()[..],
+        [Event::HardStateDurable { group: OTHER, .. }]
+    ));
+
+    finish_file_work(&mut machine);
+    machine.turn();
+    assert!(machine.world.rounds[0].groups().eq([OTHER]));
+}
+
+#[test]
+fn a_round_that_exceeds_the_rest_of_a_lap_is_split() {
+    let (mut machine, _) = two_logs(true);
+    for index in 3..23 {
+        for group in [GROUP, OTHER] {
+            machine.append_to_at(group, index, 1);
+        }
+    }
+
+    for group in [GROUP, OTHER] {
+        machine.turn();
+        assert!(machine.world.rounds[0].groups().eq([group]));
+        machine.finish_sync();
+    }
+    assert_durable(&machine, 22);
+}

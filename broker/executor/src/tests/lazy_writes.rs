@@ -29,9 +29,7 @@ fn after_a_turn_with(is_allowed: bool, events: Vec<Event<Payload>>) -> Machine {
     machine.append(1, &[1]);
     machine.turn();
     machine.finish_sync();
-    machine
-        .executor
-        .admit(machine.now.monotonic, events, |_| true, &mut machine.world);
+    machine.admit(machine.now.monotonic, events, |_| true);
     machine.append(1, &[1]);
     machine.turn();
     machine

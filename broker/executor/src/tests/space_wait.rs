@@ -37,11 +37,22 @@ pub(super) fn from_leader(message: Message) -> Event<Payload> {
 }
 
 impl Machine {
+    /// Returns the events that the executor admits.
+    pub(super) fn admit(
+        &mut self,
+        now: Monotonic,
+        events: impl Into<Vec<Event<Payload>>>,
+        appends: fn(&ProduceRequest) -> bool,
+    ) -> Vec<Event<Payload>> {
+        let mut events = events.into();
+        self.executor
+            .admit(now, &mut events, appends, &mut self.world);
+        events
+    }
+
     /// Runs a turn that appends every admitted batch, and returns their record counts.
     fn produce(&mut self, events: Vec<Event<Payload>>) -> Vec<u32> {
-        let admitted = self
-            .executor
-            .admit(self.now.monotonic, events, |_| true, &mut self.world);
+        let admitted = self.admit(self.now.monotonic, events, |_| true);
         let records = |event: &Event<Payload>| match event {
             Event::Produce { produce, .. } => Some(produce.batch.record_count),
             _ => None,
@@ -128,9 +139,7 @@ fn appends_wait_for_space_in_order_and_votes_bypass_them() {
         granted: true,
     });
     let events = vec![produce(5000), steps_down(), votes];
-    let admitted = machine
-        .executor
-        .admit(Monotonic::ZERO, events, |_| true, &mut machine.world);
+    let admitted = machine.admit(Monotonic::ZERO, events, |_| true);
     assert!(
         matches!(
             admitted[..],
@@ -142,22 +151,14 @@ fn appends_wait_for_space_in_order_and_votes_bypass_them() {
         "{admitted:?}"
     );
 
-    let admitted =
-        machine
-            .executor
-            .admit(Monotonic::ZERO, [produce(1)], |_| true, &mut machine.world);
+    let admitted = machine.admit(Monotonic::ZERO, [produce(1)], |_| true);
     assert!(
         admitted.is_empty(),
         "a small batch overtook a large one: {admitted:?}"
     );
 
     machine.allocate_all();
-    let admitted = machine.executor.admit(
-        Monotonic::ZERO,
-        [steps_down()],
-        |_| true,
-        &mut machine.world,
-    );
+    let admitted = machine.admit(Monotonic::ZERO, [steps_down()], |_| true);
 
     let is_peers = |event: &Event<Payload>| matches!(event, Event::Peer { .. });
     assert_eq!(
@@ -172,12 +173,7 @@ fn appends_wait_for_space_in_order_and_votes_bypass_them() {
 fn no_space_is_preallocated_for_a_batch_that_will_be_rejected() {
     let mut machine = Machine::new();
     machine.open(GROUP);
-    let admitted = machine.executor.admit(
-        Monotonic::ZERO,
-        [produce(5000)],
-        |_| false,
-        &mut machine.world,
-    );
+    let admitted = machine.admit(Monotonic::ZERO, [produce(5000)], |_| false);
     assert_eq!((admitted.len(), machine.world.allocations.len()), (1, 0));
 }
 
@@ -215,9 +211,7 @@ fn entries_are_admitted_when_preallocation_fails_or_times_out() {
     assert_eq!(machine.produce(vec![produce(5000)]), [0; 0]);
 
     machine.allocate_all();
-    let admitted = machine
-        .executor
-        .admit(Monotonic::ZERO, [], |_| true, &mut machine.world);
+    let admitted = machine.admit(Monotonic::ZERO, [], |_| true);
     assert_eq!(admitted.len(), 1);
 
     // The wait also ends if the file system hangs. Other checks detect the hang.

@@ -92,10 +92,10 @@ fn the_budget_and_the_limit_per_log_bound_the_memory() {
         let mut rig = lazy_rig(&limits);
         for _ in 0..50 {
             rig.append_to_all(300);
-            assert_eq!(
-                limits.budget.held(),
-                rig.logs.iter().map(Log::tail_bytes).sum::<u64>()
-            );
+
+            // Each tail is also charged for the space that its buffer has for up to three more entries.
+            let spare = limits.budget.held() - rig.logs.iter().map(Log::tail_bytes).sum::<u64>();
+            assert!(spare <= LOGS as u64 * 3 * 348, "{spare}");
             assert!(
                 limits.budget.held() <= small_bytes
                     && rig.logs[0].tail_bytes() <= limits.log_bytes_max
@@ -108,6 +108,17 @@ fn the_budget_and_the_limit_per_log_bound_the_memory() {
         drop(rig);
         assert_eq!(limits.budget.held(), 0);
     }
+}
+
+#[test]
+fn an_exhausted_budget_still_writes_several_appends_at_once() {
+    let mut rig = lazy_rig(&limits(LOGS as u64 * 4 * 148, u64::MAX));
+    let before = rig.disk.counters().writes;
+    for _ in 0..41 {
+        rig.append_to_all(100);
+    }
+
+    assert_eq!(rig.disk.counters().writes - before, LOGS as u64 * 10);
 }
 
 #[test]
@@ -170,6 +181,61 @@ fn a_journal_that_many_logs_use_is_enlarged_without_losing_entries() {
         "the logs fsync their own files while the journal is replaced"
     );
     assert!(rig.disk.open(&file()).unwrap().len().unwrap() > 8 * LIMITS.bytes);
+}
+
+/// Returns a rig whose `logs` have enlarged the journal as far as `free_bytes` of disk space allow.
+fn enlarged(logs: usize, lap_bytes: u64, free_bytes: u64) -> Rig {
+    let limits = LapLimits {
+        bytes: lap_bytes,
+        large_bytes: 8 * lap_bytes,
+        ..LIMITS
+    };
+    let mut rig = Rig::of(logs, limits, SEGMENT_BYTES);
+    rig.work().unwrap();
+    rig.append_to_all(usize::try_from(lap_bytes).unwrap() / 8 / logs);
+    assert_eq!(rig.sync(), logs);
+
+    rig.disk
+        .set_capacity(Some(rig.disk.used_bytes() + free_bytes));
+    rig.work().unwrap();
+    rig
+}
+
+#[test]
+fn the_journal_grows_with_its_logs_up_to_its_limit_and_the_free_space() {
+    let lap_kib = |logs, free_bytes| {
+        enlarged(logs, 8192, free_bytes)
+            .journal
+            .space()
+            .unwrap()
+            .free_bytes
+            >> 10
+    };
+
+    assert_eq!(
+        [2, 4, 8, 32].map(|logs| lap_kib(logs, 1 << 30)),
+        [16, 32, 64, 64]
+    );
+    assert_eq!(
+        [2 << 20, 1 << 20, 0].map(|free_bytes| lap_kib(8, free_bytes)),
+        [32, 16, 8]
+    );
+}
+
+#[test]
+fn direct_writes_to_an_enlarged_journal_keep_the_records_in_a_shared_block() {
+    let mut rig = enlarged(12, 512 << 10, 1 << 30);
+    for bytes in [1, 100_001, 333] {
+        rig.append_to_all(bytes);
+        assert_eq!(rig.sync(), 12);
+    }
+
+    assert_eq!(
+        rig.disk.counters().direct_writes,
+        4,
+        "the large round takes two"
+    );
+    rig.restart(rig.disk.durable());
 }
 
 /// Several threads fsync at once, so that two of their direct writes would share a block if they could overlap.

@@ -84,8 +84,7 @@ impl World {
         let answers = std::mem::take(&mut unit.answers);
         let bound = usize::try_from(self.rng.between(1, TURN_EVENTS_MAX)).expect("small");
         let taken = unit.inbox.len().min(bound);
-        let taken: Vec<Event<Payload>> = unit.inbox.drain(..taken).collect();
-        let mut events = Vec::new();
+        let mut events: Vec<Event<Payload>> = unit.inbox.drain(..taken).collect();
 
         self.with_port(
             life,
@@ -95,9 +94,9 @@ impl World {
              },
              port,
              _| {
-                events = executor.admit(
+                executor.admit(
                     clocks.monotonic,
-                    taken,
+                    &mut events,
                     |produce| shard.may_append(produce),
                     port,
                 );
