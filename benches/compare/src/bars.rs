@@ -97,9 +97,7 @@ impl Judge<'_> {
                 AtMost(1.4),
             );
 
-            let cpu: Figure = ("brokers' CPU", |turn| {
-                quotient(1e6, turn.records_per_broker_second()?)
-            });
+            let cpu: Figure = ("brokers' CPU", Turn::broker_us_per_record);
             self.against_limit(
                 Case::Single,
                 system,
@@ -200,7 +198,7 @@ impl Judge<'_> {
         self.results
             .row(case, system)
             .iter()
-            .flat_map(|row| &row.turns)
+            .flat_map(|row| row.reported_turns())
             .filter_map(figure.1)
             .collect()
     }
@@ -210,7 +208,7 @@ impl Judge<'_> {
         let compiling = self
             .results
             .row(case, system)
-            .and_then(|row| row.median(share));
+            .and_then(|row| row.figure(share));
         self.results.is_warm(system) && compiling.is_none_or(|share| share <= COMPILING_SHARE_MAX)
     }
 
@@ -281,6 +279,7 @@ mod tests {
                 stolen: 0.0,
             },
             latency: None,
+            consumer_costs: None,
             rates: Vec::new(),
         };
 
@@ -288,7 +287,23 @@ mod tests {
             system,
             acknowledgement: "",
             client: String::new(),
+            best_turn: None,
             turns: records.iter().map(turn).collect(),
+        }
+    }
+
+    #[test]
+    fn kafka_is_reported_by_its_best_turn_and_raftline_by_its_median() {
+        for (system, expected) in [(Kafka, 900.0), (KafkaFlush, 900.0), (Raftline, 200.0)] {
+            let mut reported = row(system, &[]);
+            for turn in row(system, &[100, 900, 200]).turns {
+                reported.push(FLAT, turn);
+            }
+
+            assert_eq!(
+                reported.figure(|turn| Some(turn.records_per_second())),
+                Some(expected)
+            );
         }
     }
 

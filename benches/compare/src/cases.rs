@@ -2,8 +2,9 @@
 
 use crate::floor::BUSY_RATE;
 use crate::load::{Load, Pace};
-use crate::results::Results;
-use crate::systems::System;
+use crate::options::Options;
+use crate::results::{Results, Turn};
+use crate::systems::{ClusterKind, System};
 use clap::ValueEnum;
 use serde::Serialize;
 
@@ -24,6 +25,14 @@ pub enum Scenario {
     Keyed,
     /// Reading from the page cache, batches of 64 KiB and of 4 KiB.
     Consume,
+    /// Keyed records at each of --rates over 16 partitions, for the chart of latency against throughput.
+    Sweep,
+    /// Latency from a producer to a consumer, at 500 records a second over 16 partitions.
+    EndToEnd,
+    /// Batches of one record to each of --fixed-partitions, which shows the cost of a batch.
+    Fixed,
+    /// The broker CPU that a consumer adds per record, at 200 records a second over 16 and over many partitions.
+    ConsumerCost,
 }
 
 /// One workload applied to several systems, which becomes one table of the report.
@@ -35,6 +44,10 @@ pub enum Case {
     Single,
     Flat { partitions: u32 },
     Half { of: System },
+    Sweep { rate: u32 },
+    EndToEnd,
+    Fixed { partitions: u32 },
+    ConsumerCost { partitions: u32 },
     Consume { batch_records: u32 },
 }
 
@@ -43,13 +56,17 @@ pub enum Case {
 #[serde(rename_all = "kebab-case")]
 pub enum Work {
     Produce(Load),
+    Fixed { partitions: u32 },
+    ConsumerCost(Load),
     Consume { batch_records: u32 },
 }
 
 impl Case {
-    /// Returns the cases of `scenarios` in measurement order. A case that needs another case's result comes after that
+    /// Returns the selected cases in measurement order. A case that needs another case's result comes after that
     /// case.
-    pub fn all_of(scenarios: &[Scenario], many_partitions: &[u32]) -> Vec<Self> {
+    pub fn all_of(options: &Options) -> Vec<Self> {
+        let scenarios = options.scenarios();
+        let many_partitions = &options.partitions;
         let has = |wanted: &[Scenario]| wanted.iter().any(|scenario| scenarios.contains(scenario));
         let mut cases = Vec::new();
         if has(&[Scenario::Paced, Scenario::Partitions]) {
@@ -84,14 +101,88 @@ impl Case {
         if has(&[Scenario::Consume]) {
             cases.extend([CONSUME_LARGE, CONSUME_SMALL]);
         }
+        if has(&[Scenario::EndToEnd]) {
+            cases.push(Self::EndToEnd);
+        }
+        if has(&[Scenario::Sweep]) {
+            cases.extend(options.rates.iter().map(|&rate| Self::Sweep { rate }));
+        }
+
+        if has(&[Scenario::Fixed]) {
+            for &partitions in &options.fixed_partitions {
+                cases.push(Self::Fixed { partitions });
+            }
+        }
+
+        if has(&[Scenario::ConsumerCost]) {
+            for &partitions in [PARTITIONS].iter().chain(many_partitions) {
+                cases.push(Self::ConsumerCost { partitions });
+            }
+        }
+
+        // A large topic slows down Kafka's small cases, and new JVMs would be cold. So large topics come last.
+        cases.sort_by_key(|case| case.partitions().max(PARTITIONS));
         cases
+    }
+
+    pub fn partitions(self) -> u32 {
+        match self {
+            Self::Paced { partitions }
+            | Self::Keyed { partitions }
+            | Self::Flat { partitions }
+            | Self::Fixed { partitions }
+            | Self::ConsumerCost { partitions } => partitions,
+            Self::Single => 1,
+            Self::Half { .. } | Self::Sweep { .. } | Self::EndToEnd | Self::Consume { .. } => {
+                PARTITIONS
+            }
+        }
+    }
+
+    /// Returns true if Raftline runs this case on a new cluster, so that earlier topics cannot affect it.
+    pub fn needs_new_cluster(self) -> bool {
+        self.partitions() > PARTITIONS || matches!(self, Self::ConsumerCost { .. })
+    }
+
+    /// Returns true if all turns of a system use one topic. These cases have one system per cluster, so a cluster still
+    /// holds only the measured topic.
+    pub fn keeps_topic(self) -> bool {
+        matches!(self, Self::Fixed { .. } | Self::ConsumerCost { .. })
+    }
+
+    /// Rates a turn by the case's main figure. Higher is better.
+    pub fn score(self, turn: &Turn) -> Option<f64> {
+        match self {
+            Self::Flat { .. } => Some(turn.records_per_second()),
+            Self::Consume { .. } | Self::Fixed { .. } | Self::ConsumerCost { .. } => {
+                turn.records_per_broker_second()
+            }
+            Self::Paced { .. }
+            | Self::Keyed { .. }
+            | Self::Single
+            | Self::Half { .. }
+            | Self::Sweep { .. }
+            | Self::EndToEnd => Some(-turn.p50()?),
+        }
+    }
+
+    /// Returns true if this case would offer `system` more than the throughput of its fastest turn.
+    pub fn overloads(self, system: System, so_far: &Results) -> bool {
+        let Self::Sweep { rate } = self else {
+            return false;
+        };
+        so_far.row(FLAT, system).is_some_and(|row| {
+            row.turns
+                .iter()
+                .all(|turn| turn.records_per_second() < f64::from(rate))
+        })
     }
 
     /// Returns the systems in `chosen` that run this case, in the order of measurement. For throughput cases, the last
     /// system is librdkafka against fake brokers, which shows the client's own maximum throughput.
     pub fn systems(self, chosen: &[System]) -> Vec<System> {
         let takes_part = |system: &System| {
-            let is_raftline = matches!(system, System::Raftline | System::RaftlineNative);
+            let is_raftline = system.cluster_kind().is_some_and(ClusterKind::is_raftline);
             match self {
                 Self::Paced { partitions }
                 | Self::Keyed { partitions }
@@ -101,9 +192,22 @@ impl Case {
                     // These bars compare Raftline with itself, and Kafka needs minutes for each such turn.
                     is_raftline
                 }
-                Self::Paced { .. } | Self::Keyed { .. } | Self::Flat { .. } | Self::Single => true,
+                Self::Paced { .. }
+                | Self::Keyed { .. }
+                | Self::Flat { .. }
+                | Self::Single
+                | Self::Sweep { .. } => true,
+                Self::EndToEnd => {
+                    is_raftline || matches!(system, System::Kafka | System::KafkaJava)
+                }
+                Self::Fixed { .. } => {
+                    matches!(system, System::Raftline | System::Baseline | System::Kafka)
+                }
+                Self::ConsumerCost { .. } => matches!(system, System::Raftline | System::Baseline),
                 Self::Half { of } => [System::Raftline, of].contains(system),
-                Self::Consume { .. } => is_raftline || *system == System::Kafka,
+                Self::Consume { .. } => {
+                    (is_raftline && !system.uses_java()) || *system == System::Kafka
+                }
             }
         };
 
@@ -120,30 +224,31 @@ impl Case {
     /// Returns the case's workload. Returns `None` if the workload's rate derives from a maximum throughput that was
     /// not measured.
     pub fn work(self, so_far: &Results) -> Option<Work> {
-        let is_keyed = matches!(self, Self::Keyed { .. });
-        let produce = |partitions, pace, linger_ms| {
-            Work::Produce(Load {
-                partitions,
-                is_keyed,
-                pace,
-                linger_ms,
-            })
+        let load = |pace, linger_ms| Load {
+            partitions: self.partitions(),
+            is_keyed: matches!(self, Self::Keyed { .. } | Self::Sweep { .. }),
+            is_end_to_end: self == Self::EndToEnd,
+            pace,
+            linger_ms,
         };
+        let produce = |pace, linger_ms| Work::Produce(load(pace, linger_ms));
 
         Some(match self {
-            Self::Paced { partitions } => produce(partitions, Pace::Rate(PACED_RATE), 0),
-            Self::Keyed { partitions } => produce(partitions, Pace::Rate(BUSY_RATE.into()), 0),
-            Self::Single => produce(1, Pace::OneAtATime, 0),
-            Self::Flat { partitions } => produce(partitions, Pace::FlatOut, LINGER_MS_DEFAULT),
+            Self::Paced { .. } => produce(Pace::Rate(PACED_RATE), 0),
+            Self::Keyed { .. } => produce(Pace::Rate(BUSY_RATE.into()), 0),
+            Self::Sweep { rate } => produce(Pace::Rate(rate.into()), 0),
+            Self::EndToEnd => produce(Pace::Rate(END_TO_END_RATE), 0),
+            Self::Single => produce(Pace::OneAtATime, 0),
+            Self::Flat { .. } => produce(Pace::FlatOut, LINGER_MS_DEFAULT),
+            Self::Fixed { partitions } => Work::Fixed { partitions },
+            Self::ConsumerCost { .. } => {
+                Work::ConsumerCost(load(Pace::Rate(CONSUMER_COST_RATE), 0))
+            }
             Self::Half { of } => {
                 let maximum = so_far
                     .row(FLAT, of)?
-                    .median(|turn| Some(turn.records_per_second()))?;
-                produce(
-                    PARTITIONS,
-                    Pace::Rate((maximum / 2.0).ceil()),
-                    LINGER_MS_DEFAULT,
-                )
+                    .figure(|turn| Some(turn.records_per_second()))?;
+                produce(Pace::Rate((maximum / 2.0).ceil()), LINGER_MS_DEFAULT)
             }
             Self::Consume { batch_records } => Work::Consume { batch_records },
         })
@@ -156,6 +261,12 @@ impl Case {
             }
             Self::Keyed { partitions } => {
                 format!("{BUSY_RATE} keyed records/s over {partitions} partitions")
+            }
+            Self::Sweep { rate } => format!("{rate} keyed records/s over {PARTITIONS} partitions"),
+            Self::EndToEnd => format!("Producer to consumer at {END_TO_END_RATE} records/s"),
+            Self::Fixed { partitions } => format!("Fixed load over {partitions} partitions"),
+            Self::ConsumerCost { partitions } => {
+                format!("Cost of a consumer over {partitions} partitions")
             }
             Self::Single => "One record at a time".into(),
             Self::Flat { partitions } => format!("Flat out over {partitions} partitions"),
@@ -186,5 +297,7 @@ pub const CONSUME_LARGE: Case = Case::Consume { batch_records: 64 };
 /// Consumption of 4 KiB batches.
 pub const CONSUME_SMALL: Case = Case::Consume { batch_records: 4 };
 const PACED_RATE: f64 = 2000.0;
-/// The default `linger.ms` of librdkafka.
+const END_TO_END_RATE: f64 = 500.0;
+const CONSUMER_COST_RATE: f64 = 200.0;
+/// The default `linger.ms` of librdkafka and of the Java client.
 const LINGER_MS_DEFAULT: u32 = 5;

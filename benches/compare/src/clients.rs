@@ -1,19 +1,26 @@
 //! A common interface to each system's client, to create a topic, produce to it and delete it.
 
 mod batches;
+mod fixed;
+mod java;
 pub mod librdkafka;
 pub mod native;
 mod nats;
 mod rabbitmq;
 mod sink;
+mod subscriber;
 mod wire;
 
+pub use fixed::FixedProducer;
+pub use java::JavaClient;
 pub use sink::Sink;
+pub use subscriber::Subscriber;
 
 use crate::cases::PARTITIONS;
 use crate::clusters::Cluster;
 use crate::load::{Due, Load, Pace, Producer, Tally};
 use crate::systems::{ClusterKind, System};
+use std::cell::RefCell;
 use std::fmt::Display;
 use std::sync::Arc;
 use tokio::runtime::Runtime;
@@ -26,13 +33,17 @@ pub struct Topic<'a> {
     pub runtime: &'a Runtime,
     pub name: String,
     pub partitions: u32,
+    /// The number of records that each earlier turn wrote. Only the scenario `consumer-cost` needs and fills it.
+    pub earlier_turns: RefCell<Vec<u64>>,
 }
 
 impl Topic<'_> {
     /// Creates the topic, and waits until all replicas exist.
     pub fn create(&self) -> anyhow::Result<()> {
         match self.cluster.kind {
-            ClusterKind::Raftline | ClusterKind::Kafka => librdkafka::create(self),
+            ClusterKind::Raftline | ClusterKind::Baseline | ClusterKind::Kafka => {
+                librdkafka::create(self)
+            }
             ClusterKind::Nats | ClusterKind::NatsSync => nats::create(self),
             ClusterKind::Rabbitmq => rabbitmq::create(self),
         }
@@ -40,7 +51,9 @@ impl Topic<'_> {
 
     pub fn delete(&self) -> anyhow::Result<()> {
         match self.cluster.kind {
-            ClusterKind::Raftline | ClusterKind::Kafka => librdkafka::delete(self),
+            ClusterKind::Raftline | ClusterKind::Baseline | ClusterKind::Kafka => {
+                librdkafka::delete(self)
+            }
             ClusterKind::Nats | ClusterKind::NatsSync => nats::delete(self),
             ClusterKind::Rabbitmq => rabbitmq::delete(self),
         }
@@ -51,20 +64,36 @@ impl Topic<'_> {
             ClusterKind::Raftline if self.system == System::RaftlineNative => {
                 native::producer(self, tally)
             }
-            ClusterKind::Raftline | ClusterKind::Kafka => librdkafka::producer(
-                &librdkafka::producer_config(self.cluster.ports, load),
-                &self.name,
-                tally,
-            ),
+            ClusterKind::Raftline | ClusterKind::Baseline | ClusterKind::Kafka => {
+                librdkafka::producer(
+                    &librdkafka::producer_config(self.cluster.ports, load),
+                    &self.name,
+                    tally,
+                )
+            }
             ClusterKind::Nats | ClusterKind::NatsSync => nats::producer(self, tally),
             ClusterKind::Rabbitmq => rabbitmq::producer(self, tally),
+        }
+    }
+
+    /// Starts a consumer that reports each record's arrival to `tally`.
+    pub fn subscriber(&self, tally: &Arc<Tally>) -> anyhow::Result<Box<dyn Subscriber>> {
+        let tally = tally.clone();
+        let on_value = move |value: &[u8]| tally.note_arrival(value);
+
+        if self.system.uses_librdkafka() {
+            librdkafka::subscriber(self, on_value)
+        } else {
+            native::subscriber(self, on_value)
         }
     }
 
     /// Returns the mean records per stored batch, or `None` if the system's client does not batch.
     pub fn records_a_batch(&self) -> anyhow::Result<Option<f64>> {
         match self.cluster.kind {
-            ClusterKind::Raftline | ClusterKind::Kafka => batches::records_a_batch(self).map(Some),
+            ClusterKind::Raftline | ClusterKind::Baseline | ClusterKind::Kafka => {
+                batches::records_a_batch(self).map(Some)
+            }
             ClusterKind::Nats | ClusterKind::NatsSync | ClusterKind::Rabbitmq => Ok(None),
         }
     }
@@ -90,10 +119,13 @@ pub fn window(system: System, load: Load) -> usize {
 /// Describes the client's linger, batch and in-flight settings for the report.
 pub fn settings(system: System, load: Load) -> String {
     let own = match system {
-        System::Raftline | System::Kafka | System::KafkaFlush | System::ClientAlone => {
-            librdkafka::settings(load)
-        }
+        System::Raftline
+        | System::Kafka
+        | System::KafkaFlush
+        | System::Baseline
+        | System::ClientAlone => librdkafka::settings(load),
         System::RaftlineNative => native::settings(),
+        System::RaftlineJava | System::KafkaJava => java::settings(load),
         System::Nats | System::NatsSync => {
             "async-nats: no linger, no batches, sent to the leader".into()
         }

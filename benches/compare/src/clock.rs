@@ -1,7 +1,7 @@
 //! Time and polling helpers. No other module of this crate reads the clock.
 
 use anyhow::Context as _;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
 /// Reads the monotonic clock.
 #[allow(
@@ -10,6 +10,11 @@ use std::time::{Duration, Instant};
 )]
 pub fn now() -> Instant {
     Instant::now()
+}
+
+/// Reads the wall clock, in milliseconds since 1970.
+pub fn unix_ms() -> anyhow::Result<i64> {
+    Ok(UNIX_EPOCH.elapsed()?.as_millis().try_into()?)
 }
 
 /// Sleeps until `moment`. Returns at once if that time has passed.

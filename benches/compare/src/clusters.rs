@@ -1,6 +1,6 @@
 //! Starts three brokers of each system on free loopback ports, with their data on one disk.
 
-mod kafka;
+pub mod kafka;
 mod nats;
 mod rabbitmq;
 mod raftline;
@@ -8,11 +8,10 @@ mod raftline;
 use crate::options::Options;
 use crate::processes::Process;
 use crate::systems::ClusterKind;
-use crate::usage;
+use crate::usage::{self, ThreadTimes};
 use anyhow::{Context as _, ensure};
-use rustix::process::Signal;
 use std::ffi::OsStr;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Command;
 
 /// Three brokers that are listening, but may not accept writes yet. Dropping the cluster kills them.
@@ -41,7 +40,9 @@ impl Cluster {
         let folder = folders.data.join(kind.name());
         std::fs::create_dir(&folder)?;
         let started = match kind {
-            ClusterKind::Raftline => raftline::start(options, folders, folder),
+            ClusterKind::Raftline | ClusterKind::Baseline => {
+                raftline::start(kind, options, folders, folder)
+            }
             ClusterKind::Kafka => kafka::start(options, folders, folder),
             ClusterKind::Nats | ClusterKind::NatsSync => {
                 nats::start(kind, options, folders, folder)
@@ -56,23 +57,21 @@ impl Cluster {
         Ok(cluster)
     }
 
+    /// Replaces the brokers with new ones that have empty data directories.
+    pub fn replace(&mut self, options: &Options, folders: &Folders) -> anyhow::Result<()> {
+        self.processes.clear();
+        std::fs::remove_dir_all(&self.folder)?;
+
+        *self = Self::start(self.kind, options, folders)?;
+        Ok(())
+    }
+
     pub fn check_alive(&self) -> anyhow::Result<()> {
         self.processes.iter().try_for_each(Process::check_alive)
     }
 
-    /// Pauses the Kafka brokers unless Kafka is being measured, because idle JVMs use a tenth of a core or more. The
-    /// other systems keep running: they use little CPU, and a pause would trigger elections.
-    pub fn note_turn_of(&self, kind: Option<ClusterKind>) {
-        if self.kind == ClusterKind::Kafka {
-            let signal = if kind == Some(self.kind) {
-                Signal::CONT
-            } else {
-                Signal::STOP
-            };
-            for process in self.processes.iter() {
-                process.signal(signal);
-            }
-        }
+    pub fn thread_times(&self) -> anyhow::Result<ThreadTimes> {
+        ThreadTimes::read(self.processes.iter().map(|process| process.id))
     }
 
     pub fn cpu_seconds(&self) -> anyhow::Result<f64> {
@@ -104,9 +103,11 @@ pub fn address(port: u16) -> String {
 }
 
 fn install(arguments: &[&dyn AsRef<OsStr>]) -> anyhow::Result<()> {
-    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("install");
-    let status = Command::new(&script).args(arguments).status();
-    let status = status.with_context(|| format!("cannot run {}", script.display()))?;
+    let status = Command::new("bash")
+        .args(["-c", include_str!("../install"), "install"])
+        .args(arguments)
+        .status()
+        .context("cannot run bash")?;
     ensure!(
         status.success(),
         "it cannot be installed, as is said above; --systems can leave it out"

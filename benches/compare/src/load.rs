@@ -4,7 +4,7 @@
 //! client accepts the record later. A pause therefore affects every record that was due during it.
 
 use crate::clock::{self, PATIENCE};
-use anyhow::{anyhow, bail};
+use anyhow::{Context as _, anyhow, bail};
 use bytes::Bytes;
 use hdrhistogram::Histogram;
 use parking_lot::{Condvar, Mutex};
@@ -22,8 +22,10 @@ pub struct Load {
     pub partitions: u32,
     /// Whether a hash picks each record's partition, as it does for records with keys. Otherwise the partitions alternate.
     pub is_keyed: bool,
+    /// Whether a record's latency ends when a consumer receives it. Otherwise it ends with the acknowledgement.
+    pub is_end_to_end: bool,
     pub pace: Pace,
-    /// The linger time, which only librdkafka uses.
+    /// The linger time, which only librdkafka and the Java client use.
     pub linger_ms: u32,
 }
 
@@ -74,6 +76,7 @@ struct Counts {
     /// The range of scheduled send times that is measured. A record scheduled in this range has its latency recorded,
     /// however late its acknowledgement arrives.
     measured: Range<Due>,
+    is_end_to_end: bool,
     latencies_us: Histogram<u64>,
     failure: Option<String>,
 }
@@ -85,8 +88,8 @@ impl Tally {
             wake_at: 0,
             acknowledged: 0,
             measured: Due(0)..Due(0),
-            latencies_us: Histogram::new_with_bounds(1, LATENCY_US_MAX, 3)
-                .expect("the bounds are in range"),
+            is_end_to_end: false,
+            latencies_us: latency_histogram(),
             failure: None,
         };
 
@@ -107,7 +110,9 @@ impl Tally {
         match outcome {
             Ok(_) => {
                 counts.acknowledged += 1;
-                counts.note(due, now);
+                if !counts.is_end_to_end {
+                    counts.note(due, now);
+                }
             }
             Err(error) => _ = counts.failure.get_or_insert_with(|| error.to_string()),
         }
@@ -115,6 +120,17 @@ impl Tally {
         if counts.under_way <= counts.wake_at || counts.failure.is_some() {
             self.room.notify_one();
         }
+    }
+
+    /// Records the end-to-end latency of a consumed record, whose value starts with its due time.
+    pub fn note_arrival(&self, value: &[u8]) -> anyhow::Result<()> {
+        let now = self.due(clock::now());
+        let stamp = value.first_chunk().context("a value is too short")?;
+
+        self.counts
+            .lock()
+            .note(Due(usize::from_le_bytes(*stamp)), now);
+        Ok(())
     }
 
     pub fn acknowledged(&self) -> u64 {
@@ -192,6 +208,8 @@ impl<'a> Sender<'a> {
         load: Load,
         window: usize,
     ) -> Self {
+        tally.counts.lock().is_end_to_end = load.is_end_to_end;
+
         let mut pool = vec![0; POOL_RECORDS * RECORD_BYTES];
         rand::rng().fill_bytes(&mut pool);
         Self {
@@ -211,6 +229,13 @@ impl<'a> Sender<'a> {
             self.send(clock::now())?;
         }
         self.tally.wait_until_under_way(0)
+    }
+
+    /// Does the same as [`Self::run`], starting now.
+    pub fn run_for(&mut self, timing: Timing) -> anyhow::Result<u64> {
+        let start = clock::now();
+        let from = start + timing.lead_in;
+        self.run(start, from..from + timing.measured)
     }
 
     /// Sends records from `start` to the end of `measured`, and waits for all acknowledgements. Returns the number of
@@ -275,13 +300,21 @@ impl<'a> Sender<'a> {
             false => u32::try_from(self.sent % self.load.partitions as usize)?,
         };
 
+        let due = self.tally.due(due);
+        let mut value = self.pool.slice(position..position + RECORD_BYTES);
+        if self.load.is_end_to_end {
+            let stamp = due.0.to_le_bytes();
+            value = [&stamp[..], &value[stamp.len()..]].concat().into();
+        }
+
         self.sent += 1;
-        self.producer.send(
-            partition,
-            self.pool.slice(position..position + RECORD_BYTES),
-            self.tally.due(due),
-        )
+        self.producer.send(partition, value, due)
     }
+}
+
+/// Creates an empty histogram for latencies in microseconds.
+pub fn latency_histogram() -> Histogram<u64> {
+    Histogram::new_with_bounds(1, LATENCY_US_MAX, 3).expect("the bounds are in range")
 }
 
 /// The size of each value. Records have no key.
@@ -313,6 +346,7 @@ mod tests {
     const LOAD: Load = Load {
         partitions: 1,
         is_keyed: false,
+        is_end_to_end: false,
         pace: Pace::Rate(1000.0),
         linger_ms: 0,
     };
@@ -342,6 +376,28 @@ mod tests {
         let (unsent, latencies) = behind(Duration::from_secs(4));
         assert_eq!((unsent, latencies.len()), (1000, 1000));
         assert!(latencies.min() >= 2_990_000);
+    }
+
+    #[test]
+    fn end_to_end_latency_ends_at_the_consumer() {
+        let start = clock::now() - Duration::from_secs(1);
+        let tally = Tally {
+            origin: start,
+            ..Tally::new()
+        };
+        let load = Load {
+            is_end_to_end: true,
+            ..LOAD
+        };
+
+        let unsent = Sender::new(&mut AtOnce(&tally, Ok(())), &tally, load, 1)
+            .run(start, start..start + Duration::from_secs(1))
+            .unwrap();
+        assert_eq!(tally.latencies_us().len(), unsent);
+
+        tally.note_arrival(&0_usize.to_le_bytes()).unwrap();
+        assert_eq!(tally.latencies_us().len(), unsent + 1);
+        assert!(tally.latencies_us().min() >= 999_000);
     }
 
     #[test]

@@ -21,19 +21,40 @@ pub struct Options {
     #[arg(long, value_name = "N", value_delimiter = ',', default_value = "1024")]
     #[arg(value_parser = value_parser!(u32).range(17..=100_000))]
     pub partitions: Vec<u32>,
+    /// Numbers of partitions in the scenario `fixed`.
+    #[arg(
+        long,
+        value_name = "N",
+        value_delimiter = ',',
+        default_value = "192,1024"
+    )]
+    #[arg(value_parser = value_parser!(u32).range(1..=100_000))]
+    pub fixed_partitions: Vec<u32>,
+    /// Records per second in the scenario `sweep`.
+    #[arg(
+        long,
+        value_name = "N",
+        value_delimiter = ',',
+        default_value = "5000,40000,80000"
+    )]
+    #[arg(value_parser = value_parser!(u32).range(1..))]
+    pub rates: Vec<u32>,
     /// Run one turn of 5 s per case without warm-up, as a smoke test; the figures are not meaningful.
     #[arg(long)]
     pub small: bool,
     /// Measured seconds per turn [default: 10].
     #[arg(long, value_parser = value_parser!(u64).range(1..=3600))]
     seconds: Option<u64>,
+    /// Unmeasured load at the start of each turn [default: 2000].
+    #[arg(long, value_name = "MS", value_parser = value_parser!(u64).range(..=60_000))]
+    lead_in_ms: Option<u64>,
     /// Turns per system and case [default: 3].
     #[arg(long, value_name = "N", value_parser = value_parser!(u32).range(1..))]
     turns: Option<u32>,
     /// Start no further warm-up round for a cluster after this time; 0 disables warm-up [default: 1200].
     #[arg(long, value_name = "SECONDS")]
     warm_up_max: Option<u64>,
-    /// Directory for report.md, report.json, report.html and the brokers' logs [default: `results` next to this
+    /// Directory for the reports, the chart and the brokers' logs [default: `results` next to this
     /// program].
     #[arg(long, value_name = "DIR")]
     pub out: Option<PathBuf>,
@@ -41,7 +62,13 @@ pub struct Options {
     /// directory].
     #[arg(long, value_name = "DIR")]
     pub data_dir: Option<PathBuf>,
-    /// The `raftline` binary [default: a release build of this tree, made now].
+    /// The `raftlined` binary [default: a release build of this tree, made now].
+    #[arg(long, value_name = "FILE", env = "RAFTLINED")]
+    pub raftlined: Option<PathBuf>,
+    /// Another `raftlined` binary, which is measured as the system `baseline`.
+    #[arg(long, value_name = "FILE")]
+    pub baseline: Option<PathBuf>,
+    /// A `raftline` binary that runs the brokers if --raftlined is not given.
     #[arg(long, value_name = "FILE", env = "RAFTLINE")]
     pub raftline: Option<PathBuf>,
     /// Any 4.x version on Maven Central.
@@ -59,7 +86,11 @@ pub struct Options {
 
 impl Options {
     pub fn systems(&self) -> Vec<System> {
-        chosen(&self.systems)
+        let mut systems = chosen(&self.systems);
+        if self.systems.is_empty() && self.baseline.is_none() {
+            systems.retain(|system| *system != System::Baseline);
+        }
+        systems
     }
 
     pub fn scenarios(&self) -> Vec<Scenario> {
@@ -80,7 +111,7 @@ impl Options {
     pub fn timing(&self) -> Timing {
         let (lead_in_ms, seconds) = if self.small { (250, 5) } else { (2000, 10) };
         Timing {
-            lead_in: Duration::from_millis(lead_in_ms),
+            lead_in: Duration::from_millis(self.lead_in_ms.unwrap_or(lead_in_ms)),
             measured: Duration::from_secs(self.seconds.unwrap_or(seconds)),
         }
     }

@@ -71,17 +71,6 @@ impl Process {
         )
     }
 
-    /// Signals the process group, unless the process has exited.
-    pub fn signal(&self, signal: Signal) {
-        for child in CHILDREN
-            .lock()
-            .iter_mut()
-            .filter(|child| child.id() == self.id)
-        {
-            send(child, signal);
-        }
-    }
-
     pub fn wait_until_listening(&self, port: u16) -> anyhow::Result<()> {
         let deadline = clock::now() + PATIENCE;
         while TcpStream::connect((Ipv4Addr::LOCALHOST, port)).is_err() {
@@ -109,15 +98,11 @@ impl Drop for Process {
 }
 
 fn kill(mut child: Child) {
-    send(&mut child, Signal::KILL);
-    let _ = child.wait();
-}
-
-fn send(child: &mut Child, signal: Signal) {
     // The id of a reaped child may already belong to another process.
     if matches!(child.try_wait(), Ok(None)) {
-        let _ = kill_process_group(Pid::from_child(child), signal);
+        let _ = kill_process_group(Pid::from_child(&child), Signal::KILL);
     }
+    let _ = child.wait();
 }
 
 /// Installs handlers for Ctrl-C, SIGTERM and SIGHUP that kill all brokers, remove `data` and exit.

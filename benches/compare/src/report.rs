@@ -2,6 +2,7 @@
 //! tables and charts.
 
 mod charts;
+mod latency_chart;
 mod render;
 mod tables;
 
@@ -13,7 +14,7 @@ use charts::Chart;
 use serde::Serialize;
 use std::path::Path;
 
-/// Replaces report.md, report.json and report.html in `folder`.
+/// Replaces report.md, report.json, report.html and latency-throughput.svg in `folder`.
 pub fn write(results: &Results, folder: &Path) -> anyhow::Result<()> {
     #[derive(Serialize)]
     struct Document<'a> {
@@ -29,12 +30,15 @@ pub fn write(results: &Results, folder: &Path) -> anyhow::Result<()> {
         results,
     })?;
 
-    for (kind, text) in [
-        ("json", json),
-        ("md", render::markdown(&blocks)),
-        ("html", render::html(&blocks)?),
-    ] {
-        let path = folder.join("report").with_extension(kind);
+    let mut files = vec![
+        ("report.json", json),
+        ("report.md", render::markdown(&blocks)),
+        ("report.html", render::html(&blocks)?),
+    ];
+    files.extend(latency_chart::svg(results).map(|svg| ("latency-throughput.svg", svg)));
+
+    for (name, text) in files {
+        let path = folder.join(name);
         std::fs::write(&path, text).with_context(|| format!("cannot write {}", path.display()))?;
     }
 
@@ -66,9 +70,10 @@ fn blocks(results: &Results, bars: &[Bar]) -> Vec<Block> {
             results.versions.join("; ")
         )),
         Block::Text(format!(
-            "Three brokers and three replicas; records of 1 KiB of random bytes. Each turn has a new topic, {lead_in_seconds} s \
-             of lead-in and {turn_seconds} s that are measured. Figures are medians of the turns. At a set rate, latency \
-             counts from when a record was due. Kafka is paused while it is not its turn; \
+            "Three brokers and three replicas; records of 1 KiB of random bytes. Each turn has {lead_in_seconds} s \
+             of lead-in and {turn_seconds} s that are measured. Figures are medians of the turns, but Kafka's are \
+             those of its best turn. At a set rate, latency \
+             counts from when a record was due. All systems keep running; \
              \"idle\" is what the others used during a turn, \"rest\" \
              what kernel threads and other programs did."
         )),
@@ -116,7 +121,7 @@ fn blocks(results: &Results, bars: &[Bar]) -> Vec<Block> {
 fn number(value: f64) -> String {
     let decimals = [100.0, 10.0, 1.0]
         .into_iter()
-        .filter(|step| value < *step)
+        .filter(|step| value.abs() < *step)
         .count();
     format!("{value:.decimals$}")
 }

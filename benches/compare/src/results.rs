@@ -3,12 +3,12 @@
 use crate::cases::{Case, Work};
 use crate::limits::Limits;
 use crate::load::RECORD_BYTES;
-use crate::systems::System;
+use crate::systems::{ClusterKind, System};
 use crate::warm_up::WarmUp;
 use hdrhistogram::Histogram;
 use serde::Serialize;
 
-/// All measurements of a benchmark run. Each workload adds its results when it finishes.
+/// All measurements of a benchmark run. Each turn adds its results when it finishes.
 #[derive(Default, Serialize)]
 pub struct Results {
     pub command: String,
@@ -41,6 +41,9 @@ pub struct Row {
     pub acknowledgement: &'static str,
     pub client: String,
     pub turns: Vec<Turn>,
+    /// The index of the turn that is reported instead of the median. Only Kafka has one, because its JVMs may still be
+    /// getting faster.
+    pub best_turn: Option<usize>,
 }
 
 /// The figures from one measurement of one system.
@@ -55,9 +58,18 @@ pub struct Turn {
     pub records_a_batch: Option<f64>,
     pub cores: Cores,
     pub latency: Option<Latency>,
+    pub consumer_costs: Option<ConsumerCosts>,
     /// The throughput over time. Each pair holds the seconds since the start, and the records per second since the
     /// previous sample.
     pub rates: Vec<(f64, f64)>,
+}
+
+/// The brokers' CPU time per produced record, in microseconds, without a consumer and with each kind of consumer.
+#[derive(Clone, Copy, Default, Serialize)]
+pub struct ConsumerCosts {
+    pub no_consumer_us: f64,
+    pub librdkafka_us: f64,
+    pub java_us: f64,
 }
 
 /// CPU usage, in CPU-seconds per second.
@@ -108,8 +120,24 @@ impl Results {
 }
 
 impl Row {
-    pub fn median(&self, of: impl Fn(&Turn) -> Option<f64>) -> Option<f64> {
-        median(self.turns.iter().filter_map(of))
+    pub fn push(&mut self, case: Case, turn: Turn) {
+        self.turns.push(turn);
+
+        if self.system.cluster_kind() == Some(ClusterKind::Kafka) {
+            let score = |index: &usize| case.score(&self.turns[*index]).unwrap_or(f64::MIN);
+            self.best_turn =
+                (0..self.turns.len()).max_by(|one, other| score(one).total_cmp(&score(other)));
+        }
+    }
+
+    /// Returns the turns from which figures and ratios are computed. A best turn takes the place of every turn.
+    pub fn reported_turns(&self) -> impl Iterator<Item = &Turn> {
+        (0..self.turns.len()).map(|index| &self.turns[self.best_turn.unwrap_or(index)])
+    }
+
+    /// Returns the median of a figure over the reported turns.
+    pub fn figure(&self, of: impl Fn(&Turn) -> Option<f64>) -> Option<f64> {
+        median(self.reported_turns().filter_map(of))
     }
 }
 
@@ -133,6 +161,10 @@ impl Turn {
 
     pub fn records_per_broker_second(&self) -> Option<f64> {
         quotient(self.records_per_second(), self.cores.brokers)
+    }
+
+    pub fn broker_us_per_record(&self) -> Option<f64> {
+        quotient(1e6, self.records_per_broker_second()?)
     }
 
     pub fn megabytes_per_broker_second(&self) -> Option<f64> {

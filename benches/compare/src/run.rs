@@ -1,14 +1,15 @@
 //! Drives a whole run: starts all clusters, warms each one up, then measures each case with the systems taking turns.
 
 use crate::cases::{Case, Work};
-use crate::clients::{self, librdkafka};
+use crate::clients::{self, JavaClient, Topic, librdkafka};
 use crate::clusters::{Cluster, Folders};
 use crate::limits::Limits;
+use crate::load::Timing;
 use crate::options::Options;
-use crate::results::{Comparison, Results, Row};
+use crate::results::{Comparison, Results, Row, Turn};
 use crate::systems::{ClusterKind, System};
 use crate::turn::Testbed;
-use crate::warm_up::WarmUp;
+use crate::warm_up::{WarmUp, warm_java_client};
 use crate::{clock, processes, report, usage};
 use anyhow::{Context as _, ensure};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
@@ -21,7 +22,7 @@ use std::time::Duration;
 /// returned after all other measurements have been reported.
 pub fn run(options: &Options) -> anyhow::Result<()> {
     let start = clock::now();
-    let cases = Case::all_of(&options.scenarios(), &options.partitions);
+    let cases = Case::all_of(options);
     let takes_part = |system: &System| {
         cases
             .iter()
@@ -52,7 +53,14 @@ pub fn run(options: &Options) -> anyhow::Result<()> {
         .build()?;
     processes::clean_up_on_signals(&runtime, &folders.data)?;
 
-    let testbed = Testbed {
+    let needs_java = systems.iter().any(|system| system.uses_java())
+        || cases
+            .iter()
+            .any(|case| matches!(case, Case::ConsumerCost { .. }));
+    let mut testbed = Testbed {
+        java: needs_java
+            .then(|| JavaClient::start(options, &folders))
+            .transpose()?,
         clusters: start_clusters(&systems, options, &folders)?,
         runtime: &runtime,
         quiet_wait_max: if options.small {
@@ -65,30 +73,35 @@ pub fn run(options: &Options) -> anyhow::Result<()> {
 
     let mut results = heading(options, &testbed)?;
     warm_up(&testbed, &systems, &cases, options, &mut results);
+
+    // The report is saved after every turn, so that an interrupted run leaves its results.
+    let save = |results: &mut Results| {
+        results.run_seconds = (clock::now() - start).as_secs_f64();
+        report::write(results, &out)
+    };
+
     for case in cases {
-        match case.work(&results) {
-            Some(work) if !case.systems(&systems).is_empty() => {
-                testbed.give_turn_to(None);
-                results
-                    .limits
-                    .push(Limits::measure(&folders.data).context("the limits cannot be measured")?);
-                compare(&testbed, case, work, options, &mut results);
-            }
-            _ => results.notes.push(format!(
+        let Some(comparison) = plan(case, &systems, &mut results) else {
+            results.notes.push(format!(
                 "{}: left out, for want of its systems.",
                 case.title()
-            )),
+            ));
+            continue;
+        };
+
+        if case.needs_new_cluster() {
+            replace_raftline(&mut testbed, options, &folders)?;
         }
-
-        results.run_seconds = (clock::now() - start).as_secs_f64();
-
-        // Write after every case, so that an interrupted run leaves a partial report.
-        report::write(&results, &out)?;
+        results
+            .limits
+            .push(Limits::measure(&folders.data).context("the limits cannot be measured")?);
+        compare(&testbed, comparison, options, &mut results, save)?;
     }
+    save(&mut results)?;
 
     print!("{}", fs::read_to_string(out.join("report.md"))?);
     eprintln!(
-        "report.md, report.json, report.html and the brokers' logs are in {}",
+        "The reports, the chart and the brokers' logs are in {}",
         out.display()
     );
     ensure!(
@@ -133,6 +146,20 @@ fn warm_up(
     options: &Options,
     results: &mut Results,
 ) {
+    // Kafka's warm-up also warms the client of `kafka-java`.
+    let has_cold_client = testbed.java.is_some() && !systems.contains(&System::KafkaJava);
+    let has_raftline = testbed
+        .clusters
+        .iter()
+        .any(|cluster| cluster.kind == ClusterKind::Raftline);
+    if has_cold_client
+        && has_raftline
+        && !options.warm_up_max().is_zero()
+        && let Err(error) = warm_java_client(testbed)
+    {
+        fail(results, format!("Warming the Java client: {error:#}"));
+    }
+
     for kind in testbed.clusters.iter().map(|cluster| cluster.kind) {
         let served: Vec<System> = systems
             .iter()
@@ -146,40 +173,94 @@ fn warm_up(
     }
 }
 
-fn compare(testbed: &Testbed, case: Case, work: Work, options: &Options, results: &mut Results) {
-    let row = |system: System| {
+fn replace_raftline(
+    testbed: &mut Testbed,
+    options: &Options,
+    folders: &Folders,
+) -> anyhow::Result<()> {
+    for cluster in &mut testbed.clusters {
+        if cluster.kind.is_raftline() {
+            cluster.replace(options, folders)?;
+        }
+    }
+
+    testbed
+        .clusters
+        .iter()
+        .filter(|cluster| cluster.kind.is_raftline())
+        .try_for_each(|cluster| testbed.wait_until_quiet(cluster))
+}
+
+/// Creates a comparison without turns. Returns `None` if none of `systems` can run the case.
+fn plan(case: Case, systems: &[System], results: &mut Results) -> Option<Comparison> {
+    let work = case.work(results)?;
+
+    let mut rows = Vec::new();
+    for system in case.systems(systems) {
+        if case.overloads(system, results) {
+            results.notes.push(format!(
+                "{}: {} is left out, because its maximum is lower.",
+                case.title(),
+                system.label()
+            ));
+            continue;
+        }
+
         let client = match work {
-            Work::Produce(load) => clients::settings(system, load),
+            Work::Produce(load) | Work::ConsumerCost(load) => clients::settings(system, load),
+            Work::Fixed { .. } => "no library: one request in flight per leader".into(),
             Work::Consume { .. } if system.uses_librdkafka() => {
                 "librdkafka: check.crcs, 1 MiB a partition".into()
             }
             Work::Consume { .. } => "raftline-client: its defaults".into(),
         };
-
-        Row {
+        rows.push(Row {
             system,
             acknowledgement: system.acknowledgement(),
             client,
             turns: Vec::new(),
-        }
-    };
+            best_turn: None,
+        });
+    }
 
-    let mut rows: Vec<Row> = case
-        .systems(&options.systems())
-        .into_iter()
-        .map(row)
-        .collect();
+    (!rows.is_empty()).then_some(Comparison { case, work, rows })
+}
+
+/// Adds `comparison` to `results`, and measures its systems in alternating turns.
+fn compare(
+    testbed: &Testbed,
+    comparison: Comparison,
+    options: &Options,
+    results: &mut Results,
+    save: impl Fn(&mut Results) -> anyhow::Result<()>,
+) -> anyhow::Result<()> {
+    let Comparison { case, work, .. } = comparison;
+    let mut kept_topics: Vec<Option<Topic>> = comparison.rows.iter().map(|_| None).collect();
+    let case_index = results.cases.len();
+    results.cases.push(comparison);
 
     for number in 0..options.turns() as usize {
-        for row in rows.iter_mut().filter(|row| row.turns.len() == number) {
+        for (row_index, kept_topic) in kept_topics.iter_mut().enumerate() {
+            let row = &mut results.cases[case_index].rows[row_index];
+            let has_failed = row.turns.len() < number;
+            if has_failed {
+                continue;
+            }
+
             let name = format!(
                 "{}, turn {} of {}",
                 case.title(),
                 number + 1,
                 row.system.label()
             );
-
-            match testbed.measure(row.system, work, options.timing()) {
+            match measure(
+                testbed,
+                row.system,
+                case,
+                work,
+                options.timing(),
+                kept_topic,
+            ) {
                 Ok(turn) => {
                     let latency = turn.p50().zip(turn.p99());
                     let latency = latency.map(|(p50, p99)| format!(", p50 {p50} ms, p99 {p99} ms"));
@@ -188,14 +269,48 @@ fn compare(testbed: &Testbed, case: Case, work: Work, options: &Options, results
                         turn.records_per_second(),
                         latency.unwrap_or_default()
                     );
-                    row.turns.push(turn);
+                    row.push(case, turn);
                 }
                 Err(error) => fail(results, format!("{name}: {error:#}")),
             }
+
+            save(results)?;
         }
     }
 
-    results.cases.push(Comparison { case, work, rows });
+    for topic in kept_topics.iter().flatten() {
+        if let Err(error) = testbed.delete_topic(topic) {
+            fail(results, format!("{}: {error:#}", case.title()));
+        }
+    }
+    Ok(())
+}
+
+/// Measures one turn. If the case keeps its topic, the first turn stores the topic in `kept_topic`.
+fn measure<'a>(
+    testbed: &'a Testbed,
+    system: System,
+    case: Case,
+    work: Work,
+    timing: Timing,
+    kept_topic: &mut Option<Topic<'a>>,
+) -> anyhow::Result<Turn> {
+    if !case.keeps_topic() {
+        return testbed.measure(system, case.partitions(), work, timing);
+    }
+
+    let topic = match kept_topic {
+        Some(topic) => topic,
+        None => {
+            let topic = kept_topic.insert(testbed.create_topic(system, case.partitions())?);
+            testbed.wait_until_quiet(topic.cluster)?;
+            topic
+        }
+    };
+
+    let turn = testbed.measure_on(topic, work, timing)?;
+    testbed.wait_until_quiet(topic.cluster)?;
+    Ok(turn)
 }
 
 fn fail(results: &mut Results, failure: String) {
@@ -231,6 +346,9 @@ fn heading(options: &Options, testbed: &Testbed) -> anyhow::Result<Results> {
         .collect();
     versions.dedup();
     versions.push(librdkafka::version());
+    if testbed.java.is_some() {
+        versions.push(format!("Java client {}", options.kafka_version));
+    }
 
     let command: Vec<String> = ["benches/compare/run".into()]
         .into_iter()

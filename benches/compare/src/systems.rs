@@ -16,12 +16,18 @@ pub enum System {
     RaftlineNative,
     /// The same Kafka brokers, on topics with flush.messages=1.
     KafkaFlush,
+    /// Raftline through Kafka's Java client.
+    RaftlineJava,
+    /// Apache Kafka with its defaults, through its Java client.
+    KafkaJava,
     /// NATS JetStream, streams of three replicas.
     Nats,
     /// NATS JetStream with sync_interval: always.
     NatsSync,
     /// RabbitMQ, quorum queues.
     Rabbitmq,
+    /// The Raftline build that --baseline names, through librdkafka.
+    Baseline,
     /// librdkafka against brokers that answer at once and store nothing.
     #[value(skip)]
     ClientAlone,
@@ -32,6 +38,7 @@ pub enum System {
 #[serde(rename_all = "kebab-case")]
 pub enum ClusterKind {
     Raftline,
+    Baseline,
     Nats,
     NatsSync,
     Rabbitmq,
@@ -42,8 +49,11 @@ impl System {
     /// Returns the system's cluster, or `None` if this program's fake brokers serve it.
     pub fn cluster_kind(self) -> Option<ClusterKind> {
         match self {
-            Self::Raftline | Self::RaftlineNative => Some(ClusterKind::Raftline),
-            Self::Kafka | Self::KafkaFlush => Some(ClusterKind::Kafka),
+            Self::Raftline | Self::RaftlineNative | Self::RaftlineJava => {
+                Some(ClusterKind::Raftline)
+            }
+            Self::Kafka | Self::KafkaFlush | Self::KafkaJava => Some(ClusterKind::Kafka),
+            Self::Baseline => Some(ClusterKind::Baseline),
             Self::Nats => Some(ClusterKind::Nats),
             Self::NatsSync => Some(ClusterKind::NatsSync),
             Self::Rabbitmq => Some(ClusterKind::Rabbitmq),
@@ -54,17 +64,24 @@ impl System {
     pub fn uses_librdkafka(self) -> bool {
         matches!(
             self,
-            Self::Raftline | Self::Kafka | Self::KafkaFlush | Self::ClientAlone
+            Self::Raftline | Self::Kafka | Self::KafkaFlush | Self::Baseline | Self::ClientAlone
         )
     }
 
+    pub fn uses_java(self) -> bool {
+        matches!(self, Self::RaftlineJava | Self::KafkaJava)
+    }
+
     /// Returns the Raftline setup with which this system is compared. Kafka is compared with Raftline through
-    /// librdkafka, and NATS and RabbitMQ with Raftline through its own client.
+    /// the same client, and NATS and RabbitMQ with Raftline through its own client.
     pub fn counterpart(self) -> Option<Self> {
         match self {
-            Self::Kafka | Self::KafkaFlush | Self::ClientAlone => Some(Self::Raftline),
+            Self::Kafka | Self::KafkaFlush | Self::Baseline | Self::ClientAlone => {
+                Some(Self::Raftline)
+            }
+            Self::KafkaJava => Some(Self::RaftlineJava),
             Self::Nats | Self::NatsSync | Self::Rabbitmq => Some(Self::RaftlineNative),
-            Self::Raftline | Self::RaftlineNative => None,
+            Self::Raftline | Self::RaftlineNative | Self::RaftlineJava => None,
         }
     }
 
@@ -72,6 +89,9 @@ impl System {
         match self {
             Self::Raftline => "Raftline, librdkafka",
             Self::RaftlineNative => "Raftline, native",
+            Self::RaftlineJava => "Raftline, Java client",
+            Self::Baseline => "Raftline baseline, librdkafka",
+            Self::KafkaJava => "Kafka, Java client",
             Self::Kafka => "Kafka, defaults",
             Self::KafkaFlush => "Kafka, flush.messages=1",
             Self::Nats => "NATS R3, defaults",
@@ -84,10 +104,13 @@ impl System {
     /// Describes where a record is stored when it is acknowledged.
     pub fn acknowledgement(self) -> &'static str {
         match self {
-            Self::Raftline | Self::RaftlineNative | Self::NatsSync | Self::Rabbitmq => {
-                "synced on 2 of 3"
-            }
-            Self::Kafka => "in the page cache of 3 of 3, not synced",
+            Self::Raftline
+            | Self::RaftlineNative
+            | Self::RaftlineJava
+            | Self::Baseline
+            | Self::NatsSync
+            | Self::Rabbitmq => "synced on 2 of 3",
+            Self::Kafka | Self::KafkaJava => "in the page cache of 3 of 3, not synced",
             Self::KafkaFlush => "synced on 3 of 3",
             Self::Nats => "in the page cache of 2 of 3, synced every 2 min",
             Self::ClientAlone => "nothing: read and thrown away",
@@ -96,10 +119,15 @@ impl System {
 }
 
 impl ClusterKind {
+    pub fn is_raftline(self) -> bool {
+        matches!(self, Self::Raftline | Self::Baseline)
+    }
+
     /// Returns the name used for the cluster's directory and log files.
     pub fn name(self) -> &'static str {
         match self {
             Self::Raftline => "raftline",
+            Self::Baseline => "baseline",
             Self::Kafka => "kafka",
             Self::Nats => "nats",
             Self::NatsSync => "nats-sync",

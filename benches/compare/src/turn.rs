@@ -1,16 +1,20 @@
 //! One measurement, called a turn: create a topic, apply the load, delete the topic, and wait until the machine is
 //! idle.
 
-use crate::cases::{PARTITIONS, Work};
-use crate::clients::{self, Sink, Topic, librdkafka, native};
+mod consumer_cost;
+
+use crate::cases::Work;
+use crate::clients::{
+    self, FixedProducer, JavaClient, Sink, Subscriber, Topic, librdkafka, native,
+};
 use crate::clock;
 use crate::clusters::Cluster;
-use crate::load::{Load, Pace, Producer, Sender, Tally, Timing};
+use crate::load::{Load, Pace, Sender, Tally, Timing, latency_histogram};
 use crate::results::{Cores, Latency, Turn};
 use crate::systems::{ClusterKind, System};
 use crate::usage;
 use anyhow::{Context as _, anyhow, ensure};
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::fs::File;
 use std::sync::Arc;
 use std::thread;
@@ -21,6 +25,8 @@ use tokio::runtime::Runtime;
 /// measurement therefore also reports the CPU usage of the idle clusters.
 pub struct Testbed<'a> {
     pub clusters: Vec<Cluster>,
+    /// Present if a system or a case needs it.
+    pub java: Option<JavaClient>,
     pub runtime: &'a Runtime,
     /// The longest wait for a cluster to become idle after it was measured. If the cluster is still busy then, its CPU
     /// usage appears in the next measurement's figures.
@@ -29,58 +35,56 @@ pub struct Testbed<'a> {
 }
 
 impl Testbed<'_> {
-    /// Tells every cluster that `kind` is measured next, so that Kafka is paused unless it is that cluster. Pass `None`
-    /// if no cluster is measured.
-    pub fn give_turn_to(&self, kind: Option<ClusterKind>) {
-        for cluster in self.clusters.iter() {
-            cluster.note_turn_of(kind);
+    /// Measures one turn on a topic of its own.
+    pub fn measure(
+        &self,
+        system: System,
+        partitions: u32,
+        work: Work,
+        timing: Timing,
+    ) -> anyhow::Result<Turn> {
+        if system == System::ClientAlone {
+            return self.measure_client_alone(work, timing);
         }
+
+        let topic = self.create_topic(system, partitions)?;
+        let turn = self.measure_on(&topic, work, timing);
+        self.delete_topic(&topic).and(turn)
     }
 
-    pub fn measure(&self, system: System, work: Work, timing: Timing) -> anyhow::Result<Turn> {
-        self.give_turn_to(system.cluster_kind());
-        let Some(cluster) = self.cluster(system) else {
-            return self.measure_client_alone(work, timing);
-        };
-
+    pub fn create_topic(&self, system: System, partitions: u32) -> anyhow::Result<Topic<'_>> {
+        let cluster = self.cluster(system).context("the system has no cluster")?;
         cluster.check_alive()?;
-        let partitions = match work {
-            Work::Produce(load) => load.partitions,
-            Work::Consume { .. } => PARTITIONS,
-        };
-        let name = format!(
-            "turn{}",
-            self.topics_made.replace(self.topics_made.get() + 1)
-        );
+
+        let number = self.topics_made.replace(self.topics_made.get() + 1);
         let topic = Topic {
             system,
             cluster,
             runtime: self.runtime,
-            name,
+            name: format!("turn{number}"),
             partitions,
+            earlier_turns: RefCell::default(),
         };
 
         topic.create()?;
-        let turn = self.measure_on(&topic, work, timing);
-        cluster.check_alive()?;
-
-        let deleted = topic.delete().and_then(|()| self.wait_until_quiet(cluster));
-        turn.and_then(|turn| deleted.map(|()| turn))
+        Ok(topic)
     }
 
-    fn measure_on(&self, topic: &Topic, work: Work, timing: Timing) -> anyhow::Result<Turn> {
+    pub fn delete_topic(&self, topic: &Topic) -> anyhow::Result<()> {
+        topic.cluster.check_alive()?;
+        topic.delete()?;
+        self.wait_until_quiet(topic.cluster)
+    }
+
+    pub fn measure_on(&self, topic: &Topic, work: Work, timing: Timing) -> anyhow::Result<Turn> {
         let turn = match work {
-            Work::Produce(load) => {
-                let tally = Arc::new(Tally::new());
-                self.produce(
-                    topic.system,
-                    &mut *topic.producer(load, &tally)?,
-                    &tally,
-                    load,
-                    timing,
-                )?
+            Work::Produce(load) if topic.system.uses_java() => {
+                self.produce_with_java(topic, load, timing)?
             }
+            Work::Produce(load) => self.produce(topic, load, timing)?,
             Work::Consume { batch_records } => self.consume(topic, batch_records, timing)?,
+            Work::Fixed { .. } => self.produce_fixed(topic, timing)?,
+            Work::ConsumerCost(load) => self.measure_consumer_cost(topic, load, timing)?,
         };
 
         Ok(Turn {
@@ -98,36 +102,89 @@ impl Testbed<'_> {
         let tally = Arc::new(Tally::new());
         let config = librdkafka::producer_config(sink.ports(), load);
         let mut producer = librdkafka::producer(&config, Sink::TOPIC, &tally)?;
-        let turn = self.produce(System::ClientAlone, &mut *producer, &tally, load, timing)?;
+        let window = clients::window(System::ClientAlone, load);
+        let mut sender = Sender::new(&mut *producer, &tally, load, window);
+        sender.fill(load.partitions)?;
 
+        let turn = self.observe(
+            System::ClientAlone,
+            timing,
+            || sender.run_for(timing),
+            || Ok(tally.acknowledged()),
+        )?;
         Ok(Turn {
+            latency: Some(Latency::of(&tally.latencies_us())),
             records_a_batch: Some(sink.records_a_batch()),
             ..turn
         })
     }
 
-    fn produce(
-        &self,
-        system: System,
-        producer: &mut dyn Producer,
-        tally: &Tally,
-        load: Load,
-        timing: Timing,
-    ) -> anyhow::Result<Turn> {
-        let mut sender = Sender::new(producer, tally, load, clients::window(system, load));
+    fn produce(&self, topic: &Topic, load: Load, timing: Timing) -> anyhow::Result<Turn> {
+        let tally = Arc::new(Tally::new());
+        let mut producer = topic.producer(load, &tally)?;
+        let window = clients::window(topic.system, load);
+        let mut sender = Sender::new(&mut *producer, &tally, load, window);
         // Open the connections and write to every partition before the measurement starts.
         sender.fill(load.partitions)?;
 
-        let start = clock::now();
-        let from = start + timing.lead_in;
+        let subscriber = load
+            .is_end_to_end
+            .then(|| topic.subscriber(&tally))
+            .transpose()?;
+        catch_up(subscriber.as_deref(), tally.acknowledged())?;
+
+        let turn = self.observe(
+            topic.system,
+            timing,
+            || sender.run_for(timing),
+            || Ok(tally.acknowledged()),
+        )?;
+        catch_up(subscriber.as_deref(), tally.acknowledged())?;
+
+        let latency = Some(Latency::of(&tally.latencies_us()));
+        Ok(Turn { latency, ..turn })
+    }
+
+    fn produce_with_java(&self, topic: &Topic, load: Load, timing: Timing) -> anyhow::Result<Turn> {
+        let java = self.java()?;
+        let sender = java.sender(topic, load)?;
+
+        let subscriber = load
+            .is_end_to_end
+            .then(|| java.subscriber(topic))
+            .transpose()?;
+        catch_up(subscriber.as_deref(), sender.acknowledged()?)?;
+
+        let turn = self.observe(
+            topic.system,
+            timing,
+            || sender.run(timing),
+            || sender.acknowledged(),
+        )?;
+        catch_up(subscriber.as_deref(), sender.acknowledged()?)?;
+
+        let latency = Some(Latency::of(&sender.latencies_us()?));
+        Ok(Turn { latency, ..turn })
+    }
+
+    /// Runs `send`, which returns the number of unsent records, and takes a sample in each measured second.
+    fn observe(
+        &self,
+        system: System,
+        timing: Timing,
+        send: impl FnOnce() -> anyhow::Result<u64> + Send,
+        acknowledged: impl Fn() -> anyhow::Result<u64>,
+    ) -> anyhow::Result<Turn> {
         let compiling = self.watch_compilers(system);
+        let from = clock::now() + timing.lead_in;
+
         let (samples, unsent) = thread::scope(|scope| {
-            let sending = thread::Builder::new().name("sender".into());
-            let sending =
-                sending.spawn_scoped(scope, || sender.run(start, from..from + timing.measured))?;
+            let sending = thread::Builder::new()
+                .name("sender".into())
+                .spawn_scoped(scope, send)?;
             let samples = (0..=timing.measured.as_secs()).map(|second| {
                 clock::sleep_until(from + Duration::from_secs(second));
-                self.sample(system, tally.acknowledged())
+                self.sample(system, acknowledged()?)
             });
             let samples: anyhow::Result<Vec<Sample>> = samples.collect();
             let unsent = sending
@@ -137,10 +194,43 @@ impl Testbed<'_> {
             anyhow::Ok((samples?, unsent))
         })?;
 
-        let latency = Some(Latency::of(&tally.latencies_us()));
         Ok(Turn {
-            latency,
             unsent,
+            ..turn_of(&samples, compiling())?
+        })
+    }
+
+    /// Measures the fixed load. Samples are taken while no request is in flight, so that they count whole batches.
+    fn produce_fixed(&self, topic: &Topic, timing: Timing) -> anyhow::Result<Turn> {
+        let mut producer = clock::wait_for("every partition accepts a batch", || {
+            let mut producer = FixedProducer::connect(topic)?;
+            producer.write_to_all()?;
+            Ok(producer)
+        })?;
+
+        let compiling = self.watch_compilers(topic.system);
+        let from = clock::now() + timing.lead_in;
+        while clock::now() < from {
+            producer.write_to_all()?;
+        }
+
+        let mut latencies_us = latency_histogram();
+        let mut samples = vec![self.sample(topic.system, 0)?];
+        while clock::now() < samples[0].moment + timing.measured {
+            let next_sample = clock::now() + Duration::from_secs(1);
+            while let sent = clock::now()
+                && sent < next_sample
+            {
+                producer.write_to_all()?;
+                latencies_us.saturating_record((clock::now() - sent).as_micros().try_into()?);
+            }
+
+            let batches = latencies_us.len() * u64::from(topic.partitions);
+            samples.push(self.sample(topic.system, batches)?);
+        }
+
+        Ok(Turn {
+            latency: Some(Latency::of(&latencies_us)),
             ..turn_of(&samples, compiling())?
         })
     }
@@ -150,6 +240,7 @@ impl Testbed<'_> {
         let load = Load {
             partitions: topic.partitions,
             is_keyed: false,
+            is_end_to_end: false,
             pace: Pace::FlatOut,
             linger_ms: 1000,
         };
@@ -211,7 +302,8 @@ impl Testbed<'_> {
 
     fn sample(&self, system: System, records: u64) -> anyhow::Result<Sample> {
         let moment = clock::now();
-        let load = usage::of_kit();
+        let java = self.java.as_ref().and_then(|java| java.cpu_seconds().ok());
+        let load = usage::of_kit() + java.unwrap_or_default();
         let (processors, machine_idle) = usage::processors_and_idle()?;
         let mut brokers = 0.0;
         let mut idle_systems = 0.0;
@@ -239,7 +331,7 @@ impl Testbed<'_> {
 
     /// Waits until dirty pages are written and deleted files are freed, so that this work does not affect the next
     /// measurement.
-    fn wait_until_quiet(&self, cluster: &Cluster) -> anyhow::Result<()> {
+    pub fn wait_until_quiet(&self, cluster: &Cluster) -> anyhow::Result<()> {
         let folder = File::open(&cluster.folder)?;
         let look = || {
             anyhow::Ok((
@@ -249,7 +341,7 @@ impl Testbed<'_> {
         };
 
         let deadline = clock::now() + self.quiet_wait_max;
-        // JVMs never become as idle as the other systems, and they are paused next anyway.
+        // JVMs never become as idle as the other systems.
         let quiet_cores = if cluster.kind == ClusterKind::Kafka {
             3.0 * QUIET_CORES
         } else {
@@ -266,6 +358,12 @@ impl Testbed<'_> {
                 return Ok(());
             }
         }
+    }
+
+    fn java(&self) -> anyhow::Result<&JavaClient> {
+        self.java
+            .as_ref()
+            .context("the Java client was not started")
     }
 
     fn cluster(&self, system: System) -> Option<&Cluster> {
@@ -285,6 +383,11 @@ struct Sample {
     idle_systems: f64,
     machine_idle: f64,
     stolen: f64,
+}
+
+/// Waits until the consumer, if there is one, has received `records` records.
+fn catch_up(subscriber: Option<&dyn Subscriber>, records: u64) -> anyhow::Result<()> {
+    subscriber.map_or(Ok(()), |subscriber| subscriber.wait_for(records))
 }
 
 fn turn_of(samples: &[Sample], compiling: f64) -> anyhow::Result<Turn> {
@@ -321,6 +424,7 @@ fn turn_of(samples: &[Sample], compiling: f64) -> anyhow::Result<Turn> {
         },
         rates: samples.array_windows().map(rate).collect(),
         latency: None,
+        consumer_costs: None,
         unsent: 0,
         records_a_batch: None,
     })

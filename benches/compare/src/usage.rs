@@ -2,7 +2,39 @@
 
 use anyhow::Context as _;
 use rustix::time::{ClockId, clock_gettime};
+use std::collections::BTreeMap;
+use std::ffi::OsString;
 use std::fs;
+
+/// The CPU time of each running thread, by thread id. It has nanosecond resolution, whereas [`of_process`] counts in
+/// steps of 10 ms.
+pub struct ThreadTimes(BTreeMap<OsString, f64>);
+
+impl ThreadTimes {
+    pub fn read(processes: impl Iterator<Item = u32>) -> anyhow::Result<Self> {
+        let mut times = BTreeMap::new();
+        for id in processes {
+            for thread in fs::read_dir(format!("/proc/{id}/task"))?.flatten() {
+                // The thread may have exited since it was listed.
+                let stat = fs::read_to_string(thread.path().join("schedstat")).unwrap_or_default();
+                if let Some((nanoseconds, _)) = stat.split_once(' ') {
+                    times.insert(thread.file_name(), nanoseconds.parse::<f64>()? / 1e9);
+                }
+            }
+        }
+
+        anyhow::ensure!(!times.is_empty(), "this kernel has no /proc/PID/schedstat");
+        Ok(Self(times))
+    }
+
+    /// Returns the CPU time used since `earlier`, without the threads that have exited.
+    pub fn seconds_since(&self, earlier: &Self) -> f64 {
+        self.0
+            .iter()
+            .map(|(id, seconds)| seconds - earlier.0.get(id).unwrap_or(&0.0))
+            .sum()
+    }
+}
 
 /// Returns the user and system CPU time of a process, including threads that have exited.
 pub fn of_process(id: u32) -> anyhow::Result<f64> {

@@ -1,7 +1,7 @@
-//! Warms up a cluster by applying load in rounds, until its records per CPU-second stop improving. The stopping rule is
-//! the same for all systems, but rounds are longer for a JVM.
+//! Warms up a cluster by applying load in rounds. Kafka gets rounds until its records per CPU-second stop improving.
+//! The other systems do not recompile while they run, and get one short round.
 
-use crate::cases::{CONSUME_SMALL, Case, FLAT, PACED};
+use crate::cases::{CONSUME_SMALL, Case, FLAT, PACED, PARTITIONS};
 use crate::clock;
 use crate::load::Timing;
 use crate::results::{Results, median, quotient};
@@ -42,15 +42,23 @@ impl WarmUp {
         cases: &[Case],
         time_max: Duration,
     ) -> anyhow::Result<Self> {
-        // Most of the time goes to small requests, because a JVM compiles the code that it runs most often.
-        let mut loads = vec![(PACED, 4), (Case::Single, 1), (FLAT, 1)];
         let is_jvm = cluster == ClusterKind::Kafka;
-        loads.extend((is_jvm && cases.contains(&CONSUME_SMALL)).then_some((CONSUME_SMALL, 1)));
+        let loads = if is_jvm {
+            jvm_loads(cases)
+        } else {
+            vec![(PACED, 1), (FLAT, 1)]
+        };
+        let is_warm = |rounds: &[Round]| {
+            if is_jvm {
+                is_level(rounds)
+            } else {
+                !rounds.is_empty()
+            }
+        };
 
-        let stretch = if is_jvm { 4 } else { 1 };
         let start = clock::now();
         let mut rounds = Vec::new();
-        while !is_level(&rounds) && clock::now() - start < time_max {
+        while !is_warm(&rounds) && clock::now() - start < time_max {
             let mut turns = Vec::new();
             for &(case, seconds) in &loads {
                 let work = case
@@ -58,7 +66,7 @@ impl WarmUp {
                     .context("a warm-up has no derived load")?;
                 let timing = Timing {
                     lead_in: LEAD_IN,
-                    measured: Duration::from_secs(seconds * stretch),
+                    measured: Duration::from_secs(seconds),
                 };
 
                 for system in case
@@ -66,7 +74,10 @@ impl WarmUp {
                     .into_iter()
                     .filter(|system| systems.contains(system))
                 {
-                    turns.push((case, testbed.measure(system, work, timing)?));
+                    turns.push((
+                        case,
+                        testbed.measure(system, case.partitions(), work, timing)?,
+                    ));
                 }
             }
 
@@ -105,10 +116,45 @@ impl WarmUp {
 
         Ok(Self {
             cluster,
-            is_level: is_level(&rounds),
+            is_level: is_warm(&rounds),
             rounds,
         })
     }
+}
+
+/// Warms up the Java client against Raftline. A cold consumer fetches less often, and so seems cheaper for the brokers.
+pub fn warm_java_client(testbed: &Testbed) -> anyhow::Result<()> {
+    let work = Case::EndToEnd
+        .work(&Results::default())
+        .context("a warm-up has no derived load")?;
+    let timing = Timing {
+        lead_in: LEAD_IN,
+        measured: JAVA_CLIENT_WARM_UP,
+    };
+
+    testbed.measure(System::RaftlineJava, PARTITIONS, work, timing)?;
+    Ok(())
+}
+
+/// Returns the cases of one warm-up round, each with its seconds. Most of the time goes to small requests, because a JVM
+/// compiles the code that it runs most often.
+fn jvm_loads(cases: &[Case]) -> Vec<(Case, u64)> {
+    let mut loads = vec![(PACED, 12), (Case::Single, 4), (FLAT, 2)];
+    for case in [Case::EndToEnd, CONSUME_SMALL] {
+        if cases.contains(&case) {
+            loads.push((case, 4));
+        }
+    }
+
+    if cases.iter().any(|case| matches!(case, Case::Fixed { .. })) {
+        loads.push((
+            Case::Fixed {
+                partitions: PARTITIONS,
+            },
+            4,
+        ));
+    }
+    loads
 }
 
 fn is_level(rounds: &[Round]) -> bool {
@@ -125,13 +171,14 @@ fn is_level(rounds: &[Round]) -> bool {
 }
 
 /// The warm-up criterion as worded in the report. Its numbers must match the constants below.
-pub const RULE: &str = "A cluster is loaded in rounds (paced, one at a time, flat out, and a JVM by reading if that is measured). \
+pub const RULE: &str = "Kafka is loaded in rounds (paced, one at a time, flat out, and with consumers and the fixed load if those are measured). \
 It is level once the median of its last three rounds is at most 5 % more efficient than that of the three before, paced and flat out, \
-and a JVM's compilers take at most 5 % of the brokers' processor time.";
+and its compilers take at most 5 % of the brokers' processor time. The other systems get one round.";
 const ROUNDS_COMPARED: usize = 3;
 const GAIN_MAX: f64 = 0.05;
 /// The largest fraction of its CPU time that a warm JVM spends on JIT compilation.
 pub const COMPILING_SHARE_MAX: f64 = 0.05;
+const JAVA_CLIENT_WARM_UP: Duration = Duration::from_secs(30);
 const LEAD_IN: Duration = Duration::from_millis(500);
 
 #[cfg(test)]

@@ -29,7 +29,7 @@ fn many_partitions() {
     check(
         "raftline,raftline-native",
         "partitions,keyed",
-        &[2, 3, 2, 3, 2, 2],
+        &[2, 3, 2, 2, 3, 2],
         13,
     );
 }
@@ -37,6 +37,21 @@ fn many_partitions() {
 #[test]
 fn consuming() {
     check("raftline,raftline-native,kafka", "consume", &[3, 3], 3);
+}
+
+#[test]
+fn java_clients_and_end_to_end_latency() {
+    check(
+        "raftline,raftline-native,raftline-java,kafka-java",
+        "end-to-end,sweep",
+        &[4, 4, 4, 4],
+        0,
+    );
+}
+
+#[test]
+fn costs_of_batches_and_consumers() {
+    check("raftline,kafka", "fixed,consumer-cost", &[1, 2, 2, 1], 0);
 }
 
 #[test]
@@ -136,6 +151,11 @@ fn check(systems: &str, scenarios: &str, rows: &[usize], bars: usize) {
             text.contains(expected) && page.contains(expected),
             "{expected}"
         );
+    }
+
+    if scenarios.contains("sweep") {
+        let chart = read("latency-throughput.svg");
+        assert!(chart.contains("<circle") && !chart.contains("NaN"));
     }
 
     assert!(!text.contains("NaN") && !text.contains(" inf "));

@@ -1,17 +1,17 @@
 //! librdkafka, with the same settings for Raftline and for Kafka.
 
-use super::Topic;
-use crate::clock::{self, PATIENCE};
+use super::{Subscriber, Topic, subscriber};
+use crate::clock::{self, PATIENCE, RETRY_AFTER};
 use crate::clusters::{BROKERS, address};
 use crate::load::{Due, Load, Producer, Tally};
-use crate::systems::{ClusterKind, System};
+use crate::systems::System;
 use anyhow::{Context as _, anyhow, ensure};
 use bytes::Bytes;
 use rdkafka::admin::{AdminClient, AdminOptions, NewTopic, TopicReplication};
 use rdkafka::client::DefaultClientContext;
 use rdkafka::consumer::{BaseConsumer, Consumer as _};
 use rdkafka::producer::{BaseProducer, BaseRecord, DeliveryResult, ProducerContext};
-use rdkafka::{ClientConfig, ClientContext, Offset, TopicPartitionList};
+use rdkafka::{ClientConfig, ClientContext, Message as _, Offset, TopicPartitionList};
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
@@ -117,23 +117,14 @@ pub fn reader(
     topic: &Topic,
     records: u32,
 ) -> anyhow::Result<Box<dyn FnMut() -> anyhow::Result<()>>> {
-    let mut config = config(topic.cluster.ports);
-    // The consumer joins no group, but librdkafka requires a group id to assign partitions.
-    config
-        .set("group.id", "compare")
-        .set("enable.auto.commit", "false")
-        .set("check.crcs", "true");
-
+    let mut config = consumer_config(topic);
     // With the defaults, a full queue or the end of a partition delays the next fetch by half a second or more.
     config
         .set("fetch.queue.backoff.ms", "5")
         .set("fetch.wait.max.ms", "50");
 
     let consumer: BaseConsumer = config.create()?;
-    let mut beginning = TopicPartitionList::new();
-    for partition in 0..topic.partitions {
-        beginning.add_partition_offset(&topic.name, partition.cast_signed(), Offset::Offset(0))?;
-    }
+    let beginning = beginning(topic)?;
 
     Ok(Box::new(move || {
         consumer.assign(&beginning)?;
@@ -144,6 +135,41 @@ pub fn reader(
         }
         Ok(())
     }))
+}
+
+/// Starts a consumer that passes each record's value to `on_value`.
+pub fn subscriber(
+    topic: &Topic,
+    on_value: impl Fn(&[u8]) -> anyhow::Result<()> + Send + 'static,
+) -> anyhow::Result<Box<dyn Subscriber>> {
+    let consumer: BaseConsumer = consumer_config(topic).create()?;
+    consumer.assign(&beginning(topic)?)?;
+
+    subscriber::spawn(move || {
+        let Some(record) = consumer.poll(RETRY_AFTER) else {
+            return Ok(0);
+        };
+        on_value(record?.payload().unwrap_or_default())?;
+        Ok(1)
+    })
+}
+
+fn consumer_config(topic: &Topic) -> ClientConfig {
+    let mut config = config(topic.cluster.ports);
+    // The consumer joins no group, but librdkafka requires a group id to assign partitions.
+    config
+        .set("group.id", "compare")
+        .set("enable.auto.commit", "false")
+        .set("check.crcs", "true");
+    config
+}
+
+fn beginning(topic: &Topic) -> anyhow::Result<TopicPartitionList> {
+    let mut offsets = TopicPartitionList::new();
+    for partition in 0..topic.partitions {
+        offsets.add_partition_offset(&topic.name, partition.cast_signed(), Offset::Offset(0))?;
+    }
+    Ok(offsets)
 }
 
 pub(super) fn create(topic: &Topic) -> anyhow::Result<()> {
@@ -197,7 +223,7 @@ pub(super) fn delete(topic: &Topic) -> anyhow::Result<()> {
         result.map_err(|(name, code)| anyhow!("topic {name} cannot be deleted: {code}"))?;
     }
 
-    if topic.cluster.kind == ClusterKind::Raftline {
+    if topic.cluster.kind.is_raftline() {
         return clock::wait_for("Raftline has freed the topic's files", || {
             let mut allowed = LEFT_BYTES_MAX;
             let mut groups =

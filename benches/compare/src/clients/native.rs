@@ -1,7 +1,7 @@
 //! Raftline's own client, with its defaults.
 
-use super::{Awaiters, Topic};
-use crate::clock::PATIENCE;
+use super::{Awaiters, Subscriber, Topic, subscriber};
+use crate::clock::{PATIENCE, RETRY_AFTER};
 use crate::clusters::address;
 use crate::load::{Due, Producer, Tally};
 use anyhow::Context as _;
@@ -84,6 +84,34 @@ pub fn reader(
             .block_on(tokio::time::timeout(PATIENCE, read))
             .context("the records did not all come")?
     }))
+}
+
+/// Starts a consumer that passes each record's value to `on_value`.
+pub fn subscriber(
+    topic: &Topic,
+    on_value: impl Fn(&[u8]) -> anyhow::Result<()> + Send + 'static,
+) -> anyhow::Result<Box<dyn Subscriber>> {
+    let client = connect(topic)?;
+    let runtime = topic.runtime.handle().clone();
+    let _context = topic.runtime.enter();
+
+    let mut consumer = client.consumer(ConsumerConfig::default());
+    for partition in 0..topic.partitions {
+        consumer.assign(
+            topic.name.as_str(),
+            PartitionIndex(partition),
+            StartAt::Start,
+        );
+    }
+
+    subscriber::spawn(move || {
+        let next = async { tokio::time::timeout(RETRY_AFTER, consumer.next()).await };
+        let Ok(record) = runtime.block_on(next) else {
+            return Ok(0);
+        };
+        on_value(&record?.value.unwrap_or_default())?;
+        Ok(1)
+    })
 }
 
 fn connect(topic: &Topic) -> anyhow::Result<Client> {

@@ -1,5 +1,5 @@
-//! The few parts of Kafka's protocol that the modules `batches` and `sink` need. Only protocol versions without tagged
-//! fields are supported.
+//! The few parts of Kafka's protocol that the modules `batches`, `fixed` and `sink` need. Only protocol versions
+//! without tagged fields are supported.
 
 use anyhow::{Context as _, ensure};
 use bytes::{Buf as _, BufMut as _};

@@ -13,20 +13,7 @@ pub(super) fn start(
     folders: &Folders,
     folder: PathBuf,
 ) -> anyhow::Result<Cluster> {
-    let installed = folders
-        .home
-        .join(format!("systems/kafka-{}", options.kafka_version));
-    install(&[&"kafka", &options.kafka_version, &installed])?;
-
-    let class_path = fs::read_to_string(installed.join("class-path"))?;
-    let java = || {
-        let mut command = Process::command("java");
-        command
-            .env("CLASSPATH", class_path.trim())
-            .arg("-Dorg.slf4j.simpleLogger.defaultLogLevel=warn");
-        command
-    };
-
+    let class_path = class_path(options, folders)?;
     let ports = free_ports::<BROKERS>()?;
     let controller_ports = free_ports::<BROKERS>()?;
     let voters: Vec<String> = (1..)
@@ -55,12 +42,12 @@ pub(super) fn start(
             CLUSTER_ID,
             "-c",
         ];
-        output_of(java().args(format).arg(config(node)))?;
+        output_of(java(&class_path).args(format).arg(config(node)))?;
     }
 
     let mut processes = Vec::new();
     for node in 1..=BROKERS {
-        let mut command = java();
+        let mut command = java(&class_path);
         command
             .args(JVM_FLAGS.split(' '))
             .arg("kafka.Kafka")
@@ -88,10 +75,29 @@ pub(super) fn start(
     })
 }
 
+/// Installs Kafka's jars if necessary, and returns their class path.
+pub fn class_path(options: &Options, folders: &Folders) -> anyhow::Result<String> {
+    let installed = folders
+        .home
+        .join(format!("systems/kafka-{}", options.kafka_version));
+    install(&[&"kafka", &options.kafka_version, &installed])?;
+
+    Ok(fs::read_to_string(installed.join("class-path"))?)
+}
+
+/// Prepares the command for a JVM that logs only warnings and errors.
+pub fn java(class_path: &str) -> Command {
+    let mut command = Process::command("java");
+    command
+        .env("CLASSPATH", class_path.trim())
+        .arg("-Dorg.slf4j.simpleLogger.defaultLogLevel=warn");
+    command
+}
+
 /// Kafka's broker settings. None affects the produce or fetch path. They have three purposes:
 /// - A deleted topic's files are removed within a second, and not during a later measurement.
 /// - The offsets topic has one partition, so it adds little replication traffic.
-/// - A broker that the benchmark pauses for up to a day is not considered failed.
+/// - A broker that stalls while another system saturates the disk is not considered failed.
 const SETTINGS: &str = "\
 process.roles=broker,controller
 controller.listener.names=CONTROLLER

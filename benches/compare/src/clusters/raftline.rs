@@ -9,14 +9,20 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 pub(super) fn start(
+    kind: ClusterKind,
     options: &Options,
     folders: &Folders,
     folder: PathBuf,
 ) -> anyhow::Result<Cluster> {
-    let given = options
-        .raftline
-        .clone()
-        .map_or_else(|| build(folders), Ok)?;
+    let (given, subcommand) = match (&options.raftlined, &options.raftline) {
+        _ if kind == ClusterKind::Baseline => (
+            options.baseline.clone().context("--baseline is missing")?,
+            None,
+        ),
+        (Some(raftlined), _) => (raftlined.clone(), None),
+        (None, Some(raftline)) => (raftline.clone(), Some("broker")),
+        (None, None) => (build(folders)?, None),
+    };
 
     // Run a copy, so that a concurrent build cannot replace the binary.
     let binary = folder.join("raftline");
@@ -34,7 +40,8 @@ pub(super) fn start(
     for node in 1..=BROKERS {
         let mut command = Process::command(&binary);
         command
-            .args(["broker", "--cluster=compare", &format!("--node-id={node}")])
+            .args(subcommand)
+            .args(["--cluster=compare", &format!("--node-id={node}")])
             .args(&peers);
         command.arg("--data-dir").arg(folder.join(node.to_string()));
         command.args([
@@ -44,15 +51,12 @@ pub(super) fn start(
             &address(ports[node - 1]),
         ]);
 
-        processes.push(Process::start(
-            &mut command,
-            folders.log(ClusterKind::Raftline, node),
-        )?);
+        processes.push(Process::start(&mut command, folders.log(kind, node))?);
     }
 
     let native_ports = Some(native_ports);
     Ok(Cluster {
-        kind: ClusterKind::Raftline,
+        kind,
         version,
         ports,
         native_ports,
@@ -68,7 +72,7 @@ fn build(folders: &Folders) -> anyhow::Result<PathBuf> {
         .context("the kit does not lie in a target directory")?;
     let mut cargo = Command::new("cargo");
     cargo
-        .args(["build", "--release", "--bin", "raftline", "--target-dir"])
+        .args(["build", "--release", "--bin", "raftlined", "--target-dir"])
         .arg(target);
 
     let status = cargo
@@ -76,8 +80,8 @@ fn build(folders: &Folders) -> anyhow::Result<PathBuf> {
         .status();
     ensure!(
         status.context("cannot run cargo")?.success(),
-        "it cannot be built; RAFTLINE can name a binary"
+        "it cannot be built; RAFTLINED can name a binary"
     );
 
-    Ok(target.join("release/raftline"))
+    Ok(target.join("release/raftlined"))
 }

@@ -33,12 +33,20 @@ pub(super) fn of_comparison(comparison: &Comparison) -> Option<Chart> {
     };
 
     match comparison.case {
-        Case::Flat { .. } | Case::Consume { .. } => Chart::new(
+        Case::Flat { .. }
+        | Case::Consume { .. }
+        | Case::Fixed { .. }
+        | Case::ConsumerCost { .. } => Chart::new(
             "Records a second, the turns one after the other",
             Axis::Seconds,
             curves(rates),
         ),
-        Case::Paced { .. } | Case::Keyed { .. } | Case::Single | Case::Half { .. } => Chart::new(
+        Case::Paced { .. }
+        | Case::Keyed { .. }
+        | Case::Single
+        | Case::Half { .. }
+        | Case::Sweep { .. }
+        | Case::EndToEnd => Chart::new(
             "Latency in milliseconds, by percentile",
             Axis::Nines,
             curves(latencies),
@@ -87,7 +95,7 @@ fn latencies(row: &Row) -> Vec<(f64, f64)> {
     let point = |(place, nines)| {
         Some((
             nines,
-            row.median(|turn| turn.latency.as_ref()?.curve.get(place).copied())?,
+            row.figure(|turn| turn.latency.as_ref()?.curve.get(place).copied())?,
         ))
     };
     Latency::curve_nines()
@@ -160,14 +168,17 @@ impl Chart {
     }
 }
 
-/// The Okabe-Ito palette for colour-blind readers, with grey instead of yellow.
-const COLOURS: [RGBColor; 8] = [
+/// The Okabe-Ito palette for colour-blind readers, with grey instead of yellow, and three darker colours.
+const COLOURS: [RGBColor; 11] = [
     RGBColor(0, 114, 178),
     RGBColor(213, 94, 0),
     RGBColor(86, 180, 233),
     RGBColor(230, 159, 0),
+    RGBColor(51, 34, 136),
+    RGBColor(136, 34, 85),
     RGBColor(0, 158, 115),
     RGBColor(0, 0, 0),
     RGBColor(204, 121, 167),
+    RGBColor(153, 153, 51),
     RGBColor(150, 150, 150),
 ];

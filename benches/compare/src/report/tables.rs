@@ -96,22 +96,30 @@ type Column<'a> = (String, Box<dyn Fn(&Row) -> String + 'a>);
 type Figure = (&'static str, fn(&Turn) -> Option<f64>);
 
 fn column<'a>(name: &str, of: impl Fn(&Turn) -> Option<f64> + 'a) -> Column<'a> {
-    (name.into(), Box::new(move |row| cell(row.median(&of))))
+    (name.into(), Box::new(move |row| cell(row.figure(&of))))
 }
 
 fn figures<'a>(case: Case) -> Vec<Column<'a>> {
     let own: &[Figure] = match case {
+        Case::Fixed { .. } => &[BATCH_COST, P50, P99],
+        Case::ConsumerCost { .. } => &[
+            JAVA_COST,
+            LIBRDKAFKA_COST,
+            ("µs a record, no consumer", |turn| {
+                Some(turn.consumer_costs?.no_consumer_us)
+            }),
+        ],
         Case::Consume { .. } => &[
             ("MB/s", |turn| Some(turn.megabytes_per_second())),
             READ_EFFICIENCY,
         ],
-        Case::Flat { .. } => &[
-            EFFICIENCY,
-            ("a broker CPU-s", Turn::records_per_broker_second),
-            P50,
-            P99,
-        ],
-        Case::Paced { .. } | Case::Keyed { .. } | Case::Single | Case::Half { .. } => &[
+        Case::Flat { .. } => &[EFFICIENCY, BROKER_EFFICIENCY, P50, P99],
+        Case::Paced { .. }
+        | Case::Keyed { .. }
+        | Case::Single
+        | Case::Half { .. }
+        | Case::Sweep { .. }
+        | Case::EndToEnd => &[
             P50,
             P99,
             ("p99.9 ms", |turn| Some(turn.latency.as_ref()?.p999)),
@@ -129,18 +137,27 @@ fn figures<'a>(case: Case) -> Vec<Column<'a>> {
         ("stolen", |turn| Some(turn.cores.stolen)),
     ];
 
-    [&[RATE], own, &common]
+    let mut columns: Vec<Column> = [&[RATE], own, &common]
         .concat()
         .into_iter()
         .map(|(name, of)| column(name, of))
-        .collect()
+        .collect();
+
+    let (name, of) = own[0];
+    columns.push((
+        format!("{name}, all turns"),
+        Box::new(move |row| span(range(row.turns.iter().filter_map(of)))),
+    ));
+    columns
 }
 
 fn ratios<'a>(case: Case, results: &'a Results) -> Vec<Column<'a>> {
     let (compared, few): (&[Figure], _) = match case {
         Case::Consume { .. } => (&[READ_EFFICIENCY], None),
+        Case::Fixed { .. } => (&[BATCH_COST], None),
+        Case::ConsumerCost { .. } => (&[JAVA_COST, LIBRDKAFKA_COST], None),
         Case::Flat { partitions } => (
-            &[RATE, EFFICIENCY],
+            &[RATE, EFFICIENCY, BROKER_EFFICIENCY],
             (partitions != PARTITIONS).then_some((FLAT, RATE)),
         ),
         Case::Paced { partitions } => (
@@ -151,7 +168,9 @@ fn ratios<'a>(case: Case, results: &'a Results) -> Vec<Column<'a>> {
             &[P50, P99, BROKER_CORES],
             (partitions != PARTITIONS).then_some((KEYED, P50)),
         ),
-        Case::Single | Case::Half { .. } => (&[P50, P99, BROKER_CORES], None),
+        Case::Single | Case::Half { .. } | Case::Sweep { .. } | Case::EndToEnd => {
+            (&[P50, P99, BROKER_CORES], None)
+        }
     };
 
     let mut columns: Vec<Column> = Vec::new();
@@ -171,6 +190,22 @@ fn ratios<'a>(case: Case, results: &'a Results) -> Vec<Column<'a>> {
         ));
     }
 
+    if matches!(case, Case::ConsumerCost { partitions } if partitions != PARTITIONS) {
+        let few = Case::ConsumerCost {
+            partitions: PARTITIONS,
+        };
+        for (name, of) in [JAVA_COST, LIBRDKAFKA_COST] {
+            // Divide the medians, because one turn's difference can be close to zero.
+            let own = move |row: &Row| {
+                quotient(row.figure(of)?, results.row(few, row.system)?.figure(of)?)
+            };
+            columns.push((
+                format!("{name} ÷ that over {PARTITIONS}"),
+                Box::new(move |row| cell(own(row))),
+            ));
+        }
+    }
+
     columns.extend(shares(case, results));
     columns
 }
@@ -186,10 +221,11 @@ fn shares(case: Case, results: &Results) -> Vec<Column<'_>> {
     };
 
     match case {
-        Case::Paced { .. } | Case::Half { .. } => vec![
+        Case::Paced { .. } | Case::Half { .. } | Case::Sweep { .. } | Case::EndToEnd => vec![
             share("p50 in syncs", Turn::p50, |limits| limits.sync_ms_p50),
             share("p99 in syncs", Turn::p99, |limits| limits.sync_ms_p50),
         ],
+        Case::Fixed { .. } | Case::ConsumerCost { .. } => Vec::new(),
         Case::Keyed { .. } => vec![share("p50 ÷ floor", Turn::p50, |limits| {
             limits.floor.busy_ms
         })],
@@ -237,9 +273,8 @@ fn shares(case: Case, results: &Results) -> Vec<Column<'_>> {
 fn ratio(dividend: &Row, divisor: &Row, of: fn(&Turn) -> Option<f64>) -> Option<f64> {
     median(
         dividend
-            .turns
-            .iter()
-            .zip(&divisor.turns)
+            .reported_turns()
+            .zip(divisor.reported_turns())
             .filter_map(|(one, other)| quotient(of(one)?, of(other)?)),
     )
 }
@@ -359,6 +394,16 @@ fn span(range: Option<(f64, f64)>) -> String {
 const NOTHING: &str = "–";
 const RATE: Figure = ("records/s", |turn| Some(turn.records_per_second()));
 const EFFICIENCY: Figure = ("records a CPU-s", Turn::records_per_cpu_second);
+const BROKER_EFFICIENCY: Figure = ("a broker CPU-s", Turn::records_per_broker_second);
+const BATCH_COST: Figure = ("broker CPU µs a batch", Turn::broker_us_per_record);
+const JAVA_COST: Figure = ("µs added by Java", |turn| {
+    turn.consumer_costs
+        .map(|costs| costs.java_us - costs.no_consumer_us)
+});
+const LIBRDKAFKA_COST: Figure = ("µs added by librdkafka", |turn| {
+    turn.consumer_costs
+        .map(|costs| costs.librdkafka_us - costs.no_consumer_us)
+});
 const READ_EFFICIENCY: Figure = ("MB a broker CPU-s", Turn::megabytes_per_broker_second);
 const P50: Figure = ("p50 ms", Turn::p50);
 const P99: Figure = ("p99 ms", Turn::p99);
