@@ -17,6 +17,10 @@ from harness import Cluster
 
 MIB, GIB = 1 << 20, 1 << 30
 ALL = "all functions"
+ALLOCATIONS = "calls that allocate"
+# The functions of glibc and mimalloc that return a block, and all functions of those allocators.
+ALLOCATING = re.compile(r"(malloc|calloc|realloc|memalign|posix_memalign|aligned_alloc|mi_w?(m|z|c|re|rez|rec)alloc\w*)\b")
+IN_ALLOCATOR = re.compile(rf"_*mi_|_int_|_mid_memalign|{ALLOCATING.pattern}")
 TICKS = os.sysconf("SC_CLK_TCK")
 # Flags for a log line whenever a group opens or changes its role.
 ROLES_LOGGED = {"log-level": "info,raftline_broker::engine::shard_thread=debug"}
@@ -128,6 +132,16 @@ def first_logged(cluster, brokers, pattern, since):
     return found
 
 
+def count_allocations(dump: str) -> int:
+    """Counts the calls that allocate in a callgrind dump. Calls within the allocator would count a block twice, and are left out."""
+    allocations = 0
+    for caller in dump.split("\nfn=")[1:]:
+        if not IN_ALLOCATOR.match(caller):
+            calls = re.findall(r"^cfn=(.*)\ncalls=(\d+)", caller, re.MULTILINE)
+            allocations += sum(int(count) for callee, count in calls if ALLOCATING.match(callee))
+    return allocations
+
+
 class Counted(Cluster):
     """Brokers under callgrind."""
 
@@ -135,7 +149,9 @@ class Counted(Cluster):
         return ["valgrind", "-q", "--tool=callgrind", "--compress-strings=no", f"--callgrind-out-file={self.directory}/counts.%p"]
 
     def take_counts(self):
-        """For each function, what its calls have cost since this was asked last; for `ALL`, what everything has."""
+        """For each function, what its calls have cost since this was asked last; for `ALL`, what everything has.
+
+        `ALLOCATIONS` holds a number of calls instead of instructions."""
         for process in self.processes.values():
             subprocess.run(["vgdb", f"--pid={process.pid}", "dump"], check=True, capture_output=True)
         costs = collections.Counter()
@@ -143,6 +159,7 @@ class Counted(Cluster):
             for function, cost in re.findall(r"^cfn=(.*)\ncalls=.*\n\S+ (\d+)", dump.read_text(), re.MULTILINE):
                 costs[function] += int(cost)
             costs[ALL] += int(re.search(r"^totals: (\d+)", dump.read_text(), re.MULTILINE)[1])
+            costs[ALLOCATIONS] += count_allocations(dump.read_text())
             dump.unlink()
         return costs
 
