@@ -23,6 +23,10 @@ impl SequenceGaps {
         partition: (TopicId, i32),
         error: ErrorCode,
     ) -> ErrorCode {
+        if error == ErrorCode::None && self.0.is_empty() {
+            return error;
+        }
+
         let (told, behind) = match (error, self.0.remove(&partition)) {
             (ErrorCode::OutOfOrderSequenceNumber, Some((first, behind @ 1..))) => {
                 (first, behind - 1)

@@ -142,6 +142,9 @@ pub(crate) struct FrameReader {
     /// The maximum frame size. It is small until the first frame has arrived, so that an unidentified caller cannot
     /// claim memory.
     bytes_max: usize,
+    /// Whether the last frame had a buffer of its own. The next one then probably does too, and any bytes of it that
+    /// were read with its size must be copied there.
+    was_large: bool,
     silence: Arc<Silence>,
 }
 
@@ -153,6 +156,7 @@ impl FrameReader {
             from: Box::new(from),
             buffer,
             bytes_max: limits::PEER_HANDSHAKE_BYTES_MAX,
+            was_large: false,
             silence,
         }
     }
@@ -208,7 +212,8 @@ impl FrameReader {
             )));
         }
 
-        if size <= BUFFER_BYTES.max(self.buffer.len()) {
+        self.was_large = size > BUFFER_BYTES.max(self.buffer.len());
+        if !self.was_large {
             self.fill(size).await?;
             return Ok(self.buffer.split_to(size).freeze());
         }
@@ -229,7 +234,18 @@ impl FrameReader {
             if self.buffer.capacity() - self.buffer.len() < lacks.max(BUFFER_BYTES / 8) {
                 self.buffer.reserve(BUFFER_BYTES);
             }
-            read_some(&mut self.from, &mut self.buffer, &self.silence).await?;
+
+            let bytes_max = if self.was_large {
+                COPIED_BYTES_MAX
+            } else {
+                usize::MAX
+            };
+            read_some(
+                &mut self.from,
+                &mut (&mut self.buffer).limit(bytes_max),
+                &self.silence,
+            )
+            .await?;
         }
         Ok(())
     }
