@@ -21,6 +21,8 @@ pub(crate) struct SyncQueue {
     postponed: Vec<GroupId>,
     /// The end of that wait. `None` exactly if no log waits.
     postponed_until: Option<Monotonic>,
+    /// Whether a wait has timed out, and the journal has been full since. No log waits again for the same checkpoint.
+    has_timed_out: bool,
     pub(crate) wait_from_logs: usize,
     pub(crate) wait_max: Duration,
 }
@@ -31,6 +33,7 @@ impl SyncQueue {
             dirty: Vec::new(),
             postponed: Vec::new(),
             postponed_until: None,
+            has_timed_out: false,
             wait_from_logs: limits::JOURNAL_WAIT_FROM_LOGS,
             wait_max: limits::JOURNAL_WAIT_MAX,
         }
@@ -70,12 +73,12 @@ impl<D: Disk> OpenLogs<D> {
     ) -> Vec<(GroupId, SyncTicket<D>)> {
         if self.unsynced.deadline(space).is_some_and(|due| due <= now) {
             self.resume_postponed();
-            // If the journal is still full, the wait has timed out.
-            space = space.filter(|space| space.free_bytes > 0);
+            self.unsynced.has_timed_out = true;
         }
 
         let queue = &mut self.unsynced;
-        space = space.filter(|_| queue.len() >= queue.wait_from_logs);
+        queue.has_timed_out &= space.is_some_and(|space| space.free_bytes == 0);
+        space = space.filter(|_| !queue.has_timed_out && queue.len() >= queue.wait_from_logs);
 
         let mut logs = Vec::with_capacity(queue.dirty.len());
         for group in queue.dirty.drain(..) {

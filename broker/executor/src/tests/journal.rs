@@ -223,6 +223,15 @@ fn the_wait_for_a_checkpoint_ends_at_its_timeout_or_at_shutdown() {
     );
     assert_durable(&machine, index);
 
+    // Later appends do not wait for the same checkpoint.
+    for group in [GROUP, OTHER] {
+        machine.append_to_at(group, index + 1, 1);
+    }
+    machine.turn();
+    assert!(!machine.executor.logs.unsynced.waits_for_journal());
+    machine.finish_sync();
+    assert_durable(&machine, index + 1);
+
     let (mut machine, index) = full_journal();
     machine.executor.shutdown(&mut machine.world).unwrap();
     assert_durable(&machine, index);
