@@ -259,7 +259,7 @@ pub struct Receiver<T, N> {
 
 impl<T: Send + 'static, N: Send + 'static> Receiver<T, N> {
     /// Takes all queued results and control messages (`completions`), and up to `count_max` ordinary values in the
-    /// order in which they were queued.
+    /// order in which they were queued. A frame counts as its number of messages, and is taken whole.
     pub fn take(&mut self, count_max: usize, values: &mut Vec<T>, completions: &mut Vec<N>) {
         if self.shared.has_completions.swap(false, Ordering::AcqRel) {
             completions.append(&mut self.shared.completions.lock());
@@ -268,7 +268,12 @@ impl<T: Send + 'static, N: Send + 'static> Receiver<T, N> {
         let mut count = 0;
         let mut backlog = 0;
         let mut bytes = 0;
-        if let Ok(mut slots) = self.poller.take(count_max as u64) {
+        let is_behind = self.shared.backlog.load(Ordering::Relaxed) > count_max;
+        let step = if is_behind { 1 } else { count_max };
+        while step <= count_max - count
+            && backlog < count_max
+            && let Ok(mut slots) = self.poller.take(step as u64)
+        {
             for slot in &mut slots {
                 if let Some((value, value_bytes, class)) = slot.lock().take() {
                     values.push(value);
@@ -625,5 +630,18 @@ mod tests {
 
         values.sort_unstable();
         assert_eq!(values, (0..WAITERS).collect::<Vec<_>>());
+    }
+
+    #[test]
+    fn frames_beyond_one_turn_stay_queued_and_keep_producers_waiting() {
+        let (sender, mut receiver) = inbox::<usize, ()>(InboxBounds::default());
+        for frame in 0..10 {
+            sender.push(frame, 0, Class::Frame(200)).unwrap();
+        }
+
+        let mut taken = Vec::new();
+        receiver.take(256, &mut taken, &mut Vec::new());
+        assert_eq!(taken, [0, 1]);
+        assert!(sender.push(10, 0, Class::Producer).is_err());
     }
 }

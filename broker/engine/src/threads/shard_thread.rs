@@ -67,7 +67,6 @@ pub(crate) struct ShardThread<S: PeerSender> {
     inbox: Receiver<Submission, Completion>,
     clock: Clock,
     environment: ShardEnvironment<S>,
-    /// The items that were taken from the inbox. Those that do not fit into one turn stay for the next.
     submissions: Vec<Submission>,
     events: Vec<Event<Payload>>,
     completions: Vec<Completion>,
@@ -149,13 +148,11 @@ impl<S: PeerSender> ShardThread<S> {
     /// Runs one iteration of the event loop, and records its start and end so that the heartbeat thread can detect a
     /// hang.
     fn timed_turn(&mut self) {
-        let count_max = if self.submissions.is_empty() {
-            limits::TURN_EVENTS_MAX
-        } else {
-            0
-        };
-        self.inbox
-            .take(count_max, &mut self.submissions, &mut self.completions);
+        self.inbox.take(
+            limits::TURN_EVENTS_MAX,
+            &mut self.submissions,
+            &mut self.completions,
+        );
 
         // Read the clock after the inbox. In the other order, a pause could let a request use a lease that expired
         // before it arrived.
@@ -251,7 +248,14 @@ impl<S: PeerSender> ShardThread<S> {
             }
         }
 
-        self.unpack_submissions(now.monotonic);
+        if !self.tracer.is_idle() || self.submissions.iter().any(Submission::is_traced) {
+            self.tracer
+                .begin_turn(&mut self.submissions, &self.answers, now.monotonic);
+        }
+
+        for submission in self.submissions.drain(..) {
+            submission.unpack(&mut self.events);
+        }
         self.environment.feature_level = self.shard.image().feature_level;
 
         let appends = |produce: &_| self.shard.may_append(produce);
@@ -319,28 +323,9 @@ impl<S: PeerSender> ShardThread<S> {
         }
     }
 
-    /// Moves submissions to this turn's events, until those reach their limit.
-    fn unpack_submissions(&mut self, now: Monotonic) {
-        let mut count = 0;
-        let mut events = 0;
-        while count < self.submissions.len() && events < limits::TURN_EVENTS_MAX {
-            events += self.submissions[count].events().len();
-            count += 1;
-        }
-
-        let taken = &mut self.submissions[..count];
-        if !self.tracer.is_idle() || taken.iter().any(Submission::is_traced) {
-            self.tracer.begin_turn(taken, &self.answers, now);
-        }
-
-        for submission in self.submissions.drain(..count) {
-            submission.unpack(&mut self.events);
-        }
-    }
-
     /// Returns how long the thread may sleep if no event arrives.
     fn wait(&self) -> Duration {
-        if !self.answers.is_empty() || !self.submissions.is_empty() {
+        if !self.answers.is_empty() {
             return Duration::ZERO;
         }
 
