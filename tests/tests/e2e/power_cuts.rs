@@ -16,7 +16,20 @@ use crate::PROGRAM;
 use crate::loop_disk::LoopDisk;
 
 const TOPIC: &str = "load";
-const PARTITIONS: u32 = 8;
+
+/// The records that are produced before each of three kills. A wave has one record for each partition.
+struct Load {
+    partitions: u32,
+    waves: [u32; 3],
+    /// How often a small record's value repeats its label.
+    repeats: usize,
+}
+
+const NARROW: Load = Load {
+    partitions: 8,
+    waves: [40, 23, 31],
+    repeats: 10,
+};
 
 type Acknowledged = BTreeMap<(PartitionIndex, Offset), Vec<u8>>;
 
@@ -27,15 +40,41 @@ async fn power_cuts_of_all_brokers_lose_no_acknowledged_record() {
         skipped("this user may not mount a file system; the simulator cuts the power in any case");
         return;
     };
-    let cluster = Cluster::prepare(PROGRAM, "power-cut", 3, &disk.path, &[]);
-    survive(cluster, Durability::Quorum, || disk.cut_power()).await;
+    let mut cluster = Cluster::prepare(PROGRAM, "power-cut", 3, &disk.path, &[]);
+    survive(&mut cluster, NARROW, Durability::Quorum, || {
+        disk.cut_power()
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn power_cuts_lose_no_record_of_an_enlarged_journal() {
+    let root = TempDir::with_prefix("raftline-wide-cut-").expect("a temporary directory");
+    let Some(disk) = LoopDisk::mount(root.path(), "disk", 4 << 30) else {
+        skipped("this user may not mount a file system; the simulator cuts the power in any case");
+        return;
+    };
+
+    let mut cluster = Cluster::prepare(PROGRAM, "wide-cut", 3, &disk.path, &["--shards", "1"]);
+    let load = Load {
+        partitions: 270,
+        waves: [9, 4, 5],
+        repeats: 300,
+    };
+    survive(&mut cluster, load, Durability::Quorum, || disk.cut_power()).await;
+
+    for node in cluster.nodes() {
+        let journal = cluster.data_dir(node).join("shard-0/journal");
+        assert!(journal.metadata().expect("a journal").len() >= 64 << 20);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn memory_durability_survives_killing_all_brokers() {
     let root = TempDir::with_prefix("raftline-killed-").expect("a temporary directory");
     survive(
-        Cluster::prepare(PROGRAM, "killed", 3, root.path(), &[]),
+        &mut Cluster::prepare(PROGRAM, "killed", 3, root.path(), &[]),
+        NARROW,
         Durability::Memory,
         || {},
     )
@@ -43,12 +82,14 @@ async fn memory_durability_survives_killing_all_brokers() {
 }
 
 /// Kills all brokers three times while records are in flight, and calls `after_kill` each time.
-async fn survive(mut cluster: Cluster, durability: Durability, after_kill: impl Fn()) {
+async fn survive(cluster: &mut Cluster, load: Load, durability: Durability, after_kill: impl Fn()) {
     cluster.start_all();
     let client = cluster.client().await;
     cluster.wait_until_ready(&client, &[]).await;
 
-    let topic = NewTopic::new(TOPIC).partitions(PARTITIONS).replication(3);
+    let topic = NewTopic::new(TOPIC)
+        .partitions(load.partitions)
+        .replication(3);
     client
         .admin()
         .create_topic(&topic)
@@ -57,19 +98,19 @@ async fn survive(mut cluster: Cluster, durability: Durability, after_kill: impl 
     cluster.wait_until_ready(&client, &[TOPIC]).await;
 
     let mut acknowledged = Acknowledged::new();
-    for waves in [40, 23, 31] {
+    for waves in load.waves {
         let mut config = ProducerConfig::default().delivery_timeout(TEST_TIMEOUT);
         config.durability = durability;
         let producer = client.producer(config);
         for wave in 1..=waves {
             let mut tickets = Vec::new();
-            for partition in 0..PARTITIONS {
+            for partition in 0..load.partitions {
                 let value = format!("{waves}/{wave}/{partition} ");
                 let value = value
                     .repeat(if partition == 0 && wave % 2 == 1 {
                         20_000
                     } else {
-                        10
+                        load.repeats
                     })
                     .into_bytes();
                 let record = Record::to(TOPIC)
