@@ -17,8 +17,8 @@ use raftline_proto::transactions::Isolation;
 use raftline_raft::types::Role;
 use raftline_shard::image::Topics;
 use raftline_shard::types::{
-    Assurance, Durability, Event, FetchRequest, OffsetQuery, Precondition, ProduceError,
-    ProduceRequest, ReplicaDescription, Reply, RequestId, ServedBy, SnapshotWrite,
+    Assurance, DeleteUpTo, Durability, Event, FetchRequest, OffsetQuery, Precondition,
+    ProduceError, ProduceRequest, ReplicaDescription, Reply, RequestId, ServedBy, SnapshotWrite,
 };
 use std::collections::BTreeMap;
 
@@ -49,6 +49,20 @@ pub fn event(question: LogRequest, group: GroupId, now: Now) -> Result<EventBuil
             request,
             group,
             assurance: Assurance::Lease,
+        }),
+        LogRequest::ReadIndex => Box::new(move |request| Event::Barrier {
+            request,
+            group,
+            assurance: Assurance::ReadIndex,
+        }),
+        LogRequest::Trim { term, below } => Box::new(move |request| Event::DeleteRecords {
+            request,
+            group,
+            up_to: DeleteUpTo::Snapshot {
+                below,
+                in_term: term,
+            },
+            deadline: now.monotonic + CALL_TIMEOUT,
         }),
         LogRequest::Read { from, term } => Box::new(move |request| {
             Event::Fetch(FetchRequest {

@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 use core::fmt;
 use core::time::Duration;
 use raftline_proto::batch::Record;
-use raftline_proto::ids::{GroupId, Term};
+use raftline_proto::ids::{GroupId, Offset, Term};
 use raftline_proto::time::{Monotonic, Now};
 use raftline_proto::transactions::{Marker, Producer};
 use raftline_shard::types::RequestId;
@@ -43,6 +43,18 @@ pub trait State {
 
     /// Forgets all records, so that the log can be loaded again.
     fn clear(&mut self);
+
+    /// Returns an earlier offset from which the log must be loaded next. Called after each record. A state that was
+    /// restored from records in the log needs the other records that were written meanwhile.
+    fn take_rewind(&mut self) -> Option<Offset> {
+        None
+    }
+
+    /// Returns a failure that happened outside [`State::load`], and that has the same effects. While there is one, the
+    /// machine must reject requests and ask for a tick.
+    fn take_failure(&mut self) -> Option<LoadError> {
+        None
+    }
 }
 
 /// The part of a state machine that answers requests and plans changes.
@@ -121,6 +133,12 @@ pub trait Machine: State {
         None
     }
 
+    /// Returns an offset below which the log may be deleted, because a committed snapshot replaces those records.
+    /// Called on the leader after each tick. The deletion is attempted once.
+    fn take_trim(&mut self) -> Option<Offset> {
+        None
+    }
+
     /// Returns batches that rewrite the loaded legacy records in the current format. They are appended before any other
     /// record, and each one leaves the state unchanged.
     fn take_rewrites(&mut self) -> Vec<Vec<KeyValue>> {
@@ -151,6 +169,11 @@ pub trait Machine: State {
     /// Returns whether the state is close to its size limit. Called after every event, so it must be cheap.
     fn is_nearly_full(&self) -> bool {
         false
+    }
+
+    /// Returns a sentence about a problem that needs an operator, although the machine still serves requests.
+    fn warning(&self) -> Option<&str> {
+        None
     }
 
     /// Returns the retriable error for a request that had no effect, because this replica is not ready for it.
@@ -285,6 +308,8 @@ pub enum Freshness {
     ReplicaLocal,
     /// Any replica answers, once it has applied everything that was committed before the request arrived.
     ReplicaLinearizable,
+    /// Like [`Freshness::ReplicaLinearizable`], but asks a majority even if the broker trusts leader leases.
+    ReplicaReadIndex,
 }
 
 /// The append timeout and snapshot interval of a runtime.
@@ -328,6 +353,8 @@ pub enum LoadError {
     OutOfMemory { limit_bytes: u64 },
     /// The leader's whole log does not produce the state that its checksum describes.
     Inconsistent,
+    /// The state machine of a program that embeds the broker has failed. The text includes the next step.
+    Application { detail: String },
 }
 
 impl fmt::Display for LoadError {
@@ -335,6 +362,7 @@ impl fmt::Display for LoadError {
         match self {
             Self::Unreadable { detail } => write!(formatter, "unreadable data: {detail}"),
             Self::NewerFormat { detail } => write!(formatter, "data in a newer format: {detail}"),
+            Self::Application { detail } => formatter.write_str(detail),
             Self::Inconsistent => formatter.write_str("the records do not match their checksum"),
             Self::OutOfMemory { limit_bytes } => {
                 write!(formatter, "the state does not fit into {limit_bytes} bytes")

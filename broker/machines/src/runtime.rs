@@ -218,7 +218,9 @@ impl<M: Machine> Runtime<M> {
         };
 
         match freshness {
-            Freshness::ReplicaLocal | Freshness::ReplicaLinearizable => {
+            Freshness::ReplicaLocal
+            | Freshness::ReplicaLinearizable
+            | Freshness::ReplicaReadIndex => {
                 self.read_at_replica(now, (id, request), freshness, actions);
             }
             _ if self.elected.is_none() => actions.push(refuse(M::not_leader_answer())),
@@ -268,6 +270,11 @@ impl<M: Machine> Runtime<M> {
     /// Handles the deadlines that have passed. Nothing expires by age while this broker's wall clock may be wrong.
     pub fn tick(&mut self, now: Now, clock_is_doubted: bool, actions: &mut Actions<M>) {
         let is_due = |deadline: Option<Monotonic>| deadline.is_some_and(|at| at <= now.monotonic);
+        if let Some(why) = self.machine.take_failure() {
+            self.step_down(now, Abort::Unknown, actions);
+            self.fail(now, why, actions);
+        }
+
         if is_due(self.feed.deadline()) {
             self.describe(actions);
         }
@@ -284,6 +291,12 @@ impl<M: Machine> Runtime<M> {
             self.with_machine(now, actions, |machine, outputs| {
                 machine.tick(now, expiry, outputs)
             });
+        }
+
+        if let Some(term) = self.leads_in()
+            && let Some(below) = self.machine.take_trim()
+        {
+            self.ask(LogRequest::Trim { term, below }, actions);
         }
     }
 

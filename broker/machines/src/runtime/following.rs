@@ -125,7 +125,7 @@ impl<M: Machine> Runtime<M> {
         }
     }
 
-    fn fail(&mut self, now: Now, why: LoadError, actions: &mut Actions<M>) {
+    pub(super) fn fail(&mut self, now: Now, why: LoadError, actions: &mut Actions<M>) {
         self.clear(now, actions);
         self.feed.step = FeedStep::Failed(now.monotonic + FAILURE_PAUSE);
         if self.feed.failure.replace(why.clone()).is_none() {
@@ -209,6 +209,11 @@ impl<M: Machine> Runtime<M> {
                 self.feed.position = Offset(record.offset.0 + 1);
                 self.feed.records += 1;
             }
+
+            if let Some(offset) = self.machine.take_rewind() {
+                self.feed.position = offset;
+                return Ok(());
+            }
         }
 
         self.skip_to(next);
@@ -233,7 +238,12 @@ impl<M: Machine> Runtime<M> {
             .is_some_and(|end| self.feed.position >= end);
 
         if self.feed.position >= end || is_due_to_lead {
-            match self.machine.caught_up() {
+            let integrity = self.machine.caught_up();
+            if let Some(why) = self.machine.take_failure() {
+                return self.fail(now, why, actions);
+            }
+
+            match integrity {
                 Integrity::Exact => self.became_exact(actions),
                 Integrity::Incomplete if !is_due_to_lead => self.feed.is_exact = false,
                 Integrity::Incomplete | Integrity::Broken => {
@@ -246,6 +256,10 @@ impl<M: Machine> Runtime<M> {
                     }
 
                     self.machine.salvage();
+                    if let Some(why) = self.machine.take_failure() {
+                        return self.fail(now, why, actions);
+                    }
+
                     actions.push(Action::Report(RuntimeEvent::Salvaged));
                     self.became_exact(actions);
                 }

@@ -21,6 +21,10 @@ pub enum LogRequest {
     Confirm(Term),
     /// Waits until this replica has every record that is committed now (ReadIndex). It works on followers too.
     Barrier,
+    /// Like [`LogRequest::Barrier`], but never relies on a leader lease.
+    ReadIndex,
+    /// Deletes the records below an offset, if this replica still leads in `term`. The result is ignored.
+    Trim { term: Term, below: Offset },
     /// Reads the part with this number, from 0, of the last complete snapshot.
     Snapshot { part: u32 },
     /// Appends a snapshot part, if this replica still leads in `term`.

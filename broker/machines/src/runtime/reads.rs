@@ -41,6 +41,8 @@ pub(super) enum Waiter<R, A> {
 /// The reads that any replica may serve.
 pub(super) struct ReplicaReads<R> {
     rounds: Rounds<R>,
+    /// Whether a read that waits for the next check does not trust a leader lease.
+    needs_majority: bool,
     /// The confirmed reads that wait for the state machine, oldest first.
     confirmed: VecDeque<ConfirmedReads<R>>,
     contact: Contact,
@@ -103,6 +105,7 @@ impl<R> Default for ReplicaReads<R> {
     fn default() -> Self {
         Self {
             rounds: Rounds::default(),
+            needs_majority: false,
             confirmed: VecDeque::new(),
             contact: Contact::Never,
             retry_at: None,
@@ -219,6 +222,7 @@ impl<M: Machine> Runtime<M> {
             });
         } else if contact == Contact::Current && self.reads.waiting() < READS_WAITING_MAX {
             self.reads.rounds.later.push((id, request));
+            self.reads.needs_majority |= freshness == Freshness::ReplicaReadIndex;
             self.ask_barrier(actions);
         } else {
             actions.push(refuse::<M>(id));
@@ -235,7 +239,11 @@ impl<M: Machine> Runtime<M> {
 
     fn ask_barrier(&mut self, actions: &mut Actions<M>) {
         if self.reads.rounds.ticket.is_none() {
-            let ticket = self.ask(LogRequest::Barrier, actions);
+            let request = match mem::take(&mut self.reads.needs_majority) {
+                true => LogRequest::ReadIndex,
+                false => LogRequest::Barrier,
+            };
+            let ticket = self.ask(request, actions);
             self.reads.rounds.begin(ticket);
         }
     }
