@@ -10,7 +10,7 @@ use raftline_tests::mutations;
 use toml::Table;
 
 /// Each crate's folder and layer. A crate may depend only on crates of lower layers.
-const LAYERS: [(&str, u8); 30] = [
+const LAYERS: [(&str, u8); 32] = [
     ("tests/wait", 0),
     ("proto/model", 0),
     ("broker/schemas", 0),
@@ -31,6 +31,7 @@ const LAYERS: [(&str, u8); 30] = [
     ("broker/peer", 8),
     // Above the engine, so that a change to a table does not rebuild the engine.
     ("broker/tables", 8),
+    ("broker/applications", 8),
     ("tests/sim", 9),
     ("broker/services", 9),
     ("broker/listener", 10),
@@ -39,6 +40,7 @@ const LAYERS: [(&str, u8); 30] = [
     ("broker/api-kafka", 11),
     ("broker/api-redis", 11),
     ("broker/node", 12),
+    ("broker/embed", 13),
     ("tests", 13),
     ("tools", 14),
     ("benches", 14),
@@ -123,10 +125,11 @@ const MODULE_LAYERS: [ModuleLayers; 4] = [
 ];
 
 /// Pure crates, with the only outside dependencies that they may have. Neither they nor these use the standard library.
-const PURE: [(&str, &[&str]); 5] = [
+const PURE: [(&str, &[&str]); 6] = [
     ("raft", &[]),
     ("broker/shard", &["rpds", "smallvec"]),
     ("broker/machines", &["bytes"]),
+    ("broker/applications", &["bytes"]),
     (
         "broker/coordinators",
         &["bytes", "regex-automata", "regex-syntax"],
@@ -251,8 +254,10 @@ fn crates_depend_only_on_lower_layers() {
             );
 
             let is_client = dependency == "raftline-client";
+            // The library re-exports the client, for the tables, locks and topics of an embedded node.
+            let is_broker = folder.starts_with("broker/") && folder != "broker/embed";
             assert!(
-                !(folder.starts_with("broker/") && is_client),
+                !(is_broker && is_client),
                 "{folder} must not use the client"
             );
         }

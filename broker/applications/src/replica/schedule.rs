@@ -1,0 +1,66 @@
+//! Measures the log since its last complete snapshot. Every replica does so, because any of them may become the leader.
+
+use super::size;
+use crate::record::LogRecord;
+use raftline_proto::ids::Offset;
+
+#[derive(Debug, Default)]
+pub(super) struct Schedule {
+    /// The size of all records that this replica has applied, apart from snapshots.
+    command_bytes: u64,
+    complete: Option<SnapshotExtent>,
+    partial: Option<SnapshotExtent>,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct SnapshotExtent {
+    up_to: Offset,
+    parts: u64,
+    bytes: u64,
+    /// The schedule's `command_bytes` at the first part.
+    command_bytes: u64,
+}
+
+impl Schedule {
+    pub fn count(&mut self, record: &LogRecord) {
+        let bytes = size(record) as u64;
+        let LogRecord::Part(part) = record else {
+            self.command_bytes += bytes;
+            return;
+        };
+
+        if part.number == 0 {
+            self.partial = Some(SnapshotExtent {
+                up_to: part.up_to,
+                parts: 0,
+                bytes: 0,
+                command_bytes: self.command_bytes,
+            });
+        }
+
+        // The log is deleted on the strength of this count, so no part may be missing or repeated.
+        self.partial
+            .take_if(|partial| (partial.up_to, partial.parts) != (part.up_to, part.number));
+        let Some(partial) = &mut self.partial else {
+            return;
+        };
+
+        partial.parts += 1;
+        partial.bytes += bytes;
+        if part.is_last() {
+            self.complete = self.partial.take();
+        }
+    }
+
+    /// Returns whether the commands have outgrown both `bytes_min` and the last snapshot. Snapshots of a steady state
+    /// therefore at most double the bytes that are written.
+    pub fn is_due(&self, bytes_min: u64) -> bool {
+        let last = self.complete.unwrap_or_default();
+        self.command_bytes - last.command_bytes >= bytes_min.max(last.bytes)
+    }
+
+    /// Returns the offset below which the last complete snapshot replaces the log.
+    pub fn replaced_below(&self) -> Option<Offset> {
+        self.complete.map(|last| last.up_to)
+    }
+}

@@ -1,0 +1,204 @@
+//! Writes the leader's snapshots into the log, and then deletes the log before them. Only one part is uncommitted at a
+//! time, which bounds both the memory and the delay for commands.
+
+use super::schedule::Schedule;
+use super::{Replica, failure};
+use crate::application::Fault;
+use crate::limits::{
+    CHUNK_BYTES, CHUNK_PAUSE, CHUNK_WARNING_TIME, PART_RETRY_PAUSE, SNAPSHOT_RETRY_PAUSE,
+    TRIM_ATTEMPTS, TRIM_DELAY,
+};
+use crate::record::{LogRecord, Part, PartContent};
+use alloc::string::String;
+use alloc::{format, vec};
+use bytes::Bytes;
+use core::sync::atomic::Ordering;
+use raftline_machines::machine::{Output, Outputs};
+use raftline_proto::ids::Offset;
+use raftline_proto::time::Monotonic;
+
+#[derive(Default)]
+pub(super) struct SnapshotWriter {
+    snapshot: Option<OpenSnapshot>,
+    paused_until: Option<Monotonic>,
+    trim: Option<PlannedTrim>,
+    /// The deletion that the runtime must request now.
+    pub due_trim: Option<Offset>,
+    /// The reason why snapshots fail, until one succeeds.
+    pub warning: Option<String>,
+}
+
+struct OpenSnapshot {
+    up_to: Offset,
+    /// The number of committed parts.
+    parts: u64,
+    /// The encoded sessions that are in no part yet.
+    sessions: Bytes,
+    /// The next part, which is kept until it commits because the log may reject it.
+    part: Option<Part>,
+    is_appending: bool,
+    progressed_at: Monotonic,
+}
+
+struct PlannedTrim {
+    at: Monotonic,
+    below: Offset,
+    attempts: u32,
+}
+
+impl SnapshotWriter {
+    pub fn deadline(&self) -> Option<Monotonic> {
+        let trim = self.trim.as_ref().map(|trim| trim.at);
+        self.paused_until.into_iter().chain(trim).min()
+    }
+
+    /// Plans the deletion for the last snapshot. An earlier plan that has not been attempted stays, because frequent
+    /// snapshots would otherwise postpone the deletion forever.
+    pub fn plan_trim(&mut self, now: Monotonic, schedule: &Schedule) {
+        if let Some(below) = schedule.replaced_below()
+            && self
+                .trim
+                .as_ref()
+                .is_none_or(|trim| trim.attempts > 0 && trim.below < below)
+        {
+            self.trim = Some(PlannedTrim {
+                at: now + TRIM_DELAY,
+                below,
+                attempts: 0,
+            });
+        }
+    }
+
+    pub fn tick(&mut self, now: Monotonic, schedule: &Schedule) {
+        self.paused_until.take_if(|until| *until <= now);
+
+        if let Some(trim) = self.trim.as_mut().filter(|trim| trim.at <= now) {
+            self.due_trim = Some(trim.below);
+            trim.attempts += 1;
+            trim.at = now + TRIM_DELAY;
+
+            self.plan_trim(now, schedule);
+            self.trim.take_if(|trim| trim.attempts >= TRIM_ATTEMPTS);
+        }
+    }
+
+    /// Plans to append the uncommitted part again. If the first copy commits after all, the runtime ends this
+    /// leadership before it appends the second.
+    pub fn roll_back(&mut self, now: Monotonic) {
+        if let Some(snapshot) = self
+            .snapshot
+            .as_mut()
+            .filter(|snapshot| snapshot.is_appending)
+        {
+            snapshot.is_appending = false;
+            self.paused_until = Some(now + PART_RETRY_PAUSE);
+        }
+    }
+}
+
+impl Replica {
+    /// Starts a snapshot or appends its next part, if either is due.
+    pub(super) fn write_snapshot(&mut self, now: Monotonic, outputs: &mut Outputs<Self>) {
+        match self.next_part(now) {
+            Ok(None) => {}
+            Ok(Some(part)) => outputs.push(Output::Append {
+                records: vec![LogRecord::Part(part)],
+            }),
+            Err(fault @ Fault::Panic(_)) => {
+                self.failure = Some(failure("writing a snapshot", &fault))
+            }
+            Err(Fault::Error(why)) => {
+                self.application.end_snapshot();
+                let Some(leader) = &mut self.leader else {
+                    return;
+                };
+
+                let warning = format!(
+                    "the state machine failed to write a snapshot, so the log keeps growing: {why}"
+                );
+                leader.writer.snapshot = None;
+                leader.writer.paused_until = Some(now + SNAPSHOT_RETRY_PAUSE);
+                if leader.writer.warning.replace(warning.clone()).is_none() {
+                    outputs.push(Output::Notice(warning));
+                }
+            }
+        }
+    }
+
+    pub(super) fn part_committed(&mut self, now: Monotonic) {
+        let Some(writer) = self.leader.as_mut().map(|leader| &mut leader.writer) else {
+            return;
+        };
+        let Some(snapshot) = &mut writer.snapshot else {
+            return;
+        };
+
+        snapshot.parts += 1;
+        snapshot.is_appending = false;
+        snapshot.progressed_at = now;
+
+        if snapshot.part.take().is_some_and(|part| part.is_last()) {
+            writer.snapshot = None;
+            writer.warning = None;
+            writer.plan_trim(now, &self.schedule);
+
+            self.application.end_snapshot();
+            self.counts.snapshots.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
+    fn next_part(&mut self, now: Monotonic) -> Result<Option<Part>, Fault> {
+        let is_serving = self.is_serving();
+        let writer = self.leader.as_mut().map(|leader| &mut leader.writer);
+        let Some(writer) = writer.filter(|writer| is_serving && writer.paused_until.is_none())
+        else {
+            return Ok(None);
+        };
+
+        if writer.snapshot.is_none() && self.schedule.is_due(self.snapshot_bytes) {
+            self.application.begin_snapshot()?;
+            writer.snapshot = Some(OpenSnapshot {
+                up_to: self.next,
+                parts: 0,
+                sessions: self.sessions.encode().into(),
+                part: None,
+                is_appending: false,
+                progressed_at: now,
+            });
+        }
+
+        let Some(snapshot) = writer
+            .snapshot
+            .as_mut()
+            .filter(|snapshot| !snapshot.is_appending)
+        else {
+            return Ok(None);
+        };
+
+        if snapshot.part.is_none() {
+            let content = match snapshot.sessions.len().min(CHUNK_BYTES) {
+                0 => self.application.next_chunk()?.map(PartContent::State),
+                bytes => Some(PartContent::Sessions(snapshot.sessions.split_to(bytes))),
+            };
+            snapshot.part = content.map(|content| Part {
+                up_to: snapshot.up_to,
+                number: snapshot.parts,
+                content,
+            });
+        }
+
+        snapshot.is_appending = snapshot.part.is_some();
+        if !snapshot.is_appending {
+            let waited = now.since(snapshot.progressed_at);
+            writer.paused_until = Some(now + (waited / 4).clamp(CHUNK_PAUSE, PART_RETRY_PAUSE));
+
+            if waited >= CHUNK_WARNING_TIME {
+                writer.warning = Some(
+                    "the state machine's snapshot is blocked, so the log keeps growing".into(),
+                );
+            }
+        }
+
+        Ok(snapshot.part.clone())
+    }
+}
