@@ -28,6 +28,9 @@ pub mod machine_calls {
         /// Whether `request` is a `shares.Call`. Since feature level 15.
         #[prost(bool, tag = "6")]
         pub is_share: bool,
+        /// The type of state machine, for types that have no flag above. Since feature level 16.
+        #[prost(uint32, tag = "7")]
+        pub kind: u32,
     }
 }
 /// A request to a transaction coordinator, or a marker for a partition's leader.

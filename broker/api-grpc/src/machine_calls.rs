@@ -4,8 +4,8 @@ use crate::ReplyStream;
 use futures_util::stream::{FuturesUnordered, poll_fn};
 use futures_util::{FutureExt, StreamExt};
 use raftline_peer::limits::MACHINE_BATCH_BYTES;
+use raftline_peer::machine_stream::CallKind;
 use raftline_proto::ids::GroupId;
-use raftline_proto::peer::machine_calls::Call;
 use raftline_proto::peer::machine_replies::Reply;
 use raftline_proto::peer::{MachineCalls, MachineReplies};
 use raftline_services::broker::Broker;
@@ -30,39 +30,13 @@ pub(crate) fn replies(
                 return Poll::Ready(Some(Err(Status::failed_precondition(why.to_string()))));
             }
 
-            for Call {
-                id,
-                group,
-                request,
-                is_transactional,
-                is_redis,
-                is_share,
-            } in batch.calls
-            {
-                let group = GroupId(group);
-                let answering = if is_transactional {
-                    Arc::clone(&broker.transactions)
-                        .answer_forwarded(group, request)
-                        .boxed()
-                        .left_future()
-                } else if is_share {
-                    Arc::clone(&broker.shares)
-                        .answer_forwarded(group, request)
-                        .boxed()
-                        .left_future()
-                } else if is_redis {
-                    broker
-                        .tables
-                        .answer_for_region(group, request)
-                        .boxed()
-                        .left_future()
-                } else {
-                    broker
-                        .tables
-                        .answer_forwarded(group, request)
-                        .right_future()
-                };
-
+            for call in batch.calls {
+                let id = call.id;
+                let answering = broker.machines.answer_forwarded(
+                    CallKind::of(&call),
+                    GroupId(call.group),
+                    call.request,
+                );
                 pending.push(answering.map(move |answer| Reply { id, answer }));
             }
         }

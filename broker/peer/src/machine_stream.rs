@@ -22,14 +22,30 @@ use tonic::transport::Channel;
 #[derive(Clone)]
 pub struct MachineStream(Arc<SharedStream>);
 
-/// The encoding and receiver of a request.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum CallKind {
-    Table,
-    Redis,
-    Share,
+/// The encoding and receiver of a request. Its number is sent to other brokers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct CallKind(u32);
+
+impl CallKind {
+    pub const TABLE: Self = Self(0);
     /// See [`crate::transaction_calls`].
-    Transaction,
+    pub const TRANSACTION: Self = Self(1);
+    pub const REDIS: Self = Self(2);
+    pub const SHARE: Self = Self(3);
+    pub const APPLICATION: Self = Self(4);
+
+    /// Returns the kind of a received call. Brokers below feature level 16 send and read only the flags.
+    pub const fn of(call: &Call) -> Self {
+        if call.is_transactional {
+            Self::TRANSACTION
+        } else if call.is_share {
+            Self::SHARE
+        } else if call.is_redis {
+            Self::REDIS
+        } else {
+            Self(call.kind)
+        }
+    }
 }
 
 /// The reason why a state machine gave no answer.
@@ -81,9 +97,9 @@ impl MachineStream {
         (kind, request): (CallKind, Bytes),
     ) -> Result<Bytes, Unanswered> {
         let (sender, reply) = oneshot::channel();
-        let is_transactional = kind == CallKind::Transaction;
-        let is_redis = kind == CallKind::Redis;
-        let is_share = kind == CallKind::Share;
+        let is_transactional = kind == CallKind::TRANSACTION;
+        let is_redis = kind == CallKind::REDIS;
+        let is_share = kind == CallKind::SHARE;
         let call = Call {
             id: 0,
             group: group.0,
@@ -91,6 +107,7 @@ impl MachineStream {
             is_transactional,
             is_redis,
             is_share,
+            kind: kind.0,
         };
 
         self.0
@@ -222,7 +239,7 @@ mod tests {
     fn a_late_reply_reaches_no_other_request() {
         let stream = MachineStream::new();
         let closer = Closer(stream.clone());
-        let ask = || Box::pin(stream.ask(GroupId(1), (CallKind::Table, Bytes::new())));
+        let ask = || Box::pin(stream.ask(GroupId(1), (CallKind::TABLE, Bytes::new())));
         let mut timed_out = ask();
         assert!(poll(&mut timed_out).is_pending());
         assert_eq!(send(&stream), [1]);
@@ -248,7 +265,7 @@ mod tests {
     #[test]
     fn only_an_unsent_request_may_be_repeated_after_the_stream_breaks() {
         let stream = MachineStream::new();
-        let ask = || Box::pin(stream.ask(GroupId(1), (CallKind::Table, Bytes::new())));
+        let ask = || Box::pin(stream.ask(GroupId(1), (CallKind::TABLE, Bytes::new())));
         let mut sent = ask();
         let mut unsent = ask();
         assert!(poll(&mut sent).is_pending());

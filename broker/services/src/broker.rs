@@ -2,6 +2,7 @@
 
 use super::admission::Admission;
 use super::admission::gate::Gate;
+use super::applications::{ApplicationFactories, Applications};
 use super::audit::AuditLog;
 use super::audit_writer::AuditWriter;
 use super::batches::BatchValidator;
@@ -20,8 +21,8 @@ use super::inspection::Inspection;
 use super::leadership::LeaderTransfers;
 use super::local_node::LocalNode;
 use super::machines::EngineHandles;
+use super::machines::registry::MachineRegistry;
 use super::machines::router::MachineRouter;
-use super::machines::threads::MachineThreads;
 use super::metrics::{MetricSources, Metrics};
 use super::partitions::Partitions;
 use super::recovery_checks::RecoveryCheck;
@@ -48,6 +49,7 @@ use tokio_util::sync::CancellationToken;
 /// The services of one broker, and the read-only state that the APIs report from.
 pub struct Broker {
     pub admission: Arc<Admission>,
+    pub applications: Arc<Applications>,
     pub audit_writer: Arc<AuditWriter>,
     pub batches: BatchValidator,
     pub budgets: Arc<Budgets>,
@@ -60,6 +62,7 @@ pub struct Broker {
     pub inspection: Arc<Inspection>,
     pub leadership: LeaderTransfers,
     pub liveness: Arc<BrokerLiveness>,
+    pub machines: MachineRegistry,
     pub metrics: Metrics,
     pub partitions: Arc<Partitions>,
     pub recovery: Arc<RecoveryCheck>,
@@ -97,6 +100,8 @@ pub struct ServiceOptions {
     pub groups: GroupsConfig,
     pub transactions: TransactionsConfig,
     pub tables: TableOptions,
+    /// The state machines of a program that embeds the broker.
+    pub applications: ApplicationFactories,
     /// How long a broker that is down stays in the metadata that clients receive.
     pub broker_session: Duration,
     /// The number of topics, and of consumer groups, that get their own metric series.
@@ -132,18 +137,14 @@ impl Broker {
         ));
 
         let partitions = Arc::new(Partitions::new(&node));
-        let threads = Arc::new(MachineThreads::new(node.stop.clone()));
+        let mut machines = MachineRegistry::new(EngineHandles::of(&node), node.stop.clone());
         let router = Arc::new(MachineRouter::new(&node, &forwarder));
-        let groups = Arc::new(GroupCoordinators::new(
-            EngineHandles::of(&node),
-            options.groups,
-            &threads,
-        ));
+        let groups = Arc::new(GroupCoordinators::new(options.groups, &mut machines));
 
         let tables = Arc::new(Tables::new(
             &node,
             options.tables,
-            &threads,
+            &mut machines,
             &router,
             &cluster,
         ));
@@ -151,20 +152,21 @@ impl Broker {
         let transactions = TransactionCoordinators::new(
             &node,
             options.transactions,
-            (&threads, &router),
+            (&mut machines, &router),
             &cluster,
             &groups,
         );
-        let transactions = Arc::new(transactions);
+        let applications =
+            Applications::new(options.applications, &mut machines, &router, &admission);
         let group_router = || GroupRouter::new(&node, &forwarder, &router, &cluster, &groups);
-        let shares = Arc::new(ShareGroups::new(
+        let shares = ShareGroups::new(
             &node,
-            (&threads, &router),
+            (&mut machines, &router),
             &admission,
             &cluster,
             &partitions,
             group_router(),
-        ));
+        );
 
         let replicas = Arc::new(ReplicaQueries::new(&node, &forwarder));
         let liveness = Arc::new(BrokerLiveness::new(&node, options.broker_session));
@@ -173,7 +175,7 @@ impl Broker {
             (&security, &audit),
             &liveness,
             &replicas,
-            (&tables, &threads.monitor),
+            (&tables, &machines.threads.monitor),
             slots.clone(),
             stopping,
         ));
@@ -192,6 +194,7 @@ impl Broker {
 
         let sources = MetricSources {
             admission: Arc::clone(&admission),
+            applications: Arc::clone(&applications),
             audit: Arc::clone(&audit),
             budgets: Arc::clone(&budgets),
             groups: Arc::clone(&groups),
@@ -222,11 +225,13 @@ impl Broker {
             leadership: LeaderTransfers::new(&node, &forwarder),
             metrics: Metrics::new(&node, sources, options.metrics_series_max),
             admission,
+            applications,
             budgets,
             cluster,
             groups,
             health,
             liveness,
+            machines,
             partitions,
             recovery,
             replicas,
@@ -250,11 +255,12 @@ impl Broker {
 
     /// Starts the background tasks of the services.
     pub fn spawn_tasks(&self, tasks: &mut JoinSet<()>) {
-        tasks.spawn(self.groups.follow_metadata(self.stop.clone()));
+        self.transactions.spawn_tasks(tasks);
         self.shares.spawn_tasks(tasks);
         self.tables.spawn_tasks(tasks);
-        tasks.spawn(self.transactions.follow_metadata(self.stop.clone()));
-        tasks.spawn(Arc::clone(&self.transactions).abort_orphans());
+        tasks.spawn(self.machines.follow_metadata());
+        tasks.spawn(Arc::clone(&self.applications).supervise());
+
         tasks.spawn(Arc::clone(&self.audit_writer).run());
         tasks.spawn(remote_metadata::follow_controller(
             Arc::clone(&self.view),

@@ -258,7 +258,7 @@ impl Cluster {
     ///
     /// # Errors
     /// Fails if the controller cannot confirm its commit index.
-    pub(crate) async fn confirmed_image(
+    pub async fn confirmed_image(
         &self,
         deadline: Option<Monotonic>,
     ) -> Result<Option<Arc<MetadataImage>>, Refused> {

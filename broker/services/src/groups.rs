@@ -8,8 +8,9 @@ pub mod router;
 #[cfg(test)]
 mod tests;
 
-use super::machines::threads::{MachineThreads, Pool};
-use super::machines::{EngineHandles, MachineKind, Machines, NotSubmitted};
+use super::machines::registry::MachineRegistry;
+use super::machines::threads::Pool;
+use super::machines::{MachineKind, Machines, NotSubmitted};
 use crate::limits::{DESCRIPTIONS_AT_ONCE, SMALL_OFFSET_FETCH_MAX};
 use commit_counts::Commits;
 use raftline_coordinators::consumer_groups::limits::{GroupsConfig, MetadataSource};
@@ -26,7 +27,6 @@ use raftline_shard::controller::internal_topics::GROUPS;
 use raftline_shard::image::TopicImage;
 use std::sync::Arc;
 use tokio::sync::Semaphore;
-use tokio_util::sync::CancellationToken;
 
 pub use router::{CoordinatorAnswer, no_group_coordinator};
 
@@ -51,7 +51,7 @@ fn kind(config: &GroupsConfig) -> MachineKind<Groups> {
         follows_topics: true,
         caller: None,
         pace: config.runtime_config(),
-        make: Box::new(move |_, _| Groups::new(of_each.clone())),
+        make: Box::new(move |_, _, _| Groups::new(of_each.clone())),
     }
 }
 
@@ -69,18 +69,14 @@ fn may_have_large_answer(request: &GroupRequest) -> bool {
 }
 
 impl GroupCoordinators {
-    /// Creates the service without coordinators. [`GroupCoordinators::follow_metadata`] starts them.
-    pub(crate) fn new(
-        links: EngineHandles,
-        mut config: GroupsConfig,
-        threads: &Arc<MachineThreads>,
-    ) -> Self {
+    pub(crate) fn new(mut config: GroupsConfig, registry: &mut MachineRegistry) -> Self {
+        let links = &registry.links;
         let source = Arc::clone(&links.view);
         config.group_configs = Some(MetadataSource(Arc::new(move || source.image())));
 
         let view = Arc::clone(&links.view);
         let own = links.own;
-        let machines = Arc::new(Machines::new(links, kind(&config), threads));
+        let machines = registry.register(kind(&config));
         Self {
             config,
             view,
@@ -89,14 +85,6 @@ impl GroupCoordinators {
             descriptions: Semaphore::new(DESCRIPTIONS_AT_ONCE),
             commits: Commits::default(),
         }
-    }
-
-    /// Starts and stops coordinators as this broker gains and loses replicas, until the process stops.
-    pub(crate) fn follow_metadata(
-        &self,
-        stop: CancellationToken,
-    ) -> impl Future<Output = ()> + use<> {
-        Arc::clone(&self.machines).follow_metadata(stop)
     }
 
     fn topic(&self) -> Option<Arc<TopicImage>> {

@@ -142,6 +142,9 @@ impl Health {
     pub fn warnings(&self) -> Vec<String> {
         let mut warnings = self.security.warnings(self.clock.now().wall);
         warnings.extend(self.tables.warnings());
+        for (group, warning) in self.machines.warnings() {
+            warnings.push(format!("{}: {warning}", self.view.name_of(group)));
+        }
         if self.audit.is_stalled() {
             let advice = if (1..ACCESS_LEVEL).contains(&self.view.image().feature_level) {
                 "The cluster's upgrade is not finished: run `raftline cluster upgrade finalize`"
@@ -164,7 +167,7 @@ impl Health {
         warnings
     }
 
-    /// Returns the local replicas whose coordinator or table serves no requests.
+    /// Returns the local replicas whose state machine serves no requests.
     pub fn machine_problems(&self) -> BTreeMap<GroupId, MachineProblem> {
         self.machines.problems(self.clock.monotonic())
     }

@@ -10,13 +10,14 @@
 //! | Cluster metadata | [`cluster`], [`registration`], `partition_reports`, `remote_metadata`, [`schemas`] |
 //! | Records | [`partitions`], [`batches`], `audit_writer` |
 //! | Replicas and leaders | [`replicas`], [`broker_liveness`], [`leadership`] |
-//! | State machines | `machines`, [`groups`], [`tables`] |
+//! | State machines | [`machines`], [`groups`], [`tables`], [`applications`] |
 //! | Checks before data is deleted | `copy_checks`, `disk_loss_check`, `recovery_checks`, `clock_trust` |
 //! | Monitoring | [`health`], [`inspection`], [`metrics`] |
 //!
 //! The APIs do not import the engine. A service re-exports the engine's types that appear in its methods.
 
 pub mod admission;
+pub mod applications;
 pub mod audit;
 pub(crate) mod audit_writer;
 pub mod batches;
@@ -38,7 +39,7 @@ pub mod inspection;
 pub mod leadership;
 pub mod limits;
 pub mod local_node;
-mod machines;
+pub mod machines;
 pub mod metrics;
 mod partition_reports;
 pub mod partitions;

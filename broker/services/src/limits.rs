@@ -77,6 +77,15 @@ pub(crate) const ORPHAN_CHECK_PAUSE: Duration = Duration::from_millis(500);
 /// The most threads in one pool of state machines. A pool has one for every two cores.
 pub(crate) const MACHINE_THREADS_MAX: usize = 8;
 
+/// How long an application's state machine waits for a thread before another one is started.
+pub(crate) const APPLICATION_THREAD_WAIT: Duration = Duration::from_millis(20);
+
+/// The most threads for applications' state machines, and so the most replicas that can be blocked at once.
+pub(crate) const APPLICATION_THREADS_MAX: usize = 512;
+
+/// The interval at which a broker looks for applications' replicas that have stopped.
+pub(crate) const APPLICATION_CHECK_INTERVAL: Duration = Duration::from_millis(500);
+
 /// How long a request to a table waits for a leader and for its answer, as in etcd.
 pub const TABLE_REQUEST_TIMEOUT: Duration = Duration::from_secs(7);
 

@@ -1,11 +1,14 @@
 //! Runs state machines ([`raftline_machines`]), with one task for each local replica of the topics that they are bound
 //! to.
 //!
-//! This module starts the tasks and hands requests to them. `driver` is the task, `threads` has the threads that run
-//! the tasks, `monitor` reports their problems, and `router` reaches the state machines on other brokers.
+//! This module starts the tasks of one type of machine, and hands requests to them. [`registry`] has all types. `driver`
+//! is the task, `threads` and `elastic_pool` run the tasks, `monitor` reports their problems, and `router` reaches the
+//! state machines on other brokers.
 
 pub(crate) mod driver;
+mod elastic_pool;
 pub(crate) mod monitor;
+pub mod registry;
 pub(crate) mod router;
 pub(crate) mod threads;
 
@@ -24,12 +27,10 @@ use raftline_peer::machine_stream::Unanswered;
 use raftline_proto::ids::{GroupId, NodeId, PartitionIndex, TopicId};
 use raftline_raft::types::Role;
 use raftline_shard::image::{MetadataImage, TopicImage, Topics};
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
-use threads::{MachineThreads, Pool};
+use threads::{MachineTask, MachineThreads, Pool};
 use tokio::sync::{mpsc, oneshot};
-use tokio::task::AbortHandle;
-use tokio_util::sync::CancellationToken;
 
 /// The description of one type of state machine.
 pub(crate) struct MachineKind<M> {
@@ -49,7 +50,8 @@ pub(crate) struct MachineKind<M> {
 }
 
 /// A function that creates the state machine of a partition.
-pub(crate) type MachineFactory<M> = Box<dyn Fn(&MetadataImage, PartitionIndex) -> M + Send + Sync>;
+pub(crate) type MachineFactory<M> =
+    Box<dyn Fn(&MetadataImage, &TopicImage, PartitionIndex) -> M + Send + Sync>;
 
 /// A function that starts one attempt of a call. It sends the ticket, and whether the call succeeded, to the channel.
 pub(crate) type Caller =
@@ -97,13 +99,7 @@ struct RunningMachine<M: Machine> {
     topic: String,
     requests: mpsc::Sender<QueuedRequest<M>>,
     status: Arc<Mutex<MachineStatus>>,
-    task: AbortHandle,
-}
-
-impl<M: Machine> Drop for RunningMachine<M> {
-    fn drop(&mut self) {
-        self.task.abort();
-    }
+    _task: MachineTask,
 }
 
 impl<M> Machines<M>
@@ -114,12 +110,8 @@ where
     M::Record: Send,
     M::Cursor: Send,
 {
-    /// Creates the set with no running state machines. [`Machines::follow_metadata`] starts them.
-    pub(crate) fn new(
-        links: EngineHandles,
-        kind: MachineKind<M>,
-        threads: &Arc<MachineThreads>,
-    ) -> Self {
+    /// Creates the set with no running state machines. [`Machines::reconcile`] starts them.
+    fn new(links: EngineHandles, kind: MachineKind<M>, threads: &Arc<MachineThreads>) -> Self {
         Self {
             links,
             kind,
@@ -127,16 +119,6 @@ where
             bound: Mutex::default(),
             running: RwLock::default(),
         }
-    }
-
-    /// Starts and stops state machines as this broker gains and loses replicas, until the process stops.
-    pub(crate) async fn follow_metadata(self: Arc<Self>, stop: CancellationToken) {
-        let mut changes = self.links.view.changes();
-        self.reconcile();
-        while let Some(Ok(())) = stop.run_until_cancelled(changes.changed()).await {
-            self.reconcile();
-        }
-        self.running.write().clear();
     }
 
     /// Starts and stops state machines so that one runs for each local replica that has records.
@@ -194,7 +176,7 @@ where
             .map(PartitionIndex)
             .zip(&topic.partitions)
             .find(|(_, it)| it.group == group)?;
-        let machine = (self.kind.make)(image, partition);
+        let machine = (self.kind.make)(image, topic, partition);
         let status = self.threads.monitor.register(group);
         let driver = MachineDriver::new(
             (topic.id, partition, group),
@@ -210,7 +192,7 @@ where
             topic: topic.name.clone(),
             requests,
             status,
-            task,
+            _task: task,
         })
     }
 
@@ -230,6 +212,19 @@ where
             .values()
             .map(|machine| (machine.topic.clone(), machine.status.lock().clone()))
             .collect()
+    }
+
+    /// Returns the Raft groups whose machine has a status that `filter` accepts.
+    pub(crate) fn groups_where(
+        &self,
+        filter: impl Fn(&MachineStatus) -> bool,
+    ) -> BTreeSet<GroupId> {
+        let running = self.running.read();
+        let accepted = running
+            .iter()
+            .filter(|(_, machine)| filter(&machine.status.lock()));
+
+        accepted.map(|(group, _)| *group).collect()
     }
 
     /// Sends a request to a partition's machine on this broker, before the returned future is polled.

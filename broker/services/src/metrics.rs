@@ -3,6 +3,7 @@
 //! `table` declares every metric. `collector`, `topics`, `groups`, `tables`, `transactions` and `traffic_shares` read
 //! the values, and `exposition` formats them.
 
+mod applications;
 mod collector;
 pub mod exposition;
 pub(crate) mod groups;
@@ -14,6 +15,7 @@ mod traffic_shares;
 mod transactions;
 
 use super::admission::Admission;
+use super::applications::Applications;
 use super::audit::AuditLog;
 use super::broker_liveness::BrokerLiveness;
 use super::budgets::Budgets;
@@ -56,6 +58,7 @@ pub struct Metrics {
 /// The services that a scrape reads from.
 pub(crate) struct MetricSources {
     pub(crate) admission: Arc<Admission>,
+    pub(crate) applications: Arc<Applications>,
     pub(crate) audit: Arc<AuditLog>,
     pub(crate) budgets: Arc<Budgets>,
     pub(crate) groups: Arc<GroupCoordinators>,

@@ -24,8 +24,9 @@ use super::admission::Admission;
 use super::cluster::Cluster;
 use super::groups::router::GroupRouter;
 use super::local_node::LocalNode;
+use super::machines::registry::MachineRegistry;
 use super::machines::router::{Attempt, MachineRouter};
-use super::machines::threads::{MachineThreads, Pool};
+use super::machines::threads::Pool;
 use super::machines::{EngineHandles, MachineKind, Machines, NotSubmitted};
 use super::partitions::Partitions;
 use crate::limits::{DESCRIPTIONS_AT_ONCE, SHARE_REQUEST_TIMEOUT, SHARE_WARNING_INTERVAL};
@@ -83,12 +84,12 @@ fn is_state_topic(topic: &TopicImage) -> bool {
 impl ShareGroups {
     pub(crate) fn new(
         node: &LocalNode,
-        (threads, router): (&Arc<MachineThreads>, &Arc<MachineRouter>),
+        (registry, router): (&mut MachineRegistry, &Arc<MachineRouter>),
         admission: &Arc<Admission>,
         cluster: &Arc<Cluster>,
         partitions: &Arc<Partitions>,
         consumer_groups: GroupRouter,
-    ) -> Self {
+    ) -> Arc<Self> {
         let kind = MachineKind {
             name: "share coordinator",
             pool: Pool::Coordinators,
@@ -96,13 +97,13 @@ impl ShareGroups {
             follows_topics: true,
             caller: None,
             pace: RUNTIME,
-            make: Box::new(|_, _| ShareCoordinator::default()),
+            make: Box::new(|_, _, _| ShareCoordinator::default()),
         };
 
-        Self {
+        let service = Self {
             counts: Arc::default(),
             links: EngineHandles::of(node),
-            machines: Arc::new(Machines::new(EngineHandles::of(node), kind, threads)),
+            machines: registry.register(kind),
             router: Arc::clone(router),
             admission: Arc::clone(admission),
             cluster: Arc::clone(cluster),
@@ -114,21 +115,18 @@ impl ShareGroups {
             sessions: AtomicU64::new(0),
             warnings: KeyedLogLimit::new(SHARE_WARNING_INTERVAL),
             stop: node.stop.clone(),
-        }
+        };
+
+        registry.route(CallKind::SHARE, service, Self::answer_forwarded)
     }
 
     pub(crate) fn spawn_tasks(self: &Arc<Self>, tasks: &mut JoinSet<()>) {
-        tasks.spawn(Arc::clone(&self.machines).follow_metadata(self.stop.clone()));
         tasks.spawn(Arc::clone(self).supervise_queues());
     }
 
     /// Handles a request that another broker forwarded for the Raft group `target`, and returns the encoded answer.
     /// Returns `None` if the request is malformed.
-    pub async fn answer_forwarded(
-        self: Arc<Self>,
-        target: GroupId,
-        request: Bytes,
-    ) -> Option<Bytes> {
+    async fn answer_forwarded(self: Arc<Self>, target: GroupId, request: Bytes) -> Option<Bytes> {
         let call = pb::Call::decode(request).ok()?.call?;
         Some(
             Reply::from(self.answer(target, call).await)
@@ -207,7 +205,7 @@ impl ShareGroups {
 
     async fn ask_broker(&self, broker: NodeId, target: GroupId, call: Call) -> ShareAnswer {
         let encoded = (
-            CallKind::Share,
+            CallKind::SHARE,
             pb::Call { call: Some(call) }.encode_to_vec().into(),
         );
         let answer = self.router.forward(broker, target, encoded).await.ok();

@@ -14,11 +14,12 @@ mod splits;
 use super::cluster::{Cluster, Reason, Refused, TopicError};
 use super::host;
 use super::local_node::LocalNode;
+use super::machines::registry::MachineRegistry;
 use super::machines::router::MachineRouter;
-use super::machines::threads::{MachineThreads, Pool};
-use super::machines::{EngineHandles, MachineFactory, MachineKind, Machines};
+use super::machines::threads::Pool;
+use super::machines::{MachineFactory, MachineKind};
 use crate::limits::{FORWARDED_ANSWERS_BYTES, TABLE_REQUEST_TIMEOUT};
-use bytes::Bytes;
+
 use raftline_engine::telemetry::counters::Count;
 use raftline_machines::machine::RuntimeConfig;
 use raftline_proto::ids::{GroupId, NodeId};
@@ -59,8 +60,8 @@ pub struct Tables {
     pub(crate) redis_steps: Count,
     /// The splits that this broker has completed.
     pub(crate) splits: Count,
-    etcd: TableReplicas<Table>,
-    regions: TableReplicas<Region>,
+    etcd: Arc<TableReplicas<Table>>,
+    regions: Arc<TableReplicas<Region>>,
     /// Each poll of a watch holds a clone, which counts the polls.
     polls: Arc<()>,
     cluster: Arc<Cluster>,
@@ -82,7 +83,7 @@ impl Tables {
     pub(crate) fn new(
         node: &LocalNode,
         options: TableOptions,
-        threads: &Arc<MachineThreads>,
+        registry: &mut MachineRegistry,
         router: &Arc<MachineRouter>,
         cluster: &Arc<Cluster>,
     ) -> Self {
@@ -93,10 +94,10 @@ impl Tables {
         let for_redis = Arc::clone(&memory);
 
         let etcd = replicas(
-            (node, threads, router),
+            (node, registry, router),
             Pool::Etcd,
             |topic| TableKind::of(&topic.configs) == Some(TableKind::Etcd),
-            Box::new(move |image, _| {
+            Box::new(move |image, _, _| {
                 Table::new(
                     image.cluster.as_ref().map_or(0, |(id, _)| id.0),
                     Arc::clone(&for_etcd),
@@ -105,10 +106,10 @@ impl Tables {
         );
 
         let regions = replicas(
-            (node, threads, router),
+            (node, registry, router),
             Pool::Redis,
             |topic| TableKind::of(&topic.configs).is_some_and(TableKind::is_redis),
-            Box::new(move |_, partition| Region::new(partition, Arc::clone(&for_redis))),
+            Box::new(move |_, _, partition| Region::new(partition, Arc::clone(&for_redis))),
         );
         let cluster = Arc::clone(cluster);
         let stop = node.stop.clone();
@@ -128,10 +129,8 @@ impl Tables {
         }
     }
 
-    /// Starts the tasks that follow this broker's replicas and split its regions, until the process stops.
+    /// Starts the task that splits this broker's regions, until the process stops.
     pub(crate) fn spawn_tasks(self: &Arc<Self>, tasks: &mut JoinSet<()>) {
-        tasks.spawn(Arc::clone(&self.etcd.machines).follow_metadata(self.stop.clone()));
-        tasks.spawn(Arc::clone(&self.regions.machines).follow_metadata(self.stop.clone()));
         tasks.spawn(Arc::clone(self).run_splits());
     }
 
@@ -181,25 +180,6 @@ impl Tables {
         };
 
         created.map_err(|refused: Refused| OpenError::Topic(TopicError::Refused(refused)))
-    }
-
-    /// Handles an etcd table's request that another broker forwarded, and returns the encoded answer. Returns `None` if
-    /// the request did not reach a state machine.
-    pub fn answer_forwarded(
-        &self,
-        group: GroupId,
-        request: Bytes,
-    ) -> impl Future<Output = Option<Bytes>> + use<> {
-        self.etcd.answer_forwarded(group, request)
-    }
-
-    /// Does the same as [`Tables::answer_forwarded`] for a region of a Redis table.
-    pub fn answer_for_region(
-        &self,
-        group: GroupId,
-        request: Bytes,
-    ) -> impl Future<Output = Option<Bytes>> + use<> {
-        self.regions.answer_forwarded(group, request)
     }
 
     /// Returns the leader of a table or region, as far as this broker knows.
@@ -284,11 +264,11 @@ impl Tables {
 }
 
 fn replicas<M: TableMachine>(
-    (node, threads, router): (&LocalNode, &Arc<MachineThreads>, &Arc<MachineRouter>),
+    (node, registry, router): (&LocalNode, &mut MachineRegistry, &Arc<MachineRouter>),
     pool: Pool,
     is_bound_to: fn(&TopicImage) -> bool,
     make: MachineFactory<M>,
-) -> TableReplicas<M> {
+) -> Arc<TableReplicas<M>> {
     let pace = RuntimeConfig {
         append_timeout: APPEND_TIMEOUT,
         snapshot_after: u64::MAX,
@@ -303,13 +283,17 @@ fn replicas<M: TableMachine>(
         make,
     };
 
-    TableReplicas {
-        machines: Arc::new(Machines::new(EngineHandles::of(node), kind, threads)),
+    let replicas = TableReplicas {
+        machines: registry.register(kind),
         router: Arc::clone(router),
         view: Arc::clone(&node.view),
         clock: node.clock,
         own: node.identity.node(),
         stop: node.stop.clone(),
         forwarded_memory: Arc::new(Semaphore::new(FORWARDED_ANSWERS_BYTES as usize)),
-    }
+    };
+
+    registry.route(M::CALL, replicas, |replicas, group, request| {
+        replicas.answer_forwarded(group, request)
+    })
 }

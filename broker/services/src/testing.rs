@@ -27,6 +27,7 @@ pub fn broker(data_dir: &Path) -> Arc<Broker> {
         new_topics: new_topics(),
         groups: <_>::default(),
         tables: <_>::default(),
+        applications: <_>::default(),
         broker_session: Duration::ZERO,
         metrics_series_max: 0,
         trace_every: 0,

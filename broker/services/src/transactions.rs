@@ -15,8 +15,9 @@ pub use verification::{Refusal, TransactionVersion, TransactionalSender};
 use super::cluster::Cluster;
 use super::groups::GroupCoordinators;
 use super::local_node::LocalNode;
+use super::machines::registry::MachineRegistry;
 use super::machines::router::{Attempt, MachineRouter};
-use super::machines::threads::{MachineThreads, Pool};
+use super::machines::threads::Pool;
 use super::machines::{EngineHandles, MachineKind, Machines, NotSubmitted};
 use crate::limits::DESCRIPTIONS_AT_ONCE;
 use crate::limits::TRANSACTION_REQUEST_TIMEOUT;
@@ -44,7 +45,7 @@ use raftline_shard::limits::TRANSACTIONS_LEVEL;
 use raftline_shard::upgrade_hint::upgrade_hint;
 use std::sync::Arc;
 use tokio::sync::Semaphore;
-use tokio_util::sync::CancellationToken;
+use tokio::task::JoinSet;
 
 /// The service that runs this broker's transaction coordinators, and routes requests to any coordinator.
 pub struct TransactionCoordinators {
@@ -86,10 +87,10 @@ impl TransactionCoordinators {
     pub(crate) fn new(
         node: &LocalNode,
         config: TransactionsConfig,
-        (threads, router): (&Arc<MachineThreads>, &Arc<MachineRouter>),
+        (registry, router): (&mut MachineRegistry, &Arc<MachineRouter>),
         cluster: &Arc<Cluster>,
         groups: &Arc<GroupCoordinators>,
-    ) -> Self {
+    ) -> Arc<Self> {
         let links = EngineHandles::of(node);
         let counts = Arc::<TransactionCounts>::default();
         let markers = Arc::new(Markers::new(links.clone(), router, groups));
@@ -101,14 +102,14 @@ impl TransactionCoordinators {
             follows_topics: false,
             caller: Some(markers.caller()),
             pace: RUNTIME,
-            make: Box::new(move |_, _| Transactions::new(config, Arc::clone(&shared))),
+            make: Box::new(move |_, _, _| Transactions::new(config, Arc::clone(&shared))),
         };
-        let machines = Arc::new(Machines::new(links.clone(), kind, threads));
+        let machines = registry.register(kind);
         let router = Arc::clone(router);
         let cluster = Arc::clone(cluster);
         let groups = Arc::clone(groups);
 
-        Self {
+        let service = Self {
             descriptions: Semaphore::new(DESCRIPTIONS_AT_ONCE),
             config,
             counts,
@@ -118,16 +119,14 @@ impl TransactionCoordinators {
             router,
             cluster,
             groups,
-        }
+        };
+
+        registry.route(CallKind::TRANSACTION, service, Self::answer_forwarded)
     }
 
-    /// Starts and stops coordinators as this broker gains and loses replicas, until the process stops.
-    pub(crate) fn follow_metadata(
-        &self,
-        stop: CancellationToken,
-    ) -> impl Future<Output = ()> + use<> {
+    pub(crate) fn spawn_tasks(self: &Arc<Self>, tasks: &mut JoinSet<()>) {
         self.markers.use_current_runtime();
-        Arc::clone(&self.machines).follow_metadata(stop)
+        tasks.spawn(Arc::clone(self).abort_orphans());
     }
 
     /// Returns the partition of `__transaction_state` that stores a transactional id. Creates that topic on first use.
@@ -223,11 +222,7 @@ impl TransactionCoordinators {
 
     /// Handles a request that another broker forwarded, and returns the encoded answer. Returns `None` if the request
     /// is malformed.
-    pub async fn answer_forwarded(
-        self: Arc<Self>,
-        group: GroupId,
-        request: Bytes,
-    ) -> Option<Bytes> {
+    async fn answer_forwarded(self: Arc<Self>, group: GroupId, request: Bytes) -> Option<Bytes> {
         Some(match TransactionCall::decode(request)? {
             TransactionCall::Coordinator(request) => {
                 encode_answer(self.ask_here(group, request).await)
@@ -307,7 +302,7 @@ impl TransactionCoordinators {
         }
 
         let encoded = (
-            CallKind::Transaction,
+            CallKind::TRANSACTION,
             TransactionCall::Coordinator(request.clone()).encode(),
         );
 

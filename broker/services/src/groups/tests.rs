@@ -2,7 +2,7 @@
 
 use super::super::machines::EngineHandles;
 use super::super::machines::driver::{MachineDriver, QueuedRequest};
-use super::super::machines::threads::MachineThreads;
+use super::super::machines::registry::MachineRegistry;
 use super::{GroupCoordinators, kind};
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -773,8 +773,8 @@ async fn a_follower_that_is_elected_serves_without_reloading() {
         own: NodeId(1),
     };
 
-    let threads = Arc::new(MachineThreads::new(stop.clone()));
-    let coordinators = GroupCoordinators::new(links, GroupsConfig::default(), &threads);
+    let mut registry = MachineRegistry::new(links, stop.clone());
+    let coordinators = GroupCoordinators::new(GroupsConfig::default(), &mut registry);
     coordinators.machines.reconcile();
     shard
         .until(|log| log.reads == 1 && !log.parked.is_empty())

@@ -141,6 +141,8 @@ impl<M: Machine> MachineDriver<M> {
             {
                 let mut status = self.status.lock();
                 status.is_nearly_full = self.runtime.machine().is_nearly_full();
+                status.is_loading = self.runtime.applied().is_none();
+                status.warning = self.runtime.machine().warning().map(str::to_owned);
                 status.busy_since = Some(now.monotonic);
             }
             self.perform_actions();
@@ -424,6 +426,7 @@ fn explain(error: &LoadError) -> String {
         LoadError::NewerFormat { detail } => format!(
             "its stored data is in a newer format ({detail}): run a newer Raftline on this broker"
         ),
+        LoadError::Application { detail } => detail.clone(),
         LoadError::Inconsistent => "records are missing from its log. Move the leadership to another replica by stopping this \
              broker. If all replicas fail, back up the cluster and run `raftline cluster restore`, which keeps the \
              remaining records".to_owned(),

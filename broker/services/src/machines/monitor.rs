@@ -20,11 +20,15 @@ pub(crate) struct MachineStatus {
     /// The reason why the machine cannot load its log, while there is one.
     pub(crate) failure: Option<String>,
     pub(crate) is_nearly_full: bool,
+    /// Whether the machine has yet to reach the end of its log.
+    pub(crate) is_loading: bool,
+    /// A problem that needs an operator, although the machine serves requests.
+    pub(crate) warning: Option<String>,
     /// When the machine's current step began. `None` while its task waits.
     pub(crate) busy_since: Option<Monotonic>,
 }
 
-/// The reason why a coordinator or table serves no requests.
+/// The reason why a state machine serves no requests.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MachineProblem {
     /// The log cannot be loaded, for this reason, which includes the next step.
@@ -50,10 +54,18 @@ impl MachineMonitor {
             .filter_map(|(group, status)| Some((*group, status.upgrade()?.lock().problem(now)?)))
             .collect()
     }
+
+    pub(crate) fn warnings(&self) -> Vec<(GroupId, String)> {
+        let statuses = self.statuses.lock();
+        statuses
+            .iter()
+            .filter_map(|(group, status)| Some((*group, status.upgrade()?.lock().warning.clone()?)))
+            .collect()
+    }
 }
 
 impl MachineStatus {
-    fn problem(&self, now: Monotonic) -> Option<MachineProblem> {
+    pub(crate) fn problem(&self, now: Monotonic) -> Option<MachineProblem> {
         if let Some(why) = &self.failure {
             return Some(MachineProblem::CannotLoad(why.clone()));
         }

@@ -1,6 +1,7 @@
 //! The threads that run state machines. They are separate from the threads that serve sockets, so that a long scan or
 //! a replay delays no connection.
 
+use super::elastic_pool::ElasticPool;
 use super::monitor::MachineMonitor;
 use crate::limits::MACHINE_THREADS_MAX;
 use parking_lot::Mutex;
@@ -13,10 +14,12 @@ use tokio::runtime::{Builder, Handle};
 use tokio::task::AbortHandle;
 use tokio_util::sync::CancellationToken;
 
-/// A fixed number of single-threaded Tokio runtimes. Each starts when its first state machine does.
+/// A fixed number of single-threaded Tokio runtimes for the built-in state machines, and a pool for applications. Each
+/// starts when its first state machine does.
 pub(crate) struct MachineThreads {
     runtimes: Mutex<HashMap<(Pool, u64), Handle>>,
     pool_size: u64,
+    pub(crate) applications: ElasticPool,
     pub(crate) monitor: Arc<MachineMonitor>,
     stop: CancellationToken,
 }
@@ -27,6 +30,22 @@ pub(crate) enum Pool {
     Coordinators,
     Etcd,
     Redis,
+    /// The state machines of a program that embeds the broker. One that blocks delays no other.
+    Applications,
+}
+
+/// The handle of a state machine's task. Dropping it stops the task, on the task's own thread.
+pub(crate) enum MachineTask {
+    Fixed(AbortHandle),
+    Elastic { _task: async_task::Task<()> },
+}
+
+impl Drop for MachineTask {
+    fn drop(&mut self) {
+        if let Self::Fixed(task) = self {
+            task.abort();
+        }
+    }
 }
 
 impl Pool {
@@ -35,6 +54,7 @@ impl Pool {
             Self::Coordinators => "raftline-state",
             Self::Etcd => "raftline-etcd",
             Self::Redis => "raftline-redis",
+            Self::Applications => "raftline-app",
         }
     }
 }
@@ -42,9 +62,12 @@ impl Pool {
 impl MachineThreads {
     pub(crate) fn new(stop: CancellationToken) -> Self {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
+        let pool_size = (cores / 2).clamp(1, MACHINE_THREADS_MAX);
+
         Self {
             runtimes: Mutex::default(),
-            pool_size: (cores / 2).clamp(1, MACHINE_THREADS_MAX) as u64,
+            pool_size: pool_size as u64,
+            applications: ElasticPool::new(Pool::Applications.thread_name(), pool_size),
             monitor: Arc::default(),
             stop,
         }
@@ -56,30 +79,48 @@ impl MachineThreads {
         pool: Pool,
         group: GroupId,
         task: impl Future<Output = ()> + Send + 'static,
-    ) -> Option<AbortHandle> {
+    ) -> Option<MachineTask> {
         let mut runtimes = self.runtimes.lock();
-        let thread = (pool, group.0 % self.pool_size);
+        let is_elastic = pool == Pool::Applications;
+        let thread = (
+            pool,
+            if is_elastic {
+                0
+            } else {
+                group.0 % self.pool_size
+            },
+        );
         if let Entry::Vacant(place) = runtimes.entry(thread) {
             let failed = |error: &io::Error| {
                 tracing::error!(%error, "failed to start a thread, so this broker cannot serve some \
-                    consumer groups, transactions or key-value tables: raise the process's thread and \
+                    consumer groups, transactions, tables or state machines: raise the process's thread and \
                     memory limits");
             };
             place.insert(self.start(pool).inspect_err(failed).ok()?);
         }
 
-        Some(runtimes[&thread].spawn(task).abort_handle())
+        Some(match is_elastic {
+            true => MachineTask::Elastic {
+                _task: self.applications.spawn(task),
+            },
+            false => MachineTask::Fixed(runtimes[&thread].spawn(task).abort_handle()),
+        })
     }
 
     fn start(&self, pool: Pool) -> io::Result<Handle> {
         let stopped = self.stop.clone().cancelled_owned();
+        let applications = self.applications.clone();
         let (sender, started) = std::sync::mpsc::channel();
 
         // The runtime is built on its own thread, because dropping one inside another runtime panics.
         let run = move || match Builder::new_current_thread().enable_time().build() {
             Ok(runtime) => {
                 drop(sender.send(Ok(runtime.handle().clone())));
-                runtime.block_on(stopped);
+                if pool == Pool::Applications {
+                    runtime.block_on(applications.supervise(stopped));
+                } else {
+                    runtime.block_on(stopped);
+                }
             }
             Err(error) => drop(sender.send(Err(error))),
         };

@@ -625,6 +625,36 @@ pub(crate) const METRICS: [MetricKey; 111] = [
          on this broker is measured. The smallest tables are omitted beyond the limit --metrics-series-max.",
     ),
     key(
+        "raftline_machine_commands",
+        Counter,
+        &["machine"],
+        "Commands that an application's state machine has applied on this broker, including replayed ones.",
+    ),
+    key(
+        "raftline_machine_queries",
+        Counter,
+        &["machine"],
+        "Queries that an application's state machine has answered on this broker.",
+    ),
+    key(
+        "raftline_machine_snapshots",
+        Counter,
+        &["machine"],
+        "Snapshots that an application's state machine has written on this broker.",
+    ),
+    key(
+        "raftline_machine_restores",
+        Counter,
+        &["machine"],
+        "Snapshots that an application's state machine has restored on this broker.",
+    ),
+    key(
+        "raftline_machine_stopped_replicas",
+        Gauge,
+        &[],
+        "Replicas of applications' state machines that have failed, are blocked or are still loading.",
+    ),
+    key(
         "raftline_redis_commands",
         Counter,
         &[],

@@ -52,7 +52,7 @@ pub(super) trait TableMachine:
 
 impl TableMachine for Table {
     type Outcome = tables::Outcome;
-    const CALL: CallKind = CallKind::Table;
+    const CALL: CallKind = CallKind::TABLE;
 
     fn freshness(request: &Self::Request) -> Freshness {
         tables::freshness(&request.operation)
@@ -112,7 +112,7 @@ impl TableMachine for Table {
 
 impl TableMachine for Region {
     type Outcome = redis::Outcome;
-    const CALL: CallKind = CallKind::Redis;
+    const CALL: CallKind = CallKind::REDIS;
 
     fn freshness(request: &Self::Request) -> Freshness {
         redis::freshness(request)

@@ -69,7 +69,7 @@ impl Markers {
             }
 
             let encoded = (
-                CallKind::Transaction,
+                CallKind::TRANSACTION,
                 TransactionCall::Participant(request).encode(),
             );
             let answer = self.router.forward(leader, target, encoded).await;

@@ -1,0 +1,206 @@
+//! The state machines of a program that embeds the broker: one for each local replica of a topic that names a machine.
+//! Any broker accepts a request. It serves a query from its own replica if it can, and forwards the rest to the leader.
+
+mod missing;
+
+use super::admission::Admission;
+use super::machines::registry::MachineRegistry;
+use super::machines::router::MachineRouter;
+use super::machines::threads::Pool;
+use super::machines::{EngineHandles, MachineKind, Machines};
+use crate::limits::APPLICATION_CHECK_INTERVAL;
+use bytes::Bytes;
+use missing::MissingApplication;
+use parking_lot::RwLock;
+use raftline_applications::application::{Application, Counts};
+use raftline_applications::limits::RUNTIME;
+use raftline_applications::messages::{Answer, Request};
+use raftline_applications::replica::Replica;
+use raftline_peer::machine_stream::{CallKind, Unanswered};
+use raftline_proto::access::{Operation, Resource};
+use raftline_proto::ids::{GroupId, NodeId};
+use raftline_proto::time::Monotonic;
+use raftline_shard::controller::group_configs::authors::Author;
+use raftline_shard::topic_configs::machines::machine_of;
+use std::collections::{BTreeMap, BTreeSet};
+use std::pin::pin;
+use std::sync::Arc;
+
+/// The constructor of each type of state machine, by its name. It receives the name of the group, and must not run the
+/// application's code, because it is called on a network thread.
+pub type ApplicationFactories =
+    BTreeMap<String, Arc<dyn Fn(&str) -> Box<dyn Application> + Send + Sync>>;
+
+/// The service that runs this broker's replicas of applications' groups, and routes requests to any group.
+pub struct Applications {
+    pub(crate) counts: BTreeMap<String, Arc<Counts>>,
+    /// The local replicas that have failed, are blocked or are still loading.
+    pub(crate) stopped: RwLock<BTreeSet<GroupId>>,
+    links: EngineHandles,
+    machines: Arc<Machines<Replica>>,
+    router: Arc<MachineRouter>,
+    admission: Arc<Admission>,
+}
+
+impl Applications {
+    pub(crate) fn new(
+        factories: ApplicationFactories,
+        registry: &mut MachineRegistry,
+        router: &Arc<MachineRouter>,
+        admission: &Arc<Admission>,
+    ) -> Arc<Self> {
+        let counts: BTreeMap<String, Arc<Counts>> = factories
+            .keys()
+            .map(|name| (name.clone(), Arc::default()))
+            .collect();
+
+        let shared_counts = counts.clone();
+        let machines = registry.register(MachineKind {
+            name: "application's replica",
+            pool: Pool::Applications,
+            is_bound_to: |topic| machine_of(&topic.configs).is_some(),
+            follows_topics: false,
+            caller: None,
+            pace: RUNTIME,
+            make: Box::new(move |_, topic, _| {
+                let machine = machine_of(&topic.configs).unwrap_or_default();
+                let application = match factories.get(machine) {
+                    Some(factory) => factory(&topic.name),
+                    None => Box::new(MissingApplication(machine.to_owned())),
+                };
+
+                Replica::new(
+                    application,
+                    shared_counts.get(machine).cloned().unwrap_or_default(),
+                )
+            }),
+        });
+
+        let service = Self {
+            counts,
+            stopped: RwLock::default(),
+            links: registry.links.clone(),
+            machines,
+            router: Arc::clone(router),
+            admission: Arc::clone(admission),
+        };
+        registry.route(CallKind::APPLICATION, service, Self::answer_forwarded)
+    }
+
+    /// Makes one attempt to execute a request. The attempt ends with [`Answer::Unknown`] at the deadline, or once another
+    /// replica is more likely to answer.
+    pub async fn attempt(&self, group: GroupId, request: &Request, deadline: Monotonic) -> Answer {
+        let route = self.route(group);
+        let mut asking = pin!(self.ask(group, request, route));
+
+        loop {
+            let time_left = deadline.since(self.links.clock.monotonic());
+            let pause = time_left.min(APPLICATION_CHECK_INTERVAL);
+
+            match tokio::time::timeout(pause, &mut asking).await {
+                Ok(answer) => return answer,
+                Err(_) if pause == time_left || self.route(group) != route => {
+                    return Answer::Unknown;
+                }
+                Err(_) => {}
+            }
+        }
+    }
+
+    /// Returns whether the ACLs allow a principal an operation on a group's topic.
+    pub fn is_allowed(&self, principal: &str, operation: Operation, group: &str) -> bool {
+        let author = Author {
+            principal,
+            address: None,
+        };
+        self.admission
+            .author_may(author, operation, Resource::topic(group))
+    }
+
+    /// Finds the local replicas that serve no requests, so that requests and leadership go to other replicas.
+    pub(crate) async fn supervise(self: Arc<Self>) {
+        let mut changes = self.links.view.changes();
+        let mut was_loading = BTreeSet::new();
+
+        loop {
+            changes.mark_unchanged();
+            tokio::time::sleep(APPLICATION_CHECK_INTERVAL).await;
+
+            let now = self.links.clock.monotonic();
+            let mut stopped = self
+                .machines
+                .groups_where(|status| status.problem(now).is_some());
+
+            // Every replica loads briefly when it starts, which is no reason to move its leadership.
+            let loading = self.machines.groups_where(|status| status.is_loading);
+            stopped.extend(loading.intersection(&was_loading));
+            was_loading = loading;
+
+            self.links.view.set_stopped_machines(&stopped);
+            *self.stopped.write() = stopped;
+
+            if self.machines.running().is_empty() && changes.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+
+    fn route(&self, group: GroupId) -> Route {
+        Route {
+            leader: self.links.view.leader(group).and_then(|known| known.leader),
+            is_stopped_here: self.stopped.read().contains(&group),
+        }
+    }
+
+    async fn ask(&self, group: GroupId, request: &Request, route: Route) -> Answer {
+        let own = self.links.own;
+
+        if route.leader == Some(own) || matches!(request, Request::Query(..)) {
+            let answer = self.ask_here(group, request.clone()).await;
+            if answer != Answer::Unavailable {
+                return answer;
+            }
+        }
+
+        let Some(leader) = route.leader.filter(|leader| *leader != own) else {
+            return Answer::Unavailable;
+        };
+        let call = (CallKind::APPLICATION, request.encode().into());
+
+        match self.router.forward(leader, group, call).await {
+            Ok(answer) => Answer::decode(&answer).unwrap_or(Answer::Unknown),
+            Err(why) => unanswered(why),
+        }
+    }
+
+    async fn ask_here(&self, group: GroupId, request: Request) -> Answer {
+        if self.stopped.read().contains(&group) {
+            return Answer::Unavailable;
+        }
+
+        let freshness = request.freshness();
+        self.machines
+            .ask(group, request, freshness)
+            .await
+            .unwrap_or_else(unanswered)
+    }
+
+    async fn answer_forwarded(self: Arc<Self>, group: GroupId, request: Bytes) -> Option<Bytes> {
+        let answer = self.ask_here(group, Request::decode(&request)?).await;
+        Some(answer.encode().into())
+    }
+}
+
+/// The facts that decide which replica gets a request.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Route {
+    leader: Option<NodeId>,
+    is_stopped_here: bool,
+}
+
+const fn unanswered(why: Unanswered) -> Answer {
+    match why {
+        Unanswered::NotDelivered => Answer::Unavailable,
+        Unanswered::OutcomeUnknown => Answer::Unknown,
+    }
+}
