@@ -1,0 +1,201 @@
+//! Calls a user's [`StateMachine`] for the broker, and turns its errors and panics into faults of one replica.
+
+mod chunks;
+mod restore;
+
+use crate::limits::FAULT_CHARS_MAX;
+use crate::{Codec, EntryInfo, ReplicaInfo, StateMachine};
+use bytes::Bytes;
+use chunks::ChunkSource;
+use raftline_applications::application::{Application, Chunk, Fault, Position};
+use restore::Restore;
+use std::io;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Once};
+use std::time::{Duration, UNIX_EPOCH};
+
+/// The user's function that creates a machine in its initial state.
+pub(crate) type Constructor<M> = Arc<dyn Fn(&ReplicaInfo) -> io::Result<M> + Send + Sync>;
+
+/// The parent of the directories of one node's machines.
+pub(crate) struct Scratch {
+    path: PathBuf,
+    cleared: Once,
+}
+
+/// One replica's machine, with its unfinished snapshot or restore.
+pub(crate) struct Host<M: StateMachine> {
+    constructor: Constructor<M>,
+    scratch: Arc<Scratch>,
+    group: String,
+    instance: Option<Instance<M>>,
+    snapshot: Option<ChunkSource>,
+    restore: Option<Restore<M>>,
+}
+
+struct Instance<M> {
+    machine: M,
+    /// The owner of the machine's directory, which must be dropped after the machine.
+    _replica: ReplicaInfo,
+}
+
+impl Scratch {
+    pub(crate) fn new(data_dir: &Path) -> Self {
+        Self {
+            path: data_dir.join("machines"),
+            cleared: Once::new(),
+        }
+    }
+
+    /// Returns the path, after deleting the files that a crash left. The data directory must be locked.
+    fn path(&self) -> &Path {
+        // Files that cannot be deleted only waste space.
+        self.cleared
+            .call_once(|| drop(std::fs::remove_dir_all(&self.path)));
+        &self.path
+    }
+}
+
+impl<M: StateMachine> Host<M> {
+    pub(crate) fn new(constructor: Constructor<M>, scratch: Arc<Scratch>, group: &str) -> Self {
+        Self {
+            constructor,
+            scratch,
+            group: group.to_owned(),
+            instance: None,
+            snapshot: None,
+            restore: None,
+        }
+    }
+
+    fn machine(&self) -> Result<&M, Fault> {
+        Ok(&self.instance.as_ref().ok_or_else(not_started)?.machine)
+    }
+}
+
+impl<M: StateMachine> Application for Host<M> {
+    fn start(&mut self) -> Result<(), Fault> {
+        let replica = ReplicaInfo::new(&self.group, self.scratch.path());
+        let machine = guarded(|| (self.constructor)(&replica))?;
+        self.instance = Some(Instance {
+            machine,
+            _replica: replica,
+        });
+
+        Ok(())
+    }
+
+    fn stop(&mut self) {
+        let parts = (
+            self.snapshot.take(),
+            self.restore.take(),
+            self.instance.take(),
+        );
+
+        // The machine is gone even if its destructor panics.
+        drop(catch_unwind(AssertUnwindSafe(|| drop(parts))));
+    }
+
+    fn check(&self, command: &[u8]) -> Result<(), Fault> {
+        guarded(|| decode::<M::Command>(command).map(drop))
+    }
+
+    fn apply(&mut self, position: Position, command: &[u8]) -> Result<Option<Bytes>, Fault> {
+        let machine = &mut self.instance.as_mut().ok_or_else(not_started)?.machine;
+        let time = UNIX_EPOCH + Duration::from_millis(position.time.0.max(0).unsigned_abs());
+        let entry = EntryInfo::new(position.term.0, position.offset.0, time);
+
+        guarded(|| {
+            let reply = machine.apply(entry, decode(command)?);
+            Ok(reply.encode().ok().map(Bytes::from))
+        })
+    }
+
+    fn query(&self, query: &[u8]) -> Result<Bytes, Fault> {
+        let machine = self.machine()?;
+        guarded(|| machine.query(decode(query)?).encode().map(Bytes::from))
+    }
+
+    fn begin_snapshot(&mut self) -> Result<(), Fault> {
+        let machine = self.machine()?;
+        self.snapshot = Some(guarded(|| ChunkSource::new(machine.snapshot()?))?);
+
+        Ok(())
+    }
+
+    fn next_chunk(&mut self) -> Result<Option<Chunk>, Fault> {
+        self.snapshot.as_mut().ok_or_else(not_started)?.next()
+    }
+
+    fn end_snapshot(&mut self) {
+        self.snapshot = None;
+    }
+
+    fn restore(&mut self, chunk: Chunk) -> Result<(), Fault> {
+        // A snapshot of one chunk needs no thread.
+        if chunk.is_last
+            && let Some(instance) = &mut self.instance
+        {
+            return guarded(|| instance.machine.restore(&mut &chunk.bytes[..]));
+        }
+
+        if let Some(instance) = self.instance.take() {
+            self.restore = Some(guarded(|| Restore::start(instance))?);
+        }
+
+        let is_last = chunk.is_last;
+        self.restore.as_ref().ok_or_else(not_started)?.feed(chunk);
+
+        if let Some(restore) = self.restore.take_if(|_| is_last) {
+            self.instance = Some(restore.finish()?);
+        }
+
+        Ok(())
+    }
+}
+
+impl<M: StateMachine> Drop for Host<M> {
+    fn drop(&mut self) {
+        self.stop();
+    }
+}
+
+/// Runs the user's code.
+pub(crate) fn guarded<T>(code: impl FnOnce() -> io::Result<T>) -> Result<T, Fault> {
+    match catch_unwind(AssertUnwindSafe(code)) {
+        Ok(result) => result.map_err(|error| Fault::Error(printable(&error.to_string()))),
+        Err(panic) => {
+            let formatted = panic.downcast_ref::<String>().map(String::as_str);
+            let text = formatted.or_else(|| panic.downcast_ref::<&str>().copied());
+
+            Err(Fault::Panic(printable(text.unwrap_or("no message"))))
+        }
+    }
+}
+
+fn decode<T: Codec>(bytes: &[u8]) -> io::Result<T> {
+    T::decode(bytes).map_err(|error| {
+        io::Error::other(format!(
+            "it cannot be decoded ({error}), so another node may run a different program"
+        ))
+    })
+}
+
+/// Shortens a text and escapes its control characters, because it may quote a command.
+fn printable(text: &str) -> String {
+    let mut printable = String::new();
+
+    for character in text.chars().take(FAULT_CHARS_MAX) {
+        match character {
+            '"' | '\'' => printable.push(character),
+            _ => printable.extend(character.escape_debug()),
+        }
+    }
+
+    printable
+}
+
+fn not_started() -> Fault {
+    Fault::Error("the machine is not running".to_owned())
+}

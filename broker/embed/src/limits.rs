@@ -1,0 +1,20 @@
+//! Limits and timeouts of the library.
+
+use std::time::Duration;
+
+/// The largest encoded command, query, reply or answer: 1 MiB.
+pub const MESSAGE_BYTES_MAX: usize = raftline_applications::limits::MESSAGE_BYTES_MAX;
+
+/// The default time for one operation on a group, including its retries.
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The pause before the first retry. It doubles with each further one.
+pub(crate) const RETRY_PAUSE_MIN: Duration = Duration::from_millis(2);
+
+pub(crate) const RETRY_PAUSE_MAX: Duration = Duration::from_millis(100);
+
+/// The number of chunks of a snapshot that may wait between two threads.
+pub(crate) const CHUNKS_QUEUED_MAX: usize = 4;
+
+/// The longest text of an application's error or panic that is logged and reported.
+pub(crate) const FAULT_CHARS_MAX: usize = 500;

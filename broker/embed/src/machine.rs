@@ -1,0 +1,110 @@
+//! The trait that an application implements.
+
+use crate::{Codec, Snapshot};
+use std::cell::OnceCell;
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
+use std::time::SystemTime;
+use tempfile::TempDir;
+
+/// The state of a service. Each replica of a group has its own copy, and applies the same commands in the same order.
+///
+/// The methods of one replica are called one at a time, on threads that run only state machines. They may block, but
+/// the replica counts as stopped after five seconds. A panic stops the replica too, and it is rebuilt from its log.
+pub trait StateMachine: Send + 'static {
+    /// The name under which groups of this type are stored. It has the form of a topic name, and must never change.
+    const NAME: &'static str;
+
+    /// A change of the state. Commands stay in the log, so later versions of the program must be able to decode them.
+    type Command: Codec;
+    /// The result of a command. Use a `Result` for commands that the machine can refuse.
+    type Reply: Codec;
+    /// A question about the state.
+    type Query: Codec;
+    /// The result of a query.
+    type Answer: Codec;
+
+    /// Applies a committed command.
+    ///
+    /// The new state and the reply must depend only on the old state and the arguments: not on a clock, on random
+    /// numbers, or on the order of a `HashMap`. A command is applied again whenever the state is rebuilt, so it should
+    /// have no effects outside the state.
+    fn apply(&mut self, entry: EntryInfo, command: Self::Command) -> Self::Reply;
+
+    /// Answers a query, without changing the state.
+    fn query(&self, query: Self::Query) -> Self::Answer;
+
+    /// Returns a frozen copy or view of the whole state. Commands wait during this call, and continue while the
+    /// snapshot is written.
+    ///
+    /// # Errors
+    /// After an error the group keeps working and keeps its log. The node's health has a warning until a retry succeeds.
+    fn snapshot(&self) -> io::Result<Snapshot>;
+
+    /// Loads a snapshot. It is called only on a newly created machine.
+    ///
+    /// # Errors
+    /// Pass on the reader's errors, with which the library cancels a restore. Any other error stops the replica.
+    fn restore(&mut self, snapshot: &mut dyn Read) -> io::Result<()>;
+}
+
+/// The facts about a command that are equal on all replicas.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct EntryInfo {
+    /// The Raft term of the leader that accepted the command. The pair of term and offset always grows, even after an
+    /// unsafe recovery, so it can serve as a fencing token.
+    pub term: u64,
+    /// The command's position in the log. Offsets grow, but have gaps.
+    pub offset: u64,
+    /// That leader's wall clock, in whole milliseconds. Like any wall clock, it can go backwards.
+    pub time: SystemTime,
+}
+
+impl EntryInfo {
+    /// Creates the argument with which a unit test calls [`StateMachine::apply`].
+    #[must_use]
+    pub const fn new(term: u64, offset: u64, time: SystemTime) -> Self {
+        Self { term, offset, time }
+    }
+}
+
+/// The replica for which a state machine is created.
+#[derive(Debug)]
+pub struct ReplicaInfo {
+    group: String,
+    parent: PathBuf,
+    directory: OnceCell<TempDir>,
+}
+
+impl ReplicaInfo {
+    pub(crate) fn new(group: &str, parent: &Path) -> Self {
+        Self {
+            group: group.to_owned(),
+            parent: parent.to_owned(),
+            directory: OnceCell::new(),
+        }
+    }
+
+    /// Returns the name of the group.
+    #[must_use]
+    pub fn group(&self) -> &str {
+        &self.group
+    }
+
+    /// Returns a new, empty directory for a machine that keeps its state on disk. It is deleted after the machine is
+    /// dropped. The files need no fsync, because a restart rebuilds the state from the log.
+    ///
+    /// # Errors
+    /// Fails if the directory cannot be created.
+    pub fn directory(&self) -> io::Result<&Path> {
+        if let Some(directory) = self.directory.get() {
+            return Ok(directory.path());
+        }
+
+        std::fs::create_dir_all(&self.parent)?;
+        let created = TempDir::with_prefix_in(format!("{:.100}-", self.group), &self.parent)?;
+
+        Ok(self.directory.get_or_init(|| created).path())
+    }
+}
