@@ -54,29 +54,18 @@ mod users;
 use fetch_sessions::Sessions;
 use listener::ListenerState;
 use raftline_common::log_limit::{KeyedLogLimit, LogLimit};
-use raftline_config::security::ListenerSecurity;
 use raftline_listener::acceptor::{Connection, Incoming};
+use raftline_listener::kafka_socket::KafkaSocket;
 use raftline_listener::protocol_mismatch::ListenerHints;
 use raftline_services::broker::Broker;
 use raftline_services::connection_slots::ConnectionSlots;
 use raftline_services::groups::GroupCoordinators;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
-use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio_stream::StreamExt;
 use tokio_util::sync::CancellationToken;
-
-/// A Kafka listener whose socket is bound.
-pub struct Listener {
-    /// The listener's name, such as `PLAINTEXT`.
-    pub name: String,
-    pub socket: TcpListener,
-    /// The address that metadata responses give to clients.
-    pub advertised: String,
-    pub security: ListenerSecurity,
-}
 
 /// Serves Kafka clients until `stop` is cancelled, then lets connections finish writing their responses. Returns early
 /// if a listener ends unexpectedly.
@@ -84,7 +73,7 @@ pub struct Listener {
 /// # Panics
 /// Panics if a listener's accept task panicked.
 pub async fn serve(
-    (listeners, places): (Vec<Listener>, Arc<ConnectionSlots>),
+    (listeners, places): (Vec<KafkaSocket>, Arc<ConnectionSlots>),
     broker: Arc<Broker>,
     groups: Arc<GroupCoordinators>,
     signposts: Arc<ListenerHints>,
@@ -108,7 +97,7 @@ pub async fn serve(
     let bound: Arc<str> = bound.collect::<Vec<_>>().join(",").into();
 
     let mut listening = JoinSet::new();
-    for Listener {
+    for KafkaSocket {
         name,
         socket,
         security,

@@ -2,7 +2,7 @@
 
 pub(crate) use raftline_common::limits::REGISTRATION_WAIT;
 pub(crate) use raftline_listener::limits::{
-    FETCH_WAIT_MAX, PRODUCE_TIMEOUT_MAX, PROTOCOL_MISMATCH_WAIT,
+    FETCH_WAIT_MAX, LOGIN_MESSAGE_BYTES_MAX, PRODUCE_TIMEOUT_MAX, PROTOCOL_MISMATCH_WAIT,
 };
 pub(crate) use raftline_services::limits::{KAFKA_FRAME_TIMEOUT, REPEATED_LOG_INTERVAL};
 use std::time::Duration;
@@ -72,8 +72,11 @@ pub(crate) const CONNECTION_WAITS_BYTES_MAX: usize = 16 << 20;
 /// large.
 pub const KAFKA_BUFFER_KEPT_BYTES_MAX: usize = 2 << 20;
 
-/// The maximum size of one authentication message. An OAuth token that lists many user groups has about 10 KiB.
-pub const LOGIN_MESSAGE_BYTES_MAX: u32 = 48 << 10;
+// A principal's share must fit the largest request. The services do not depend on the crate that defines its size.
+const _: () = assert!(
+    raftline_services::limits::KAFKA_FRAMES_SHARE_BYTES
+        == raftline_kafka::limits::FRAME_BYTES_MAX as usize
+);
 
 /// The maximum number of Kafka requests before a client has authenticated. It allows two ApiVersions requests, the SASL
 /// handshake, two SCRAM steps, and a few more.

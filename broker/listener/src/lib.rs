@@ -6,6 +6,7 @@
 pub mod acceptor;
 pub mod client_identity;
 pub mod connection_security;
+pub mod kafka_socket;
 pub mod limits;
 pub mod protocol_mismatch;
 mod read_ahead;

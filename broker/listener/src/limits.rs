@@ -3,6 +3,9 @@
 pub(crate) use raftline_services::limits::READ_AHEAD_STEP_BYTES;
 use std::time::Duration;
 
+/// The maximum size of one authentication message. An OAuth token that lists many user groups has about 10 KiB.
+pub const LOGIN_MESSAGE_BYTES_MAX: u32 = 48 << 10;
+
 /// The longest timeout that a produce may request.
 pub const PRODUCE_TIMEOUT_MAX: Duration = Duration::from_secs(600);
 

@@ -170,7 +170,9 @@ fn run_broker(config: Config, unread: &[String]) -> ExitCode {
             );
             let is_misconfigured = matches!(
                 error,
-                server::ServeError::Exposed { .. } | server::ServeError::Security(_)
+                server::ServeError::Exposed { .. }
+                    | server::ServeError::Security(_)
+                    | server::ServeError::MissingFeature { .. }
             );
 
             if is_misconfigured {

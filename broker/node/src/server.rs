@@ -33,6 +33,7 @@ mod directory_watch;
 mod error;
 mod join;
 mod listeners;
+mod optional_apis;
 mod preflight;
 mod readmission;
 mod rejoin;
@@ -192,6 +193,7 @@ async fn open_and_run(
 /// Performs the startup steps that have no side effects, so that `--check` can run them while a broker is running with
 /// the same configuration.
 pub(crate) async fn prepare(config: &Config) -> Result<Security, ServeError> {
+    optional_apis::check(config)?;
     listeners::check_exposure(config).await?;
     Ok(Security::load(
         config.security.clone(),

@@ -4,10 +4,13 @@
 //! Suggested reading order: this file (the API for all languages), [`avro`], [`json`], [`protobuf`], `comparison` (the
 //! shared algorithm), [`framing`] (the header of a record), [`record_name`], [`limits`].
 #![forbid(unsafe_code)]
+// Only JSON Schema uses some parts of the shared comparison.
+#![cfg_attr(not(feature = "parsers"), allow(dead_code))]
 
 pub mod avro;
 mod comparison;
 pub mod framing;
+#[cfg(feature = "parsers")]
 pub mod json;
 mod json_text;
 pub mod limits;
@@ -19,9 +22,11 @@ pub use comparison::{Incompatibility, TooComplex};
 pub use record_name::record_name;
 
 use avro::AvroSchema;
-use json::JsonSchema;
 use limits::{REFERENCES_MAX, SCHEMA_BYTES_MAX};
 use protobuf::ProtobufSchema;
+
+/// Whether this build can parse every schema language.
+pub const HAS_PARSERS: bool = cfg!(feature = "parsers");
 
 /// The format of a schema, which Confluent's registry calls its schema type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -76,6 +81,12 @@ pub enum SchemaError {
     Invalid(String),
     #[error("the schema uses `{0}`, which is not defined in the schema or its references")]
     Unknown(String),
+    /// The parser is not part of this build.
+    #[error(
+        "this broker cannot parse schemas, because it was built without the Cargo feature `schema-registry`. \
+         Enable that feature, or use another broker"
+    )]
+    NoParser,
 }
 
 /// The strictness with which a schema is checked.
@@ -91,7 +102,8 @@ pub enum Validation {
 #[derive(Clone, Debug)]
 pub enum ParsedSchema {
     Avro(AvroSchema),
-    Json(JsonSchema),
+    #[cfg(feature = "parsers")]
+    Json(json::JsonSchema),
     Protobuf(ProtobufSchema),
     /// A schema whose syntax is valid but whose types cannot be resolved, so it cannot be compared. Only lenient
     /// parsing returns this.
@@ -132,7 +144,10 @@ pub fn parse_with(
     }
     Ok(match language {
         Language::Avro => ParsedSchema::Avro(avro::parse(text, references, validation)?),
+        #[cfg(feature = "parsers")]
         Language::Json => json::parse(text, references, validation)?,
+        #[cfg(not(feature = "parsers"))]
+        Language::Json => return Err(SchemaError::NoParser),
         Language::Protobuf => protobuf::parse(text, references, validation)?,
     })
 }
@@ -176,6 +191,7 @@ impl ParsedSchema {
     pub const fn language(&self) -> Language {
         match self {
             Self::Avro(_) => Language::Avro,
+            #[cfg(feature = "parsers")]
             Self::Json(_) => Language::Json,
             Self::Protobuf(_) => Language::Protobuf,
             Self::Unresolved { language, .. } => *language,
@@ -185,10 +201,11 @@ impl ParsedSchema {
     /// Returns the `.proto` text, with its custom options, of a schema that was sent as a descriptor.
     #[must_use]
     pub fn printed(&self) -> Option<&str> {
-        match self {
-            Self::Protobuf(schema) => schema.printed.as_deref(),
-            Self::Avro(_) | Self::Json(_) | Self::Unresolved { .. } => None,
-        }
+        let Self::Protobuf(schema) = self else {
+            return None;
+        };
+
+        schema.printed.as_deref()
     }
 
     /// Returns a text that is equal for schemas that differ only in formatting.
@@ -196,6 +213,7 @@ impl ParsedSchema {
     pub fn normal_form(&self) -> &str {
         match self {
             Self::Avro(schema) => &schema.normal_form,
+            #[cfg(feature = "parsers")]
             Self::Json(schema) => &schema.normal_form,
             Self::Protobuf(schema) => &schema.normal_form,
             Self::Unresolved { normal_form, .. } => normal_form,
@@ -209,6 +227,7 @@ impl ParsedSchema {
     pub fn incompatibilities(&self, writer: &Self) -> Result<Vec<Incompatibility>, TooComplex> {
         match (self, writer) {
             (Self::Avro(reader), Self::Avro(writer)) => avro::incompatibilities(reader, writer),
+            #[cfg(feature = "parsers")]
             (Self::Json(reader), Self::Json(writer)) => json::incompatibilities(reader, writer),
             (Self::Protobuf(reader), Self::Protobuf(writer)) => {
                 protobuf::incompatibilities(reader, writer)

@@ -195,7 +195,7 @@ pub const INLINE_BATCH_BYTES_MAX: usize = 8 << 10;
 pub const INLINE_SETUP_BYTES: usize = 4 << 10;
 
 /// One principal's share of the memory for Kafka requests: one request of the maximum size.
-pub const KAFKA_FRAMES_SHARE_BYTES: usize = raftline_kafka::limits::FRAME_BYTES_MAX as usize;
+pub const KAFKA_FRAMES_SHARE_BYTES: usize = 100 << 20;
 
 /// The memory for gRPC messages that are arriving or waiting to be served, over all connections.
 pub const GRPC_MESSAGES_BYTES: usize = 256 << 20;

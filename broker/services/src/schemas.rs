@@ -245,9 +245,8 @@ impl SchemaRegistry {
                 Validation::Lenient,
             )? {
                 ParsedSchema::Protobuf(parsed) => Ok(parsed.descriptor_base64()),
-                ParsedSchema::Avro(_) | ParsedSchema::Json(_) | ParsedSchema::Unresolved { .. } => {
-                    Ok(schema.text.clone())
-                }
+                // The other variants depend on the Cargo features.
+                _ => Ok(schema.text.clone()),
             }
         };
 
@@ -363,6 +362,13 @@ impl SchemaRegistry {
         &self,
         work: impl FnOnce(&CancellationToken) -> T + Send + 'static,
     ) -> Result<T, SchemaRefusal> {
+        // All parsing passes through here. Some of it ignores errors, and would give a wrong answer without a parser.
+        if !raftline_schemas::HAS_PARSERS {
+            return Err(SchemaRefusal::NotPermitted(
+                SchemaError::NoParser.to_string(),
+            ));
+        }
+
         let left = CancellationToken::new();
         let _waiting = left.clone().drop_guard();
 

@@ -76,6 +76,12 @@ pub enum ServeError {
          --insecure-listen to accept the risk"
     )]
     Exposed { key: &'static str, address: String },
+    /// A listener is configured for an API that this build leaves out. The option and the feature have the same name.
+    #[error(
+        "the option `{feature}` cannot be used, because this program was built without Raftline's Cargo \
+         feature `{feature}`. Enable that feature, or remove the option"
+    )]
+    MissingFeature { feature: &'static str },
     /// The signal handlers could not be installed.
     #[error(
         "cannot set up the handling of signals such as SIGTERM: {0}. Raise the limit on open files \

@@ -7,9 +7,9 @@ use raftline_security::resolver::Resolver;
 use tokio::net::TcpListener;
 
 use super::{Ready, ServeError};
-use raftline_api_kafka as kafka;
 use raftline_config::security::{AclMode, ListenerSecurity, SecurityConfig};
 use raftline_config::{Config, KafkaListener, TableListener};
+use raftline_listener::kafka_socket::KafkaSocket;
 
 /// The bound sockets of all listeners.
 pub(super) struct Listeners {
@@ -18,7 +18,7 @@ pub(super) struct Listeners {
     pub(super) bound: SocketAddr,
     /// The advertised address of the gRPC listener.
     advertised: String,
-    pub(super) kafka: Vec<kafka::Listener>,
+    pub(super) kafka: Vec<KafkaSocket>,
     /// The HTTP listener and its advertised address.
     pub(super) http: Option<(TcpListener, String)>,
     /// The etcd listener and its advertised URL.
@@ -280,7 +280,7 @@ fn with_port(bind: &str, bound: SocketAddr) -> String {
     }
 }
 
-async fn listen_for_kafka(config: &Config) -> Result<Vec<kafka::Listener>, ServeError> {
+async fn listen_for_kafka(config: &Config) -> Result<Vec<KafkaSocket>, ServeError> {
     let mut listeners = Vec::new();
     for KafkaListener {
         name,
@@ -308,7 +308,7 @@ async fn listen_for_kafka(config: &Config) -> Result<Vec<kafka::Listener>, Serve
         }
         tracing::info!(listener = name, kafka = %bound, advertised, %security, "listening for Kafka clients");
 
-        listeners.push(kafka::Listener {
+        listeners.push(KafkaSocket {
             name: name.clone(),
             socket,
             advertised,

@@ -1,14 +1,12 @@
 //! Starts and supervises the API servers and the background tasks that run until the broker stops.
 
 use super::listeners::Listeners;
-use super::{ServeError, StartupContext, io};
+use super::{ServeError, StartupContext, io, optional_apis};
 use crate::limits;
 use raftline_api_grpc::etcd;
 use raftline_api_grpc::forwarding::ForwardingService;
 use raftline_api_grpc::peer_frames::GrpcConnections;
 use raftline_api_grpc::{BrokerService, HealthService, LoginService, middleware::GatedService};
-use raftline_api_http as http;
-use raftline_api_kafka as kafka;
 use raftline_common::clock::Clock;
 use raftline_config::Config;
 use raftline_engine::Engine;
@@ -154,12 +152,10 @@ pub(super) fn start(
         }
     });
 
-    let kafka_server = tokio::spawn(kafka::serve(
-        (listeners.kafka, Arc::clone(&broker.slots.kafka)),
+    let kafka_server = tokio::spawn(optional_apis::serve_kafka(
+        listeners.kafka,
         Arc::clone(broker),
-        Arc::clone(&broker.groups),
         Arc::clone(&signposts),
-        stop.clone(),
     ));
 
     let http_closes = stop.child_token();
@@ -167,7 +163,7 @@ pub(super) fn start(
         Some((socket, _)) => {
             let incoming =
                 Incoming::new(socket, Arc::clone(&broker.slots.http), config.security.http);
-            tokio::spawn(http::serve(
+            tokio::spawn(optional_apis::serve_http(
                 incoming,
                 Arc::clone(broker),
                 signposts,
@@ -180,7 +176,7 @@ pub(super) fn start(
     let mut tasks = JoinSet::new();
     if let Some(((socket, _), listener)) = listeners.redis.zip(config.tables.redis.as_ref()) {
         let incoming = Incoming::new(socket, Arc::clone(&broker.slots.kafka), listener.security);
-        tasks.spawn(raftline_api_redis::serve(
+        tasks.spawn(optional_apis::serve_redis(
             incoming,
             Arc::clone(broker),
             listener.security,

@@ -11,7 +11,6 @@ use base64::engine::general_purpose::STANDARD;
 use prost_reflect::prost::{DecodeError, Message, decode_length_delimiter};
 use prost_reflect::prost_types::{FileDescriptorProto, SourceCodeInfo};
 use prost_reflect::{DynamicMessage, UnknownField, Value};
-use protox::file::File;
 
 /// The supported editions and their numbers in a descriptor.
 const EDITIONS: [(&str, i32); 3] = [("2023", 1000), ("2024", 1001), ("2026", 1002)];
@@ -88,9 +87,7 @@ impl SourceFile {
     fn parse_text(text: &str) -> Result<Self, SchemaError> {
         check_nesting(text)?;
         let rewritten = rewrite(text);
-        let mut typed = FileDescriptorProto::from(
-            File::from_source("", &rewritten.source).map_err(syntax_error)?,
-        );
+        let mut typed = parse_syntax(&rewritten.source)?;
         check_file(&typed, SentAs::Text)?;
 
         let positions = typed.source_code_info.take();
@@ -152,6 +149,18 @@ fn unsupported_edition() -> SchemaError {
     ))
 }
 
+#[cfg(feature = "parsers")]
+fn parse_syntax(source: &str) -> Result<FileDescriptorProto, SchemaError> {
+    let file = protox::file::File::from_source("", source).map_err(syntax_error)?;
+    Ok(file.into())
+}
+
+#[cfg(not(feature = "parsers"))]
+fn parse_syntax(_: &str) -> Result<FileDescriptorProto, SchemaError> {
+    Err(SchemaError::NoParser)
+}
+
+#[cfg(feature = "parsers")]
 fn syntax_error(error: protox::Error) -> SchemaError {
     // The library exposes the position only in its debug output, which begins with `FILE:LINE:COLUMN: `.
     let debug = format!("{error:?}");
