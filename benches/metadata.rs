@@ -131,6 +131,7 @@ fn history(topics: u64) -> Vec<EntryInfo> {
             incarnation: Incarnation(u64::from(node)),
             grpc_address: "127.0.0.1:9192".into(),
             rack: None,
+            machines: [].into(),
             kafka: BTreeMap::new(),
         })
     };

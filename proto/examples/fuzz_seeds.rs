@@ -120,6 +120,7 @@ fn bodies() -> Vec<EntryBody> {
         incarnation: Incarnation(2),
         grpc_address: "h:1".into(),
         rack: None,
+        machines: [].into(),
         kafka: [("IN".into(), "h:2".into()), ("OUT".into(), "o:2".into())].into(),
     };
     let records = vec![

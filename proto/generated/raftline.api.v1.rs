@@ -413,6 +413,9 @@ pub struct BrokerInfo {
     /// not have taken effect yet; NodeStatus reports the actual voters.
     #[prost(bool, tag = "10")]
     pub voter: bool,
+    /// The names of the applications' state machines that the broker can run.
+    #[prost(string, repeated, tag = "11")]
+    pub machines: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct TopicInfo {

@@ -314,6 +314,9 @@ pub struct RegisterBroker {
     /// The broker's rack. Ignored below feature level 6.
     #[prost(string, optional, tag = "5")]
     pub rack: ::core::option::Option<::prost::alloc::string::String>,
+    /// The names of the applications' state machines that the broker can run. Ignored below feature level 16.
+    #[prost(string, repeated, tag = "6")]
+    pub machines: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct CreateTopic {
@@ -880,6 +883,9 @@ pub struct Alive {
     /// Whether the sender is about to stop.
     #[prost(bool, tag = "16")]
     pub stopping: bool,
+    /// The Raft groups whose state machine has failed, is blocked or is loading on the sender.
+    #[prost(uint64, repeated, tag = "17")]
+    pub stopped_machines: ::prost::alloc::vec::Vec<u64>,
 }
 /// The leader of a Raft group, as far as the sender knows. The receiver reports this leader to clients if it has no
 /// replica of the group, or if its replica knows no leader.

@@ -42,6 +42,12 @@ pub use raftline_model::TEXT_BYTES_MAX;
 /// The maximum Kafka listeners of one broker.
 pub const KAFKA_LISTENERS_MAX: usize = 16;
 
+/// The maximum types of state machine that one broker registers.
+pub const BROKER_MACHINES_MAX: usize = 64;
+
+/// The longest name of a type of state machine.
+pub const MACHINE_NAME_BYTES_MAX: usize = 64;
+
 /// The maximum brokers of one cluster. Each holds a replica of the metadata.
 pub const BROKERS_MAX: usize = 240;
 

@@ -6,10 +6,11 @@ use crate::ids::{
     TopicId,
 };
 use alloc::boxed::Box;
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
+use core::fmt;
 
 /// One committed change. The records of an entry are applied in order and atomically. In a snapshot, records describe
 /// the current state.
@@ -153,7 +154,7 @@ pub enum MetadataRecord {
 pub const PLAINTEXT: &str = "PLAINTEXT";
 
 /// A broker's registration.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq)]
 pub struct BrokerRecord {
     pub node: NodeId,
     pub incarnation: Incarnation,
@@ -164,6 +165,26 @@ pub struct BrokerRecord {
     pub kafka: BTreeMap<String, String>,
     /// The broker's failure domain, such as a rack or a zone. Since level 6.
     pub rack: Option<String>,
+    /// The names of the applications' state machines that the broker can run. Since level 16.
+    pub machines: BTreeSet<String>,
+}
+
+// Scripts read this form in the JSON output of `raftline log`, so it omits an empty set of machines.
+impl fmt::Debug for BrokerRecord {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut fields = formatter.debug_struct("BrokerRecord");
+        fields
+            .field("node", &self.node)
+            .field("incarnation", &self.incarnation)
+            .field("grpc_address", &self.grpc_address)
+            .field("kafka", &self.kafka)
+            .field("rack", &self.rack);
+
+        if !self.machines.is_empty() {
+            fields.field("machines", &self.machines);
+        }
+        fields.finish()
+    }
 }
 
 /// A partition's group and replicas.

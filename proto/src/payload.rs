@@ -35,6 +35,8 @@
 //!  25 Access           a user, an ACL or a quota, see `payload/access.rs`; since level 10
 //!  26 GroupConfigured  text group, configs; since level 15
 //!  27 PartitionPlaced  as 22, u32 setbacks (at least 1), each: u64 stamp, u64 end offset; since level 16
+//!  28 Broker           as 2, u8 1 if a text rack follows, any number of listeners, u32 machines (at least 1), text
+//!                      each, ascending; since level 16
 //! partitions  u32 count, each: u64 group, u8 replicas, u32 each               preferred leader first
 //! listeners   u32 count, each: text name, text kafka address                  names ascending
 //! configs     u32 count, each: text name, text value                          names ascending
@@ -47,6 +49,7 @@
 
 mod access;
 mod error;
+mod machines;
 mod partitions;
 mod schemas;
 mod tags;
@@ -62,7 +65,7 @@ use crate::ids::{
 use crate::limits;
 use crate::metadata::{BrokerRecord, MetadataRecord, PLAINTEXT};
 use alloc::borrow::ToOwned;
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -221,6 +224,10 @@ fn put_record(writer: &mut Writer, record: &MetadataRecord) -> Result<(), Payloa
             writer.u128(id.0);
             put_text(writer, "cluster name", name, limits::TEXT_BYTES_MAX)?;
             writer.u32(*feature_level);
+        }
+        MetadataRecord::Broker(broker) if !broker.machines.is_empty() => {
+            writer.u8(TAG_BROKER_WITH_MACHINES);
+            machines::put_broker(writer, broker)?;
         }
         MetadataRecord::Broker(broker) => {
             let plain = only_plain(&broker.kafka);
@@ -415,7 +422,9 @@ fn get_record(reader: &mut Reader<'_>) -> Result<MetadataRecord, PayloadError> {
                 }
                 _ => get_listeners(reader)?,
             },
+            machines: BTreeSet::new(),
         }),
+        TAG_BROKER_WITH_MACHINES => MetadataRecord::Broker(machines::get_broker(reader)?),
         TAG_TOPIC_CREATED => MetadataRecord::TopicCreated {
             id: TopicId(reader.u128()?),
             name: reader.text(limits::TOPIC_NAME_BYTES_MAX)?,

@@ -487,6 +487,7 @@ mod tests {
             controller_error(ControllerError::InvalidReplication {
                 asked: 5,
                 brokers: 3,
+                machine: None,
             })
             .message,
             produce(

@@ -110,6 +110,7 @@ pub(crate) async fn metadata(
         cordoned: is_cordoned(&image, record.node),
         leader_priority: Some(leader_priority(&image, record.node)),
         voter: voters.contains(&record.node),
+        machines: record.machines.iter().cloned().collect(),
     });
 
     Ok(MetadataReply {

@@ -63,6 +63,8 @@ pub struct NodeView {
     leader_changes: LeaderChangeLog,
     /// The health (stalled shards, disk and clock) that each broker last reported, including this one.
     conditions: RwLock<BTreeMap<NodeId, Condition>>,
+    /// The local replicas whose state machine serves no requests.
+    pub(crate) stopped_machines: RwLock<BTreeSet<GroupId>>,
     /// The violated invariants that shards have reported.
     alarms: RwLock<Alarms>,
     /// The metrics of the shards.
@@ -128,6 +130,7 @@ impl Default for NodeView {
             epoch: AtomicU64::new(1),
             leader_changes: LeaderChangeLog::default(),
             conditions: RwLock::default(),
+            stopped_machines: RwLock::default(),
             alarms: RwLock::default(),
             counts: EngineMetrics::default(),
             window: Arc::default(),
@@ -395,6 +398,12 @@ impl NodeView {
             .get(&node)
             .cloned()
             .unwrap_or_default()
+    }
+
+    /// Sets the local replicas whose state machine has failed, is blocked or is loading. From the next heartbeat on,
+    /// their leadership moves to replicas whose machine runs.
+    pub fn set_stopped_machines(&self, groups: &BTreeSet<GroupId>) {
+        self.stopped_machines.write().clone_from(groups);
     }
 
     /// Returns true if this broker's wall clock cannot be trusted, so that nothing may expire by age.

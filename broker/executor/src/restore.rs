@@ -21,6 +21,7 @@ use raftline_shard::controller::snapshots;
 use raftline_shard::image::access::Access;
 use raftline_shard::image::{MetadataImage, TopicImage};
 use raftline_shard::limits::FEATURE_LEVEL_MAX;
+use raftline_shard::topic_configs::machines::machine_of;
 use raftline_storage::journal::{Redo, write_back};
 use raftline_storage::salvage::Remains;
 use raftline_storage::{
@@ -247,10 +248,11 @@ impl Restore {
         topics.sort_by(|left, right| left.name.cmp(&right.name));
 
         for mut topic in topics {
+            let hosts = eligible_nodes(&old, &topic, &nodes);
             for (index, record) in topic.partitions.iter_mut().enumerate() {
                 let source = partition_log(backups, record)?;
                 let stamp = HistoryStamp(image.next_group.0);
-                *record = placed(record, &nodes, source.as_ref(), stamp);
+                *record = placed(record, &hosts, source.as_ref(), stamp);
                 partitions.push(RestoredPartition {
                     name: format!("{}/{index}", topic.name),
                     record: record.clone(),
@@ -529,6 +531,23 @@ fn placed(
         group: old.group,
         replicas,
         changes: Some(Box::new(changes)),
+    }
+}
+
+/// Returns the `nodes` that had the topic's state machine. Returns all of them if none had it, so that the log is kept.
+fn eligible_nodes(
+    old: &MetadataImage,
+    topic: &TopicImage,
+    nodes: &BTreeMap<NodeId, u32>,
+) -> BTreeMap<NodeId, u32> {
+    let machine = machine_of(&topic.configs);
+    let mut eligible = nodes.clone();
+    eligible.retain(|node, _| old.can_run(*node, machine));
+
+    if eligible.is_empty() {
+        nodes.clone()
+    } else {
+        eligible
     }
 }
 

@@ -25,6 +25,7 @@ pub fn encode_broker(broker: BrokerRecord) -> pb::RegisterBroker {
         grpc_address: broker.grpc_address,
         kafka_listeners: broker.kafka,
         rack: broker.rack,
+        machines: broker.machines.into_iter().collect(),
     }
 }
 
@@ -35,6 +36,7 @@ pub(crate) fn decode_broker(broker: pb::RegisterBroker) -> BrokerRecord {
         grpc_address: broker.grpc_address,
         kafka: broker.kafka_listeners,
         rack: broker.rack,
+        machines: broker.machines.into_iter().collect(),
     }
 }
 
@@ -520,6 +522,7 @@ mod tests {
                 incarnation: Incarnation(7),
                 grpc_address: "a:1".into(),
                 rack: Some(name()),
+                machines: [name()].into(),
                 kafka: BTreeMap::from([("PLAINTEXT".to_owned(), "a:2".to_owned())]),
             }),
             ControllerCommand::CreateTopic {

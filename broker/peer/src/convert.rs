@@ -16,8 +16,10 @@ use raftline_proto::peer::group_message::Message as Body;
 use raftline_proto::time::{Monotonic, Timestamp};
 use raftline_raft::types::{AckWanted, AppendResult, LogStart, Message, Round};
 use raftline_shard::heartbeat::{Echo, HeartbeatPayload};
+use raftline_shard::limits::STOPPED_MACHINES_MAX;
 use raftline_shard::types::{Condition, SideMessage};
 use std::ops::Range;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// A decoded and validated peer message.
@@ -158,6 +160,11 @@ pub(crate) fn encode(message: PeerMessage, boot: BootId) -> pb::GroupMessage {
             full: condition.full,
             slow: condition.slow,
             stopping: condition.stopping,
+            stopped_machines: condition
+                .stopped_machines
+                .iter()
+                .map(|group| group.0)
+                .collect(),
             clock_off: condition.clock_off,
             metadata_closed: condition.metadata_closed,
             replicas_max: condition.replicas_max,
@@ -342,9 +349,14 @@ pub(crate) fn decode(
             } = alive;
 
             let feature_level_max = alive.feature_level_max;
+            let stopped = alive
+                .stopped_machines
+                .into_iter()
+                .take(STOPPED_MACHINES_MAX);
             let condition = Condition {
                 slow: alive.slow,
                 stopping: alive.stopping,
+                stopped_machines: Arc::new(stopped.map(GroupId).collect()),
                 shards,
                 stuck,
                 full,
@@ -776,6 +788,7 @@ mod tests {
             feature_level_max: 2,
             slow: false,
             stopping: true,
+            stopped_machines: Arc::new([GroupId(3), GroupId(900)].into()),
         };
 
         let echo = Some(Echo {

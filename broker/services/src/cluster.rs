@@ -28,6 +28,7 @@ use raftline_shard::controller::placement::check_assignment;
 use raftline_shard::controller::plan::{Situation, plan};
 use raftline_shard::image::{MetadataImage, TopicImage};
 use raftline_shard::limits::PRODUCER_IDS_BLOCK;
+use raftline_shard::topic_configs::machines::{SEGMENT_BYTES_DEFAULT, machine_of};
 use raftline_shard::topic_configs::tables::is_table;
 use raftline_shard::types::{ControllerCommand, ControllerError, ControllerReply};
 use std::collections::BTreeMap;
@@ -316,13 +317,19 @@ impl Cluster {
         mut configs: BTreeMap<String, String>,
         assignment: Vec<Vec<NodeId>>,
     ) -> ControllerCommand {
-        if let Some(bytes) = self.new_topics.segment_bytes {
+        let is_machine_log = machine_of(&configs).is_some();
+        if let Some(bytes) = self.new_topics.segment_bytes
+            && (!is_machine_log || bytes < SEGMENT_BYTES_DEFAULT)
+        {
             configs
                 .entry(SEGMENT_BYTES.to_owned())
                 .or_insert_with(|| bytes.to_string());
         }
 
-        if !raftline_shard::controller::internal_topics::is_internal(&name) && !is_table(&configs) {
+        if !raftline_shard::controller::internal_topics::is_internal(&name)
+            && !is_table(&configs)
+            && !is_machine_log
+        {
             configs = self.new_topics.configs.entries().chain(configs).collect();
         }
 

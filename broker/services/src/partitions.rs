@@ -30,6 +30,7 @@ use raftline_proto::time::{Monotonic, Timestamp};
 use raftline_proto::transactions::Isolation;
 use raftline_shard::controller::internal_topics::is_internal;
 use raftline_shard::image::TopicImage;
+use raftline_shard::topic_configs::machines::machine_of;
 use raftline_shard::topic_configs::tables::is_table;
 use raftline_shard::topic_configs::{TimestampType, timestamp_type};
 use raftline_shard::types::{
@@ -61,10 +62,14 @@ pub enum ReadOnlyTopic {
          `raftline table put`, or with an etcd or Redis client"
     )]
     Table(String),
+    #[error(
+        "`{0}` is the log of a state machine, so its records are read-only: propose a command instead"
+    )]
+    Machine(String),
 }
 
-/// A topic that has been checked to be writable. Clients may not write to internal topics or tables. Every method that changes
-/// records takes this type, so the check cannot be skipped.
+/// A topic that has been checked to be writable. Clients may not write to internal topics, tables or state
+/// machines' logs. Every method that changes records takes this type, so the check cannot be skipped.
 #[derive(Clone, Copy, Debug)]
 pub struct Writable<'a>(&'a TopicImage);
 
@@ -72,13 +77,15 @@ impl<'a> Writable<'a> {
     /// Checks that clients may change the topic's records.
     ///
     /// # Errors
-    /// Returns the reason for an internal topic or a table, whose records only brokers write.
+    /// Returns the reason for an internal topic, a table or a state machine's log, whose records only brokers write.
     pub fn of(topic: &'a TopicImage) -> Result<Self, ReadOnlyTopic> {
         let name = &topic.name;
         if is_internal(name) {
             Err(ReadOnlyTopic::Internal(name.clone()))
         } else if is_table(&topic.configs) {
             Err(ReadOnlyTopic::Table(name.clone()))
+        } else if machine_of(&topic.configs).is_some() {
+            Err(ReadOnlyTopic::Machine(name.clone()))
         } else {
             Ok(Self(topic))
         }

@@ -5,12 +5,12 @@ use crate::limits;
 use raftline_common::log_fields::comma_separated;
 use raftline_identity::Identity;
 use raftline_proto::metadata::BrokerRecord;
-use raftline_shard::limits::MOVES_LEVEL;
+use raftline_shard::limits::{MACHINES_LEVEL, MOVES_LEVEL};
 use raftline_shard::types::ControllerCommand;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// The advertised addresses and the rack of this broker.
+/// The advertised addresses, the rack and the state machines of this broker.
 #[derive(Clone, Debug)]
 pub struct Addresses {
     /// The gRPC listener, as `host:port`.
@@ -19,6 +19,8 @@ pub struct Addresses {
     pub kafka: BTreeMap<String, String>,
     /// The value of `--rack`.
     pub rack: Option<String>,
+    /// The names of the applications' state machines that the broker can run.
+    pub machines: BTreeSet<String>,
 }
 
 impl Addresses {
@@ -28,6 +30,7 @@ impl Addresses {
             grpc: grpc_address,
             kafka,
             rack,
+            machines,
         } = self.clone();
 
         BrokerRecord {
@@ -36,6 +39,7 @@ impl Addresses {
             grpc_address,
             kafka,
             rack,
+            machines,
         }
     }
 }
@@ -109,6 +113,7 @@ fn is_registered(cluster: &Cluster, addresses: &Addresses) -> bool {
                 && record.grpc_address == addresses.grpc
                 && record.kafka == addresses.kafka
                 && (record.rack == addresses.rack || image.feature_level < MOVES_LEVEL)
+                && (record.machines == addresses.machines || image.feature_level < MACHINES_LEVEL)
         })
 }
 

@@ -7,12 +7,13 @@
 
 use crate::clock_skew::{self, ClockDoubt, PeerTime, WallClock};
 use crate::config::Timings;
-use crate::limits::FEATURE_LEVEL_MAX;
+use crate::limits::{FEATURE_LEVEL_MAX, STOPPED_MACHINES_MAX};
 use crate::types::{Condition, LivenessChange};
 use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::time::Duration;
-use raftline_proto::ids::{BootId, NodeId};
+use raftline_proto::ids::{BootId, GroupId, NodeId};
 use raftline_proto::time::{Monotonic, Now, Timestamp};
 
 /// The content of one heartbeat.
@@ -117,6 +118,7 @@ pub struct HeartbeatMonitor {
     /// fsync has taken longer than normal, and falls with each other tick.
     slowness: u32,
     stopping: bool,
+    stopped_machines: Arc<BTreeSet<GroupId>>,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -166,6 +168,7 @@ impl HeartbeatMonitor {
             waiting: Vec::new(),
             slowness: 0,
             stopping: false,
+            stopped_machines: Arc::default(),
         };
 
         pulse.add_peers(peers);
@@ -175,6 +178,14 @@ impl HeartbeatMonitor {
     /// Announces that the process is about to stop, in a heartbeat that is due immediately.
     pub fn announce_stop(&mut self, now: Monotonic) {
         (self.stopping, self.next_beat) = (true, self.next_beat.min(now));
+    }
+
+    /// Sets [`Condition::stopped_machines`] for the next heartbeats, to the first [`STOPPED_MACHINES_MAX`] of `groups`.
+    pub fn set_stopped_machines(&mut self, groups: &BTreeSet<GroupId>) {
+        let listed = groups.iter().take(STOPPED_MACHINES_MAX);
+        if !listed.clone().eq(self.stopped_machines.iter()) {
+            self.stopped_machines = Arc::new(listed.copied().collect());
+        }
     }
 
     /// Returns this broker's health, as last reported.
@@ -412,6 +423,7 @@ impl HeartbeatMonitor {
             full,
             slow,
             stopping: self.stopping,
+            stopped_machines: Arc::clone(&self.stopped_machines),
             clock_off,
             metadata_closed,
             replicas_max,

@@ -109,6 +109,16 @@ impl MetadataImage {
         GroupId((self.next_group.0 / ERA_GROUPS + 1).saturating_mul(ERA_GROUPS))
     }
 
+    /// Returns whether the broker has registered the state machine that a topic needs. `None` needs no machine.
+    #[must_use]
+    pub fn can_run(&self, node: NodeId, machine: Option<&str>) -> bool {
+        machine.is_none_or(|name| {
+            self.brokers
+                .get(&node)
+                .is_some_and(|broker| broker.machines.contains(name))
+        })
+    }
+
     /// Returns the broker's rack, or `None` if it has none or is not registered.
     #[must_use]
     pub fn rack(&self, node: NodeId) -> Option<&str> {

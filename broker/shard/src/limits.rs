@@ -3,7 +3,9 @@
 
 use core::time::Duration;
 
-pub use raftline_proto::limits::{BATCHES_REMEMBERED, PRODUCERS_MAX};
+pub use raftline_proto::limits::{
+    BATCHES_REMEMBERED, BROKER_MACHINES_MAX, MACHINE_NAME_BYTES_MAX, PRODUCERS_MAX,
+};
 pub use raftline_raft::limits::IN_FLIGHT_BYTES_MAX;
 
 /// The maximum number of produce requests that wait for their acknowledgement, per partition.
@@ -123,6 +125,13 @@ pub const SHARES_LEVEL: u32 = 15;
 /// The feature level from which the metadata records each restore and unsafe recovery, and from which state machines
 /// store which of them they have handled.
 pub const SETBACKS_LEVEL: u32 = 16;
+
+/// The feature level that adds applications' state machines. An older broker cannot read their names in a registration,
+/// and would let clients produce to their topics.
+pub const MACHINES_LEVEL: u32 = 16;
+
+/// The most stopped state machines that one heartbeat lists. Further replicas are treated as able to lead.
+pub const STOPPED_MACHINES_MAX: usize = 4096;
 
 /// The number of partitions of `__share_group_state`, and therefore the number of share coordinators.
 pub const SHARE_PARTITIONS: u32 = 8;

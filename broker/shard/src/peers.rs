@@ -47,6 +47,13 @@ impl Peers {
             .is_some_and(|condition| condition.feature_level_max >= level)
     }
 
+    /// Returns whether the broker has reported that its state machine for `group` serves no requests.
+    pub fn is_machine_stopped(&self, node: NodeId, group: GroupId) -> bool {
+        self.conditions
+            .get(&node)
+            .is_some_and(|condition| condition.stopped_machines.contains(&group))
+    }
+
     /// Returns true unless the broker has reported a full disk.
     pub fn has_disk_space(&self, node: NodeId) -> bool {
         self.conditions

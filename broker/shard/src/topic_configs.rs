@@ -7,9 +7,10 @@
 //! have no effect, as their documentation says.
 //!
 //! This file has [`ConfigKey`], the validation and [`Settings`]; [`tables`] has the rules for topics that are key-value
-//! tables. [`table`] lists all keys. A test compares that list
+//! tables, and [`machines`] those for the logs of state machines. [`table`] lists all keys. A test compares that list
 //! with `docs/topic-configs.md`.
 
+pub mod machines;
 pub mod regions;
 pub mod table;
 pub mod tables;
@@ -356,6 +357,8 @@ pub struct Settings {
     pub compaction_lag_ms_max: Option<i64>,
     /// How long tombstones are kept.
     pub delete_retention_ms: i64,
+    /// Whether the topic is the log of an application's state machine.
+    pub is_machine_log: bool,
 }
 
 /// The value of `cleanup.policy`, which determines how old records are removed.
@@ -417,6 +420,7 @@ impl Settings {
             compaction_lag_ms_min: value(&MIN_COMPACTION_LAG_MS),
             compaction_lag_ms_max: Some(value(&MAX_COMPACTION_LAG_MS)).filter(|ms| *ms < i64::MAX),
             delete_retention_ms: value(&DELETE_RETENTION_MS),
+            is_machine_log: machines::machine_of(configs).is_some(),
         }
     }
 

@@ -106,6 +106,8 @@ exchanged! {
         /// Whether the broker has been chosen as a voter of the Raft group that stores the metadata. It may not be
         /// voting yet; `NodeStatus` lists the current voters.
         voter: bool,
+        /// The names of the applications' state machines that the broker can run.
+        machines: Vec<String>,
     }
 
     /// A request to recover a partition from one replica.

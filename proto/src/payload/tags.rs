@@ -27,3 +27,4 @@ pub(super) const TAG_LEADERS_PINNED: u8 = 24;
 pub(super) const TAG_ACCESS: u8 = 25;
 pub(super) const TAG_GROUP_CONFIGURED: u8 = 26;
 pub(super) const TAG_PARTITION_SET_BACK: u8 = 27;
+pub(super) const TAG_BROKER_WITH_MACHINES: u8 = 28;

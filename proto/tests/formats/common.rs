@@ -316,9 +316,10 @@ pub fn metadata() -> impl Strategy<Value = Vec<MetadataRecord>> {
             any::<u64>(),
             "[a-z]{1,9}:[0-9]{1,5}",
             listeners(),
-            proptest::option::of("[a-z]{0,5}")
+            proptest::option::of("[a-z]{0,5}"),
+            proptest::collection::btree_set("[a-z]{1,9}", 0..3)
         )
-            .prop_map(|(node, incarnation, grpc_address, kafka, rack)| {
+            .prop_map(|(node, incarnation, grpc_address, kafka, rack, machines)| {
                 let node = NodeId(node);
                 let incarnation = Incarnation(incarnation);
                 MetadataRecord::Broker(BrokerRecord {
@@ -327,6 +328,7 @@ pub fn metadata() -> impl Strategy<Value = Vec<MetadataRecord>> {
                     grpc_address,
                     kafka,
                     rack,
+                    machines,
                 })
             }),
         (id(), "[a-zA-Z0-9._-]{1,249}", partitions(), configs()).prop_map(

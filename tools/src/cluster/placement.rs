@@ -3,6 +3,7 @@
 
 use crate::partition::{destination, is_moving};
 use raftline_client::descriptions::{ClusterMetadata, PartitionInfo, TopicInfo};
+use raftline_shard::topic_configs::machines::machine_of;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A partition and the replicas that it should have, with the preferred leader first.
@@ -74,6 +75,8 @@ pub struct Layout {
     held: BTreeMap<u32, usize>,
     /// The rack of each broker that has one.
     racks: BTreeMap<u32, String>,
+    /// The brokers that have a topic's state machine, for each topic that has one.
+    machine_hosts: BTreeMap<String, BTreeSet<u32>>,
 }
 
 impl Layout {
@@ -97,9 +100,14 @@ impl Layout {
             .brokers
             .iter()
             .filter_map(|broker| Some((broker.node, broker.rack.clone()?)));
+        let hosts = metadata
+            .topics
+            .iter()
+            .filter_map(|topic| Some((topic.name.clone(), machine_hosts(metadata, topic)?)));
 
         Self {
             racks: racks.collect(),
+            machine_hosts: hosts.collect(),
             ..Self::new(partitions.collect(), takers.collect())
         }
     }
@@ -114,7 +122,15 @@ impl Layout {
             eligible: takers,
             held,
             racks: BTreeMap::new(),
+            machine_hosts: BTreeMap::new(),
         }
+    }
+
+    /// Returns false if the topic has a state machine that the broker lacks.
+    fn can_host(&self, node: u32, topic: &str) -> bool {
+        self.machine_hosts
+            .get(topic)
+            .is_none_or(|hosts| hosts.contains(&node))
     }
 
     /// Counts how many of a partition's `replicas` are in the same rack as `node`. The replica on broker `goes` is not
@@ -131,6 +147,7 @@ impl Layout {
     fn pick_broker(
         &self,
         Assignment {
+            topic,
             replicas,
             witnesses,
             ..
@@ -138,7 +155,10 @@ impl Layout {
         except: Option<u32>,
     ) -> Option<u32> {
         let others = self.eligible.iter().filter(|node| {
-            !replicas.contains(node) && !witnesses.contains(node) && Some(**node) != except
+            !replicas.contains(node)
+                && !witnesses.contains(node)
+                && Some(**node) != except
+                && self.can_host(**node, topic)
         });
         others
             .min_by_key(|node| {
@@ -215,6 +235,7 @@ impl Layout {
                 .filter(|(held, _)| *held > share)
                 .find_map(|(_, donor)| {
                     let gives = |Assignment {
+                                     topic,
                                      replicas,
                                      witnesses,
                                      ..
@@ -224,6 +245,7 @@ impl Layout {
                             && !witnesses.contains(&donor)
                             && !replicas.contains(&node)
                             && replicas.contains(&donor)
+                            && self.can_host(node, topic)
                             && beside(node) <= beside(donor)
                     };
 
@@ -307,6 +329,20 @@ impl Layout {
     }
 }
 
+/// Returns the brokers that have the topic's state machine, or `None` if the topic has no machine.
+pub(super) fn machine_hosts(
+    metadata: &ClusterMetadata,
+    topic: &TopicInfo,
+) -> Option<BTreeSet<u32>> {
+    let machine = machine_of(&topic.configs)?;
+    let hosts = metadata
+        .brokers
+        .iter()
+        .filter(|broker| broker.machines.iter().any(|name| name == machine));
+
+    Some(hosts.map(|broker| broker.node).collect())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -375,6 +411,22 @@ mod tests {
             ["t/0"],
             "an offline broker takes no replicas"
         );
+    }
+
+    #[test]
+    fn a_group_moves_only_to_brokers_with_its_machine() {
+        let restricted = || Layout {
+            machine_hosts: [("t".to_owned(), BTreeSet::from([1, 2, 4]))].into(),
+            ..layout(&[&[1, 2], &[1, 2]], &[1, 2, 3, 4])
+        };
+
+        assert_eq!(
+            replicas(restricted().plan_drain(2).unwrap()),
+            [(0, vec![1, 4]), (1, vec![1, 4])]
+        );
+        assert_eq!(restricted().plan_add(3), []);
+        assert_eq!(restricted().plan_add(4).len(), 1);
+        assert_eq!(restricted().plan_replication("t", 4), Err(3));
     }
 
     #[test]

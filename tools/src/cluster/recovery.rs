@@ -10,7 +10,9 @@ use crate::output;
 use anyhow::Context as _;
 use clap::Args;
 use raftline_client::ErrorCode;
-use raftline_client::descriptions::{BrokerInfo, PartitionInfo, PartitionRecovery, ReplicaStatus};
+use raftline_client::descriptions::{
+    BrokerInfo, PartitionInfo, PartitionRecovery, ReplicaStatus, TopicInfo,
+};
 use raftline_proto::ids::NodeId;
 use raftline_shard::controller::internal_topics::TRANSACTIONS;
 use raftline_shard::limits::SETBACKS_LEVEL;
@@ -165,7 +167,7 @@ impl<'s> Loss<'s> {
 
                     let has_copy = !survivors.0.is_empty();
                     losses.push(Self {
-                        recreate_on: pick_empty_broker(sight, partition, to)
+                        recreate_on: pick_empty_broker(sight, topic, partition, to)
                             .filter(|_| may_be_empty && !has_copy),
                         has_copy,
                         may_be_empty,
@@ -275,9 +277,11 @@ impl<'s> Loss<'s> {
 /// broker that is waiting for a new replica of the partition. The broker must not already have a replica of it.
 fn pick_empty_broker(
     sight: &ClusterSnapshot,
+    topic: &TopicInfo,
     partition: &PartitionInfo,
     to: Option<u32>,
 ) -> Option<u32> {
+    let hosts = super::placement::machine_hosts(&sight.metadata, topic);
     let answering = sight
         .nodes
         .iter()
@@ -289,6 +293,7 @@ fn pick_empty_broker(
     };
     let free: Vec<u32> = answering
         .filter(is_free)
+        .filter(|node| hosts.as_ref().is_none_or(|hosts| hosts.contains(node)))
         .filter(|node| to.is_none_or(|to| to == *node))
         .collect();
     let awaited = free.iter().find(|node| partition.awaited.contains(node));

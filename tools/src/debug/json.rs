@@ -93,7 +93,7 @@ objects! {
     }
     BrokerInfo {
         node, grpc_address, incarnation, alive, kafka_address, kafka_listeners, rack, cordoned,
-        leader_priority, voter
+        leader_priority, voter, machines
     }
     TopicInfo { name, id, partitions, error, configs }
     PartitionInfo {

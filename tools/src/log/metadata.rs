@@ -107,14 +107,20 @@ pub(super) fn released_form(record: &MetadataRecord) -> String {
 }
 
 fn registration(broker: &BrokerRecord) -> String {
-    format!(
+    let mut text = format!(
         "broker {} (incarnation {}) registered with gRPC address {}, Kafka listeners {}, rack {}",
         broker.node,
         broker.incarnation,
         broker.grpc_address,
         pairs(&broker.kafka),
         broker.rack.as_deref().unwrap_or("-")
-    )
+    );
+
+    if !broker.machines.is_empty() {
+        let names: Vec<&str> = broker.machines.iter().map(String::as_str).collect();
+        text += &format!(", state machines {}", names.join(", "));
+    }
+    text
 }
 
 fn placement(partition: &PartitionRecord) -> String {

@@ -11,6 +11,7 @@ use raftline_client::{Admin, StartAt, TopicPartition};
 use raftline_proto::ids::{Offset, PartitionIndex};
 use raftline_proto::time::Timestamp;
 use raftline_shard::controller::internal_topics::is_internal;
+use raftline_shard::topic_configs::machines::machine_of;
 use raftline_shard::topic_configs::tables::is_table;
 use serde::Deserialize;
 use serde_json::json;
@@ -240,6 +241,12 @@ async fn plan(
             Code::InvalidState,
             "records cannot be deleted, because {topic} is a table. Delete its keys with `raftline table \
              delete {topic} KEY`"
+        );
+        require!(
+            machine_of(&configs).is_none(),
+            Code::InvalidState,
+            "records cannot be deleted, because {topic} is the log of a state machine, which deletes them after \
+             each snapshot"
         );
 
         require!(

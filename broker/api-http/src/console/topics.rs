@@ -9,6 +9,7 @@ use raftline_services::inquiry::{Inquiry, json_text};
 use raftline_services::inspection::usage::TopicUsage;
 use raftline_services::partitions::Writable;
 use raftline_shard::image::TopicImage;
+use raftline_shard::topic_configs::machines::machine_of;
 use raftline_shard::topic_configs::tables::is_table;
 use raftline_shard::topic_configs::{ConfigKey, effective};
 use raftline_shard::types::ControllerCommand;
@@ -116,7 +117,7 @@ pub(super) async fn describe(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
         "cleanup": config(viewer, &topic, "cleanup.policy"), "retention_ms": config(viewer, &topic, "retention.ms"),
         "may_read": may(Operation::Read), "may_write": is_writable && may(Operation::Write), "may_add_partitions": is_writable && may(Operation::Alter),
         "may_delete_records": is_writable && may(Operation::Delete),
-        "may_delete": may_delete && (is_writable || is_table(&topic.configs)),
+        "may_delete": may_delete && (is_writable || is_table(&topic.configs) || machine_of(&topic.configs).is_some()),
     })))
 }
 

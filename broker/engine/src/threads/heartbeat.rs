@@ -280,6 +280,8 @@ impl<S: PeerSender> HeartbeatThread<S> {
                     recorded,
                 };
 
+                self.heartbeat
+                    .set_stopped_machines(&self.view.stopped_machines.read());
                 self.heartbeat.tick(now, vitals, &mut beats);
                 let doubt = self.heartbeat.clock_doubt();
                 self.view.set_clock_doubt(doubt);
@@ -327,11 +329,21 @@ impl<S: PeerSender> HeartbeatThread<S> {
 }
 
 impl<S: PeerSender> HeartbeatThread<S> {
+    /// Returns whether a peer's new condition differs only in its stopped state machines.
+    fn is_health_unchanged(&self, peer: NodeId, condition: &Condition) -> bool {
+        let before = Condition {
+            stopped_machines: Arc::clone(&condition.stopped_machines),
+            ..self.view.condition(peer)
+        };
+        before == *condition
+    }
+
     fn log(&self, peer: NodeId, change: &LivenessChange) {
         match change {
             LivenessChange::Condition(condition) if peer == self.own => {
                 log_own(&self.logged_condition, condition)
             }
+            LivenessChange::Condition(condition) if self.is_health_unchanged(peer, condition) => {}
             LivenessChange::Condition(Condition { stopping: true, .. }) => {
                 tracing::info!(%peer, "broker {peer} is stopping")
             }

@@ -358,6 +358,7 @@ mod tests {
             incarnation,
             grpc_address: String::new(),
             rack: None,
+            machines: [].into(),
             kafka: BTreeMap::new(),
         })
     }

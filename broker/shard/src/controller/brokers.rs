@@ -8,8 +8,10 @@ pub use super::situation::Quorum;
 use super::situation::{Plan, Situation, at_most, at_most_bytes};
 use crate::config::Joined;
 use crate::image::MetadataVoters;
-use crate::limits::{METADATA_VOTERS, MOVES_LEVEL};
+use crate::limits::{MACHINES_LEVEL, METADATA_VOTERS, MOVES_LEVEL};
+use crate::topic_configs::machines::check_name;
 use crate::types::{ControllerError, ControllerReply, Removal};
+use alloc::collections::BTreeSet;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use alloc::{format, vec};
@@ -19,13 +21,19 @@ use raftline_proto::metadata::{BrokerRecord, MetadataRecord};
 
 pub(super) fn register(situation: Situation<'_>, broker: &BrokerRecord) -> Plan {
     let image = situation.image;
-    // Older brokers cannot read a rack. The broker registers again once the upgrade is finalized.
+    // Older brokers cannot read a rack or machines. The broker registers again once the upgrade is finalized.
     let rack = broker
         .rack
         .clone()
         .filter(|_| image.feature_level >= MOVES_LEVEL);
+    let machines = if image.feature_level >= MACHINES_LEVEL {
+        broker.machines.clone()
+    } else {
+        BTreeSet::new()
+    };
     let broker = &BrokerRecord {
         rack,
+        machines,
         ..broker.clone()
     };
 
@@ -52,6 +60,16 @@ pub(super) fn register(situation: Situation<'_>, broker: &BrokerRecord) -> Plan 
         limits::KAFKA_LISTENERS_MAX,
         "Remove some --kafka listeners",
     )?;
+
+    at_most(
+        "number of state machines of one broker",
+        broker.machines.len(),
+        limits::BROKER_MACHINES_MAX,
+        "Register fewer state machines",
+    )?;
+    for name in &broker.machines {
+        check_name(name)?;
+    }
 
     let BrokerRecord {
         node, incarnation, ..

@@ -146,6 +146,7 @@ mod tests {
                 incarnation: Incarnation(1),
                 grpc_address: String::new(),
                 rack: None,
+                machines: [].into(),
                 kafka: BTreeMap::new(),
             };
             apply(&mut image, &MetadataRecord::Broker(broker)).expect("applies");

@@ -3,6 +3,7 @@
 //! or fail to parse it. Their partition counts are fixed, because the count determines which partition stores each key.
 
 use crate::limits::{GROUP_PARTITIONS, SHARE_PARTITIONS, TRANSACTION_PARTITIONS};
+use crate::topic_configs::machines::machine_of;
 use crate::topic_configs::table::{CLEANUP_POLICY, MAX_MESSAGE_BYTES};
 use crate::topic_configs::tables::is_table;
 use crate::types::{ConfigFault, ControllerError};
@@ -145,7 +146,11 @@ pub fn check_created(
     configs: &BTreeMap<String, String>,
 ) -> Result<(), ControllerError> {
     match InternalTopic::named(name) {
-        Some(topic) if topic.first_difference(configs).is_some() || is_table(configs) => {
+        Some(topic)
+            if topic.first_difference(configs).is_some()
+                || is_table(configs)
+                || machine_of(configs).is_some() =>
+        {
             Err(topic.refusal(topic.creation_error))
         }
         _ => Ok(()),

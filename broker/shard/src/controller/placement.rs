@@ -172,6 +172,44 @@ fn check_replicas(
     Ok(())
 }
 
+/// Checks that the brokers which would get a new replica have the topic's state machine, if it has one.
+pub(super) fn check_machine(
+    image: &MetadataImage,
+    machine: Option<&str>,
+    brokers: &[NodeId],
+) -> Result<(), String> {
+    let lacking = brokers.iter().find(|node| !image.can_run(**node, machine));
+    let Some((node, machine)) = lacking.zip(machine) else {
+        return Ok(());
+    };
+
+    Err(format!(
+        "broker {node} does not have the state machine {machine}. Choose another broker, or restart it with \
+         that machine"
+    ))
+}
+
+/// Checks that at least `asked` uncordoned brokers have a new topic's state machine.
+pub(super) fn check_machine_replication(
+    image: &MetadataImage,
+    machine: &str,
+    asked: u32,
+) -> Result<(), ControllerError> {
+    let is_eligible =
+        |node: &&NodeId| image.can_run(**node, Some(machine)) && !is_cordoned(image, **node);
+    let eligible = image.brokers.keys().filter(is_eligible).count();
+    let brokers = u32::try_from(eligible).unwrap_or(u32::MAX);
+    if asked <= brokers {
+        return Ok(());
+    }
+
+    Err(ControllerError::InvalidReplication {
+        asked,
+        brokers,
+        machine: Some(machine.to_owned()),
+    })
+}
+
 /// Interleaves brokers by rack: the first of each rack, then the second of each, and so on. Brokers without a rack
 /// count as one rack.
 fn across_racks(image: &MetadataImage, brokers: impl IntoIterator<Item = NodeId>) -> Vec<NodeId> {
@@ -264,6 +302,7 @@ mod tests {
             incarnation: Incarnation(u64::from(node)),
             grpc_address: String::new(),
             rack: None,
+            machines: [].into(),
             kafka: BTreeMap::new(),
         };
         let brokers: BTreeMap<_, _> = (1..=brokers)

@@ -2,7 +2,10 @@
 //! controller, against metadata that includes all proposed but uncommitted records.
 
 use super::broker_configs::{self, is_cordoned};
-use super::placement::{assign, check_capacity, place};
+use super::placement::{
+    Fitness, assign, check_capacity, check_machine, check_machine_replication, invalid_assignment,
+    place,
+};
 pub use super::situation::{Plan, Situation};
 use super::situation::{at_most, find_topic};
 use super::topic_names::check_topic_name;
@@ -12,10 +15,10 @@ use super::{
 };
 use crate::image::MetadataImage;
 use crate::limits::{CLUSTER_PARTITIONS_MAX, PRODUCER_IDS_BLOCK};
-use crate::topic_configs::tables;
 use crate::topic_configs::{
     check_config, check_config_combination, check_config_level, check_config_name,
 };
+use crate::topic_configs::{machines, tables};
 use crate::types::{ControllerCommand, ControllerError, ControllerReply, Pinning};
 use alloc::borrow::ToOwned;
 use alloc::collections::BTreeMap;
@@ -201,7 +204,9 @@ fn create_topic(
         ),
         None => (partitions, replication),
     };
-    let count = partitions.unwrap_or(if tables::is_table(configs) {
+
+    let machine = machines::machine_of(configs);
+    let count = partitions.unwrap_or(if tables::is_table(configs) || machine.is_some() {
         1
     } else {
         defaults.partitions
@@ -216,7 +221,17 @@ fn create_topic(
     }
 
     check_total(image, count)?;
-    let replication = check_replication(image, name, replication.unwrap_or(defaults.replication))?;
+    let configs = &machines::completed(configs, count, image.feature_level)?;
+    for replicas in assignment {
+        check_machine(image, machine, replicas).map_err(invalid_assignment)?;
+    }
+
+    let replication = replication.unwrap_or(defaults.replication);
+    if let Some(machine) = machine {
+        check_machine_replication(image, machine, replication)?;
+    }
+    let replication = check_replication(image, name, replication)?;
+
     for (name, value) in configs {
         check_config(name, value)?;
         check_config_level(name, value, image.feature_level)?;
@@ -227,7 +242,15 @@ fn create_topic(
     internal_topics::check_created(name, &configs)?;
 
     let partitions = if assigned.is_empty() {
-        place(image, |node| situation.fitness(node), count, replication)
+        // Cordoned brokers are chosen last, and enough other brokers have the machine.
+        let fitness = |node| {
+            if image.can_run(node, machine) {
+                situation.fitness(node)
+            } else {
+                Fitness::Cordoned
+            }
+        };
+        place(image, fitness, count, replication)
     } else {
         assigned
     };
@@ -283,6 +306,7 @@ fn alter_topic(
     check_config_combination(&configs, topic.replication())?;
     internal_topics::check_altered(name, &configs)?;
     tables::check_altered(&topic.configs, &configs)?;
+    machines::check_altered(&topic.configs, &configs)?;
     at_most(
         "total number of configs set on the topic",
         configs.len(),
@@ -328,6 +352,7 @@ fn add_partitions(
 
     internal_topics::check_partitions_added(name)?;
     tables::check_partitions(&topic.configs, total)?;
+    machines::check_partitions(&topic.configs, total)?;
     check_total(image, total - now)?;
 
     let replication = check_replication(
@@ -390,7 +415,11 @@ fn check_replication(
     let takers = image.brokers.keys().filter(takes).count();
     if replication == 0 || replication > takers {
         let brokers = u32::try_from(takers).unwrap_or(u32::MAX);
-        return Err(ControllerError::InvalidReplication { asked, brokers });
+        return Err(ControllerError::InvalidReplication {
+            asked,
+            brokers,
+            machine: None,
+        });
     }
 
     Ok(replication)

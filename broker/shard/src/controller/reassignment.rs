@@ -3,10 +3,11 @@
 //! leader performs the membership changes and reports when they are done.
 
 use super::feature_levels::upgrade_hint;
-use super::placement::{check_capacity, check_registered, invalid_assignment};
+use super::placement::{check_capacity, check_machine, check_registered, invalid_assignment};
 use super::situation::{Plan, Situation, find_topic};
 use crate::image::TopicImage;
 use crate::limits::{MOVES_LEVEL, RECOVERY_LEVEL};
+use crate::topic_configs::machines::machine_of;
 use crate::types::{ControllerError, ControllerReply};
 use alloc::borrow::ToOwned;
 use alloc::boxed::Box;
@@ -106,6 +107,7 @@ pub(super) fn place(
         replicas: wanted.iter().filter(more).copied().collect(),
         ..placed.clone()
     };
+    check_machine(image, machine_of(&topic.configs), &more.replicas).map_err(refused)?;
     check_capacity(situation, &[more])?;
 
     Ok((
@@ -382,6 +384,7 @@ mod tests {
                 incarnation: Incarnation(1),
                 grpc_address: String::new(),
                 rack: None,
+                machines: [].into(),
                 kafka: BTreeMap::new(),
             })
         };

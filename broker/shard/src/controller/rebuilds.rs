@@ -6,6 +6,7 @@ use super::reassignment::{changes_of, find_partition, placement_records, with_ta
 use super::situation::{Plan, Situation};
 use crate::image::{MetadataImage, TopicImage};
 use crate::limits::ADDING_REPLICAS_LEVEL;
+use crate::topic_configs::machines::machine_of;
 use crate::types::{ControllerReply, RebuildStep, Removal, ReplicaFate};
 use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
@@ -44,6 +45,8 @@ pub(super) fn rebuild(Situation { image, alive, .. }: Situation<'_>, report: Reb
             // An outdated replica is still open, so it can help to commit its own removal.
             ReplicaFate::Outdated if !partition.adding().any(|comes| comes == node) => return None,
             ReplicaFate::Damaged | ReplicaFate::Outdated => with_replica_leaving(partition, node)?,
+            // The broker asks again when it registers the machine.
+            ReplicaFate::Gone if !image.can_run(node, machine_of(&topic.configs)) => return None,
             ReplicaFate::Gone => with_replica_restored(partition, node)?,
         };
 

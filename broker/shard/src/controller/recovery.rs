@@ -2,10 +2,12 @@
 //! surviving replica (docs/decisions/0026). Entries that only the other replicas hold are lost.
 
 use super::feature_levels::upgrade_hint;
+use super::placement::check_machine;
 use super::reassignment::{changes_of, find_partition, placement_records, with_target_replicas};
 use super::situation::{Plan, Situation, find_topic};
 use crate::image::MetadataImage;
 use crate::limits::{PRODUCER_IDS_BLOCK, RECOVERY_LEVEL, RECOVERY_TERMS};
+use crate::topic_configs::machines::machine_of;
 use crate::types::{ControllerError, ControllerReply};
 use alloc::format;
 use alloc::string::String;
@@ -47,6 +49,10 @@ pub(super) fn recover_partition(
             "{name}/{index} cannot be recovered from broker {survivor}, which {why}. Use --to NODE to name \
              another broker whose copy to keep"
         )));
+    }
+
+    if is_new {
+        check_machine(situation.image, machine_of(&topic.configs), &[survivor]).map_err(refused)?;
     }
 
     let (epoch, last) = before

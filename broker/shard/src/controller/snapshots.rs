@@ -581,6 +581,7 @@ mod tests {
                 incarnation,
                 grpc_address: String::from("h:1"),
                 rack: None,
+                machines: [].into(),
                 kafka: BTreeMap::new(),
             })
         };

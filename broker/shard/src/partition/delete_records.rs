@@ -70,8 +70,14 @@ impl Partition {
         up_to: DeleteUpTo,
         context: &Context<'_, '_, P>,
     ) -> Result<Offset, DeleteError> {
+        let snapshot_term = match up_to {
+            DeleteUpTo::Snapshot { in_term, .. } => Some(in_term),
+            DeleteUpTo::Offset(_) | DeleteUpTo::HighWatermark => None,
+        };
+
         match context.status() {
-            Some(status) if status.leads() => {}
+            Some(status)
+                if status.leads() && snapshot_term.is_none_or(|term| term == status.term()) => {}
             Some(status) => {
                 return Err(DeleteError::NotLeader {
                     leader: status.leader(),
@@ -86,13 +92,14 @@ impl Partition {
             }
         }
 
-        if !self.settings.cleanup.deletes() {
+        let bypasses_machine = self.settings.is_machine_log && snapshot_term.is_none();
+        if !self.settings.cleanup.deletes() || bypasses_machine {
             return Err(DeleteError::CompactedOnly);
         }
 
         let high_watermark = context.tail().high_watermark();
         let offset = match up_to {
-            DeleteUpTo::Offset(offset) => offset,
+            DeleteUpTo::Offset(offset) | DeleteUpTo::Snapshot { below: offset, .. } => offset,
             DeleteUpTo::HighWatermark => high_watermark,
         };
         if offset > high_watermark {

@@ -11,6 +11,7 @@ use crate::group::context::Context;
 use crate::group::parked_requests::Parked;
 use crate::group::status::RaftStatus;
 use crate::limits::{PARKED_PRODUCES_MAX, PENDING_ENTRIES_MAX};
+use crate::topic_configs::Settings;
 use crate::types::{
     DiskSpace, Durability, Effect, Precondition, ProduceError, ProduceRequest, Produced, Reply,
     RequestId,
@@ -50,9 +51,11 @@ pub(crate) enum Admission {
 impl WriteAdmission {
     /// Adjusts the conditions for accepting a write to the request's sender. State machines such as the group
     /// coordinator, whose requests set `in_term`, may still write when free disk space is too low for producers. So
-    /// may transaction markers, because readers wait for them.
-    fn of(mut self, request: &ProduceRequest) -> Self {
-        if request.in_term.is_some() || is_marker(&request.batch) {
+    /// may transaction markers, because readers wait for them. An application's machine may not, because its writes
+    /// are unbounded.
+    fn of(mut self, request: &ProduceRequest, settings: &Settings) -> Self {
+        let is_built_in = request.in_term.is_some() && !settings.is_machine_log;
+        if is_built_in || is_marker(&request.batch) {
             self.disk = self.disk.for_group_coordinators();
         }
         self
@@ -131,7 +134,7 @@ impl Partition {
                     return Admission::Refused(ProduceError::Busy);
                 }
 
-                let admission = context.admission().of(request);
+                let admission = context.admission().of(request, &self.settings);
                 let judged = self.judge(
                     request,
                     (status.term(), admission),
@@ -252,7 +255,7 @@ impl Partition {
 
     /// Returns whether a leader would reject the request immediately.
     pub fn would_refuse(&self, request: &ProduceRequest, admission: WriteAdmission) -> bool {
-        self.check_writable(&request.batch, admission.of(request))
+        self.check_writable(&request.batch, admission.of(request, &self.settings))
             .is_err()
     }
 

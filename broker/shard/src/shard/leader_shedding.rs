@@ -1,4 +1,5 @@
-//! Transfers leaderships away from a broker whose disk is full or slow, or whose leader priority is 0.
+//! Transfers leaderships away from a broker whose disk is full or slow, or whose leader priority is 0, and from a
+//! replica whose state machine is stopped.
 //!
 //! Each leadership goes to the best replica on a broker that is better able to lead. The attempt repeats while the
 //! cause lasts, because a transfer may fail, another broker may free disk space, and this broker may be elected again.
@@ -29,8 +30,10 @@ impl Shard {
     /// Re-evaluates whether this broker should lead partitions, and starts transferring its leaderships away if it
     /// should not.
     pub(crate) fn update_shedding<P>(&mut self, now: Now, effects: &mut Vec<Effect<P>>) {
-        let is_fit = self.disk == DiskSpace::Enough
-            && is_willing_to_lead(self.config.node, &self.image, &self.peers);
+        let condition = self.peers.conditions().get(&self.config.node);
+        let is_fit =
+            self.is_broker_fit() && condition.is_none_or(|own| own.stopped_machines.is_empty());
+
         self.shedding_due = (!is_fit).then_some(now.monotonic);
         self.tick_shedding(now, effects);
     }
@@ -42,20 +45,29 @@ impl Shard {
         }
 
         self.shedding_due = Some(now.monotonic + self.config.timings.election_max);
+
+        let own = self.config.node;
+        let is_broker_fit = self.is_broker_fit();
         let led = self
             .groups
             .iter()
-            .filter(|(_, replica)| replica.group.leading.is_some());
+            .filter(|(_, replica)| replica.group.leading.is_some())
+            .filter(|(id, _)| !is_broker_fit || self.peers.is_machine_stopped(own, **id));
         let led: Vec<GroupId> = led.map(|(id, _)| *id).collect();
         let image = Arc::clone(&self.image);
 
         for id in led {
             self.touch(now, id, effects, |replica, turn| {
-                if let Some(to) = successor(replica, &image, turn) {
+                if let Some(to) = successor(replica, own, &image, turn) {
                     replica.hand_over(Some(to), turn);
                 }
             });
         }
+    }
+
+    fn is_broker_fit(&self) -> bool {
+        self.disk == DiskSpace::Enough
+            && is_willing_to_lead(self.config.node, &self.image, &self.peers)
     }
 }
 
@@ -63,6 +75,7 @@ impl Shard {
 /// priority wins, and then the longest log.
 fn successor<P>(
     Replica { group, kind }: &Replica,
+    own: NodeId,
     image: &MetadataImage,
     turn: &Turn<'_, P>,
 ) -> Option<NodeId> {
@@ -75,14 +88,18 @@ fn successor<P>(
                 .get(&node)
                 .is_some_and(|it| it.stopping)
             && !group.is_witness(node)
+            && !turn.peers.is_machine_stopped(node, group.id)
     };
 
     let status = group.status()?;
+    // A slow or low-priority broker is a better leader than a stopped machine.
+    let is_stopped = turn.peers.is_machine_stopped(own, group.id);
+
     // A leader that has disk space keeps accepting records rather than wait for a lagging follower.
     let is_worth_it = |follower: &FollowerDescription| {
         let is_near = follower.matched >= status.commit || kind.is_in_sync(follower.node);
         turn.admission.disk != DiskSpace::Enough
-            || is_near && is_willing_to_lead(follower.node, image, turn.peers)
+            || is_near && (is_stopped || is_willing_to_lead(follower.node, image, turn.peers))
     };
     let heirs = status
         .voting_followers()

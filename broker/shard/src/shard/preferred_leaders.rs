@@ -6,7 +6,7 @@
 //! 1. The preferred leader's broker has been healthy for a while, so that a broker that keeps failing gets no
 //!    leaderships.
 //! 2. The preferred replica is in sync. A transfer to a lagging or offline replica would block produce requests for
-//!    nothing.
+//!    nothing. Its state machine, if it has one, must be running.
 //! 3. Only a few partitions transfer at a time, because clients must discover each new leader.
 //! 4. A failed transfer is retried with bounded exponential backoff.
 
@@ -112,7 +112,8 @@ impl Shard {
             let can_take_over = self
                 .groups
                 .get(&id)
-                .is_some_and(|replica| replica.kind.is_in_sync(preferred));
+                .is_some_and(|replica| replica.kind.is_in_sync(preferred))
+                && !self.peers.is_machine_stopped(preferred, id);
 
             if begun < PREFERRED_AT_ONCE && can_take_over {
                 self.touch(now, id, effects, |replica, turn| {

@@ -9,6 +9,7 @@ use crate::limits::MOVES_LEVEL;
 use crate::partition::Partition;
 use crate::shard::Shard;
 use crate::topic_configs::Settings;
+use crate::topic_configs::machines::machine_of;
 use crate::types::{ControllerCommand, Effect, RebuildStep, ReplicaFate};
 use alloc::boxed::Box;
 use alloc::sync::Arc;
@@ -102,7 +103,7 @@ impl Shard {
             image
                 .brokers
                 .get(&self.config.node)
-                .map(|own| own.incarnation)
+                .map(|own| (own.incarnation, own.machines.clone()))
         };
 
         if own(&before) == own(&image) && before.broker_configs == image.broker_configs {
@@ -117,7 +118,7 @@ impl Shard {
             }
         } else {
             // Revisit all topics. A new disk can receive the metadata before it is registered, and its replica requests
-            // until then were ignored. Leader priorities may also have changed.
+            // until then were ignored. Leader priorities or this broker's state machines may also have changed.
             self.update_shedding(now, effects);
             for topic in image.topics.iter() {
                 self.follow_topic(now, topic, effects);
@@ -259,6 +260,10 @@ impl Shard {
         partition: &PartitionRecord,
     ) -> Option<Effect<P>> {
         let node = self.config.node;
+        if !self.image.can_run(node, machine_of(&topic.configs)) {
+            return None;
+        }
+
         let wish = partition.changes.as_ref()?.wish;
         let report = RebuildStep {
             id: topic.id,

@@ -214,6 +214,27 @@ pub const DEAD_LETTERS_ENABLE: ConfigKey = key(
     "Whether share groups may write dead-letter records to this topic.",
 );
 
+pub(super) const RAFTLINE_MACHINE: ConfigKey = key(
+    "raftline.machine",
+    Text,
+    Value(""),
+    Free("the name of a state machine"),
+    "Makes a new topic the log of an application's state machine with this name. Only that machine writes \
+     and deletes the records. This config cannot be changed later.",
+);
+
+pub(super) const RAFTLINE_MACHINE_SNAPSHOT_BYTES: ConfigKey = key(
+    "raftline.machine.snapshot.bytes",
+    Long,
+    Value("16777216"),
+    Integer {
+        min: 1024,
+        max: i64::MAX,
+    },
+    "The minimum number of bytes that a state machine's log (see raftline.machine) grows between two \
+     snapshots. Other topics ignore this config.",
+);
+
 pub(super) const RAFTLINE_TABLE: ConfigKey = key(
     "raftline.table",
     Text,
@@ -317,7 +338,7 @@ pub(super) const SEGMENT_MS: ConfigKey = key(
 );
 
 /// All topic configs, sorted by name.
-pub const CONFIG_KEYS: [ConfigKey; 47] = [
+pub const CONFIG_KEYS: [ConfigKey; 49] = [
     CLEANUP_POLICY,
     key(
         "compression.gzip.level",
@@ -453,6 +474,8 @@ pub const CONFIG_KEYS: [ConfigKey; 47] = [
         "Accepted but has no effect: Raftline always preallocates disk space as a segment grows.",
     ),
     RAFTLINE_DURABILITY,
+    RAFTLINE_MACHINE,
+    RAFTLINE_MACHINE_SNAPSHOT_BYTES,
     RAFTLINE_TABLE,
     RAFTLINE_TABLE_QUOTA_BYTES,
     RAFTLINE_TABLE_REGION_BYTES,

@@ -210,7 +210,7 @@ fn required() -> [(ConfigKey, String); 2] {
     ]
 }
 
-fn refusal(key: &ConfigKey, configs: &Configs, why: String) -> ControllerError {
+pub(super) fn refusal(key: &ConfigKey, configs: &Configs, why: String) -> ControllerError {
     invalid(
         key.name,
         configs.get(key.name).map_or("(default)", String::as_str),

@@ -131,6 +131,8 @@ pub enum DeleteUpTo {
     Offset(Offset),
     /// Deletes all records that are committed when the leader receives the request.
     HighWatermark,
+    /// Deletes the records that a state machine's snapshot has replaced, if this replica still leads in `in_term`.
+    Snapshot { below: Offset, in_term: Term },
 }
 
 /// The offset that a client asks for.
@@ -350,7 +352,8 @@ pub enum DeleteError {
         /// The offset after the last committed record.
         high_watermark: Offset,
     },
-    /// The topic's `cleanup.policy` is only `compact`, which does not allow deleting records.
+    /// The topic's `cleanup.policy` is only `compact`, which does not allow deleting records. Also returned for a
+    /// state machine's log, which only its snapshots compact; the APIs reject such a request earlier.
     CompactedOnly,
     /// Leadership was lost before the commit. The outcome is unknown, and a retry is safe.
     LeadershipLost {

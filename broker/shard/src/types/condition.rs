@@ -1,5 +1,7 @@
 //! The health and capabilities that brokers report to each other in heartbeats.
 
+use alloc::collections::BTreeSet;
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 use raftline_proto::ids::GroupId;
 
@@ -27,6 +29,9 @@ pub struct Condition {
     /// The highest feature level that the broker supports. Zero means an old version that reports no level and supports
     /// level 1.
     pub feature_level_max: u32,
+    /// The Raft groups whose state machine has failed, is blocked or is loading on the broker. Their replicas vote,
+    /// but should not lead.
+    pub stopped_machines: Arc<BTreeSet<GroupId>>,
 }
 
 impl Condition {

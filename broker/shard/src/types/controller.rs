@@ -332,6 +332,8 @@ pub enum ControllerError {
         /// The number of registered brokers that may receive new replicas. Brokers that an operator has cordoned are
         /// not counted.
         brokers: u32,
+        /// The topic's state machine, if only the brokers that have it were counted.
+        machine: Option<String>,
     },
     /// A region cannot be split.
     InvalidSplit { why: String },
@@ -496,13 +498,19 @@ impl fmt::Display for ControllerError {
             Self::InvalidAssignment { why } => formatter.write_str(why),
             Self::InvalidSplit { why } => write!(formatter, "cannot split the table: {why}"),
             Self::InvalidFeatureLevel { why } => formatter.write_str(why),
+            Self::InvalidReplication { asked, brokers, machine: Some(machine) } => write!(
+                formatter,
+                "the group cannot have {asked} replicas, because the state machine {machine} is registered on \
+                 only {brokers} of the uncordoned brokers. Start more brokers with that machine, or ask for \
+                 fewer replicas"
+            ),
             Self::InvalidReplication { brokers: 0, .. } => formatter.write_str(
                 "no broker can take new replicas. Add a broker, or run `raftline cluster uncordon`",
             ),
-            Self::InvalidReplication { asked: 0, brokers } => {
+            Self::InvalidReplication { asked: 0, brokers, .. } => {
                 write!(formatter, "the topic cannot have 0 replicas: the number must be from 1 to {brokers}")
             }
-            Self::InvalidReplication { asked, brokers } => write!(
+            Self::InvalidReplication { asked, brokers, .. } => write!(
                 formatter,
                 "the topic cannot have {asked} replicas, because each needs its own broker and only \
                  {brokers} can take new replicas. Ask for at most {brokers}, add a broker, or uncordon one \

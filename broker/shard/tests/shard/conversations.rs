@@ -15,6 +15,7 @@ mod delete_records;
 mod failures;
 mod fetch;
 mod linearizable_reads;
+mod machines;
 mod new_brokers;
 mod preferred_leaders;
 mod produce;

@@ -11,7 +11,7 @@ use raftline_shard::types::{
 const N4: NodeId = NodeId(4);
 
 impl World {
-    fn remove(
+    pub fn remove(
         &mut self,
         node: NodeId,
         removal: Removal,
@@ -30,7 +30,7 @@ impl World {
     }
 
     /// Starts the node with an empty disk and registers it.
-    fn join_empty(&mut self, id: NodeId, incarnation: Incarnation) {
+    pub fn join_empty(&mut self, id: NodeId, incarnation: Incarnation) {
         self.start_empty(id);
         self.register(id, incarnation)
             .expect("the broker is admitted");

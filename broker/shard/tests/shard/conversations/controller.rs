@@ -72,6 +72,7 @@ fn registration_is_idempotent_and_updates_addresses() {
         incarnation: Incarnation(1),
         grpc_address: "elsewhere:1".to_owned(),
         rack: None,
+        machines: [].into(),
         kafka: [("INSIDE".to_owned(), "elsewhere:2".to_owned())].into(),
     };
     let command = ControllerCommand::RegisterBroker(moved.clone());
@@ -212,7 +213,8 @@ fn topic_names_partitions_and_configs_are_checked() {
         world.command(command),
         Err(ControllerError::InvalidReplication {
             asked: 4,
-            brokers: 3
+            brokers: 3,
+            machine: None,
         })
     );
 

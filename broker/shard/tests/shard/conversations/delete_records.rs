@@ -25,7 +25,7 @@ impl World {
         }
     }
 
-    fn delete_now(&mut self, group: GroupId, up_to: DeleteUpTo) -> Result<Offset, DeleteError> {
+    pub fn delete_now(&mut self, group: GroupId, up_to: DeleteUpTo) -> Result<Offset, DeleteError> {
         let leader = self.leader(group);
         let request = self.delete(leader, group, up_to);
         self.deleted(request)

@@ -639,7 +639,7 @@ fn a_batch_for_another_term_is_rejected() {
 }
 
 /// Produces a batch that may be appended only in the given term, as group coordinators do.
-fn produce_in(
+pub(super) fn produce_in(
     world: &mut World,
     leader: NodeId,
     group: GroupId,

@@ -467,6 +467,7 @@ impl World {
             incarnation,
             grpc_address,
             rack: None,
+            machines: [].into(),
             kafka: [].into(),
         };
         self.command(ControllerCommand::RegisterBroker(broker))
