@@ -33,8 +33,13 @@ pub enum BatchRefusal {
 }
 
 /// The message for [`BatchRefusal::Undecided`].
-pub const SCHEMAS_UNDECIDED: &str = "nothing was appended, because the topic requires schema validation, \
-    and this broker cannot reach the controller to look up the schemas. Try again";
+pub const SCHEMAS_UNDECIDED: &str = if raftline_schemas::HAS_PARSERS {
+    "nothing was appended, because the topic requires schema validation, and this broker cannot reach the \
+     controller to look up the schemas. Try again"
+} else {
+    "nothing was appended, because the topic requires schema validation. Either this broker cannot reach the \
+     controller, or the topic's subjects are named after records, which needs the Cargo feature `schema-registry`"
+};
 
 /// The message for [`BatchRefusal::OverBudget`].
 pub const OVER_BUDGET: &str = "this batch was not appended, because earlier batches in the same request used \
