@@ -2,10 +2,18 @@
 #![allow(unsafe_code)]
 
 use std::cell::Cell;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
 /// The number of calls to [`trim`] so far.
 static TRIMS: AtomicU32 = AtomicU32::new(0);
+
+/// Whether [`trim`] has any effect.
+static MAY_TRIM: AtomicBool = AtomicBool::new(false);
+
+/// Turns [`trim`] on for the whole process. A library node does not call this, because the heap belongs to its host.
+pub fn allow_trimming() {
+    MAY_TRIM.store(true, Ordering::Relaxed);
+}
 
 /// Makes glibc keep up to 8 MiB of free memory at the top of each arena. Buffers over 4 MiB are still unmapped
 /// individually.
@@ -32,8 +40,12 @@ pub fn keep_large_buffers() {
 }
 
 /// Returns the free pages of all arenas to the kernel. Locks each arena in turn, for a few milliseconds after a large
-/// burst.
+/// burst. Does nothing before [`allow_trimming`].
 pub fn trim() {
+    if !MAY_TRIM.load(Ordering::Relaxed) {
+        return;
+    }
+
     TRIMS.fetch_add(1, Ordering::Relaxed);
     trim_thread_arena();
 

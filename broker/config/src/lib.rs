@@ -8,6 +8,7 @@ mod keys;
 mod limits;
 mod listeners;
 pub mod logging;
+mod process_role;
 pub mod security;
 mod security_options;
 mod sources;
@@ -32,6 +33,7 @@ use units::{option_number, size};
 pub use kafka_settings::TopicConfigDefaults;
 pub use keys::{Arity, KEYS, Key};
 pub use listeners::KafkaListener;
+pub use process_role::ProcessRole;
 pub use sources::{Origin, Values, command};
 pub use table_options::{TableListener, TablesConfig};
 
@@ -179,6 +181,16 @@ pub enum ConfigError {
         /// The most similar known key.
         nearest: Option<&'static str>,
     },
+    /// A program sets an unknown option.
+    #[error(
+        "unknown option `{name}`: {}docs/configuration.md lists every option",
+        nearest.map_or(String::new(), |nearest| format!("did you mean `{nearest}`? "))
+    )]
+    UnknownOption {
+        name: String,
+        /// The most similar known option.
+        nearest: Option<&'static str>,
+    },
     /// A value is out of range or not of the right form.
     #[error("`{key}` = `{value}` (from {origin}) is not valid: expected {expected}")]
     Invalid {
@@ -217,6 +229,14 @@ pub enum ConfigError {
 /// Fails with the invalid key, the source of its value, and the expected values.
 pub fn parse(args: impl IntoIterator<Item = OsString>) -> Result<Invocation, ConfigError> {
     parse_with(args, &|variable| std::env::var_os(variable), cores())
+}
+
+/// Builds a configuration from names and values alone, without a command line, the environment or a config file.
+///
+/// # Errors
+/// As [`parse`].
+pub fn from_options(options: &[(String, String)]) -> Result<Config, ConfigError> {
+    resolve(&sources::gather_options(options)?, cores())
 }
 
 fn parse_with(

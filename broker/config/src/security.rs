@@ -21,11 +21,11 @@ pub use policy::{
 };
 pub use token_keys::TokenKeys;
 
+use crate::ProcessRole;
 use raftline_proto::ids::NodeId;
 use raftline_proto::time::Timestamp;
 use raftline_security::files::FileError;
 use std::sync::Arc;
-use tokio::signal::unix::{SignalKind, signal};
 use tokio::task::JoinSet;
 
 /// The security configuration together with its loaded certificates and keys.
@@ -58,14 +58,15 @@ impl Security {
         })
     }
 
-    /// Spawns tasks that reload the certificates and keys periodically and on SIGHUP. Dropping the result stops them.
-    pub fn keep_current(&self) -> std::io::Result<JoinSet<()>> {
+    /// Spawns tasks that reload the certificates and keys periodically, and on SIGHUP unless the broker is a guest.
+    /// Dropping the result stops them.
+    pub fn keep_current(&self, role: ProcessRole) -> std::io::Result<JoinSet<()>> {
         let mut tasks = JoinSet::new();
         if let Some(certificates) = self.certificates.clone() {
-            tasks.spawn(certificates.keep_current(signal(SignalKind::hangup())?));
+            tasks.spawn(certificates.keep_current(role.hangups()?));
         }
         if let Some(keys) = self.token_keys.clone() {
-            tasks.spawn(keys.keep_current(signal(SignalKind::hangup())?));
+            tasks.spawn(keys.keep_current(role.hangups()?, role));
         }
         Ok(tasks)
     }

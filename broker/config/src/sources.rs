@@ -20,6 +20,8 @@ use std::path::{Path, PathBuf};
 pub enum Origin {
     /// The command line.
     Flag,
+    /// The program that embeds the broker.
+    Program,
     /// The environment variable with this name.
     Environment(String),
     /// The configuration file at this path.
@@ -34,6 +36,7 @@ impl fmt::Display for Origin {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Flag => write!(formatter, "command line"),
+            Self::Program => write!(formatter, "the program"),
             Self::Environment(variable) => write!(formatter, "environment {variable}"),
             Self::File(path) => write!(formatter, "file {}", path.display()),
             Self::Dev => write!(formatter, "default of --dev"),
@@ -185,6 +188,34 @@ pub fn gather(
         }
     }
 
+    with_defaults(values)
+}
+
+/// Collects a program's options. A repeated key adds a value if it takes several, and otherwise replaces the value.
+pub(crate) fn gather_options(options: &[(String, String)]) -> Result<Values, ConfigError> {
+    let mut values = Values::default();
+
+    for (name, text) in options {
+        let key = Key::find(name).ok_or_else(|| ConfigError::UnknownOption {
+            name: name.clone(),
+            nearest: Key::nearest(name),
+        })?;
+        let value = values.0.entry(key.name).or_insert(Value {
+            texts: Vec::new(),
+            origin: Origin::Program,
+        });
+
+        match key.arity {
+            Arity::Switch | Arity::One => value.texts = vec![text.clone()],
+            Arity::Many => value.texts.push(text.clone()),
+        }
+    }
+
+    with_defaults(values)
+}
+
+/// Adds the default and derived values of the keys that are not set.
+fn with_defaults(mut values: Values) -> Result<Values, ConfigError> {
     let dev = values
         .get("dev")
         .is_some_and(|value| value.texts == ["true"]);

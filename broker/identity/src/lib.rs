@@ -202,7 +202,10 @@ impl Identity {
     /// Unlocks the data directory for another process. Later attempts to write the identity file fail, so a connection
     /// that outlives the shutdown can only read.
     pub fn release(&self) {
-        self.lock.lock().take();
+        // Closing is not enough: a child process that the embedding program is spawning shares the descriptor.
+        if let Some(file) = self.lock.lock().take() {
+            let _ = flock(&file, FlockOperation::Unlock);
+        }
     }
 
     /// Returns whether this process formatted the directory.

@@ -155,7 +155,7 @@ fn run_broker(config: Config, unread: &[String]) -> ExitCode {
                 NotifyState::Status(&format!("serving at {}", ready.grpc)),
             ]);
         };
-        server::serve_with(None, config, asked, ready).await
+        server::serve_and_notify(config, asked, ready).await
     });
 
     // Do not wait for remaining tasks, such as slow connections: the engine has already stopped.

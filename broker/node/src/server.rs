@@ -4,8 +4,8 @@
 use crate::limits;
 use crate::shutdown::Stop;
 use raftline_common::clock::Clock;
-use raftline_config::Config;
 use raftline_config::security::Security;
+use raftline_config::{Config, ProcessRole};
 use raftline_engine::background::clock_file::ClockFile;
 use raftline_engine::capacity::{Connections, RequestedConnections};
 use raftline_engine::view::NodeView;
@@ -15,6 +15,7 @@ use raftline_identity::{Identity, IdentityError};
 use raftline_peer::Peers;
 use raftline_proto::ids::{BootId, GroupId, Incarnation};
 use raftline_services::admission::gate::Gate;
+use raftline_services::applications::ApplicationFactories;
 use raftline_services::broker::{Broker, ServiceOptions};
 use raftline_services::cluster::NewTopicDefaults;
 use raftline_services::connection_slots::ListenerSlots;
@@ -60,12 +61,20 @@ pub struct Ready {
     pub redis: Option<String>,
 }
 
+/// The parts of a broker that the program around it supplies.
+#[derive(Default)]
+struct Embedding {
+    gate: Option<Arc<dyn Gate>>,
+    applications: ApplicationFactories,
+    role: ProcessRole,
+}
+
 /// Runs a broker until it is asked to stop.
 ///
 /// # Errors
 /// Fails if the broker cannot start, or has to stop without being asked.
 pub async fn serve(config: Config, asked: Stop) -> Result<(), ServeError> {
-    serve_with(None, config, asked, |_| {}).await
+    serve_with(Embedding::default(), config, asked, |_, _| {}).await
 }
 
 /// Runs a broker inside another program. Calls `ready` once the cluster has formed and has registered this broker.
@@ -77,7 +86,10 @@ pub async fn serve_and_notify(
     asked: Stop,
     ready: impl FnOnce(&Ready) + Send + 'static,
 ) -> Result<(), ServeError> {
-    serve_with(None, config, asked, ready).await
+    serve_with(Embedding::default(), config, asked, move |addresses, _| {
+        ready(addresses)
+    })
+    .await
 }
 
 /// Runs a broker that also passes every request to `gate`, a hook that can deny it. Calls `ready` once the cluster has
@@ -91,35 +103,68 @@ pub async fn serve_behind(
     asked: Stop,
     ready: impl FnOnce(&Ready) + Send + 'static,
 ) -> Result<(), ServeError> {
-    serve_with(Some(gate), config, asked, ready).await
+    let embedding = Embedding {
+        gate: Some(gate),
+        ..Embedding::default()
+    };
+
+    serve_with(embedding, config, asked, move |addresses, _| {
+        ready(addresses)
+    })
+    .await
 }
 
-/// Runs a broker, with or without an admission hook, until it is asked to stop.
-pub(crate) async fn serve_with(
-    gate: Option<Arc<dyn Gate>>,
+/// Runs a broker with a program's state machines, as a [guest](ProcessRole::Guest) in its process. Passes the broker's
+/// services to `ready` once the cluster has registered this broker.
+///
+/// # Errors
+/// As [`serve`].
+pub async fn serve_as_guest(
+    applications: ApplicationFactories,
+    config: Config,
+    asked: Stop,
+    ready: impl FnOnce(&Ready, Arc<Broker>) + Send + 'static,
+) -> Result<(), ServeError> {
+    let embedding = Embedding {
+        gate: None,
+        applications,
+        role: ProcessRole::Guest,
+    };
+
+    serve_with(embedding, config, asked, ready).await
+}
+
+async fn serve_with(
+    embedding: Embedding,
     mut config: Config,
     asked: Stop,
-    ready: impl FnOnce(&Ready) + Send + 'static,
+    ready: impl FnOnce(&Ready, Arc<Broker>) + Send + 'static,
 ) -> Result<(), ServeError> {
+    if embedding.role == ProcessRole::Owner {
+        raftline_common::allocator::allow_trimming();
+    }
+
     // New directories are fsynced up to the data directory's parent, which a relative path may not name.
     config.data_dir = std::path::absolute(&config.data_dir)
         .map_err(|error| at_path("cannot resolve --data-dir", &config.data_dir, error))?;
     preflight::refuse_old_peers(&config).await?;
     config.copies = preflight::copy_policy(&config);
     let data_dir = config.data_dir.clone();
-    let served = Box::pin(open_and_run(gate, config, asked, ready)).await;
+    let served = Box::pin(open_and_run(embedding, config, asked, ready)).await;
     served.map_err(|error| preflight::with_copy_token(error, &data_dir))
 }
 
 async fn open_and_run(
-    gate: Option<Arc<dyn Gate>>,
+    embedding: Embedding,
     mut config: Config,
     asked: Stop,
-    ready: impl FnOnce(&Ready) + Send + 'static,
+    ready: impl FnOnce(&Ready, Arc<Broker>) + Send + 'static,
 ) -> Result<(), ServeError> {
     let clock = Clock::start();
     let security = Arc::new(prepare(&config).await?);
-    let _reloading = security.keep_current().map_err(ServeError::Signals)?;
+    let _reloading = security
+        .keep_current(embedding.role)
+        .map_err(ServeError::Signals)?;
     for warning in security.warnings(clock.now().wall).iter() {
         tracing::warn!("{warning}");
     }
@@ -175,7 +220,7 @@ async fn open_and_run(
             let mut keeping = tokio::task::JoinSet::new();
             keeping.spawn(clock_note.keep(Arc::clone(engine.view())));
             keeping.spawn(directory_watch::keep_updated(Arc::clone(&identity)));
-            let ended = run(gate, &config, &asked, own, &peers, &mut engine, ready).await;
+            let ended = run(embedding, &config, &asked, own, &peers, &mut engine, ready).await;
             keeping.shutdown().await;
             ended
         }
@@ -336,13 +381,13 @@ struct StartupContext<'a> {
 
 /// Serves until asked to stop, then transfers leadership and closes the listeners. The caller stops the engine.
 async fn run(
-    gate: Option<Arc<dyn Gate>>,
+    embedding: Embedding,
     config: &Config,
     asked: &Stop,
     own: StartupContext<'_>,
     peers: &Peers,
     engine: &mut Engine,
-    ready: impl FnOnce(&Ready) + Send + 'static,
+    ready: impl FnOnce(&Ready, Arc<Broker>) + Send + 'static,
 ) -> Result<(), ServeError> {
     let began = own.clock.monotonic();
     tokio::select! {
@@ -362,6 +407,7 @@ async fn run(
         grpc: told.grpc.clone(),
         kafka: told.kafka.iter().cloned().collect(),
         rack: config.rack.clone(),
+        machines: embedding.applications.keys().cloned().collect(),
     };
     let arrival = join::Registrant {
         config,
@@ -380,7 +426,7 @@ async fn run(
         }
     }
 
-    let options = service_options(config, own.security, gate, &told);
+    let options = service_options(config, own.security, embedding, &told);
     let broker = Arc::new(Broker::new(
         local_node(own, peers, engine, &stop),
         options,
@@ -393,11 +439,11 @@ async fn run(
     log_start(config, own, bound, &told.grpc, engine.reserve_bytes());
 
     let cluster = &broker.cluster;
-    let registered = Arc::clone(cluster);
+    let services = Arc::clone(&broker);
     let wanted = addresses.clone();
     serving.tasks.spawn(async move {
-        registration::registered(&registered, &wanted).await;
-        ready(&told);
+        registration::registered(&services.cluster, &wanted).await;
+        ready(&told, services);
     });
 
     let arriving = async {
@@ -448,13 +494,14 @@ async fn run(
 fn service_options(
     config: &Config,
     security: &Arc<Security>,
-    gate: Option<Arc<dyn Gate>>,
+    embedding: Embedding,
     addresses: &Ready,
 ) -> ServiceOptions {
     let connections = connection_limits(config);
     ServiceOptions {
         security: Arc::clone(security),
-        gate,
+        gate: embedding.gate,
+        applications: embedding.applications,
         slots: ListenerSlots::new(connections.grpc, connections.kafka, connections.http),
         new_topics: NewTopicDefaults {
             auto_create: config.auto_create_topics,

@@ -4,6 +4,7 @@
 use super::peer_tls::{PeerCredentials, PeerProtocol};
 use super::{CertifiedPeer, LastReloadError, PeerName, PeerTls, SecurityConfig, TlsFiles};
 use crate::limits::{CERTIFICATE_WARNING_DAYS, FILES_READ_EVERY};
+use crate::process_role::Hangups;
 use arc_swap::ArcSwap;
 use raftline_proto::ids::NodeId;
 use raftline_proto::time::Timestamp;
@@ -17,7 +18,6 @@ use raftline_security::tls::provider;
 use raftline_security::trust::{self, ClientAuth, TrustStore};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use tokio::signal::unix::Signal;
 
 /// The broker's TLS certificates and trusted authorities, reloaded when their files change.
 #[derive(Debug)]
@@ -132,7 +132,7 @@ impl Certificates {
 
     /// Reloads the files on SIGHUP and when they change. Comparing contents also detects a replaced symlink, which is
     /// how Kubernetes renews secrets.
-    pub(super) async fn keep_current(self: Arc<Self>, mut hangup: Signal) {
+    pub(super) async fn keep_current(self: Arc<Self>, mut hangup: Hangups) {
         loop {
             let is_asked = tokio::time::timeout(FILES_READ_EVERY, hangup.recv())
                 .await

@@ -4,6 +4,7 @@
 use super::jwks_client::{self, Proxy};
 use super::{LastReloadError, OAuthConfig};
 use crate::limits::{FILES_READ_EVERY, JWKS_FETCH_EVERY, JWKS_FETCH_PAUSE, JWKS_FETCH_TIMEOUT};
+use crate::process_role::{Hangups, ProcessRole};
 use anyhow::Context;
 use raftline_security::files::{self, FileError};
 use raftline_security::tls;
@@ -11,7 +12,6 @@ use raftline_security::tokens::KeySet;
 use raftline_security::trust::TrustStore;
 use std::path::Path;
 use std::sync::Arc;
-use tokio::signal::unix::Signal;
 use tokio::sync::{Notify, watch};
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
@@ -61,9 +61,9 @@ impl TokenKeys {
         drop(timeout(JWKS_FETCH_PAUSE * 2, keys.changed()).await);
     }
 
-    pub(super) async fn keep_current(self: Arc<Self>, mut hangup: Signal) {
+    pub(super) async fn keep_current(self: Arc<Self>, mut hangup: Hangups, role: ProcessRole) {
         loop {
-            let trouble = match self.find().await {
+            let trouble = match self.find(role).await {
                 Ok(keys) => {
                     let trouble = keys.is_empty().then(|| {
                         format!(
@@ -101,10 +101,10 @@ impl TokenKeys {
         }
     }
 
-    async fn find(&self) -> anyhow::Result<KeySet> {
+    async fn find(&self, role: ProcessRole) -> anyhow::Result<KeySet> {
         let config = self.config.clone();
         if is_url(&config) {
-            return timeout(JWKS_FETCH_TIMEOUT, Box::pin(fetch(config)))
+            return timeout(JWKS_FETCH_TIMEOUT, Box::pin(fetch(config, role)))
                 .await
                 .ok()
                 .with_context(|| {
@@ -139,10 +139,11 @@ async fn fetch(
         jwks_authorities,
         ..
     }: OAuthConfig,
+    role: ProcessRole,
 ) -> anyhow::Result<KeySet> {
     let tls =
         spawn_blocking(move || tls::client_config(jwks_authorities.as_deref(), None)).await??;
-    let proxy = Proxy::from_environment(|name| std::env::var(name).ok());
+    let proxy = Proxy::from_environment(|name| role.variable(name));
     let json = jwks_client::download(&jwks, tls.into(), proxy.as_ref()).await?;
     Ok(KeySet::parse(&json)?)
 }

@@ -75,12 +75,15 @@ impl ServerTasks {
                 .await
                 .is_err()
         {
+            // Wait for the task to release its socket, because this process may bind the port again at once.
             self.grpc.abort();
+            drop((&mut self.grpc).await);
         }
 
         for door in [&mut self.kafka, &mut self.http] {
             if !door.is_finished() && timeout(limits::CLOSE_TIMEOUT, &mut *door).await.is_err() {
                 door.abort();
+                drop(door.await);
             }
         }
         self.tasks.shutdown().await;
