@@ -8,6 +8,12 @@ pub const MESSAGE_BYTES_MAX: usize = raftline_applications::limits::MESSAGE_BYTE
 /// The default time for one operation on a group, including its retries.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
 
+/// How long a stopping node waits for its state machines to be dropped. A blocked machine is left behind.
+pub(crate) const MACHINES_DROP_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The number of threads for the few blocking disk calls of a node's network tasks.
+pub(crate) const BLOCKING_THREADS_MAX: usize = 8;
+
 /// The pause before the first retry. It doubles with each further one.
 pub(crate) const RETRY_PAUSE_MIN: Duration = Duration::from_millis(2);
 
