@@ -7,7 +7,7 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use super::marks::{Mark, Marks};
-use super::plan::{Fault, Plan};
+use super::plan::{Fault, Plan, Workload};
 use super::run::{self, Outcome, TraceDetail, Verdict};
 use super::trace::mix;
 use super::world::Counts;
@@ -15,6 +15,7 @@ use super::world::Counts;
 /// The totals over all simulations of a campaign (a series of seeds).
 #[derive(Clone, Debug, Default)]
 pub struct Summary {
+    pub workload: Workload,
     /// The number of seeds that passed, and had enough activity for the pass to be meaningful.
     pub good: u64,
     /// The seeds that passed, but had too little activity for the pass to be meaningful.
@@ -97,7 +98,9 @@ impl Summary {
     /// Returns the required situations (coverage marks) that no seed reached.
     #[must_use]
     pub fn missed(&self) -> Vec<Mark> {
-        self.marks.missed()
+        let mut missed = self.marks.missed();
+        missed.retain(|mark| mark.workload() == self.workload);
+        missed
     }
 
     /// Returns why the campaign fails: a violated property, too many seeds with too little activity, or a required
@@ -107,7 +110,7 @@ impl Summary {
         if let Some((seed, text)) = self.bad.iter().min() {
             return Some(format!(
                 "seed {seed}: {text}\nreplay: {}",
-                replay_command(*seed)
+                replay_command(self.workload, *seed)
             ));
         }
 
@@ -126,8 +129,11 @@ impl Summary {
 
 /// Returns the shell command that reruns `seed` and prints its trace.
 #[must_use]
-pub fn replay_command(seed: u64) -> String {
-    format!("just sim --seed {seed}")
+pub fn replay_command(workload: Workload, seed: u64) -> String {
+    match workload {
+        Workload::Standard => format!("just sim --seed {seed}"),
+        Workload::Counter => format!("just sim --counter --seed {seed}"),
+    }
 }
 
 impl fmt::Display for Summary {
@@ -193,6 +199,7 @@ pub enum OnBad {
 /// Runs `seeds` on `threads` threads, each seed on one thread. Calls `progress` after every seed.
 #[must_use]
 pub fn campaign(
+    workload: Workload,
     seeds: impl Iterator<Item = u64> + Send,
     threads: usize,
     on_bad: OnBad,
@@ -200,12 +207,15 @@ pub fn campaign(
 ) -> Summary {
     let seeds = Mutex::new(seeds);
     let next = || seeds.lock().expect("no holder of this lock panics").next();
-    let summary = Mutex::new(Summary::default());
+    let summary = Mutex::new(Summary {
+        workload,
+        ..Summary::default()
+    });
     std::thread::scope(|scope| {
         for _ in 0..threads.max(1) {
             scope.spawn(|| {
                 while let Some(seed) = next() {
-                    let outcome = run_catching_panics(Plan::draw(seed));
+                    let outcome = run_catching_panics(workload.plan(seed));
                     let mut summary = summary.lock().expect("no holder of this lock panics");
                     summary.add(&outcome);
                     progress(&outcome, &summary);

@@ -6,6 +6,7 @@ mod append_durable;
 mod atomicity;
 mod commit_kept;
 mod compaction;
+mod counter;
 mod current_term;
 mod deletion;
 mod election;
@@ -105,6 +106,7 @@ impl Default for Checks {
                 Box::<tables::TableSafety>::default(),
                 Box::<redis::RedisSafety>::default(),
                 Box::<shares::ShareSafety>::default(),
+                Box::<counter::CounterSafety>::default(),
                 Box::new(isolation::ReadIsolation),
                 Box::<hanging::NothingHangs>::default(),
                 Box::<atomicity::Atomicity>::default(),

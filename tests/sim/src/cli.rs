@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use crate::campaign::{self, OnBad, Summary};
-use crate::plan::{Fault, Plan};
+use crate::plan::{Fault, Plan, Workload};
 use crate::run::{self, Outcome, TraceDetail, Verdict};
 use crate::shrink::shrink;
 
@@ -36,6 +36,9 @@ pub struct SimArgs {
     /// Run only seeds that have a share group.
     #[arg(long)]
     shares: bool,
+    /// Add a replicated counter to every seed, and crash it at each step of its snapshots.
+    #[arg(long)]
+    counter: bool,
     /// Run only seeds that include this fault.
     #[arg(long, value_name = "FAULT")]
     with: Option<Fault>,
@@ -57,21 +60,27 @@ const DEFAULT_SEEDS: u64 = 1000;
 /// Simulates one seed or a series of seeds, and prints the result.
 #[must_use]
 pub fn run(sim: &SimArgs) -> ExitCode {
+    let workload = if sim.counter {
+        Workload::Counter
+    } else {
+        Workload::Standard
+    };
+
     match sim.seed {
-        Some(seed) if sim.shrink => print_trace(shrunk_plan(seed), sim.lines),
-        Some(seed) => print_trace(Plan::draw(seed), sim.lines),
-        None => run_campaign(sim),
+        Some(seed) if sim.shrink => print_trace(workload, shrunk_plan(workload, seed), sim.lines),
+        Some(seed) => print_trace(workload, workload.plan(seed), sim.lines),
+        None => run_campaign(workload, sim),
     }
 }
 
 /// Simplifies the simulation plan of a failing `seed`, and returns the smallest plan found that violates the same
 /// property.
-fn shrunk_plan(seed: u64) -> Plan {
+fn shrunk_plan(workload: Workload, seed: u64) -> Plan {
     let broken = |plan: &Plan| match campaign::run_catching_panics(plan.clone()).verdict {
         Verdict::Bad(violation) => Some(violation.check),
         Verdict::Good | Verdict::Void => None,
     };
-    let plan = Plan::draw(seed);
+    let plan = workload.plan(seed);
     let Some(property) = broken(&plan) else {
         return plan;
     };
@@ -81,9 +90,9 @@ fn shrunk_plan(seed: u64) -> Plan {
     least
 }
 
-fn print_trace(plan: Plan, lines: usize) -> ExitCode {
+fn print_trace(workload: Workload, plan: Plan, lines: usize) -> ExitCode {
     let seed = plan.seed;
-    name_seed_on_panic(seed);
+    name_seed_on_panic(workload, seed);
     let outcome = run::run_plan(plan, TraceDetail::Lines(lines));
     println!("   seconds  node group what           detail");
     for line in &outcome.lines {
@@ -113,7 +122,7 @@ fn print_trace(plan: Plan, lines: usize) -> ExitCode {
     }
 }
 
-fn run_campaign(sim: &SimArgs) -> ExitCode {
+fn run_campaign(workload: Workload, sim: &SimArgs) -> ExitCode {
     let threads = sim
         .threads
         .unwrap_or_else(|| std::thread::available_parallelism().map_or(1, NonZero::get));
@@ -134,7 +143,7 @@ fn run_campaign(sim: &SimArgs) -> ExitCode {
             && sim.with.is_none_or(|fault| Plan::draw(*seed).has(fault))
     });
     let chosen = chosen.take(usize::try_from(seeds).unwrap_or(usize::MAX));
-    let summary = campaign::campaign(chosen, threads, on_bad, |outcome, summary| {
+    let summary = campaign::campaign(workload, chosen, threads, on_bad, |outcome, summary| {
         progress(outcome, summary, seeds, begun, &shown);
     });
 
@@ -189,12 +198,12 @@ fn progress(
 
 /// Installs a panic hook that prints the command to replay `seed`. It has to be a hook, because a release build aborts
 /// on panic and so cannot catch it.
-fn name_seed_on_panic(seed: u64) {
+fn name_seed_on_panic(workload: Workload, seed: u64) {
     let earlier = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |info| {
         eprintln!(
             "seed {seed} panics; replay: {}",
-            campaign::replay_command(seed)
+            campaign::replay_command(workload, seed)
         );
         earlier(info);
     }));

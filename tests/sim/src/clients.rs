@@ -3,6 +3,7 @@
 pub mod aborted_filter;
 pub mod admin;
 pub mod consumer;
+pub mod counter_user;
 pub mod group_member;
 pub mod offset_prober;
 pub mod operator;
@@ -21,6 +22,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use raftline_applications::messages;
 use raftline_coordinators::consumer_groups::types::{Answer, GroupRequest};
 use raftline_coordinators::shares::queue::AcquiredRange;
 use raftline_coordinators::transactions::types::TransactionAnswer;
@@ -74,6 +76,8 @@ pub enum Request {
     Group(Box<GroupRequest>),
     /// Send a request to a table's replica.
     Table(Box<Operation>),
+    /// Send a request to a replica of the counter.
+    Counter(Box<messages::Request>),
     /// Send a request to a replica of a Redis table's region.
     Region(Box<redis_user::RegionCall>),
     /// Acknowledge and fetch records of the share group.
@@ -100,6 +104,8 @@ pub enum Response {
     Group(Answer),
     /// A reply from a table's replica.
     Table(TableAnswer),
+    /// A reply from a replica of the counter.
+    Counter(messages::Answer),
     /// A reply from a replica of a Redis table's region.
     Region(RegionAnswer),
     /// The records that a share group's consumer has acquired.
@@ -194,6 +200,8 @@ pub enum Client {
     Member(Box<group_member::Member>),
     /// Reads, writes or watches a table.
     TableUser(table_user::TableUser),
+    /// Increments and reads the counter.
+    CounterUser(counter_user::CounterUser),
     /// Reads, writes or splits a Redis table.
     RedisUser(Box<redis_user::RedisUser>),
     /// Takes part in a share group.
@@ -217,6 +225,7 @@ impl Client {
             Self::Operator(replacer) => replacer.wake(around, wishes),
             Self::Member(member) => member.wake(around, wishes),
             Self::TableUser(user) => user.wake(around, wishes),
+            Self::CounterUser(user) => user.wake(around, wishes),
             Self::RedisUser(user) => user.wake(around, wishes),
             Self::ShareConsumer(consumer) => consumer.wake(around, wishes),
             Self::TransactionalApp(app) => app.wake(around, wishes),
@@ -234,6 +243,9 @@ impl Client {
         if let Self::TransactionalApp(app) = self {
             return app.on_response(tag, response.as_ref(), around, wishes);
         }
+        if let Self::CounterUser(user) = self {
+            return user.on_response(tag, response, around, wishes);
+        }
         if let Self::RedisUser(user) = self {
             return user.on_response(tag, response, around, wishes);
         }
@@ -245,13 +257,20 @@ impl Client {
             Some(Response::Shard(reply)) => (Some(reply), None, None),
             Some(Response::Group(answer)) => (None, Some(answer), None),
             Some(Response::Table(answer)) => (None, None, Some(answer)),
-            Some(Response::Transaction(_) | Response::Region(_) | Response::Share(_)) | None => {
-                (None, None, None)
-            }
+            Some(
+                Response::Transaction(_)
+                | Response::Region(_)
+                | Response::Share(_)
+                | Response::Counter(_),
+            )
+            | None => (None, None, None),
         };
 
         match self {
-            Self::TransactionalApp(_) | Self::RedisUser(_) | Self::ShareConsumer(_) => {}
+            Self::TransactionalApp(_)
+            | Self::RedisUser(_)
+            | Self::ShareConsumer(_)
+            | Self::CounterUser(_) => {}
             Self::TableUser(user) => user.on_response(tag, of_table, around, wishes),
             Self::Member(member) => member.on_response(tag, answer, around, wishes),
             Self::Producer(producer) => producer.on_response(tag, reply, around, wishes),

@@ -1,6 +1,7 @@
 //! The observations that the simulator passes to the checkers. Checkers know nothing about shards, disks or networks,
 //! so tests can easily construct invalid histories.
 
+pub mod counter;
 pub mod shares;
 pub mod transactions;
 
@@ -442,6 +443,8 @@ pub enum Fact<'a> {
     },
     /// A table's replica or client did something.
     Table(TableFact<'a>),
+    /// The counter's replica or client did something.
+    Counter(counter::CounterFact<'a>),
     /// The share group's queue or a consumer did something.
     Share(shares::ShareFact<'a>),
     /// A transaction reached a replica of a Redis table.

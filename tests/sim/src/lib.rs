@@ -14,6 +14,7 @@ pub mod campaign;
 pub mod check;
 pub mod cli;
 pub mod clients;
+pub mod counter;
 pub mod facts;
 pub mod heap;
 pub mod ledger;

@@ -1,6 +1,8 @@
 //! Coverage marks: counters of the situations that the simulator must exercise. A series of seeds passes only if each
 //! situation occurs at least once.
 
+use crate::plan::Workload;
+
 /// A situation that the simulator is expected to exercise.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Mark {
@@ -229,10 +231,46 @@ pub enum Mark {
     RetentionPassedQueue,
     /// A dead letter was committed.
     DeadLetterWritten,
+    /// The counter's leader reported an outcome as unknown. The marks from here on need [`Workload::Counter`].
+    CounterOutcomeUnknown,
+    /// The counter's leader crashed right after it froze its state for a snapshot.
+    CrashWithStateFrozen,
+    /// The counter's leader crashed while the first part of a snapshot was in flight.
+    CrashDuringFirstPart,
+    /// The counter's leader crashed right after the first part of a snapshot had committed.
+    CrashAfterFirstPart,
+    /// The counter's leader crashed while a middle part of a snapshot was in flight.
+    CrashDuringMiddlePart,
+    /// The counter's leader crashed right after a middle part of a snapshot had committed.
+    CrashAfterMiddlePart,
+    /// The counter's leader crashed while the last part of a snapshot was in flight.
+    CrashDuringLastPart,
+    /// The counter's leader crashed right after the last part of a snapshot had committed.
+    CrashAfterLastPart,
+    /// The counter's leader crashed between a snapshot and its trim.
+    CrashBeforeTrim,
+    /// The counter's leader crashed while a trim was in flight.
+    CrashDuringTrim,
+    /// A replica of the counter crashed with a partly restored snapshot.
+    CrashDuringRestore,
+    /// A replica of the counter crashed after a restore, before it read the commands that follow the snapshot.
+    CrashAfterRewind,
+}
+
+impl Mark {
+    /// Returns the workload whose campaigns must reach this situation.
+    #[must_use]
+    pub fn workload(self) -> Workload {
+        if self >= Self::CounterOutcomeUnknown {
+            Workload::Counter
+        } else {
+            Workload::Standard
+        }
+    }
 }
 
 /// Every situation that the simulator must cover, in declaration order. [`Marks`] indexes its counters in this order.
-pub const ALL: [Mark; 110] = [
+pub const ALL: [Mark; 122] = [
     Mark::FollowerTruncates,
     Mark::OldTermPendingAtElection,
     Mark::TornTailCut,
@@ -343,6 +381,18 @@ pub const ALL: [Mark; 110] = [
     Mark::QueueFenced,
     Mark::RetentionPassedQueue,
     Mark::DeadLetterWritten,
+    Mark::CounterOutcomeUnknown,
+    Mark::CrashWithStateFrozen,
+    Mark::CrashDuringFirstPart,
+    Mark::CrashAfterFirstPart,
+    Mark::CrashDuringMiddlePart,
+    Mark::CrashAfterMiddlePart,
+    Mark::CrashDuringLastPart,
+    Mark::CrashAfterLastPart,
+    Mark::CrashBeforeTrim,
+    Mark::CrashDuringTrim,
+    Mark::CrashDuringRestore,
+    Mark::CrashAfterRewind,
 ];
 
 /// How often each situation occurred that the simulator must cover.

@@ -4,7 +4,7 @@
 mod machines;
 mod topology;
 
-pub use machines::{Grouping, RedisLoad, ShareLoad, TableLoad, TransactionLoad};
+pub use machines::{CounterLoad, Grouping, RedisLoad, ShareLoad, TableLoad, TransactionLoad};
 
 use std::time::Duration;
 
@@ -60,6 +60,29 @@ pub struct Plan {
     pub safety: Duration,
     /// True for a long run that checks for unbounded growth.
     pub is_watched: bool,
+}
+
+/// The way in which a seed is turned into a plan.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Workload {
+    /// The seed alone chooses the clients.
+    #[default]
+    Standard,
+    /// The seed's plan also gets a replicated counter.
+    Counter,
+}
+
+impl Workload {
+    /// Generates the plan for `seed`.
+    #[must_use]
+    pub fn plan(self, seed: u64) -> Plan {
+        let mut plan = Plan::draw(seed);
+        if self == Self::Counter {
+            plan.draw_counter(&mut Random::from_seed(seed ^ 0xc047));
+        }
+
+        plan
+    }
 }
 
 /// A preset of timings and sizes.
@@ -185,6 +208,8 @@ pub struct Upkeep {
     /// The settings of a sharded Redis table with its own clients, if there is one.
     pub redis: Option<RedisLoad>,
     pub shares: Option<ShareLoad>,
+    /// The settings of the replicated counter, which only [`Workload::Counter`] adds.
+    pub counter: Option<CounterLoad>,
 }
 
 /// The settings for creating and altering extra topics that have no producers.
@@ -204,6 +229,7 @@ impl Upkeep {
             || self.table.is_some()
             || self.redis.is_some()
             || self.shares.is_some()
+            || self.counter.is_some()
             || self.configs.iter().any(|configs| !configs.is_empty())
     }
 

@@ -12,6 +12,7 @@ mod committed_reads;
 mod compaction;
 mod convergence;
 mod corruption;
+mod counter;
 mod disk_replacement;
 mod disks;
 mod faults;
@@ -31,6 +32,7 @@ mod requests;
 mod retention;
 mod share_relay;
 mod shares;
+mod snapshot_crashes;
 mod tables;
 mod transaction_coordinators;
 mod transaction_relay;
@@ -47,6 +49,7 @@ use raftline_executor::trash::Trash;
 use raftline_executor::{CompactionDone, CompactionJob, FileWork, ReadJob};
 use raftline_proto::ids::{BootId, EntryId, GroupId, NodeId};
 use raftline_proto::time::Monotonic;
+use raftline_shard::types::RequestId;
 use raftline_storage::{Allocation, SimDisk};
 
 use super::check::{Checks, Violation};
@@ -102,6 +105,7 @@ pub struct World {
     dialling: BTreeSet<(NodeId, NodeId)>,
     first_markers: transaction_coordinators::FirstMarkers,
     final_reads: committed_reads::FinalReads,
+    snapshot_crashes: snapshot_crashes::SnapshotCrashes,
     /// The time at which the faults stopped, or `None` while they continue.
     faults_ended_at: Option<Monotonic>,
     /// Whether the cluster has recovered. The share group's consumers then stop, so that it can become idle.
@@ -252,6 +256,8 @@ pub(super) enum Step {
     Fault(usize),
     /// A newly elected leader is isolated or killed.
     FailLeader(Life, GroupId),
+    /// A process crashes at a step of the counter's snapshot, unless the given request has been answered.
+    SnapshotCrash(Life, Mark, Option<RequestId>),
     /// A network partition ends.
     HealPartition(Vec<(NodeId, NodeId)>),
     /// A node verifies the checksums of all its logs, as its background scrubber does.
@@ -323,6 +329,7 @@ impl World {
             dialling: BTreeSet::new(),
             first_markers: BTreeMap::new(),
             final_reads: BTreeMap::new(),
+            snapshot_crashes: snapshot_crashes::SnapshotCrashes::default(),
             faults_ended_at: None,
             has_recovered: false,
             rng,
@@ -449,6 +456,7 @@ impl World {
             Step::Client { client, at } => self.wake_client(client, at),
             Step::Fault(fault) => self.inject_fault(fault),
             Step::FailLeader(life, group) => self.fail_leader(life, group),
+            Step::SnapshotCrash(life, step, during) => self.crash_in_snapshot(life, step, during),
             Step::HealPartition(_) if self.faults_ended_at.is_some() => {}
             Step::HealPartition(pairs) => self.heal_partition(&pairs),
             Step::Scrub(node) => self.scrub(node),

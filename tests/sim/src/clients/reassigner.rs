@@ -11,6 +11,7 @@ use raftline_proto::ids::{NodeId, PartitionIndex};
 use raftline_shard::types::{ControllerCommand, ControllerError, Reply};
 
 use super::{Call, ClientEnv, ClientOutput, Request};
+use crate::counter::COUNTER;
 use crate::plan::{Fault, Plan};
 
 /// A client that sends random reassignments for the workload's topics.
@@ -45,6 +46,7 @@ impl Reassigner {
             .flat_map(|_| [GROUPS.name, TRANSACTIONS.name]);
         let topics = topics
             .chain(coordinators.map(|name| (name.to_owned(), 1)))
+            .chain(plan.upkeep.counter.map(|_| (COUNTER.to_owned(), 1)))
             .collect();
         let wants_witnesses = ![Fault::Rot, Fault::LostDisk, Fault::LostVotes]
             .into_iter()

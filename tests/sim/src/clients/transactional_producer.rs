@@ -482,7 +482,11 @@ fn verdict(response: Option<&Response>) -> StepResult {
             Ok(_) | Err(_) => StepResult::Retry(None),
         },
         Some(
-            Response::Shard(_) | Response::Table(_) | Response::Region(_) | Response::Share(_),
+            Response::Shard(_)
+            | Response::Table(_)
+            | Response::Region(_)
+            | Response::Share(_)
+            | Response::Counter(_),
         ) => StepResult::Impossible,
     }
 }

@@ -1,8 +1,10 @@
 //! The parts of a plan that concern state machines: consumer groups, share groups, tables and transactions.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::{Family, Fault, Plan};
+use crate::counter::COUNTER;
 use crate::random::{Odds, Random};
 
 /// The settings of two consumer groups, one per protocol, that read the first topic.
@@ -18,6 +20,15 @@ pub struct Grouping {
     pub heartbeats: Duration,
     /// The number of records that a group coordinator writes between two snapshots of its state.
     pub snapshot_after: u64,
+}
+
+/// The settings of the replicated counter and its clients.
+#[derive(Clone, Copy, Debug)]
+pub struct CounterLoad {
+    /// The mean pause between two requests of a client.
+    pub pause: Duration,
+    /// The least size of the commands between two snapshots.
+    pub snapshot_bytes: u64,
 }
 
 /// The settings of a table and its clients.
@@ -150,6 +161,32 @@ impl Plan {
             deliveries_max: *rng.pick(&[2, 3, 5]).expect("not empty"),
             unfinished_max: *rng.pick(&[50, 300, 2000]).expect("not empty"),
         });
+    }
+
+    /// Adds the replicated counter.
+    pub(super) fn draw_counter(&mut self, rng: &mut Random) {
+        self.upkeep.counter = Some(CounterLoad {
+            pause: rng.around(self.load.pause) + self.load.pause / 2,
+            snapshot_bytes: rng.between(1024, 3000),
+        });
+
+        // A trim needs a leader that lasts for a second, and only a trimmed log leads to restores.
+        self.safety = (self.safety * 2).min(Duration::from_secs(20));
+        // The bounds on growth hold for a fixed set of topics.
+        self.is_watched = false;
+
+        let interval = rng.span(Duration::from_millis(100), Duration::from_millis(500));
+        self.timings.retention_interval = self.timings.retention_interval.min(interval);
+    }
+
+    /// Returns the names of the applications' state machines that every node registers.
+    #[must_use]
+    pub fn machines(&self) -> BTreeSet<String> {
+        self.upkeep
+            .counter
+            .iter()
+            .map(|_| COUNTER.to_owned())
+            .collect()
     }
 
     fn draw_grouping(&self, rng: &mut Random) -> Grouping {

@@ -35,6 +35,7 @@ impl World {
                     grpc_address: format!("10.0.0.{}:9192", node.id),
                     rack: None,
                     kafka: [].into(),
+                    machines: self.plan.machines(),
                 })
             })
             .collect();
@@ -103,6 +104,7 @@ impl World {
             .chain(self.table_creation(replication))
             .chain(self.redis_creation(replication))
             .chain(self.share_creations(replication))
+            .chain(self.counter_creation(replication))
             .collect();
 
         self.add_client(Client::Admin(Admin::new(commands)));
@@ -120,6 +122,7 @@ impl World {
         self.add_table_users();
         self.add_redis_users();
         self.add_share_consumers();
+        self.add_counter_users();
 
         if [
             Fault::LostDisk,

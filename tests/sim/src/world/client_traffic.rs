@@ -28,6 +28,7 @@ use super::shares::DEAD_LETTERS;
 use super::{Step, World};
 use crate::clients::topic_admin::FIRST_EXTRA_TOPIC;
 use crate::clients::{Call, Client, ClientEnv, ClientOutput, Request, Response};
+use crate::counter::COUNTER;
 use crate::facts::{Fact, Life};
 use crate::marks::Mark;
 use crate::plan::{Load, Plan};
@@ -144,6 +145,7 @@ impl ClientPool {
                 && InternalTopic::named(&topic.name).is_none()
                 && !is_table(&topic.configs)
                 && topic.name != DEAD_LETTERS
+                && topic.name != COUNTER
         };
 
         for topic in image.topics.iter().filter(is_used) {
@@ -311,6 +313,7 @@ impl World {
             ask,
             Request::Group(_)
                 | Request::Table(_)
+                | Request::Counter(_)
                 | Request::Region(_)
                 | Request::Share(_)
                 | Request::Transactional(_)
@@ -451,6 +454,10 @@ impl World {
                 self.add_pending(request, asker(None), life, RequestInfo::Other);
                 self.ask_table(life, request, *operation);
                 return;
+            }
+            Request::Counter(asked) => {
+                self.add_pending(request, asker(None), life, RequestInfo::Other);
+                return self.ask_counter(life, request, *asked);
             }
             Request::Share(_) if self.has_recovered => return,
             Request::Share(call) => {
@@ -772,6 +779,7 @@ impl World {
     /// partitions of both coordinators.
     pub(super) fn ask_for_transfer(&mut self) {
         let mut groups = self.users.served.clone();
+        groups.extend(self.internal_group(COUNTER));
         if self.plan.transactions.is_some() {
             groups.extend(
                 [GROUPS.name, TRANSACTIONS.name]

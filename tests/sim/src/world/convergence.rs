@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 
+use raftline_applications::limits::{TRIM_ATTEMPTS, TRIM_DELAY};
 use raftline_proto::ids::{GroupId, Index, NodeId, Offset};
 use raftline_proto::time::Monotonic;
 use raftline_proto::transactions::Isolation;
@@ -233,6 +234,9 @@ impl World {
                 }
                 Client::Member(member) if !member.is_done() => return Some(member.describe()),
                 Client::TableUser(user) if user.unserved().is_some() => return user.unserved(),
+                Client::CounterUser(user) if !user.is_done() => {
+                    return Some(format!("{user:?} has not been served"));
+                }
                 Client::RedisUser(user) if !user.is_done() => {
                     return Some(format!("{user:?} has not been served"));
                 }
@@ -247,6 +251,7 @@ impl World {
                 Client::Producer(_)
                 | Client::Member(_)
                 | Client::TableUser(_)
+                | Client::CounterUser(_)
                 | Client::RedisUser(_)
                 | Client::ShareConsumer(_)
                 | Client::TransactionalApp(_)
@@ -285,6 +290,7 @@ impl World {
             .or_else(|| self.uncompacted())
             .or_else(|| self.unsettled_table())
             .or_else(|| self.unsettled_region())
+            .or_else(|| self.unsettled_counter())
             .or_else(|| self.incomplete_transaction())
             .or_else(|| self.unfinished_share_records())
     }
@@ -422,6 +428,11 @@ impl World {
             let timings = self.plan.timings;
             let recording = timings.commit_hint_interval * 2 + timings.heartbeat_timeout;
             self.advance(timings.retention_interval * 4 + recording * 2 + Duration::from_secs(2));
+        }
+
+        if self.plan.upkeep.counter.is_some() {
+            // Wait for the trim that follows the last snapshot.
+            self.advance(TRIM_DELAY * (TRIM_ATTEMPTS + 1));
         }
 
         if let Some(ms) = self.plan.upkeep.retention_ms_max() {

@@ -22,6 +22,7 @@ use super::disks::{DurableLog, Tail, with_journals};
 use super::log_view::View;
 use super::{Step, World};
 use crate::clients::Client;
+use crate::counter::COUNTER;
 use crate::facts::{Fact, Life};
 use crate::marks::Mark;
 use crate::node::{Node, WrongDisk};
@@ -194,12 +195,13 @@ impl World {
             && moving.is_none();
 
         // A table is always compacted, and a compacted segment cannot be repaired by range.
+        // The counter's log is always trimmed.
         let topics = self
             .users
             .image()
             .topics
             .iter()
-            .filter(|topic| !is_table(&topic.configs));
+            .filter(|topic| !is_table(&topic.configs) && topic.name != COUNTER);
         let partition = topics
             .flat_map(|topic| &topic.partitions)
             .find(|partition| partition.group == group)?;

@@ -148,6 +148,7 @@ impl World {
                         grpc_address: format!("10.0.1.{node}:9192"),
                         rack: None,
                         kafka: [].into(),
+                        machines: self.plan.machines(),
                     }),
                     Step::Replace,
                 );

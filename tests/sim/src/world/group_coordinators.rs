@@ -35,7 +35,12 @@ impl Simulated for Groups {
         topic.name == GROUPS.name
     }
 
-    fn create(plan: &Plan, _: &MetadataImage, _: PartitionIndex) -> Option<(Self, RuntimeConfig)> {
+    fn create(
+        plan: &Plan,
+        _: &MetadataImage,
+        _: PartitionIndex,
+        _: &Machines,
+    ) -> Option<(Self, RuntimeConfig)> {
         let config = config(plan.grouping?);
         let pace = config.runtime_config();
         Some((Self::new(config), pace))

@@ -7,6 +7,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use raftline_applications::replica::Replica;
 use raftline_coordinators::consumer_groups::Groups;
 use raftline_coordinators::shares::ShareCoordinator;
 use raftline_coordinators::transactions::Transactions;
@@ -28,6 +29,7 @@ use super::requests::{FetchInfo, RequestInfo, Requester};
 use super::shares::HostedQueue;
 use super::transaction_relay::Caller;
 use super::{Step, World};
+use crate::counter::Probe;
 use crate::facts::Life;
 use crate::plan::Plan;
 use crate::random::Odds;
@@ -44,6 +46,7 @@ pub(super) trait Simulated: Machine + Sized {
         plan: &Plan,
         image: &MetadataImage,
         partition: PartitionIndex,
+        machines: &Machines,
     ) -> Option<(Self, RuntimeConfig)>;
 
     /// Reports an answer to the checkers, and sends it to its client.
@@ -54,6 +57,9 @@ pub(super) trait Simulated: Machine + Sized {
 
     /// Reports a batch that the machine appends, identified by the hash `content`, to the checkers.
     fn appends(_world: &mut World, _content: u64, _records: &[EncodedRecord]) {}
+
+    /// Observes a request that the machine has sent to its log.
+    fn submitted(_world: &mut World, _life: Life, _request: RequestId, _question: &LogRequest) {}
 
     /// Reports the machine's state to the checkers, after it has handled an input.
     fn inspect(_world: &mut World, _life: Life, _group: GroupId) {}
@@ -71,6 +77,8 @@ pub struct Machines {
     pub(super) transactions: BTreeMap<GroupId, HostedMachine<Transactions>>,
     pub(super) shares: BTreeMap<GroupId, HostedMachine<ShareCoordinator>>,
     pub(super) queue: Option<HostedQueue>,
+    pub(super) counters: BTreeMap<GroupId, HostedMachine<Replica>>,
+    pub(super) counter_probe: Arc<Probe>,
 }
 
 /// A replica's term, the leader that it knows, and its own role.
@@ -84,6 +92,7 @@ impl fmt::Debug for Machines {
             .chain(self.tables.keys())
             .chain(self.regions.keys())
             .chain(self.shares.keys())
+            .chain(self.counters.keys())
             .chain(self.transactions.keys());
         formatter.debug_list().entries(groups).finish()
     }
@@ -174,6 +183,7 @@ impl World {
         self.reconcile::<Region>(life);
         self.reconcile::<Transactions>(life);
         self.reconcile::<ShareCoordinator>(life);
+        self.reconcile::<Replica>(life);
         self.supervise_queue(life);
     }
 
@@ -227,9 +237,12 @@ impl World {
         (group, index): (GroupId, PartitionIndex),
         image: &MetadataImage,
     ) {
-        let (Some((machine, pace)), Some(now)) =
-            (M::create(&self.plan, image, index), self.clocks(life))
-        else {
+        let created = self
+            .nodes
+            .get(&life.node)
+            .and_then(|node| node.process.as_ref())
+            .and_then(|process| M::create(&self.plan, image, index, &process.machines));
+        let (Some((machine, pace)), Some(now)) = (created, self.clocks(life)) else {
             return;
         };
 
@@ -358,6 +371,11 @@ impl World {
             .is_some_and(|hosted| hosted.number == number)
         {
             self.handle_input::<ShareCoordinator>(life, group, input, is_doubted);
+        } else if self
+            .hosted::<Replica>(life, group)
+            .is_some_and(|hosted| hosted.number == number)
+        {
+            self.handle_input::<Replica>(life, group, input, is_doubted);
         }
     }
 
@@ -533,7 +551,7 @@ impl World {
             ticket,
         };
         let records = if let LogRequest::Append { records, .. } = &question {
-            Some(records.clone())
+            Some(records)
         } else {
             None
         };
@@ -542,7 +560,7 @@ impl World {
         let event = if is_busy {
             Err(ProduceError::Busy)
         } else {
-            machine_log::event(question, group, now)
+            machine_log::event(question.clone(), group, now)
         };
 
         let event = match event {
@@ -564,9 +582,10 @@ impl World {
 
         let asked = self.asked_by(life, &event);
         if let (RequestInfo::Produce { content, .. }, Some(records)) = (&asked, records) {
-            M::appends(self, *content, &records);
+            M::appends(self, *content, records);
         }
         self.add_pending(request, asker, life, asked);
+        M::submitted(self, life, request, &question);
 
         let shard = self.shard_of(group);
         self.deliver(life.node, shard, event);
@@ -597,6 +616,7 @@ impl World {
                 served_by,
                 isolation,
             }),
+            &Event::DeleteRecords { group, .. } => RequestInfo::Delete { group },
             _ => RequestInfo::Other,
         }
     }

@@ -44,6 +44,7 @@ impl Simulated for Region {
         plan: &Plan,
         _: &MetadataImage,
         partition: PartitionIndex,
+        _: &Machines,
     ) -> Option<(Self, RuntimeConfig)> {
         let region = Self::new(partition, Arc::new(MemoryBudget::new(u64::MAX)))
             .with_page_bytes(plan.upkeep.redis?.page_bytes);

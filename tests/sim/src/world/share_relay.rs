@@ -60,7 +60,12 @@ impl Simulated for ShareCoordinator {
         topic.name == SHARES.name
     }
 
-    fn create(plan: &Plan, _: &MetadataImage, _: PartitionIndex) -> Option<(Self, RuntimeConfig)> {
+    fn create(
+        plan: &Plan,
+        _: &MetadataImage,
+        _: PartitionIndex,
+        _: &Machines,
+    ) -> Option<(Self, RuntimeConfig)> {
         Some((
             Self::default(),
             RuntimeConfig {

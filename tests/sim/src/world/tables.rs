@@ -36,6 +36,7 @@ impl Simulated for Table {
         plan: &Plan,
         image: &MetadataImage,
         _: PartitionIndex,
+        _: &Machines,
     ) -> Option<(Self, RuntimeConfig)> {
         let table = Self::new(
             image.cluster.as_ref()?.0.0,

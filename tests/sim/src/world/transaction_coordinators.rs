@@ -39,7 +39,12 @@ impl Simulated for Transactions {
         topic.name == TRANSACTIONS.name
     }
 
-    fn create(plan: &Plan, _: &MetadataImage, _: PartitionIndex) -> Option<(Self, RuntimeConfig)> {
+    fn create(
+        plan: &Plan,
+        _: &MetadataImage,
+        _: PartitionIndex,
+        _: &Machines,
+    ) -> Option<(Self, RuntimeConfig)> {
         let pace = RuntimeConfig {
             append_timeout: plan.load.patience,
             ..RUNTIME

@@ -3,6 +3,7 @@
 use std::num::NonZero;
 
 use raftline_sim::campaign::{self, OnBad};
+use raftline_sim::plan::Workload;
 use raftline_sim::run::{self, TraceDetail};
 
 /// The number of seeds that reaches the common coverage marks. `just long campaign` runs many more.
@@ -11,11 +12,23 @@ const SMOKE_SEEDS: u64 = 54;
 /// Seeds that reach the remaining marks. `just sim` prints the first seed that reaches each mark.
 const RARE_SEEDS: [u64; 10] = [57, 76, 83, 85, 97, 115, 156, 161, 227, 244];
 
+/// The number of seeds that reaches all coverage marks of the counter.
+const COUNTER_SEEDS: u64 = 36;
+
 #[test]
 fn a_short_campaign_upholds_every_property() {
+    must_pass(Workload::Standard, (0..SMOKE_SEEDS).chain(RARE_SEEDS));
+}
+
+#[test]
+fn the_counter_is_exact_with_a_crash_at_every_step_of_a_snapshot() {
+    must_pass(Workload::Counter, 0..COUNTER_SEEDS);
+}
+
+/// Runs a campaign, which must uphold every property and reach every mark of its workload.
+fn must_pass(workload: Workload, seeds: impl Iterator<Item = u64> + Send) {
     let threads = std::thread::available_parallelism().map_or(1, NonZero::get);
-    let seeds = (0..SMOKE_SEEDS).chain(RARE_SEEDS);
-    let summary = campaign::campaign(seeds, threads, OnBad::Stop, |_, _| {});
+    let summary = campaign::campaign(workload, seeds, threads, OnBad::Stop, |_, _| {});
     println!("{summary}");
     if let Some(complaint) = summary.failure_reason() {
         panic!("{complaint}");
