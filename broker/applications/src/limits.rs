@@ -46,5 +46,6 @@ pub const SNAPSHOT_RETRY_PAUSE: Duration = Duration::from_secs(10);
 /// commands behind would have to restore the snapshot.
 pub const TRIM_DELAY: Duration = Duration::from_secs(1);
 
-/// How often a leader requests each deletion. A request can be rejected under load, and repeating it costs nothing.
-pub const TRIM_ATTEMPTS: u32 = 3;
+/// How often a leader requests each deletion, with pauses that double. A request can be rejected under load, and
+/// repeating a successful one writes nothing.
+pub const TRIM_ATTEMPTS: u32 = 12;

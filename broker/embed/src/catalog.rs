@@ -196,6 +196,9 @@ impl NodeContext {
                 Vec::new(),
             );
             let Err(refused) = cluster.execute(command, Some(retries.deadline)).await else {
+                if cluster.topic(name).is_none() {
+                    retries.pause().await?;
+                }
                 continue;
             };
 

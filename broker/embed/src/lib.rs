@@ -39,3 +39,8 @@ pub use snapshot::Snapshot;
 
 /// The client for a node's tables, locks and topics.
 pub use raftline_client as client;
+
+/// Compiles the manual's examples.
+#[cfg(doctest)]
+#[doc = include_str!("../../../docs/library.md")]
+struct Manual;

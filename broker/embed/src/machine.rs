@@ -10,9 +10,11 @@ use tempfile::TempDir;
 /// The state of a service. Each replica of a group has its own copy, and applies the same commands in the same order.
 ///
 /// The methods of one replica are called one at a time, on threads that run only state machines. They may block, but
-/// the replica counts as stopped after five seconds. A panic stops the replica too, and it is rebuilt from its log.
+/// the replica counts as stopped after five seconds. Where panics unwind, a panic stops the replica too, and it is
+/// rebuilt from its log.
 pub trait StateMachine: Send + 'static {
-    /// The name under which groups of this type are stored. It has the form of a topic name, and must never change.
+    /// The name under which groups of this type are stored. It must never change, and has 1 to 64 ASCII letters, digits,
+    /// dots, dashes or underscores.
     const NAME: &'static str;
 
     /// A change of the state. Commands stay in the log, so later versions of the program must be able to decode them.

@@ -74,8 +74,8 @@ impl SnapshotWriter {
 
         if let Some(trim) = self.trim.as_mut().filter(|trim| trim.at <= now) {
             self.due_trim = Some(trim.below);
+            trim.at = now + TRIM_DELAY * (1 << trim.attempts);
             trim.attempts += 1;
-            trim.at = now + TRIM_DELAY;
 
             self.plan_trim(now, schedule);
             self.trim.take_if(|trim| trim.attempts >= TRIM_ATTEMPTS);

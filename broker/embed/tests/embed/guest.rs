@@ -72,7 +72,7 @@ fn complete<T>(future: impl Future<Output = T> + Send) -> T {
 }
 
 /// Writes certificates for the nodes 1 to 3, and for the client `visitor`.
-fn issue_certificates(directory: &Path) {
+pub fn issue_certificates(directory: &Path) {
     let authority = Authority::create(directory, Clock::start().now().wall, 365).expect("a CA");
     authority.issue_client("visitor").expect("a certificate");
 
@@ -83,7 +83,7 @@ fn issue_certificates(directory: &Path) {
     }
 }
 
-fn secured(id: u32, directory: &Path, listener: &str) -> NodeBuilder {
+pub fn secured(id: u32, directory: &Path, listener: &str) -> NodeBuilder {
     let path = directory.display();
 
     Node::builder(id, directory.join(id.to_string()))

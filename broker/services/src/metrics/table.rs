@@ -36,7 +36,7 @@ const fn key(
 }
 
 /// All metrics, in output order.
-pub(crate) const METRICS: [MetricKey; 111] = [
+pub(crate) const METRICS: [MetricKey; 116] = [
     key(
         "raftline_build_info",
         Gauge,

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 
-use raftline_applications::limits::{TRIM_ATTEMPTS, TRIM_DELAY};
+use raftline_applications::limits::TRIM_DELAY;
 use raftline_proto::ids::{GroupId, Index, NodeId, Offset};
 use raftline_proto::time::Monotonic;
 use raftline_proto::transactions::Isolation;
@@ -432,7 +432,7 @@ impl World {
 
         if self.plan.upkeep.counter.is_some() {
             // Wait for the trim that follows the last snapshot.
-            self.advance(TRIM_DELAY * (TRIM_ATTEMPTS + 1));
+            self.advance(TRIM_DELAY * 4);
         }
 
         if let Some(ms) = self.plan.upkeep.retention_ms_max() {

@@ -1,0 +1,107 @@
+//! A machine that blocks, panics or fails stops only its own replica.
+
+use crate::cluster::{Cluster, GROUP};
+use crate::ledger::Ledger;
+use raftline_embed::{Consistency, Error};
+use raftline_wait::eventually_async;
+
+#[tokio::test]
+async fn a_blocked_leader_hands_over_and_delays_no_other_group() {
+    let cluster = Cluster::start().await;
+    let group = cluster.create(&[1, 2, 3]).await;
+    let other = cluster
+        .node(1)
+        .open_or_create::<Ledger>("other")
+        .await
+        .unwrap();
+    other.set_replicas([1]).await.unwrap();
+
+    cluster.faults(1).apply_blocks.set(true);
+    assert_eq!(group.propose("a".into()).await, Ok(1));
+    assert_eq!(cluster.count(1).await, 1);
+    assert_eq!(other.propose("b".into()).await, Ok(1));
+    cluster.wait_for_stopped_groups(1, &[GROUP]).await;
+
+    cluster.faults(1).apply_blocks.set(false);
+    cluster.wait_for_stopped_groups(1, &[]).await;
+    group.transfer_leadership(1).await.unwrap();
+    assert_eq!(group.propose("c".into()).await, Ok(2));
+
+    cluster.finish().await;
+}
+
+#[tokio::test]
+async fn a_panic_stops_one_replica_until_it_is_rebuilt() {
+    let cluster = Cluster::start().await;
+    let group = cluster.create(&[1, 2, 3]).await;
+
+    cluster.faults(1).apply_panics.set(true);
+    assert_eq!(group.propose("two\nlines".into()).await, Ok(1));
+    cluster.wait_for_stopped_groups(1, &[GROUP]).await;
+    let problems = cluster.node(1).health().problems.concat();
+    assert!(problems.contains(r"cannot apply two\nlines"), "{problems}");
+    cluster.faults(1).apply_panics.set(false);
+
+    // A query that panics is not repeated on another replica.
+    let answer = cluster
+        .group(2)
+        .await
+        .query(100, Consistency::Linearizable)
+        .await;
+    assert!(matches!(answer, Err(Error::Machine(_))), "{answer:?}");
+    assert_eq!(group.propose("b".into()).await, Ok(2));
+
+    for id in 1..=3 {
+        cluster.wait_for_stopped_groups(id, &[]).await;
+        assert_eq!(cluster.count(id).await, 2);
+    }
+
+    cluster.finish().await;
+}
+
+#[tokio::test]
+async fn a_failed_restore_or_a_missing_machine_stops_one_replica() {
+    let mut cluster = Cluster::start().await;
+    let group = cluster.create(&[3, 1, 2]).await;
+    group.propose("x".repeat(600_000)).await.unwrap();
+    cluster.wait_for_truncation(3).await;
+    group.set_replicas([3, 2]).await.unwrap();
+
+    cluster.faults(1).restore_fails.set(true);
+    group.set_replicas([3, 1, 2]).await.unwrap();
+    cluster.wait_for_stopped_groups(1, &[GROUP]).await;
+
+    cluster.stop(2).await;
+    let bare = cluster.bare_builder(2).start().await.unwrap();
+    cluster.add(bare);
+    cluster.wait_for_stopped_groups(2, &[GROUP]).await;
+
+    // Both stopped replicas still vote, and forward requests.
+    assert_eq!(cluster.group(1).await.propose("a".into()).await, Ok(2));
+    assert_eq!(cluster.count(2).await, 2);
+
+    cluster.finish().await;
+}
+
+#[tokio::test]
+async fn a_failed_snapshot_is_a_warning_and_keeps_the_log() {
+    let mut cluster = Cluster::start().await;
+    let group = cluster.create(&[1]).await;
+    assert!(cluster.node(1).health().warnings.is_empty());
+
+    cluster.faults(1).snapshot_fails.set(true);
+    group.propose("x".repeat(600_000)).await.unwrap();
+    eventually_async("health has a warning", async || {
+        cluster.node(1).health().warnings.len() == 1
+    })
+    .await;
+    assert_eq!(group.propose("a".into()).await, Ok(2));
+
+    cluster.stop(1).await;
+    cluster.faults(1).snapshot_fails.set(false);
+    cluster.resume(1).await;
+    cluster.wait_for_truncation(1).await;
+    assert_eq!(cluster.count(1).await, 2);
+
+    cluster.finish().await;
+}

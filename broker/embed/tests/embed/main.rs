@@ -1,0 +1,11 @@
+//! The library, with several nodes in the test's process.
+
+#![allow(clippy::unwrap_used)]
+
+mod cluster;
+mod commands;
+mod failures;
+mod guest;
+mod ledger;
+mod operations;
+mod security;

@@ -1,0 +1,96 @@
+//! Snapshots, moves and placement.
+
+use crate::cluster::{Cluster, GROUP};
+use crate::ledger::{Ledger, Padding};
+use raftline_embed::client::{ProducerConfig, Record};
+use raftline_embed::{Consistency, Error, GroupOptions};
+use std::sync::atomic::Ordering;
+
+#[tokio::test]
+async fn a_new_replica_gets_a_snapshot_and_the_commands_written_meanwhile() {
+    let cluster = Cluster::start().await;
+    let group = cluster.create(&[1]).await;
+
+    cluster.faults(1).snapshot_blocks.set(true);
+    let mut expected: String = (0..150_000).map(|number| number.to_string()).collect();
+    let mut first = group.proposal(expected.clone()).unwrap();
+    assert_eq!(first.send().await, Ok(1));
+
+    for number in 2..=200 {
+        assert_eq!(group.propose(number.to_string()).await, Ok(number));
+        expected += &number.to_string();
+    }
+    cluster.faults(1).snapshot_blocks.set(false);
+    cluster.wait_for_truncation(1).await;
+    assert_eq!(cluster.faults(1).snapshots.load(Ordering::SeqCst), 1);
+
+    group.set_replicas([2]).await.unwrap();
+    assert_eq!(group.replicas(), Ok(vec![2]));
+    assert_eq!(first.send().await, Ok(1));
+    assert!(group.query(expected.len(), Consistency::Linearizable).await == Ok((200, expected)));
+    assert_eq!(cluster.faults(2).restores.load(Ordering::SeqCst), 1);
+
+    let metrics = cluster.node(2).metrics().await;
+    assert!(
+        metrics.contains(r#"raftline_machine_restores_total{machine="ledger"} 1"#),
+        "{metrics}"
+    );
+
+    cluster.finish().await;
+}
+
+#[tokio::test]
+async fn a_group_is_placed_only_where_its_machine_is() {
+    let cluster = Cluster::start_with(|id, builder| match id {
+        2 => builder.machine::<Padding>(),
+        _ => builder,
+    })
+    .await;
+    let node = cluster.node(1);
+
+    for name in ["a", "b", "c"] {
+        let group = node
+            .open_or_create_with::<Padding>(name, GroupOptions::default().replicas(1))
+            .await
+            .unwrap();
+        assert_eq!(group.replicas(), Ok(vec![2]));
+        assert_eq!(group.propose(1).await, Ok(" ".into()));
+        assert!(matches!(
+            group.set_replicas([2, 3]).await,
+            Err(Error::Rejected(_))
+        ));
+        assert!(matches!(
+            group.transfer_leadership(3).await,
+            Err(Error::Rejected(_))
+        ));
+    }
+
+    assert_eq!(node.groups::<Padding>().len(), 3);
+    assert_eq!(
+        node.open_or_create::<Ledger>("a").await.unwrap_err(),
+        Error::WrongMachine("a".into())
+    );
+    assert!(matches!(
+        node.open_or_create::<Ledger>("../a").await,
+        Err(Error::Rejected(_))
+    ));
+
+    cluster.finish().await;
+}
+
+#[tokio::test]
+async fn a_client_cannot_write_to_a_groups_log() {
+    let cluster = Cluster::start().await;
+    let group = cluster.create(&[1, 2, 3]).await;
+
+    let client = cluster.node(1).client().await.unwrap();
+    let producer = client.producer(ProducerConfig::default());
+    let ticket = producer
+        .send(Record::to(GROUP).value("no command"))
+        .await
+        .unwrap();
+    ticket.await.unwrap_err();
+    assert_eq!(group.propose("a".into()).await, Ok(1));
+
+    cluster.finish().await;
+}
