@@ -8,7 +8,9 @@ use raftline_machines::machine::RuntimeConfig;
 
 /// The runtime's settings. It writes no snapshots, because these machines write their own.
 pub const RUNTIME: RuntimeConfig = RuntimeConfig {
-    append_timeout: Duration::from_secs(5),
+    // Senders have their own deadlines. A short timeout would include the time in the application's code, and would
+    // cancel the snapshot of a slow machine.
+    append_timeout: Duration::from_secs(3600),
     snapshot_after: u64::MAX,
 };
 

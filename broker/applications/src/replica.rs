@@ -27,6 +27,7 @@ use raftline_machines::history::LogHistory;
 use raftline_machines::machine::{
     Abort, EncodedRecord, Expiry, LoadError, Machine, Output, Outputs,
 };
+use raftline_machines::progress::{Activity, Progress};
 use raftline_proto::ids::{Offset, Term};
 use raftline_proto::time::{Monotonic, Now};
 use raftline_shard::topic_configs::machines::snapshot_bytes;
@@ -38,6 +39,7 @@ use snapshot_writer::SnapshotWriter;
 pub struct Replica {
     application: Box<dyn Application>,
     counts: Arc<Counts>,
+    progress: Arc<Progress>,
     phase: Phase,
     /// The offset of the next record to apply.
     next: Offset,
@@ -66,6 +68,7 @@ impl Replica {
         Self {
             application,
             counts,
+            progress: Arc::default(),
             phase: Phase::Empty,
             next: Offset::ZERO,
             sessions: Sessions::default(),
@@ -99,7 +102,9 @@ impl Replica {
                 };
                 let answer = self.sessions.apply_once(offset, command, || {
                     self.counts.commands.fetch_add(1, Ordering::Relaxed);
-                    let reply = self.application.apply(position, &command.bytes)?;
+                    let reply = self.progress.track(Activity::Change, || {
+                        self.application.apply(position, &command.bytes)
+                    })?;
                     Ok(reply.map_or(Answer::ReplyInvalid, bounded))
                 });
 
@@ -146,7 +151,10 @@ impl Replica {
     fn query(&mut self, query: &[u8]) -> Answer {
         self.counts.queries.fetch_add(1, Ordering::Relaxed);
 
-        match self.application.query(query) {
+        match self
+            .progress
+            .track(Activity::Query, || self.application.query(query))
+        {
             Ok(answer) => bounded(answer),
             Err(Fault::Error(why)) => Answer::Invalid(why),
             // The answer is final, because a retry would stop the next replica too.
@@ -281,6 +289,10 @@ impl Machine for Replica {
 
     fn configure(&mut self, configs: &BTreeMap<String, String>) {
         self.snapshot_bytes = snapshot_bytes(configs);
+    }
+
+    fn progress(&self) -> Arc<Progress> {
+        Arc::clone(&self.progress)
     }
 
     fn warning(&self) -> Option<&str> {

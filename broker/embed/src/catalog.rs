@@ -2,13 +2,14 @@
 
 use crate::context::{NodeContext, Retries};
 use crate::group::GroupLink;
-use crate::limits::TIMEOUT;
+use crate::limits::{SEGMENT_BYTES_MAX, SEGMENT_BYTES_MIN, TIMEOUT};
 use crate::{Error, Group, Node, StateMachine};
 use raftline_proto::access::Operation;
 use raftline_services::cluster::Reason;
 use raftline_shard::image::{MetadataImage, TopicImage};
 use raftline_shard::topic_configs::machines::{self, machine_of};
 use raftline_shard::types::ControllerCommand;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// The settings of a new group.
@@ -32,6 +33,18 @@ impl GroupOptions {
     pub const fn snapshot_bytes(mut self, bytes: u64) -> Self {
         self.snapshot_bytes = Some(bytes);
         self
+    }
+
+    fn configs(&self, machine: &str) -> BTreeMap<String, String> {
+        let mut configs = machines::configs(machine, self.snapshot_bytes);
+
+        // The log is deleted in whole segments, so frequent snapshots save space only if the segments are small.
+        if let Some(bytes) = self.snapshot_bytes {
+            let segment_bytes = bytes.clamp(SEGMENT_BYTES_MIN, SEGMENT_BYTES_MAX);
+            configs.insert("segment.bytes".to_owned(), segment_bytes.to_string());
+        }
+
+        configs
     }
 }
 
@@ -188,7 +201,7 @@ impl NodeContext {
                 return Ok(topic);
             }
 
-            let configs = machines::configs(machine, options.snapshot_bytes);
+            let configs = options.configs(machine);
             let command = cluster.create_topic_command(
                 name.to_owned(),
                 (1, options.replicas.unwrap_or(0)),

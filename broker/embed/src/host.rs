@@ -13,6 +13,7 @@ use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Once};
+use std::thread::JoinHandle;
 use std::time::{Duration, UNIX_EPOCH};
 
 /// The user's function that creates a machine in its initial state.
@@ -31,6 +32,8 @@ pub(crate) struct Host<M: StateMachine> {
     group: String,
     instance: Option<Instance<M>>,
     snapshot: Option<ChunkSource>,
+    /// The thread of the last streamed snapshot, which may outlive a cancellation.
+    writer: Option<JoinHandle<()>>,
     restore: Option<Restore<M>>,
 }
 
@@ -65,6 +68,7 @@ impl<M: StateMachine> Host<M> {
             group: group.to_owned(),
             instance: None,
             snapshot: None,
+            writer: None,
             restore: None,
         }
     }
@@ -87,9 +91,11 @@ impl<M: StateMachine> Application for Host<M> {
     }
 
     fn stop(&mut self) {
+        // Both threads may use the machine's directory.
+        self.snapshot = None;
+        drop(self.writer.take().map(JoinHandle::join));
         let parts = (
-            self.snapshot.take(),
-            self.restore.take(),
+            self.restore.take().map(Restore::finish),
             self.instance.take(),
         );
 
@@ -118,14 +124,31 @@ impl<M: StateMachine> Application for Host<M> {
     }
 
     fn begin_snapshot(&mut self) -> Result<(), Fault> {
+        if self
+            .writer
+            .as_ref()
+            .is_some_and(|writer| !writer.is_finished())
+        {
+            return Err(Fault::Error(
+                "the stream of a cancelled snapshot has not ended".to_owned(),
+            ));
+        }
+
         let machine = self.machine()?;
-        self.snapshot = Some(guarded(|| ChunkSource::new(machine.snapshot()?))?);
+        let (source, writer) = guarded(|| ChunkSource::new(machine.snapshot()?))?;
+        self.snapshot = Some(source);
+        self.writer = writer;
 
         Ok(())
     }
 
     fn next_chunk(&mut self) -> Result<Option<Chunk>, Fault> {
-        self.snapshot.as_mut().ok_or_else(not_started)?.next()
+        let chunk = self.snapshot.as_mut().ok_or_else(not_started)?.next()?;
+        if chunk.as_ref().is_some_and(|chunk| chunk.is_last) {
+            self.writer = None;
+        }
+
+        Ok(chunk)
     }
 
     fn end_snapshot(&mut self) {

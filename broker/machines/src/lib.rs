@@ -14,4 +14,5 @@ extern crate alloc;
 pub mod history;
 pub mod limits;
 pub mod machine;
+pub mod progress;
 pub mod runtime;

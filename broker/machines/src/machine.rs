@@ -1,8 +1,10 @@
 //! The traits that a state machine implements, and the types that it exchanges with the runtime.
 
 use crate::history::LogHistory;
+use crate::progress::Progress;
 use alloc::collections::BTreeMap;
 use alloc::string::{String, ToString};
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::fmt;
 use core::time::Duration;
@@ -169,6 +171,11 @@ pub trait Machine: State {
     /// Returns whether the state is close to its size limit. Called after every event, so it must be cheap.
     fn is_nearly_full(&self) -> bool {
         false
+    }
+
+    /// Returns the tracker of the machine's calls into foreign code. By default, it tracks none.
+    fn progress(&self) -> Arc<Progress> {
+        Arc::default()
     }
 
     /// Returns a sentence about a problem that needs an operator, although the machine still serves requests.

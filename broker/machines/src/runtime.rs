@@ -153,6 +153,11 @@ impl<M: Machine> Runtime<M> {
         self.feed.is_exact.then_some(self.feed.position)
     }
 
+    /// Returns whether the state machine is known to lack committed records.
+    pub const fn is_loading(&self) -> bool {
+        !self.feed.is_exact || self.feed.is_behind
+    }
+
     /// Returns the state machine for inspection.
     pub const fn machine(&self) -> &M {
         &self.machine

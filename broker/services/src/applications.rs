@@ -2,6 +2,7 @@
 //! Any broker accepts a request. It serves a query from its own replica if it can, and forwards the rest to the leader.
 
 mod missing;
+mod queue_memory;
 
 use super::admission::Admission;
 use super::machines::registry::MachineRegistry;
@@ -12,10 +13,12 @@ use crate::limits::APPLICATION_CHECK_INTERVAL;
 use bytes::Bytes;
 use missing::MissingApplication;
 use parking_lot::RwLock;
+use queue_memory::QueueMemory;
 use raftline_applications::application::{Application, Counts};
 use raftline_applications::limits::RUNTIME;
 use raftline_applications::messages::{Answer, Request};
 use raftline_applications::replica::Replica;
+use raftline_machines::progress::Activity;
 use raftline_peer::machine_stream::{CallKind, Unanswered};
 use raftline_proto::access::{Operation, Resource};
 use raftline_proto::ids::{GroupId, NodeId};
@@ -36,6 +39,7 @@ pub struct Applications {
     pub(crate) counts: BTreeMap<String, Arc<Counts>>,
     /// The local replicas that have failed, are blocked or are still loading.
     pub(crate) stopped: RwLock<BTreeSet<GroupId>>,
+    queue_memory: QueueMemory,
     links: EngineHandles,
     machines: Arc<Machines<Replica>>,
     router: Arc<MachineRouter>,
@@ -79,6 +83,7 @@ impl Applications {
         let service = Self {
             counts,
             stopped: RwLock::default(),
+            queue_memory: QueueMemory::default(),
             links: registry.links.clone(),
             machines,
             router: Arc::clone(router),
@@ -90,21 +95,31 @@ impl Applications {
     /// Makes one attempt to execute a request. The attempt ends with [`Answer::Unknown`] at the deadline, or once another
     /// replica is more likely to answer.
     pub async fn attempt(&self, group: GroupId, request: &Request, deadline: Monotonic) -> Answer {
-        let route = self.route(group);
-        let mut asking = pin!(self.ask(group, request, route));
+        let own = self.links.own;
+        let leader = self.leader(group);
+        let is_query = matches!(request, Request::Query(..));
 
-        loop {
-            let time_left = deadline.since(self.links.clock.monotonic());
-            let pause = time_left.min(APPLICATION_CHECK_INTERVAL);
-
-            match tokio::time::timeout(pause, &mut asking).await {
-                Ok(answer) => return answer,
-                Err(_) if pause == time_left || self.route(group) != route => {
-                    return Answer::Unknown;
-                }
-                Err(_) => {}
+        if is_query || leader == Some(own) {
+            let answer = self.ask_here(group, request.clone(), deadline).await;
+            if answer != Answer::Unavailable {
+                return answer;
             }
         }
+
+        let Some(leader) = leader.filter(|leader| *leader != own) else {
+            return Answer::Unavailable;
+        };
+        let forwarding = async {
+            let call = (CallKind::APPLICATION, request.encode().into());
+            let answer = self.router.forward(leader, group, call).await?;
+            Answer::decode(&answer).ok_or(Unanswered::OutcomeUnknown)
+        };
+
+        // A former leader can still answer a query.
+        self.wait(pin!(forwarding), deadline, || {
+            !is_query && self.leader(group) != Some(leader)
+        })
+        .await
     }
 
     /// Returns whether the ACLs allow a principal an operation on a group's topic.
@@ -138,6 +153,7 @@ impl Applications {
 
             self.links.view.set_stopped_machines(&stopped);
             *self.stopped.write() = stopped;
+            self.queue_memory.forget_unused();
 
             if self.machines.running().is_empty() && changes.changed().await.is_err() {
                 return;
@@ -145,57 +161,56 @@ impl Applications {
         }
     }
 
-    fn route(&self, group: GroupId) -> Route {
-        Route {
-            leader: self.links.view.leader(group).and_then(|known| known.leader),
-            is_stopped_here: self.stopped.read().contains(&group),
-        }
+    fn leader(&self, group: GroupId) -> Option<NodeId> {
+        self.links.view.leader(group).and_then(|known| known.leader)
     }
 
-    async fn ask(&self, group: GroupId, request: &Request, route: Route) -> Answer {
-        let own = self.links.own;
+    /// Waits for an answer until the deadline, or until a periodic check finds that hopeless.
+    async fn wait(
+        &self,
+        mut asking: impl Future<Output = Result<Answer, Unanswered>> + Unpin,
+        deadline: Monotonic,
+        is_hopeless: impl Fn() -> bool,
+    ) -> Answer {
+        loop {
+            let time_left = deadline.since(self.links.clock.monotonic());
+            let pause = time_left.min(APPLICATION_CHECK_INTERVAL);
 
-        if route.leader == Some(own) || matches!(request, Request::Query(..)) {
-            let answer = self.ask_here(group, request.clone()).await;
-            if answer != Answer::Unavailable {
-                return answer;
+            match tokio::time::timeout(pause, &mut asking).await {
+                Ok(answer) => return answer.unwrap_or_else(unanswered),
+                Err(_) if pause == time_left || is_hopeless() => return Answer::Unknown,
+                Err(_) => {}
             }
         }
-
-        let Some(leader) = route.leader.filter(|leader| *leader != own) else {
-            return Answer::Unavailable;
-        };
-        let call = (CallKind::APPLICATION, request.encode().into());
-
-        match self.router.forward(leader, group, call).await {
-            Ok(answer) => Answer::decode(&answer).unwrap_or(Answer::Unknown),
-            Err(why) => unanswered(why),
-        }
     }
 
-    async fn ask_here(&self, group: GroupId, request: Request) -> Answer {
-        if self.stopped.read().contains(&group) {
+    async fn ask_here(&self, group: GroupId, request: Request, deadline: Monotonic) -> Answer {
+        let is_stopped = || self.stopped.read().contains(&group);
+        let Some(request) = self
+            .queue_memory
+            .reserve(group, request)
+            .filter(|_| !is_stopped())
+        else {
             return Answer::Unavailable;
-        }
+        };
+
+        // A query that has stopped this replica would stop the next one too, so it must not be repeated.
+        let is_query = matches!(request, Request::Query(..));
+        let may_be_the_cause = || is_query && self.machines.is_in(group, Activity::Query);
 
         let freshness = request.freshness();
-        self.machines
-            .ask(group, request, freshness)
+        let asking = pin!(self.machines.ask(group, request, freshness));
+        self.wait(asking, deadline, || is_stopped() && !may_be_the_cause())
             .await
-            .unwrap_or_else(unanswered)
     }
 
     async fn answer_forwarded(self: Arc<Self>, group: GroupId, request: Bytes) -> Option<Bytes> {
-        let answer = self.ask_here(group, Request::decode(&request)?).await;
+        // The sender has the deadline.
+        let answer = self
+            .ask_here(group, Request::decode(&request)?, Monotonic(u64::MAX))
+            .await;
         Some(answer.encode().into())
     }
-}
-
-/// The facts that decide which replica gets a request.
-#[derive(Clone, Copy, PartialEq, Eq)]
-struct Route {
-    leader: Option<NodeId>,
-    is_stopped_here: bool,
 }
 
 const fn unanswered(why: Unanswered) -> Answer {

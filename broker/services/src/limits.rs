@@ -77,6 +77,16 @@ pub(crate) const ORPHAN_CHECK_PAUSE: Duration = Duration::from_millis(500);
 /// The most threads in one pool of state machines. A pool has one for every two cores.
 pub(crate) const MACHINE_THREADS_MAX: usize = 8;
 
+/// How long an application may take to freeze its state. Another leader would need just as long, so a short limit would
+/// only pass the leadership around.
+pub(crate) const SNAPSHOT_STALL_TIME: Duration = Duration::from_secs(60);
+
+/// The memory for the large commands and queries that wait for one replica of an application.
+pub(crate) const APPLICATION_QUEUED_BYTES: usize = 32 << 20;
+
+/// The size up to which [`MACHINE_REQUESTS_MAX`] alone bounds the requests for an application.
+pub(crate) const APPLICATION_SMALL_BYTES: usize = 2 << 10;
+
 /// How long an application's state machine waits for a thread before another one is started.
 pub(crate) const APPLICATION_THREAD_WAIT: Duration = Duration::from_millis(20);
 

@@ -22,6 +22,7 @@ use raftline_engine::threads::handle::Shards;
 use raftline_engine::view::NodeView;
 use raftline_executor::machine_log::stores_records;
 use raftline_machines::machine::{Call, Freshness, Machine, RuntimeConfig};
+use raftline_machines::progress::Activity;
 use raftline_machines::runtime::Ticket;
 use raftline_peer::machine_stream::Unanswered;
 use raftline_proto::ids::{GroupId, NodeId, PartitionIndex, TopicId};
@@ -178,6 +179,7 @@ where
             .find(|(_, it)| it.group == group)?;
         let machine = (self.kind.make)(image, topic, partition);
         let status = self.threads.monitor.register(group);
+        status.lock().progress = machine.progress();
         let driver = MachineDriver::new(
             (topic.id, partition, group),
             self.links.clone(),
@@ -214,15 +216,23 @@ where
             .collect()
     }
 
+    /// Returns whether a partition's machine is in a call of this kind.
+    pub(crate) fn is_in(&self, group: GroupId, activity: Activity) -> bool {
+        let running = self.running.read();
+        running
+            .get(&group)
+            .is_some_and(|machine| machine.status.lock().progress.is_in(activity))
+    }
+
     /// Returns the Raft groups whose machine has a status that `filter` accepts.
     pub(crate) fn groups_where(
         &self,
-        filter: impl Fn(&MachineStatus) -> bool,
+        filter: impl Fn(&mut MachineStatus) -> bool,
     ) -> BTreeSet<GroupId> {
         let running = self.running.read();
         let accepted = running
             .iter()
-            .filter(|(_, machine)| filter(&machine.status.lock()));
+            .filter(|(_, machine)| filter(&mut machine.status.lock()));
 
         accepted.map(|(group, _)| *group).collect()
     }

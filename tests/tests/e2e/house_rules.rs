@@ -106,7 +106,7 @@ const MODULE_LAYERS: [ModuleLayers; 4] = [
     ModuleLayers {
         sources: "broker/machines/src",
         layers: &[("machine", &[]), ("runtime", &["machine"])],
-        shared: &["history", "limits"],
+        shared: &["history", "limits", "progress"],
     },
     ModuleLayers {
         sources: "broker/coordinators/src",

@@ -11,6 +11,7 @@ use alloc::format;
 use alloc::vec::Vec;
 use core::sync::atomic::Ordering;
 use raftline_machines::machine::{Integrity, LoadError, State};
+use raftline_machines::progress::Activity;
 use raftline_proto::batch::Record;
 use raftline_proto::ids::Offset;
 
@@ -154,8 +155,8 @@ impl Replica {
         match part.content {
             PartContent::Sessions(bytes) => restore.sessions.extend_from_slice(&bytes),
             PartContent::State(chunk) => self
-                .application
-                .restore(chunk)
+                .progress
+                .track(Activity::Change, || self.application.restore(chunk))
                 .map_err(|fault| failure("restoring a snapshot", &fault))?,
         }
 

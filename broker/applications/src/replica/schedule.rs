@@ -10,6 +10,8 @@ pub(super) struct Schedule {
     command_bytes: u64,
     complete: Option<SnapshotExtent>,
     partial: Option<SnapshotExtent>,
+    /// The size of all parts since the last complete snapshot.
+    incomplete_bytes: u64,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -29,6 +31,7 @@ impl Schedule {
             return;
         };
 
+        self.incomplete_bytes += bytes;
         if part.number == 0 {
             self.partial = Some(SnapshotExtent {
                 up_to: part.up_to,
@@ -49,6 +52,7 @@ impl Schedule {
         partial.bytes += bytes;
         if part.is_last() {
             self.complete = self.partial.take();
+            self.incomplete_bytes = 0;
         }
     }
 
@@ -56,11 +60,41 @@ impl Schedule {
     /// therefore at most double the bytes that are written.
     pub fn is_due(&self, bytes_min: u64) -> bool {
         let last = self.complete.unwrap_or_default();
-        self.command_bytes - last.command_bytes >= bytes_min.max(last.bytes)
+        let new_bytes = self.command_bytes - last.command_bytes;
+
+        // Without the second condition, a snapshot that always fails near its end would fill the disk of an idle group.
+        new_bytes >= bytes_min.max(last.bytes) && self.incomplete_bytes <= 2 * new_bytes
     }
 
     /// Returns the offset below which the last complete snapshot replaces the log.
     pub fn replaced_below(&self) -> Option<Offset> {
         self.complete.map(|last| last.up_to)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::record::{Part, PartContent};
+
+    #[test]
+    fn failed_snapshots_are_repeated_only_as_commands_arrive() {
+        let request = LogRecord::OpenSession { nonce: 0 };
+        let first_part = LogRecord::Part(Part {
+            up_to: Offset(1),
+            number: 0,
+            content: PartContent::State(<_>::default()),
+        });
+        let mut schedule = Schedule::default();
+
+        schedule.count(&request);
+        for _ in 0..3 {
+            assert!(schedule.is_due(1));
+            schedule.count(&first_part);
+        }
+        assert!(!schedule.is_due(1));
+
+        schedule.count(&request);
+        assert!(schedule.is_due(1));
     }
 }

@@ -1,8 +1,8 @@
 //! Writes the leader's snapshots into the log, and then deletes the log before them. Only one part is uncommitted at a
 //! time, which bounds both the memory and the delay for commands.
 
+use super::Replica;
 use super::schedule::Schedule;
-use super::{Replica, failure};
 use crate::application::Fault;
 use crate::limits::{
     CHUNK_BYTES, CHUNK_PAUSE, CHUNK_WARNING_TIME, PART_RETRY_PAUSE, SNAPSHOT_RETRY_PAUSE,
@@ -14,6 +14,7 @@ use alloc::{format, vec};
 use bytes::Bytes;
 use core::sync::atomic::Ordering;
 use raftline_machines::machine::{Output, Outputs};
+use raftline_machines::progress::Activity;
 use raftline_proto::ids::Offset;
 use raftline_proto::time::Monotonic;
 
@@ -104,10 +105,8 @@ impl Replica {
             Ok(Some(part)) => outputs.push(Output::Append {
                 records: vec![LogRecord::Part(part)],
             }),
-            Err(fault @ Fault::Panic(_)) => {
-                self.failure = Some(failure("writing a snapshot", &fault))
-            }
-            Err(Fault::Error(why)) => {
+            // A snapshot only reads the state, and would panic on the next leader too.
+            Err(Fault::Error(why) | Fault::Panic(why)) => {
                 self.application.end_snapshot();
                 let Some(leader) = &mut self.leader else {
                     return;
@@ -156,7 +155,8 @@ impl Replica {
         };
 
         if writer.snapshot.is_none() && self.schedule.is_due(self.snapshot_bytes) {
-            self.application.begin_snapshot()?;
+            self.progress
+                .track(Activity::Snapshot, || self.application.begin_snapshot())?;
             writer.snapshot = Some(OpenSnapshot {
                 up_to: self.next,
                 parts: 0,

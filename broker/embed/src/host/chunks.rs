@@ -9,6 +9,7 @@ use raftline_applications::application::{Chunk, Fault};
 use raftline_applications::limits::CHUNK_BYTES;
 use std::io::{self, ErrorKind, Write};
 use std::sync::mpsc::{Receiver, SyncSender, TryRecvError, sync_channel};
+use std::thread::JoinHandle;
 
 /// The unread part of a snapshot. Dropping it cancels the snapshot.
 pub(super) enum ChunkSource {
@@ -22,14 +23,15 @@ struct ChunkWriter {
 }
 
 impl ChunkSource {
-    pub fn new(snapshot: Snapshot) -> io::Result<Self> {
+    /// Returns the source, with the thread that writes a stream.
+    pub fn new(snapshot: Snapshot) -> io::Result<(Self, Option<JoinHandle<()>>)> {
         let write = match snapshot.0 {
-            Content::Bytes(bytes) => return Ok(Self::Bytes(bytes.into())),
+            Content::Bytes(bytes) => return Ok((Self::Bytes(bytes.into()), None)),
             Content::Stream(write) => write,
         };
 
         let (chunks, receiver) = sync_channel(CHUNKS_QUEUED_MAX);
-        std::thread::Builder::new()
+        let thread = std::thread::Builder::new()
             .name("raftline-save".to_owned())
             .spawn(move || {
                 let mut writer = ChunkWriter {
@@ -45,7 +47,7 @@ impl ChunkSource {
                 drop(writer.chunks.send(written.map(|()| last)));
             })?;
 
-        Ok(Self::Stream(receiver))
+        Ok((Self::Stream(receiver), Some(thread)))
     }
 
     /// Returns the next chunk, or `None` if it is not ready yet.

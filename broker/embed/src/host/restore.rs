@@ -9,7 +9,7 @@ use std::io::{self, ErrorKind, Read};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::thread::JoinHandle;
 
-/// An unfinished restore. Dropping it cancels the restore, and discards the machine.
+/// An unfinished restore.
 pub(super) struct Restore<M> {
     chunks: SyncSender<Chunk>,
     thread: JoinHandle<Result<Instance<M>, Fault>>,
@@ -42,8 +42,9 @@ impl<M: StateMachine> Restore<M> {
         drop(self.chunks.send(chunk));
     }
 
-    /// Waits for the restored machine, after the last chunk.
+    /// Waits for the machine. Before the last chunk, this cancels the restore.
     pub fn finish(self) -> Result<Instance<M>, Fault> {
+        drop(self.chunks);
         self.thread.join().map_err(|_| not_started())?
     }
 }

@@ -105,3 +105,25 @@ async fn a_failed_snapshot_is_a_warning_and_keeps_the_log() {
 
     cluster.finish().await;
 }
+
+#[tokio::test]
+async fn a_slow_query_is_answered_and_stops_no_second_replica() {
+    let cluster = Cluster::start().await;
+    let group = cluster.create(&[1, 2, 3]).await;
+    group.propose("a".into()).await.unwrap();
+    for id in 1..=3 {
+        cluster.faults(id).query_blocks.set(true);
+    }
+
+    let releasing = async {
+        let mut watch = group.watch_leadership();
+        while !matches!(watch.changed().await.unwrap().leader, Some(2 | 3)) {}
+
+        assert_eq!(group.propose("b".into()).await, Ok(2));
+        cluster.faults(1).query_blocks.set(false);
+    };
+    let (answer, ()) = tokio::join!(group.query(1, Consistency::Linearizable), releasing);
+    assert_eq!(answer, Ok((1, "a".into())));
+
+    cluster.finish().await;
+}

@@ -18,6 +18,7 @@ pub struct Ledger {
 pub struct Faults {
     pub apply_blocks: Switch,
     pub apply_panics: Switch,
+    pub query_blocks: Switch,
     pub snapshot_blocks: Switch,
     pub snapshot_fails: Switch,
     pub restore_fails: Switch,
@@ -78,6 +79,8 @@ impl StateMachine for Ledger {
     }
 
     fn query(&self, length: usize) -> (u64, String) {
+        self.faults.query_blocks.block();
+
         (
             self.count,
             String::from_utf8_lossy(&self.bytes[..length]).into(),

@@ -19,6 +19,8 @@ pub(super) struct Feed {
     pub position: Offset,
     /// Whether the state is known to equal the leader's state at `position`.
     pub is_exact: bool,
+    /// Whether the replica had committed more records than the last read returned.
+    pub is_behind: bool,
     /// The number of records that the loaded snapshot stands for.
     pub restored: u64,
     /// The number of records loaded after the snapshot, or since this replica last led.
@@ -237,7 +239,9 @@ impl<M: Machine> Runtime<M> {
             .lead_at
             .is_some_and(|end| self.feed.position >= end);
 
-        if self.feed.position >= end || is_due_to_lead {
+        self.feed.is_behind = self.feed.position < end && !is_due_to_lead;
+
+        if !self.feed.is_behind {
             let integrity = self.machine.caught_up();
             if let Some(why) = self.machine.take_failure() {
                 return self.fail(now, why, actions);

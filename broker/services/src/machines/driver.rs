@@ -141,7 +141,7 @@ impl<M: Machine> MachineDriver<M> {
             {
                 let mut status = self.status.lock();
                 status.is_nearly_full = self.runtime.machine().is_nearly_full();
-                status.is_loading = self.runtime.applied().is_none();
+                status.is_loading = self.runtime.is_loading();
                 status.warning = self.runtime.machine().warning().map(str::to_owned);
                 status.busy_since = Some(now.monotonic);
             }

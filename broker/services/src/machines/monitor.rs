@@ -1,7 +1,8 @@
 //! The conditions of all state machines on this broker. They can be read while a machine's thread is blocked.
 
-use crate::limits::MACHINE_STALL_TIME;
+use crate::limits::{MACHINE_STALL_TIME, SNAPSHOT_STALL_TIME};
 use parking_lot::Mutex;
+use raftline_machines::progress::{Activity, Progress};
 use raftline_proto::ids::GroupId;
 use raftline_proto::time::Monotonic;
 use std::collections::BTreeMap;
@@ -26,6 +27,9 @@ pub(crate) struct MachineStatus {
     pub(crate) warning: Option<String>,
     /// When the machine's current step began. `None` while its task waits.
     pub(crate) busy_since: Option<Monotonic>,
+    pub(crate) progress: Arc<Progress>,
+    /// The number of completed calls at the last check.
+    calls_seen: u64,
 }
 
 /// The reason why a state machine serves no requests.
@@ -65,13 +69,24 @@ impl MachineMonitor {
 }
 
 impl MachineStatus {
-    pub(crate) fn problem(&self, now: Monotonic) -> Option<MachineProblem> {
+    pub(crate) fn problem(&mut self, now: Monotonic) -> Option<MachineProblem> {
         if let Some(why) = &self.failure {
             return Some(MachineProblem::CannotLoad(why.clone()));
         }
 
-        let busy = now.since(self.busy_since?);
-        (busy >= MACHINE_STALL_TIME).then_some(MachineProblem::Stalled(busy))
+        // A step of many calls is not stalled for as long as they return.
+        let since = self.busy_since.as_mut()?;
+        let calls = self.progress.completed();
+        if std::mem::replace(&mut self.calls_seen, calls) != calls {
+            *since = now;
+        }
+
+        let busy = now.since(*since);
+        let limit = match self.progress.is_in(Activity::Snapshot) {
+            true => SNAPSHOT_STALL_TIME,
+            false => MACHINE_STALL_TIME,
+        };
+        (busy >= limit).then_some(MachineProblem::Stalled(busy))
     }
 }
 
@@ -95,5 +110,21 @@ mod tests {
 
         drop(status);
         assert!(monitor.problems(late).is_empty());
+    }
+
+    #[test]
+    fn returning_calls_and_a_slow_snapshot_are_no_stall() {
+        let mut status = MachineStatus {
+            busy_since: Some(Monotonic::ZERO),
+            ..MachineStatus::default()
+        };
+        let progress = Arc::clone(&status.progress);
+        let later = Monotonic::ZERO + MACHINE_STALL_TIME;
+
+        progress.track(Activity::Snapshot, || {
+            assert_eq!(status.problem(later), None)
+        });
+        assert_eq!(status.problem(later), None);
+        assert!(status.problem(later + MACHINE_STALL_TIME).is_some());
     }
 }
