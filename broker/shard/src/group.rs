@@ -426,6 +426,22 @@ impl Group {
     /// whether it changed. A membership from an unsafe recovery has a higher `wish` (change counter) than the metadata,
     /// so it stays in force until `image` records that recovery.
     pub fn follow_brokers(&mut self, image: &MetadataImage) -> bool {
+        let wanted = Some(Box::new(self.metadata_membership(image)));
+        let is_news = self.wanted != wanted;
+
+        self.wanted = wanted;
+        is_news
+    }
+
+    /// Returns whether the metadata group's desired members are not yet those of `image`.
+    pub fn wants_outdated_members(&self, image: &MetadataImage) -> bool {
+        self.wanted.as_ref().is_some_and(|wanted| {
+            let current = self.metadata_membership(image);
+            wanted.voters != current.voters || wanted.learners != current.learners
+        })
+    }
+
+    fn metadata_membership(&self, image: &MetadataImage) -> Membership {
         let voters = image
             .metadata_voters
             .as_ref()
@@ -437,16 +453,12 @@ impl Group {
             .filter(|node| !voters.contains(node))
             .collect();
 
-        let wanted = Some(Box::new(Membership {
+        Membership {
             voters,
             learners,
             wish: image.recoveries,
             ..Membership::default()
-        }));
-        let is_news = self.wanted != wanted;
-
-        self.wanted = wanted;
-        is_news
+        }
     }
 
     /// Returns whether the replica on `node` is a witness, which votes but stores no records. A witness is marked as

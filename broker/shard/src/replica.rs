@@ -184,7 +184,17 @@ impl Replica {
             self.group.request_verification(partition, turn);
         }
 
-        if let Some((voters, term, wish)) = self.group.pursue_membership(turn)
+        // The shard updates the metadata group's desired members only after this call. Without this check:
+        // 1. A broker restarts with an old commit index, and so with an old list of voters.
+        // 2. It is elected, and commits the rest of its log in one turn.
+        // 3. In that turn, it starts to change the voters back to the old list.
+        let is_outdated = self
+            .kind
+            .image()
+            .is_some_and(|image| self.group.wants_outdated_members(image));
+
+        if !is_outdated
+            && let Some((voters, term, wish)) = self.group.pursue_membership(turn)
             && let Some((id, index)) = self.kind.partition()
         {
             let report = ControllerCommand::SettlePartition {
