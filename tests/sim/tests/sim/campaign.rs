@@ -10,14 +10,20 @@ use raftline_sim::run::{self, TraceDetail};
 const SMOKE_SEEDS: u64 = 54;
 
 /// Seeds that reach the remaining marks. `just sim` prints the first seed that reaches each mark.
-const RARE_SEEDS: [u64; 10] = [57, 76, 83, 85, 97, 115, 156, 161, 227, 244];
+const RARE_SEEDS: [u64; 9] = [62, 95, 96, 97, 114, 242, 361, 381, 2_000_013];
+
+/// Seeds in which dead letters expire, and in which a restarted controller has an outdated list of voters.
+const REGRESSION_SEEDS: [u64; 2] = [2_000_978, 2_002_392];
 
 /// The number of seeds that reaches all coverage marks of the counter.
 const COUNTER_SEEDS: u64 = 36;
 
 #[test]
 fn a_short_campaign_upholds_every_property() {
-    must_pass(Workload::Standard, (0..SMOKE_SEEDS).chain(RARE_SEEDS));
+    must_pass(
+        Workload::Standard,
+        (0..SMOKE_SEEDS).chain(RARE_SEEDS).chain(REGRESSION_SEEDS),
+    );
 }
 
 #[test]
