@@ -7,8 +7,10 @@ use crate::{Error, Group, Node, StateMachine};
 use raftline_proto::access::Operation;
 use raftline_services::cluster::Reason;
 use raftline_shard::image::{MetadataImage, TopicImage};
+use raftline_shard::limits::MACHINES_LEVEL;
 use raftline_shard::topic_configs::machines::{self, machine_of};
 use raftline_shard::types::ControllerCommand;
+use raftline_shard::upgrade_hint::upgrade_hint;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -199,6 +201,14 @@ impl NodeContext {
         loop {
             if let Some(topic) = cluster.topic(name) {
                 return Ok(topic);
+            }
+
+            // An older controller would only report an unknown topic config.
+            if self.broker.view.image().feature_level < MACHINES_LEVEL {
+                let level = self.current_metadata(&mut retries).await?.feature_level;
+                if level < MACHINES_LEVEL {
+                    return Err(Error::Rejected(upgrade_hint(MACHINES_LEVEL, level)));
+                }
             }
 
             let configs = options.configs(machine);
