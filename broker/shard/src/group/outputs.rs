@@ -7,7 +7,7 @@ use crate::types::{DiskSpace, Effect, ReceivedEntries, ShardAlarm};
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use raftline_proto::entry::{EntryBody, EntryHeader, EntryInfo, EntryKind};
-use raftline_proto::ids::{EntryId, Index, Membership, NodeId, Offset, Term};
+use raftline_proto::ids::{EntryId, GroupId, Index, Membership, NodeId, Offset, Term};
 use raftline_raft::Pursuit;
 use raftline_raft::types::{
     Alarm, Entry, Input, LogStart, Message, Output, ProposeError, Role, Round, Urgency,
@@ -83,6 +83,23 @@ impl Group {
         let is_there = raft.pursue(turn.now.monotonic, wanted, turn.outputs) == Pursuit::Settled;
         let wish = self.pending_assignment.filter(|_| is_there)?;
         (self.reported.replace(term) != Some(term)).then(|| (wanted.voters.clone(), term, wish))
+    }
+
+    /// Returns whether a move that this broker's metadata lacks has made this replica a learner. It must then
+    /// acknowledge nothing, so that it is not promoted. Otherwise:
+    ///
+    /// 1. A partition moves away from this broker and back, while the broker's metadata lags.
+    /// 2. The leader promotes the old replica, and commits entries with its acknowledgements.
+    /// 3. The metadata of the first move arrives, and the broker deletes the replica.
+    fn is_added_ahead_of_metadata(&self) -> bool {
+        let Stage::Open(raft) = &self.stage else {
+            return false;
+        };
+        let members = raft.membership();
+
+        members.learners.contains(&self.node)
+            && self.id != GroupId::COORDINATOR
+            && members.wish > self.wanted.as_ref().map_or(0, |wanted| wanted.wish)
     }
 
     /// Tells Raft which members of a new membership are up.
@@ -255,6 +272,14 @@ impl Group {
                     urgency,
                 });
             }
+            Output::Send {
+                message: Message::AppendReply { .. },
+                ..
+            }
+            | Output::SendUnhurried {
+                message: Message::AppendReply { .. },
+                ..
+            } if self.is_added_ahead_of_metadata() => {}
             Output::Send { to, message } => turn.effects.push(Effect::Send {
                 group,
                 to,

@@ -294,13 +294,13 @@ impl Shard {
             }
 
             let preferred = preferred_leader(&self.image, partition);
+            let was_removed = partition
+                .changes
+                .as_deref()
+                .is_some_and(|changes| changes.former.contains(&self.config.node));
             let Some(replica) = self.groups.get_mut(&id) else {
                 self.found.remove(&id);
-                if partition
-                    .changes
-                    .as_deref()
-                    .is_some_and(|changes| changes.former.contains(&self.config.node))
-                {
+                if was_removed {
                     // After a power loss, the local metadata log may end between this replica's removal and its return:
                     // 1. The partition moves away from this broker, and back.
                     // 2. The new replica acknowledges records.
@@ -328,6 +328,13 @@ impl Shard {
 
             let group = &mut replica.group;
             if group.place(partition, preferred) {
+                // The same holds for an old replica that stays, because one image had both its removal and its return.
+                if was_removed && partition.adding().any(|node| node == self.config.node) {
+                    effects.push(Effect::Followed {
+                        through: self.image.applied,
+                    });
+                }
+
                 if let Some(placed) = replica.kind.partition_mut() {
                     placed.place(partition, self.image.feature_level);
                 }

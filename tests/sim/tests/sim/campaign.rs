@@ -18,6 +18,9 @@ const REGRESSION_SEEDS: [u64; 2] = [2_000_978, 2_002_392];
 /// The number of seeds that reaches all coverage marks of the counter.
 const COUNTER_SEEDS: u64 = 36;
 
+/// A seed of the counter in which a partition leaves a broker and returns before that broker learns of either move.
+const RETURNING_REPLICA_SEED: u64 = 4_000_215;
+
 #[test]
 fn a_short_campaign_upholds_every_property() {
     must_pass(
@@ -28,7 +31,10 @@ fn a_short_campaign_upholds_every_property() {
 
 #[test]
 fn the_counter_is_exact_with_a_crash_at_every_step_of_a_snapshot() {
-    must_pass(Workload::Counter, 0..COUNTER_SEEDS);
+    must_pass(
+        Workload::Counter,
+        (0..COUNTER_SEEDS).chain([RETURNING_REPLICA_SEED]),
+    );
 }
 
 /// Runs a campaign, which must uphold every property and reach every mark of its workload.
