@@ -28,3 +28,6 @@ pub(crate) const FAULT_CHARS_MAX: usize = 500;
 /// The range of the segment size, which follows a group's snapshot threshold.
 pub(crate) const SEGMENT_BYTES_MIN: u64 = 64 << 10;
 pub(crate) const SEGMENT_BYTES_MAX: u64 = 16 << 20;
+
+/// How long a move waits for a new replica's node to be up, before it is rejected.
+pub(crate) const NEW_NODE_WAIT: Duration = Duration::from_secs(5);

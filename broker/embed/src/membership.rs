@@ -1,6 +1,7 @@
 //! Adds and removes the replicas of a group.
 
 use crate::group::GroupLink;
+use crate::limits::NEW_NODE_WAIT;
 use crate::{Error, Group, StateMachine};
 use raftline_proto::access::Operation;
 use raftline_proto::ids::{NodeId, PartitionIndex};
@@ -46,6 +47,8 @@ impl GroupLink {
         }
 
         let mut retries = self.node.retries(self.timeout);
+        self.wait_for_heartbeats(&nodes).await?;
+
         let command = ControllerCommand::PlacePartition {
             name: self.name.clone(),
             index: PartitionIndex(0),
@@ -82,5 +85,19 @@ impl GroupLink {
 
             retries.pause().await?;
         }
+    }
+
+    /// Waits briefly for the first heartbeats of nodes that have just joined, which count as down until then.
+    async fn wait_for_heartbeats(&self, nodes: &[NodeId]) -> Result<(), Error> {
+        let broker = &self.node.broker;
+        let current = self.partition()?.replicas;
+        let is_usable = |node: &NodeId| {
+            current.contains(node) || *node == broker.identity.node() || broker.view.is_alive(*node)
+        };
+
+        let mut retries = self.node.retries(NEW_NODE_WAIT.min(self.timeout));
+        while !nodes.iter().all(is_usable) && retries.pause().await.is_ok() {}
+
+        Ok(())
     }
 }

@@ -94,3 +94,23 @@ async fn a_client_cannot_write_to_a_groups_log() {
 
     cluster.finish().await;
 }
+
+#[tokio::test]
+async fn a_node_can_replace_another_as_soon_as_it_has_started() {
+    let mut cluster = Cluster::start().await;
+    let group = cluster.create(&[1, 2, 3]).await;
+    group.propose("a".into()).await.unwrap();
+    cluster.stop(3).await;
+
+    let joined = cluster
+        .bare_builder(4)
+        .machine::<Ledger>()
+        .start()
+        .await
+        .unwrap();
+    cluster.add(joined);
+    group.set_replicas([1, 2, 4]).await.unwrap();
+    assert_eq!(cluster.count(4).await, 1);
+
+    cluster.finish().await;
+}
