@@ -85,7 +85,7 @@ impl Node {
         self.handle(&topic)
     }
 
-    /// Returns the groups of a machine that this node knows of, sorted by name.
+    /// Returns the groups of type `M` in this node's metadata, sorted by name.
     #[must_use]
     pub fn groups<M: StateMachine>(&self) -> Vec<Group<M>> {
         let image = self.context.broker.view.image();

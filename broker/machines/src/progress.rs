@@ -2,7 +2,7 @@
 
 use core::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 
-/// The calls that a state machine makes into foreign code. They tell a long step from a blocked one.
+/// A tracker of calls into application code. It distinguishes a long step from a blocked one.
 #[derive(Debug, Default)]
 pub struct Progress {
     completed: AtomicU64,
