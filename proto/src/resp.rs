@@ -1,8 +1,9 @@
 //! Redis' protocol (RESP2 and RESP3): [`request`] parses commands, [`reply`] writes and reads replies, and [`slots`]
-//! assigns keys to hash slots.
+//! assigns keys to hash slots. [`script`] describes an interpreter.
 
 pub mod reply;
 pub mod request;
+pub mod script;
 pub mod slots;
 
 /// Parses an integer as Redis does: without spaces, a plus sign or leading zeros.

@@ -130,6 +130,9 @@ pub const SETBACKS_LEVEL: u32 = 16;
 /// and would let clients produce to their topics.
 pub const MACHINES_LEVEL: u32 = 16;
 
+/// The feature level from which Redis tables have scripts, streams, numbered databases, blocking commands and pub/sub.
+pub const REDIS_EXTENSIONS_LEVEL: u32 = 16;
+
 /// The most stopped state machines that one heartbeat lists. Further replicas are treated as able to lead.
 pub const STOPPED_MACHINES_MAX: usize = 4096;
 

@@ -186,6 +186,20 @@ impl ReplyWriter {
         }
     }
 
+    /// Starts a message that the client did not request. In RESP2, it is an array.
+    pub fn push(&mut self, items: usize) {
+        if self.is_resp3() {
+            put_header(&mut self.bytes, b'>', signed(items));
+        } else {
+            self.array(items);
+        }
+    }
+
+    /// Returns whether the reply that starts at `position` is a null array.
+    pub fn is_null_array_at(&self, position: usize) -> bool {
+        matches!(self.bytes.get(position..), Some(b"_\r\n" | b"*-1\r\n"))
+    }
+
     /// Appends an array of strings.
     pub fn strings<S: AsRef<[u8]>>(&mut self, strings: impl ExactSizeIterator<Item = S>) {
         self.array(strings.len());
