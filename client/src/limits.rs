@@ -102,8 +102,8 @@ pub(crate) const REVOKE_TIMEOUT_MAX: Duration = Duration::from_secs(24 * 3600);
 /// coordinator answers every long poll at once.
 pub(crate) const HOLD_PAUSE: Duration = Duration::from_millis(20);
 
-/// The largest response of a table that the client decodes: the brokers' limit of 64 MiB, plus a margin for framing.
-pub(crate) const TABLE_RESPONSE_BYTES_MAX: usize = 65 << 20;
+/// The largest response of a table that the client decodes: the brokers' limit of 2 GiB.
+pub(crate) const TABLE_RESPONSE_BYTES_MAX: usize = 2 << 30;
 
 /// The time that must remain before the deadline for a table write to be retried. An eighth of the request timeout
 /// suffices if that is less.

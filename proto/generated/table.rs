@@ -4,9 +4,12 @@ pub struct TableRequest {
     /// The memory that the sender has reserved for the reply. Brokers before 0.3.0 send 0, which means no limit, and ignore this field.
     #[prost(uint64, tag = "13")]
     pub reserved_bytes: u64,
+    /// Asks for a `PagedAnswer` to a range, put, delete or transaction. Brokers before 0.3.0 ignore this field.
+    #[prost(bool, tag = "15")]
+    pub is_paged: bool,
     #[prost(
         oneof = "table_request::Operation",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 14"
     )]
     pub operation: ::core::option::Option<table_request::Operation>,
 }
@@ -38,13 +41,15 @@ pub mod table_request {
         Poll(super::WatchPoll),
         #[prost(message, tag = "12")]
         Usage(super::UsageRequest),
+        #[prost(message, tag = "14")]
+        Page(super::PageRequest),
     }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct TableReply {
     #[prost(
         oneof = "table_reply::Outcome",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17"
     )]
     pub outcome: ::core::option::Option<table_reply::Outcome>,
 }
@@ -83,7 +88,47 @@ pub mod table_reply {
         Amplified(::prost::alloc::boxed::Box<super::AmplifiedWrite>),
         #[prost(enumeration = "super::TableError", tag = "15")]
         Error(i32),
+        #[prost(message, tag = "16")]
+        Paged(super::PagedAnswer),
+        #[prost(message, tag = "17")]
+        Page(super::Page),
     }
+}
+/// An answer that its replica keeps. Its pages together are etcd's encoded response, without the header.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PagedAnswer {
+    #[prost(int64, tag = "1")]
+    pub id: i64,
+    /// The revision for the response's header.
+    #[prost(int64, tag = "2")]
+    pub revision: i64,
+    /// The size of all pages.
+    #[prost(uint64, tag = "3")]
+    pub bytes: u64,
+    /// The table's leader when the answer arrived. It keeps the answer, unless the receiver's own replica does.
+    #[prost(uint32, optional, tag = "4")]
+    pub leader: ::core::option::Option<u32>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PageRequest {
+    #[prost(int64, tag = "1")]
+    pub id: i64,
+    /// 0, or the previous page's `next`.
+    #[prost(uint64, tag = "2")]
+    pub position: u64,
+    /// Drops the answer instead of reading it.
+    #[prost(bool, tag = "3")]
+    pub is_release: bool,
+    /// The answer's `leader`.
+    #[prost(uint32, optional, tag = "4")]
+    pub leader: ::core::option::Option<u32>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Page {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub encoded: ::prost::bytes::Bytes,
+    #[prost(uint64, tag = "2")]
+    pub next: u64,
 }
 /// The reply to a write that logged much more than its request held. It is sent only if the request set `reserved_bytes`.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -115,6 +160,17 @@ pub struct WatchPoll {
     /// Whether this poll fetches events that an earlier one announced with `needed_bytes`.
     #[prost(bool, tag = "7")]
     pub is_announced: bool,
+    /// If set, a revision that is too large for one reply is paged. Otherwise it is reported as compacted.
+    #[prost(message, optional, tag = "8")]
+    pub paging: ::core::option::Option<EventPaging>,
+}
+/// A watch's filters, which the replica applies to paged events.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct EventPaging {
+    #[prost(bool, tag = "1")]
+    pub omits_puts: bool,
+    #[prost(bool, tag = "2")]
+    pub omits_deletes: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct WatchEvents {
@@ -133,6 +189,9 @@ pub struct WatchEvents {
     /// If the events after `through` did not fit into the reserved memory, an estimate of their size. Otherwise 0.
     #[prost(uint64, tag = "5")]
     pub needed_bytes: u64,
+    /// Replaces `events` if they are too large. Each page is a `WatchResponse` with only events.
+    #[prost(message, optional, tag = "6")]
+    pub paged: ::core::option::Option<PagedAnswer>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct UsageRequest {
@@ -188,7 +247,7 @@ pub enum TableError {
     /// The deletion of the lease's keys would not fit into one record batch.
     LeaseFull = 18,
     ResponseTooLarge = 19,
-    /// No memory for the reply became free in time. Brokers never send this error to each other.
+    /// No memory for the reply became free in time. Brokers send this error to each other only for `is_paged`.
     ResponseMemoryFull = 20,
 }
 impl TableError {

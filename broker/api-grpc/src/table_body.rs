@@ -82,10 +82,23 @@ impl MessageSender {
 
     /// Queues the message that is the concatenation of `pieces`, and waits while the client is not reading.
     pub async fn send(&self, pieces: Vec<Bytes>) -> Result<(), Status> {
+        self.begin(pieces, 0).await
+    }
+
+    /// Queues the start of a message, whose `remaining_bytes` must follow through [`MessageSender::send_part`].
+    pub async fn begin(&self, mut pieces: Vec<Bytes>, remaining_bytes: u64) -> Result<(), Status> {
         let bytes: usize = pieces.iter().map(Bytes::len).sum();
-        let bytes = u32::try_from(bytes).expect("a table's response is far below 4 GiB");
-        let mut pieces = VecDeque::from(pieces);
-        pieces.push_front([&[0][..], &bytes.to_be_bytes()].concat().into());
+        let bytes = u32::try_from(bytes as u64 + remaining_bytes)
+            .expect("a table's response is below 4 GiB");
+        pieces.insert(0, [&[0][..], &bytes.to_be_bytes()].concat().into());
+        self.send_part(pieces).await
+    }
+
+    /// Queues further bytes of a message, and waits while the client is not reading.
+    pub async fn send_part(&self, pieces: Vec<Bytes>) -> Result<(), Status> {
+        let bytes: usize = pieces.iter().map(Bytes::len).sum();
+        let bytes = u32::try_from(bytes).expect("a table's response is below 4 GiB");
+        let pieces = VecDeque::from(pieces);
 
         let permits = (bytes + MESSAGE_OVERHEAD_BYTES).min(STREAM_QUEUED_BYTES);
         let _space = Arc::clone(&self.space)

@@ -9,10 +9,11 @@
 //!
 //! Suggested reading order: `entry` and `record` (the data), `store` (keys and history), `validation`, `ranges` and
 //! `execution` (one request), `leader` and `lease_clock` (writes), `polls`, `range_index` and `events`
-//! (watches), [`limits`], `work` and `memory`.
+//! (watches), `deletions` (of many keys), `pieces` and `pages` (large answers), [`limits`], `work` and `memory`.
 
 pub mod limits;
 
+mod deletions;
 mod entry;
 mod events;
 mod execution;
@@ -20,6 +21,8 @@ mod leader;
 mod lease_clock;
 mod lineage;
 pub(crate) mod memory;
+mod pages;
+mod pieces;
 mod polls;
 mod range_index;
 mod ranges;
@@ -43,6 +46,7 @@ use execution::Execution;
 use leader::{Planner, TableLeader};
 use lineage::Lineage;
 use memory::MemoryShare;
+use pages::PagedAnswers;
 use polls::Polls;
 use raftline_machines::history::LogHistory;
 use raftline_machines::machine::{
@@ -68,6 +72,8 @@ pub struct BoundedOperation {
     pub operation: Operation,
     /// `None` allows any answer up to [`limits::RESPONSE_BYTES_MAX`].
     pub reserved_bytes: Option<u64>,
+    /// Whether a range, put, delete or transaction returns [`Outcome::Paged`], which needs no reserved memory.
+    pub is_paged: bool,
 }
 
 impl From<Operation> for BoundedOperation {
@@ -75,6 +81,7 @@ impl From<Operation> for BoundedOperation {
         Self {
             operation,
             reserved_bytes: None,
+            is_paged: false,
         }
     }
 }
@@ -86,6 +93,10 @@ pub struct Table {
     quota_bytes: u64,
     store: TableStore,
     polls: Polls,
+    pages: PagedAnswers,
+    /// Whether the cluster has reached [`limits::BULK_DELETIONS_LEVEL`].
+    allows_bulk_deletions: bool,
+    bulk_threshold: u64,
     memory: MemoryShare,
     /// `Some` exactly while this replica leads.
     leader: Option<TableLeader>,
@@ -100,9 +111,17 @@ impl Table {
             quota_bytes: quota_bytes(&BTreeMap::new()),
             store: TableStore::default(),
             polls: Polls::default(),
+            pages: PagedAnswers::default(),
+            allows_bulk_deletions: false,
+            bulk_threshold: limits::BULK_DELETION_BYTES,
             memory: MemoryShare::new(memory),
             leader: None,
         }
+    }
+
+    /// Lowers [`limits::BULK_DELETION_BYTES`], so that a simulation reaches it with a few keys.
+    pub fn lower_bulk_threshold(&mut self, bytes: u64) {
+        self.bulk_threshold = self.bulk_threshold.min(bytes);
     }
 
     /// Returns the table's size. On the leader, it includes the planned changes.
@@ -131,20 +150,14 @@ impl Table {
     }
 
     fn planner<'a>(&'a mut self, now: Now, outputs: &'a mut TableOutputs) -> Option<Planner<'a>> {
-        let Self {
-            store,
-            leader,
-            memory,
-            quota_bytes,
-            ..
-        } = self;
-
         Some(Planner {
             now,
-            store,
-            leader: leader.as_mut()?,
-            memory,
-            quota_bytes: *quota_bytes,
+            store: &mut self.store,
+            leader: self.leader.as_mut()?,
+            memory: &self.memory,
+            quota_bytes: self.quota_bytes,
+            bulk_threshold: self.allows_bulk_deletions.then_some(self.bulk_threshold),
+            pages: &mut self.pages,
             outputs,
         })
     }
@@ -153,7 +166,7 @@ impl Table {
         self.memory.set(
             self.store.bytes(),
             self.store.index_bytes(),
-            self.store.history_bytes(),
+            self.store.history_bytes() + self.pages.bytes(&self.store),
         );
     }
 
@@ -162,6 +175,8 @@ impl Table {
             limits::history_bytes_max(self.quota_bytes).min(self.memory.history_bytes_max());
         self.store.trim_history(bytes_max);
         self.polls.trim_announced(bytes_max);
+        self.pages
+            .trim(&self.store, self.memory.history_bytes_max());
         self.account_memory();
     }
 }
@@ -198,6 +213,7 @@ impl State for Table {
     fn clear(&mut self) {
         self.store = TableStore::default();
         self.polls.interrupt();
+        self.pages.clear();
     }
 }
 
@@ -217,7 +233,7 @@ impl Machine for Table {
             now.monotonic,
         ));
         if let Some(mut planner) = self.planner(now, outputs) {
-            planner.claim_lineage();
+            planner.prepare();
             planner.replace_lost_leases();
         }
     }
@@ -239,25 +255,44 @@ impl Machine for Table {
         let BoundedOperation {
             operation,
             reserved_bytes,
+            is_paged,
         } = request;
         let answer = match (validation::check(&operation), operation) {
             (Err(error), _) => Err(error),
             (Ok(()), Operation::Poll(poll)) => {
                 return self.polls.handle(
-                    now.monotonic,
+                    now,
                     (id, poll),
                     reserved_bytes,
                     &self.store,
+                    &mut self.pages,
                     outputs,
                 );
+            }
+            (Ok(()), Operation::Page(page)) => {
+                let answer = self.pages.read(now.monotonic, &page, reserved_bytes);
+                self.account_memory();
+                answer
             }
             (Ok(()), Operation::Usage(_)) => Ok(Outcome::Usage(self.usage())),
             (Ok(()), request) if freshness(&request) != Freshness::Local => {
                 let summary = self.store.committed;
-                Execution::new(&mut self.store, summary, reserved_bytes).run(&request)
+                let mut execution = Execution::new(&mut self.store, summary, reserved_bytes);
+                if is_paged {
+                    execution.run_paged(&request, now, &mut self.pages)
+                } else {
+                    execution.run(&request)
+                }
             }
-            (Ok(()), request) => match self.planner(now, outputs) {
-                Some(mut planner) => return planner.handle(id, &request, reserved_bytes),
+            (Ok(()), operation) => match self.planner(now, outputs) {
+                Some(mut planner) => {
+                    let request = BoundedOperation {
+                        operation,
+                        reserved_bytes,
+                        is_paged,
+                    };
+                    return planner.handle(id, &request);
+                }
                 None => Self::not_leader_answer(),
             },
         };
@@ -283,11 +318,12 @@ impl Machine for Table {
         }
     }
 
-    fn roll_back(&mut self, _: Now, abort: Abort, outputs: &mut TableOutputs) {
+    fn roll_back(&mut self, now: Now, abort: Abort, outputs: &mut TableOutputs) {
+        self.store.roll_back();
         if let Some(leader) = &mut self.leader {
             leader.abort(abort, outputs);
+            leader.retry_sweep(&self.store, now.monotonic);
         }
-        self.store.roll_back();
         self.account_memory();
     }
 
@@ -300,6 +336,10 @@ impl Machine for Table {
     /// Ends overdue polls, and expires leases. Leases use the monotonic clock, so a wrong wall clock is harmless.
     fn tick(&mut self, now: Now, _: Expiry, outputs: &mut TableOutputs) {
         self.polls.time_out(now.monotonic, &self.store, outputs);
+        self.pages.drop_idle(now.monotonic, limits::PAGED_IDLE_TIME);
+        self.store.tick(now.monotonic);
+        self.trim_history();
+
         if let Some(mut planner) = self.planner(now, outputs) {
             planner.tick();
         }
@@ -310,12 +350,15 @@ impl Machine for Table {
             .deadline()
             .into_iter()
             .chain(self.leader.as_ref().and_then(TableLeader::deadline))
+            .chain(self.pages.deadline())
+            .chain(self.store.grace_deadline())
             .min()
     }
 
     /// Notes whether the table may have lost its whole log. The next leader's revision then leaps; see `lineage`.
     fn history_changed(&mut self, _: Now, history: &LogHistory, _: &mut TableOutputs) {
         self.lineage.may_have_predecessor = history.era_start().is_some();
+        self.allows_bulk_deletions = history.stamp().is_some();
     }
 
     fn configure(&mut self, configs: &BTreeMap<String, String>) {

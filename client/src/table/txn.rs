@@ -167,7 +167,7 @@ impl Compare {
 pub struct Operation(Request);
 
 impl Operation {
-    /// Reads all keys in a range. The transaction's response is limited to 64 MiB.
+    /// Reads all keys in a range. The transaction's response is limited to 2 GiB.
     #[must_use]
     pub fn get(range: KeyRange) -> Self {
         Self::read(range.into_read())

@@ -10,6 +10,7 @@ mod examples {
 mod commands;
 mod failover;
 mod keys;
+mod large;
 mod lock_command;
 mod locks;
 pub mod redis;

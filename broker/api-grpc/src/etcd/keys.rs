@@ -1,14 +1,37 @@
 //! The `KV` service.
 
-use super::EtcdService;
 use super::call::{READ, READ_WRITE, TableCall, WRITE, relay};
+use super::{EtcdService, errors, pages};
 use raftline_proto::etcdserverpb::kv_server::Kv;
 use raftline_proto::etcdserverpb::{
     CompactionRequest, CompactionResponse, DeleteRangeRequest, DeleteRangeResponse, PutRequest,
     PutResponse, RangeRequest, RangeResponse, TxnRequest, TxnResponse,
 };
-use raftline_tables::tables::{is_read_only, reads_keys};
+use raftline_tables::tables::{Operation, Outcome, is_read_only, reads_keys};
 use tonic::{Request, Response, Status};
+
+/// Like `relay!`, for an operation whose answer may be paged.
+macro_rules! relay_large {
+    ($call:ident, $kind:ident($request:expr), $response:ident) => {{
+        let answer = $call.ask(Operation::$kind($request)).await;
+        match answer.map_err(errors::of_table)? {
+            (Outcome::$kind(mut response), memory) => {
+                response.header = $call.header(response.header.map_or(0, |header| header.revision));
+                $call
+                    .respond((response, memory), |message| &mut message.header)
+                    .await
+            }
+            (Outcome::Paged(answer), _) => {
+                let head = $response {
+                    header: $call.header(answer.revision),
+                    ..$response::default()
+                };
+                pages::respond($call, &head, &answer)
+            }
+            _ => Err(errors::unexpected()),
+        }
+    }};
+}
 
 #[tonic::async_trait]
 impl Kv for EtcdService {
@@ -17,7 +40,7 @@ impl Kv for EtcdService {
         request: Request<RangeRequest>,
     ) -> Result<Response<RangeResponse>, Status> {
         let (call, range) = TableCall::open(&self.0, request, READ).await?;
-        relay!(call, Range(range))
+        relay_large!(call, Range(range), RangeResponse)
     }
 
     async fn put(&self, request: Request<PutRequest>) -> Result<Response<PutResponse>, Status> {
@@ -40,7 +63,7 @@ impl Kv for EtcdService {
             WRITE
         };
         let (call, delete) = TableCall::open(&self.0, request, needs).await?;
-        relay!(call, DeleteRange(delete))
+        relay_large!(call, DeleteRange(delete), DeleteRangeResponse)
     }
 
     async fn txn(&self, request: Request<TxnRequest>) -> Result<Response<TxnResponse>, Status> {
@@ -50,7 +73,7 @@ impl Kv for EtcdService {
             _ => WRITE,
         };
         let (call, txn) = TableCall::open(&self.0, request, needs).await?;
-        relay!(call, Txn(txn))
+        relay_large!(call, Txn(txn), TxnResponse)
     }
 
     async fn compact(

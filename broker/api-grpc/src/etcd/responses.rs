@@ -1,10 +1,12 @@
 //! Runs the work of a streaming call in a task of its own.
 
 use super::call::TableCall;
+use super::pages;
 use crate::ReplyStream;
 use crate::table_body::MessageSender;
 use bytes::Bytes;
 use prost::Message;
+use raftline_services::tables::pages::PageReader;
 use std::marker::PhantomData;
 use std::sync::Arc;
 use tonic::{Response, Status};
@@ -58,6 +60,12 @@ impl<T: Message + 'static> Responses<T> {
     pub async fn send_with(&self, response: T, fields: Bytes) -> Result<(), Status> {
         let head = self.call.encode(response, self.call.account.empty());
         self.sender.send(vec![head, fields]).await
+    }
+
+    /// Sends a small response together with the fields in all of a reader's pages.
+    pub async fn send_paged(&self, response: T, reader: PageReader) -> Result<(), Status> {
+        let head = self.call.encode(response, self.call.account.empty());
+        pages::send_message(&self.call, &self.sender, head, reader).await
     }
 
     /// Waits until the earlier responses are on their way. Call it before building a large response.

@@ -3,9 +3,9 @@
 //!
 //! A waiting poll only announces large events. The stream fetches those one at a time, as its client reads.
 
-use super::EtcdService;
 use super::call::{READ, TableCall, WatchSlot, messages};
 use super::responses::Responses;
+use super::{EtcdService, pages};
 use crate::ReplyStream;
 use crate::limits::{EVENTS_REUSE_TIME, WATCH_POLL_WAIT_MS, WATCHES_PER_STREAM_MAX};
 use bytes::Bytes;
@@ -19,9 +19,9 @@ use raftline_proto::etcdserverpb::watch_server::Watch;
 use raftline_proto::etcdserverpb::{WatchCreateRequest, WatchRequest, WatchResponse};
 use raftline_proto::mvccpb::Event;
 use raftline_proto::mvccpb::event::EventType;
-use raftline_proto::table::{WatchEvents, WatchPoll};
+use raftline_proto::table::{EventPaging, PagedAnswer, WatchEvents, WatchPoll};
 use raftline_services::admission::response_memory::ResponseMemory;
-use raftline_tables::tables::limits::REQUEST_BYTES_MAX;
+use raftline_tables::tables::limits::{MESSAGE_BYTES_MAX, REQUEST_BYTES_MAX};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::time::{Instant, sleep_until};
@@ -338,8 +338,12 @@ impl WatchSession {
             Some(fetched) => fetched.events,
             None => {
                 self.responses.drained().await;
-                let found = Box::pin(self.call.poll(poll)).await?;
-                watcher.encode(&self.call, found)
+                let (found, memory) = Box::pin(self.call.poll(poll)).await?;
+                if let Some(answer) = found.paged {
+                    drop(memory);
+                    return Box::pin(self.send_paged(id, answer)).await;
+                }
+                watcher.encode(&self.call, (found, memory))
             }
         };
 
@@ -353,6 +357,39 @@ impl WatchSession {
             });
         }
         Ok(())
+    }
+
+    /// Sends paged events as one response, or as one fragment for each page.
+    async fn send_paged(&mut self, id: i64, answer: PagedAnswer) -> Result<(), Status> {
+        let mut reader = self.call.broker.tables.pages(self.call.group, &answer);
+        let head = self.response(id, answer.revision);
+        let wants_fragments = self
+            .watchers
+            .get(&id)
+            .is_some_and(|watcher| watcher.request.fragment);
+
+        let mut compact_revision = 0;
+        if wants_fragments {
+            while let Some(page) = pages::next_page(&self.call, &mut reader).await? {
+                let fragment = WatchResponse {
+                    fragment: reader.remaining_bytes() > 0,
+                    ..head.clone()
+                };
+                self.responses.send_with(fragment, page).await?;
+                self.responses.drained().await;
+            }
+        } else if answer.bytes <= MESSAGE_BYTES_MAX {
+            self.responses.send_paged(head, reader).await?;
+        } else {
+            compact_revision = answer.revision + 1;
+        }
+
+        let end = EncodedEvents {
+            fragments: Vec::new(),
+            through: answer.revision,
+            compact_revision,
+        };
+        self.send_encoded(id, end).await
     }
 
     async fn send_encoded(&mut self, id: i64, events: EncodedEvents) -> Result<(), Status> {
@@ -417,6 +454,10 @@ impl Watcher {
             wait_ms: WATCH_POLL_WAIT_MS,
             prev_kv: *prev_kv,
             is_announced: false,
+            paging: Some(EventPaging {
+                omits_puts: self.request.filters.contains(&FilterType::Noput.into()),
+                omits_deletes: self.request.filters.contains(&FilterType::Nodelete.into()),
+            }),
         }
     }
 

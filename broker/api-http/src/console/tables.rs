@@ -338,7 +338,7 @@ async fn ask(
         ))
     })?;
     let account = broker.budgets.responses.account(None);
-    let answer = Box::pin(broker.tables.ask(group, request, None, &account)).await;
+    let answer = Box::pin(broker.tables.ask_whole(group, request, None, &account)).await;
     let answer = answer.map(|answer| answer.outcome);
 
     answer.map_err(|error| match error {

@@ -48,6 +48,11 @@ pub(super) trait TableMachine:
     fn with_reserved_bytes(request: Self::Request, bytes: u64) -> Self::Request;
     /// Returns the size of an answer that was not built, because too little memory was reserved.
     fn needed_bytes(outcome: &Self::Outcome) -> Option<u64>;
+
+    /// Returns the broker to which a request is forwarded, if that need not be the current leader.
+    fn destination(_request: &Self::Request) -> Option<NodeId> {
+        None
+    }
 }
 
 impl TableMachine for Table {
@@ -81,9 +86,17 @@ impl TableMachine for Table {
         }
     }
 
+    fn destination(request: &Self::Request) -> Option<NodeId> {
+        match &request.operation {
+            tables::Operation::Page(page) => page.leader.map(NodeId),
+            _ => None,
+        }
+    }
+
     fn encode_request(request: Self::Request) -> Vec<u8> {
         TableRequest {
             reserved_bytes: Self::reserved_bytes(&request),
+            is_paged: request.is_paged,
             operation: Some(request.operation),
         }
         .encode_to_vec()
@@ -94,6 +107,7 @@ impl TableMachine for Table {
         Some(BoundedOperation {
             operation: request.operation?,
             reserved_bytes: Some(request.reserved_bytes).filter(|bytes| *bytes > 0),
+            is_paged: request.is_paged,
         })
     }
 
@@ -288,8 +302,8 @@ impl<M: TableMachine> TableReplicas<M> {
             }
         }
 
-        let leader = self
-            .leader(group)
+        let leader = M::destination(request)
+            .or_else(|| self.leader(group))
             .filter(|leader| *leader != self.own)
             .ok_or(TableError::Unavailable)?;
         let encoded = M::encode_request(request.clone()).into();

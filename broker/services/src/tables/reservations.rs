@@ -11,6 +11,7 @@ use crate::limits::{
     TABLE_UNRESERVED_BYTES,
 };
 use raftline_proto::ids::GroupId;
+use raftline_proto::table::WatchEvents;
 use raftline_proto::time::Monotonic;
 use raftline_tables::tables::{BoundedOperation, Operation, Outcome, TableError};
 use std::sync::Arc;
@@ -29,11 +30,58 @@ pub struct ReservedOutcome {
 
 impl Tables {
     /// Executes a request of an etcd table. Retries until the deadline while that is safe. A poll without
-    /// `is_announced` gets little memory, and only announces larger events.
+    /// `is_announced` gets little memory, and only announces larger events. A very large answer is `Paged`; read it
+    /// with [`Tables::pages`].
     ///
     /// # Errors
     /// Returns the table's error. `Unavailable` means that the request had no effect.
     pub async fn ask(
+        &self,
+        group: GroupId,
+        operation: Operation,
+        deadline: Option<Monotonic>,
+        account: &Arc<ResponseAccount>,
+    ) -> Result<ReservedOutcome, TableError> {
+        match self
+            .ask_whole(group, operation.clone(), deadline, account)
+            .await
+        {
+            Err(TableError::ResponseTooLarge) => {
+                Box::pin(self.ask_paged(group, operation, deadline, account)).await
+            }
+            answer => answer,
+        }
+    }
+
+    /// Executes a range, put, delete or transaction, and asks for a `Paged` answer of any size. A broker before 0.3.0
+    /// answers as for [`Tables::ask_whole`].
+    ///
+    /// # Errors
+    /// Fails like [`Tables::ask`].
+    pub async fn ask_paged(
+        &self,
+        group: GroupId,
+        operation: Operation,
+        deadline: Option<Monotonic>,
+        account: &Arc<ResponseAccount>,
+    ) -> Result<ReservedOutcome, TableError> {
+        let request = BoundedOperation {
+            operation,
+            reserved_bytes: None,
+            is_paged: true,
+        };
+        let (outcome, memory) = self
+            .etcd
+            .ask_reserved(group, request, deadline, (account, 0))
+            .await?;
+        self.unpack(group, outcome, memory)
+    }
+
+    /// Executes a request for a caller that cannot read pages.
+    ///
+    /// # Errors
+    /// Fails like [`Tables::ask`], and with `ResponseTooLarge` instead of paging.
+    pub async fn ask_whole(
         &self,
         group: GroupId,
         operation: Operation,
@@ -49,6 +97,7 @@ impl Tables {
                 let request = BoundedOperation {
                     operation,
                     reserved_bytes: Some(share as u64),
+                    is_paged: false,
                 };
                 (
                     self.etcd.ask(group, request, deadline, wait).await?,
@@ -63,21 +112,38 @@ impl Tables {
             }
         };
 
-        let Outcome::Amplified(write) = outcome else {
-            return Ok(ReservedOutcome {
-                outcome,
-                memory,
-                written_bytes: 0,
-            });
+        self.unpack(group, outcome, memory)
+    }
+
+    /// Unwraps an amplified write, and notes where a paged answer can be read after a change of leader.
+    fn unpack(
+        &self,
+        group: GroupId,
+        outcome: Outcome,
+        memory: ResponseMemory,
+    ) -> Result<ReservedOutcome, TableError> {
+        let (outcome, written_bytes) = match outcome {
+            Outcome::Amplified(write) => (
+                write.reply.and_then(|reply| reply.outcome),
+                write.written_bytes,
+            ),
+            outcome => (Some(outcome), 0),
         };
+        let mut outcome = outcome.ok_or(TableError::OutcomeUnknown)?;
+
+        if let Outcome::Paged(answer)
+        | Outcome::Poll(WatchEvents {
+            paged: Some(answer),
+            ..
+        }) = &mut outcome
+        {
+            answer.leader = self.leader(group).map(|leader| leader.0);
+        }
 
         Ok(ReservedOutcome {
-            outcome: write
-                .reply
-                .and_then(|reply| reply.outcome)
-                .ok_or(TableError::OutcomeUnknown)?,
+            outcome,
             memory,
-            written_bytes: usize::try_from(write.written_bytes).unwrap_or(usize::MAX),
+            written_bytes: usize::try_from(written_bytes).unwrap_or(usize::MAX),
         })
     }
 }
@@ -154,7 +220,7 @@ fn guessed_bytes(operation: &Operation) -> usize {
         Operation::Range(range) if !range.range_end.is_empty() && range.limit != 1 => {
             TABLE_LARGE_GUESS_BYTES
         }
-        Operation::Poll(_) => TABLE_LARGE_GUESS_BYTES,
+        Operation::Poll(_) | Operation::Page(_) => TABLE_LARGE_GUESS_BYTES,
         Operation::Put(put) if !put.prev_kv => 0,
         Operation::Range(_)
         | Operation::Put(_)

@@ -95,6 +95,11 @@ impl Entry {
         }
     }
 
+    /// Returns whether both entries are the same allocation, and thus the same version.
+    pub fn is_same(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.0, &other.0)
+    }
+
     pub fn is_deletion(&self) -> bool {
         self.version() == 0
     }

@@ -5,13 +5,14 @@
 
 use super::entry::Entry;
 use super::limits::{EVENT_OVERHEAD_BYTES, POLL_BYTES, POLL_CHANGES_MAX, RESPONSE_BYTES_MAX};
+use super::pieces::Piece;
 use super::ranges::KeyRange;
 use super::store::{Change, TableStore};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use raftline_proto::mvccpb::Event;
 use raftline_proto::mvccpb::event::EventType;
-use raftline_proto::table::{WatchEvents, WatchPoll};
+use raftline_proto::table::{EventPaging, WatchEvents, WatchPoll};
 
 /// The changes that committed together, sorted by key. All polls that they wake share this one copy, and each finds its
 /// own changes with a binary search.
@@ -34,6 +35,8 @@ pub(super) struct EventQuery<'a> {
     /// The first revision that can have events.
     pub from: i64,
     pub reserved_bytes: Option<u64>,
+    /// After the search, the events that must be paged. The answer then lacks them.
+    pub pieces: Vec<Piece>,
 }
 
 impl ChangeBatch {
@@ -64,7 +67,7 @@ impl ChangeBatch {
 }
 
 impl EventQuery<'_> {
-    pub fn in_history(&self) -> WatchEvents {
+    pub fn in_history(&mut self) -> WatchEvents {
         let store = self.store;
         if self.from < store.history_from() {
             return self.compacted(store.history_from());
@@ -78,7 +81,7 @@ impl EventQuery<'_> {
     }
 
     /// Finds the events in a batch, which must contain the revision `from`.
-    pub fn in_batch(&self, batch: &ChangeBatch) -> WatchEvents {
+    pub fn in_batch(&mut self, batch: &ChangeBatch) -> WatchEvents {
         let within = batch.within(self.range());
         let bytes_min = within.len() as u64 * EVENT_OVERHEAD_BYTES;
         if !self.poll.is_announced && self.exceeds(bytes_min) {
@@ -100,7 +103,7 @@ impl EventQuery<'_> {
 
     /// Converts changes, which are complete through the revision `through`. The answer ends with a whole revision.
     fn collect<'a>(
-        &self,
+        &mut self,
         changes: impl Iterator<Item = &'a Change>,
         mut through: i64,
         previous_after: i64,
@@ -133,7 +136,7 @@ impl EventQuery<'_> {
                     .filter(|_| new.version() != 1);
 
                 bytes += new.cost() + old.map_or(0, Entry::cost);
-                if bytes > RESPONSE_BYTES_MAX {
+                if bytes > RESPONSE_BYTES_MAX && self.poll.paging.is_none() {
                     return self.compacted(new.revision() + 1);
                 }
                 selected.push((new, old));
@@ -145,6 +148,14 @@ impl EventQuery<'_> {
         }
 
         bytes += selected.len() as u64 * EVENT_OVERHEAD_BYTES;
+        if let Some(paging) = self.poll.paging
+            && self.poll.is_announced
+            && bytes > RESPONSE_BYTES_MAX
+        {
+            self.pieces = filtered_pieces(selected, paging);
+            return self.no_events(through);
+        }
+
         match selected.first() {
             Some((first, _)) if self.exceeds(bytes) => self.announcement(first.revision(), bytes),
             _ => WatchEvents {
@@ -193,7 +204,20 @@ fn compacted_revision(store: &TableStore) -> i64 {
     store.history_from().min(store.committed.compacted)
 }
 
-fn event((new, old): (&Entry, Option<&Entry>)) -> Event {
+fn filtered_pieces(changes: Vec<(&Entry, Option<&Entry>)>, paging: EventPaging) -> Vec<Piece> {
+    let is_omitted = |new: &Entry| match new.is_deletion() {
+        true => paging.omits_deletes,
+        false => paging.omits_puts,
+    };
+
+    changes
+        .into_iter()
+        .filter(|(new, _)| !is_omitted(new))
+        .map(|(new, old)| Piece::Event(new.clone(), old.cloned()))
+        .collect()
+}
+
+pub(super) fn event((new, old): (&Entry, Option<&Entry>)) -> Event {
     let kind = if new.is_deletion() {
         EventType::Delete
     } else {

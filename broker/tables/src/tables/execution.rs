@@ -1,11 +1,15 @@
 //! Runs one range, put, delete or transaction against the store. All changes of a request share one revision.
 
+use super::deletions::{DeletionId, DeletionScope};
 use super::entry::{Entry, Stamps};
-use super::limits::{CHANGE_BYTES_MAX, LEASE_KEY_BYTES_MAX};
+use super::limits::{CHANGE_BYTES_MAX, LEASE_KEY_BYTES_MAX, MESSAGE_BYTES_MAX, RESPONSE_BYTES_MAX};
+use super::pages::PagedAnswers;
+use super::pieces::{self, EntryRole};
 use super::ranges::{self, KeyRange, ResponseSize};
 use super::record::{Summary, TableRecord, Update};
 use super::store::TableStore;
 use super::{Operation, Outcome, TableAnswer, TableError};
+use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::cmp::Ordering;
 use raftline_proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
@@ -15,6 +19,7 @@ use raftline_proto::etcdserverpb::{
     Compare, DeleteRangeRequest, DeleteRangeResponse, PutRequest, PutResponse, RangeRequest,
     RangeResponse, ResponseHeader, ResponseOp, TxnRequest, TxnResponse,
 };
+use raftline_proto::time::Now;
 
 /// A request in progress. If it fails or needs more memory, the caller must undo its changes.
 pub(super) struct Execution<'a> {
@@ -27,6 +32,10 @@ pub(super) struct Execution<'a> {
     pub bytes: u64,
     /// The size of the logged keys and values that came from the store instead of the request.
     pub unsent_bytes: usize,
+    /// The size of the keys that were deleted in bulk.
+    pub bulk_key_bytes: u64,
+    /// The cost of the records above which keys are deleted in bulk. `None` if the feature level does not allow that.
+    pub bulk_threshold: Option<u64>,
     size: ResponseSize,
 }
 
@@ -52,6 +61,8 @@ impl<'a> Execution<'a> {
             bytes: 0,
             size: ResponseSize::new(reserved_bytes),
             unsent_bytes: 0,
+            bulk_key_bytes: 0,
+            bulk_threshold: None,
         }
     }
 
@@ -62,6 +73,28 @@ impl<'a> Execution<'a> {
             .size
             .needed_bytes()
             .map_or(outcome, Outcome::NeededBytes))
+    }
+
+    /// Runs a request that concerns keys only, and keeps its answer in `pages`.
+    pub fn run_paged(
+        &mut self,
+        request: &Operation,
+        now: Now,
+        pages: &mut PagedAnswers,
+    ) -> TableAnswer {
+        // A transaction could otherwise list the whole table a thousand times.
+        let mut bytes_max = self.store.bytes() + self.store.history_bytes() + RESPONSE_BYTES_MAX;
+        if !matches!(request, Operation::Range(_)) {
+            // A write whose response cannot be sent must have no effect.
+            bytes_max = bytes_max.min(MESSAGE_BYTES_MAX);
+        }
+
+        self.size = ResponseSize::paged(bytes_max);
+        let outcome = self.evaluate(request)?;
+        let pieces = pieces::assemble(outcome, self.size.lists.take().unwrap_or_default());
+        pages
+            .open(now, pieces, self.revision(), self.store)
+            .map(Outcome::Paged)
     }
 
     fn evaluate(&mut self, request: &Operation) -> TableAnswer {
@@ -92,6 +125,7 @@ impl<'a> Execution<'a> {
             | Operation::TimeToLive(_)
             | Operation::Leases(_)
             | Operation::Poll(_)
+            | Operation::Page(_)
             | Operation::Usage(_) => unreachable!("the request does not concern keys"),
         }
     }
@@ -101,9 +135,39 @@ impl<'a> Execution<'a> {
         self.before.revision + i64::from(!self.records.is_empty())
     }
 
-    pub fn delete(&mut self, key: &[u8]) -> Result<(), TableError> {
-        self.unsent_bytes += key.len();
-        self.change(Entry::deletion(key, self.before.revision + 1))
+    /// Deletes the keys in `scope`, and returns their number.
+    pub fn delete(&mut self, scope: DeletionScope) -> Result<usize, TableError> {
+        let revision = self.before.revision + 1;
+        let cost: u64 = self.store.keys_in(&scope).map(Entry::key_cost).sum();
+        let is_bulk = cost > 0
+            && self
+                .bulk_threshold
+                .is_some_and(|bytes| self.bytes + cost > bytes);
+        if !is_bulk && self.bytes + cost > CHANGE_BYTES_MAX {
+            return Err(TableError::ChangeTooLarge);
+        }
+
+        let tombstones = self.store.tombstones(&scope, revision);
+        let count = tombstones.len();
+        let key_bytes: usize = tombstones.iter().map(|entry| entry.key().len()).sum();
+        self.unsent_bytes += key_bytes;
+
+        if is_bulk {
+            let id = DeletionId {
+                revision,
+                index: self.records.len(),
+            };
+            self.bulk_key_bytes += key_bytes as u64;
+            self.store.delete_in_bulk(id, tombstones);
+            self.records
+                .push(TableRecord(Update::Deletion(id, Some(Box::new(scope)))));
+        } else {
+            for tombstone in tombstones {
+                self.change(tombstone)?;
+            }
+        }
+
+        Ok(count)
     }
 
     fn change(&mut self, entry: Entry) -> Result<(), TableError> {
@@ -187,14 +251,18 @@ impl<'a> Execution<'a> {
             },
         );
 
+        self.size.begin_operation();
         let prev_kv = old
             .filter(|_| put.prev_kv)
-            .map(|old| self.size.take(old))
+            .map(|old| self.size.take(old, EntryRole::Replaced))
             .transpose()?
             .flatten();
         self.change(entry)?;
 
-        if lease != 0 && self.store.lease_key_bytes(lease) > LEASE_KEY_BYTES_MAX {
+        if lease != 0
+            && self.bulk_threshold.is_none()
+            && self.store.lease_key_bytes(lease) > LEASE_KEY_BYTES_MAX
+        {
             return Err(TableError::LeaseFull);
         }
 
@@ -208,30 +276,20 @@ impl<'a> Execution<'a> {
         &mut self,
         delete: &DeleteRangeRequest,
     ) -> Result<DeleteRangeResponse, TableError> {
-        let range = KeyRange {
-            key: &delete.key,
-            end: &delete.range_end,
+        let scope = DeletionScope::Range {
+            key: delete.key.to_vec(),
+            end: delete.range_end.to_vec(),
         };
-        let mut doomed = Vec::new();
-        let mut bytes = self.bytes;
 
-        for entry in self.store.entries(range, self.revision()) {
-            bytes += entry.key_cost();
-            if bytes > CHANGE_BYTES_MAX {
-                return Err(TableError::ChangeTooLarge);
+        self.size.begin_operation();
+        let mut prev_kvs = Vec::new();
+        if delete.prev_kv {
+            for entry in self.store.keys_in(&scope) {
+                prev_kvs.extend(self.size.take(entry, EntryRole::Deleted)?);
             }
-            doomed.push(entry.clone());
         }
 
-        let returned = doomed.iter().filter(|_| delete.prev_kv);
-        let prev_kvs = returned
-            .filter_map(|entry| self.size.take(entry).transpose())
-            .collect::<Result<_, _>>()?;
-        doomed
-            .iter()
-            .try_for_each(|entry| self.delete(entry.key()))?;
-
-        let deleted = i64::try_from(doomed.len()).unwrap_or(i64::MAX);
+        let deleted = i64::try_from(self.delete(scope)?).unwrap_or(i64::MAX);
         Ok(DeleteRangeResponse {
             header: header(self.revision()),
             deleted,

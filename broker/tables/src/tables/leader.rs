@@ -1,16 +1,19 @@
 //! Plans a table's changes on the leader, and holds each answer back until the changes before it have committed.
 
+use super::deletions::DeletionScope;
 use super::execution::{Execution, header};
 use super::lease_clock::LeaseClock;
 use super::limits::{
     AMPLIFIED_BYTES_MIN, CHECKPOINT_INTERVAL, ENTRY_OVERHEAD_BYTES, EXPIRIES_AT_ONCE, EXPIRY_RETRY,
-    HELD_ANSWERS_MAX, LOST_LEASE_TTL, PLANNED_BYTES_MAX, TTL_MIN,
+    HELD_ANSWERS_MAX, LEASE_KEY_BYTES_MAX, LOST_LEASE_TTL, PLANNED_BYTES_MAX, SWEEP_BATCH_BYTES,
+    SWEEP_RETRY, TTL_MIN,
 };
 use super::lineage::Lineage;
 use super::memory::MemoryShare;
+use super::pages::PagedAnswers;
 use super::record::{LeaseTerms, TableRecord, Update};
 use super::store::TableStore;
-use super::{Operation, Outcome, TableAnswer, TableError, TableOutputs};
+use super::{BoundedOperation, Operation, Outcome, TableAnswer, TableError, TableOutputs};
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
 use alloc::vec;
@@ -43,6 +46,10 @@ pub(super) struct TableLeader {
     held: VecDeque<HeldAnswer>,
     /// Whether an append that was rolled back may still commit. It may contain the expiry of a lease.
     has_unknown_append: bool,
+    /// The revision through which the tombstones of bulk deletions are planned.
+    swept_through: i64,
+    /// When to plan those tombstones again, after their append has failed.
+    sweep_at: Option<Monotonic>,
 }
 
 #[derive(Debug)]
@@ -86,6 +93,8 @@ impl TableLeader {
             committed: 0,
             held: VecDeque::new(),
             has_unknown_append: false,
+            swept_through: 0,
+            sweep_at: None,
         }
     }
 
@@ -95,6 +104,7 @@ impl TableLeader {
             .map(|(deadline, _)| deadline)
             .into_iter()
             .chain(self.checkpoint_at)
+            .chain(self.sweep_at)
             .min()
     }
 
@@ -139,6 +149,12 @@ impl TableLeader {
         self.has_unknown_append |= matches!(abort, Abort::Unknown);
         self.planned.clear();
         self.planned_bytes = 0;
+        self.swept_through = 0;
+    }
+
+    /// Schedules the rest of a sweep that was rolled back, if there is one.
+    pub fn retry_sweep(&mut self, store: &TableStore, now: Monotonic) {
+        self.sweep_at = store.sweeps.last_revision().map(|_| now + SWEEP_RETRY);
     }
 
     fn release(&mut self, outputs: &mut TableOutputs) {
@@ -165,13 +181,17 @@ pub(super) struct Planner<'a> {
     pub leader: &'a mut TableLeader,
     pub memory: &'a MemoryShare,
     pub quota_bytes: u64,
+    /// See [`Execution::bulk_threshold`].
+    pub bulk_threshold: Option<u64>,
+    pub pages: &'a mut PagedAnswers,
     pub outputs: &'a mut TableOutputs,
 }
 
 impl Planner<'_> {
-    pub fn handle(&mut self, id: RequestId, request: &Operation, reserved_bytes: Option<u64>) {
+    pub fn handle(&mut self, id: RequestId, request: &BoundedOperation) {
         if self.leader.held.len() >= HELD_ANSWERS_MAX
             || self.leader.planned_bytes >= PLANNED_BYTES_MAX
+            || self.leader.sweep_at.is_some()
         {
             self.outputs.push(Output::Respond {
                 request: id,
@@ -180,9 +200,9 @@ impl Planner<'_> {
             return;
         }
 
-        self.claim_lineage();
+        self.prepare();
         let before = self.leader.planned.len();
-        let answer = self.answer(request, reserved_bytes);
+        let answer = self.answer(request);
         let planned = self.leader.planned.len();
         let after = self.leader.committed + planned as u64;
         let is_change = planned > before;
@@ -193,13 +213,47 @@ impl Planner<'_> {
             is_change,
         });
 
+        // The answer must not wait for the tombstones, because their failure does not undo the deletion.
+        self.sweep();
         self.leader.release(self.outputs);
+    }
+
+    /// Plans the missing tombstones of bulk deletions. It must run before the next revision is planned.
+    fn sweep(&mut self) {
+        let updates = self.store.sweeps.updates_after(self.leader.swept_through);
+        self.leader.swept_through = self.store.head.revision;
+        self.leader.sweep_at = None;
+
+        // These batches count as free, because a full queue would reject the renewals of leases.
+        let mut records = Vec::new();
+        let mut bytes = 0;
+        for update in updates {
+            if let Update::Key(tombstone) = &update {
+                bytes += tombstone.cost();
+            }
+            records.push(TableRecord(update));
+
+            if bytes >= SWEEP_BATCH_BYTES {
+                self.append(core::mem::take(&mut records), 0);
+                bytes = 0;
+            }
+        }
+
+        if !records.is_empty() {
+            self.append(records, 0);
+        }
+    }
+
+    /// Plans the records that must precede this leader's next change.
+    pub fn prepare(&mut self) {
+        self.sweep();
+        self.claim_lineage();
     }
 
     /// Writes this leader's lineage to the log, unless it is there. If the table was restored from a backup or
     /// recovered from one replica, it may have lost changes. The revision then leaps, so that no revision and no
     /// fencing token is used twice.
-    pub fn claim_lineage(&mut self) {
+    fn claim_lineage(&mut self) {
         let head = &mut self.store.head;
         if head.lineage == self.leader.lineage_number {
             return;
@@ -233,7 +287,7 @@ impl Planner<'_> {
         }
     }
 
-    /// Expires leases, and logs the time that long leases have left.
+    /// Expires leases, resumes a failed sweep, and logs the time that long leases have left.
     pub fn tick(&mut self) {
         let now = self.now.monotonic;
         for _ in 0..EXPIRIES_AT_ONCE {
@@ -246,7 +300,7 @@ impl Planner<'_> {
                 break;
             };
 
-            self.claim_lineage();
+            self.prepare();
             self.leader.leases.set(lease, now + EXPIRY_RETRY);
             if self.revoke(lease).is_err() && self.leader.planned.is_empty() {
                 // The lease's grant was rolled back.
@@ -254,18 +308,28 @@ impl Planner<'_> {
             }
         }
 
+        match self.leader.sweep_at {
+            None => self.sweep(),
+            Some(at) if at <= now => self.prepare(),
+            Some(_) => {}
+        }
+
         if self.leader.checkpoint_at.is_some_and(|at| at <= now) {
             self.checkpoint();
         }
     }
 
-    fn answer(&mut self, request: &Operation, reserved_bytes: Option<u64>) -> TableAnswer {
+    fn answer(&mut self, request: &BoundedOperation) -> TableAnswer {
         let now = self.now.monotonic;
         let revision = self.store.head.revision;
-        let exceeds = |bytes| reserved_bytes.is_some_and(|reserved| bytes > reserved);
+        let exceeds = |bytes| {
+            request
+                .reserved_bytes
+                .is_some_and(|reserved| bytes > reserved)
+        };
         let lease_list_bytes = self.store.leases().len() as u64 * LISTED_LEASE_BYTES;
 
-        match request {
+        match &request.operation {
             Operation::TimeToLive(query)
                 if query.keys && exceeds(self.store.lease_key_bytes(query.id)) =>
             {
@@ -333,21 +397,29 @@ impl Planner<'_> {
             | Operation::DeleteRange(_)
             | Operation::Txn(_)
             | Operation::Poll(_)
-            | Operation::Usage(_) => self.change_keys(request, reserved_bytes),
+            | Operation::Page(_)
+            | Operation::Usage(_) => self.change_keys(request),
         }
     }
 
-    fn change_keys(&mut self, request: &Operation, reserved_bytes: Option<u64>) -> TableAnswer {
+    fn change_keys(&mut self, request: &BoundedOperation) -> TableAnswer {
         let before = self.store.head;
         let bytes_before = self.store.bytes();
-        let mut execution = Execution::new(self.store, before, reserved_bytes);
-        let answer = execution.run(request);
+        let mut execution = Execution::new(self.store, before, request.reserved_bytes);
+        execution.bulk_threshold = self.bulk_threshold;
+        let answer = if request.is_paged {
+            execution.run_paged(&request.operation, self.now, self.pages)
+        } else {
+            execution.run(&request.operation)
+        };
+
         let revision = execution.revision();
         let records = execution.records;
         let cost = execution.bytes;
-        let written_bytes = cost.saturating_sub(records.len() as u64 * ENTRY_OVERHEAD_BYTES);
+        let written_bytes = cost.saturating_sub(records.len() as u64 * ENTRY_OVERHEAD_BYTES)
+            + execution.bulk_key_bytes;
         let is_amplified =
-            reserved_bytes.is_some() && execution.unsent_bytes >= AMPLIFIED_BYTES_MIN;
+            request.reserved_bytes.is_some() && execution.unsent_bytes >= AMPLIFIED_BYTES_MIN;
 
         let grows = self.store.bytes() > bytes_before;
         let answer = answer.and_then(|outcome| {
@@ -444,12 +516,13 @@ impl Planner<'_> {
             return Err(TableError::LeaseNotFound);
         }
 
-        let keys: Vec<_> = self.store.lease_keys(id).cloned().collect();
         let before = self.store.head;
         let mut execution = Execution::new(self.store, before, None);
-        keys.iter()
-            .try_for_each(|entry| execution.delete(entry.key()))
-            .expect("a lease's keys fit one change");
+        // A larger lease proves the feature level, even if this broker's metadata is behind.
+        execution.bulk_threshold = self.bulk_threshold.or(Some(LEASE_KEY_BYTES_MAX));
+        execution
+            .delete(DeletionScope::Lease(id))
+            .expect("a bulk deletion has no size limit");
 
         let revision = execution.revision();
         let mut records = execution.records;

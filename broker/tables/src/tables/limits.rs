@@ -5,8 +5,36 @@ use core::time::Duration;
 /// The largest request, as in etcd.
 pub const REQUEST_BYTES_MAX: usize = 1536 << 10;
 
-/// The most keys and values that one response may hold, with [`ENTRY_OVERHEAD_BYTES`] for each key.
+/// The most keys and values of a response that is not paged, with [`ENTRY_OVERHEAD_BYTES`] for each key.
 pub const RESPONSE_BYTES_MAX: u64 = 64 << 20;
+
+/// The largest paged response in one gRPC message: etcd's 2 GiB, less some space for the header.
+pub const MESSAGE_BYTES_MAX: u64 = (2 << 30) - 1024;
+
+/// The largest page, unless it holds a single entry or event.
+pub const PAGE_BYTES: u64 = 1 << 20;
+
+/// How long a replica keeps a paged answer whose reader requests no page.
+pub const PAGED_IDLE_TIME: Duration = Duration::from_secs(60);
+
+/// Replaces [`PAGED_IDLE_TIME`] when another answer needs the memory.
+pub const PAGED_STALL_TIME: Duration = Duration::from_secs(5);
+
+/// The feature level that allows bulk deletions, and leases of any size. A table recognises it by the history's stamp.
+pub const BULK_DELETIONS_LEVEL: u32 = 16;
+const _: () = assert!(BULK_DELETIONS_LEVEL == raftline_shard::limits::SETBACKS_LEVEL);
+
+/// The cost of a request's records above which it deletes in bulk. Its puts then still fit [`CHANGE_BYTES_MAX`].
+pub const BULK_DELETION_BYTES: u64 = 8 << 20;
+
+/// The cost at which a batch of a bulk deletion's tombstones ends.
+pub const SWEEP_BATCH_BYTES: u64 = 2 << 20;
+
+/// The delay before the leader tries again to log those tombstones.
+pub const SWEEP_RETRY: Duration = Duration::from_millis(500);
+
+/// How long the history may exceed its limit by the size of a bulk deletion, for the watches that are slightly behind.
+pub const DELETION_GRACE_TIME: Duration = Duration::from_secs(10);
 
 /// The most comparisons, and the most operations in each branch, of a transaction. As in etcd, a nested transaction may
 /// use what the enclosing ones leave.
@@ -27,7 +55,8 @@ pub const CONTAINER_BYTES: u64 = 200;
 /// The size limit of the records that one request writes, so that they fit one batch of 16 MiB with their headers.
 pub const CHANGE_BYTES_MAX: u64 = 10 << 20;
 
-/// The size limit of one lease's keys, without their values. Ending the lease then stays within [`CHANGE_BYTES_MAX`].
+/// The size limit of one lease's keys, without their values, below [`BULK_DELETIONS_LEVEL`]. Ending the lease then
+/// stays within [`CHANGE_BYTES_MAX`].
 pub const LEASE_KEY_BYTES_MAX: u64 = 8 << 20;
 
 /// The most answers that wait for a commit. Further writes are delayed by a retriable error.

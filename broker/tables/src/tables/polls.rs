@@ -4,6 +4,7 @@ use super::events::{ChangeBatch, EventQuery};
 use super::limits::{
     ANNOUNCED_EVENTS_TIME, POLL_KEY_BYTES_MAX, POLLS_MAX, SHORT_POLL_KEY_BYTES, WOKEN_EVENTS_BYTES,
 };
+use super::pages::PagedAnswers;
 use super::range_index::RangeIndex;
 use super::store::TableStore;
 use super::{Outcome, TableError, TableOutputs};
@@ -12,7 +13,7 @@ use alloc::vec::Vec;
 use core::time::Duration;
 use raftline_machines::machine::{Integrity, Output};
 use raftline_proto::table::{WatchEvents, WatchPoll};
-use raftline_proto::time::Monotonic;
+use raftline_proto::time::{Monotonic, Now};
 use raftline_shard::types::RequestId;
 
 /// The polls that wait for a change.
@@ -61,22 +62,29 @@ impl Polls {
 
     pub fn handle(
         &mut self,
-        now: Monotonic,
+        now: Now,
         (id, poll): (RequestId, WatchPoll),
         reserved_bytes: Option<u64>,
         store: &TableStore,
+        pages: &mut PagedAnswers,
         outputs: &mut TableOutputs,
     ) {
-        let query = EventQuery {
+        let mut query = EventQuery {
             store,
             poll: &poll,
             from: poll.from,
             reserved_bytes,
+            pieces: Vec::new(),
         };
-        let found = match self.announced_batch(now, &poll) {
+        let found = match self.announced_batch(now.monotonic, &poll) {
             Some(batch) => query.in_batch(batch),
             None => query.in_history(),
         };
+
+        if !query.pieces.is_empty() {
+            let paged = pages.open(now, query.pieces, found.through, store).ok();
+            return respond(id, paged.map(|_| WatchEvents { paged, ..found }), outputs);
+        }
 
         let is_idle = found.events.is_empty()
             && found.compact_revision == 0
@@ -96,7 +104,7 @@ impl Polls {
             self.by_range.insert(id, &poll);
         }
 
-        let deadline = now + Duration::from_millis(poll.wait_ms.into());
+        let deadline = now.monotonic + Duration::from_millis(poll.wait_ms.into());
         self.long_key_bytes = long_key_bytes;
         self.by_deadline.insert((deadline, id));
         self.waiting.insert(
@@ -250,6 +258,7 @@ impl WaitingPoll {
             poll: &self.poll,
             from: self.poll.from.max(seen + 1),
             reserved_bytes: self.reserved_bytes,
+            pieces: Vec::new(),
         }
     }
 }

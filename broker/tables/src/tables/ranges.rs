@@ -3,10 +3,10 @@
 use super::TableError;
 use super::entry::Entry;
 use super::limits::RESPONSE_BYTES_MAX;
+use super::pieces::{EntryRole, Piece};
 use super::store::TableStore;
 use super::work::{WorkMeter, sort_units};
 use alloc::vec::Vec;
-use bytes::Bytes;
 use core::cmp::Ordering;
 use core::ops::{Bound, RangeBounds};
 use raftline_proto::etcdserverpb::range_request::{SortOrder, SortTarget};
@@ -39,14 +39,36 @@ impl<'a> KeyRange<'a> {
 #[derive(Debug)]
 pub(super) struct ResponseSize {
     bytes: u64,
+    bytes_max: u64,
     reserved_bytes: Option<u64>,
+    /// For a paged response, the entries of each operation so far.
+    pub lists: Option<Vec<Vec<Piece>>>,
 }
 
 impl ResponseSize {
     pub const fn new(reserved_bytes: Option<u64>) -> Self {
         Self {
             bytes: 0,
+            bytes_max: RESPONSE_BYTES_MAX,
             reserved_bytes,
+            lists: None,
+        }
+    }
+
+    /// Starts a response whose entries are only listed.
+    pub const fn paged(bytes_max: u64) -> Self {
+        Self {
+            bytes: 0,
+            bytes_max,
+            reserved_bytes: None,
+            lists: Some(Vec::new()),
+        }
+    }
+
+    /// Starts the response of a range, put or delete.
+    pub fn begin_operation(&mut self) {
+        if let Some(lists) = &mut self.lists {
+            lists.push(Vec::new());
         }
     }
 
@@ -55,18 +77,18 @@ impl ResponseSize {
         (self.bytes > self.reserved_bytes?).then_some(self.bytes)
     }
 
-    /// Counts an entry with its value, and converts it if it fits.
-    pub fn take(&mut self, entry: &Entry) -> Result<Option<KeyValue>, TableError> {
-        Ok(self.add(entry.cost())?.then(|| entry.to_message()))
-    }
-
-    /// Counts bytes, and returns whether they fit.
-    fn add(&mut self, bytes: u64) -> Result<bool, TableError> {
-        self.bytes += bytes;
-        if self.bytes > RESPONSE_BYTES_MAX {
+    /// Counts an entry, and converts it if it fits and the response is not paged.
+    pub fn take(&mut self, entry: &Entry, role: EntryRole) -> Result<Option<KeyValue>, TableError> {
+        self.bytes += role.cost(entry);
+        if self.bytes > self.bytes_max {
             return Err(TableError::ResponseTooLarge);
         }
-        Ok(self.needed_bytes().is_none())
+
+        if let Some(list) = self.lists.as_mut().and_then(|lists| lists.last_mut()) {
+            list.push(Piece::Entry(entry.clone(), role));
+            return Ok(None);
+        }
+        Ok(self.needed_bytes().is_none().then(|| role.message(entry)))
     }
 }
 
@@ -127,33 +149,20 @@ pub(super) fn read(
         found = first_sorted(found, request, limit, &store.work);
     }
 
-    let convert = |entry: &Entry| {
-        if !request.keys_only {
-            return size.take(entry);
-        }
-
-        if !size.add(entry.key_cost())? {
-            return Ok(None);
-        }
-
+    let role = if request.keys_only {
         // etcd answers from its key index, which has no leases, unless it must sort by value.
-        let lease = if target == SortTarget::Value {
-            entry.stamps().lease
-        } else {
-            0
-        };
-
-        Ok(Some(KeyValue {
-            value: Bytes::new(),
-            lease,
-            ..entry.to_message()
-        }))
+        EntryRole::KeyOnly {
+            has_lease: target == SortTarget::Value,
+        }
+    } else {
+        EntryRole::Read
     };
 
+    size.begin_operation();
     let kvs = found
         .into_iter()
         .take(limit)
-        .map(convert)
+        .map(|entry| size.take(entry, role))
         .filter_map(Result::transpose)
         .collect::<Result<_, _>>()?;
 

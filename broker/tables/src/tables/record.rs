@@ -1,7 +1,9 @@
 //! The records in a table's topic. Consumers read them as a change feed, so `docs/tables.md` documents this format.
 //! All numbers in headers are decimal text.
 
+use super::deletions::{DeletionId, DeletionScope};
 use super::entry::{Entry, Stamps};
+use alloc::boxed::Box;
 use alloc::format;
 use alloc::string::ToString;
 use alloc::vec::Vec;
@@ -18,6 +20,8 @@ pub(super) enum Update {
     Key(Entry),
     /// A lease was granted or changed. `None` means that it ended.
     Lease(i64, Option<LeaseTerms>),
+    /// All keys of a range or lease were deleted. `None` means that their tombstones are now in the log too.
+    Deletion(DeletionId, Option<Box<DeletionScope>>),
     /// The changes so far are complete. Every batch ends with this record.
     Summary(Summary),
 }
@@ -59,6 +63,7 @@ impl Default for Summary {
 const RESERVED: &[u8] = b"__raftline/";
 const ESCAPED: &[u8] = b"__raftline/key/";
 const LEASE: &[u8] = b"__raftline/lease/";
+const DELETION: &[u8] = b"__raftline/deletion/";
 const SUMMARY: &[u8] = b"__raftline/summary";
 
 impl TableRecord {
@@ -114,6 +119,21 @@ impl TableRecord {
                     &[("ttl", ttl), ("remaining", remaining)],
                 )
             }
+            Update::Deletion(DeletionId { revision, index }, scope) => {
+                let name = [DELETION, format!("{revision}/{index}").as_bytes()].concat();
+                match scope.as_deref() {
+                    None => record(name, None, &[]),
+                    Some(DeletionScope::Lease(id)) => {
+                        record(name, Some(Vec::new()), &[("lease", *id)])
+                    }
+                    Some(DeletionScope::Range { key, end }) => {
+                        let mut encoded = record(name, Some(Vec::new()), &[]);
+                        encoded.headers.push(("key", key.clone()));
+                        encoded.headers.push(("range_end", end.clone()));
+                        encoded
+                    }
+                }
+            }
             Update::Summary(Summary {
                 revision,
                 compacted,
@@ -166,6 +186,10 @@ fn decode(record: &Record<'_>) -> Option<Update> {
         ));
     }
 
+    if let Some(name) = key.strip_prefix(DELETION) {
+        return decode_deletion(name, record);
+    }
+
     let key = if key.starts_with(RESERVED) {
         key.strip_prefix(ESCAPED)?
     } else {
@@ -185,6 +209,35 @@ fn decode(record: &Record<'_>) -> Option<Update> {
     );
 
     (revision > 0 && record.value.is_some() == (version > 0)).then_some(Update::Key(entry))
+}
+
+fn decode_deletion(name: &[u8], record: &Record<'_>) -> Option<Update> {
+    let (revision, index) = str::from_utf8(name).ok()?.split_once('/')?;
+    let id = DeletionId {
+        revision: revision.parse().ok()?,
+        index: index.parse().ok()?,
+    };
+    if record.value.is_none() {
+        return Some(Update::Deletion(id, None));
+    }
+
+    let scope = match numbers(record, ["lease"])? {
+        [0] => DeletionScope::Range {
+            key: header_value(record, "key")?,
+            end: header_value(record, "range_end")?,
+        },
+        [lease] => DeletionScope::Lease(lease),
+    };
+    Some(Update::Deletion(id, Some(Box::new(scope))))
+}
+
+fn header_value(record: &Record<'_>, name: &str) -> Option<Vec<u8>> {
+    for header in record.headers {
+        if header.name == name.as_bytes() {
+            return header.value.map(<[u8]>::to_vec);
+        }
+    }
+    None
 }
 
 /// Parses the named headers. A missing header means 0, and other headers are ignored.

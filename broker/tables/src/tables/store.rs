@@ -3,8 +3,11 @@
 //! The leader writes its planned changes directly into the store. Reads ignore them by reading at the committed
 //! revision, and the history undoes them if their append fails.
 
+use super::deletions::{DeletionId, DeletionScope, Sweeps};
 use super::entry::Entry;
-use super::limits::{CONTAINER_BYTES, ENTRY_OVERHEAD_BYTES, INDEX_ENTRY_BYTES, WORK_UNIT_BYTES};
+use super::limits::{
+    CONTAINER_BYTES, DELETION_GRACE_TIME, ENTRY_OVERHEAD_BYTES, INDEX_ENTRY_BYTES, WORK_UNIT_BYTES,
+};
 use super::ranges::KeyRange;
 use super::record::{LeaseTerms, Summary, TableRecord, Update};
 use super::work::WorkMeter;
@@ -12,6 +15,7 @@ use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use raftline_machines::machine::Integrity;
+use raftline_proto::time::Monotonic;
 
 #[derive(Debug)]
 pub(super) struct TableStore {
@@ -25,6 +29,12 @@ pub(super) struct TableStore {
     history: VecDeque<Change>,
     history_from: i64,
     history_bytes: u64,
+    /// The size of a recent bulk deletion, by which the history may exceed its limit.
+    grace_bytes: u64,
+    /// The end of that allowance. Loading has no clock, so the next tick sets it.
+    grace_until: Option<Monotonic>,
+    retired_bytes: u64,
+    pub sweeps: Sweeps,
     /// For each planned change of a lease, the lease's previous terms.
     lease_undo: VecDeque<(i64, Option<LeaseTerms>)>,
     /// The counters after the last planned change. On a follower, they equal `committed`.
@@ -61,6 +71,10 @@ impl Default for TableStore {
             history: VecDeque::new(),
             history_from: 1,
             history_bytes: 0,
+            grace_bytes: 0,
+            grace_until: None,
+            retired_bytes: 0,
+            sweeps: Sweeps::default(),
             lease_undo: VecDeque::new(),
             head: Summary::default(),
             committed: Summary::default(),
@@ -90,6 +104,11 @@ impl TableStore {
 
     pub const fn history_bytes(&self) -> u64 {
         self.history_bytes
+    }
+
+    /// Returns the cost of all entries that were ever replaced or deleted.
+    pub const fn retired_bytes(&self) -> u64 {
+        self.retired_bytes
     }
 
     /// Returns the oldest revision whose changes are all in the history.
@@ -179,12 +198,59 @@ impl TableStore {
 
     /// Writes or deletes a key, and keeps the replaced version in the history.
     pub fn change(&mut self, new: Entry) {
+        self.sweeps.settle(&new);
+
         let change = Change {
             old: self.set(&new),
             new,
         };
         self.history_bytes += change.cost();
         self.history.push_back(change);
+    }
+
+    /// Returns the latest versions of the keys in `scope`, in order.
+    pub fn keys_in(&self, scope: &DeletionScope) -> Box<dyn Iterator<Item = &Entry> + '_> {
+        match scope {
+            DeletionScope::Range { key, end } => {
+                Box::new(self.keys.range::<[u8], _>(KeyRange { key, end }.bounds()))
+            }
+            DeletionScope::Lease(id) => Box::new(self.lease_keys(*id)),
+        }
+    }
+
+    /// Returns a tombstone for each key in `scope`.
+    pub fn tombstones(&self, scope: &DeletionScope, revision: i64) -> Vec<Entry> {
+        self.keys_in(scope)
+            .map(|entry| Entry::deletion(entry.key(), revision))
+            .collect()
+    }
+
+    /// Deletes keys whose tombstones will be logged later.
+    pub fn delete_in_bulk(&mut self, id: DeletionId, tombstones: Vec<Entry>) {
+        let history_before = self.history_bytes;
+        for tombstone in &tombstones {
+            if self.integrity == Integrity::Exact {
+                self.change(tombstone.clone());
+            } else {
+                self.set(tombstone);
+            }
+        }
+
+        self.grace_bytes = self.grace_bytes.max(self.history_bytes - history_before);
+        self.grace_until = None;
+        self.sweeps.begin(id, tombstones);
+    }
+
+    pub fn grace_deadline(&self) -> Option<Monotonic> {
+        (self.grace_bytes > 0).then_some(self.grace_until.unwrap_or(Monotonic::ZERO))
+    }
+
+    /// Starts or ends the time for which the history keeps a bulk deletion.
+    pub fn tick(&mut self, now: Monotonic) {
+        if self.grace_bytes > 0 && *self.grace_until.get_or_insert(now + DELETION_GRACE_TIME) <= now
+        {
+            self.grace_bytes = 0;
+        }
     }
 
     /// Plans the grant, change or end of a lease.
@@ -201,15 +267,20 @@ impl TableStore {
 
     /// Marks the oldest planned record as committed.
     pub fn commit(&mut self, record: &TableRecord) {
-        match record.0 {
-            Update::Key(_) => {}
+        match &record.0 {
+            Update::Key(entry) if self.is_swept(entry) => {
+                self.sweeps.settle(entry);
+            }
+            Update::Key(_) | Update::Deletion(_, Some(_)) => {}
+            Update::Deletion(id, None) => self.sweeps.end(*id),
             Update::Lease(..) => drop(self.lease_undo.pop_front()),
-            Update::Summary(summary) => self.set_committed(summary),
+            Update::Summary(summary) => self.set_committed(*summary),
         }
     }
 
     /// Undoes the changes of keys after `revision`.
     pub fn undo_keys(&mut self, revision: i64) {
+        self.sweeps.undo_after(revision);
         while let Some(change) = self
             .history
             .pop_back_if(|change| change.new.revision() > revision)
@@ -236,10 +307,25 @@ impl TableStore {
     pub fn load(&mut self, record: TableRecord) {
         let is_exact = self.integrity == Integrity::Exact;
         match record.0 {
-            Update::Key(entry) if is_exact => self.change(entry),
-            Update::Key(entry) => drop(self.set(&entry)),
+            Update::Key(entry) => {
+                self.sweeps.end_before(entry.revision());
+
+                // The first tombstones can share a batch with their deletion, and then precede its summary.
+                let is_awaited = self.sweeps.settle(&entry) && entry.is_deletion();
+                if is_exact && !is_awaited && !self.is_swept(&entry) {
+                    self.change(entry);
+                } else {
+                    self.set(&entry);
+                }
+            }
+            Update::Deletion(id, Some(scope)) => {
+                let tombstones = self.tombstones(&scope, id.revision);
+                self.delete_in_bulk(id, tombstones);
+            }
+            Update::Deletion(id, None) => self.sweeps.end(id),
             Update::Lease(id, terms) => drop(self.set_lease(id, terms)),
             Update::Summary(summary) => {
+                self.sweeps.end_before(summary.revision);
                 self.set_committed(summary);
                 self.head = summary;
                 if summary.digest != self.digest {
@@ -263,7 +349,11 @@ impl TableStore {
 
     /// Accepts the loaded keys although no summary confirms them.
     pub fn salvage(&mut self) {
-        let revisions = self.keys.iter().map(Entry::revision);
+        let revisions = self
+            .keys
+            .iter()
+            .map(Entry::revision)
+            .chain(self.sweeps.last_revision());
         self.committed.revision = revisions.fold(self.committed.revision, i64::max);
         self.head = self.committed;
         self.history_from = self.committed.revision + 1;
@@ -280,6 +370,7 @@ impl TableStore {
 
     /// Drops the revisions that clients have compacted, and then the oldest ones until the history fits `bytes_max`.
     pub fn trim_history(&mut self, bytes_max: u64) {
+        let bytes_max = bytes_max + self.grace_bytes;
         self.history_from = self.history_from.max(self.committed.compacted);
         while let Some(oldest) = self.history.front() {
             let revision = oldest.new.revision();
@@ -296,6 +387,11 @@ impl TableStore {
         if self.history.capacity() > self.history.len().max(1024) * 4 {
             self.history.shrink_to(self.history.len() * 2);
         }
+    }
+
+    /// Returns whether an entry is a tombstone of a bulk deletion that has already taken effect.
+    fn is_swept(&self, entry: &Entry) -> bool {
+        entry.is_deletion() && entry.revision() <= self.committed.revision
     }
 
     fn set_committed(&mut self, summary: Summary) {
@@ -316,6 +412,7 @@ impl TableStore {
 
         if let Some(old) = &old {
             self.bytes -= old.cost();
+            self.retired_bytes += old.cost();
             self.digest = self.digest.wrapping_sub(hash(old.key(), old.revision()));
             let lease = old.stamps().lease;
             if let Some(attached) = self.attached.get_mut(&lease) {

@@ -25,7 +25,7 @@ pub fn freshness(request: &Operation) -> Freshness {
             let accepts_stale = |operation: &RequestOp| matches!(&operation.request, Some(Request::RequestRange(range)) if range.serializable);
             at_replica(operations(txn).next().is_some() && operations(txn).all(accepts_stale))
         }
-        Operation::Poll(_) => at_replica(true),
+        Operation::Poll(_) | Operation::Page(_) => at_replica(true),
         Operation::Usage(usage) => at_replica(!usage.linearizable),
         Operation::Txn(_)
         | Operation::Put(_)
@@ -91,6 +91,7 @@ pub(super) fn check(request: &Operation) -> Result<(), TableError> {
         | Operation::TimeToLive(_)
         | Operation::Leases(_)
         | Operation::Poll(_)
+        | Operation::Page(_)
         | Operation::Usage(_) => Ok(()),
     }
 }

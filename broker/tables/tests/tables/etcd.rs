@@ -3,7 +3,9 @@
 
 mod budgets;
 mod commits;
+mod deletions;
 mod leases;
+mod pages;
 mod replay;
 mod runtime;
 mod setbacks;
@@ -215,6 +217,7 @@ fn reserving(bytes: u64, operation: Operation) -> BoundedOperation {
     BoundedOperation {
         operation,
         reserved_bytes: Some(bytes),
+        is_paged: false,
     }
 }
 

@@ -32,6 +32,8 @@ pub(super) struct TableSafety {
     revision: i64,
     /// The latest committed record of each key, without tombstones.
     compacted: BTreeMap<Vec<u8>, EncodedRecord>,
+    /// The revision and key of each tombstone that a bulk deletion has yet to log.
+    unswept: BTreeSet<(i64, Vec<u8>)>,
     /// Each pending request, with its time of arrival and the revision that was committed then.
     pending: BTreeMap<RequestId, (Operation, Monotonic, i64)>,
     /// The values that are in the log, or whose writes were reported to have had no effect. Every value is unique.
@@ -101,10 +103,7 @@ impl TableSafety {
         };
 
         for record in records {
-            let revision = record.headers.iter().find(|(name, _)| *name == "revision");
-            let revision = revision
-                .and_then(|(_, text)| str::from_utf8(text).ok()?.parse().ok())
-                .unwrap_or(0);
+            let revision = header(&record, "revision").and_then(number).unwrap_or(0);
 
             match (record.key.strip_prefix(b"__raftline/"), &record.value) {
                 (Some(b"summary"), _) if revision < self.revision => {
@@ -114,6 +113,16 @@ impl TableSafety {
                     ));
                 }
                 (Some(b"summary"), _) => self.revision = revision,
+                (Some(name), _) if name.starts_with(b"deletion/") => {
+                    self.delete_in_bulk(&record)?
+                }
+                (None, None) if self.unswept.remove(&(revision, record.key.clone())) => {}
+                (None, _) if self.unswept.iter().any(|(deleted, _)| *deleted < revision) => {
+                    return Err(format!(
+                        "{record:?} precedes the tombstones {:?}",
+                        self.unswept
+                    ));
+                }
                 (Some(_), None) => {
                     self.update_lease(record.key.clone(), |(_, ended)| *ended = Some(at))?
                 }
@@ -134,6 +143,35 @@ impl TableSafety {
                 Some(_) => self.compacted.insert(record.key.clone(), record),
                 None => self.compacted.remove(&record.key),
             };
+        }
+
+        Ok(())
+    }
+
+    /// Applies the record of a bulk deletion, or checks that its tombstone follows those of all its keys.
+    fn delete_in_bulk(&mut self, record: &EncodedRecord) -> Result<(), String> {
+        if record.value.is_none() {
+            return require(self.unswept.is_empty(), "a bulk deletion lacks tombstones");
+        }
+
+        let revision = record
+            .key
+            .split(|byte| *byte == b'/')
+            .nth(2)
+            .and_then(number)
+            .ok_or("a bulk deletion has no revision")?;
+        let start = header(record, "key").unwrap_or_default();
+        let end = header(record, "range_end").unwrap_or_default();
+
+        for (key, stored) in &self.compacted {
+            let is_deleted = match header(record, "lease") {
+                Some(lease) => header(stored, "lease") == Some(lease),
+                None => key == start || (start..end).contains(&key.as_slice()),
+            };
+            if is_deleted {
+                self.writes.push((revision, key.clone(), Vec::new()));
+                self.unswept.insert((revision, key.clone()));
+            }
         }
 
         Ok(())
@@ -289,6 +327,15 @@ impl TableSafety {
             _ => Ok(()),
         }
     }
+}
+
+fn header<'a>(record: &'a EncodedRecord, wanted: &str) -> Option<&'a [u8]> {
+    let (_, value) = record.headers.iter().find(|(name, _)| *name == wanted)?;
+    Some(value)
+}
+
+fn number(text: &[u8]) -> Option<i64> {
+    str::from_utf8(text).ok()?.parse().ok()
 }
 
 fn require(holds: bool, violation: &str) -> Result<(), String> {

@@ -38,10 +38,12 @@ impl Simulated for Table {
         _: PartitionIndex,
         _: &Machines,
     ) -> Option<(Self, RuntimeConfig)> {
-        let table = Self::new(
+        let mut table = Self::new(
             image.cluster.as_ref()?.0.0,
             Arc::new(MemoryBudget::new(u64::MAX)),
         );
+        // One key is deleted directly, and several keys in bulk.
+        table.lower_bulk_threshold(150);
 
         Some((
             table,
