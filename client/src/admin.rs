@@ -12,6 +12,7 @@ mod offsets;
 mod overview;
 mod schemas;
 mod shares;
+mod table_bindings;
 mod tables;
 mod topics;
 mod transactions;
@@ -41,6 +42,7 @@ pub(crate) use groups::{by_topic, flatten_partitions};
 pub use offsets::OffsetReset;
 pub use schemas::SchemaName;
 pub(crate) use shares::queue_stub;
+pub use table_bindings::TableBinding;
 pub use tables::{NewTable, TableKind};
 pub use topics::NewTopic;
 pub(crate) use transactions::{TransactionOwner, TransactionalId};
@@ -91,6 +93,7 @@ replies!(true: CreateTopicReply, FinalizeUpgradeReply, AdminReply, CommitOffsets
     RegisterSchemaReply, DeleteSchemaReply, DeleteRecordsReply, TraceProduceReply, TransactionReply);
 replies!(false: DescribeTopicReply, ListOffsetReply, ListConsumerGroupsReply, DescribeConsumerGroupReply, FetchOffsetsReply, CheckSchemaReply, GetSchemaReply,
     ListSubjectsReply, DescribeSubjectReply, ListUsersReply, ListAclsReply, TestAclReply, ListQuotasReply, HoldHeartbeatReply,
+    ListTableBindingsReply,
     ListTransactionsReply, DescribeTransactionReply, DescribeProducersReply);
 replies!(true: ProduceAtReply);
 replies!(false: InitProducerReply);

@@ -83,7 +83,7 @@ mod wire;
 
 pub use admin::{
     Admin, GroupDescription, GroupPartition, MoveOptions, NewTable, NewTopic, OffsetReset, Removal,
-    SchemaName, TableKind,
+    SchemaName, TableBinding, TableKind,
 };
 pub use attempt::AttemptKind;
 pub use client::Client;

@@ -1747,6 +1747,27 @@ pub struct AlterQuotasRequest {
     #[prost(message, repeated, tag = "1")]
     pub quotas: ::prost::alloc::vec::Vec<Quota>,
 }
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TableBinding {
+    /// The name from a password login, a token or a certificate, without `User:`.
+    #[prost(string, tag = "1")]
+    pub user: ::prost::alloc::string::String,
+    /// `etcd` or `redis`.
+    #[prost(string, tag = "2")]
+    pub api: ::prost::alloc::string::String,
+    /// A table for that API. If unset, the binding is removed.
+    #[prost(string, optional, tag = "3")]
+    pub table: ::core::option::Option<::prost::alloc::string::String>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListTableBindingsRequest {}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListTableBindingsReply {
+    #[prost(message, optional, tag = "1")]
+    pub error: ::core::option::Option<Error>,
+    #[prost(message, repeated, tag = "2")]
+    pub bindings: ::prost::alloc::vec::Vec<TableBinding>,
+}
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
 pub enum ErrorCode {
@@ -3769,6 +3790,52 @@ pub mod broker_client {
                 .insert(GrpcMethod::new("raftline.api.v1.Broker", "AlterQuotas"));
             self.inner.unary(req, path, codec).await
         }
+        pub async fn list_table_bindings(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListTableBindingsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListTableBindingsReply>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/raftline.api.v1.Broker/ListTableBindings",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("raftline.api.v1.Broker", "ListTableBindings"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Chooses the table that the etcd or Redis listener serves to a user. Grants no permission. Needs feature level 16.
+        pub async fn bind_table(
+            &mut self,
+            request: impl tonic::IntoRequest<super::TableBinding>,
+        ) -> std::result::Result<tonic::Response<super::AdminReply>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/raftline.api.v1.Broker/BindTable",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("raftline.api.v1.Broker", "BindTable"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -4201,6 +4268,18 @@ pub mod broker_server {
         async fn alter_quotas(
             &self,
             request: tonic::Request<super::AlterQuotasRequest>,
+        ) -> std::result::Result<tonic::Response<super::AdminReply>, tonic::Status>;
+        async fn list_table_bindings(
+            &self,
+            request: tonic::Request<super::ListTableBindingsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListTableBindingsReply>,
+            tonic::Status,
+        >;
+        /// Chooses the table that the etcd or Redis listener serves to a user. Grants no permission. Needs feature level 16.
+        async fn bind_table(
+            &self,
+            request: tonic::Request<super::TableBinding>,
         ) -> std::result::Result<tonic::Response<super::AdminReply>, tonic::Status>;
     }
     #[derive(Debug)]
@@ -6990,6 +7069,94 @@ pub mod broker_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = AlterQuotasSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/raftline.api.v1.Broker/ListTableBindings" => {
+                    #[allow(non_camel_case_types)]
+                    struct ListTableBindingsSvc<T: Broker>(pub Arc<T>);
+                    impl<
+                        T: Broker,
+                    > tonic::server::UnaryService<super::ListTableBindingsRequest>
+                    for ListTableBindingsSvc<T> {
+                        type Response = super::ListTableBindingsReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ListTableBindingsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Broker>::list_table_bindings(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ListTableBindingsSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/raftline.api.v1.Broker/BindTable" => {
+                    #[allow(non_camel_case_types)]
+                    struct BindTableSvc<T: Broker>(pub Arc<T>);
+                    impl<T: Broker> tonic::server::UnaryService<super::TableBinding>
+                    for BindTableSvc<T> {
+                        type Response = super::AdminReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::TableBinding>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Broker>::bind_table(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = BindTableSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -223,7 +223,7 @@ pub struct CoordinateRequest {
     pub cluster_name: ::prost::alloc::string::String,
     #[prost(
         oneof = "coordinate_request::Command",
-        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23"
+        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 24, 22, 23"
     )]
     pub command: ::core::option::Option<coordinate_request::Command>,
 }
@@ -274,6 +274,9 @@ pub mod coordinate_request {
         /// User, ACL and quota records, encoded as in a log entry. Since feature level 10.
         #[prost(bytes, tag = "21")]
         ChangeAccess(::prost::bytes::Bytes),
+        /// One table binding, encoded as in a log entry. Since feature level 16.
+        #[prost(bytes, tag = "24")]
+        BindTable(::prost::bytes::Bytes),
         /// Since feature level 14.
         #[prost(message, tag = "22")]
         SplitRegion(super::SplitRegion),

@@ -27,6 +27,7 @@ pub mod resp;
 #[cfg(feature = "tables")]
 pub mod shares;
 pub mod snapshot;
+pub mod table_binding;
 pub mod transactions;
 
 pub use raftline_model::{access, ids, time};
@@ -90,6 +91,9 @@ pub mod mvccpb {
 #[allow(clippy::pedantic, clippy::all)]
 pub mod etcdserverpb {
     include!("../generated/etcdserverpb.rs");
+
+    /// The Protobuf descriptors of all of etcd's API, including locks and elections, for the JSON gateway.
+    pub const FILE_DESCRIPTOR_SET: &[u8] = include_bytes!("../generated/etcd.binpb");
 }
 
 /// The lock service of etcd's API, generated from `proto/v3lockpb.proto`.

@@ -5,6 +5,7 @@ use crate::ids::{
     ClusterId, GroupId, Incarnation, NodeId, Offset, PartitionIndex, ProducerId, SchemaId, Term,
     TopicId,
 };
+use crate::table_binding::TableBinding;
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
@@ -76,6 +77,8 @@ pub enum MetadataRecord {
     },
     /// Changes a user, an ACL or a quota. Since feature level 10.
     Access(AccessRecord),
+    /// Binds a user to a table, or removes a binding. Since feature level 16.
+    TableBound(TableBinding),
     /// Sets the brokers that should be the voters of the metadata group. Since feature level 6.
     CoordinatorVoters {
         /// At least one voter, in ascending order.

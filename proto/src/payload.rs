@@ -37,6 +37,7 @@
 //!  27 PartitionPlaced  as 22, u32 setbacks (at least 1), each: u64 stamp, u64 end offset; since level 16
 //!  28 Broker           as 2, u8 1 if a text rack follows, any number of listeners, u32 machines (at least 1), text
 //!                      each, ascending; since level 16
+//!  29 TableBound       text user, text `etcd` or `redis`, text table or empty; since level 16
 //! partitions  u32 count, each: u64 group, u8 replicas, u32 each               preferred leader first
 //! listeners   u32 count, each: text name, text kafka address                  names ascending
 //! configs     u32 count, each: text name, text value                          names ascending
@@ -381,6 +382,10 @@ fn put_record(writer: &mut Writer, record: &MetadataRecord) -> Result<(), Payloa
             put_text(writer, "subject name", subject, limits::TEXT_BYTES_MAX)?;
             put_configs(writer, configs)?;
         }
+        MetadataRecord::TableBound(binding) => {
+            writer.u8(TAG_TABLE_BOUND);
+            access::put_binding(writer, binding)?;
+        }
         MetadataRecord::Access(record) => {
             writer.u8(TAG_ACCESS);
             access::put_access(writer, record)?;
@@ -518,6 +523,7 @@ fn get_record(reader: &mut Reader<'_>) -> Result<MetadataRecord, PayloadError> {
             subject: reader.text(limits::TEXT_BYTES_MAX)?,
             configs: get_configs(reader)?,
         },
+        TAG_TABLE_BOUND => MetadataRecord::TableBound(access::get_binding(reader)?),
         TAG_ACCESS => MetadataRecord::Access(access::get_access(reader)?),
         TAG_SCHEMA_IDS => MetadataRecord::SchemaIds {
             context: reader.text(limits::TEXT_BYTES_MAX)?,

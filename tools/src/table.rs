@@ -1,5 +1,6 @@
 //! `raftline table`: creates, lists and describes tables. The submodules read and write their keys.
 
+mod bindings;
 mod reads;
 mod redis_keys;
 mod redis_watch;
@@ -70,6 +71,14 @@ pub enum TableCommand {
         raftline table split redis --region 2           # halve region 2\n  \
         raftline table split redis --at 4096 --no-wait  # start a new region at hash slot 4096")]
     Split(regions::SplitArgs),
+    /// Give a user its own table on the etcd or Redis listener. This grants no permission.
+    #[command(after_help = "Examples:\n  \
+        raftline table bind postgres patroni")]
+    Bind(bindings::BindArgs),
+    /// Remove a user's binding, so that the user gets the listener's shared table again.
+    Unbind(bindings::BindArgs),
+    /// List the users that have their own tables.
+    Bindings,
 }
 
 /// The options of `raftline table create`.
@@ -162,6 +171,11 @@ pub async fn run(common: &GlobalOptions, command: TableCommand) -> anyhow::Resul
             )
             .await
         }
+        TableCommand::Bind(args) => bounded(common, Box::pin(bindings::bind(common, args))).await,
+        TableCommand::Unbind(args) => {
+            bounded(common, Box::pin(bindings::unbind(common, args))).await
+        }
+        TableCommand::Bindings => bounded(common, Box::pin(bindings::list(common))).await,
         TableCommand::Split(args) => Box::pin(regions::split(common, args)).await,
     }
 }

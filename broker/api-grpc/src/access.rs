@@ -1,5 +1,5 @@
-//! The gRPC handlers that list and change users, ACLs and quotas, and the handler that tests whether the ACLs allow an
-//! operation.
+//! The gRPC handlers that list and change users, ACLs, quotas and table bindings, and the handler that tests whether
+//! the ACLs allow an operation.
 
 use super::{Broker, errors};
 use raftline_config::security::AclMode;
@@ -7,6 +7,7 @@ use raftline_proto::access::{
     AccessRecord, Acl, Operation, QuotaRate, Resource, ResourceType, ScramMechanism,
 };
 use raftline_proto::api::{self as pb, AdminReply, Error, ErrorCode};
+use raftline_proto::table_binding::{TableApi, TableBinding};
 use raftline_services::admission::permissions::AclDecision;
 use raftline_services::cluster::access::credential;
 use raftline_services::request::RequestContext;
@@ -204,6 +205,54 @@ pub(crate) async fn alter_quotas(
     });
     let changes = changes.collect();
     change(broker, context, changes).await
+}
+
+pub(crate) async fn list_table_bindings(
+    broker: &Broker,
+    context: &RequestContext,
+    _: pb::ListTableBindingsRequest,
+) -> Result<pb::ListTableBindingsReply, Error> {
+    let access = broker
+        .cluster
+        .confirmed_access(context)
+        .await
+        .map_err(errors::rejection)?;
+    let bindings = access.bindings().map(|binding| pb::TableBinding {
+        user: binding.user.to_string(),
+        api: binding.api.name().to_owned(),
+        table: binding.table.as_deref().map(str::to_owned),
+    });
+
+    Ok(pb::ListTableBindingsReply {
+        bindings: bindings.collect(),
+        error: None,
+    })
+}
+
+pub(crate) async fn bind_table(
+    broker: &Broker,
+    context: &RequestContext,
+    request: pb::TableBinding,
+) -> Result<AdminReply, Error> {
+    let api =
+        TableApi::named(&request.api).ok_or_else(|| invalid("`api` must be etcd or redis"))?;
+    if request.table.as_deref() == Some("") {
+        return Err(invalid(
+            "`table` cannot be empty. To remove the binding, leave it unset",
+        ));
+    }
+
+    let binding = TableBinding {
+        user: request.user.into(),
+        api,
+        table: request.table.map(Into::into),
+    };
+    broker
+        .cluster
+        .bind_table(context, binding)
+        .await
+        .map_err(errors::rejection)?;
+    Ok(AdminReply { error: None })
 }
 
 async fn change(

@@ -644,6 +644,24 @@ impl pb::broker_server::Broker for BrokerService {
         ))
     }
 
+    async fn list_table_bindings(
+        &self,
+        request: Request<pb::ListTableBindingsRequest>,
+    ) -> Result<Response<pb::ListTableBindingsReply>, Status> {
+        Ok(respond_with_result(
+            access::list_table_bindings(&self.0, &*context(&request)?, request.into_inner()).await,
+        ))
+    }
+
+    async fn bind_table(
+        &self,
+        request: Request<pb::TableBinding>,
+    ) -> Result<Response<pb::AdminReply>, Status> {
+        Ok(respond_with_result(
+            access::bind_table(&self.0, &*context(&request)?, request.into_inner()).await,
+        ))
+    }
+
     async fn list_quotas(
         &self,
         request: Request<pb::ListQuotasRequest>,

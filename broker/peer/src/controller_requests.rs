@@ -79,6 +79,10 @@ pub(crate) fn encode_command(
             Command::AlterGroup(pb::AlterTopic { name, set, reset })
         }
         ControllerCommand::SnapshotMetadata => Command::SnapshotMetadata(pb::SnapshotMetadata {}),
+        ControllerCommand::BindTable(binding) => {
+            let encoded = encode_metadata(&[MetadataRecord::TableBound(binding)]);
+            Command::BindTable(encoded.unwrap_or_default().into())
+        }
         ControllerCommand::ChangeAccess(changes) => {
             let records: Vec<_> = changes.into_iter().map(MetadataRecord::Access).collect();
             // A change that cannot be encoded is sent empty, and the controller rejects it.
@@ -234,6 +238,10 @@ pub(crate) fn decode_command(asked: pb::CoordinateRequest) -> Option<ControllerC
             }
         }
         Command::SnapshotMetadata(_) => ControllerCommand::SnapshotMetadata,
+        Command::BindTable(encoded) => match &decode_metadata(&encoded).ok()?[..] {
+            [MetadataRecord::TableBound(binding)] => ControllerCommand::BindTable(binding.clone()),
+            _ => return None,
+        },
         Command::ChangeAccess(encoded) => {
             let changes = decode_metadata(&encoded)
                 .ok()?

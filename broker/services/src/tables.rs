@@ -2,9 +2,13 @@
 //! a read from its own replica if it can, and forwards everything else to the leader.
 //!
 //! `replicas` delivers requests. [`reservations`] and [`shared_responses`] bound the memory of their answers.
-//! [`pipeline`], `keyspace` and `splits` add what Redis tables and their regions need.
+//! [`pipeline`], `keyspace` and `splits` add what Redis tables and their regions need. [`feeds`] and [`mailbox`]
+//! serve their blocked clients and subscribers.
 
+pub mod feeds;
 mod keyspace;
+pub mod mailbox;
+pub mod pages;
 pub mod pipeline;
 mod replicas;
 pub mod reservations;
@@ -55,6 +59,8 @@ pub struct TableOptions {
 /// The service that runs this broker's table replicas, and routes requests to any table.
 pub struct Tables {
     pub options: TableOptions,
+    /// The names of the etcd and the Redis table of users without a binding.
+    shared_tables: [Arc<str>; 2],
     pub(crate) memory: Arc<MemoryBudget>,
     /// The Redis commands and transactions that this broker has passed to regions.
     pub(crate) redis_steps: Count,
@@ -62,6 +68,7 @@ pub struct Tables {
     pub(crate) splits: Count,
     etcd: Arc<TableReplicas<Table>>,
     regions: Arc<TableReplicas<Region>>,
+    feeds: Arc<feeds::FeedSet>,
     /// Each poll of a watch holds a clone, which counts the polls.
     polls: Arc<()>,
     cluster: Arc<Cluster>,
@@ -109,19 +116,27 @@ impl Tables {
             (node, registry, router),
             Pool::Redis,
             |topic| TableKind::of(&topic.configs).is_some_and(TableKind::is_redis),
-            Box::new(move |_, _, partition| Region::new(partition, Arc::clone(&for_redis))),
+            Box::new(move |_, _, partition| {
+                let region = Region::new(partition, Arc::clone(&for_redis));
+                #[cfg(feature = "lua")]
+                let region = region.with_engine(Box::<raftline_lua::LuaEngine>::default());
+                region
+            }),
         );
         let cluster = Arc::clone(cluster);
         let stop = node.stop.clone();
         let (redis_steps, splits, creation) = Default::default();
 
         Self {
+            shared_tables: [&options.etcd_table, &options.redis_table]
+                .map(|name| name.as_str().into()),
             options,
             memory,
             redis_steps,
             splits,
             etcd,
             regions,
+            feeds: Arc::default(),
             polls: Arc::default(),
             cluster,
             stop,
@@ -147,7 +162,22 @@ impl Tables {
             .ok_or(OpenError::NotATable)
     }
 
-    /// Creates a listener's table, unless a topic with that name exists.
+    /// Returns the name of the table that a listener serves to a principal: the bound table, even if it was deleted, or
+    /// else the listener's. After a start, wait for `NodeView::current` first.
+    pub fn table_of(&self, principal: &str, kind: TableKind) -> Arc<str> {
+        self.etcd.view.with_image(|image| {
+            let bound = image.access.bound_table(principal, kind.api());
+            Arc::clone(bound.unwrap_or_else(|| self.shared_table(kind)))
+        })
+    }
+
+    fn shared_table(&self, kind: TableKind) -> &Arc<str> {
+        let [etcd, redis] = &self.shared_tables;
+        if kind.is_redis() { redis } else { etcd }
+    }
+
+    /// Creates a listener's table, unless a topic with that name exists. Any other table is only looked up, so a user
+    /// cannot recreate a bound table that was deleted.
     ///
     /// # Errors
     /// Fails if the controller rejects the table or cannot be reached.
@@ -157,6 +187,10 @@ impl Tables {
         kind: TableKind,
         deadline: Option<Monotonic>,
     ) -> Result<(), OpenError> {
+        if name != &**self.shared_table(kind) {
+            return self.topic(name, kind).map(drop);
+        }
+
         let deadline = Some(
             self.etcd
                 .clock

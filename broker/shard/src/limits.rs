@@ -130,6 +130,9 @@ pub const SETBACKS_LEVEL: u32 = 16;
 /// and would let clients produce to their topics.
 pub const MACHINES_LEVEL: u32 = 16;
 
+/// The feature level from which users can be bound to tables.
+pub const TABLE_BINDINGS_LEVEL: u32 = 16;
+
 /// The feature level from which Redis tables have scripts, streams, numbered databases, blocking commands and pub/sub.
 pub const REDIS_EXTENSIONS_LEVEL: u32 = 16;
 

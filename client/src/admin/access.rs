@@ -217,7 +217,7 @@ impl Admin {
     }
 }
 
-fn too_new(why: String) -> AdminError {
+pub(super) fn too_new(why: String) -> AdminError {
     let message = format!(
         "the broker returned a value that this client does not support: upgrade the client. \
             Detail: {why}"

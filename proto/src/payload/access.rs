@@ -14,6 +14,7 @@ use crate::access::{
 };
 use crate::cursor::{Reader, Writer};
 use crate::limits::TEXT_BYTES_MAX;
+use crate::table_binding::{TableApi, TableBinding};
 
 pub(super) fn put_access(writer: &mut Writer, record: &AccessRecord) -> Result<(), PayloadError> {
     match record {
@@ -83,6 +84,26 @@ pub(super) fn get_access(reader: &mut Reader<'_>) -> Result<AccessRecord, Payloa
             },
         },
         found => return Err(PayloadError::Tag { found }),
+    })
+}
+
+pub(super) fn put_binding(writer: &mut Writer, binding: &TableBinding) -> Result<(), PayloadError> {
+    let table = binding.table.as_deref().unwrap_or_default();
+
+    put_text(writer, "user name", &binding.user, TEXT_BYTES_MAX)?;
+    put_text(writer, "API name", binding.api.name(), TEXT_BYTES_MAX)?;
+    put_text(writer, "table name", table, TEXT_BYTES_MAX)
+}
+
+pub(super) fn get_binding(reader: &mut Reader<'_>) -> Result<TableBinding, PayloadError> {
+    let user = reader.text(TEXT_BYTES_MAX)?.into();
+    let api = TableApi::named(&reader.text(TEXT_BYTES_MAX)?).ok_or(NO_BINDING)?;
+    let table = reader.text(TEXT_BYTES_MAX)?;
+
+    Ok(TableBinding {
+        user,
+        api,
+        table: (!table.is_empty()).then(|| table.into()),
     })
 }
 
@@ -158,5 +179,6 @@ const CREDENTIAL: u8 = 3;
 const QUOTA: u8 = 4;
 
 const NO_ACL: PayloadError = PayloadError::Invalid { what: "ACL" };
+const NO_BINDING: PayloadError = PayloadError::Invalid { what: "binding" };
 const NO_CREDENTIAL: PayloadError = PayloadError::Invalid { what: "credential" };
 const NO_QUOTA: PayloadError = PayloadError::Invalid { what: "quota" };

@@ -20,6 +20,7 @@ use raftline_proto::metadata::{
 };
 use raftline_proto::producers::{ProducerState, RememberedBatch, SEQUENCE_MAX};
 use raftline_proto::snapshot::SnapshotPart;
+use raftline_proto::table_binding::{TableApi, TableBinding};
 use raftline_proto::time::Timestamp;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -359,6 +360,18 @@ pub fn metadata() -> impl Strategy<Value = Vec<MetadataRecord>> {
         ("[a-z]{1,20}", configs())
             .prop_map(|(group, configs)| MetadataRecord::GroupConfigured { group, configs }),
         access_record().prop_map(MetadataRecord::Access),
+        (
+            "[a-z]{1,20}",
+            0..2_usize,
+            proptest::option::of("[a-z]{1,20}")
+        )
+            .prop_map(|(user, api, table)| {
+                MetadataRecord::TableBound(TableBinding {
+                    user: user.into(),
+                    api: TableApi::ALL[api],
+                    table: table.map(Into::into),
+                })
+            }),
         any::<(u32, u64)>().prop_map(|(node, incarnation)| MetadataRecord::BrokerRemoved {
             node: NodeId(node),
             incarnation: Incarnation(incarnation),

@@ -49,6 +49,13 @@ pub(super) fn describe(record: &MetadataRecord) -> String {
         MetadataRecord::GroupConfigured { group, configs } => {
             format!("group {group} has configs {}", pairs(configs))
         }
+        MetadataRecord::TableBound(binding) => {
+            let api = binding.api.name();
+            match &binding.table {
+                Some(table) => format!("user {} bound to {api} table {table}", binding.user),
+                None => format!("{api} table binding of user {} deleted", binding.user),
+            }
+        }
         MetadataRecord::Access(record) => access(record),
         MetadataRecord::CoordinatorVoters { voters, wanted } => {
             format!("metadata voters {}, {wanted} wanted", list(voters))

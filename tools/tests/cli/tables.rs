@@ -2,6 +2,7 @@
 
 #[allow(dead_code, reason = "each has a main")]
 #[path = "../../../client/examples"]
+mod bindings;
 mod examples {
     pub mod fenced_lock;
     pub mod leader_election;

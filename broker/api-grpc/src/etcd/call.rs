@@ -19,7 +19,7 @@ use raftline_services::admission::receive_memory::ReceiveMemory;
 use raftline_services::admission::response_memory::{ResponseAccount, ResponseMemory};
 use raftline_services::broker::Broker;
 use raftline_services::cluster::TopicError;
-use raftline_services::request::{ETCD, RequestContext};
+use raftline_services::request::{ANONYMOUS, ETCD, RequestContext};
 use raftline_services::tables::OpenError;
 use raftline_services::tables::reservations::ReservedOutcome;
 use raftline_shard::topic_configs::tables::TableKind;
@@ -105,7 +105,16 @@ impl TableCall {
         let is_of_etcd = &*context.listener == ETCD;
         let name = match headers.get(TABLE_HEADER).filter(|_| !is_of_etcd) {
             Some(name) => String::from_utf8_lossy(name.as_bytes()).into_owned(),
-            None if is_of_etcd => broker.tables.options.etcd_table.clone(),
+            None if is_of_etcd => {
+                if &*context.principal != ANONYMOUS {
+                    // The user may have been bound while this broker was down.
+                    broker.view.current().await;
+                }
+                broker
+                    .tables
+                    .table_of(&context.principal, TableKind::Etcd)
+                    .to_string()
+            }
             None => {
                 return Err(Status::invalid_argument(format!(
                     "etcd clients must connect to the etcd port, which the broker's --etcd flag sets. This is \
@@ -147,7 +156,7 @@ impl TableCall {
         ))
     }
 
-    /// Checks the login and the permissions again, because they can change while a stream is open.
+    /// Checks the login, the binding and the permissions again, because they can change while a stream is open.
     pub fn reauthorize(&self) -> Result<(), Status> {
         if self
             .login
@@ -158,6 +167,16 @@ impl TableCall {
                 "the login of this stream has ended, because it expired or its user was changed or deleted: \
                  log in again",
             )));
+        }
+
+        let tables = &self.broker.tables;
+        if &*self.context.listener == ETCD
+            && *tables.table_of(&self.context.principal, TableKind::Etcd) != *self.name
+        {
+            // After `UNAVAILABLE`, clients would resume a watch on the new table at a revision of the old one.
+            return Err(Status::failed_precondition(
+                "the stream has ended, because its user now has another table: read the keys again",
+            ));
         }
 
         authorize(&self.broker, &self.context, &self.name, self.needs)

@@ -108,6 +108,11 @@ pub(crate) fn of_command(command: &ControllerCommand) -> Vec<AuditedChange> {
             one("finalize-upgrade", "cluster", json!({ "level": level }))
         }
         Command::ChangeSchemas { change, .. } => of_schemas(change),
+        Command::BindTable(binding) => one(
+            "bind-table",
+            format!("user:{}", binding.user),
+            json!({ "api": binding.api.name(), "table": binding.table.as_deref() }),
+        ),
         Command::ChangeAccess(changes) => changes.iter().flat_map(of_access).collect(),
         // Existing members also send `AdmitBroker`. The forwarding service audits it only for new brokers.
         Command::AdmitBroker { .. }

@@ -4,10 +4,11 @@ use super::Cluster;
 use crate::request::RequestContext;
 use raftline_engine::threads::controller::{Reason, Refused};
 use raftline_proto::access::{AccessRecord, ScramCredential, ScramMechanism};
+use raftline_proto::table_binding::TableBinding;
 use raftline_security::scram;
-use raftline_shard::controller::access::{InvalidAccess, check};
+use raftline_shard::controller::access::{InvalidAccess, check, check_binding};
 use raftline_shard::image::access::Access;
-use raftline_shard::limits::{ACCESS_CHANGES_MAX, ACCESS_LEVEL};
+use raftline_shard::limits::{ACCESS_CHANGES_MAX, ACCESS_LEVEL, TABLE_BINDINGS_LEVEL};
 use raftline_shard::types::{ControllerCommand, ControllerError};
 
 impl Cluster {
@@ -47,6 +48,25 @@ impl Cluster {
         }
 
         Ok(())
+    }
+
+    /// Binds a user to a table, or removes a binding. On success, all reachable brokers apply the change.
+    pub async fn bind_table(
+        &self,
+        request: &RequestContext,
+        binding: TableBinding,
+    ) -> Result<(), Refused> {
+        check_binding(&binding).map_err(|error| ControllerError::InvalidAccess {
+            why: error.to_string(),
+        })?;
+
+        let command = ControllerCommand::BindTable(binding);
+        if (1..TABLE_BINDINGS_LEVEL).contains(&self.view.image().feature_level) {
+            // An older controller does not know this command, and could not explain the rejection.
+            self.validate(&command)?;
+        }
+
+        self.execute(command, request.deadline).await.map(drop)
     }
 }
 

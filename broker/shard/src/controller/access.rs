@@ -1,10 +1,11 @@
-//! Validates and plans changes to users, ACLs and quotas.
+//! Validates and plans changes to users, ACLs, quotas and table bindings.
 
 use super::feature_levels::upgrade_hint;
 use super::situation::{Plan, at_most};
 use crate::image::MetadataImage;
-use crate::limits::{ACCESS_CHANGES_MAX, ACCESS_LEVEL, ACCESS_RECORDS_MAX};
-use crate::types::{ControllerError, ControllerReply};
+use crate::limits::{ACCESS_CHANGES_MAX, ACCESS_LEVEL, ACCESS_RECORDS_MAX, TABLE_BINDINGS_LEVEL};
+use crate::topic_configs::tables::TableKind;
+use crate::types::{ControllerError, ControllerReply, DisplayName};
 use alloc::format;
 use alloc::string::ToString;
 use alloc::vec::Vec;
@@ -15,6 +16,7 @@ use raftline_proto::access::{
 use raftline_proto::limits::SCRAM_ITERATIONS;
 use raftline_proto::metadata::MetadataRecord;
 use raftline_proto::payload::{PayloadError, encode_metadata};
+use raftline_proto::table_binding::TableBinding;
 
 /// Validates the changes to users, ACLs and quotas, and returns their records as one entry. One invalid change rejects
 /// them all.
@@ -55,6 +57,46 @@ pub(super) fn plan(image: &MetadataImage, changes: &[AccessRecord]) -> Plan {
         .map(MetadataRecord::Access)
         .collect();
     Ok((records, ControllerReply::Done))
+}
+
+/// Validates a table binding. The user need not exist, because tokens and certificates name users too.
+pub(super) fn plan_binding(image: &MetadataImage, binding: &TableBinding) -> Plan {
+    if image.feature_level < TABLE_BINDINGS_LEVEL {
+        let why = format!(
+            "users cannot be bound to tables yet: {}",
+            upgrade_hint(TABLE_BINDINGS_LEVEL, image.feature_level)
+        );
+        return Err(ControllerError::InvalidFeatureLevel { why });
+    }
+
+    check_binding(binding).map_err(|error| ControllerError::InvalidAccess {
+        why: error.to_string(),
+    })?;
+
+    if let Some(table) = binding.table.as_deref() {
+        let topic = image.topics.named(table);
+        let kind = topic.and_then(|topic| TableKind::of(&topic.configs));
+        if kind.map(TableKind::api) != Some(binding.api) {
+            let why = format!(
+                "there is no {} table `{}`: see `raftline table list`",
+                binding.api.name(),
+                DisplayName(table)
+            );
+            return Err(ControllerError::InvalidAccess { why });
+        }
+    }
+
+    let mut after = image.access.clone();
+    after.bind(binding);
+    at_most(
+        "number of users, ACLs, quotas and table bindings in the cluster",
+        after.count(),
+        ACCESS_RECORDS_MAX,
+        "Delete unused ones first",
+    )?;
+
+    let record = MetadataRecord::TableBound(binding.clone());
+    Ok((Vec::from([record]), ControllerReply::Done))
 }
 
 /// The reason why a change to a user, an ACL or a quota is invalid.
@@ -137,15 +179,33 @@ pub fn check(change: &AccessRecord) -> Result<(), InvalidAccess> {
         .map_err(InvalidAccess::Encoding)
 }
 
+/// Validates a table binding, independently of the cluster's state.
+///
+/// # Errors
+/// The user's name is invalid, or a name is too long.
+pub fn check_binding(binding: &TableBinding) -> Result<(), InvalidAccess> {
+    check_user(&binding.user)?;
+
+    encode_metadata(&[MetadataRecord::TableBound(binding.clone())])
+        .map(drop)
+        .map_err(InvalidAccess::Encoding)
+}
+
+fn check_user(user: &str) -> Result<(), InvalidAccess> {
+    if ["", "*", "ANONYMOUS"].contains(&user) || user.contains(char::is_control) {
+        return Err(InvalidAccess::UserName);
+    }
+
+    Ok(())
+}
+
 fn check_credential(
     user: &str,
     ScramCredential {
         iterations, salt, ..
     }: &ScramCredential,
 ) -> Result<(), InvalidAccess> {
-    if ["", "*", "ANONYMOUS"].contains(&user) || user.contains(char::is_control) {
-        return Err(InvalidAccess::UserName);
-    }
+    check_user(user)?;
 
     if !SCRAM_ITERATIONS.contains(iterations) {
         return Err(InvalidAccess::Iterations(*iterations));

@@ -99,6 +99,7 @@ pub fn apply(image: &mut MetadataImage, record: &MetadataRecord) -> Result<(), A
                 image.next_group = image.next_era();
             }
         }
+        MetadataRecord::TableBound(binding) => image.access.bind(binding),
         MetadataRecord::Access(record) => image.access.apply(record),
         MetadataRecord::TopicCreated {
             id,

@@ -155,6 +155,7 @@ pub fn plan(situation: Situation<'_>, command: &ControllerCommand) -> Plan {
             expected_subjects: judged,
             change,
         } => schemas::plan(image, judged, change),
+        ControllerCommand::BindTable(binding) => access::plan_binding(image, binding),
         ControllerCommand::ChangeAccess(changes) => access::plan(image, changes),
         ControllerCommand::ConfirmMetadata => {
             Ok((Vec::new(), ControllerReply::Through(image.applied)))

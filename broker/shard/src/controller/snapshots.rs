@@ -190,6 +190,7 @@ fn weight(record: &MetadataRecord) -> usize {
         | MetadataRecord::SubjectVersionRemoved { .. }
         | MetadataRecord::SubjectConfigured { .. }
         | MetadataRecord::Access(_)
+        | MetadataRecord::TableBound(_)
         | MetadataRecord::SchemaIds { .. } => 1,
         MetadataRecord::Schema { .. } => 1 + record_bytes(record) / SCHEMA_BYTES_PER_WEIGHT,
     }
@@ -271,6 +272,7 @@ pub fn parts(image: &MetadataImage) -> Vec<SnapshotPart> {
     let topics = image.topics.iter().flat_map(|topic| topic_records(topic));
     let schemas = schema_records(&image.schemas);
     let access = image.access.records().map(MetadataRecord::Access);
+    let bindings = image.access.bindings().map(MetadataRecord::TableBound);
     let mut parts = Vec::new();
     let mut records = Vec::new();
     let mut bytes = 0;
@@ -290,6 +292,7 @@ pub fn parts(image: &MetadataImage) -> Vec<SnapshotPart> {
         .chain(topics)
         .chain(schemas)
         .chain(access)
+        .chain(bindings)
     {
         let record_bytes = record_bytes(&record);
         if bytes + record_bytes > SNAPSHOT_PART_BYTES || records.len() == METADATA_RECORDS_MAX {
@@ -401,7 +404,7 @@ fn record_bytes(record: &MetadataRecord) -> usize {
         return 16 + subject.len() + configs.sum::<usize>();
     }
 
-    if let MetadataRecord::Access(_) = record {
+    if let MetadataRecord::Access(_) | MetadataRecord::TableBound(_) = record {
         // An access record has at most two long names and some short fields.
         return 3 * TEXT_BYTES_MAX;
     }
@@ -526,6 +529,7 @@ pub fn restored(
             MetadataRecord::Schema { .. }
             | MetadataRecord::SubjectVersion { .. }
             | MetadataRecord::Access(_)
+            | MetadataRecord::TableBound(_)
             | MetadataRecord::SubjectConfigured { .. } => apply(&mut image, record)?,
             MetadataRecord::SchemaIds { context, next } => {
                 image.schemas.set_next_id(context, *next)?

@@ -11,9 +11,10 @@ use raftline_proto::access::{
     AccessRecord, Acl, Operation, PatternType, Permission, QuotaEntity, QuotaKind, QuotaRate,
     Resource, ResourcePattern, ResourceType, ScramCredential, ScramMechanism, WILDCARD,
 };
+use raftline_proto::table_binding::{TableApi, TableBinding};
 use rpds::RedBlackTreeMapSync;
 
-/// All ACLs, SCRAM credentials and quotas. Clones share their common structure.
+/// All ACLs, SCRAM credentials, quotas and table bindings. Clones share their common structure.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Access {
     /// All ACLs. The `Arc` is replaced whenever an ACL changes, so a cached authorisation decision is valid while the
@@ -21,6 +22,8 @@ pub struct Access {
     pub acls: Arc<Acls>,
     pub credentials: RedBlackTreeMapSync<(Arc<str>, ScramMechanism), ScramCredential>,
     pub quotas: RedBlackTreeMapSync<(QuotaEntity, QuotaKind), QuotaRate>,
+    /// For each [`TableApi`], the table of each bound user. A binding outlives its user and its table.
+    bound_tables: [RedBlackTreeMapSync<Arc<str>, Arc<str>>; 2],
 }
 
 /// All ACLs, indexed by resource pattern. Invariant: every stored pattern has at least one ACL.
@@ -63,7 +66,7 @@ impl Access {
         }
     }
 
-    /// Returns the records that rebuild this state from an empty one.
+    /// Returns the records that rebuild the ACLs, credentials and quotas.
     pub fn records(&self) -> impl Iterator<Item = AccessRecord> {
         let credentials = self
             .credentials
@@ -91,10 +94,35 @@ impl Access {
             .chain(quotas)
     }
 
-    /// Returns the total number of ACLs, credentials and quotas.
+    /// Sets or removes a table binding.
+    pub fn bind(&mut self, binding: &TableBinding) {
+        let TableBinding { user, api, table } = binding.clone();
+        put(&mut self.bound_tables[api as usize], user, table);
+    }
+
+    /// Returns the name of the table that a principal, such as `User:ann`, is bound to. The table may not exist.
+    #[must_use]
+    pub fn bound_table(&self, principal: &str, api: TableApi) -> Option<&Arc<str>> {
+        self.bound_tables[api as usize].get(principal.strip_prefix("User:")?)
+    }
+
+    /// Returns all table bindings, sorted by API and then by user.
+    pub fn bindings(&self) -> impl Iterator<Item = TableBinding> {
+        TableApi::ALL.into_iter().flat_map(move |api| {
+            let tables = self.bound_tables[api as usize].iter();
+            tables.map(move |(user, table)| TableBinding {
+                user: Arc::clone(user),
+                api,
+                table: Some(Arc::clone(table)),
+            })
+        })
+    }
+
+    /// Returns the total number of ACLs, credentials, quotas and table bindings.
     #[must_use]
     pub fn count(&self) -> usize {
-        self.acls.count + self.credentials.size() + self.quotas.size()
+        let [etcd, redis] = &self.bound_tables;
+        self.acls.count + self.credentials.size() + self.quotas.size() + etcd.size() + redis.size()
     }
 }
 

@@ -4,7 +4,8 @@
 use super::regions::RegionMap;
 use super::table::{
     CLEANUP_POLICY, MAX_MESSAGE_BYTES, MIN_COMPACTION_LAG_MS, RAFTLINE_TABLE,
-    RAFTLINE_TABLE_QUOTA_BYTES, RAFTLINE_TABLE_REGION_BYTES, RAFTLINE_TABLE_REGIONS,
+    RAFTLINE_TABLE_QUOTA_BYTES, RAFTLINE_TABLE_REDIS_FAILOVER, RAFTLINE_TABLE_REGION_BYTES,
+    RAFTLINE_TABLE_REGIONS,
 };
 use super::{ConfigKey, invalid};
 use crate::limits::{REDIS_LEVEL, REGIONS_MAX, TABLES_LEVEL};
@@ -15,6 +16,7 @@ use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::{String, ToString};
 use raftline_proto::limits::BATCH_BYTES_MAX;
+use raftline_proto::table_binding::TableApi;
 
 type Configs = BTreeMap<String, String>;
 
@@ -49,6 +51,15 @@ impl TableKind {
         self != Self::Etcd
     }
 
+    /// Returns the listener that serves such a table.
+    #[must_use]
+    pub const fn api(self) -> TableApi {
+        match self {
+            Self::Etcd => TableApi::Etcd,
+            Self::Redis | Self::ShardedRedis => TableApi::Redis,
+        }
+    }
+
     const fn word(self) -> &'static str {
         match self {
             Self::Etcd => "etcd",
@@ -71,6 +82,14 @@ pub fn region_bytes(configs: &Configs) -> u64 {
         .integer(configs)
         .unwrap_or_default()
         .unsigned_abs()
+}
+
+/// Returns whether a Redis table closes a connection instead of replying `TIMEOUT` or `CLUSTERDOWN`.
+#[must_use]
+pub fn disconnects_at_failover(configs: &Configs) -> bool {
+    configs
+        .get(RAFTLINE_TABLE_REDIS_FAILOVER.name)
+        .is_some_and(|word| word.trim() == "disconnect")
 }
 
 /// Returns the size limit of a table's contents.

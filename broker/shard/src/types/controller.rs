@@ -14,6 +14,7 @@ use raftline_proto::ids::{
 };
 use raftline_proto::metadata::{BrokerRecord, Schema};
 use raftline_proto::released_texts::removal_clause;
+use raftline_proto::table_binding::TableBinding;
 
 /// A request for the controller to change or confirm the metadata.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -42,6 +43,8 @@ pub enum ControllerCommand {
     },
     /// Sets and removes users, ACLs and quotas, atomically.
     ChangeAccess(Vec<AccessRecord>),
+    /// Binds a user to a table, or removes a binding.
+    BindTable(TableBinding),
     /// Changes the number of brokers that are voters of the metadata group.
     SetVoterCount {
         /// The new number of voters, which must be odd.

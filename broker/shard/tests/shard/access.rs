@@ -8,6 +8,7 @@ use raftline_proto::access::{
     ResourceType, ScramCredential, ScramMechanism,
 };
 use raftline_proto::ids::ClusterId;
+use raftline_proto::table_binding::{TableApi, TableBinding};
 use raftline_shard::config::TopicDefaults;
 use raftline_shard::controller::apply::apply;
 use raftline_shard::controller::plan::plan;
@@ -15,7 +16,7 @@ use raftline_shard::controller::situation::Situation;
 use raftline_shard::controller::snapshots::{parts, restored};
 use raftline_shard::image::MetadataImage;
 use raftline_shard::image::access::{Access, Ruling};
-use raftline_shard::limits::ACCESS_LEVEL;
+use raftline_shard::limits::{ACCESS_LEVEL, TABLE_BINDINGS_LEVEL};
 use raftline_shard::types::ControllerCommand;
 
 /// Parses `PERMISSION USER OPERATION TOPIC HOST`. A topic that ends in `+` is a prefix.
@@ -142,6 +143,10 @@ proptest! {
 }
 
 fn change(image: &mut MetadataImage, changes: &[AccessRecord]) -> Result<(), String> {
+    execute(image, &ControllerCommand::ChangeAccess(changes.to_vec()))
+}
+
+fn execute(image: &mut MetadataImage, command: &ControllerCommand) -> Result<(), String> {
     let (alive, conditions, quorum) = Default::default();
     let defaults = TopicDefaults {
         partitions: 1,
@@ -155,11 +160,7 @@ fn change(image: &mut MetadataImage, changes: &[AccessRecord]) -> Result<(), Str
         quorum,
     };
 
-    let (records, _) = plan(
-        situation,
-        &ControllerCommand::ChangeAccess(changes.to_vec()),
-    )
-    .map_err(|error| error.to_string())?;
+    let (records, _) = plan(situation, command).map_err(|error| error.to_string())?;
     for record in records.iter() {
         apply(image, record).unwrap();
     }
@@ -243,4 +244,28 @@ fn access_changes_need_their_feature_level_are_validated_and_survive_snapshots()
     change(&mut image, &good).unwrap();
     let restored = restored(&MetadataImage::default(), &parts(&image)).unwrap();
     assert_eq!(restored.access.records().collect::<Vec<_>>(), good);
+}
+
+#[test]
+fn table_bindings_need_their_feature_level_and_survive_snapshots_without_their_table() {
+    let mut image = MetadataImage {
+        cluster: Some((ClusterId(1), "c".to_owned())),
+        feature_level: TABLE_BINDINGS_LEVEL - 1,
+        ..MetadataImage::default()
+    };
+    let binding = TableBinding {
+        user: "ann".into(),
+        api: TableApi::Redis,
+        table: Some("jobs".into()),
+    };
+    let refusal = execute(&mut image, &ControllerCommand::BindTable(binding.clone()));
+    assert!(refusal.unwrap_err().contains("upgrade finalize"));
+
+    image.feature_level = TABLE_BINDINGS_LEVEL;
+    image.access.bind(&binding);
+    let restored = restored(&MetadataImage::default(), &parts(&image)).unwrap();
+
+    let table_for = |api| restored.access.bound_table("User:ann", api);
+    assert_eq!(table_for(TableApi::Redis), binding.table.as_ref());
+    assert_eq!(table_for(TableApi::Etcd), None);
 }

@@ -383,6 +383,17 @@ impl Broker for Node {
         Err(Status::unimplemented("not in the mock"))
     }
 
+    async fn list_table_bindings(
+        &self,
+        _: Request<api::ListTableBindingsRequest>,
+    ) -> Answer<api::ListTableBindingsReply> {
+        Err(Status::unimplemented("not in the mock"))
+    }
+
+    async fn bind_table(&self, _: Request<api::TableBinding>) -> Answer<api::AdminReply> {
+        Err(Status::unimplemented("not in the mock"))
+    }
+
     async fn list_quotas(
         &self,
         _: Request<api::ListQuotasRequest>,

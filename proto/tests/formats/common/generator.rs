@@ -29,6 +29,12 @@ pub fn generate(into: &Path) -> Result<(), Box<dyn Error>> {
         .encode_file_descriptor_set();
     std::fs::write(into.join("raftline.api.v1.binpb"), api)?;
 
+    let etcd = protox::Compiler::new([&sources])?
+        .include_imports(true)
+        .open_files(["v3lockpb.proto", "v3electionpb.proto"])?
+        .encode_file_descriptor_set();
+    std::fs::write(into.join("etcd.binpb"), etcd)?;
+
     let descriptors = protox::compile(["api.proto", "peer.proto"], [&sources])?;
     tonic_prost_build::configure()
         .bytes(".")

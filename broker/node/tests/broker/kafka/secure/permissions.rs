@@ -354,16 +354,15 @@ fn grpc_permissions(method: &str) -> (&'static str, Vec<u8>) {
             "alter-configs topic:t",
             request!(AlterSubjectRequest, subject: "t-value"),
         ),
-        "NodeStatus" | "ReadMetrics" | "ListUsers" | "ListAcls" | "TestAcl" => {
-            ("describe cluster", Vec::new())
-        }
+        "NodeStatus" | "ReadMetrics" | "ListUsers" | "ListAcls" | "TestAcl"
+        | "ListTableBindings" => ("describe cluster", Vec::new()),
         "ListQuotas" | "GetLogLevel" => ("describe-configs cluster", Vec::new()),
         "CordonBroker" | "PrioritizeBroker" | "AlterQuotas" | "SetLogLevel" => {
             ("alter-configs cluster", Vec::new())
         }
         "MovePartition" | "Transfer" | "TrustClock" | "FinalizeUpgrade" | "RemoveBroker"
         | "CountVoters" | "SnapshotMetadata" | "RecoverPartition" | "RecoverMetadata"
-        | "SetUser" | "ReadDiagnostics" | "AlterAcls" | "ListClients" => {
+        | "SetUser" | "ReadDiagnostics" | "AlterAcls" | "ListClients" | "BindTable" => {
             ("alter cluster", Vec::new())
         }
         _ => panic!("add the permissions that {method} needs"),
