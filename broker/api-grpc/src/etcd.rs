@@ -1,16 +1,20 @@
-//! etcd's v3 API, for tables. The etcd listener serves it for one configured table, and the gRPC listener for the table
+//! etcd's v3 API, for tables. The etcd listener serves it for the caller's table, and the gRPC listener for the table
 //! that a request header names.
 //!
 //! `call` authorises a request and passes it to the table. `keys`, `leases`, `watch`, `coordination` (locks and
 //! elections) and `maintenance` implement the services, and `errors` has etcd's error texts.
+//! `gateway` serves the same calls as JSON, and `unserved` names the replacements of all other calls.
 
 mod call;
 mod coordination;
 pub(crate) mod errors;
+pub mod gateway;
 mod keys;
 mod leases;
 mod maintenance;
+mod pages;
 mod responses;
+pub(crate) mod unserved;
 mod watch;
 
 use crate::limits::LOGIN_BYTES_MAX;

@@ -65,6 +65,15 @@ pub const AUTHORIZED_REQUEST_BYTES_MAX: usize = 4 << 20;
 /// The size limit of a login request of etcd's API.
 pub(crate) const LOGIN_BYTES_MAX: usize = 48 << 10;
 
+/// The size limit of one request to etcd's JSON gateway. The largest gRPC request takes 2 MiB in base64.
+pub(crate) const JSON_REQUEST_BYTES_MAX: usize = 2304 << 10;
+
+/// The most fields and list items in one JSON request, which bounds the memory of its parsed form.
+pub(crate) const JSON_ELEMENTS_MAX: usize = 16_384;
+
+/// How long a client may take to send one JSON request.
+pub(crate) const JSON_REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+
 /// How long a watch waits at a table for a change. An idle watch that wants progress notifications gets one this often.
 pub(crate) const WATCH_POLL_WAIT_MS: u32 = 10_000;
 

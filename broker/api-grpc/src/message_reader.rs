@@ -209,7 +209,7 @@ fn read_timeout(memory: Option<&ReceiveMemory>) -> Duration {
     memory.map_or(KAFKA_FRAME_TIMEOUT, ReceiveMemory::read_timeout)
 }
 
-fn too_slow() -> Status {
+pub(crate) fn too_slow() -> Status {
     Status::deadline_exceeded(
         "the request was not processed, because the client sent only part of it and then stalled. Check the \
          network, and send it again",

@@ -2,6 +2,7 @@
 //! checks the permission that the method requires, and reserves memory for the request and its response.
 
 use super::errors;
+use super::etcd::gateway::JsonRequest;
 use super::message_reader::{MessageReader, PREFIX_BYTES, ReaderExtension, ReceivedMessage};
 use super::{etcd, queues, redis, request_lists, response_body};
 use crate::limits::AUTHORIZED_REQUEST_BYTES_MAX;
@@ -147,6 +148,10 @@ where
             right,
         )) = self.context(&request)
         else {
+            if let Some(replaced) = etcd::unserved::of_grpc_path(request.uri().path()) {
+                return Box::pin(std::future::ready(Ok(replaced.into_http())));
+            }
+
             let unknown = Status::unimplemented(format!(
                 "this broker does not implement the method {}. Check its name, and whether it needs a newer \
                  broker",
@@ -193,6 +198,11 @@ where
 
             if let Some(login) = login {
                 request.extensions_mut().insert(login);
+            }
+
+            if let Some(json) = request.extensions_mut().remove::<JsonRequest>() {
+                request =
+                    request.map(|body| json.convert(&broker, &context.principal, right, body));
             }
 
             let budgeted = match is_from_client {
@@ -359,7 +369,7 @@ async fn budget_body(
 
 /// Checks that the content type is gRPC's, which tonic does not check. This prevents cross-site requests: any website
 /// can make a browser send certain other content types, together with the user's client certificate.
-fn is_grpc(request: &http::Request<Body>) -> bool {
+pub(crate) fn is_grpc(request: &http::Request<Body>) -> bool {
     request
         .headers()
         .get(http::header::CONTENT_TYPE)
@@ -368,7 +378,7 @@ fn is_grpc(request: &http::Request<Body>) -> bool {
 
 /// Authenticates a request and applies the client's quotas using only the headers, so that a rejected client's body is
 /// never decoded.
-async fn admit(
+pub(crate) async fn admit(
     broker: &Broker,
     visitor: &ClientIdentity,
     (mut context, right): (RequestContext, RequiredPermission),
@@ -470,7 +480,7 @@ const SMALL_MESSAGES: [&str; 5] = [
 
 /// The methods of `api.proto` and of gRPC's health and reflection services, each with its kind of work and required
 /// permission.
-const METHODS: [(&str, Work, RequiredPermission); 65] = [
+const METHODS: [(&str, Work, RequiredPermission); 67] = [
     ("Produce", Work::Produce, ByName),
     ("TraceProduce", Work::Produce, ByName),
     ("ProduceAt", Work::Produce, ByName),
@@ -534,6 +544,8 @@ const METHODS: [(&str, Work, RequiredPermission); 65] = [
     ("TestAcl", Work::Describe, OnCluster(Describe)),
     ("ListQuotas", Work::Describe, OnCluster(DescribeConfigs)),
     ("AlterQuotas", Work::Alter, OnCluster(AlterConfigs)),
+    ("ListTableBindings", Work::Describe, OnCluster(Describe)),
+    ("BindTable", Work::Alter, OnCluster(Alter)),
     ("Authenticate", Work::Describe, Public),
     ("Check", Work::Describe, Public),
     ("Watch", Work::Describe, Public),

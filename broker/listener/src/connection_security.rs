@@ -259,6 +259,17 @@ impl<'a> ConnectionSetup<'a> {
             .and_then(|mut names| names.find_map(PeerProtocol::named));
         self.identity.peer_protocol = named.filter(|_| self.has_peers());
 
+        // The etcd listener also serves JSON, to clients that may speak only HTTP/1.1.
+        let offers_http2 = begun
+            .client_hello()
+            .alpn()
+            .is_some_and(|mut names| names.any(|name| name == b"h2"));
+        let http_version: &[u8] = if &*listener == ETCD && !offers_http2 {
+            b"http/1.1"
+        } else {
+            b"h2"
+        };
+
         let config = match self.identity.peer_protocol {
             Some(protocol) => certificates.for_peer(protocol).ok_or_else(|| {
                 unserved(
@@ -276,7 +287,7 @@ impl<'a> ConnectionSetup<'a> {
                 self.count().await?;
                 certificates.for_client(
                     client_certificate_policy(policy, &listener),
-                    speaks_grpc(&listener).then_some(b"h2"),
+                    speaks_grpc(&listener).then_some(http_version),
                 )
             }
         };

@@ -21,7 +21,7 @@ use raftline_services::request::RequestContext;
 use tonic::{Code, Request, Response, Status};
 
 /// The etcd version that clients see. Some choose features by it, and later versions have calls that tables lack.
-const API_VERSION: &str = "3.6.0";
+pub(super) const API_VERSION: &str = "3.6.0";
 
 /// The action of an `AlarmRequest` that raises an alarm.
 const ACTIVATE: i32 = 1;

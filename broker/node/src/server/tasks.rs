@@ -140,12 +140,12 @@ pub(super) fn start(
             enable_tcp_keepalive(&socket);
             let incoming = Incoming::new(socket, Arc::clone(&broker.slots.grpc), listener.security);
             let connections = etcd::connections(incoming, Arc::clone(broker), listener.security);
-            let routes = etcd::routes(broker);
+            let gateway = etcd::gateway::Gateway::new(broker);
             http2_server()
                 .max_concurrent_streams(limits::ETCD_STREAMS_PER_CONNECTION_MAX)
                 .http2_keepalive_interval(Some(limits::ETCD_PING_INTERVAL))
-                .add_routes(routes)
-                .serve_with_incoming_shutdown(connections, stop.clone().cancelled_owned())
+                .accept_http1(true)
+                .serve_with_incoming_shutdown(gateway, connections, stop.clone().cancelled_owned())
         });
 
     let grpc_server = tokio::spawn(async {

@@ -3,6 +3,7 @@
 mod admin_apis;
 mod audit;
 mod authentication;
+mod etcd_gateway;
 mod http_permissions;
 mod permissions;
 mod quotas;

@@ -18,7 +18,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 /// Opens a TLS connection that trusts `authority`. Presents the certificate `own` and requests the ALPN `protocol`,
 /// unless they are empty.
-async fn dial(
+pub(super) async fn dial(
     secured: &SecuredBroker,
     address: &str,
     [authority, own, protocol]: [&str; 3],
