@@ -2,7 +2,9 @@
 //!
 //! Cells are sorted by a number, their *position*, which every replica derives from the name. A position therefore works
 //! as a SCAN cursor on any replica. A key's position starts with its slot, so a range of slots is a range of positions.
+//! The number of the key's database is above the slot, and is not part of a cursor.
 
+use super::stream_cells::StreamPart;
 use crate::tables::limits::ENTRY_OVERHEAD_BYTES;
 use alloc::format;
 use alloc::string::String;
@@ -20,7 +22,8 @@ pub(super) struct Cell {
     data: Arc<[u8]>,
 }
 
-/// The id under which a collection's elements are stored: 14 bits of slot, a counter, and 2 bits of [`Kind`].
+/// The id under which a collection's elements are stored: 14 bits of slot, a bit that marks a stream, a counter, and
+/// 2 bits for any other [`Kind`].
 ///
 /// Elements do not contain their key. Renaming or deleting a collection therefore changes one cell, whatever its size.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -33,6 +36,7 @@ pub(super) enum Kind {
     Set,
     SortedSet,
     List,
+    Stream,
 }
 
 /// The properties of a key.
@@ -42,7 +46,7 @@ pub(super) struct KeyInfo {
     pub collection: Option<CollectionId>,
     /// In milliseconds since 1970.
     pub expires_at: Option<i64>,
-    /// The number of flushes before the key was written. A key of an earlier epoch no longer exists for clients.
+    /// The flushes of its database before the key was written. A key of an earlier epoch no longer exists for clients.
     pub epoch: u64,
 }
 
@@ -58,6 +62,7 @@ impl Cell {
         }
     }
 
+    /// Creates the cell of a key in database 0.
     pub fn key(name: &[u8], info: KeyInfo, value: &[u8]) -> Self {
         let KeyInfo {
             collection,
@@ -82,6 +87,7 @@ impl Cell {
         let is_valid = |payload: &[u8]| match collection.kind() {
             None => payload.len() >= KEY_INFO_BYTES,
             Some(Kind::SortedSet) => parse_score(payload).is_some(),
+            Some(Kind::Stream) => StreamPart::parse(name).is_some_and(|part| part.accepts(payload)),
             Some(Kind::Hash | Kind::Set | Kind::List) => true,
         };
         let position = collection
@@ -93,6 +99,17 @@ impl Cell {
             name,
             [payload.unwrap_or_default(), &[]],
         ))
+    }
+
+    /// Moves a key's cell to a database.
+    pub fn in_database(mut self, database: u8) -> Self {
+        self.position = database_start(database) | cursor_of(self.position);
+        self
+    }
+
+    /// Returns the database of a key's cell.
+    pub const fn database(&self) -> u8 {
+        database_of(self.position)
     }
 
     pub fn name(&self) -> &[u8] {
@@ -137,7 +154,11 @@ impl Cell {
     }
 
     pub fn digest(&self, collection: CollectionId) -> u64 {
-        hash(collection.0, &self.data)
+        let seed = match collection {
+            CollectionId::KEYS => database_start(self.database()),
+            _ => collection.0,
+        };
+        hash(seed, &self.data)
     }
 
     fn parts(&self) -> (&[u8], &[u8]) {
@@ -155,12 +176,16 @@ impl CollectionId {
 
     /// Creates the id of a new collection for the key `name`. `number` counts from 1.
     pub fn new(name: &[u8], number: u64, kind: Kind) -> Self {
-        Self(Self::first_of(slot_of(name)).0 | number << 2 | kind as u64)
+        let kind_bits = match kind {
+            Kind::Stream => STREAM_BIT,
+            Kind::Hash | Kind::Set | Kind::SortedSet | Kind::List => kind as u64,
+        };
+        Self(Self::first_of(slot_of(name)).0 | number << 2 | kind_bits)
     }
 
     /// Returns the `number` that the id was created with.
     pub const fn number(self) -> u64 {
-        (self.0 & ((1 << COLLECTION_SLOT_SHIFT) - 1)) >> 2
+        (self.0 & (STREAM_BIT - 1)) >> 2
     }
 
     /// Returns the lowest id that belongs to a slot.
@@ -170,6 +195,10 @@ impl CollectionId {
 
     /// Returns the type, or `None` for [`CollectionId::KEYS`].
     pub fn kind(self) -> Option<Kind> {
+        if self.0 & STREAM_BIT != 0 {
+            return Some(Kind::Stream);
+        }
+
         (self != Self::KEYS)
             .then(|| [Kind::Hash, Kind::Set, Kind::SortedSet, Kind::List][(self.0 % 4) as usize])
     }
@@ -177,7 +206,7 @@ impl CollectionId {
     /// Returns the slot of one of this collection's cells.
     pub fn slot_of(self, cell: &Cell) -> u16 {
         let slot = if self == Self::KEYS {
-            cell.position >> KEY_SLOT_SHIFT
+            cursor_of(cell.position) >> KEY_SLOT_SHIFT
         } else {
             self.0 >> COLLECTION_SLOT_SHIFT
         };
@@ -189,7 +218,9 @@ impl CollectionId {
         match self.kind() {
             None => Some(key_position(name)),
             Some(Kind::List) => u64::from_str_radix(str::from_utf8(name).ok()?, 16).ok(),
-            Some(Kind::Hash | Kind::Set | Kind::SortedSet) => Some(element_position(name)),
+            Some(Kind::Hash | Kind::Set | Kind::SortedSet | Kind::Stream) => {
+                Some(element_position(name))
+            }
         }
     }
 }
@@ -202,6 +233,7 @@ impl Kind {
             Self::Set => "set",
             Self::SortedSet => "zset",
             Self::List => "list",
+            Self::Stream => "stream",
         }
     }
 }
@@ -214,9 +246,24 @@ impl KeyInfo {
     }
 }
 
-/// Returns a key's position. It has 53 bits, because some clients store a cursor in a floating-point number.
+/// Returns a key's position in database 0. It has 53 bits, because some clients store a cursor in a floating-point number.
 pub(super) fn key_position(name: &[u8]) -> u64 {
     first_position(slot_of(name)) | hash(0, name) >> (64 - KEY_SLOT_SHIFT)
+}
+
+/// Returns the lowest position of the keys in a database.
+pub(super) const fn database_start(database: u8) -> u64 {
+    (database as u64) << DATABASE_SHIFT
+}
+
+/// Returns the database of the key at a position.
+pub(super) const fn database_of(position: u64) -> u8 {
+    (position >> DATABASE_SHIFT).to_le_bytes()[0]
+}
+
+/// Returns a key's position without its database.
+pub(super) const fn cursor_of(position: u64) -> u64 {
+    position & ((1 << DATABASE_SHIFT) - 1)
 }
 
 /// Returns the position of a hash's field or of a set's member.
@@ -291,4 +338,6 @@ fn parse_score(text: &[u8]) -> Option<f64> {
 
 const KEY_INFO_BYTES: usize = 24;
 const KEY_SLOT_SHIFT: u32 = 39;
+const DATABASE_SHIFT: u32 = 53;
+const STREAM_BIT: u64 = 1 << 47;
 const COLLECTION_SLOT_SHIFT: u32 = 48;

@@ -1,7 +1,7 @@
 //! The operations on keys and collections that commands are built from. Each change takes effect in the store at once,
 //! and is collected with its inverse until it is logged or undone.
 
-use super::cell::{Cell, CollectionId, KeyInfo, Kind, hash};
+use super::cell::{Cell, CollectionId, KeyInfo, Kind, database_of, hash};
 use super::record::{Cause, CellChange, RegionSummary};
 use super::store::{Collection, RegionStore};
 use super::transfer::SplitRestart;
@@ -20,6 +20,8 @@ pub(super) enum Failure {
     ChangeTooLarge,
     /// The command, or the transaction up to it, examined too much data. This also fails the transaction.
     TooMuchWork,
+    /// The command met another limit, which this text describes. This also fails the transaction.
+    Limit(Cow<'static, str>),
     /// Only this command fails, with this text.
     Command(Cow<'static, str>),
 }
@@ -27,6 +29,11 @@ pub(super) enum Failure {
 impl Failure {
     pub(super) const fn fixed(text: &'static str) -> Self {
         Self::Command(Cow::Borrowed(text))
+    }
+
+    /// Returns whether the whole step fails, and not only one of its commands.
+    pub(super) const fn is_fatal(&self) -> bool {
+        !matches!(self, Self::Command(_))
     }
 
     /// Returns the text of the error reply.
@@ -41,7 +48,7 @@ impl Failure {
                 "ERR nothing was changed, because the command or transaction would examine too much data \
                  and delay other clients. Split it, or use the SCAN commands"
             }
-            Self::Command(text) => text,
+            Self::Limit(text) | Self::Command(text) => text,
         }
     }
 }
@@ -77,6 +84,10 @@ pub(super) struct Database {
     pub work: WorkMeter,
     /// The wall clock during the current request, in milliseconds since 1970.
     pub now: i64,
+    /// Keys expire up to this time: the last reading of the wall clock, or `i64::MIN` if that cannot be trusted.
+    pub expiry_horizon: i64,
+    /// Whether the table can have several regions. It then has only database 0.
+    pub is_sharded: bool,
     /// A restart of a split that has not been reported yet.
     pub split_restart: Option<SplitRestart>,
     random: u64,
@@ -107,7 +118,8 @@ pub(super) struct Savepoint {
     summary: RegionSummary,
 }
 
-/// A collection that a command changes. Its key is created with the first element, and deleted with the last.
+/// A collection that a command changes. Its key is created with the first element, and deleted with the last
+/// unless it is a stream.
 pub(super) struct OpenCollection<'a> {
     name: &'a [u8],
     kind: Kind,
@@ -220,7 +232,7 @@ impl Database {
             return Ok(false);
         };
 
-        let is_last = cells.len() == 1;
+        let is_last = cells.len() == 1 && open.kind != Kind::Stream;
         self.change_within_limit(CellChange::deletion(
             id,
             cell.clone(),
@@ -260,7 +272,7 @@ impl Database {
             KeyInfo {
                 collection: None,
                 expires_at,
-                epoch: self.store.summary.epoch,
+                epoch: self.store.epoch(),
             },
             value,
         )
@@ -288,7 +300,7 @@ impl Database {
 
         self.change_within_limit(CellChange::write(
             CollectionId::KEYS,
-            Cell::key(name, info, value),
+            Cell::key(name, info, value).in_database(self.store.selected()),
             Cause::Key,
         ))
         .map(drop)
@@ -300,6 +312,25 @@ impl Database {
             return Ok(false);
         };
         self.change_within_limit(CellChange::deletion(CollectionId::KEYS, key, Cause::Key))
+    }
+
+    /// Deletes a key if it has expired. A command must call this before it uses a key that it did not declare, and must
+    /// then run on the leader.
+    pub fn expire_if_due(&mut self, name: &[u8]) -> Result<(), Failure> {
+        let expires_at = self.store.key(name).and_then(|key| key.info().expires_at);
+        if expires_at.is_some_and(|at| at <= self.expiry_horizon) {
+            self.delete(name)?;
+        }
+        Ok(())
+    }
+
+    /// Runs an operation with another database selected.
+    pub fn within<T>(&mut self, database: u8, operation: impl FnOnce(&mut Self) -> T) -> T {
+        let selected = self.store.selected();
+        self.store.select(database);
+        let result = operation(self);
+        self.store.select(selected);
+        result
     }
 
     /// Applies a change, and returns true if its cell existed.
@@ -382,9 +413,14 @@ impl Database {
         for key in keys {
             self.watches.touch(key.position);
         }
-        if self.store.summary.epoch != since.summary.epoch {
+
+        let summary = &self.store.summary;
+        if summary.has_flush_since(&since.summary) {
             self.work.add(self.watches.len());
-            self.watches.touch_existing();
+            self.watches.touch_existing(|position| {
+                let database = database_of(position);
+                summary.epoch_of(database) != since.summary.epoch_of(database)
+            });
         }
     }
 
@@ -399,7 +435,7 @@ impl Database {
         summary.sequence += self.pending.changes.len() as u64;
         summary.digest = digest;
         let before = mem::replace(&mut self.sealed, summary.clone());
-        let affects_all_keys = before.epoch != summary.epoch || before.slots != summary.slots;
+        let affects_all_keys = summary.has_flush_since(&before) || before.slots != summary.slots;
         self.step_start = 0;
 
         Some(ChangeSet {
@@ -434,10 +470,11 @@ impl Database {
             KeyInfo {
                 collection: Some(id),
                 expires_at: None,
-                epoch: self.store.summary.epoch,
+                epoch: self.store.epoch(),
             },
             &[],
-        );
+        )
+        .in_database(self.store.selected());
 
         self.change_within_limit(CellChange::write(
             CollectionId::KEYS,

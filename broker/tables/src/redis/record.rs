@@ -2,9 +2,11 @@
 //! All numbers in headers are decimal text.
 
 use super::cell::{Cell, CollectionId, KeyInfo};
+use super::limits::DATABASES;
 use crate::tables::limits::ENTRY_OVERHEAD_BYTES;
 use alloc::format;
 use alloc::string::ToString;
+use alloc::sync::Arc;
 use alloc::vec;
 use alloc::vec::Vec;
 use core::ops::Range;
@@ -41,7 +43,7 @@ pub(super) enum Cause {
     Key,
     /// A command changed an element of this key.
     ElementOf(Cell),
-    /// The cell was left over after a flush, or after its collection was deleted.
+    /// The cell was left over after a flush or a trim, or after its collection or consumer group was deleted.
     Garbage,
     /// A split copied the cell, or deleted it after copying it.
     Split,
@@ -54,8 +56,10 @@ pub(super) struct RegionSummary {
     pub slots: Option<Range<u16>>,
     /// The progress of the split that is filling this region.
     pub cursor: Option<Cursor>,
-    /// The number of flushes.
+    /// The number of flushes of database 0.
     pub epoch: u64,
+    /// The same for the databases from 1 on, or `None` if all are 0. Every command clones the summary, so this is shared.
+    pub other_epochs: Option<Arc<[u64; OTHER_DATABASES]>>,
     /// The number of collections created.
     pub collections: u64,
     /// The number of changes.
@@ -64,6 +68,32 @@ pub(super) struct RegionSummary {
     pub digest: u64,
     /// The history stamp of the last setback that the region has handled, or 0 if there was none.
     pub setback: u64,
+}
+
+impl RegionSummary {
+    /// Returns the number of flushes of a database.
+    pub fn epoch_of(&self, database: u8) -> u64 {
+        match (database, &self.other_epochs) {
+            (0, _) => self.epoch,
+            (_, Some(epochs)) => epochs[usize::from(database) - 1],
+            (_, None) => 0,
+        }
+    }
+
+    /// Sets a database's epoch, unless it is already higher.
+    pub fn raise_epoch(&mut self, database: u8, epoch: u64) {
+        if database == 0 {
+            self.epoch = self.epoch.max(epoch);
+        } else if epoch > self.epoch_of(database) {
+            let epochs = Arc::make_mut(self.other_epochs.get_or_insert_default());
+            epochs[usize::from(database) - 1] = epoch;
+        }
+    }
+
+    /// Returns whether any database was flushed after an earlier summary.
+    pub fn has_flush_since(&self, earlier: &Self) -> bool {
+        self.epoch != earlier.epoch || self.other_epochs != earlier.other_epochs
+    }
 }
 
 impl CellChange {
@@ -114,6 +144,8 @@ impl CellChange {
 /// The prefix of the record keys that are not a user's. A user's key that starts with it gets [`ESCAPED`] in front.
 const RESERVED: &[u8] = b"__raftline/";
 const ESCAPED: &[u8] = b"__raftline/key/";
+/// The prefix of the keys outside database 0. The number, a slash and the key follow.
+const NUMBERED: &[u8] = b"__raftline/db/";
 const SUMMARY: &[u8] = b"__raftline/summary";
 
 type RecordHeaders = Vec<(&'static str, Vec<u8>)>;
@@ -126,6 +158,7 @@ impl RegionRecord {
                 slots,
                 cursor,
                 epoch,
+                other_epochs,
                 collections,
                 sequence,
                 digest,
@@ -145,7 +178,10 @@ impl RegionRecord {
                     cursor.position,
                     *setback,
                 ];
-                let headers = number_headers(SUMMARY_HEADERS, values);
+                let mut headers = number_headers(SUMMARY_HEADERS, values);
+                if let Some(epochs) = other_epochs {
+                    headers.extend(number_headers(EPOCH_HEADERS, **epochs));
+                }
 
                 EncodedRecord {
                     key: SUMMARY.to_vec(),
@@ -166,6 +202,11 @@ impl RegionRecord {
     }
 }
 
+const OTHER_DATABASES: usize = DATABASES as usize - 1;
+const EPOCH_HEADERS: [&str; OTHER_DATABASES] = [
+    "epoch_1", "epoch_2", "epoch_3", "epoch_4", "epoch_5", "epoch_6", "epoch_7", "epoch_8",
+    "epoch_9", "epoch_10", "epoch_11", "epoch_12", "epoch_13", "epoch_14", "epoch_15",
+];
 const KEY_HEADERS: [&str; 3] = ["collection", "expires_at", "epoch"];
 const SUMMARY_HEADERS: [&str; 10] = [
     "slots_from",
@@ -206,18 +247,18 @@ fn encode_change(
             headers.extend(info.collection.map(|_| ("type", info.type_name().into())));
         }
 
-        let prefix = if name.starts_with(RESERVED) {
-            ESCAPED
-        } else {
-            &[]
+        let key = match cell.database() {
+            0 if name.starts_with(RESERVED) => [ESCAPED, name].concat(),
+            0 => name.to_vec(),
+            database => [NUMBERED, format!("{database}/").as_bytes(), name].concat(),
         };
 
-        (
-            [prefix, name].concat(),
-            (!is_deletion).then(|| cell.value()),
-        )
+        (key, (!is_deletion).then(|| cell.value()))
     };
 
+    if let Cause::ElementOf(key) = cause {
+        headers.extend(number_headers(["database"], [u64::from(key.database())]));
+    }
     headers.extend(match cause {
         Cause::Key => None,
         Cause::ElementOf(key) => Some(("key", key.name().to_vec())),
@@ -238,9 +279,17 @@ fn decode(record: &Record<'_>) -> Option<RegionUpdate> {
         return decode_summary(record).map(RegionUpdate::Summary);
     }
 
+    let mut database = 0;
     let (collection, name) = match (key.strip_prefix(ESCAPED), key.strip_prefix(RESERVED)) {
         (Some(name), _) => (CollectionId::KEYS, name),
         (None, None) => (CollectionId::KEYS, key),
+        (None, Some(_)) if key.starts_with(NUMBERED) => {
+            let mut parts = key[NUMBERED.len()..].splitn(2, |byte| *byte == b'/');
+            database = u8::try_from(number(parts.next()?)?)
+                .ok()
+                .filter(|database| (1..DATABASES).contains(database))?;
+            (CollectionId::KEYS, parts.next()?)
+        }
         (None, Some(rest)) => {
             let mut parts = rest.splitn(3, |byte| *byte == b'/');
             let kind = parts.next()?;
@@ -274,7 +323,11 @@ fn decode(record: &Record<'_>) -> Option<RegionUpdate> {
 
     Some(RegionUpdate::Change(CellChange {
         collection,
-        cell,
+        cell: if database == 0 {
+            cell
+        } else {
+            cell.in_database(database)
+        },
         is_deletion: record.value.is_none(),
         cause: Cause::Key,
     }))
@@ -303,10 +356,13 @@ fn decode_summary(record: &Record<'_>) -> Option<RegionSummary> {
     })
     .filter(|it| *it != Cursor::default());
 
+    let other_epochs = numbers(record, EPOCH_HEADERS)?;
+
     Some(RegionSummary {
         slots: (!slots.is_empty()).then_some(slots),
         cursor,
         epoch,
+        other_epochs: (other_epochs != [0; OTHER_DATABASES]).then(|| Arc::new(other_epochs)),
         collections,
         sequence,
         digest,

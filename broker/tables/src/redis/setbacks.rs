@@ -49,7 +49,6 @@ impl Region {
     /// Replaces the contents of some slots with those in `donor`, a backup of this or another region. Returns the
     /// records that make the same change in the log. A restore calls this before any broker runs.
     pub fn copy_slots(&mut self, donor: &Self, slots: &Range<u16>) -> Vec<EncodedRecord> {
-        let epoch = self.db.store.summary.epoch;
         let source = &donor.db.store;
 
         let old = self.db.store.cells_of(slots, FIRST_CELL);
@@ -58,14 +57,14 @@ impl Region {
             .collect();
 
         for key in source
-            .keys_of(slots, 0)
+            .all_keys_of(slots, 0)
             .filter(|key| source.is_current(key))
         {
             let info = KeyInfo {
-                epoch,
+                epoch: self.db.store.summary.epoch_of(key.database()),
                 ..key.info()
             };
-            let copy = Cell::key(key.name(), info, key.value());
+            let copy = Cell::key(key.name(), info, key.value()).in_database(key.database());
             changes.push(CellChange::write(CollectionId::KEYS, copy, Cause::Split));
 
             if let Some(id) = info.collection {
@@ -140,7 +139,7 @@ impl Region {
         for (id, cell) in self.db.store.cells_of(&(0..SLOTS), FIRST_CELL) {
             let mut collection = id;
             if id == CollectionId::KEYS {
-                summary.epoch = summary.epoch.max(cell.info().epoch);
+                summary.raise_epoch(cell.database(), cell.info().epoch);
                 collection = cell.info().collection.unwrap_or(id);
             }
             summary.collections = summary.collections.max(collection.number());
@@ -159,7 +158,7 @@ impl Region {
         let mut deletions = Vec::new();
 
         for key in store
-            .keys_of(&(0..SLOTS), 0)
+            .all_keys_of(&(0..SLOTS), 0)
             .filter(|key| store.is_current(key))
         {
             if let Some(id) = key.info().collection

@@ -50,7 +50,7 @@ impl Region {
     /// Sets the time of the next upkeep, unless an earlier one is set.
     pub(super) fn schedule_upkeep(&mut self, now: Now) {
         let store = &self.db.store;
-        let until_expiry = |key: &Cell| match self.expiry_horizon {
+        let until_expiry = |key: &Cell| match self.db.expiry_horizon {
             i64::MIN => UPKEEP_RETRY,
             _ => Duration::from_millis(key.position.saturating_sub(now.wall.get().unsigned_abs())),
         };
@@ -73,7 +73,7 @@ impl Region {
     pub(super) fn has_expired(&self, key: &Cell) -> bool {
         key.info()
             .expires_at
-            .is_some_and(|at| at <= self.expiry_horizon)
+            .is_some_and(|at| at <= self.db.expiry_horizon)
     }
 
     pub(super) fn has_expired_keys(&self) -> bool {
@@ -89,10 +89,9 @@ impl Region {
         let store = &self.db.store;
         let due = store
             .expiries()
-            .iter()
-            .take(UPKEEP_CELLS_MAX)
-            .take_while(|key| self.has_expired(key));
-        due.filter_map(|key| store.key(key.name()))
+            .due(self.db.expiry_horizon)
+            .take(UPKEEP_CELLS_MAX);
+        due.filter_map(|(database, name)| store.key_in(database, name))
             .filter(|key| store.owned().contains(&CollectionId::KEYS.slot_of(key)))
     }
 

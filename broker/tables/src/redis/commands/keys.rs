@@ -3,7 +3,8 @@
 use super::arguments::{NO_SUCH_KEY, SYNTAX, integer, is};
 use super::{CommandCall, Done};
 use crate::redis::cell::{Cell, CollectionId, KeyInfo, Kind};
-use crate::redis::database::Database;
+use crate::redis::database::{Database, Failure};
+use crate::redis::limits::DATABASES;
 use alloc::vec::Vec;
 
 pub(super) fn exists(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
@@ -66,6 +67,7 @@ pub(super) fn object(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
         Some(Some(Kind::Hash | Kind::Set)) => out.bulk("hashtable"),
         Some(Some(Kind::SortedSet)) => out.bulk("skiplist"),
         Some(Some(Kind::List)) => out.bulk("quicklist"),
+        Some(Some(Kind::Stream)) => out.bulk("stream"),
     }
 
     Ok(())
@@ -106,28 +108,79 @@ pub(super) fn copy(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
     let target = args[2];
     let mut options = args[3..].iter();
     let mut replaces = false;
+    let mut database = db.store.selected();
     while let Some(word) = options.next() {
         if is(word, "replace") {
             replaces = true;
-        } else if integer(options.next().filter(|_| is(word, "db")).ok_or(SYNTAX)?)? != 0 {
-            return Err("ERR DB index is out of range".into());
+        } else {
+            let number = options.next().filter(|_| is(word, "db")).ok_or(SYNTAX)?;
+            database = parse_database(db, number)?;
         }
     }
 
-    if args[1] == target {
-        return Err("ERR source and destination objects are the same".into());
+    if args[1] == target && database == db.store.selected() {
+        return Err(SAME_OBJECT);
     }
 
-    let source = db
-        .store
-        .key(args[1])
-        .filter(|_| replaces || db.store.key(target).is_none())
-        .cloned();
-    out.flag(source.is_some());
+    let Some(source) = db.store.key(args[1]).cloned() else {
+        out.flag(false);
+        return Ok(());
+    };
 
-    let Some(source) = source else { return Ok(()) };
+    db.within(database, |db| {
+        db.expire_if_due(target)?;
+        let is_allowed = replaces || db.store.key(target).is_none();
+        out.flag(is_allowed);
+        if is_allowed {
+            copy_key(db, &source, target)
+        } else {
+            Ok(())
+        }
+    })
+}
 
-    let info = source.info();
+/// Implements `MOVE`. Elements belong to no database, so only the key's cell changes.
+pub(super) fn move_to_database(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
+    if db.is_sharded {
+        return Err("ERR MOVE is not allowed in cluster mode".into());
+    }
+
+    let name = args[1];
+    let database = parse_database(db, args[2])?;
+    if database == db.store.selected() {
+        return Err(SAME_OBJECT);
+    }
+
+    db.within(database, |db| db.expire_if_due(name))?;
+    let is_free = db.store.key_in(database, name).is_none();
+    let key = db.store.key(name).filter(|_| is_free).cloned();
+    out.flag(key.is_some());
+    let Some(key) = key else { return Ok(()) };
+
+    db.delete(name)?;
+    db.within(database, |db| {
+        let info = KeyInfo {
+            epoch: db.store.epoch(),
+            ..key.info()
+        };
+        db.set_key(name, info, key.value())
+    })
+}
+
+fn parse_database(db: &Database, argument: &[u8]) -> Result<u8, Failure> {
+    let count = if db.is_sharded { 1 } else { DATABASES };
+    u8::try_from(integer(argument)?)
+        .ok()
+        .filter(|database| *database < count)
+        .ok_or(Failure::fixed("ERR DB index is out of range"))
+}
+
+/// Copies a key of any database into the selected one.
+fn copy_key(db: &mut Database, source: &Cell, target: &[u8]) -> Done {
+    let info = KeyInfo {
+        epoch: db.store.epoch(),
+        ..source.info()
+    };
     let Some((id, kind)) = info
         .collection
         .zip(info.collection.and_then(CollectionId::kind))
@@ -163,3 +216,5 @@ fn move_key(db: &mut Database, key: &Cell, name: &[u8]) -> Done {
     db.delete(key.name())?;
     db.set_key(name, key.info(), key.value())
 }
+
+const SAME_OBJECT: Failure = Failure::fixed("ERR source and destination objects are the same");

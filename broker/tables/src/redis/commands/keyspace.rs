@@ -7,12 +7,13 @@ use super::arguments::{SYNTAX, integer, is, magnitude, shown};
 use super::elements::listed;
 use super::glob::matches_within;
 use super::{CommandCall, Done};
-use crate::redis::cell::{Cell, CollectionId, Kind, first_position};
+use crate::redis::cell::{Cell, CollectionId, Kind, cursor_of, first_position};
 use crate::redis::database::{Database, Failure};
-use crate::redis::limits::{PATTERN_BYTES_MAX, SCAN_COUNT_MAX, SMALL_COLLECTION_MAX};
+use crate::redis::limits::{DATABASES, PATTERN_BYTES_MAX, SCAN_COUNT_MAX, SMALL_COLLECTION_MAX};
 use alloc::format;
 use alloc::string::ToString;
 use alloc::vec::Vec;
+use core::ops::Range;
 use raftline_proto::resp::reply::ReplyWriter;
 use raftline_proto::resp::slots::SLOTS;
 
@@ -22,8 +23,17 @@ pub(super) fn size(CommandCall { db, out, .. }: CommandCall<'_>) -> Done {
     Ok(())
 }
 
-/// Starts a new epoch, which hides all keys at once. The leader deletes them afterwards.
-pub(super) fn flush(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
+pub(super) fn flush_all(call: CommandCall<'_>) -> Done {
+    flush(call, 0..DATABASES)
+}
+
+pub(super) fn flush_selected(call: CommandCall<'_>) -> Done {
+    let selected = call.db.store.selected();
+    flush(call, selected..selected + 1)
+}
+
+/// Hides all keys of some databases at once. The leader deletes them afterwards.
+fn flush(CommandCall { db, args, out }: CommandCall<'_>, databases: Range<u8>) -> Done {
     if args.len() > 2
         || args
             .get(1)
@@ -33,7 +43,9 @@ pub(super) fn flush(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
     }
 
     count_key_total(db);
-    db.store.summary.epoch += u64::from(db.store.key_count() > 0);
+    for database in databases {
+        db.store.flush(database);
+    }
     out.ok();
     Ok(())
 }
@@ -49,13 +61,14 @@ pub(super) fn keys(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
 }
 
 pub(super) fn random_key(CommandCall { db, out, .. }: CommandCall<'_>) -> Done {
-    let rank = db.random_below(db.store.cells(CollectionId::KEYS).len().max(1));
+    let ranks = db.store.key_ranks(db.store.selected());
+    let rank = ranks.start + db.random_below(ranks.len().max(1));
     let store = &db.store;
     let owned = db.store.owned();
     let start = store
         .cells(CollectionId::KEYS)
         .nth(rank)
-        .map_or(0, |key| key.position);
+        .map_or(0, |key| cursor_of(key.position));
     let mut keys = store.keys_of(&owned, start).chain(store.keys_of(&owned, 0));
     db.work.add(store.cells(CollectionId::KEYS).rank_units());
     out.optional(keys.find(|key| is_visible(db, key)).map(Cell::name));
@@ -80,7 +93,10 @@ pub(super) fn scan(CommandCall { db, args, out }: CommandCall<'_>) -> Done {
     let keys = matching(db, visible, options.pattern)?;
 
     // At the end of a region, the scan continues in the next one.
-    begin_page(out, next.unwrap_or(first_position(owned.end % SLOTS)));
+    begin_page(
+        out,
+        next.map_or(first_position(owned.end % SLOTS), cursor_of),
+    );
     out.strings(keys.into_iter().map(Cell::name));
     Ok(())
 }

@@ -252,7 +252,7 @@ fn at_index(items: &SortedCells, index: i64) -> Option<&Cell> {
     })
 }
 
-fn take(db: &mut Database, name: &[u8], end: End, count: usize) -> Result<Vec<Cell>, Failure> {
+pub(super) fn take(db: &mut Database, name: &[u8], end: End, count: usize) -> Result<Vec<Cell>, Failure> {
     let mut list = db.open(name, Kind::List)?;
     let items: Vec<Cell> = end
         .walk(db.content(&list).elements.iter())
@@ -262,7 +262,12 @@ fn take(db: &mut Database, name: &[u8], end: End, count: usize) -> Result<Vec<Ce
     db.remove_all(&mut list, &items).map(|()| items)
 }
 
-fn push_one(db: &mut Database, list: &mut OpenCollection<'_>, end: End, value: &[u8]) -> Done {
+pub(super) fn push_one(
+    db: &mut Database,
+    list: &mut OpenCollection<'_>,
+    end: End,
+    value: &[u8],
+) -> Done {
     let items = &db.content(list).elements;
     let position = match end {
         End::Low => items

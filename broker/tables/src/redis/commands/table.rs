@@ -34,8 +34,8 @@ pub const COMMANDS: &[CommandSpec] = &[
     spec("expiretime", 2, Read, One, |call| {
         expiry::get(call, TimeUnit::UnixSeconds)
     }),
-    spec("flushall", -1, Write, All, keyspace::flush),
-    spec("flushdb", -1, Write, All, keyspace::flush),
+    spec("flushall", -1, Write, All, keyspace::flush_all),
+    spec("flushdb", -1, Write, All, keyspace::flush_selected),
     spec("get", 2, Read, One, strings::get),
     spec("getbit", 3, Read, One, bits::get),
     spec("getdel", 2, ReadWrite, One, strings::get_and_delete),
