@@ -99,6 +99,8 @@ struct ViewQuery {
     filter: String,
     /// Zero-based index of the first row to return.
     first: usize,
+    /// The numbered database of a Redis table.
+    database: u8,
     partition: Option<usize>,
     /// Where to start reading: `start`, `end`, `offset` or `time`. The default is the latest records.
     from: String,

@@ -1,5 +1,5 @@
-//! `raftline table get`, `put`, `delete` and `scan` for Redis tables. They read and write strings; a Redis client is
-//! needed for the elements of collections.
+//! `raftline table get`, `put`, `delete` and `scan` for Redis tables. They read and write strings in database 0; a
+//! Redis client is needed for other databases, and for the elements of collections.
 
 use super::reads::{GetArgs, RowWriter, ScanArgs, missing_key, print_value};
 use super::selection::{KeySelection, key_text};

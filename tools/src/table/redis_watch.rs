@@ -47,6 +47,7 @@ pub(super) async fn watch(common: &GlobalOptions, args: WatchArgs) -> anyhow::Re
 
 /// A record that changes a key, or an element of one.
 struct KeyChange<'a> {
+    database: u8,
     key: &'a [u8],
     element: Option<&'a [u8]>,
 }
@@ -59,19 +60,29 @@ impl<'a> KeyChange<'a> {
             .as_deref()
             .filter(|_| header(record, "cause") != Some(b"split"))?;
 
-        match name.strip_prefix(b"__raftline/") {
-            None => Some(Self {
-                key: name,
-                element: None,
-            }),
-            Some(rest) => match rest.strip_prefix(b"key/") {
-                Some(key) => Some(Self { key, element: None }),
-                None => Some(Self {
-                    key: header(record, "key")?,
-                    element: rest.splitn(3, |it| *it == b'/').nth(2),
-                }),
-            },
+        let whole_key = |database, key| Self {
+            database,
+            key,
+            element: None,
+        };
+        let Some(rest) = name.strip_prefix(b"__raftline/") else {
+            return Some(whole_key(0, name));
+        };
+        if let Some(key) = rest.strip_prefix(b"key/") {
+            return Some(whole_key(0, key));
         }
+
+        let mut parts = rest.splitn(3, |byte| *byte == b'/');
+        if parts.next()? == b"db" {
+            let database = parse_database(parts.next()?)?;
+            return Some(whole_key(database, parts.next()?));
+        }
+
+        Some(Self {
+            database: header(record, "database").map_or(Some(0), parse_database)?,
+            key: header(record, "key")?,
+            element: parts.nth(1),
+        })
     }
 
     fn print(&self, record: &ConsumedRecord, rows: &mut RowWriter) -> std::io::Result<()> {
@@ -83,7 +94,10 @@ impl<'a> KeyChange<'a> {
         };
 
         let kind = header(record, "type").map(|kind| [b"(", kind, b")"].concat());
-        let place = format!("{}/{}", record.partition, record.offset);
+        let place = match self.database {
+            0 => format!("{}/{}", record.partition, record.offset),
+            database => format!("{}/{}/db{database}", record.partition, record.offset),
+        };
         let value = kind.as_deref().or(record.value.as_deref());
         let fields: Vec<&[u8]> = [place.as_bytes(), action.as_bytes(), self.key]
             .into_iter()
@@ -94,6 +108,10 @@ impl<'a> KeyChange<'a> {
         rows.write(&fields, || {
             let mut document =
                 json!({ "type": action, "partition": record.partition.0, "offset": record.offset.0 });
+            if self.database != 0 {
+                document["database"] = json!(self.database);
+            }
+
             let parts =
                 [("key", Some(self.key)), ("element", self.element), ("value", record.value.as_deref())];
             for (name, part) in parts
@@ -104,6 +122,10 @@ impl<'a> KeyChange<'a> {
 
         rows.stdout.flush()
     }
+}
+
+fn parse_database(text: &[u8]) -> Option<u8> {
+    str::from_utf8(text).ok()?.parse().ok()
 }
 
 fn header<'a>(record: &'a ConsumedRecord, name: &str) -> Option<&'a [u8]> {

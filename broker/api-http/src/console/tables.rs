@@ -283,6 +283,13 @@ async fn run(
         .redis_table(&query.name, None)
         .map_err(|_| not_found("the table no longer exists"))?;
 
+    if query.database != 0 {
+        tables.check_redis_extensions().map_err(unavailable)?;
+        let number = query.database.to_string();
+        pipeline.database = commands::parse_database(number.as_bytes(), table.is_sharded)
+            .map_err(|_| not_found("the table has no database with this number"))?;
+    }
+
     for arguments in reads {
         let route =
             commands::find(arguments[0]).and_then(|command| table.route(command, arguments));
