@@ -28,6 +28,13 @@ impl<D: Disk> Log<D> {
         let (_, sealed) = self.segments.split_last()?;
         let sealed = &sealed[..sealed.partition_point(|segment| segment.up_to <= committed.next())];
         let index = sealed.last()?.up_to.previous()?;
+
+        // A restarted leader's commit index can lag. The headers would then tell the receiver that entries are
+        // compacted which it has yet to get, perhaps uncompacted from another leader.
+        if index < self.clean().0 {
+            return None;
+        }
+
         let range = EntryRange {
             previous: self.start.0,
             last: EntryId::new(self.term_at(index)?, index),

@@ -121,6 +121,11 @@ fn check(
         (rule.through, rule.tombstones_before)
     );
 
+    for committed in 0..=raw.last().0 {
+        let shipped = log.sealed_segments(Index(committed));
+        assert!(shipped.is_none_or(|(range, _)| range.last.index >= rule.through));
+    }
+
     let headers = log.segment_count() as u64 * 64;
     assert!(facts.clean_bytes + facts.dirty_bytes <= log.bytes() - headers);
 
