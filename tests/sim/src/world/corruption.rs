@@ -206,7 +206,10 @@ impl World {
             .flat_map(|topic| &topic.partitions)
             .find(|partition| partition.group == group)?;
 
-        (lasts && partition.replicas.len() > 1).then(|| partition.replicas.clone())
+        // An internal topic is compacted once it has grown enough.
+        let is_compacted = self.judge.checks.ledger().rule(group).through > Index::ZERO;
+
+        (lasts && !is_compacted && partition.replicas.len() > 1).then(|| partition.replicas.clone())
     }
 
     fn floor_of(&self, disk: &SimDisk, group: GroupId) -> Option<Position> {
