@@ -163,7 +163,7 @@ impl Client {
     /// Returns a handle to a Redis table, without checking that it exists.
     #[must_use]
     pub fn redis_table(&self, name: impl Into<String>) -> RedisTable {
-        RedisTable(self.table(name))
+        RedisTable::new(self.table(name))
     }
 
     /// Creates an admin client.

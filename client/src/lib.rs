@@ -114,7 +114,7 @@ pub use table::{
     Compare, Consistency, Direction, Election, KeyRange, KeyValue, LeaderWatch, Leadership, Lease,
     LeaseId, Lock, Operation, OperationResult, RedisTable, RedisTableStatus, RegionSize,
     RegionStatus, Relation, Revision, Scan, ScanOptions, Sequence, Swap, Table, TableError,
-    TableStatus, Txn, TxnOutcome, Watch, WatchEvent,
+    TableExport, TableStatus, Txn, TxnOutcome, Watch, WatchEvent,
 };
 pub use transactions::{
     AbortCause, Pipeline, PipelineBatch, Transaction, TransactionConfig, TransactionError,

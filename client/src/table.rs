@@ -12,6 +12,7 @@ mod lock;
 mod redis;
 mod route;
 mod scan;
+mod transfer;
 mod transport;
 mod txn;
 mod watch;
@@ -24,6 +25,7 @@ pub use lease::Lease;
 pub use lock::Lock;
 pub use redis::{RedisTable, RedisTableStatus, RegionSize, RegionStatus};
 pub use scan::{Direction, Scan, ScanOptions};
+pub use transfer::TableExport;
 pub use txn::{Compare, Operation, OperationResult, Relation, Swap, Txn, TxnOutcome};
 pub use watch::{Watch, WatchEvent};
 

@@ -9,7 +9,7 @@ pub struct TableRequest {
     pub is_paged: bool,
     #[prost(
         oneof = "table_request::Operation",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 14"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 14, 16, 17"
     )]
     pub operation: ::core::option::Option<table_request::Operation>,
 }
@@ -43,13 +43,18 @@ pub mod table_request {
         Usage(super::UsageRequest),
         #[prost(message, tag = "14")]
         Page(super::PageRequest),
+        /// Asks for a `PagedAnswer` whose pages are `TableChunk`s. This and `import` are sent from feature level 16.
+        #[prost(message, tag = "16")]
+        Snapshot(super::super::etcdserverpb::SnapshotRequest),
+        #[prost(message, tag = "17")]
+        Import(super::super::etcdserverpb::TableChunk),
     }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct TableReply {
     #[prost(
         oneof = "table_reply::Outcome",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18"
     )]
     pub outcome: ::core::option::Option<table_reply::Outcome>,
 }
@@ -92,6 +97,8 @@ pub mod table_reply {
         Paged(super::PagedAnswer),
         #[prost(message, tag = "17")]
         Page(super::Page),
+        #[prost(message, tag = "18")]
+        Import(super::super::etcdserverpb::ImportResponse),
     }
 }
 /// An answer that its replica keeps. Its pages together are etcd's encoded response, without the header.
@@ -249,6 +256,8 @@ pub enum TableError {
     ResponseTooLarge = 19,
     /// No memory for the reply became free in time. Brokers send this error to each other only for `is_paged`.
     ResponseMemoryFull = 20,
+    /// An imported chunk is too large, or has impossible revisions or leases.
+    InvalidImport = 21,
 }
 impl TableError {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -278,6 +287,7 @@ impl TableError {
             Self::LeaseFull => "LEASE_FULL",
             Self::ResponseTooLarge => "RESPONSE_TOO_LARGE",
             Self::ResponseMemoryFull => "RESPONSE_MEMORY_FULL",
+            Self::InvalidImport => "INVALID_IMPORT",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -304,6 +314,7 @@ impl TableError {
             "LEASE_FULL" => Some(Self::LeaseFull),
             "RESPONSE_TOO_LARGE" => Some(Self::ResponseTooLarge),
             "RESPONSE_MEMORY_FULL" => Some(Self::ResponseMemoryFull),
+            "INVALID_IMPORT" => Some(Self::InvalidImport),
             _ => None,
         }
     }

@@ -28,6 +28,7 @@ pub mod resp;
 pub mod shares;
 pub mod snapshot;
 pub mod table_binding;
+pub mod table_file;
 pub mod transactions;
 
 pub use raftline_model::{access, ids, time};

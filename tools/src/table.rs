@@ -6,6 +6,7 @@ mod redis_keys;
 mod redis_watch;
 mod regions;
 mod selection;
+mod transfer;
 mod writes;
 
 use crate::cluster::ensure_formed;
@@ -71,6 +72,16 @@ pub enum TableCommand {
         raftline table split redis --region 2           # halve region 2\n  \
         raftline table split redis --at 4096 --no-wait  # start a new region at hash slot 4096")]
     Split(regions::SplitArgs),
+    /// Write a table to a file, while it stays in use.
+    #[command(after_help = "Examples:\n  \
+        raftline table export settings settings.table")]
+    Export(transfer::ExportArgs),
+    /// Fill a table from an exported file, or from a running Redis or etcd.
+    #[command(after_help = "Examples:\n  \
+        raftline table import settings settings.table\n  \
+        raftline table import redis --from-redis localhost:6379\n  \
+        raftline table import etcd --from-etcd localhost:2379 --source-ca-cert ca.pem")]
+    Import(Box<transfer::ImportArgs>),
     /// Give a user its own table on the etcd or Redis listener. This grants no permission.
     #[command(after_help = "Examples:\n  \
         raftline table bind postgres patroni")]
@@ -128,6 +139,9 @@ pub async fn run(common: &GlobalOptions, command: TableCommand) -> anyhow::Resul
             )
             .await
         }
+        TableCommand::Get(args) if args.database.number.is_some() => {
+            bounded(common, Box::pin(redis_keys::get(common, args))).await
+        }
         TableCommand::Get(args) => {
             bounded(
                 common,
@@ -144,11 +158,16 @@ pub async fn run(common: &GlobalOptions, command: TableCommand) -> anyhow::Resul
             let is_large = args.may_need_redis(&value);
             let etcd = writes::put(common, &args, value.clone());
             let redis = redis_keys::put(common, &args, value);
-            if is_large {
+            if args.database.number.is_some() {
+                Box::pin(redis).await
+            } else if is_large {
                 either(redis, etcd).await
             } else {
                 either(etcd, redis).await
             }
+        }
+        TableCommand::Delete(args) if args.database.number.is_some() => {
+            Box::pin(redis_keys::delete(common, args)).await
         }
         TableCommand::Delete(args) => {
             either(
@@ -157,12 +176,18 @@ pub async fn run(common: &GlobalOptions, command: TableCommand) -> anyhow::Resul
             )
             .await
         }
+        TableCommand::Scan(args) if args.database.number.is_some() => {
+            Box::pin(redis_keys::scan(common, args)).await
+        }
         TableCommand::Scan(args) => {
             either(
                 reads::scan(common, args.clone()),
                 redis_keys::scan(common, args),
             )
             .await
+        }
+        TableCommand::Watch(args) if args.database.number.is_some() => {
+            Box::pin(redis_watch::watch(common, args)).await
         }
         TableCommand::Watch(args) => {
             either(
@@ -171,6 +196,8 @@ pub async fn run(common: &GlobalOptions, command: TableCommand) -> anyhow::Resul
             )
             .await
         }
+        TableCommand::Export(args) => Box::pin(transfer::export(common, &args)).await,
+        TableCommand::Import(args) => Box::pin(transfer::import(common, &args)).await,
         TableCommand::Bind(args) => bounded(common, Box::pin(bindings::bind(common, args))).await,
         TableCommand::Unbind(args) => {
             bounded(common, Box::pin(bindings::unbind(common, args))).await

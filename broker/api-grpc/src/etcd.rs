@@ -2,7 +2,7 @@
 //! that a request header names.
 //!
 //! `call` authorises a request and passes it to the table. `keys`, `leases`, `watch`, `coordination` (locks and
-//! elections) and `maintenance` implement the services, and `errors` has etcd's error texts.
+//! elections), `maintenance` and `transfer` implement the services, and `errors` has etcd's error texts.
 //! `gateway` serves the same calls as JSON, and `unserved` names the replacements of all other calls.
 
 mod call;
@@ -14,6 +14,7 @@ mod leases;
 mod maintenance;
 mod pages;
 mod responses;
+mod transfer;
 pub(crate) mod unserved;
 mod watch;
 
@@ -97,8 +98,11 @@ pub(crate) fn authorization(
 /// The prefix that distinguishes etcd's methods from the native API's in metrics and in the audit log.
 pub(crate) const METHOD_PREFIX: &str = "Etcd";
 
+/// The method whose requests have a size limit of their own.
+pub(crate) const IMPORT: &str = "EtcdImport";
+
 /// The methods that are served, each with its kind of work. The handlers check the permissions on the table.
-pub(crate) const METHODS: [(&str, Work, RequiredPermission); 24] = [
+pub(crate) const METHODS: [(&str, Work, RequiredPermission); 26] = [
     ("EtcdRange", Work::Fetch, ByName),
     ("EtcdPut", Work::Produce, ByName),
     ("EtcdDeleteRange", Work::Produce, ByName),
@@ -114,6 +118,8 @@ pub(crate) const METHODS: [(&str, Work, RequiredPermission); 24] = [
     ("EtcdAlarm", Work::Describe, ByName),
     ("EtcdStatus", Work::Describe, ByName),
     ("EtcdDefragment", Work::Describe, ByName),
+    ("EtcdSnapshot", Work::Fetch, ByName),
+    (IMPORT, Work::Produce, ByName),
     ("EtcdAuthStatus", Work::Describe, Public),
     ("EtcdAuthenticate", Work::Describe, Public),
     ("EtcdLock", Work::Produce, ByName),

@@ -21,7 +21,7 @@ use raftline_services::admission::response_memory::ResponseAccount;
 use raftline_services::admission::{Admitted, Denied};
 use raftline_services::broker::Broker;
 use raftline_services::request::{BROKERS, ETCD, RequestContext, Work};
-use raftline_tables::tables::limits::REQUEST_BYTES_MAX;
+use raftline_tables::tables::limits::{IMPORT_BYTES_MAX, REQUEST_BYTES_MAX};
 use std::convert::Infallible;
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -335,7 +335,9 @@ async fn budget_body(
     let is_stream = REQUEST_STREAMS.contains(&context.api);
     let needs_decoding_to_authorize =
         broker.security.config.acls == AclMode::Enforce && right == ByName;
-    let bytes_max = if is_of_tables {
+    let bytes_max = if context.api == etcd::IMPORT {
+        IMPORT_BYTES_MAX
+    } else if is_of_tables {
         REQUEST_BYTES_MAX
     } else if context.api == redis::EXECUTE {
         redis::REQUEST_BYTES_MAX

@@ -9,7 +9,8 @@
 //!
 //! Suggested reading order: `entry` and `record` (the data), `store` (keys and history), `validation`, `ranges` and
 //! `execution` (one request), `leader` and `lease_clock` (writes), `polls`, `range_index` and `events`
-//! (watches), `deletions` (of many keys), `pieces` and `pages` (large answers), [`limits`], `work` and `memory`.
+//! (watches), `deletions` (of many keys), `pieces` and `pages` (large answers), `transfer` (export and import),
+//! [`limits`], `work` and `memory`.
 
 pub mod limits;
 
@@ -28,6 +29,7 @@ mod range_index;
 mod ranges;
 mod record;
 mod store;
+mod transfer;
 mod validation;
 pub(crate) mod work;
 
@@ -36,6 +38,7 @@ pub use raftline_proto::table::TableError;
 pub use raftline_proto::table::table_reply::Outcome;
 pub use raftline_proto::table::table_request::Operation;
 pub use record::TableRecord;
+pub use transfer::is_importable;
 pub use validation::{freshness, is_read_only, is_repeatable, is_write, reads_keys};
 
 use alloc::collections::BTreeMap;
@@ -275,6 +278,12 @@ impl Machine for Table {
                 answer
             }
             (Ok(()), Operation::Usage(_)) => Ok(Outcome::Usage(self.usage())),
+            // Imported keys have old revisions, so a read cannot tell that they are uncommitted.
+            (Ok(()), request)
+                if self.store.has_planned_import() && freshness(&request) != Freshness::Local =>
+            {
+                Err(TableError::Unavailable)
+            }
             (Ok(()), request) if freshness(&request) != Freshness::Local => {
                 let summary = self.store.committed;
                 let mut execution = Execution::new(&mut self.store, summary, reserved_bytes);

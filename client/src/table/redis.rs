@@ -23,7 +23,10 @@ use std::ops::Range;
 /// # }
 /// ```
 #[derive(Clone, Debug)]
-pub struct RedisTable(pub(crate) Table);
+pub struct RedisTable {
+    table: Table,
+    database: u8,
+}
 
 /// The regions of a Redis table.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -60,10 +63,25 @@ pub struct RegionSize {
 }
 
 impl RedisTable {
+    pub(crate) const fn new(table: Table) -> Self {
+        Self { table, database: 0 }
+    }
+
+    /// Returns a handle whose commands run in a numbered database, from 0 to 15. The default is 0.
+    ///
+    /// Other databases need an unsharded table and feature level 16. Brokers before 0.3.0 ignore the number.
+    #[must_use]
+    pub fn database(&self, database: u8) -> Self {
+        Self {
+            table: self.table.clone(),
+            database,
+        }
+    }
+
     /// Returns the table's name, which is also the name of the topic that holds its changes.
     #[must_use]
     pub fn name(&self) -> &str {
-        self.0.name()
+        self.table.name()
     }
 
     /// Executes a pipeline of data commands, and returns one reply for each. A command that fails has an error reply.
@@ -106,8 +124,16 @@ impl RedisTable {
 
         let call = |session, request| async move { stub(session).execute_commands(request).await };
         let reply = self
-            .0
-            .request(action, resend, ExecuteRequest { commands }, call)
+            .table
+            .request(
+                action,
+                resend,
+                ExecuteRequest {
+                    commands,
+                    database: self.database.into(),
+                },
+                call,
+            )
             .await?;
 
         decode_replies(&reply.replies)
@@ -129,7 +155,7 @@ impl RedisTable {
     pub async fn status(&self) -> Result<RedisTableStatus, TableError> {
         let call = |session, request| async move { stub(session).describe_regions(request).await };
         let reply = self
-            .0
+            .table
             .request(
                 "describe the Redis data",
                 Resend::Always,
@@ -150,7 +176,7 @@ impl RedisTable {
     /// [`TableError::Refused`] if the table is not sharded, a region already starts there, or another split is running.
     pub async fn begin_split(&self, slot: u32) -> Result<(), TableError> {
         let call = |session, request| async move { stub(session).split_region(request).await };
-        self.0
+        self.table
             .request(
                 "split a hash slot range",
                 Resend::Always,

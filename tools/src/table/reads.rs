@@ -2,7 +2,7 @@
 //!
 //! A terminal gets keys and values with control characters escaped. A pipe or a file gets the exact bytes.
 
-use super::selection::{KeySelection, key_parser, key_text};
+use super::selection::{DatabaseChoice, KeySelection, key_parser, key_text};
 use crate::escape;
 use crate::failure::{Code, failure};
 use crate::format::put_bytes;
@@ -21,6 +21,8 @@ use std::io::{self, BufWriter, IsTerminal as _, Stdout, Write as _};
 pub struct GetArgs {
     /// Table name.
     pub(super) table: String,
+    #[command(flatten)]
+    pub(super) database: DatabaseChoice,
     /// The key to read.
     #[arg(value_parser = key_parser())]
     pub(super) key: Bytes,
@@ -34,6 +36,8 @@ pub struct GetArgs {
 pub struct ScanArgs {
     /// Table name.
     pub(super) table: String,
+    #[command(flatten)]
+    pub(super) database: DatabaseChoice,
     #[command(flatten)]
     pub(super) selection: KeySelection,
     /// Print the greatest key first.
@@ -58,6 +62,8 @@ pub struct ScanArgs {
 pub struct WatchArgs {
     /// Table name.
     pub(super) table: String,
+    #[command(flatten)]
+    pub(super) database: DatabaseChoice,
     #[command(flatten)]
     pub(super) selection: KeySelection,
     /// Start with the changes of this revision [default: the next change].

@@ -17,6 +17,7 @@ use std::os::unix::ffi::OsStrExt as _;
 
 pub(super) async fn get(common: &GlobalOptions, args: GetArgs) -> anyhow::Result<()> {
     let table = common.client().await?.redis_table(&args.table);
+    let table = args.database.of(&table);
     reject_if(args.serializable, &table, NO_STALE_READS).await?;
     match read_entries(&table, &[args.key.to_vec()], true)
         .await?
@@ -44,6 +45,7 @@ pub(super) async fn put(
     value: Vec<u8>,
 ) -> anyhow::Result<()> {
     let table = open_unfenced(common, &args.table, &args.fence).await?;
+    let table = args.database.of(&table);
     let mut command: Vec<&[u8]> = vec![b"SET", &args.key, &value];
     command.extend(args.if_absent.then_some(&b"NX"[..]));
     command.extend(
@@ -65,9 +67,10 @@ pub(super) async fn put(
 
 pub(super) async fn delete(common: &GlobalOptions, args: DeleteKeysArgs) -> anyhow::Result<()> {
     let table = open_unfenced(common, &args.table, &args.fence).await?;
+    let table = args.database.of(&table);
     let mut replies = Vec::new();
     if args.all {
-        replies = execute(&table, &[vec![b"DBSIZE"], vec![b"FLUSHALL"]]).await?;
+        replies = execute(&table, &[vec![b"DBSIZE"], vec![b"FLUSHDB"]]).await?;
     } else {
         for keys in selected_keys(&table, &args.selection)
             .await?
@@ -103,6 +106,7 @@ pub(super) async fn delete(common: &GlobalOptions, args: DeleteKeysArgs) -> anyh
 
 pub(super) async fn scan(common: &GlobalOptions, args: ScanArgs) -> anyhow::Result<()> {
     let table = common.client().await?.redis_table(&args.table);
+    let table = args.database.of(&table);
     reject_if(args.revision.is_some(), &table, NO_REVISIONS).await?;
     reject_if(args.serializable, &table, NO_STALE_READS).await?;
 
@@ -241,16 +245,25 @@ async fn selected_keys(
 }
 
 /// Executes commands, and fails with the first error reply.
-async fn execute(table: &RedisTable, commands: &[Vec<&[u8]>]) -> anyhow::Result<Vec<RedisReply>> {
+pub(super) async fn execute(
+    table: &RedisTable,
+    commands: &[Vec<&[u8]>],
+) -> anyhow::Result<Vec<RedisReply>> {
     without_errors(table, table.execute(commands).await?)
 }
 
 /// Executes commands that only read, with retries, and fails with the first error reply.
-async fn read(table: &RedisTable, commands: &[Vec<&[u8]>]) -> anyhow::Result<Vec<RedisReply>> {
+pub(super) async fn read(
+    table: &RedisTable,
+    commands: &[Vec<&[u8]>],
+) -> anyhow::Result<Vec<RedisReply>> {
     without_errors(table, table.execute_idempotent(commands).await?)
 }
 
-fn without_errors(table: &RedisTable, replies: Vec<RedisReply>) -> anyhow::Result<Vec<RedisReply>> {
+pub(super) fn without_errors(
+    table: &RedisTable,
+    replies: Vec<RedisReply>,
+) -> anyhow::Result<Vec<RedisReply>> {
     for reply in &replies {
         if let RedisReply::Error(text) = reply {
             require!(

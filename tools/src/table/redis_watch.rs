@@ -34,7 +34,9 @@ pub(super) async fn watch(common: &GlobalOptions, args: WatchArgs) -> anyhow::Re
             }
             record = consumer.next(), if !assigned.is_empty() => {
                 let record = record?;
-                if let Some(change) = KeyChange::of(&record).filter(|change| args.selection.contains(change.key)) {
+                if let Some(change) = KeyChange::of(&record).filter(|change| args.selection.contains(change.key))
+                    && args.database.includes(change.database)
+                {
                     change.print(&record, &mut rows)?;
                     left -= 1;
                 }

@@ -4,7 +4,8 @@ use crate::failure::{Code, require};
 use bytes::Bytes;
 use clap::Args;
 use clap::builder::{OsStringValueParser, TypedValueParser};
-use raftline_client::KeyRange;
+use raftline_client::{KeyRange, RedisTable};
+use raftline_tables::redis::limits::DATABASES;
 use std::os::unix::ffi::OsStringExt as _;
 
 /// One key, a prefix, or a range. Without any of them, the whole table.
@@ -59,6 +60,24 @@ impl KeySelection {
             }
             (None, None, None) => KeyRange::starting_at(from),
         })
+    }
+}
+
+/// The option that chooses a numbered database of a Redis table.
+#[derive(Clone, Copy, Debug, Args)]
+pub(super) struct DatabaseChoice {
+    /// Use this numbered database of a Redis table [default: 0, or all for `watch`].
+    #[arg(long = "database", value_name = "N", value_parser = clap::value_parser!(u8).range(..i64::from(DATABASES)))]
+    pub(super) number: Option<u8>,
+}
+
+impl DatabaseChoice {
+    pub(super) fn of(self, table: &RedisTable) -> RedisTable {
+        table.database(self.number.unwrap_or(0))
+    }
+
+    pub(super) fn includes(self, database: u8) -> bool {
+        self.number.is_none_or(|number| number == database)
     }
 }
 

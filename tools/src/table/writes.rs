@@ -1,6 +1,6 @@
 //! `raftline table put` and `delete`.
 
-use super::selection::{KeySelection, key_parser, key_text};
+use super::selection::{DatabaseChoice, KeySelection, key_parser, key_text};
 use crate::failure::{Code, fail, require};
 use crate::format::put_bytes;
 use crate::global_options::GlobalOptions;
@@ -22,6 +22,8 @@ use std::os::unix::ffi::OsStringExt as _;
 pub struct PutArgs {
     /// Table name.
     pub(super) table: String,
+    #[command(flatten)]
+    pub(super) database: DatabaseChoice,
     /// The key to write.
     #[arg(value_parser = key_parser())]
     pub(super) key: Bytes,
@@ -48,8 +50,10 @@ pub struct DeleteKeysArgs {
     /// Table name.
     pub(super) table: String,
     #[command(flatten)]
+    pub(super) database: DatabaseChoice,
+    #[command(flatten)]
     pub(super) selection: KeySelection,
-    /// Delete every key in the table.
+    /// Delete every key in the table, or in one database of a Redis table.
     #[arg(long, conflicts_with_all = ["key", "prefix", "from", "until"])]
     pub(super) all: bool,
     #[command(flatten)]

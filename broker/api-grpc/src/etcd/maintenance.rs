@@ -1,7 +1,8 @@
 //! The parts of the `Cluster`, `Maintenance` and `Auth` services that etcd's clients use on their own.
 
 use super::call::{DESCRIBE, TableCall, broker_header};
-use super::{EtcdService, errors};
+use super::{EtcdService, errors, transfer};
+use crate::ReplyStream;
 use crate::middleware::context;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -11,8 +12,9 @@ use raftline_proto::etcdserverpb::cluster_server::Cluster;
 use raftline_proto::etcdserverpb::maintenance_server::Maintenance;
 use raftline_proto::etcdserverpb::{
     AlarmRequest, AlarmResponse, AuthStatusRequest, AuthStatusResponse, AuthenticateRequest,
-    AuthenticateResponse, DefragmentRequest, DefragmentResponse, Member, MemberListRequest,
-    MemberListResponse, StatusRequest, StatusResponse,
+    AuthenticateResponse, DefragmentRequest, DefragmentResponse, ImportResponse, Member,
+    MemberListRequest, MemberListResponse, SnapshotRequest, SnapshotResponse, StatusRequest,
+    StatusResponse, TableChunk,
 };
 use raftline_services::admission::logins::LoginError;
 use raftline_services::admission::permissions::RequiredPermission;
@@ -61,6 +63,22 @@ impl Cluster for EtcdService {
 
 #[tonic::async_trait]
 impl Maintenance for EtcdService {
+    type SnapshotStream = ReplyStream<SnapshotResponse>;
+
+    async fn snapshot(
+        &self,
+        request: Request<SnapshotRequest>,
+    ) -> Result<Response<Self::SnapshotStream>, Status> {
+        transfer::snapshot(&self.0, request).await
+    }
+
+    async fn import(
+        &self,
+        request: Request<TableChunk>,
+    ) -> Result<Response<ImportResponse>, Status> {
+        transfer::import(&self.0, request).await
+    }
+
     async fn alarm(
         &self,
         request: Request<AlarmRequest>,

@@ -232,6 +232,8 @@ fn guessed_bytes(operation: &Operation) -> usize {
         | Operation::Grant(_)
         | Operation::Revoke(_)
         | Operation::KeepAlive(_)
+        | Operation::Snapshot(_)
+        | Operation::Import(_)
         | Operation::Usage(_) => 0,
     }
 }

@@ -126,6 +126,8 @@ impl<'a> Execution<'a> {
             | Operation::Leases(_)
             | Operation::Poll(_)
             | Operation::Page(_)
+            | Operation::Snapshot(_)
+            | Operation::Import(_)
             | Operation::Usage(_) => unreachable!("the request does not concern keys"),
         }
     }

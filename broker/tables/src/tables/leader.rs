@@ -35,9 +35,9 @@ pub(super) struct TableLeader {
     /// The number of the lineage, which this leader writes into summaries.
     lineage_number: i64,
     term: Term,
-    leases: LeaseClock,
+    pub leases: LeaseClock,
     /// When to log the time that long leases have left. `None` while there is no such lease.
-    checkpoint_at: Option<Monotonic>,
+    pub checkpoint_at: Option<Monotonic>,
     /// The cost of each planned change that has not committed, oldest first.
     planned: VecDeque<u64>,
     planned_bytes: u64,
@@ -338,6 +338,10 @@ impl Planner<'_> {
             Operation::Leases(_) if exceeds(lease_list_bytes) => {
                 Ok(Outcome::NeededBytes(lease_list_bytes))
             }
+            Operation::Snapshot(_) => self.snapshot(),
+            // A rollback undoes imported keys last, so they must be the oldest planned change.
+            Operation::Import(_) if !self.leader.planned.is_empty() => Err(TableError::Unavailable),
+            Operation::Import(chunk) => self.import(chunk),
             Operation::Grant(grant) => self.grant(grant.id, grant.ttl.max(TTL_MIN)),
             Operation::Revoke(revoke) => {
                 self.revoke(revoke.id)?;
@@ -453,7 +457,7 @@ impl Planner<'_> {
     }
 
     /// Checks that the table's contents and `more` bytes fit its quota and the broker's memory.
-    fn check_space(&self, more: u64) -> Result<(), TableError> {
+    pub(super) fn check_space(&self, more: u64) -> Result<(), TableError> {
         let bytes = self.store.bytes() + more;
         if bytes > self.quota_bytes {
             return Err(TableError::QuotaExceeded);
@@ -559,7 +563,7 @@ impl Planner<'_> {
     }
 
     /// Requests the append of one atomic change, whose keys have the given cost.
-    fn append(&mut self, mut records: Vec<TableRecord>, cost: u64) {
+    pub(super) fn append(&mut self, mut records: Vec<TableRecord>, cost: u64) {
         records.push(TableRecord(Update::Summary(self.store.seal())));
         self.leader.planned.push_back(cost);
         self.leader.planned_bytes += cost;
@@ -567,7 +571,7 @@ impl Planner<'_> {
     }
 }
 
-fn is_long(terms: &LeaseTerms) -> bool {
+pub(super) fn is_long(terms: &LeaseTerms) -> bool {
     terms.ttl.unsigned_abs() > CHECKPOINT_INTERVAL.as_secs()
 }
 

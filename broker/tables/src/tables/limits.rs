@@ -135,3 +135,16 @@ pub fn history_bytes_max(quota_bytes: u64) -> u64 {
 pub const fn is_nearly_full(bytes: u64, limit_bytes: u64) -> bool {
     bytes > limit_bytes - limit_bytes / 10
 }
+
+/// The feature level from which a table can be exported and imported. Older brokers would take imported keys for
+/// changes, and disorder their history.
+pub const TRANSFER_LEVEL: u32 = 16;
+
+/// The size limit of an imported chunk. The largest key and value fit, together with their revisions.
+pub const IMPORT_BYTES_MAX: usize = 2 << 20;
+
+/// The most keys and leases in an imported chunk.
+pub const IMPORT_ITEMS_MAX: usize = 1000;
+
+/// The highest revision or version that an import accepts, so that counting on from it cannot overflow.
+pub const IMPORTED_REVISION_MAX: i64 = 1 << 62;

@@ -10,6 +10,7 @@ use super::limits::{
 };
 use super::ranges::KeyRange;
 use super::record::{LeaseTerms, Summary, TableRecord, Update};
+use super::transfer::IMPORT_REVISIONS;
 use super::work::WorkMeter;
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -37,6 +38,8 @@ pub(super) struct TableStore {
     pub sweeps: Sweeps,
     /// For each planned change of a lease, the lease's previous terms.
     lease_undo: VecDeque<(i64, Option<LeaseTerms>)>,
+    /// The keys of an import that has not committed. They keep their old revisions, so they are not in the history.
+    imported: Vec<Entry>,
     /// The counters after the last planned change. On a follower, they equal `committed`.
     pub head: Summary,
     pub committed: Summary,
@@ -76,6 +79,7 @@ impl Default for TableStore {
             retired_bytes: 0,
             sweeps: Sweeps::default(),
             lease_undo: VecDeque::new(),
+            imported: Vec::new(),
             head: Summary::default(),
             committed: Summary::default(),
             work: WorkMeter::default(),
@@ -259,6 +263,16 @@ impl TableStore {
         self.lease_undo.push_back((id, old));
     }
 
+    /// Plans the import of a key that does not exist.
+    pub fn plan_import(&mut self, entry: Entry) {
+        self.set(&entry);
+        self.imported.push(entry);
+    }
+
+    pub const fn has_planned_import(&self) -> bool {
+        !self.imported.is_empty()
+    }
+
     /// Completes a planned request, and returns the summary that follows its records.
     pub fn seal(&mut self) -> Summary {
         self.head.digest = self.digest;
@@ -271,6 +285,7 @@ impl TableStore {
             Update::Key(entry) if self.is_swept(entry) => {
                 self.sweeps.settle(entry);
             }
+            Update::Key(entry) if self.is_imported(entry) => self.end_history(),
             Update::Key(_) | Update::Deletion(_, Some(_)) => {}
             Update::Deletion(id, None) => self.sweeps.end(*id),
             Update::Lease(..) => drop(self.lease_undo.pop_front()),
@@ -297,6 +312,9 @@ impl TableStore {
     /// Undoes all planned changes.
     pub fn roll_back(&mut self) {
         self.undo_keys(self.committed.revision);
+        while let Some(entry) = self.imported.pop() {
+            self.set(&Entry::deletion(entry.key(), entry.revision()));
+        }
         while let Some((id, terms)) = self.lease_undo.pop_back() {
             self.set_lease(id, terms);
         }
@@ -307,6 +325,10 @@ impl TableStore {
     pub fn load(&mut self, record: TableRecord) {
         let is_exact = self.integrity == Integrity::Exact;
         match record.0 {
+            Update::Key(entry) if self.is_imported(&entry) => {
+                self.set(&entry);
+                self.end_history();
+            }
             Update::Key(entry) => {
                 self.sweeps.end_before(entry.revision());
 
@@ -394,12 +416,25 @@ impl TableStore {
         entry.is_deletion() && entry.revision() <= self.committed.revision
     }
 
+    /// Returns whether a logged entry was imported. A put always has a new revision.
+    fn is_imported(&self, entry: &Entry) -> bool {
+        !entry.is_deletion() && entry.revision() <= self.committed.revision
+    }
+
+    /// Makes all current watches fail as compacted, because an imported key has no event.
+    fn end_history(&mut self) {
+        self.history_from = self
+            .history_from
+            .max(self.committed.revision + IMPORT_REVISIONS);
+    }
+
     fn set_committed(&mut self, summary: Summary) {
         // The revision leapt after a recovery, so changes before the leap may be missing.
         if summary.lineage != self.committed.lineage && self.committed.lineage != 0 {
             self.history_from = self.history_from.max(summary.compacted);
         }
         self.committed = summary;
+        self.imported.clear();
     }
 
     /// Writes or deletes a key, and returns the version that it replaces.

@@ -1,7 +1,7 @@
 //! Classifies requests, and rejects those that are invalid regardless of the table's contents.
 
 use super::limits::{TTL_MAX, TXN_OPERATIONS_MAX, TXN_TOTAL_MAX};
-use super::{Operation, TableError};
+use super::{Operation, TableError, is_importable};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use raftline_machines::machine::Freshness;
@@ -35,6 +35,8 @@ pub fn freshness(request: &Operation) -> Freshness {
         | Operation::Revoke(_)
         | Operation::KeepAlive(_)
         | Operation::TimeToLive(_)
+        | Operation::Snapshot(_)
+        | Operation::Import(_)
         | Operation::Leases(_) => Freshness::Local,
     }
 }
@@ -65,7 +67,10 @@ pub fn reads_keys(txn: &TxnRequest) -> bool {
 #[must_use]
 pub fn is_write(request: &Operation) -> bool {
     freshness(request) == Freshness::Local
-        && !matches!(request, Operation::TimeToLive(_) | Operation::Leases(_))
+        && !matches!(
+            request,
+            Operation::TimeToLive(_) | Operation::Leases(_) | Operation::Snapshot(_)
+        )
 }
 
 /// Returns whether a request may be sent again after an unknown outcome.
@@ -84,6 +89,7 @@ pub(super) fn check(request: &Operation) -> Result<(), TableError> {
             written(&txn.success).and(written(&txn.failure)).map(drop)
         }
         Operation::Grant(grant) if grant.ttl > TTL_MAX => Err(TableError::TtlTooLarge),
+        Operation::Import(chunk) if !is_importable(chunk) => Err(TableError::InvalidImport),
         Operation::Compact(_)
         | Operation::Grant(_)
         | Operation::Revoke(_)
@@ -92,6 +98,8 @@ pub(super) fn check(request: &Operation) -> Result<(), TableError> {
         | Operation::Leases(_)
         | Operation::Poll(_)
         | Operation::Page(_)
+        | Operation::Snapshot(_)
+        | Operation::Import(_)
         | Operation::Usage(_) => Ok(()),
     }
 }

@@ -9,6 +9,7 @@ mod pages;
 mod replay;
 mod runtime;
 mod setbacks;
+mod transfer;
 mod watches;
 
 use bytes::Bytes;

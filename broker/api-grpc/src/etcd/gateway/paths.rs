@@ -55,6 +55,8 @@ const PATHS: &[(&str, &str)] = &[
         "maintenance/defragment",
         "/etcdserverpb.Maintenance/Defragment",
     ),
+    ("maintenance/snapshot", "/etcdserverpb.Maintenance/Snapshot"),
+    ("maintenance/import", "/etcdserverpb.Maintenance/Import"),
     ("auth/status", "/etcdserverpb.Auth/AuthStatus"),
     ("auth/authenticate", "/etcdserverpb.Auth/Authenticate"),
     ("lock/lock", "/v3lockpb.Lock/Lock"),
