@@ -29,6 +29,13 @@ Mount = tuple[pathlib.Path, str, bool]
 """The source, the path in the container, and whether the mount is read-only."""
 
 
+def install_tools() -> None:
+    if not (TOOLS / "bin/helm").exists():
+        if not shutil.which("micromamba"):
+            sys.exit(f"micromamba is missing: install it, or create {TOOLS} with these conda-forge packages: {' '.join(PACKAGES)}")
+        subprocess.run(["micromamba", "create", "--yes", "--quiet", "--prefix", TOOLS, "--channel", "conda-forge", *PACKAGES], check=True)
+
+
 def isolate() -> pathlib.Path:
     """Installs the tools, restarts the script in new namespaces, and returns its scratch directory."""
     if "DEPLOYMENT_SCRATCH" in os.environ:
@@ -37,10 +44,7 @@ def isolate() -> pathlib.Path:
         return pathlib.Path(os.environ["DEPLOYMENT_SCRATCH"])
     for program, package in (("kcat", "kcat"), ("ip", "iproute2"), ("openssl", "openssl")):
         needs_program(program, package)
-    if not (TOOLS / "bin/helm").exists():
-        if not shutil.which("micromamba"):
-            sys.exit(f"micromamba is missing: install it, or create {TOOLS} with these conda-forge packages: {' '.join(PACKAGES)}")
-        subprocess.run(["micromamba", "create", "--yes", "--quiet", "--prefix", TOOLS, "--channel", "conda-forge", *PACKAGES], check=True)
+    install_tools()
     scratch = tempfile.mkdtemp(prefix="raftline-deployment-")
     environment = {name: value for name, value in plain_environment().items() if not name.lower().endswith("_proxy")}
     command = ["unshare", "--net", "--pid", "--mount-proc", "--kill-child", sys.executable, *sys.argv]

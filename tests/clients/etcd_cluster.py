@@ -1,6 +1,7 @@
 """Shared parts of the etcd checks: brokers with an etcd listener, real etcd members, and the Go programs."""
 
 import atexit
+import json
 import pathlib
 import signal
 import subprocess
@@ -28,6 +29,7 @@ class Endpoints:
     """The client side of a cluster whose servers listen for etcd clients on the ports in `etcd`."""
 
     etcd = ()
+    programs = PROGRAMS
 
     @property
     def endpoints(self):
@@ -36,7 +38,7 @@ class Endpoints:
     def etcdctl_command(self, *arguments, server=None):
         """Returns a command line for all endpoints, or for the one of `server`, counted from 1."""
         endpoints = ",".join(self.endpoints) if server is None else self.endpoints[server - 1]
-        return [PROGRAMS / "etcdctl", f"--endpoints={endpoints}", *map(str, arguments)]
+        return [self.programs / "etcdctl", f"--endpoints={endpoints}", *map(str, arguments)]
 
     def etcdctl(self, *arguments, server=None, stdin=""):
         command = self.etcdctl_command(*arguments, server=server)
@@ -100,7 +102,7 @@ class EtcdMembers(Endpoints, Cluster):
         client_url, peer_url = f"http://{self.endpoints[broker - 1]}", self.peer_urls[broker - 1]
         members = ",".join(f"member-{number}={url}" for number, url in enumerate(self.peer_urls, 1))
         command = [
-            PROGRAMS / "etcd",
+            self.programs / "etcd",
             f"--name=member-{broker}",
             f"--data-dir={self.data_dir(broker)}",
             f"--listen-client-urls={client_url}",
@@ -112,6 +114,13 @@ class EtcdMembers(Endpoints, Cluster):
         ]
         with open(self.log(broker), "ab") as log:
             self.processes[broker] = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+
+    def leader(self, _table: str) -> int:
+        def leads(member: int) -> bool:
+            status = json.loads(self.etcdctl("endpoint", "status", "--write-out=json", server=member).stdout)[0]["Status"]
+            return status.get("leader") == status["header"]["member_id"]
+
+        return wait_for("a leader", lambda: next(filter(leads, self.processes), None))
 
     def complaints(self):
         return []

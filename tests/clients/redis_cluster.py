@@ -1,9 +1,11 @@
 """Shared parts of the Redis checks: brokers with a Redis listener, a Valkey server, and a minimal client."""
 
+import atexit
 import contextlib
 import json
 import pathlib
 import shutil
+import signal
 import socket
 import subprocess
 import sys
@@ -16,6 +18,7 @@ from secured import Secured
 # The default of --redis-table.
 TABLE = "redis"
 VALKEY_VERSION = "9.1"
+DURABLE = ("--appendonly", "yes", "--appendfsync", "always")
 PROGRAMS = TARGET.resolve() / "redis-go/bin"
 
 
@@ -57,7 +60,7 @@ class Connection(contextlib.AbstractContextManager):
             return ("null", marker)
         if marker in "$=":
             return self.input.read(int(text) + 2)[:-2]
-        if marker in "*~%":
+        if marker in "*~%>":
             items = [self.read() for _ in range(int(text) * (2 if marker == "%" else 1))]
             return items if marker == "*" else (marker, items)
         return {"+": str, "-": Error, ":": int}.get(marker, lambda text: (marker, text))(text)
@@ -106,16 +109,52 @@ class Valkey(contextlib.AbstractContextManager):
         self.directory = tempfile.mkdtemp(prefix="raftline-valkey-")
         command = [valkey_server(), "--bind", "127.0.0.1", "--port", str(self.port), "--dir", self.directory, "--save", "", *options]
         self.process = subprocess.Popen(command, stdout=subprocess.DEVNULL)
-        wait_for("Valkey listens", self._listens)
-
-    def _listens(self):
-        with contextlib.suppress(OSError), Connection(self.port) as connection:
-            return connection("PING") == "PONG"
+        wait_for("Valkey listens", lambda: answers(self.port))
 
     def __exit__(self, *_):
         self.process.kill()
         self.process.wait()
         shutil.rmtree(self.directory)
+
+
+class ControlServer(Cluster):
+    """One Valkey, or another `program`, in the place of `Brokers`. Cluster's Kafka and CLI methods do not apply."""
+
+    size = 1
+    is_kept = False
+
+    def __init__(self, *options: str, program: str | None = None) -> None:
+        # Cluster.__init__ is not called, because it would start brokers.
+        self.options = options
+        self.binary = program or valkey_server()
+        self.directory = pathlib.Path(tempfile.mkdtemp(prefix="raftline-control-"))
+        self.processes = {}
+        self.twins = []
+        self.redis = self._free_ports(1)
+
+        atexit.register(self.close)
+        signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
+        self.start(1)
+
+    def start(self, broker: int) -> None:
+        command = ["redis-server", "--bind", "127.0.0.1", "--port", str(self.redis[0]), "--dir", self.directory, "--save", "", *self.options]
+        with self.log(broker).open("ab") as log:
+            self.processes[broker] = subprocess.Popen(command, executable=self.binary, stdout=log, stderr=log)
+
+        wait_for("the control listens", lambda: answers(self.redis[0]))
+
+    def leader(self, _table: str) -> int:
+        return 1
+
+    def complaints(self) -> list[str]:
+        return []
+
+
+def answers(port: int) -> bool:
+    with contextlib.suppress(OSError), Connection(port) as connection:
+        return connection("PING") == "PONG"
+
+    return False
 
 
 def valkey_server():
