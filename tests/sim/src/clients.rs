@@ -10,6 +10,8 @@ pub mod operator;
 pub mod producer;
 pub mod reassigner;
 pub mod record_deleter;
+mod redis_commands;
+mod redis_feed;
 pub mod redis_user;
 pub mod schema_registrar;
 pub mod share_consumer;

@@ -205,6 +205,26 @@ pub struct RedisIntent {
     pub token: Option<u64>,
 }
 
+/// The commands that a hash tag uses besides the basic ones. Each tag has only one family, so that splits stay short.
+#[derive(Clone, Copy, Debug)]
+pub enum RedisFamily {
+    Streams,
+    Pops,
+    /// Bit operations, HyperLogLog and `SORT`.
+    Extras,
+}
+
+impl RedisIntent {
+    #[must_use]
+    pub const fn family(self) -> RedisFamily {
+        match self.hash_tag % 3 {
+            0 => RedisFamily::Streams,
+            1 => RedisFamily::Pops,
+            _ => RedisFamily::Extras,
+        }
+    }
+}
+
 /// An observation for the checkers.
 #[derive(Clone, Debug)]
 pub enum Fact<'a> {
@@ -452,6 +472,8 @@ pub enum Fact<'a> {
         request: RequestId,
         intent: RedisIntent,
     },
+    /// A poll for the events of a feed, after the first `received`, reached a replica of a Redis table.
+    RedisPolled { request: RequestId, received: u64 },
     /// A replica of a Redis table answered a request.
     RedisAnswered {
         life: Life,

@@ -207,6 +207,10 @@ pub enum Mark {
     WrittenDirectly,
     /// A region skipped a transaction, because it did not own the slot.
     SlotNotOwned,
+    /// A feed delivered a published message.
+    FeedDelivered,
+    /// A feed woke a blocked client.
+    WaiterWoken,
     /// A split's source no longer had the changes since the copy's cursor.
     SplitRestarted,
     /// A split's source failed while it exported a page.
@@ -270,7 +274,7 @@ impl Mark {
 }
 
 /// Every situation that the simulator must cover, in declaration order. [`Marks`] indexes its counters in this order.
-pub const ALL: [Mark; 122] = [
+pub const ALL: [Mark; 124] = [
     Mark::FollowerTruncates,
     Mark::OldTermPendingAtElection,
     Mark::TornTailCut,
@@ -369,6 +373,8 @@ pub const ALL: [Mark; 122] = [
     Mark::KilledWithTails,
     Mark::WrittenDirectly,
     Mark::SlotNotOwned,
+    Mark::FeedDelivered,
+    Mark::WaiterWoken,
     Mark::SplitRestarted,
     Mark::SplitExportFailed,
     Mark::SplitImportFailed,

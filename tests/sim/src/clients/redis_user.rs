@@ -1,7 +1,8 @@
 //! A client of a sharded Redis table. It sends one request at a time, and routes by a region map that is often stale.
 //!
 //! Each hash tag has a counter and one key of several types. A write increments the counter and puts a unique token into
-//! the other keys, all in one transaction. Every request ends by reading them, and the checker verifies those replies.
+//! the other keys, all in one transaction or script. Every request ends by reading them, and the checker verifies those
+//! replies.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,17 +10,16 @@ use std::time::Duration;
 
 use raftline_executor::payload::OutReply;
 use raftline_proto::ids::{GroupId, NodeId, PartitionIndex};
-use raftline_proto::redis::Commands;
-use raftline_proto::resp::request::encode_command;
 use raftline_proto::resp::slots::slot_of;
 use raftline_proto::time::Monotonic;
 use raftline_shard::image::TopicImage;
 use raftline_shard::topic_configs::regions::{RegionMap, Split};
 use raftline_shard::types::{ControllerCommand, Reply, SplitPhase};
 use raftline_tables::redis::split::SplitStep;
-use raftline_tables::redis::{Operation, Outcome, TRANSACTION_END, transaction_start};
+use raftline_tables::redis::{Operation, Outcome};
 
-use super::{Call, ClientEnv, ClientOutput, Request, Response};
+use super::redis_feed::FeedSession;
+use super::{Call, ClientEnv, ClientOutput, Request, Response, redis_commands};
 use crate::facts::RedisIntent;
 use crate::plan::RedisLoad;
 use crate::random::Odds;
@@ -32,6 +32,8 @@ pub enum RedisRole {
     Reader,
     /// Begins splits and carries them out, as a region's leader does in a broker. Several run at once.
     Splitter,
+    /// Uses a feed of the region that owns this hash tag.
+    Listener(u64),
 }
 
 /// A request to one region, with its meaning for the checker if it has commands.
@@ -56,13 +58,14 @@ pub struct RedisUser {
     leaders: BTreeMap<GroupId, NodeId>,
     table: Option<Arc<TopicImage>>,
     split: Option<(Split, SplitStep)>,
+    feed: FeedSession,
     /// The number of requests that have succeeded since the faults stopped.
     served: u64,
 }
 
 impl RedisUser {
     #[must_use]
-    pub const fn new(role: RedisRole, name: u64, load: RedisLoad) -> Self {
+    pub fn new(role: RedisRole, name: u64, load: RedisLoad) -> Self {
         let leaders = BTreeMap::new();
         Self {
             role,
@@ -73,6 +76,7 @@ impl RedisUser {
             leaders,
             table: None,
             split: None,
+            feed: FeedSession::default(),
             served: 0,
         }
     }
@@ -81,7 +85,7 @@ impl RedisUser {
     #[must_use]
     pub const fn is_done(&self) -> bool {
         match self.role {
-            RedisRole::Writer => self.served > 0,
+            RedisRole::Writer | RedisRole::Listener(_) => self.served > 0,
             RedisRole::Reader => self.served > self.load.tags,
             RedisRole::Splitter => true,
         }
@@ -144,6 +148,11 @@ impl RedisUser {
 
         let mut pause = around.rng.around(self.load.pause / 8);
         match response {
+            Some(Response::Region(Ok(outcome))) if matches!(self.role, RedisRole::Listener(_)) => {
+                let has_popped = self.feed.advance(&outcome);
+                self.served += u64::from(around.faults_ended && has_popped);
+                pause *= if around.faults_ended { 1 } else { 8 };
+            }
             Some(Response::Region(Ok(Outcome::Replies(replies)))) => {
                 self.served += u64::from(around.faults_ended && !replies.replies.is_empty());
                 pause *= if around.faults_ended { 1 } else { 8 };
@@ -199,6 +208,11 @@ impl RedisUser {
             Some((GroupId::COORDINATOR, Request::Controller(command)))
         };
 
+        if let RedisRole::Listener(own_tag) = self.role {
+            let (partition, operation) = self.feed.next_request(&map, own_tag);
+            return to_region(partition, operation, None);
+        }
+
         if self.role != RedisRole::Splitter {
             // Some requests go to the target of a running split, which must not serve the slot before it is complete.
             let target = map
@@ -206,7 +220,7 @@ impl RedisUser {
                 .filter(|_| around.rng.hit(Odds::percent(30)));
             let token = (self.role == RedisRole::Writer).then_some(self.name << 32 | self.tag);
             let intent = RedisIntent { hash_tag, token };
-            let commands = self.commands(intent, around);
+            let commands = redis_commands::request(intent, self.load.has_expiry, around.rng);
             let partition = target.map_or(map.owner(slot).partition, |split| split.target);
             return to_region(partition, Operation::Commands(commands), Some(intent));
         }
@@ -233,42 +247,6 @@ impl RedisUser {
             None => {
                 to_controller(slot, SplitPhase::Begin).filter(|_| around.rng.hit(Odds::percent(25)))
             }
-        }
-    }
-
-    fn commands(
-        &self,
-        RedisIntent { hash_tag, token }: RedisIntent,
-        around: &mut ClientEnv<'_>,
-    ) -> Commands {
-        let lifetime = if self.load.has_expiry {
-            format!(" PX {}", around.rng.between(1, 200))
-        } else {
-            String::new()
-        };
-        let changes = match token {
-            Some(token) => format!(
-                "INCR @count,RPUSH @list {token},LTRIM @list -3 -1,SPOP @set,SADD @set {token},DEL @hash,\
-                 HSET @hash {token} 1,SET @new {token},RENAME @new @renamed,SET @expiring {token}{lifetime},"
-            ),
-            // A write that changes nothing.
-            None if around.rng.hit(Odds::percent(25)) => "PERSIST @count,".to_owned(),
-            None => String::new(),
-        };
-
-        let text = format!(
-            "{changes}GET @count,LRANGE @list 0 -1,SMEMBERS @set,HKEYS @hash,MGET @renamed,MGET @expiring"
-        );
-        let mut steps = transaction_start(&[]);
-        for command in text.replace('@', &format!("{{{hash_tag}}}")).split(',') {
-            steps.extend(encode_command(&command.split(' ').collect::<Vec<_>>()));
-        }
-
-        steps.extend(TRANSACTION_END);
-        Commands {
-            steps: steps.into(),
-            needs_leader: !changes.is_empty(),
-            ..Commands::default()
         }
     }
 }

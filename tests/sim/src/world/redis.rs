@@ -5,9 +5,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use raftline_lua::LuaEngine;
 use raftline_machines::machine::RuntimeConfig;
 use raftline_machines::runtime::RuntimeEvent;
 use raftline_proto::ids::{GroupId, PartitionIndex, TopicId};
+use raftline_proto::redis::feed_event::Event;
 use raftline_proto::time::Monotonic;
 use raftline_shard::image::{MetadataImage, TopicImage};
 use raftline_shard::topic_configs::regions::RegionMap;
@@ -31,6 +33,9 @@ use crate::trace::Place;
 
 pub(super) const REDIS_TOPIC: TopicId = TopicId(1003);
 
+/// A hash tag in slot 0, which stays in the region that has the channels.
+const FIRST_SLOT_TAG: u64 = 3560;
+
 impl Simulated for Region {
     fn running(machines: &mut Machines) -> &mut BTreeMap<GroupId, HostedMachine<Self>> {
         &mut machines.regions
@@ -47,6 +52,7 @@ impl Simulated for Region {
         _: &Machines,
     ) -> Option<(Self, RuntimeConfig)> {
         let region = Self::new(partition, Arc::new(MemoryBudget::new(u64::MAX)))
+            .with_engine(Box::<LuaEngine>::default())
             .with_page_bytes(plan.upkeep.redis?.page_bytes);
         Some((
             region,
@@ -71,6 +77,15 @@ impl Simulated for Region {
                 world.mark(Mark::SlotNotOwned)
             }
             Ok(Outcome::Page(page)) if page.next.is_none() => world.mark(Mark::SplitRestarted),
+            Ok(Outcome::Events(feed)) => {
+                for item in &feed.events {
+                    match item.event {
+                        Some(Event::Publication(_)) => world.mark(Mark::FeedDelivered),
+                        Some(Event::Wake(_)) => world.mark(Mark::WaiterWoken),
+                        Some(Event::Updated(_)) | None => {}
+                    }
+                }
+            }
             _ => {}
         }
 
@@ -108,7 +123,9 @@ impl World {
             return;
         };
         let roles = [RedisRole::Writer, RedisRole::Reader, RedisRole::Splitter];
-        for (role, name) in roles.into_iter().chain(roles).zip(1..) {
+        let listeners = [FIRST_SLOT_TAG, 0].map(RedisRole::Listener);
+
+        for (role, name) in roles.into_iter().chain(roles).chain(listeners).zip(1..) {
             self.add_client(Client::RedisUser(Box::new(RedisUser::new(
                 role, name, load,
             ))));
@@ -129,7 +146,15 @@ impl World {
             self.judge.fact(&Fact::RedisAsked { request, intent });
         }
 
+        if let Operation::Poll(poll) = &operation {
+            self.judge.fact(&Fact::RedisPolled {
+                request,
+                received: poll.received,
+            });
+        }
+
         let step = match &operation {
+            Operation::Poll(_) | Operation::Update(_) => None,
             Operation::Export(export)
                 if export.after.is_some_and(|it| it.collection == SCAN_ENDED) =>
             {
