@@ -4,6 +4,12 @@ pub struct ExecuteRequest {
     /// The commands, as RESP arrays.
     #[prost(bytes = "bytes", tag = "1")]
     pub commands: ::prost::bytes::Bytes,
+    /// The numbered database. Since feature level 16.
+    #[prost(uint32, tag = "2")]
+    pub database: u32,
+    /// Replaces `commands` unless the database is 0. An older broker ignores both new fields, and so executes nothing.
+    #[prost(bytes = "bytes", tag = "3")]
+    pub database_commands: ::prost::bytes::Bytes,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ExecuteReply {
@@ -23,7 +29,7 @@ pub struct DescribeReply {
 }
 /// Nested message and enum types in `DescribeReply`.
 pub mod describe_reply {
-    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+    #[derive(Clone, PartialEq, ::prost::Message)]
     pub struct Region {
         #[prost(uint32, tag = "1")]
         pub partition: u32,
@@ -49,7 +55,7 @@ pub struct SplitRequest {
 pub struct SplitReply {}
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RegionRequest {
-    #[prost(oneof = "region_request::Operation", tags = "1, 2, 3, 4")]
+    #[prost(oneof = "region_request::Operation", tags = "1, 2, 3, 4, 5, 6")]
     pub operation: ::core::option::Option<region_request::Operation>,
 }
 /// Nested message and enum types in `RegionRequest`.
@@ -64,11 +70,15 @@ pub mod region_request {
         Export(super::Export),
         #[prost(message, tag = "4")]
         Import(super::Import),
+        #[prost(message, tag = "5")]
+        Poll(super::FeedPoll),
+        #[prost(message, tag = "6")]
+        Update(super::FeedUpdate),
     }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RegionReply {
-    #[prost(oneof = "region_reply::Outcome", tags = "1, 2, 3, 4, 5, 15")]
+    #[prost(oneof = "region_reply::Outcome", tags = "1, 2, 3, 4, 5, 6, 15")]
     pub outcome: ::core::option::Option<region_reply::Outcome>,
 }
 /// Nested message and enum types in `RegionReply`.
@@ -86,6 +96,8 @@ pub mod region_reply {
         /// No step was executed, because the first reply needs this much reserved memory.
         #[prost(uint64, tag = "5")]
         NeededBytes(u64),
+        #[prost(message, tag = "6")]
+        Events(super::FeedEvents),
         #[prost(enumeration = "super::super::table::TableError", tag = "15")]
         Error(i32),
     }
@@ -99,7 +111,7 @@ pub struct Slots {
     pub up_to: u32,
 }
 /// Consecutive steps of one connection. A step is a command or a transaction.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Commands {
     /// The steps, as RESP arrays.
     #[prost(bytes = "bytes", tag = "1")]
@@ -115,6 +127,33 @@ pub struct Commands {
     /// The memory that the sender has reserved for the replies. Brokers before 0.3.0 send 0, which means no limit, and ignore this field.
     #[prost(uint64, tag = "5")]
     pub reserved_bytes: u64,
+    /// The database that each step starts in. This field and the following ones are used from feature level 16.
+    #[prost(uint32, tag = "6")]
+    pub database: u32,
+    /// The texts of the scripts that the steps name, sorted by digest.
+    #[prost(message, repeated, tag = "7")]
+    pub scripts: ::prost::alloc::vec::Vec<Script>,
+    /// Whether the client has the permission that a script's writes need.
+    #[prost(bool, tag = "8")]
+    pub scripts_may_write: bool,
+    /// Set if the only step is a blocking command whose client will wait.
+    #[prost(message, optional, tag = "9")]
+    pub waiter: ::core::option::Option<Waiter>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Script {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub digest: ::prost::bytes::Bytes,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub text: ::prost::bytes::Bytes,
+}
+/// One blocking command of a client.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Waiter {
+    #[prost(uint64, tag = "1")]
+    pub feed: u64,
+    #[prost(uint64, tag = "2")]
+    pub id: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Replies {
@@ -127,6 +166,87 @@ pub struct Replies {
     /// The size of the names and values that the steps logged.
     #[prost(uint64, tag = "3")]
     pub written_bytes: u64,
+    /// The PUBLISH commands of scripts and transactions, which the sender must pass to the region that has the channels.
+    #[prost(bytes = "bytes", tag = "4")]
+    pub relayed: ::prost::bytes::Bytes,
+    /// Whether subscribers get a message, so that the steps must not be repeated.
+    #[prost(bool, tag = "5")]
+    pub has_published: bool,
+    /// Whether a script tried to write without permission.
+    #[prost(bool, tag = "6")]
+    pub has_denied_write: bool,
+}
+/// Asks for the next events of a feed, through which a region's leader notifies one broker.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FeedPoll {
+    /// 0 opens a new feed.
+    #[prost(uint64, tag = "1")]
+    pub feed: u64,
+    /// The number of events that the broker has received.
+    #[prost(uint64, tag = "2")]
+    pub received: u64,
+}
+/// Changes the interests of a feed. A broker sends one update at a time.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct FeedUpdate {
+    #[prost(uint64, tag = "1")]
+    pub feed: u64,
+    /// Counts from 1, so that a repeated update is recognised.
+    #[prost(uint64, tag = "2")]
+    pub number: u64,
+    #[prost(uint64, repeated, tag = "3")]
+    pub departed_waiters: ::prost::alloc::vec::Vec<u64>,
+    #[prost(message, repeated, tag = "4")]
+    pub changes: ::prost::alloc::vec::Vec<SubscriptionChange>,
+}
+/// One client's new or ended subscriptions.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SubscriptionChange {
+    #[prost(enumeration = "SubscriptionKind", tag = "1")]
+    pub kind: i32,
+    #[prost(bytes = "bytes", repeated, tag = "2")]
+    pub names: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+    #[prost(bool, tag = "3")]
+    pub is_added: bool,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct FeedEvents {
+    /// 0 if the leader does not know the feed, so that events may have been lost.
+    #[prost(uint64, tag = "1")]
+    pub feed: u64,
+    #[prost(message, repeated, tag = "2")]
+    pub events: ::prost::alloc::vec::Vec<FeedEvent>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FeedEvent {
+    #[prost(oneof = "feed_event::Event", tags = "1, 2, 3")]
+    pub event: ::core::option::Option<feed_event::Event>,
+}
+/// Nested message and enum types in `FeedEvent`.
+pub mod feed_event {
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Event {
+        #[prost(message, tag = "1")]
+        Publication(super::Publication),
+        /// The waiter with this id should repeat its command.
+        #[prost(uint64, tag = "2")]
+        Wake(u64),
+        /// The subscription changes of the update with this number apply to all later publications.
+        #[prost(uint64, tag = "3")]
+        Updated(u64),
+    }
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Publication {
+    #[prost(enumeration = "SubscriptionKind", tag = "1")]
+    pub kind: i32,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub channel: ::prost::bytes::Bytes,
+    #[prost(bytes = "bytes", tag = "3")]
+    pub payload: ::prost::bytes::Bytes,
+    /// The feed's patterns that match the channel.
+    #[prost(bytes = "bytes", repeated, tag = "4")]
+    pub patterns: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct UsageRequest {
@@ -135,7 +255,7 @@ pub struct UsageRequest {
     pub linearizable: bool,
 }
 /// The size of a region at one replica.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Usage {
     #[prost(uint64, tag = "1")]
     pub keys: u64,
@@ -153,6 +273,19 @@ pub struct Usage {
     /// Whether deleted or moved data is still being removed, so that `bytes` will fall.
     #[prost(bool, tag = "6")]
     pub has_garbage: bool,
+    /// The databases that have keys. Brokers that know only database 0 omit this field.
+    #[prost(message, repeated, tag = "7")]
+    pub databases: ::prost::alloc::vec::Vec<DatabaseSize>,
+}
+/// The keys of one numbered database.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DatabaseSize {
+    #[prost(uint32, tag = "1")]
+    pub number: u32,
+    #[prost(uint64, tag = "2")]
+    pub keys: u64,
+    #[prost(uint64, tag = "3")]
+    pub expiring_keys: u64,
 }
 /// The progress of a split's copy.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -263,6 +396,35 @@ pub mod progress {
                 "COMPLETE" => Some(Self::Complete),
                 _ => None,
             }
+        }
+    }
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum SubscriptionKind {
+    Channel = 0,
+    Pattern = 1,
+    ShardChannel = 2,
+}
+impl SubscriptionKind {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Channel => "CHANNEL",
+            Self::Pattern => "PATTERN",
+            Self::ShardChannel => "SHARD_CHANNEL",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "CHANNEL" => Some(Self::Channel),
+            "PATTERN" => Some(Self::Pattern),
+            "SHARD_CHANNEL" => Some(Self::ShardChannel),
+            _ => None,
         }
     }
 }

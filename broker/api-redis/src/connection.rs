@@ -2,8 +2,9 @@
 //! again, so a pipeline shares commits without any waiting.
 
 use crate::RedisListener;
+use crate::input::ClientInput;
 use crate::input_memory::InputMemory;
-use crate::limits::{DRAIN_TIME, READ_BYTES_MAX, READ_BYTES_MIN, UNRESERVED_BYTES_MAX};
+use crate::limits::{DRAIN_TIME, READ_BYTES_MIN, UNRESERVED_BYTES_MAX};
 use crate::output::{Closed, output};
 use crate::session::Session;
 use raftline_listener::acceptor::Connection;
@@ -11,7 +12,6 @@ use raftline_listener::connection_security::secure;
 use raftline_proto::resp::request::{CommandScanner, split_command};
 use raftline_services::request::REDIS;
 use std::sync::Arc;
-use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::time::timeout;
 
 /// The reason why no further commands are read.
@@ -35,9 +35,12 @@ pub(crate) async fn serve(listener: Arc<RedisListener>, socket: Connection, id: 
     };
 
     let identity = Arc::clone(&socket.identity);
-    let (mut reader, writer) = tokio::io::split(socket);
+    let (reader, writer) = tokio::io::split(socket);
+    let mut reader = ClientInput::new(reader);
     let (output, writing) = output(writer, Arc::clone(&broker.budgets.redis_replies.kibibytes));
     let mut session = Session::new(Arc::clone(&listener), Arc::clone(&identity), output, id);
+    let closing = session.closing.clone();
+
     let reading = async move {
         let ending = if let Some(why) = identity.refusal {
             broker
@@ -57,7 +60,7 @@ pub(crate) async fn serve(listener: Arc<RedisListener>, socket: Connection, id: 
             drop(
                 timeout(
                     DRAIN_TIME,
-                    tokio::io::copy(&mut reader, &mut tokio::io::sink()),
+                    tokio::io::copy(&mut reader.socket, &mut tokio::io::sink()),
                 )
                 .await,
             );
@@ -69,6 +72,7 @@ pub(crate) async fn serve(listener: Arc<RedisListener>, socket: Connection, id: 
         biased;
         () = Box::pin(reading) => writing.await,
         failed = &mut writing => failed,
+        () = closing.cancelled() => Ok(()),
     };
     if let Err(error) = written {
         tracing::debug!(%error, "Redis connection lost");
@@ -77,7 +81,7 @@ pub(crate) async fn serve(listener: Arc<RedisListener>, socket: Connection, id: 
 
 async fn read_commands(
     session: &mut Session,
-    mut reader: impl AsyncRead + Unpin,
+    reader: &mut ClientInput,
 ) -> Result<std::convert::Infallible, Ending> {
     let broker = Arc::clone(&session.listener.broker);
     let mut input = Vec::new();
@@ -93,15 +97,21 @@ async fn read_commands(
         input.reserve(READ_BYTES_MIN);
 
         let patience = memory.read_timeout();
-        let mut limited = (&mut reader).take(READ_BYTES_MAX);
+
         tokio::select! {
             biased;
             () = &mut stopped => return Err(Ending::Closed),
-            read = timeout(patience, limited.read_buf(&mut input)) => read.ok().and_then(Result::ok).filter(|bytes| *bytes > 0).ok_or(Closed)?,
+            read = timeout(patience, reader.read(&mut input)) => read.or(Err(Closed))??,
+            () = session.message_arrival() => {}
         };
 
+        if session.subscriptions.is_some() {
+            Box::pin(session.send_messages()).await?;
+        }
+
         let was_filled = input.len() == input.capacity();
-        let consumed = handle_commands(session, &mut scanner, &input).await?;
+        let consumed = handle_commands(session, reader, &mut scanner, &input).await?;
+        session.meter.input_bytes += consumed;
         session.flush().await?;
         input.drain(..consumed);
 
@@ -123,6 +133,7 @@ async fn read_commands(
 /// Passes the complete commands in `input` to the session, and returns their size.
 async fn handle_commands(
     session: &mut Session,
+    reader: &mut ClientInput,
     scanner: &mut CommandScanner,
     input: &[u8],
 ) -> Result<usize, Ending> {
@@ -142,10 +153,10 @@ async fn handle_commands(
         if let Some(converted) = &frame.converted {
             let mut arguments = Vec::new();
             split_command(converted, &mut arguments);
-            Box::pin(session.handle(converted, &arguments)).await?;
+            Box::pin(session.handle(converted, &arguments, reader)).await?;
         } else {
             split_command(encoded, &mut arguments);
-            session.handle(encoded, &arguments).await?;
+            session.handle(encoded, &arguments, reader).await?;
         }
     }
 }

@@ -1,17 +1,14 @@
-//! `COMMAND`, `CONFIG` and `INFO`, with the fields that clients and tools read.
+//! `COMMAND` and `CONFIG`, with the fields that clients and tools read.
 
-use crate::limits::{CONFIG_BYTES_MAX, INFO_WAIT, REDIS_VERSION};
+use crate::limits::{CONFIG_BYTES_MAX, SLOW_LOG_ENTRIES_MAX};
 use crate::local_commands::{LOCAL_COMMANDS, shown, subcommand, unknown_subcommand};
 use crate::session::{Refusal, Session};
-use futures_util::future::join_all;
-use raftline_proto::access::{Operation, Resource};
-use raftline_proto::redis::Usage;
+use crate::statistics::TableCounters;
+use raftline_proto::access::Operation;
+use raftline_proto::resp::parse_integer;
 use raftline_proto::resp::reply::ReplyWriter;
-use raftline_shard::topic_configs::tables::quota_bytes;
-use raftline_tables::redis::commands::{self, Access, COMMANDS, KeySpec, WATCH, matches};
-use raftline_tables::redis::limits::{PATTERN_BYTES_MAX, STRING_BYTES_MAX};
-use std::fmt::Write;
-use std::sync::atomic::Ordering;
+use raftline_tables::redis::commands::{self, Access, KeySpec, WATCH, matches};
+use raftline_tables::redis::limits::{DATABASES, PATTERN_BYTES_MAX, STRING_BYTES_MAX};
 
 /// A command's name, arity, access and keys. Cluster clients find a command's slot with them.
 type CommandEntry = (&'static str, i8, Option<Access>, KeySpec);
@@ -28,8 +25,7 @@ pub(crate) fn command(args: &[&[u8]], out: &mut ReplyWriter) -> Result<(), Refus
         .into_iter()
         .map(|(name, arity)| (name, arity, None, local_keys(name)));
 
-    let all: Vec<CommandEntry> = COMMANDS
-        .iter()
+    let all: Vec<CommandEntry> = commands::all()
         .map(|it| (it.name, it.arity, Some(it.access), it.key_spec))
         .chain(local)
         .collect();
@@ -72,29 +68,44 @@ pub(crate) fn command(args: &[&[u8]], out: &mut ReplyWriter) -> Result<(), Refus
     Ok(())
 }
 
-fn write_entry(out: &mut ReplyWriter, (name, arity, access, keys): CommandEntry) {
-    let (positions, is_movable) = match keys {
-        KeySpec::None | KeySpec::All => ([0, 0, 0], false),
-        KeySpec::One => ([1, 1, 1], false),
-        KeySpec::Two => ([1, 2, 1], false),
-        KeySpec::AfterSubcommand => ([2, 2, 1], false),
-        KeySpec::Every => ([1, -1, 1], false),
-        KeySpec::Pairs => ([1, -1, 2], false),
-        KeySpec::Counted => ([0, 0, 0], true),
-        KeySpec::OneAndCounted => ([1, 1, 1], true),
-    };
+/// Returns the first key, the last key and the step, and whether further keys need `COMMAND GETKEYS`.
+fn key_positions(name: &str, keys: KeySpec) -> ([i64; 3], bool) {
+    match (name, keys) {
+        // Cluster clients route a shard channel like a key.
+        ("spublish", _) | (_, KeySpec::One) => ([1, 1, 1], false),
+        ("ssubscribe" | "sunsubscribe", _) | (_, KeySpec::Every) => ([1, -1, 1], false),
+        ("blpop" | "brpop" | "bzpopmax" | "bzpopmin", _) => ([1, -2, 1], false),
+        ("bitop", _) => ([2, -1, 1], false),
+        ("sort" | "sort_ro", _) | (_, KeySpec::OneAndCounted) => ([1, 1, 1], true),
+        (_, KeySpec::None | KeySpec::All) => ([0, 0, 0], false),
+        (_, KeySpec::Two) => ([1, 2, 1], false),
+        (_, KeySpec::AfterSubcommand) => ([2, 2, 1], false),
+        (_, KeySpec::Pairs) => ([1, -1, 2], false),
+        (_, KeySpec::Counted | KeySpec::Found(_)) => ([0, 0, 0], true),
+    }
+}
 
-    let access = access.map(|access| {
-        if access == Access::Read {
-            "readonly"
-        } else {
-            "write"
-        }
-    });
-    let flags: Vec<_> = access
-        .into_iter()
-        .chain(is_movable.then_some("movablekeys"))
-        .collect();
+fn flags(name: &str, access: Option<Access>) -> &'static [&'static str] {
+    match name {
+        "eval" | "evalsha" | "script" => &["noscript"],
+        "eval_ro" | "evalsha_ro" => &["readonly", "noscript"],
+        "blmove" | "blmpop" | "blpop" | "brpop" | "brpoplpush" | "bzmpop" | "bzpopmax"
+        | "bzpopmin" | "xreadgroup" => &["write", "blocking"],
+        "xread" => &["readonly", "blocking"],
+        "publish" | "pubsub" | "spublish" => &["pubsub"],
+        _ if name.ends_with("subscribe") => &["pubsub", "noscript"],
+        _ => match access {
+            None => &[],
+            Some(Access::Read) => &["readonly"],
+            Some(Access::Write | Access::ReadWrite) => &["write"],
+        },
+    }
+}
+
+fn write_entry(out: &mut ReplyWriter, (name, arity, access, keys): CommandEntry) {
+    let (positions, is_movable) = key_positions(name, keys);
+    let mut flags = flags(name, access).to_vec();
+    flags.extend(is_movable.then_some("movablekeys"));
 
     out.array(10);
     out.bulk(name);
@@ -129,23 +140,24 @@ pub(crate) fn config(
         );
     }
 
+    let is_sharded = session.mode() == "cluster";
+    let databases = if is_sharded { 1 } else { DATABASES }.to_string();
+    let statistics = session.statistics();
+    let slow_log_micros = statistics.lock().slow_log.threshold_micros.to_string();
+    let slow_log_length = SLOW_LOG_ENTRIES_MAX.to_string();
     let string_bytes_max = STRING_BYTES_MAX.to_string();
     let mut settings = vec![
         ("appendonly", "yes"),
         ("appendfsync", "always"),
-        (
-            "cluster-enabled",
-            if session.mode() == "cluster" {
-                "yes"
-            } else {
-                "no"
-            },
-        ),
-        ("databases", "1"),
+        ("cluster-enabled", if is_sharded { "yes" } else { "no" }),
+        ("databases", &databases),
+        ("latency-tracking", "no"),
         ("maxmemory-policy", "noeviction"),
         ("notify-keyspace-events", ""),
         ("proto-max-bulk-len", &string_bytes_max),
         ("save", ""),
+        (SLOW_LOG_THRESHOLD, &slow_log_micros),
+        ("slowlog-max-len", &slow_log_length),
         ("timeout", "0"),
     ];
 
@@ -165,12 +177,27 @@ pub(crate) fn config(
                 out.bulk(text);
             }
         }
+        ("resetstat", []) => {
+            session.require(Operation::Alter)?;
+            statistics.lock().counters = TableCounters::default();
+            out.ok();
+        }
+        ("set", [name, micros]) if name.eq_ignore_ascii_case(SLOW_LOG_THRESHOLD.as_bytes()) => {
+            session.require(Operation::Alter)?;
+            let micros =
+                parse_integer(micros).ok_or("ERR value is not an integer or out of range")?;
+
+            statistics.lock().slow_log.threshold_micros = micros;
+            out.ok();
+        }
         ("set", pairs @ [_, _, ..]) if pairs.len().is_multiple_of(2) => {
             // Tables have one encoding for each type, so the thresholds between Redis' encodings are ignored.
             let encodings = [
                 &b"*-max-*list*-*"[..],
                 b"set-max-intset-entries",
                 b"list-compress-depth",
+                b"stream-node-max-*",
+                b"hll-sparse-max-bytes",
             ];
             let is_encoding = |name: &[u8]| encodings.iter().any(|pattern| matches(pattern, name));
             let is_unchanged = |pair: &[&[u8]]| {
@@ -199,139 +226,4 @@ pub(crate) fn config(
     Ok(())
 }
 
-/// Builds the text of `INFO`. The sizes are those of this broker's regions, and need permission to describe the table.
-pub(crate) async fn info(session: &Session, wanted: &[&[u8]]) -> String {
-    let listener = &session.listener;
-    let mode = session.mode();
-    let has = |name: &str| {
-        wanted
-            .iter()
-            .any(|section| section.eq_ignore_ascii_case(name.as_bytes()))
-    };
-    let is_wanted = |name: &str| {
-        wanted.is_empty() || [name, "all", "default", "everything"].into_iter().any(has)
-    };
-
-    let usage = if is_wanted("memory") || is_wanted("keyspace") {
-        usage(session).await
-    } else {
-        Usage::default()
-    };
-    let version = env!("CARGO_PKG_VERSION");
-    let uptime = listener
-        .broker
-        .clock
-        .monotonic()
-        .since(listener.started)
-        .as_secs();
-
-    let Usage {
-        keys,
-        expiring_keys,
-        bytes,
-        quota_bytes,
-        ..
-    } = usage;
-    let sections = [
-        (
-            "Server",
-            format!(
-                "redis_version:{REDIS_VERSION} raftline_version:{version} redis_mode:{mode} arch_bits:64 uptime_in_seconds:{uptime}"
-            ),
-        ),
-        (
-            "Clients",
-            format!(
-                "connected_clients:{} blocked_clients:0",
-                listener.connections.load(Ordering::Relaxed)
-            ),
-        ),
-        (
-            "Memory",
-            format!("used_memory:{bytes} maxmemory:{quota_bytes} maxmemory_policy:noeviction"),
-        ),
-        (
-            "Persistence",
-            "loading:0 aof_enabled:1 rdb_bgsave_in_progress:0 aof_rewrite_in_progress:0".to_owned(),
-        ),
-        ("Replication", "role:master connected_slaves:0".to_owned()),
-        (
-            "Cluster",
-            format!("cluster_enabled:{}", u8::from(mode == "cluster")),
-        ),
-        (
-            "Keyspace",
-            if keys == 0 {
-                String::new()
-            } else {
-                format!("db0:keys={keys},expires={expiring_keys},avg_ttl=0")
-            },
-        ),
-    ];
-
-    let section = |(name, fields): &(&str, String)| {
-        fields
-            .split_whitespace()
-            .fold(format!("# {name}\r\n"), |mut text, field| {
-                let _ = write!(text, "{field}\r\n");
-                text
-            })
-    };
-
-    sections
-        .iter()
-        .filter(|(name, _)| is_wanted(name))
-        .map(section)
-        .collect::<Vec<_>>()
-        .join("\r\n")
-}
-
-async fn usage(session: &Session) -> Usage {
-    let broker = &session.listener.broker;
-    let name = session.listener.table_name();
-    let may_describe =
-        broker
-            .admission
-            .may(&session.context, Operation::Describe, Resource::topic(name));
-    let Some(table) = session.existing_table().filter(|_| may_describe) else {
-        return Usage::default();
-    };
-
-    let nodes = if table.is_sharded {
-        Some(session.listener.directory.nodes().await)
-    } else {
-        None
-    };
-    let partitions = table
-        .map
-        .regions()
-        .iter()
-        .map(|region| table.partition(region.partition));
-
-    let own = partitions.filter(|partition| {
-        nodes
-            .as_ref()
-            .is_none_or(|nodes| nodes.is_own(broker, partition))
-    });
-    let asked: Vec<_> = own
-        .map(|partition| {
-            broker
-                .tables
-                .region_usage(partition, broker.clock.after(INFO_WAIT))
-        })
-        .collect();
-    let quota_bytes = quota_bytes(&table.topic.configs).saturating_mul(asked.len() as u64);
-
-    join_all(asked).await.into_iter().flatten().fold(
-        Usage {
-            quota_bytes,
-            ..Usage::default()
-        },
-        |sum, usage| Usage {
-            keys: sum.keys + usage.keys,
-            expiring_keys: sum.expiring_keys + usage.expiring_keys,
-            bytes: sum.bytes + usage.bytes,
-            ..sum
-        },
-    )
-}
+const SLOW_LOG_THRESHOLD: &str = "slowlog-log-slower-than";

@@ -1,30 +1,50 @@
-//! Redis' protocol, for the table that `--redis-table` names. The listener appears as a standalone server, or as a node
+//! Redis' protocol, for the user's table or the one that `--redis-table` names.
+//! The listener appears as a standalone server, or as a node
 //! of a Redis Cluster if the table is sharded.
 //!
-//! In reading order: this file (the listener), `connection`, `input_memory` and `output` (the socket),
+//! In reading order: this file (the listener), `connection`, `input`, `input_memory` and `output` (the socket),
 //! `session` (a connection's
 //! pipeline), `transaction`, `local_commands` (the table of the commands that need no region), `login`, `introspection`
-//! and `cluster`. The data commands are in `raftline_tables::redis::commands`.
+//! and `cluster`; then `databases`, `scripts`, `blocking` and `subscriptions`.
+//! Monitoring is in `clients`, `client_commands`, `statistics`, `slow_log` and `info`.
+//! The data commands are in `raftline_tables::redis::commands`.
 
+mod blocking;
+mod client_commands;
+mod clients;
 mod cluster;
 mod connection;
+mod databases;
+mod info;
+mod input;
 mod input_memory;
 mod introspection;
 mod limits;
 mod local_commands;
 mod login;
 mod output;
+mod scripts;
 mod session;
+mod slow_log;
+mod statistics;
+mod subscriptions;
 mod transaction;
 
+use clients::ClientEntry;
 use cluster::Directory;
 use futures_util::StreamExt;
+use parking_lot::Mutex;
 use raftline_config::security::ListenerSecurity;
 use raftline_listener::acceptor::Incoming;
+use raftline_proto::resp::script::ScriptDigest;
 use raftline_proto::time::Monotonic;
 use raftline_services::broker::Broker;
+use raftline_tables::redis::ScriptCache;
+use statistics::SharedStatistics;
+use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
+use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
 /// The state that all connections share.
@@ -33,7 +53,16 @@ struct RedisListener {
     policy: ListenerSecurity,
     directory: Directory,
     started: Monotonic,
-    connections: AtomicUsize,
+    /// The number of connections so far, which is also the last client id.
+    accepted: AtomicU64,
+    /// The open connections, by id.
+    clients: Mutex<BTreeMap<u64, Arc<ClientEntry>>>,
+    /// By table name.
+    statistics: Mutex<BTreeMap<Arc<str>, SharedStatistics>>,
+    /// The scripts of this broker's clients, by table name and digest.
+    scripts: Mutex<ScriptCache<(Arc<str>, ScriptDigest)>>,
+    /// One permit for each byte that subscriptions may still use.
+    subscription_memory: Arc<Semaphore>,
 }
 
 /// Serves Redis clients until the broker stops.
@@ -41,13 +70,17 @@ pub async fn serve(mut incoming: Incoming, broker: Arc<Broker>, policy: Listener
     let stop = broker.stop.clone();
     let started = broker.clock.monotonic();
     let directory = Directory::new(&broker);
-    let connections = AtomicUsize::new(0);
+
     let listener = Arc::new(RedisListener {
         broker,
         policy,
         directory,
         started,
-        connections,
+        accepted: AtomicU64::new(0),
+        clients: Mutex::default(),
+        statistics: Mutex::default(),
+        scripts: Mutex::new(ScriptCache::new(limits::SCRIPT_TEXTS_BYTES)),
+        subscription_memory: Arc::new(Semaphore::new(limits::SUBSCRIPTIONS_BYTES)),
     });
 
     // Until the metadata is current, clients wait in the socket's backlog.
@@ -55,13 +88,11 @@ pub async fn serve(mut incoming: Incoming, broker: Arc<Broker>, policy: Listener
         .await;
 
     let mut tasks = JoinSet::new();
-    let mut last_id = 0;
     loop {
-        listener.connections.store(tasks.len(), Ordering::Relaxed);
         tokio::select! {
             Some(Ok(socket)) = incoming.next() => {
-                last_id += 1;
-                tasks.spawn(connection::serve(Arc::clone(&listener), socket, last_id));
+                let id = listener.accepted.fetch_add(1, Ordering::Relaxed) + 1;
+                tasks.spawn(connection::serve(Arc::clone(&listener), socket, id));
             }
             Some(_) = tasks.join_next() => {}
             () = stop.cancelled() => break,
@@ -69,10 +100,4 @@ pub async fn serve(mut incoming: Incoming, broker: Arc<Broker>, policy: Listener
     }
 
     tasks.join_all().await;
-}
-
-impl RedisListener {
-    fn table_name(&self) -> &str {
-        &self.broker.tables.options.redis_table
-    }
 }

@@ -37,3 +37,54 @@ pub(crate) const DRAIN_TIME: Duration = Duration::from_secs(1);
 
 /// The size limit of the arguments of `CONFIG`, whose patterns are matched on a socket's thread.
 pub(crate) const CONFIG_BYTES_MAX: usize = 16 << 10;
+
+/// The size limit of the script texts that this broker remembers.
+pub(crate) const SCRIPT_TEXTS_BYTES: usize = 32 << 20;
+
+/// The size of the script texts above which a pipeline is executed before it grows.
+pub(crate) const PIPELINE_SCRIPT_BYTES: usize = 1 << 20;
+
+/// The memory for the subscriptions of all connections.
+pub(crate) const SUBSCRIPTIONS_BYTES: usize = 128 << 20;
+
+/// The part of [`SUBSCRIPTIONS_BYTES`] that one connection may use.
+pub(crate) const CONNECTION_SUBSCRIPTIONS_BYTES: usize = 32 << 20;
+
+/// The memory of a subscription beyond its name.
+pub(crate) const SUBSCRIPTION_OVERHEAD_BYTES: usize = 256;
+
+/// The size limit of a subscribed channel's name.
+pub(crate) const CHANNEL_BYTES_MAX: usize = 4096;
+
+/// The most subscriptions that one request to a table's leader changes.
+pub(crate) const SUBSCRIPTION_CHANGES_MAX: usize = 256;
+
+/// The size at which a subscriber's messages are passed to its socket.
+pub(crate) const MESSAGE_BATCH_BYTES: usize = 32 << 10;
+
+/// The pause before a blocking command is repeated because the leader did not know its feed.
+pub(crate) const FEED_RETRY_PAUSE: Duration = Duration::from_millis(20);
+
+/// A refused `SELECT` of a lower number comes from an application that really expects that database.
+pub(crate) const PLAUSIBLE_DATABASES: i64 = 1024;
+
+/// The most options of one `CLIENT KILL`.
+pub(crate) const CLIENT_FILTERS_MAX: usize = 16;
+
+/// The number of tables at which the statistics of those without a connection are dropped.
+pub(crate) const COUNTED_TABLES_MAX: usize = 256;
+
+/// The most error codes that are counted for one table.
+pub(crate) const ERROR_CODES_MAX: usize = 128;
+
+/// The length at which a counted error code is cut.
+pub(crate) const ERROR_CODE_BYTES_MAX: usize = 32;
+
+/// The default of `slowlog-log-slower-than`.
+pub(crate) const SLOW_LOG_MICROS: i64 = 10_000;
+
+/// The length of a table's slow log.
+pub(crate) const SLOW_LOG_ENTRIES_MAX: usize = 128;
+
+/// The length of a table's latency history.
+pub(crate) const LATENCY_SAMPLES_MAX: usize = 160;

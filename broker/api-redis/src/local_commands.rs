@@ -3,9 +3,9 @@
 use crate::limits::CLIENT_NAME_BYTES_MAX;
 use crate::output::Closed;
 use crate::session::{Refusal, Session, wrong_arity};
+use crate::subscriptions::SubscriptionCommand;
 use crate::transaction::TransactionState;
-use crate::{cluster, introspection};
-use raftline_proto::resp::parse_integer;
+use crate::{cluster, info, introspection, slow_log};
 use raftline_proto::resp::reply::{Protocol, ReplyWriter};
 use raftline_services::limits::SHARED_RESPONSE_BYTES_MIN;
 use raftline_services::tables::pipeline::Route;
@@ -17,7 +17,7 @@ use std::sync::Arc;
 /// A command's name, and its arity as for data commands.
 pub(crate) type LocalCommand = (&'static str, i8);
 
-pub(crate) const LOCAL_COMMANDS: [LocalCommand; 22] = [
+pub(crate) const LOCAL_COMMANDS: [LocalCommand; 33] = [
     ("asking", 1),
     ("auth", -2),
     ("client", -2),
@@ -30,15 +30,26 @@ pub(crate) const LOCAL_COMMANDS: [LocalCommand; 22] = [
     ("function", -2),
     ("hello", -1),
     ("info", -1),
+    ("latency", -2),
     ("multi", 1),
     ("ping", -1),
+    ("psubscribe", -2),
+    ("punsubscribe", -1),
     ("quit", -1),
     ("readonly", 1),
     ("readwrite", 1),
     ("reset", 1),
+    ("role", 1),
     ("select", 2),
+    ("slowlog", -2),
+    ("ssubscribe", -2),
+    ("subscribe", -2),
+    ("sunsubscribe", -1),
     ("time", 1),
+    ("unsubscribe", -1),
     ("unwatch", 1),
+    ("wait", 3),
+    ("waitaof", 4),
     ("watch", -2),
 ];
 
@@ -67,6 +78,10 @@ impl Session {
             return Ok(Err(refusal));
         }
 
+        if let Some(command) = SubscriptionCommand::find(name.as_bytes()) {
+            return Box::pin(self.change_subscriptions(command, &args[1..])).await;
+        }
+
         match name {
             "quit" => {
                 self.pipeline.push_reply("+OK\r\n");
@@ -74,7 +89,8 @@ impl Session {
             }
             "multi" => self.begin_transaction(),
             "discard" => return Ok(self.discard_transaction()),
-            "exec" => return Ok(self.execute_transaction().await),
+            "exec" => return self.execute_transaction().await,
+            "select" => return self.select(encoded, args[1]).await,
             "watch" => return self.watch(encoded, args).await,
             "auth" | "hello" if self.transaction.is_open() => {
                 return Ok(Err("ERR Command not allowed inside a transaction".into()));
@@ -83,7 +99,16 @@ impl Session {
                 // These commands depend on earlier ones, change how those are answered, or have large replies.
                 if matches!(
                     name,
-                    "auth" | "hello" | "reset" | "info" | "command" | "cluster"
+                    "auth"
+                        | "hello"
+                        | "reset"
+                        | "info"
+                        | "command"
+                        | "cluster"
+                        | "client"
+                        | "config"
+                        | "slowlog"
+                        | "latency"
                 ) {
                     self.flush().await?;
                 }
@@ -98,6 +123,9 @@ impl Session {
                 }
 
                 self.push_local_reply(out.into_bytes()).await?;
+                if self.closes_after_reply {
+                    return Err(Closed);
+                }
             }
         }
 
@@ -139,14 +167,14 @@ impl Session {
         out: &mut ReplyWriter,
     ) -> Result<(), Refusal> {
         match (name, &args[1..]) {
+            ("ping", text @ ([] | [_])) if self.only_listens() => {
+                out.array(2);
+                out.bulk("pong");
+                out.bulk(text.first().copied().unwrap_or_default());
+            }
             ("ping", []) => out.status("PONG"),
             ("ping" | "echo", [text]) => out.bulk(text),
-            ("select", [index]) => {
-                match parse_integer(index).ok_or("ERR value is not an integer or out of range")? {
-                    0 => out.ok(),
-                    _ => return Err("ERR DB index is out of range".into()),
-                }
-            }
+            ("wait" | "waitaof", arguments) => self.answer_wait(arguments, out)?,
             ("time", _) => {
                 let millis = self.listener.broker.clock.now().wall.get();
                 out.strings(
@@ -170,6 +198,9 @@ impl Session {
                 (self.transaction, self.login, self.reads_anywhere) = Default::default();
                 self.context = Arc::new(self.identity.client.clone());
                 self.pipeline.protocol = Protocol::Resp2;
+                self.pipeline.database = 0;
+                self.refused_database = None;
+                self.subscriptions = None;
                 out.status("RESET");
             }
             ("auth", credentials) => self.authenticate(credentials).await.map(|()| out.ok())?,
@@ -177,37 +208,17 @@ impl Session {
             ("client", _) => self.client(args, out)?,
             ("command", _) => introspection::command(args, out)?,
             ("config", _) => introspection::config(self, args, out)?,
-            ("info", sections) => out.verbatim(&introspection::info(self, sections).await),
+            ("info", sections) => out.verbatim(&info::info(self, sections).await),
+            ("slowlog" | "latency", _) => slow_log::answer(self, name, args, out)?,
+            ("role", _) => {
+                // Every broker accepts writes, and Redis' replication has no offset and no replicas here.
+                out.array(3);
+                out.bulk("master");
+                out.integer(0);
+                out.array(0);
+            }
             ("cluster", _) => cluster::answer(self, args, out).await?,
             _ => return Err(wrong_arity(name)),
-        }
-
-        Ok(())
-    }
-
-    fn client(&mut self, args: &[&[u8]], out: &mut ReplyWriter) -> Result<(), Refusal> {
-        let name = Arc::clone(&self.context.client_id);
-        match (&*subcommand(args), &args[2..]) {
-            ("id", []) => out.integer(self.id.cast_signed()),
-            ("getname", []) => out.optional(Some(name.as_bytes()).filter(|name| !name.is_empty())),
-            ("setname", [name]) => self.set_name(name).map(|()| out.ok())?,
-            ("setinfo", [_, _]) | ("no-evict" | "no-touch", [_]) => out.ok(),
-            ("info", []) => {
-                let address = self
-                    .context
-                    .address
-                    .map(|address| address.to_string())
-                    .unwrap_or_default();
-                let user = self.context.principal.trim_start_matches("User:");
-                let resp = 2 + u8::from(out.is_resp3());
-                let user = user.replace(char::is_whitespace, "_");
-
-                out.verbatim(&format!(
-                    "id={} addr={address} name={name} db=0 user={user} resp={resp}\n",
-                    self.id
-                ));
-            }
-            _ => return Err(unknown_subcommand(args)),
         }
 
         Ok(())
@@ -225,11 +236,13 @@ pub(crate) fn unknown_subcommand(args: &[&[u8]]) -> Refusal {
     let command = shown(args[0]).to_ascii_uppercase();
     let word = shown(args[1]);
     let supported = match &*command {
-        "CLIENT" => "GETNAME, ID, INFO, NO-EVICT, NO-TOUCH, SETINFO, SETNAME",
+        "CLIENT" => "GETNAME, ID, INFO, KILL, LIST, NO-EVICT, NO-TOUCH, SETINFO, SETNAME, UNBLOCK",
         "CLUSTER" => "INFO, KEYSLOT, MYID, NODES, SHARDS, SLOTS",
         "COMMAND" => "COUNT, GETKEYS, INFO, LIST",
-        "CONFIG" => "GET, SET",
+        "CONFIG" => "GET, RESETSTAT, SET",
         "FUNCTION" => "FLUSH",
+        "LATENCY" => "HISTOGRAM, HISTORY, LATEST, RESET",
+        "SLOWLOG" => "GET, LEN, RESET",
         _ => "none",
     };
 

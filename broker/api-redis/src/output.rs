@@ -72,6 +72,23 @@ impl ReplyQueue {
         Ok(())
     }
 
+    /// Queues published messages, within the connection's own allowance. A backlog thus stays in the subscriber's
+    /// mailbox, which has a limit.
+    pub async fn send_messages(&self, mut encoded: Bytes) -> Result<(), Closed> {
+        while !encoded.is_empty() {
+            let piece = encoded.split_to(encoded.len().min(SHARED_RESPONSE_BYTES_MIN));
+            let kibibytes = u32::try_from(piece.len().div_ceil(1024)).unwrap_or(u32::MAX);
+            let memory = Arc::clone(&self.own)
+                .acquire_many_owned(kibibytes)
+                .await
+                .or(Err(Closed))?;
+
+            self.sender.send((piece, memory)).or(Err(Closed))?;
+        }
+
+        Ok(())
+    }
+
     async fn enqueue(&self, replies: Bytes) -> Result<(), Closed> {
         let counted = replies.len().min(SHARED_RESPONSE_BYTES_MIN);
         let kibibytes = u32::try_from(counted.div_ceil(1024)).unwrap_or(u32::MAX);

@@ -1,12 +1,17 @@
 //! The state of one connection. It checks each command, collects the commands in a pipeline, and executes that.
 
 use crate::RedisListener;
+use crate::clients::ClientEntry;
 use crate::cluster::Redirects;
+use crate::input::ClientInput;
 use crate::limits::PIPELINE_STEPS_MAX;
 use crate::local_commands::{self, shown};
 use crate::output::{Closed, ReplyQueue};
+use crate::statistics::CommandMeter;
+use crate::subscriptions::Subscriptions;
 use crate::transaction::TransactionState;
 use bytes::Bytes;
+use parking_lot::Mutex;
 use raftline_listener::client_identity::ClientIdentity;
 use raftline_proto::access::{Operation, QuotaKind, Resource};
 use raftline_proto::metadata::PartitionRecord;
@@ -19,6 +24,8 @@ use raftline_services::tables::pipeline::{CROSS_SLOT, Pipeline, RedisTable, Rout
 use raftline_shard::topic_configs::tables::TableKind;
 use raftline_tables::redis::commands::{self, Access, CommandSpec};
 use std::sync::Arc;
+use std::time::Duration;
+use tokio_util::sync::CancellationToken;
 
 /// One client's login, settings and unanswered commands.
 pub(crate) struct Session {
@@ -31,9 +38,19 @@ pub(crate) struct Session {
     pub reads_anywhere: bool,
     pub transaction: TransactionState,
     pub pipeline: Pipeline,
+    /// The database of a failed `SELECT`. Some clients ignore that error, and would then change another database.
+    pub refused_database: Option<i64>,
+    /// `Some` while the client has subscriptions.
+    pub subscriptions: Option<Box<Subscriptions>>,
+    /// Cancelling this closes the connection at once.
+    pub closing: CancellationToken,
+    /// Whether the client has killed its own connection.
+    pub closes_after_reply: bool,
+    pub entry: Arc<ClientEntry>,
+    pub meter: CommandMeter,
+    pub output: ReplyQueue,
     table: Option<Arc<RedisTable>>,
     batch: BatchChecks,
-    output: ReplyQueue,
 }
 
 /// The checks that hold for all commands in the pipeline. They are repeated for the next batch.
@@ -43,6 +60,7 @@ struct BatchChecks {
     may_read: bool,
     may_write: bool,
     has_table: bool,
+    table_name: Option<Arc<str>>,
     concerns_all_keys: bool,
     redirects: Redirects,
 }
@@ -58,9 +76,22 @@ impl Session {
         id: u64,
     ) -> Self {
         let (login, reads_anywhere, transaction, table, batch) = Default::default();
-        let pipeline = Pipeline::new(&listener.broker.budgets, Arc::clone(&identity.responses));
+        let mut pipeline = Pipeline::new(&listener.broker.budgets, Arc::clone(&identity.responses));
+        pipeline.may_disconnect = true;
         let context = Arc::new(identity.client.clone());
-        Self {
+
+        let now = listener.broker.clock.monotonic();
+        let closing = CancellationToken::new();
+        let entry = Arc::new(ClientEntry {
+            id,
+            address: context.address,
+            connected_at: now,
+            closing: closing.clone(),
+            status: Mutex::default(),
+        });
+        listener.clients.lock().insert(id, Arc::clone(&entry));
+
+        let session = Self {
             listener,
             identity,
             id,
@@ -71,18 +102,50 @@ impl Session {
             pipeline,
             table,
             batch,
+            refused_database: None,
+            subscriptions: None,
+            closing,
+            closes_after_reply: false,
+            entry,
+            meter: CommandMeter::default(),
             output,
-        }
+        };
+        session.update_entry(now);
+        session
     }
 
     /// Adds one command to the pipeline.
-    pub async fn handle(&mut self, encoded: &[u8], args: &[&[u8]]) -> Result<(), Closed> {
+    pub async fn handle(
+        &mut self,
+        encoded: &[u8],
+        args: &[&[u8]],
+        input: &mut ClientInput,
+    ) -> Result<(), Closed> {
         let Some(name) = args.first() else {
             return Ok(());
         };
 
-        let handled = if let Some(command) = commands::find(name) {
-            self.handle_data(command, encoded, args).await
+        let data_command = commands::find(name);
+        let known_name = match data_command {
+            Some(command) => command.name,
+            None => local_commands::find(name).map_or("", |(name, _)| name),
+        };
+        self.meter.begin(known_name, self.pipeline.len());
+
+        let handled = if let Err(refusal) = self.check_subscriber_command(name) {
+            Err(refusal)
+        } else if let Some(command) = data_command {
+            let timeout = command
+                .timeout(args)
+                .filter(|_| !self.transaction.is_open());
+
+            match timeout {
+                Some(timeout) => Box::pin(self.block(command, encoded, timeout, input)).await?,
+                None if command.is_scripting() => {
+                    Box::pin(self.handle_script(command, encoded, args)).await?
+                }
+                None => self.handle_data(command, encoded, args).await,
+            }
         } else if let Some(command) = local_commands::find(name) {
             Box::pin(self.handle_local(command, encoded, args)).await?
         } else if [&b"post"[..], b"host:"]
@@ -95,6 +158,7 @@ impl Session {
             Err(unknown_command(args))
         };
 
+        self.meter.end(handled.is_ok());
         if let Err(refusal) = handled {
             self.transaction.note_error();
             self.pipeline.push_error(&refusal);
@@ -119,6 +183,11 @@ impl Session {
         self.execute(1).await
     }
 
+    /// Executes the pipeline, and returns its last reply instead of sending it.
+    pub async fn last_reply(&mut self) -> Result<Bytes, Closed> {
+        Ok(self.execute(1).await?.unwrap_or_default())
+    }
+
     /// Checks a data command, and returns its route.
     pub async fn route(&mut self, command: &CommandSpec, args: &[&[u8]]) -> Result<Route, Refusal> {
         if !command.accepts(args.len()) {
@@ -126,10 +195,17 @@ impl Session {
         }
 
         self.authorize(command.access_for(args)).await?;
+
+        if command.needs_extensions(args) {
+            self.listener.broker.tables.check_redis_extensions()?;
+        }
+
         let table = self.table.as_ref().ok_or(
             "ERR internal error: the command was not executed. Please report it with `raftline debug \
              bundle`",
         )?;
+        self.check_database(table.is_sharded)?;
+
         let route = table.route(command, args).ok_or(CROSS_SLOT)?;
         if route.concerns_all_keys && table.is_sharded && self.transaction.is_open() {
             return Err(
@@ -156,6 +232,10 @@ impl Session {
     /// Checks the login and the permissions, and opens the table. The table is created if it does not exist.
     pub async fn authorize(&mut self, access: Access) -> Result<(), Refusal> {
         self.check_login()?;
+        if self.batch.table_name.is_none() {
+            self.batch.table_name = Some(self.table_name());
+        }
+
         if access != Access::Write && !self.batch.may_read {
             self.require(Operation::Read)?;
             self.batch.may_read = true;
@@ -168,7 +248,7 @@ impl Session {
 
         if !self.batch.has_table {
             let tables = &self.listener.broker.tables;
-            let name = self.listener.table_name();
+            let name = &*self.table_name();
             let mut found = tables.redis_table(name, self.table.as_ref());
             if let Err(OpenError::Topic(_)) = found {
                 let created =
@@ -195,7 +275,7 @@ impl Session {
             ..RequestContext::clone(&self.context)
         };
 
-        let table = self.listener.table_name();
+        let table = &*self.table_name();
         let allowed =
             self.listener
                 .broker
@@ -217,16 +297,56 @@ impl Session {
             .ok_or_else(|| NO_LOGIN.into())
     }
 
+    /// Returns the name of the client's table. It does not change during a batch, whose permissions hold for one table.
+    pub fn table_name(&self) -> Arc<str> {
+        match &self.batch.table_name {
+            Some(name) => Arc::clone(name),
+            None => self
+                .listener
+                .broker
+                .tables
+                .table_of(&self.context.principal, TableKind::Redis),
+        }
+    }
+
+    /// Passes a read that uses no pipeline through the admission of requests.
+    pub async fn admit_read(&mut self) -> Result<(), Refusal> {
+        let context = Arc::make_mut(&mut self.context);
+        (context.api, context.work) = READ;
+
+        let admitted = self
+            .listener
+            .broker
+            .admission
+            .admit_after_throttle(&mut self.context)
+            .await;
+        admitted.map(drop).map_err(|_| DENIED_BY_HOST.into())
+    }
+
+    /// Lets the scripts in the pipeline write, if the client may.
+    pub fn authorize_scripts(&mut self) {
+        let admission = &self.listener.broker.admission;
+        let may_write = admission.may(
+            &self.context,
+            Operation::Write,
+            Resource::topic(&self.table_name()),
+        );
+
+        self.pipeline.scripts_may_write = may_write;
+        self.batch.may_write |= may_write;
+    }
+
     /// Returns the table if it exists, without creating it.
     pub fn existing_table(&self) -> Option<Arc<RedisTable>> {
         self.listener
             .broker
             .tables
-            .redis_table(self.listener.table_name(), self.table.as_ref())
+            .redis_table(&self.table_name(), self.table.as_ref())
             .ok()
     }
 
-    async fn handle_data(
+    /// Adds a command that a region executes to the pipeline, or to the open transaction.
+    pub async fn handle_data(
         &mut self,
         command: &CommandSpec,
         encoded: &[u8],
@@ -251,6 +371,17 @@ impl Session {
             return Err(NO_LOGIN.into());
         }
 
+        if batch
+            .table_name
+            .as_ref()
+            .is_some_and(|name| *name != self.table_name())
+        {
+            return Err(
+                "TRYAGAIN the command had no effect, because the user was bound to another table"
+                    .into(),
+            );
+        }
+
         if batch.may_read {
             self.require(Operation::Read)?;
         }
@@ -261,7 +392,7 @@ impl Session {
     }
 
     /// Counts bytes against the client's quota, and waits while the client is over it.
-    async fn charge(&self, kind: QuotaKind, bytes: usize) {
+    pub async fn charge(&self, kind: QuotaKind, bytes: usize) {
         if bytes > 0 {
             let admission = &self.listener.broker.admission;
             admission
@@ -291,10 +422,7 @@ impl Session {
                 .ok();
 
             if admitted.is_none() {
-                self.pipeline.fail(
-                    "NOPERM the application that embeds this broker denied the command, so changing ACLs will \
-                     not help. Ask the broker's administrator",
-                );
+                self.pipeline.fail(DENIED_BY_HOST);
             }
         }
 
@@ -313,25 +441,46 @@ impl Session {
         let mut last = None;
         let mut has_failed = false;
         let mut is_checked = true;
+        let mut spent = Duration::ZERO;
+        let mut answered_at = None;
+
         loop {
             let amplified = self.pipeline.take_amplified_bytes();
             self.charge(QuotaKind::Produce, amplified).await;
 
             let mut replies = Vec::new();
             while let Some(reply) = self.pipeline.pop_reply() {
-                has_failed |= reply.starts_with(b"-");
+                let is_error = reply.starts_with(b"-");
+                has_failed |= is_error;
+
                 if self.pipeline.len() < kept {
-                    last = Some(reply)
+                    last = Some(reply);
                 } else {
-                    replies.push(reply)
+                    if is_error {
+                        self.meter.count_error(&reply);
+                    }
+                    replies.push(reply);
                 }
+                self.meter.finished_steps += 1;
             }
 
+            let bytes: usize = replies.iter().map(Bytes::len).sum();
+            self.meter.output_bytes += bytes;
             if admitted.is_some() {
-                let bytes = replies.iter().map(Bytes::len).sum();
-                self.charge(QuotaKind::Fetch, bytes).await;
+                let kept_bytes = last.as_ref().map_or(0, Bytes::len);
+                self.charge(QuotaKind::Fetch, bytes + kept_bytes).await;
             }
             self.output.send(replies).await?;
+
+            if std::mem::take(&mut self.pipeline.has_denied_write) {
+                // This check adds the denial to the audit log.
+                drop(self.require(Operation::Write));
+            }
+
+            if self.pipeline.is_cut() {
+                self.pipeline.clear();
+                return Err(Closed);
+            }
 
             // A client can delay the rest of its pipeline for long, by reading slowly.
             if !std::mem::take(&mut is_checked)
@@ -346,10 +495,20 @@ impl Session {
                 break;
             };
 
+            let sent_at = broker.clock.monotonic();
             let advancing =
                 std::pin::pin!(broker.tables.advance(table, &mut self.pipeline, &scope));
             broker.admission.metered(&self.context, advancing).await;
+
+            let now = broker.clock.monotonic();
+            spent += now.since(sent_at);
+            answered_at = Some(now);
         }
+
+        let now = answered_at.unwrap_or_else(|| broker.clock.monotonic());
+        let table_name = batch.table_name.unwrap_or_else(|| self.table_name());
+        self.count_pipeline(&table_name, now, spent);
+        self.update_entry(now);
 
         admitted
             .filter(|_| has_failed)
@@ -361,6 +520,9 @@ impl Session {
 /// The names of a batch of commands in the metrics and in the audit log.
 const READ: (&str, Work) = ("RedisRead", Work::Fetch);
 const WRITE: (&str, Work) = ("RedisWrite", Work::Produce);
+
+const DENIED_BY_HOST: &str = "NOPERM the application that embeds this broker denied the command, so changing ACLs will \
+                     not help. Ask the broker's administrator";
 
 const NO_LOGIN: &str = "NOAUTH Authentication required.";
 

@@ -2,11 +2,14 @@
 
 use crate::output::Closed;
 use crate::session::{Refusal, Session};
+use bytes::Bytes;
 use raftline_proto::resp::reply::{RedisReply, decode_replies};
 use raftline_proto::resp::request::COMMAND_BYTES_MAX;
+use raftline_proto::resp::script::ScriptDigest;
 use raftline_services::tables::pipeline::{CROSS_SLOT, Route};
 use raftline_tables::redis::commands::{Access, WATCH};
 use raftline_tables::redis::{TRANSACTION_END, transaction_start};
+use std::collections::BTreeMap;
 
 /// A connection's watched keys and queued commands.
 #[derive(Default)]
@@ -22,10 +25,16 @@ pub(crate) struct TransactionState {
 #[derive(Default)]
 struct QueuedCommands {
     encoded: Vec<u8>,
+    count: usize,
     route: Route,
     access: Option<Access>,
     has_error: bool,
     crosses_slots: bool,
+    /// The database that the last queued `SELECT` chooses.
+    database: Option<u8>,
+    scripts: BTreeMap<ScriptDigest, Bytes>,
+    script_bytes: usize,
+    has_scripts: bool,
 }
 
 impl TransactionState {
@@ -33,12 +42,38 @@ impl TransactionState {
         self.queued.is_some()
     }
 
+    pub fn queued_commands(&self) -> Option<usize> {
+        self.queued.as_ref().map(|queued| queued.count)
+    }
+
     pub fn bytes(&self) -> usize {
         self.watched_bytes
             + self
                 .queued
                 .as_ref()
-                .map_or(0, |queued| queued.encoded.len())
+                .map_or(0, |queued| queued.encoded.len() + queued.script_bytes)
+    }
+
+    pub fn note_script(&mut self) {
+        if let Some(queued) = &mut self.queued {
+            queued.has_scripts = true;
+        }
+    }
+
+    /// Keeps the text of a queued script until `EXEC`.
+    pub fn attach_script(&mut self, digest: ScriptDigest, text: &Bytes) {
+        if let Some(queued) = self.queued.as_mut().filter(|queued| !queued.has_error)
+            && queued.scripts.insert(digest, text.clone()).is_none()
+        {
+            queued.script_bytes += text.len();
+        }
+    }
+
+    /// Notes the database in which the open transaction ends.
+    pub fn note_database(&mut self, database: u8) {
+        if let Some(queued) = &mut self.queued {
+            queued.database = Some(database);
+        }
     }
 
     /// Makes the open transaction fail, because one of its commands was rejected.
@@ -80,6 +115,7 @@ impl Session {
     ) -> Result<(), Refusal> {
         self.check_size(encoded.len())?;
         let queued = self.transaction.queued.get_or_insert_default();
+        queued.count += 1;
         if !queued.has_error {
             queued.encoded.extend_from_slice(encoded);
         }
@@ -98,7 +134,33 @@ impl Session {
         Ok(())
     }
 
-    pub async fn execute_transaction(&mut self) -> Result<(), Refusal> {
+    pub async fn execute_transaction(&mut self) -> Result<Result<(), Refusal>, Closed> {
+        let database = self
+            .transaction
+            .queued
+            .as_ref()
+            .and_then(|queued| queued.database);
+        self.limit_attached_scripts().await?;
+
+        if let Err(refusal) = self.push_transaction().await {
+            return Ok(Err(refusal));
+        }
+
+        // A queued `SELECT` applies to later commands only if the transaction has run.
+        if let Some(database) = database {
+            let reply = self.last_reply().await?;
+            if let [b'*', b'0'..=b'9', ..] = reply[..] {
+                self.pipeline.database = database;
+                self.refused_database = None;
+            }
+
+            self.pipeline.push_reply(reply);
+        }
+
+        Ok(Ok(()))
+    }
+
+    async fn push_transaction(&mut self) -> Result<(), Refusal> {
         let queued = self
             .transaction
             .queued
@@ -123,6 +185,11 @@ impl Session {
         // The permissions may have changed since the commands were queued.
         self.authorize(queued.access.unwrap_or(Access::Read))
             .await?;
+        if queued.has_scripts {
+            self.authorize_scripts();
+            self.pipeline.scripts.extend(queued.scripts);
+        }
+
         self.pipeline.push(
             route,
             &[

@@ -188,6 +188,12 @@ pub trait Machine: State {
 
     /// Returns the error for a request that had no effect, because only the leader can handle it.
     fn not_leader_answer() -> Self::Answer;
+
+    /// Returns the error that replaces the answer of an [`Output::RespondIfLeader`] if the check fails while this
+    /// replica continues to lead.
+    fn unconfirmed_answer(_answer: Self::Answer) -> Self::Answer {
+        Self::loading_answer()
+    }
 }
 
 /// The result of checking a replica's state after it has loaded its log.

@@ -39,8 +39,8 @@ pub const SERVER_PING_INTERVAL: Duration = Duration::from_secs(10);
 /// must not lose its watches.
 pub const ETCD_PING_INTERVAL: Duration = Duration::from_secs(2 * 3600);
 
-/// The idle time before, and between, the TCP keepalive probes that find etcd clients whose hosts have vanished.
-pub const ETCD_TCP_KEEPALIVE: Duration = Duration::from_secs(30);
+/// The idle time before, and between, the TCP keepalive probes that find etcd and Redis clients whose hosts have vanished.
+pub const TCP_KEEPALIVE: Duration = Duration::from_secs(30);
 
 /// A client that does not answer a ping within this time is disconnected.
 pub const SERVER_PING_TIMEOUT: Duration = Duration::from_secs(10);

@@ -52,12 +52,14 @@ fn open_descriptors(listed: io::Result<u64>, max: u64) -> u64 {
 
 /// The resource usage of this process. All values are zero if they are unavailable.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
-pub(crate) struct ProcessUsage {
+pub struct ProcessUsage {
     /// The CPU time of all threads since the start.
-    pub(crate) cpu_seconds: f64,
+    pub cpu_seconds: f64,
+    /// The part of `cpu_seconds` that was spent in the kernel.
+    pub system_seconds: f64,
     pub(crate) threads: u64,
     pub(crate) virtual_bytes: u64,
-    pub(crate) resident_bytes: u64,
+    pub resident_bytes: u64,
 }
 
 /// Returns the CPU time of all threads of this process, with nanosecond resolution.
@@ -67,7 +69,8 @@ pub fn cpu_time() -> std::time::Duration {
         .unwrap_or_default()
 }
 
-pub(crate) fn process() -> ProcessUsage {
+/// Reads the CPU time, threads and memory of this process.
+pub fn process() -> ProcessUsage {
     let text = std::fs::read_to_string("/proc/self/stat").unwrap_or_default();
     read_stat(
         &text,
@@ -93,6 +96,7 @@ fn read_stat(text: &str, ticks_per_second: u64, page_bytes: u64) -> ProcessUsage
 
     ProcessUsage {
         cpu_seconds: (field(14) + field(15)) as f64 / ticks_per_second.max(1) as f64,
+        system_seconds: field(15) as f64 / ticks_per_second.max(1) as f64,
         threads: field(20),
         virtual_bytes: field(23),
         resident_bytes: field(24) * page_bytes,
@@ -207,6 +211,7 @@ mod tests {
         let text = "7 (a ) b (c) S 1 7 7 0 -1 4194560 9 0 0 0 250 50 0 0 20 0 12 0 100 4096000 300 18446744073709551615";
         let found = ProcessUsage {
             cpu_seconds: 3.0,
+            system_seconds: 0.5,
             threads: 12,
             virtual_bytes: 4_096_000,
             resident_bytes: 1_228_800,

@@ -150,6 +150,18 @@ pub(crate) const WATCH_KEYS_BYTES: usize = 32 << 20;
 /// The part of [`WATCH_KEYS_BYTES`] that one user may hold while ACLs are enforced.
 pub(crate) const WATCH_KEYS_SHARE_BYTES: usize = 16 << 20;
 
+/// The size limit of the messages that one Redis subscriber has not read. It is disconnected above that.
+pub(crate) const SUBSCRIBER_BACKLOG_BYTES_MAX: usize = 32 << 20;
+
+/// The memory for the unread messages of all subscribers. A message's payload counts once.
+pub(crate) const SUBSCRIBER_BACKLOGS_BYTES: usize = 128 << 20;
+
+/// The size limit of a subscriber's unread messages while [`SUBSCRIBER_BACKLOGS_BYTES`] is used up.
+pub(crate) const SUBSCRIBER_BACKLOG_BYTES_MIN: usize = 256 << 10;
+
+/// The number of consecutive polls after which a feed without clients is closed.
+pub(crate) const FEED_IDLE_POLLS: u32 = 10;
+
 /// The memory for large Redis commands and transactions that are arriving or being served.
 pub const REDIS_COMMANDS_BYTES: usize = 256 << 20;
 

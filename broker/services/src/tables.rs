@@ -64,6 +64,10 @@ pub struct Tables {
     pub(crate) memory: Arc<MemoryBudget>,
     /// The Redis commands and transactions that this broker has passed to regions.
     pub(crate) redis_steps: Count,
+    /// Each blocked Redis client holds a clone, which counts them.
+    pub redis_blocked: Arc<()>,
+    /// Each Redis connection with subscriptions holds a clone.
+    pub redis_subscribers: Arc<()>,
     /// The splits that this broker has completed.
     pub(crate) splits: Count,
     etcd: Arc<TableReplicas<Table>>,
@@ -138,10 +142,22 @@ impl Tables {
             regions,
             feeds: Arc::default(),
             polls: Arc::default(),
+            redis_blocked: Arc::default(),
+            redis_subscribers: Arc::default(),
             cluster,
             stop,
             creation,
         }
+    }
+
+    /// Returns the number of this broker's Redis clients that wait in a blocking command.
+    pub fn blocked_clients(&self) -> u64 {
+        Arc::strong_count(&self.redis_blocked) as u64 - 1
+    }
+
+    /// Returns the number of this broker's Redis connections that have subscriptions.
+    pub fn subscribers(&self) -> u64 {
+        Arc::strong_count(&self.redis_subscribers) as u64 - 1
     }
 
     /// Starts the task that splits this broker's regions, until the process stops.

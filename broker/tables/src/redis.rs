@@ -6,9 +6,10 @@
 //!
 //! Suggested reading order: `cell`, `sorted_cells`, `store` and `record` (the data); `database`, [`commands`] and
 //! `execution` (one request); `leader` and `watches` (writes); `upkeep` (expiry and garbage); `change_list`,
-//! `transfer` and [`split`] (splits); [`limits`].
+//! `transfer` and [`split`] (splits); `feeds` and `waiters` (pub/sub and blocking); [`limits`].
 
 pub mod commands;
+pub mod dump;
 pub mod limits;
 pub mod split;
 
@@ -16,13 +17,19 @@ mod cell;
 mod change_list;
 mod database;
 mod execution;
+mod expiries;
+mod feeds;
 mod leader;
 mod record;
+mod script_cache;
 mod setbacks;
 mod sorted_cells;
 mod store;
+mod stream_cells;
+mod stream_index;
 mod transfer;
 mod upkeep;
+mod waiters;
 mod watches;
 
 pub use cell::{first_position, slot_of_cursor};
@@ -30,17 +37,21 @@ pub use execution::{TRANSACTION_END, fixed_reply, transaction_start};
 pub use raftline_proto::redis::region_reply::Outcome;
 pub use raftline_proto::redis::region_request::Operation;
 pub use record::RegionRecord;
+pub use script_cache::ScriptCache;
 
 use crate::tables::limits::is_nearly_full;
 use crate::tables::memory::MemoryShare;
 use crate::tables::{MemoryBudget, TableError};
+use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use change_list::ChangeList;
+use commands::Publications;
 use core::ops::Range;
 use database::Database;
+use feeds::Feeds;
 use leader::{Proof, RegionLeader};
 use raftline_machines::history::LogHistory;
 use raftline_machines::machine::{
@@ -48,10 +59,11 @@ use raftline_machines::machine::{
 };
 use raftline_proto::batch::Record;
 use raftline_proto::ids::{PartitionIndex, Term};
-use raftline_proto::redis::{Slots, Usage};
+use raftline_proto::redis::{DatabaseSize, Slots, Usage};
+use raftline_proto::resp::script::{ScriptDigest, ScriptEngine};
 use raftline_proto::time::{Monotonic, Now};
 use raftline_shard::topic_configs::regions::RegionMap;
-use raftline_shard::topic_configs::tables::quota_bytes;
+use raftline_shard::topic_configs::tables::{TableKind, quota_bytes};
 use raftline_shard::types::RequestId;
 use record::RegionUpdate;
 use setbacks::Setbacks;
@@ -61,6 +73,9 @@ use transfer::SplitRestart;
 pub type RegionAnswer = Result<Outcome, TableError>;
 
 type RegionOutputs = Vec<Output<RegionAnswer, RegionRecord>>;
+
+/// The region that has a table's channels. It always owns slot 0, so commands without a key are sent to it.
+pub const CHANNELS_PARTITION: PartitionIndex = PartitionIndex(0);
 
 /// One replica of a region.
 #[derive(Debug)]
@@ -76,8 +91,17 @@ pub struct Region {
     memory: MemoryShare,
     changes: ChangeList,
     page_bytes: u64,
-    /// Keys expire up to this time: the last reading of the wall clock, if that can be trusted.
-    expiry_horizon: i64,
+    /// `None` in a build without Lua, and while a script runs.
+    engine: Option<Box<dyn ScriptEngine>>,
+    scripts: ScriptCache<ScriptDigest>,
+    /// Whether a script of the current request tried to write without permission.
+    has_denied_write: bool,
+    /// The messages of the current step.
+    step_publications: Publications,
+    /// The messages of the current request's completed steps.
+    publications: Publications,
+    /// Empty unless this replica leads.
+    feeds: Feeds,
     /// `Some` exactly while this replica leads.
     leader: Option<RegionLeader>,
 }
@@ -89,7 +113,11 @@ pub const fn freshness(operation: &Operation) -> Freshness {
         Operation::Commands(commands) if !commands.needs_leader => Freshness::ReplicaLinearizable,
         Operation::Usage(usage) if usage.linearizable => Freshness::ReplicaLinearizable,
         Operation::Usage(_) => Freshness::ReplicaLocal,
-        Operation::Commands(_) | Operation::Export(_) | Operation::Import(_) => Freshness::Local,
+        Operation::Commands(_)
+        | Operation::Export(_)
+        | Operation::Import(_)
+        | Operation::Poll(_)
+        | Operation::Update(_) => Freshness::Local,
     }
 }
 
@@ -122,8 +150,22 @@ impl Region {
             memory: MemoryShare::new(memory),
             changes: ChangeList::default(),
             page_bytes: limits::PAGE_BYTES,
-            expiry_horizon: i64::MIN,
+            engine: None,
+            scripts: ScriptCache::new(limits::SCRIPT_CACHE_BYTES),
+            has_denied_write: false,
+            step_publications: Publications::default(),
+            publications: Publications::default(),
+            feeds: Feeds::default(),
             leader: None,
+        }
+    }
+
+    /// Lets the region run scripts.
+    #[must_use]
+    pub fn with_engine(self, engine: Box<dyn ScriptEngine>) -> Self {
+        Self {
+            engine: Some(engine),
+            ..self
         }
     }
 
@@ -137,8 +179,16 @@ impl Region {
     #[must_use]
     pub fn usage(&self) -> Usage {
         let store = &self.db.store;
+        let size = |(number, keys, expiring_keys): (u8, usize, usize)| DatabaseSize {
+            number: number.into(),
+            keys: keys as u64,
+            expiring_keys: expiring_keys as u64,
+        };
+        let databases: Vec<_> = store.database_sizes().into_iter().map(size).collect();
+
         Usage {
-            keys: store.key_count() as u64,
+            keys: databases.iter().map(|database| database.keys).sum(),
+            databases,
             expiring_keys: store.expiries().len() as u64,
             bytes: store.bytes(),
             quota_bytes: self.quota_bytes,
@@ -165,12 +215,46 @@ impl Region {
         self.db.store.digest()
     }
 
-    fn answer(&mut self, now: Now, operation: Operation) -> RegionAnswer {
-        match operation {
-            Operation::Commands(commands) => self.execute(now, &commands),
-            Operation::Usage(_) => Ok(Outcome::Usage(self.usage())),
-            Operation::Export(export) => self.export(now, &export).map(Outcome::Page),
-            Operation::Import(import) => self.import(import.page).map(Outcome::Progress),
+    /// Appends the changes of a request, and sends its answer and its messages when they are safe to show.
+    fn complete(
+        &mut self,
+        now: Now,
+        (id, answer): (RequestId, RegionAnswer),
+        is_confirmed: bool,
+        outputs: &mut RegionOutputs,
+    ) {
+        self.db.store.select(0);
+
+        let proof = match self.append_changes(now, outputs) {
+            true => Proof::OwnCommit,
+            false if is_confirmed => Proof::Confirmed,
+            false => Proof::Missing,
+        };
+
+        outputs.extend(self.db.split_restart.take().map(|cause| match cause {
+            SplitRestart::CopyMismatch => Output::Anomaly(cause.notice()),
+            SplitRestart::TooSlow => Output::Notice(cause.notice()),
+        }));
+
+        let publications = core::mem::take(&mut self.publications);
+        match &mut self.leader {
+            Some(leader) if answer.is_ok() => {
+                for (feed, publication) in publications.for_feeds {
+                    self.feeds.publish(feed, leader.last_planned(), publication);
+                }
+                leader.respond(id, answer, proof, outputs);
+            }
+            _ => outputs.push(Output::Respond {
+                request: id,
+                answer,
+            }),
+        }
+    }
+
+    fn deliver_events(&mut self, now: Now, outputs: &mut RegionOutputs) {
+        if let Some(leader) = &self.leader {
+            self.feeds
+                .deliver(now.monotonic, leader.settled(), &self.db.store, outputs);
         }
     }
 
@@ -184,6 +268,7 @@ impl Region {
             return false;
         };
 
+        self.feeds.note_changes(&changes, &self.db.store);
         outputs.push(Output::Append {
             records: leader.plan(changes),
         });
@@ -253,7 +338,10 @@ impl State for Region {
     }
 
     fn clear(&mut self) {
+        let is_sharded = self.db.is_sharded;
         self.db = Database::default();
+        self.db.is_sharded = is_sharded;
+
         self.integrity = Integrity::Exact;
         self.changes.clear();
     }
@@ -274,6 +362,7 @@ impl Machine for Region {
             now.monotonic.0,
             now.wall.get().cast_unsigned(),
         ]);
+        self.feeds = Feeds::new(self.db.random_below(usize::MAX) as u64);
         self.leader = Some(RegionLeader::new(self.db.store.summary.clone()));
         self.follow_metadata();
         self.append_changes(now, outputs);
@@ -282,6 +371,7 @@ impl Machine for Region {
 
     fn resign(&mut self, abort: Abort, outputs: &mut RegionOutputs) {
         self.drop_planned_changes(abort, outputs);
+        self.feeds.close(&self.db.store, outputs);
         self.leader = None;
     }
 
@@ -297,29 +387,31 @@ impl Machine for Region {
             .leader
             .as_ref()
             .map_or(!is_confirmed, RegionLeader::is_overloaded);
-        let answer = if is_refused || self.awaits_repair() {
-            Err(TableError::Unavailable)
-        } else {
-            self.answer(now, operation)
+        let answer = match operation {
+            Operation::Poll(poll) if self.leader.is_some() => {
+                self.feeds.poll(now.monotonic, id, &poll, outputs);
+                None
+            }
+            Operation::Update(update) if self.leader.is_some() => {
+                let answer = self.feeds.update(&update, &self.db.store);
+                outputs.push(Output::Respond {
+                    request: id,
+                    answer,
+                });
+                None
+            }
+            Operation::Poll(_) | Operation::Update(_) => Some(Err(TableError::Unavailable)),
+            _ if is_refused || self.awaits_repair() => Some(Err(TableError::Unavailable)),
+            Operation::Commands(commands) => Some(self.execute(now, &commands)),
+            Operation::Usage(_) => Some(Ok(Outcome::Usage(self.usage()))),
+            Operation::Export(export) => Some(self.export(now, &export).map(Outcome::Page)),
+            Operation::Import(import) => Some(self.import(import.page).map(Outcome::Progress)),
         };
 
-        let proof = match self.append_changes(now, outputs) {
-            true => Proof::OwnCommit,
-            false if is_confirmed => Proof::Confirmed,
-            false => Proof::Missing,
-        };
-
-        outputs.extend(self.db.split_restart.take().map(|cause| match cause {
-            SplitRestart::CopyMismatch => Output::Anomaly(cause.notice()),
-            SplitRestart::TooSlow => Output::Notice(cause.notice()),
-        }));
-        match &mut self.leader {
-            Some(leader) if answer.is_ok() => leader.respond(id, answer, proof, outputs),
-            _ => outputs.push(Output::Respond {
-                request: id,
-                answer,
-            }),
+        if let Some(answer) = answer {
+            self.complete(now, (id, answer), is_confirmed, outputs);
         }
+        self.deliver_events(now, outputs);
     }
 
     fn encode(&self, record: &RegionRecord) -> EncodedRecord {
@@ -330,10 +422,11 @@ impl Machine for Region {
         matches!(record.0, RegionUpdate::Summary(_))
     }
 
-    fn apply(&mut self, _: Now, record: &RegionRecord, outputs: &mut RegionOutputs) {
+    fn apply(&mut self, now: Now, record: &RegionRecord, outputs: &mut RegionOutputs) {
         self.changes.push(record);
         if let (Some(leader), RegionUpdate::Summary(summary)) = (&mut self.leader, &record.0) {
             leader.commit(summary, outputs);
+            self.deliver_events(now, outputs);
         }
     }
 
@@ -342,6 +435,9 @@ impl Machine for Region {
         if let Some(leader) = &mut self.leader {
             leader.upkeep_at = Some(now.monotonic + limits::UPKEEP_RETRY);
         }
+
+        self.feeds.abort(abort, &self.db.store, outputs);
+        self.deliver_events(now, outputs);
     }
 
     fn state_changed(&mut self, _: &mut RegionOutputs) {
@@ -349,7 +445,7 @@ impl Machine for Region {
     }
 
     fn note_clock(&mut self, now: Now, expiry: Expiry) {
-        self.expiry_horizon = if expiry == Expiry::Allowed {
+        self.db.expiry_horizon = if expiry == Expiry::Allowed {
             now.wall.get()
         } else {
             i64::MIN
@@ -360,10 +456,12 @@ impl Machine for Region {
         self.run_upkeep();
         self.append_changes(now, outputs);
         self.schedule_upkeep(now);
+        self.deliver_events(now, outputs);
     }
 
     fn next_deadline(&self) -> Option<Monotonic> {
-        self.leader.as_ref()?.upkeep_at
+        let upkeep_at = self.leader.as_ref()?.upkeep_at;
+        upkeep_at.into_iter().chain(self.feeds.deadline()).min()
     }
 
     /// Notes the setbacks after which the leader must check the region's slots and keys; see `setbacks`.
@@ -383,6 +481,7 @@ impl Machine for Region {
             leader.upkeep_at = Some(Monotonic::ZERO);
         }
         self.routed = routed;
+        self.db.is_sharded = TableKind::of(configs) == Some(TableKind::ShardedRedis);
         self.quota_bytes = quota_bytes(configs);
 
         self.changes.track(
@@ -393,6 +492,15 @@ impl Machine for Region {
 
     fn is_nearly_full(&self) -> bool {
         is_nearly_full(self.db.store.bytes(), self.quota_bytes)
+    }
+
+    fn unconfirmed_answer(answer: RegionAnswer) -> RegionAnswer {
+        match answer {
+            Ok(Outcome::Replies(replies)) if replies.has_published => {
+                Err(TableError::OutcomeUnknown)
+            }
+            _ => Err(TableError::Unavailable),
+        }
     }
 
     fn loading_answer() -> RegionAnswer {

@@ -69,7 +69,7 @@ impl RedisTable {
 
     /// Returns a handle whose commands run in a numbered database, from 0 to 15. The default is 0.
     ///
-    /// Other databases need an unsharded table and feature level 16. Brokers before 0.3.0 ignore the number.
+    /// Other databases need an unsharded table and feature level 16.
     #[must_use]
     pub fn database(&self, database: u8) -> Self {
         Self {
@@ -122,19 +122,17 @@ impl RedisTable {
             .concat()
             .into();
 
+        let mut request = ExecuteRequest {
+            database: self.database.into(),
+            ..ExecuteRequest::default()
+        };
+        match self.database {
+            0 => request.commands = commands,
+            _ => request.database_commands = commands,
+        }
+
         let call = |session, request| async move { stub(session).execute_commands(request).await };
-        let reply = self
-            .table
-            .request(
-                action,
-                resend,
-                ExecuteRequest {
-                    commands,
-                    database: self.database.into(),
-                },
-                call,
-            )
-            .await?;
+        let reply = self.table.request(action, resend, request, call).await?;
 
         decode_replies(&reply.replies)
             .filter(|replies| replies.len() == count)

@@ -10,7 +10,7 @@ use raftline_tests::mutations;
 use toml::Table;
 
 /// Each crate's folder and layer. A crate may depend only on crates of lower layers.
-const LAYERS: [(&str, u8); 32] = [
+const LAYERS: [(&str, u8); 33] = [
     ("tests/wait", 0),
     ("proto/model", 0),
     ("broker/schemas", 0),
@@ -19,6 +19,7 @@ const LAYERS: [(&str, u8); 32] = [
     ("raft", 2),
     ("storage", 2),
     ("broker/kafka", 2),
+    ("broker/lua", 2),
     ("broker/common", 2),
     ("broker/shard", 3),
     ("client", 3),
@@ -47,8 +48,9 @@ const LAYERS: [(&str, u8); 32] = [
 ];
 
 /// Crates that may depend only on the listed workspace crates, although their layer would allow more.
-const RESTRICTED: [(&str, &[&str]); 6] = [
+const RESTRICTED: [(&str, &[&str]); 7] = [
     ("proto/security", &["raftline-proto"]),
+    ("broker/lua", &["raftline-proto"]),
     (
         "client",
         &["raftline-proto", "raftline-security", "raftline-wait"],
@@ -134,7 +136,7 @@ const PURE: [(&str, &[&str]); 6] = [
         "broker/coordinators",
         &["bytes", "regex-automata", "regex-syntax"],
     ),
-    ("broker/tables", &["bytes", "lexical-write-float"]),
+    ("broker/tables", &["bytes", "lexical-write-float", "prost"]),
 ];
 
 /// The only files that may hold unsafe code.

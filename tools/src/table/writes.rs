@@ -182,6 +182,7 @@ pub(super) async fn delete(common: &GlobalOptions, args: DeleteKeysArgs) -> anyh
         selection,
         all,
         fence,
+        ..
     } = args;
     let range = if all {
         KeyRange::all()

@@ -2,12 +2,12 @@
 
 #[allow(dead_code, reason = "each has a main")]
 #[path = "../../../client/examples"]
-mod bindings;
 mod examples {
     pub mod fenced_lock;
     pub mod leader_election;
     pub mod service_registry;
 }
+mod bindings;
 mod commands;
 mod failover;
 mod keys;
@@ -15,6 +15,9 @@ mod large;
 mod lock_command;
 mod locks;
 pub mod redis;
+mod redis_monitoring;
+mod redis_workers;
+mod transfer;
 
 use crate::common::Broker;
 use raftline_client::{

@@ -160,7 +160,7 @@ impl<M: Machine> Runtime<M> {
             .filter(|leadership| leadership.reads.later.len() < READS_WAITING_MAX)
         {
             Some(leadership) => leadership.reads.later.push((id, waiter)),
-            None => actions.push(refuse::<M>(id)),
+            None => actions.push(refuse_waiter::<M>(id, waiter)),
         }
         self.confirm(actions);
     }
@@ -176,7 +176,7 @@ impl<M: Machine> Runtime<M> {
             end.is_some_and(|end| end <= self.feed.position || !leadership.writer.has_given_up());
         for (id, waiter) in leadership.reads.finish() {
             match waiter {
-                _ if !is_current => actions.push(refuse::<M>(id)),
+                _ if !is_current => actions.push(refuse_waiter::<M>(id, waiter)),
                 Waiter::Request(request) => {
                     self.handle_request(now, id, request, Freshness::Local, actions)
                 }
@@ -353,5 +353,18 @@ fn refuse<M: Machine>(request: RequestId) -> Action<M::Answer> {
     Action::Respond {
         request,
         answer: M::loading_answer(),
+    }
+}
+
+fn refuse_waiter<M: Machine>(
+    request: RequestId,
+    waiter: Waiter<M::Request, M::Answer>,
+) -> Action<M::Answer> {
+    match waiter {
+        Waiter::Request(_) => refuse::<M>(request),
+        Waiter::Answer(answer) => Action::Respond {
+            request,
+            answer: M::unconfirmed_answer(answer),
+        },
     }
 }

@@ -178,6 +178,7 @@ pub(super) fn start(
 
     let mut tasks = JoinSet::new();
     if let Some(((socket, _), listener)) = listeners.redis.zip(config.tables.redis.as_ref()) {
+        enable_tcp_keepalive(&socket);
         let incoming = Incoming::new(socket, Arc::clone(&broker.slots.kafka), listener.security);
         tasks.spawn(optional_apis::serve_redis(
             incoming,
@@ -264,10 +265,10 @@ fn grpc(
 /// Turns on TCP keepalive for the connections that a listener accepts, which inherit the option.
 fn enable_tcp_keepalive(listener: &tokio::net::TcpListener) {
     let keepalive = socket2::TcpKeepalive::new()
-        .with_time(limits::ETCD_TCP_KEEPALIVE)
-        .with_interval(limits::ETCD_TCP_KEEPALIVE);
+        .with_time(limits::TCP_KEEPALIVE)
+        .with_interval(limits::TCP_KEEPALIVE);
     if let Err(error) = socket2::SockRef::from(listener).set_tcp_keepalive(&keepalive) {
-        tracing::warn!(%error, "TCP keepalive could not be turned on, so the connection of a vanished etcd \
+        tracing::warn!(%error, "TCP keepalive could not be turned on, so the connection of a vanished \
             client stays open for up to two hours");
     }
 }

@@ -36,7 +36,7 @@ const fn key(
 }
 
 /// All metrics, in output order.
-pub(crate) const METRICS: [MetricKey; 116] = [
+pub(crate) const METRICS: [MetricKey; 118] = [
     key(
         "raftline_build_info",
         Gauge,
@@ -659,6 +659,18 @@ pub(crate) const METRICS: [MetricKey; 116] = [
         Counter,
         &[],
         "Redis commands on keys that this broker has handled. A transaction counts once.",
+    ),
+    key(
+        "raftline_redis_blocked_clients",
+        Gauge,
+        &[],
+        "Redis clients of this broker that wait in a blocking command.",
+    ),
+    key(
+        "raftline_redis_subscribers",
+        Gauge,
+        &[],
+        "Redis connections of this broker that have subscriptions.",
     ),
     key(
         "raftline_region_splits",

@@ -17,6 +17,8 @@ impl Metrics {
         );
 
         found.set("raftline_redis_commands", tables.redis_steps.get());
+        found.set("raftline_redis_blocked_clients", tables.blocked_clients());
+        found.set("raftline_redis_subscribers", tables.subscribers());
         found.set("raftline_region_splits", tables.splits.get());
         let usages = tokio::time::timeout(limits::ENDS_WAIT, tables.usages())
             .await

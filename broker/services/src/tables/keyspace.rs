@@ -2,7 +2,7 @@
 //! Such a command is atomic within each region, but not across them.
 
 use super::Tables;
-use super::pipeline::{Place, RedisTable, RegionScope, ReplyMemory, Route};
+use super::pipeline::{Place, RedisTable, RegionFailure, RegionScope, ReplyMemory, Route};
 use bytes::Bytes;
 use raftline_proto::redis::Commands;
 use raftline_proto::resp::parse_integer;
@@ -55,11 +55,12 @@ impl Tables {
                     is_resp3: false,
                     needs_leader,
                     slots,
-                    reserved_bytes: 0,
+                    ..Commands::default()
                 };
                 let reply = self
                     .ask_region(table, region.partition, commands, (memory, Place::First))
-                    .await?
+                    .await
+                    .map_err(RegionFailure::text)?
                     .replies;
 
                 if reply.is_empty() {

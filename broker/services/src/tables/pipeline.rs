@@ -13,15 +13,19 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use raftline_proto::ids::PartitionIndex;
 use raftline_proto::metadata::PartitionRecord;
-use raftline_proto::redis::{Commands, Replies, Usage, UsageRequest};
+use raftline_proto::redis::{Commands, Replies, Script, Usage, UsageRequest, Waiter};
 use raftline_proto::resp::reply::{Protocol, ReplyWriter};
+use raftline_proto::resp::request::split_command;
+use raftline_proto::resp::script::ScriptDigest;
 use raftline_proto::resp::slots::slot_of;
 use raftline_proto::time::Monotonic;
 use raftline_shard::image::TopicImage;
+use raftline_shard::limits::REDIS_EXTENSIONS_LEVEL;
 use raftline_shard::topic_configs::regions::{RegionMap, RegionSlots};
-use raftline_shard::topic_configs::tables::TableKind;
-use raftline_tables::redis::commands::{Access, CommandSpec, KeySpec};
-use raftline_tables::redis::{Operation, Outcome, slots_message};
+use raftline_shard::topic_configs::tables::{TableKind, disconnects_at_failover};
+use raftline_shard::upgrade_hint::upgrade_hint;
+use raftline_tables::redis::commands::CommandSpec;
+use raftline_tables::redis::{CHANNELS_PARTITION, Operation, Outcome, slots_message};
 use raftline_tables::tables::TableError;
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
@@ -39,6 +43,17 @@ pub struct RedisTable {
 pub struct Pipeline {
     /// The protocol of the replies. It may change only while the pipeline is empty.
     pub protocol: Protocol,
+    /// The selected database. It may change only while the pipeline is empty.
+    pub database: u8,
+    /// Set while the only step is a blocking command whose client will wait.
+    pub waiter: Option<Waiter>,
+    /// The texts of the scripts that the steps name. They travel with the steps, because a new leader lacks them.
+    pub scripts: BTreeMap<ScriptDigest, Bytes>,
+    pub scripts_may_write: bool,
+    /// Set when a script has tried to write without permission.
+    pub has_denied_write: bool,
+    /// Whether the client has a connection that can be closed in place of a reply; see [`Pipeline::is_cut`].
+    pub may_disconnect: bool,
     encoded: Vec<u8>,
     steps: VecDeque<Step>,
     /// When to give up if the regions keep skipping all steps.
@@ -71,6 +86,17 @@ pub struct Route {
     pub slot: Option<u16>,
     pub concerns_all_keys: bool,
     pub needs_leader: bool,
+    /// Whether a failover closes the connection, whatever the table's setting.
+    pub disconnects: bool,
+}
+
+/// The reason why a region did not answer the steps of a request.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum RegionFailure {
+    NoMemory,
+    DiskFull,
+    NoLeader,
+    OutcomeUnknown,
 }
 
 /// A filter for the regions that a command such as `DBSIZE` covers.
@@ -82,6 +108,19 @@ pub const CROSS_SLOT: &str = "CROSSSLOT Keys in request don't hash to the same s
 enum Step {
     Waiting(Range<usize>, Route),
     Answered(Bytes),
+    /// The step ends with a closed connection.
+    Cut,
+}
+
+impl RegionFailure {
+    pub(super) const fn text(self) -> &'static str {
+        match self {
+            Self::NoMemory => NO_MEMORY,
+            Self::DiskFull => DISK_FULL,
+            Self::NoLeader => NO_LEADER,
+            Self::OutcomeUnknown => OUTCOME_UNKNOWN,
+        }
+    }
 }
 
 impl RedisTable {
@@ -91,8 +130,8 @@ impl RedisTable {
 
     /// Returns the route of a command, or `None` if the table is sharded and the keys have different slots.
     pub fn route(&self, command: &CommandSpec, arguments: &[&[u8]]) -> Option<Route> {
-        let concerns_all_keys = command.key_spec == KeySpec::All;
-        let needs_leader = command.access != Access::Read;
+        let concerns_all_keys = command.concerns_all_keys();
+        let needs_leader = command.needs_leader;
         let keys = command.keys(arguments).take_while(|_| self.is_sharded);
         keys.map(|key| Route {
             slot: Some(slot_of(key)),
@@ -103,6 +142,7 @@ impl RedisTable {
                 slot: None,
                 concerns_all_keys,
                 needs_leader,
+                disconnects: command.is_extension,
             },
             Route::join,
         )
@@ -119,6 +159,7 @@ impl Route {
                 slot: self.slot.or(other.slot),
                 concerns_all_keys: self.concerns_all_keys || other.concerns_all_keys,
                 needs_leader: self.needs_leader || other.needs_leader,
+                disconnects: self.disconnects || other.disconnects,
             })
     }
 }
@@ -128,6 +169,12 @@ impl Pipeline {
     pub fn new(budgets: &Budgets, account: Arc<ResponseAccount>) -> Self {
         Self {
             protocol: Protocol::default(),
+            database: 0,
+            waiter: None,
+            scripts: BTreeMap::new(),
+            scripts_may_write: false,
+            has_denied_write: false,
+            may_disconnect: false,
             encoded: Vec::new(),
             steps: VecDeque::new(),
             stalled_until: None,
@@ -175,10 +222,23 @@ impl Pipeline {
         };
 
         if self.steps.is_empty() {
-            self.encoded.clear();
-            self.encoded.shrink_to(ENCODED_BYTES_KEPT);
+            self.clear();
         }
         Some(reply)
+    }
+
+    /// Returns whether the connection must now be closed, because the first step has met a failover.
+    pub fn is_cut(&self) -> bool {
+        matches!(self.steps.front(), Some(Step::Cut))
+    }
+
+    /// Drops all steps.
+    pub fn clear(&mut self) {
+        self.steps.clear();
+        self.encoded.clear();
+        self.encoded.shrink_to(ENCODED_BYTES_KEPT);
+        self.scripts.clear();
+        self.waiter = None;
     }
 
     /// Answers all waiting steps with an error.
@@ -210,6 +270,7 @@ impl Pipeline {
         let mut held_bytes = 0;
         for (index, step) in self.steps.iter().enumerate() {
             match step {
+                Step::Cut => break,
                 // Replies that wait for an earlier step must not pile up.
                 Step::Answered(_) if held_bytes > REDIS_HELD_REPLY_BYTES => break,
                 Step::Answered(reply) => held_bytes += reply.len(),
@@ -231,6 +292,10 @@ impl Pipeline {
         }
 
         let is_resp3 = self.protocol == Protocol::Resp3;
+        let script = |(digest, text): (&ScriptDigest, &Bytes)| Script {
+            digest: Bytes::copy_from_slice(digest),
+            text: text.clone(),
+        };
         let request = |(region, steps, needs_leader, indexes): (&RegionSlots, Vec<u8>, _, _)| {
             (
                 Commands {
@@ -239,6 +304,10 @@ impl Pipeline {
                     needs_leader,
                     slots: Some(slots_message(&region.slots)),
                     reserved_bytes: 0,
+                    database: self.database.into(),
+                    scripts: self.scripts.iter().map(script).collect(),
+                    scripts_may_write: self.scripts_may_write,
+                    waiter: self.waiter,
                 },
                 indexes,
             )
@@ -250,22 +319,37 @@ impl Pipeline {
             .collect()
     }
 
+    /// Ends the steps of a request that has failed. Returns their number.
+    fn reject(&mut self, table: &RedisTable, indexes: &[usize], failure: RegionFailure) -> usize {
+        let is_failover = matches!(
+            failure,
+            RegionFailure::NoLeader | RegionFailure::OutcomeUnknown
+        );
+        let may_cut = is_failover && self.may_disconnect;
+        let cuts_all = disconnects_at_failover(&table.topic.configs);
+        let reply = error_reply(failure.text());
+
+        for index in indexes {
+            let step = &mut self.steps[*index];
+            *step = match step {
+                Step::Waiting(_, route) if may_cut && (cuts_all || route.disconnects) => Step::Cut,
+                _ => Step::Answered(reply.clone()),
+            };
+        }
+
+        indexes.len()
+    }
+
     /// Stores a region's answer. Returns the number of steps that it has answered.
-    fn accept(&mut self, indexes: &[usize], answer: Result<Replies, &str>) -> usize {
+    fn accept(&mut self, indexes: &[usize], answer: Replies) -> usize {
         let Replies {
             replies,
             ends,
             written_bytes,
-        } = match answer {
-            Ok(replies) => replies,
-            Err(text) => {
-                let reply = error_reply(text);
-                for index in indexes.iter() {
-                    self.steps[*index] = Step::Answered(reply.clone());
-                }
-                return indexes.len();
-            }
-        };
+            has_denied_write,
+            ..
+        } = answer;
+        self.has_denied_write |= has_denied_write;
 
         let mut start = 0;
         let mut answered = 0;
@@ -356,7 +440,10 @@ impl Tables {
                 pipeline.memory.guess = TABLE_SMALL_GUESS_BYTES;
                 answers
                     .into_iter()
-                    .map(|(indexes, answer)| pipeline.accept(&indexes, answer))
+                    .map(|(indexes, answer)| match answer {
+                        Ok(replies) => pipeline.accept(&indexes, replies),
+                        Err(failure) => pipeline.reject(table, &indexes, failure),
+                    })
                     .sum()
             }
         };
@@ -395,7 +482,7 @@ impl Tables {
         partition: PartitionIndex,
         commands: Commands,
         (memory, place): (&ReplyMemory, Place),
-    ) -> Result<Replies, &'static str> {
+    ) -> Result<Replies, RegionFailure> {
         let group = table.partition(partition).group;
         let may_write = commands.needs_leader;
         let request = Operation::Commands(commands);
@@ -406,19 +493,65 @@ impl Tables {
         };
 
         match answer {
-            Ok((Outcome::Replies(answer), reserved)) => Ok(Replies {
-                replies: memory.shared.hold(answer.replies, reserved),
-                ..answer
-            }),
+            Ok((Outcome::Replies(answer), reserved)) => {
+                if !answer.relayed.is_empty() {
+                    Box::pin(self.relay(table, answer.relayed.clone())).await?;
+                }
+
+                Ok(Replies {
+                    replies: memory.shared.hold(answer.replies, reserved),
+                    ..answer
+                })
+            }
             Ok((Outcome::NeededBytes(_), _)) => Ok(Replies::default()),
-            Err(TableError::ResponseMemoryFull) => Err(NO_MEMORY),
-            Err(TableError::DiskFull) => Err(
-                "MISCONF the command had no effect, because the disk is full on the broker that leads this \
-                 key's partition. Run `raftline cluster health` to find that broker, and free some space",
-            ),
-            Ok(_) | Err(TableError::OutcomeUnknown) if may_write => Err(OUTCOME_UNKNOWN),
-            _ => Err(NO_LEADER),
+            Err(TableError::ResponseMemoryFull) => Err(RegionFailure::NoMemory),
+            Err(TableError::DiskFull) => Err(RegionFailure::DiskFull),
+            Ok(_) | Err(TableError::OutcomeUnknown) if may_write => {
+                Err(RegionFailure::OutcomeUnknown)
+            }
+            _ => Err(RegionFailure::NoLeader),
         }
+    }
+
+    /// Publishes the messages of scripts and transactions that have committed in a region without the channels.
+    async fn relay(&self, table: &RedisTable, mut steps: Bytes) -> Result<(), RegionFailure> {
+        let group = table.partition(CHANNELS_PARTITION).group;
+
+        while !steps.is_empty() {
+            let request = Operation::Commands(Commands {
+                steps: steps.clone(),
+                needs_leader: true,
+                ..Commands::default()
+            });
+            let Ok(Outcome::Replies(answer)) =
+                self.regions.ask(group, request, None, Duration::ZERO).await
+            else {
+                return Err(RegionFailure::OutcomeUnknown);
+            };
+
+            for _ in answer.ends {
+                let rest = split_command(&steps, &mut Vec::new()).unwrap_or_default();
+                steps = steps.slice_ref(rest);
+            }
+        }
+
+        Ok(())
+    }
+
+    /// Checks that all brokers know scripts, streams, numbered databases and the other extensions.
+    ///
+    /// # Errors
+    /// Returns the text of the error reply.
+    pub fn check_redis_extensions(&self) -> Result<(), String> {
+        let level = self.regions.view.image().feature_level;
+        if level < REDIS_EXTENSIONS_LEVEL {
+            return Err(format!(
+                "ERR {}",
+                upgrade_hint(REDIS_EXTENSIONS_LEVEL, level)
+            ));
+        }
+
+        Ok(())
     }
 
     /// Updates `table` after a region has skipped a step, and pauses if the metadata does not name a new owner yet.
@@ -458,6 +591,9 @@ pub fn error_reply(text: &str) -> Bytes {
 /// Clients repeat a command after `CLUSTERDOWN` or `TRYAGAIN`, so an unknown outcome needs a code that they do not know.
 const OUTCOME_UNKNOWN: &str = "TIMEOUT the command may or may not have taken effect, because the broker \
     that leads this key's partition did not answer. Read the key before you repeat it";
+
+const DISK_FULL: &str = "MISCONF the command had no effect, because the disk is full on the broker that leads this \
+    key's partition. Run `raftline cluster health` to find that broker, and free some space";
 
 const NO_LEADER: &str = "CLUSTERDOWN the command had no effect, because this key's partition has no working \
     leader. Try again, and check `raftline cluster health`";

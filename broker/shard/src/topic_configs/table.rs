@@ -258,6 +258,15 @@ pub(super) const RAFTLINE_TABLE_QUOTA_BYTES: ConfigKey = key(
      extra bytes. Topics that are not tables ignore this config.",
 );
 
+pub(super) const RAFTLINE_TABLE_REDIS_FAILOVER: ConfigKey = key(
+    "raftline.table.redis.failover",
+    Text,
+    Value("error"),
+    Words(&["error", "disconnect"]),
+    "What a Redis client sees if the table's leader fails during a command: an error reply, or a \
+     closed connection as with Redis. Other topics ignore it.",
+);
+
 pub(super) const RAFTLINE_TABLE_REGION_BYTES: ConfigKey = key(
     "raftline.table.region.bytes",
     Long,
@@ -338,7 +347,7 @@ pub(super) const SEGMENT_MS: ConfigKey = key(
 );
 
 /// All topic configs, sorted by name.
-pub const CONFIG_KEYS: [ConfigKey; 49] = [
+pub const CONFIG_KEYS: [ConfigKey; 50] = [
     CLEANUP_POLICY,
     key(
         "compression.gzip.level",
@@ -478,6 +487,7 @@ pub const CONFIG_KEYS: [ConfigKey; 49] = [
     RAFTLINE_MACHINE_SNAPSHOT_BYTES,
     RAFTLINE_TABLE,
     RAFTLINE_TABLE_QUOTA_BYTES,
+    RAFTLINE_TABLE_REDIS_FAILOVER,
     RAFTLINE_TABLE_REGION_BYTES,
     RAFTLINE_TABLE_REGIONS,
     RAFTLINE_VALIDATE_COMPRESSED,

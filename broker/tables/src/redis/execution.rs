@@ -2,13 +2,16 @@
 //!
 //! A transaction is encoded as [`transaction_start`], its commands, and [`TRANSACTION_END`].
 
-use super::cell::{key_position, slot_of_cursor};
-use super::commands::{self, Access, CommandCall, CommandSpec, KeySpec};
+use super::cell::{Cell, slot_of_cursor};
+use super::commands::{self, CommandCall, CommandSpec, Handler, RegionCall};
 use super::database::Failure;
-use super::limits::{REPLY_BYTES_MAX, REQUEST_OUTPUT_BYTES, REQUEST_WORK};
+use super::limits::{DATABASES, REPLY_BYTES_MAX, REQUEST_OUTPUT_BYTES, REQUEST_WORK};
+use super::waiters::{QueueId, WaiterId};
+use super::watches::{database_of_stamp, encode_stamp};
 use super::{Outcome, Region, RegionAnswer, slots_message};
 use crate::tables::TableError;
 use alloc::vec::Vec;
+use core::mem;
 use raftline_proto::redis::{Commands, Replies};
 use raftline_proto::resp::reply::{Protocol, ReplyWriter};
 use raftline_proto::resp::request::{encode_command, split_command};
@@ -36,7 +39,7 @@ pub fn fixed_reply(reply: &[u8]) -> Vec<u8> {
 }
 
 /// A command with its arguments, the first of which is its name.
-type Invocation<'a> = (&'static CommandSpec, &'a [&'a [u8]]);
+pub(super) type Invocation<'a> = (&'static CommandSpec, &'a [&'a [u8]]);
 
 impl Region {
     /// Executes steps until their output or work reaches its limit. Skips the steps whose slots this region does not own.
@@ -50,6 +53,7 @@ impl Region {
         }
 
         self.db.now = now.wall.get();
+        self.has_denied_write = false;
         let protocol = if request.is_resp3 {
             Protocol::Resp3
         } else {
@@ -64,6 +68,7 @@ impl Region {
 
         while out.position() < REQUEST_OUTPUT_BYTES
             && self.db.pending_cost() < REQUEST_OUTPUT_BYTES as u64
+            && self.publications.bytes < REQUEST_OUTPUT_BYTES
             && self.work() - work_before < REQUEST_WORK
             && let Some(after) = split_command(rest, &mut arguments)
         {
@@ -105,6 +110,9 @@ impl Region {
             replies: replies.into(),
             ends,
             written_bytes: self.db.pending_bytes(),
+            relayed: mem::take(&mut self.publications.relayed).into(),
+            has_published: !self.publications.for_feeds.is_empty(),
+            has_denied_write: self.has_denied_write,
         }))
     }
 
@@ -122,73 +130,110 @@ impl Region {
         let bytes_before = self.db.store.bytes();
         let start = out.position();
         self.db.begin_step();
+        self.db.store.select(database_of(request));
 
-        let done = match step {
-            [(first, watched), queued @ ..] if first.name == commands::EXEC.name => {
-                self.run_transaction(&watched[1..], queued, out)
+        let waiter = request.waiter.map(|waiter| (waiter.feed, waiter.id));
+        let done = self
+            .dispatch(request, step, waiter, out)
+            .and_then(|queues| self.check_size(bytes_before, out).map(|()| queues));
+        let published = mem::take(&mut self.step_publications);
+
+        let queues = match done {
+            Ok(_) if out.position() > reserved_bytes(request) => {
+                self.db.undo(savepoint);
+                return Ok(());
             }
-            _ => step
-                .iter()
-                .try_for_each(|command| self.run_command(*command, out)),
-        };
-
-        match done.and_then(|()| self.check_size(bytes_before, out)) {
-            Ok(()) if out.position() > reserved_bytes(request) => self.db.undo(savepoint),
-            Ok(()) => self.db.notify_watches(&savepoint),
+            Ok(queues) => {
+                self.db.notify_watches(&savepoint);
+                if published.bytes > 0 {
+                    self.publications.append(published);
+                }
+                queues
+            }
             Err(failure) => {
                 self.db.undo(savepoint);
                 out.truncate(start);
                 out.error(failure.text());
+                None
             }
+        };
+
+        match (waiter, queues) {
+            (Some(waiter), Some(queues)) => self.feeds.waiters.block(waiter, queues),
+            (Some(waiter), None) => self.feeds.waiters.remove(waiter, &self.db.store),
+            (None, _) => {}
         }
 
         Ok(())
     }
 
+    /// Runs the commands of a step. Returns the queues to join, if the client must wait.
+    fn dispatch(
+        &mut self,
+        request: &Commands,
+        step: &[Invocation<'_>],
+        waiter: Option<WaiterId>,
+        out: &mut ReplyWriter,
+    ) -> Result<Option<Vec<QueueId>>, Failure> {
+        let (command, args) = step[0];
+
+        if command.name == commands::EXEC.name {
+            self.run_transaction(request, &args[1..], &step[1..], out)?;
+        } else if let Some(waiter) = waiter.filter(|_| command.timeout(args).is_some()) {
+            return commands::attempt(
+                command,
+                waiter,
+                RegionCall {
+                    region: self,
+                    request,
+                    args,
+                    out,
+                },
+            );
+        } else {
+            self.run_command(request, (command, args), out)?;
+        }
+
+        Ok(None)
+    }
+
     /// Returns whether this region owns a step's keys. If so, deletes those that have expired, so that no command has
     /// to handle them.
     fn prepare(&mut self, request: &Commands, step: &[Invocation<'_>]) -> Result<bool, TableError> {
-        let owned = self.db.store.owned();
-        let keys = || {
-            step.iter()
-                .flat_map(|(command, arguments)| command.keys(arguments))
-        };
+        let mut database = database_of(request);
+        let mut expired = Vec::new();
+        let mut is_owner = !self.db.store.owned().is_empty();
 
-        for position in keys().map(key_position) {
-            if !slot_of_cursor(position).is_some_and(|slot| owned.contains(&slot)) {
-                return Ok(false);
-            }
-            for leader in self.leader.iter_mut() {
-                leader.note_read(Some(position));
+        for (command, args) in step {
+            if command.name == commands::EXEC.name {
+                for [key, stamp] in args[1..].as_chunks().0 {
+                    is_owner &= self.prepare_key(database_of_stamp(stamp), key, &mut expired);
+                }
+            } else if command.name == commands::SELECT.name {
+                database =
+                    commands::parse_database(args[1], self.db.is_sharded).unwrap_or(database);
+            } else {
+                for key in command.keys(args) {
+                    is_owner &= self.prepare_key(database, key, &mut expired);
+                }
             }
         }
 
-        let reads_all_keys = step
-            .iter()
-            .any(|(command, _)| command.key_spec == KeySpec::All);
-        if reads_all_keys {
-            if request.slots != Some(slots_message(&owned)) {
-                return Ok(false);
-            }
-            for leader in self.leader.iter_mut() {
+        if step.iter().any(|(command, _)| command.concerns_all_keys()) {
+            is_owner &= request.slots == Some(slots_message(&self.db.store.owned()));
+            expired.extend(self.expired_keys().cloned());
+
+            if let Some(leader) = &mut self.leader {
                 leader.note_read(None);
             }
         }
 
-        let mut expired = Vec::new();
-        if self.has_expired_keys() {
-            let named = keys()
-                .filter_map(|name| self.db.store.key(name))
-                .filter(|key| self.has_expired(key));
-            expired.extend(
-                named
-                    .chain(self.expired_keys().take_while(|_| reads_all_keys))
-                    .cloned(),
-            );
+        if !is_owner {
+            return Ok(false);
         }
 
         // A key may appear absent only once its deletion commits. Otherwise a leader with a slower clock could revive it.
-        let needs_leader = |(command, _): &Invocation<'_>| command.access != Access::Read;
+        let needs_leader = |(command, _): &Invocation<'_>| command.needs_leader;
         if self.leader.is_none() && (!expired.is_empty() || step.iter().any(needs_leader)) {
             return Err(TableError::Unavailable);
         }
@@ -196,41 +241,96 @@ impl Region {
         Ok(self.expire(expired))
     }
 
-    fn run_command(
+    /// Notes that a step reads a key, and adds the key to `expired` if it has expired. Returns whether this region owns it.
+    fn prepare_key(&mut self, database: u8, name: &[u8], expired: &mut Vec<Cell>) -> bool {
+        self.db.store.select(database);
+        let position = self.db.store.position_of(name);
+
+        if let Some(leader) = &mut self.leader {
+            leader.note_read(Some(position));
+        }
+
+        if self.has_expired_keys() {
+            expired.extend(
+                self.db
+                    .store
+                    .key(name)
+                    .filter(|key| self.has_expired(key))
+                    .cloned(),
+            );
+        }
+
+        // Only a table with a single region has further databases.
+        database != 0
+            || slot_of_cursor(position).is_some_and(|slot| self.db.store.owned().contains(&slot))
+    }
+
+    pub(super) fn run_command(
         &mut self,
+        request: &Commands,
         (command, args): Invocation<'_>,
         out: &mut ReplyWriter,
     ) -> Result<(), Failure> {
         self.db.work.spend(args.len())?;
 
         let start = out.position();
-        let done = (command.run)(CommandCall {
-            db: &mut self.db,
-            args,
-            out,
-        });
+        let done = match command.run {
+            Handler::Data(run) => run(CommandCall {
+                db: &mut self.db,
+                args,
+                out,
+            }),
+            Handler::Region(run) => run(RegionCall {
+                region: self,
+                request,
+                args,
+                out,
+            }),
+        };
 
         self.db.work.add_bytes(out.position() - start);
         done
     }
 
-    /// Runs the commands of a transaction. As in Redis, an error of one command does not affect the others.
+    /// Runs a command of a transaction or script. As in Redis, its error is a reply that does not affect the others.
+    pub(super) fn run_nested(
+        &mut self,
+        request: &Commands,
+        command: Invocation<'_>,
+        out: &mut ReplyWriter,
+    ) -> Result<(), Failure> {
+        let savepoint = self.db.savepoint();
+        let start = out.position();
+
+        match self.run_command(request, command, out) {
+            Err(failure) if !failure.is_fatal() => {
+                self.db.undo(savepoint);
+                out.truncate(start);
+                out.error(failure.text());
+                Ok(())
+            }
+            done => done,
+        }
+    }
+
     fn run_transaction(
         &mut self,
+        request: &Commands,
         watched: &[&[u8]],
         queued: &[Invocation<'_>],
         out: &mut ReplyWriter,
     ) -> Result<(), Failure> {
-        let is_unchanged = |[key, stamp]: &[&[u8]; 2]| {
-            self.db
-                .watches
-                .stamp(key_position(key))
-                .is_some_and(|current| current.to_le_bytes() == **stamp)
-        };
-        if !watched.as_chunks().0.iter().all(is_unchanged) {
-            out.null_array();
-            return Ok(());
+        for [key, stamp] in watched.as_chunks().0 {
+            let database = database_of_stamp(stamp);
+            self.db.store.select(database);
+
+            let current = self.db.watches.stamp(self.db.store.position_of(key));
+            if current.is_none_or(|current| encode_stamp(current, database) != *stamp) {
+                out.null_array();
+                return Ok(());
+            }
         }
+        self.db.store.select(database_of(request));
 
         // The least cost of `KEYS` is known in advance, so too many are refused without delaying other clients.
         let scans = queued
@@ -245,19 +345,10 @@ impl Region {
 
         out.array(queued.len());
         for command in queued {
-            let savepoint = self.db.savepoint();
-            let start = out.position();
-            match self.run_command(*command, out) {
-                Ok(()) if out.has_overflowed() => break,
-                Ok(()) => {}
-                Err(failure @ (Failure::ChangeTooLarge | Failure::TooMuchWork)) => {
-                    return Err(failure);
-                }
-                Err(failure) => {
-                    self.db.undo(savepoint);
-                    out.truncate(start);
-                    out.error(failure.text());
-                }
+            self.run_nested(request, *command, out)?;
+
+            if out.has_overflowed() {
+                break;
             }
         }
 
@@ -279,6 +370,10 @@ impl Region {
             return Ok(());
         }))
     }
+}
+
+fn database_of(request: &Commands) -> u8 {
+    u8::try_from(request.database).unwrap_or(0) % DATABASES
 }
 
 fn reserved_bytes(request: &Commands) -> usize {

@@ -191,7 +191,12 @@ impl RegionLeader {
         db.watches.touch_all();
     }
 
-    fn last_planned(&self) -> u64 {
+    /// Returns the number of the last change set that has committed or was dropped.
+    pub const fn settled(&self) -> u64 {
+        self.settled
+    }
+
+    pub fn last_planned(&self) -> u64 {
         self.settled + self.planned.len() as u64
     }
 }

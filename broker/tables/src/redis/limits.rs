@@ -3,6 +3,25 @@
 
 use core::time::Duration;
 
+/// The number of databases in a table that is not sharded.
+pub const DATABASES: u8 = 16;
+
+/// The most entries that one `XREADGROUP` or `XAUTOCLAIM` delivers. Each is a write, so an unlimited read of a long
+/// backlog would never fit into a batch.
+pub const STREAM_DELIVERIES_MAX: usize = 10_000;
+
+/// Approximate trimming removes whole blocks of this many entries, as Redis does by default.
+pub const STREAM_BLOCK_ENTRIES: usize = 100;
+
+/// The most entries that a trim deletes at once. It hides the others, and the leader deletes them afterwards.
+pub const TRIM_DELETIONS_MAX: usize = 200;
+
+/// A consumer that receives nothing has its time of last contact logged at most once in this many milliseconds.
+pub const CONSUMER_REFRESH_MILLIS: u64 = 10_000;
+
+/// The largest product of the lengths of the two strings in `LCS`. Each pair of bytes takes one bit of memory.
+pub const LCS_PAIRS_MAX: usize = 128 << 20;
+
 /// The size limit of a string.
 pub const STRING_BYTES_MAX: usize = 8 << 20;
 
@@ -51,3 +70,36 @@ pub const COPY_BACKLOG_BYTES_MAX: u64 = 4 << 20;
 
 /// Writes are not delayed for a copy that has made no request for this long.
 pub const COPY_IDLE: Duration = Duration::from_millis(500);
+
+/// The instructions of a script that count as one unit of work.
+pub const INSTRUCTIONS_PER_UNIT: usize = 5;
+
+/// The size limit of the script texts that a region's leader remembers.
+pub const SCRIPT_CACHE_BYTES: usize = 4 << 20;
+
+/// The size limit of the messages of one script or transaction.
+pub const PUBLISHED_BYTES_MAX: usize = 10 << 20;
+
+/// The most feeds of one region. Each broker needs one.
+pub const FEEDS_MAX: usize = 1024;
+
+/// The size limit of the events that a broker has not fetched. A feed that exceeds it ends.
+pub const FEED_BYTES_MAX: usize = 64 << 20;
+
+/// The memory of an event, or of one of its patterns, beyond the names and the payload.
+pub const EVENT_OVERHEAD_BYTES: usize = 128;
+
+/// How long a poll waits for events. After that time, the leader checks that it still leads.
+pub const FEED_POLL_WAIT: Duration = Duration::from_secs(1);
+
+/// A feed ends if its broker sends no poll for this long.
+pub const FEED_TIMEOUT: Duration = Duration::from_secs(8);
+
+/// How long a woken client keeps its place in the queue.
+pub const WAKE_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// The most keys that one command may wait for.
+pub const WAITER_KEYS_MAX: usize = 1024;
+
+/// The most pairs of a blocked client and a key in one region.
+pub const WAITS_MAX: usize = 500_000;

@@ -44,6 +44,7 @@ impl SplitStep {
             Outcome::Replies(_)
             | Outcome::Usage(_)
             | Outcome::NeededBytes(_)
+            | Outcome::Events(_)
             | Outcome::Error(_) => Self::Wait,
         }
     }

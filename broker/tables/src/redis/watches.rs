@@ -3,8 +3,9 @@
 //! `WATCH` returns a key's *stamp*, and a change of the key discards that stamp. `EXEC` succeeds if the stamps that its
 //! connection holds are still there. The leader thus keeps no state per connection, and losing a stamp is always safe.
 
-use super::limits::WATCHES_MIN;
+use super::limits::{DATABASES, WATCHES_MIN};
 use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
 
 /// The stamps of recently watched keys, by the keys' positions.
 #[derive(Debug, Default)]
@@ -62,13 +63,25 @@ impl Watches {
     }
 
     /// Discards the stamps of the keys that a flush deletes.
-    pub fn touch_existing(&mut self) {
+    pub fn touch_existing(&mut self, is_flushed: impl Fn(u64) -> bool) {
         for keys in [&mut self.recent, &mut self.older] {
-            keys.retain(|_, key| !key.exists);
+            keys.retain(|position, key| !(key.exists && is_flushed(*position)));
         }
     }
 
     pub fn touch_all(&mut self) {
         *self = Self::new(self.last_stamp);
     }
+}
+
+/// Encodes a stamp for a connection, which may select another database before `EXEC`.
+pub(super) fn encode_stamp(stamp: u64, database: u8) -> Vec<u8> {
+    let mut encoded = stamp.to_le_bytes().to_vec();
+    encoded.push(database);
+    encoded
+}
+
+/// Returns the database of an encoded stamp's key.
+pub(super) fn database_of_stamp(encoded: &[u8]) -> u8 {
+    encoded.get(8).map_or(0, |database| database % DATABASES)
 }

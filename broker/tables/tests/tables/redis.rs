@@ -2,7 +2,11 @@
 //! Valkey's; these tests cover records, commits, failovers, expiry, limits and splits.
 
 mod budgets;
+mod databases;
+mod extras;
+mod feeds;
 mod setbacks;
+mod streams;
 
 use raftline_machines::machine::{
     Abort, EncodedRecord, Expiry, Integrity, Machine, Output, Outputs, State,
@@ -227,7 +231,8 @@ fn command(line: &str) -> Operation {
         is_resp3: false,
         needs_leader,
         slots,
-        reserved_bytes: 0,
+        scripts_may_write: true,
+        ..Commands::default()
     })
 }
 

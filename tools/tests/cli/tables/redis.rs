@@ -9,15 +9,15 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{Shutdown, TcpStream};
 use std::path::{Path, PathBuf};
 
-fn words(line: &str) -> Vec<&str> {
+pub fn words(line: &str) -> Vec<&str> {
     line.split(' ').collect()
 }
 
-fn data_dir(broker: &Broker) -> PathBuf {
+pub fn data_dir(broker: &Broker) -> PathBuf {
     broker.data().join("data")
 }
 
-fn address(data_dir: &Path) -> String {
+pub fn address(data_dir: &Path) -> String {
     std::fs::read_to_string(data_dir.join("redis.addr"))
         .unwrap()
         .trim()
@@ -40,7 +40,7 @@ pub fn exchange(data_dir: &Path, input: impl AsRef<[u8]>) -> String {
         .to_owned()
 }
 
-fn start() -> Broker {
+pub fn start() -> Broker {
     Broker::start_with(&["--redis", "127.0.0.1:0"])
 }
 
@@ -49,9 +49,9 @@ fn a_pipeline_is_answered_in_order_and_survives_a_kill() {
     let mut broker = start();
     let replies = exchange(
         &data_dir(&broker),
-        "SET a 1\nPING\nINCR a\nEVAL x 0\nMULTI\nGET a\nECHO e\nLPOP a\nEXEC\nQUIT\nDEL a\n",
+        "SET a 1\nPING\nINCR a\nFCALL x 0\nMULTI\nGET a\nECHO e\nLPOP a\nEXEC\nQUIT\nDEL a\n",
     );
-    let expected = "+OK +PONG :2 -ERR unknown command 'EVAL', with args beginning with: 'x' '0'  +OK +QUEUED +QUEUED +QUEUED \
+    let expected = "+OK +PONG :2 -ERR unknown command 'FCALL', with args beginning with: 'x' '0'  +OK +QUEUED +QUEUED +QUEUED \
         *3 $1 2 $1 e -WRONGTYPE Operation against a key holding the wrong kind of value +OK";
     assert_eq!(replies, expected);
 

@@ -153,6 +153,10 @@ impl SecuredBroker {
     }
 
     pub async fn set_password(&self, password: &str) {
+        self.set_user("ann", password).await;
+    }
+
+    pub async fn set_user(&self, name: &str, password: &str) {
         let credentials = ScramMechanism::ALL.iter().map(|mechanism| {
             let salted_password =
                 scram::salted_password(*mechanism, &Secret::new(password), b"salt", 4096).into();
@@ -167,7 +171,7 @@ impl SecuredBroker {
         });
 
         let request = api::SetUserRequest {
-            name: "ann".into(),
+            name: name.into(),
             credentials: credentials.collect(),
         };
         assert_eq!(

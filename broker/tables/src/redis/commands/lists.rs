@@ -252,7 +252,12 @@ fn at_index(items: &SortedCells, index: i64) -> Option<&Cell> {
     })
 }
 
-pub(super) fn take(db: &mut Database, name: &[u8], end: End, count: usize) -> Result<Vec<Cell>, Failure> {
+pub(super) fn take(
+    db: &mut Database,
+    name: &[u8],
+    end: End,
+    count: usize,
+) -> Result<Vec<Cell>, Failure> {
     let mut list = db.open(name, Kind::List)?;
     let items: Vec<Cell> = end
         .walk(db.content(&list).elements.iter())

@@ -169,7 +169,12 @@ pub(super) fn store(CommandCall { db, args, out }: CommandCall<'_>, members: &[C
     })
 }
 
-fn take(db: &mut Database, name: &[u8], end: End, count: usize) -> Result<Vec<Cell>, Failure> {
+pub(super) fn take(
+    db: &mut Database,
+    name: &[u8],
+    end: End,
+    count: usize,
+) -> Result<Vec<Cell>, Failure> {
     let mut set = db.open(name, Kind::SortedSet)?;
     let members: Vec<Cell> = end
         .walk(db.content(&set).by_score.iter())

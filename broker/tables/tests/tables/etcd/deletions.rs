@@ -12,8 +12,10 @@ use request_op::Request;
 const KEYS: usize = 110;
 
 fn set_level(world: &mut World, level: u32) {
-    let mut image = MetadataImage::default();
-    image.feature_level = level;
+    let image = MetadataImage {
+        feature_level: level,
+        ..MetadataImage::default()
+    };
     let history = LogHistory::new(&image, TopicId(1), PartitionIndex(0));
     world.call(|table, now, outputs| table.history_changed(now, &history, outputs));
 }

@@ -308,3 +308,117 @@ async fn large_responses_and_announced_events_arrive_whole() {
     assert!(next(&mut leaders).await.unwrap().kv.unwrap().value == value);
     secured.stop().await;
 }
+
+#[tokio::test]
+async fn a_script_acts_with_its_callers_permissions() {
+    let (secured, _) = start().await;
+    let mut redis = RedisConnection::open(&secured).await;
+    let write = ["EVAL", "return redis.call('incr', 'n')", "0"];
+    assert_eq!(redis.ask(&write).await, ":1");
+
+    secured
+        .grant(Permission::Deny, "ann", "write topic:redis")
+        .await;
+    for command in [
+        &write[..],
+        &["EVAL", "return redis.call('publish', 'a', 'b')", "0"],
+        &["BLPOP", "q", "0"],
+        &["SCRIPT", "FLUSH"],
+    ] {
+        let reply = redis.ask(command).await;
+        assert!(reply.starts_with("-NOPERM"), "{reply}");
+    }
+    assert_eq!(
+        redis
+            .ask(&["EVAL", "return redis.call('get', 'n') + 0", "0"])
+            .await,
+        ":1"
+    );
+}
+
+#[tokio::test]
+async fn a_subscriber_that_loses_its_permission_gets_no_further_message() {
+    let (secured, _) = start().await;
+    let mut publisher = RedisConnection::open(&secured).await;
+    let mut subscriber = RedisConnection::open(&secured).await;
+    assert_eq!(subscriber.ask(&["SUBSCRIBE", "news"]).await, "*3");
+    while subscriber.line().await != ":1" {}
+
+    secured
+        .grant(Permission::Deny, "ann", "read topic:redis")
+        .await;
+    assert_eq!(publisher.ask(&["PUBLISH", "news", "secret"]).await, ":1");
+
+    let rest = timeout(TEST_TIMEOUT, subscriber.0.fill_buf())
+        .await
+        .unwrap()
+        .unwrap();
+    assert!(rest.is_empty());
+}
+
+#[tokio::test]
+async fn a_bound_users_keys_channels_and_connections_are_apart_from_others() {
+    let (secured, _) = start().await;
+    add_bob(&secured).await;
+    let mut ann = RedisConnection::open(&secured).await;
+    let mut bob = RedisConnection::open(&secured).await;
+    assert_eq!(bob.ask(&["AUTH", "bob", "pencil"]).await, "+OK");
+
+    assert_eq!(ann.ask(&["SET", "key", "1"]).await, "+OK");
+    assert_eq!(ann.ask(&["SUBSCRIBE", "news"]).await, "*3");
+    while ann.line().await != ":1" {}
+
+    let kill = ["CLIENT", "KILL", "USER", "ann"];
+    for command in [
+        &kill[..],
+        &["CLIENT", "LIST"],
+        &["SLOWLOG", "LEN"],
+        &["CONFIG", "RESETSTAT"],
+    ] {
+        assert!(bob.ask(command).await.starts_with("-NOPERM"), "{command:?}");
+    }
+
+    let binding = api::TableBinding {
+        user: "bob".into(),
+        api: "redis".into(),
+        table: Some("jobs".into()),
+    };
+    let bound = secured
+        .grpc()
+        .bind_table(secured.request_as("root", binding))
+        .await;
+    assert_eq!(bound.unwrap().into_inner().error, None);
+    eventually_async("the binding", async || {
+        bob.ask(&["EXISTS", "key"]).await == ":0"
+    })
+    .await;
+
+    assert_eq!(bob.ask(&["PUBLISH", "news", "hello"]).await, ":0");
+    assert_eq!(bob.ask(&kill).await, ":0");
+    assert_eq!(secured.metric("redis_subscribers").await, 1.0);
+
+    bob.ask(&["CLIENT", "LIST"]).await;
+    assert!(bob.line().await.contains(" user=bob "));
+    assert_eq!(bob.line().await, "");
+    secured.stop().await;
+}
+
+/// Creates the user `bob`, who may use only the new Redis table `jobs`.
+async fn add_bob(secured: &SecuredBroker) {
+    let table = api::CreateTopicRequest {
+        name: "jobs".into(),
+        partitions: 1,
+        configs: [("raftline.table".into(), "redis".into())].into(),
+        ..<_>::default()
+    };
+    let created = secured
+        .grpc()
+        .create_topic(secured.request_as("root", table))
+        .await;
+    assert_eq!(created.unwrap().into_inner().error, None);
+
+    secured.set_user("bob", "pencil").await;
+    secured
+        .grant(Permission::Allow, "bob", "all topic:jobs")
+        .await;
+}

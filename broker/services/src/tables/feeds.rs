@@ -1,0 +1,317 @@
+//! This broker's end of the feeds through which the leaders of Redis regions wake blocked clients and deliver published
+//! messages. One task polls a region for all clients, so a waiting client costs no CPU.
+
+use super::Tables;
+use super::mailbox::{ChannelMessage, Letter, Mailbox};
+use super::replicas::TableReplicas;
+use crate::limits::{FEED_IDLE_POLLS, REDIS_REQUEST_BYTES};
+use bytes::Bytes;
+use parking_lot::Mutex;
+use prost::Message;
+use raftline_proto::ids::GroupId;
+use raftline_proto::redis::feed_event::Event;
+use raftline_proto::redis::{
+    FeedEvents, FeedPoll, FeedUpdate, Publication, SubscriptionChange, SubscriptionKind, Waiter,
+};
+use raftline_tables::redis::limits::FEED_POLL_WAIT;
+use raftline_tables::redis::{Operation, Outcome, Region};
+use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
+use tokio::sync::{Notify, SetOnce};
+use tokio_util::sync::CancellationToken;
+
+/// The open feeds, by region.
+#[derive(Default)]
+pub(super) struct FeedSet {
+    open: Mutex<BTreeMap<GroupId, Arc<RegionFeed>>>,
+    /// The memory of all unread messages.
+    backlog_bytes: Arc<AtomicUsize>,
+}
+
+/// The feed from one region's current leader.
+pub struct RegionFeed {
+    /// Cancelled when the feed ends. Events may then have been lost.
+    pub ended: CancellationToken,
+    pub group: GroupId,
+    id: SetOnce<u64>,
+    clients: Mutex<FeedClients>,
+    /// Notified when there is something to report to the leader.
+    changed: Notify,
+    set: Arc<FeedSet>,
+    regions: Arc<TableReplicas<Region>>,
+}
+
+#[derive(Default)]
+struct FeedClients {
+    waiters: HashMap<u64, Arc<Notify>>,
+    last_waiter: u64,
+    departed_waiters: Vec<u64>,
+    /// The mailboxes of each channel or pattern, by their address in memory.
+    subscribers: HashMap<(SubscriptionKind, Bytes), HashMap<usize, Arc<Mailbox>>>,
+    unsent: VecDeque<(Arc<Mailbox>, SubscriptionChange)>,
+    /// The changes that the leader has not confirmed, each with the number of its update.
+    sent: VecDeque<(u64, Arc<Mailbox>, SubscriptionChange)>,
+}
+
+/// A blocking command's registration. Dropping it gives up its place in the leader's queues.
+pub struct BlockedCommand {
+    pub feed: Arc<RegionFeed>,
+    pub waiter: Waiter,
+    /// Whether the leader may have the waiter in a queue.
+    pub is_queued: bool,
+    wake: Arc<Notify>,
+}
+
+impl Tables {
+    /// Returns a region's feed, and opens it if necessary. Returns `None` if the region has no leader.
+    pub async fn feed(&self, group: GroupId) -> Option<Arc<RegionFeed>> {
+        let open = || {
+            let feed = Arc::new(RegionFeed {
+                ended: self.stop.child_token(),
+                group,
+                id: SetOnce::new(),
+                clients: Mutex::default(),
+                changed: Notify::new(),
+                set: Arc::clone(&self.feeds),
+                regions: Arc::clone(&self.regions),
+            });
+
+            tokio::spawn(Arc::clone(&feed).run());
+            feed
+        };
+
+        let feed = Arc::clone(self.feeds.open.lock().entry(group).or_insert_with(open));
+        feed.ended.run_until_cancelled(feed.id.wait()).await?;
+        Some(feed)
+    }
+}
+
+impl RegionFeed {
+    pub fn add_waiter(self: Arc<Self>) -> BlockedCommand {
+        let wake = Arc::new(Notify::new());
+
+        let mut clients = self.clients.lock();
+        clients.last_waiter += 1;
+        let id = clients.last_waiter;
+        clients.waiters.insert(id, Arc::clone(&wake));
+        drop(clients);
+
+        let waiter = Waiter {
+            feed: self.id(),
+            id,
+        };
+        BlockedCommand {
+            feed: self,
+            waiter,
+            is_queued: true,
+            wake,
+        }
+    }
+
+    /// Creates a subscriber's queue, which cancels `closing` if it overflows.
+    pub fn mailbox(&self, closing: CancellationToken) -> Arc<Mailbox> {
+        Arc::new(Mailbox::new(closing, Arc::clone(&self.set.backlog_bytes)))
+    }
+
+    /// Adds subscriptions that a mailbox lacks, or removes some that it has. The mailbox gets a confirmation, after the
+    /// messages that were published before the change.
+    pub fn change_subscriptions(&self, mailbox: &Arc<Mailbox>, change: SubscriptionChange) {
+        self.clients
+            .lock()
+            .unsent
+            .push_back((Arc::clone(mailbox), change));
+        self.changed.notify_one();
+    }
+
+    fn id(&self) -> u64 {
+        self.id.get().copied().unwrap_or(0)
+    }
+
+    async fn run(self: Arc<Self>) {
+        tokio::select! {
+            _ = Box::pin(self.receive_events()) => {}
+            _ = Box::pin(self.send_updates()) => {}
+            () = self.ended.cancelled() => {}
+        }
+
+        self.set
+            .open
+            .lock()
+            .retain(|_, feed| !Arc::ptr_eq(feed, &self));
+        self.ended.cancel();
+    }
+
+    /// Returns `None` if the feed has ended.
+    async fn ask(&self, operation: Operation) -> Option<FeedEvents> {
+        match self
+            .regions
+            .ask(self.group, operation, None, FEED_POLL_WAIT)
+            .await
+        {
+            Ok(Outcome::Events(events)) if events.feed != 0 => Some(events),
+            _ => None,
+        }
+    }
+
+    async fn receive_events(self: &Arc<Self>) -> Option<()> {
+        let mut poll = FeedPoll::default();
+        poll.feed = self.ask(Operation::Poll(poll)).await?.feed;
+        self.id.set(poll.feed).ok()?;
+
+        let mut idle_polls = 0;
+        loop {
+            for event in self.ask(Operation::Poll(poll)).await?.events {
+                poll.received += 1;
+                self.dispatch(event.event?);
+                tokio::task::consume_budget().await;
+            }
+
+            // The set and this task have one reference each. The lock keeps new clients away.
+            let mut open = self.set.open.lock();
+            idle_polls = if Arc::strong_count(self) > 2 {
+                0
+            } else {
+                idle_polls + 1
+            };
+
+            if idle_polls >= FEED_IDLE_POLLS {
+                open.remove(&self.group);
+                return None;
+            }
+        }
+    }
+
+    async fn send_updates(&self) -> Option<()> {
+        let mut number = 1;
+
+        loop {
+            let update = self.clients.lock().take_update(self.id(), number);
+
+            if update.departed_waiters.is_empty() && update.changes.is_empty() {
+                self.changed.notified().await;
+            } else {
+                self.ask(Operation::Update(update)).await?;
+                number += 1;
+            }
+        }
+    }
+
+    fn dispatch(&self, event: Event) {
+        let mut clients = self.clients.lock();
+
+        match event {
+            Event::Publication(publication) => {
+                clients.deliver(publication, &self.set.backlog_bytes)
+            }
+            Event::Updated(number) => clients.confirm(number),
+            Event::Wake(id) => match clients.waiters.get(&id) {
+                Some(wake) => wake.notify_one(),
+                None => {
+                    clients.departed_waiters.push(id);
+                    self.changed.notify_one();
+                }
+            },
+        }
+    }
+}
+
+impl FeedClients {
+    fn take_update(&mut self, feed: u64, number: u64) -> FeedUpdate {
+        let mut changes = Vec::new();
+        let mut bytes = 0;
+
+        while bytes < REDIS_REQUEST_BYTES
+            && let Some((mailbox, change)) = self.unsent.pop_front()
+        {
+            bytes += change.encoded_len();
+            changes.push(change.clone());
+            self.sent.push_back((number, mailbox, change));
+        }
+
+        let departed_waiters = std::mem::take(&mut self.departed_waiters);
+        FeedUpdate {
+            feed,
+            number,
+            departed_waiters,
+            changes,
+        }
+    }
+
+    fn confirm(&mut self, update: u64) {
+        while let Some((_, mailbox, change)) =
+            self.sent.pop_front_if(|(number, ..)| *number <= update)
+        {
+            let address = Arc::as_ptr(&mailbox).addr();
+
+            for name in &change.names {
+                let key = (change.kind(), name.clone());
+                let mailboxes = self.subscribers.entry(key.clone()).or_default();
+
+                if change.is_added {
+                    mailboxes.insert(address, Arc::clone(&mailbox));
+                } else {
+                    mailboxes.remove(&address);
+                }
+
+                if mailboxes.is_empty() {
+                    self.subscribers.remove(&key);
+                }
+            }
+
+            mailbox.push(Letter::Confirmation);
+        }
+    }
+
+    fn deliver(&self, publication: Publication, backlog_bytes: &Arc<AtomicUsize>) {
+        let kind = publication.kind();
+        let Publication {
+            channel,
+            payload,
+            patterns,
+            ..
+        } = publication;
+        let message = Arc::new(ChannelMessage::new(
+            kind,
+            channel.clone(),
+            payload,
+            Arc::clone(backlog_bytes),
+        ));
+
+        let patterns = patterns
+            .into_iter()
+            .map(|pattern| (SubscriptionKind::Pattern, pattern));
+        for key in [(kind, channel)].into_iter().chain(patterns) {
+            let Some(((kind, name), mailboxes)) = self.subscribers.get_key_value(&key) else {
+                continue;
+            };
+
+            for mailbox in mailboxes.values() {
+                let pattern = (*kind == SubscriptionKind::Pattern).then(|| name.clone());
+                mailbox.push(Letter::Message(Arc::clone(&message), pattern));
+            }
+        }
+    }
+}
+
+impl BlockedCommand {
+    /// Waits until the command should be repeated.
+    pub async fn woken(&self) {
+        self.feed
+            .ended
+            .run_until_cancelled(self.wake.notified())
+            .await;
+    }
+}
+
+impl Drop for BlockedCommand {
+    fn drop(&mut self) {
+        let mut clients = self.feed.clients.lock();
+        clients.waiters.remove(&self.waiter.id);
+
+        if self.is_queued {
+            clients.departed_waiters.push(self.waiter.id);
+            self.feed.changed.notify_one();
+        }
+    }
+}
