@@ -322,7 +322,10 @@ impl World {
 
         let of_victim = |((node, group), view): (&(NodeId, GroupId), &View)| {
             let voters: Vec<NodeId> = view.memberships[0].electors().collect();
-            (*node == victim && voters.len() > 2).then_some((*group, voters))
+            // After a crash within a turn, the newest membership may not have reached the log.
+            let was_only_voter = view.memberships[1].electors().count() == 1;
+
+            (*node == victim && voters.len() > 2 && !was_only_voter).then_some((*group, voters))
         };
         let groups: Vec<(GroupId, Vec<NodeId>)> = self.views.iter().filter_map(of_victim).collect();
 
