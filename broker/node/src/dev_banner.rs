@@ -11,11 +11,18 @@ pub fn banner_printer(config: &Config) -> impl FnOnce(&Ready) + Send + 'static {
     let wanted = config.dev.then(|| config.data_dir.display().to_string());
     let makes_topics = config.auto_create_topics;
     let security = config.security.clone();
+    let table_listeners = [&config.tables.redis, &config.tables.etcd];
+    let has_table_login = table_listeners
+        .into_iter()
+        .flatten()
+        .any(|listener| listener.security.sasl);
+
     move |ready| {
         if let Some(data_dir) = wanted {
             // A closed stdout is not an error.
-            let _ = std::io::stdout()
-                .write_all(text(&data_dir, ready, makes_topics, &security).as_bytes());
+            let _ = std::io::stdout().write_all(
+                text(&data_dir, ready, makes_topics, &security, has_table_login).as_bytes(),
+            );
         }
     }
 }
@@ -23,7 +30,13 @@ pub fn banner_printer(config: &Config) -> impl FnOnce(&Ready) + Send + 'static {
 /// The address that the `raftline` CLI uses by default.
 const GRPC_DEFAULT: &str = "127.0.0.1:9192";
 
-fn text(data_dir: &str, ready: &Ready, makes_topics: bool, security: &SecurityConfig) -> String {
+fn text(
+    data_dir: &str,
+    ready: &Ready,
+    makes_topics: bool,
+    security: &SecurityConfig,
+    has_table_login: bool,
+) -> String {
     let Ready {
         grpc,
         kafka,
@@ -76,6 +89,7 @@ fn text(data_dir: &str, ready: &Ready, makes_topics: bool, security: &SecurityCo
              listeners:\n--ca-cert for tls, --client-cert for mtls, --username for sasl \
              (docs/security.md).\n"
         }
+        _ if has_table_login => "\nThe Redis or etcd listener needs a login. \n",
         true => "\nNo login is needed: anyone who can reach these addresses has full access.\n",
         false => "\nNo login is needed, so the broker listens on loopback only (see --insecure-listen).\n",
     });
