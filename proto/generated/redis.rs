@@ -276,6 +276,9 @@ pub struct Usage {
     /// The databases that have keys. Brokers that know only database 0 omit this field.
     #[prost(message, repeated, tag = "7")]
     pub databases: ::prost::alloc::vec::Vec<DatabaseSize>,
+    /// The heap of the Lua interpreter. Only the leader runs scripts.
+    #[prost(uint64, tag = "8")]
+    pub lua_bytes: u64,
 }
 /// The keys of one numbered database.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

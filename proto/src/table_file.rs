@@ -6,7 +6,11 @@ use alloc::vec::Vec;
 
 /// The first bytes of a file. The version and the [`Contents`] follow.
 pub const MAGIC: &[u8; 14] = b"RAFTLINE TABLE";
+
+/// The version of the file format.
 pub const VERSION: u8 = 1;
+
+/// The size limit of a frame, which bounds the memory of a reader.
 pub const FRAME_BYTES_MAX: usize = 16 << 20;
 
 /// `etcdctl snapshot save` accepts only a file whose checksum starts at a multiple of this size.

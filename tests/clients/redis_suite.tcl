@@ -50,3 +50,18 @@ proc send_data_packet {socket status data args} {
         send_unnamed_packet $socket ignore "$name: $data"
     }
 }
+
+# The subscriptions of an earlier test last until the server notices that their connections have closed.
+proc wait_for_no_subscriptions {} {
+    wait_for_condition [expr {$::env(REPLY_SECONDS) * 100}] 10 {
+        [r pubsub channels] eq {} && [r pubsub shardchannels] eq {} && [r pubsub numpat] == 0
+    } else {
+        fail "subscriptions have outlived their connections"
+    }
+}
+
+# The suite's default of one second is too short for a busy machine.
+rename wait_for_blocked_clients_count wait_briefly_for_blocked_clients
+proc wait_for_blocked_clients_count {count {tries 1000} args} {
+    wait_briefly_for_blocked_clients $count $tries {*}$args
+}

@@ -23,7 +23,17 @@ impl Session {
             Err(text) => Err(text.to_owned()),
         };
 
+        let plausible_number =
+            parse_integer(argument).filter(|number| (1..PLAUSIBLE_DATABASES).contains(number));
+
         if self.transaction.is_open() {
+            // As in Redis, `EXEC` reports an invalid number. A plausible one discards the transaction instead, whose
+            // commands would otherwise run in the wrong database.
+            if let (Err(text), None) = (&database, plausible_number) {
+                let reply = fixed_reply(format!("-{text}\r\n").as_bytes());
+                return Ok(self.queue(&reply, Route::default(), None));
+            }
+
             return Ok(database.and_then(|database| {
                 // An older leader does not know the command, and has only database 0.
                 if extensions.is_err() {
@@ -44,9 +54,7 @@ impl Session {
                 Ok(Ok(()))
             }
             Err(refusal) => {
-                let number = parse_integer(argument)
-                    .filter(|number| (1..PLAUSIBLE_DATABASES).contains(number));
-                self.refused_database = number.or(self.refused_database);
+                self.refused_database = plausible_number.or(self.refused_database);
                 Ok(Err(refusal))
             }
         }

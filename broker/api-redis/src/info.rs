@@ -16,6 +16,9 @@ use std::sync::atomic::Ordering;
 struct TableSize {
     bytes: u64,
     quota_bytes: u64,
+    lua_bytes: u64,
+    /// The number of the table's scripts in this broker's cache.
+    scripts: usize,
     databases: BTreeMap<u32, DatabaseSize>,
 }
 
@@ -31,6 +34,7 @@ impl TableSize {
         }
 
         self.bytes += usage.bytes;
+        self.lua_bytes += usage.lua_bytes;
         for database in usage.databases {
             let sum = self.databases.entry(database.number).or_default();
             sum.keys += database.keys;
@@ -163,12 +167,17 @@ fn memory(size: &TableSize, counters: &TableCounters, process: ProcessUsage) -> 
         ("used_memory", size.bytes),
         ("used_memory_rss", process.resident_bytes),
         ("used_memory_peak", counters.peak_bytes),
+        ("used_memory_lua", size.lua_bytes),
         ("maxmemory", size.quota_bytes),
     ];
     let fields =
         sizes.map(|(name, bytes)| format!("{name}:{bytes} {name}_human:{} ", human_size(bytes)));
 
-    fields.concat() + "maxmemory_policy:noeviction"
+    format!(
+        "{}maxmemory_policy:noeviction number_of_cached_scripts:{}",
+        fields.concat(),
+        size.scripts
+    )
 }
 
 fn stats(session: &Session, counters: &mut TableCounters) -> String {
@@ -258,6 +267,7 @@ async fn table_size(session: &Session) -> TableSize {
         }
     }
 
+    size.scripts = session.cached_script_count();
     size.quota_bytes = quota_bytes(&table.topic.configs).saturating_mul(asked.len() as u64);
     for usage in join_all(asked).await.into_iter().flatten() {
         size.add(usage);

@@ -67,6 +67,17 @@ impl Session {
         Ok(())
     }
 
+    /// Counts the scripts that this broker remembers for the session's table.
+    pub fn cached_script_count(&self) -> usize {
+        let own = self.table_name();
+        let scripts = self.listener.scripts.lock();
+
+        scripts
+            .entries()
+            .filter(|((table, _), _)| *table == own)
+            .count()
+    }
+
     async fn manage_scripts(
         &mut self,
         command: &CommandSpec,

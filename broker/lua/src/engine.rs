@@ -15,14 +15,6 @@ pub struct LuaEngine {
 }
 
 impl LuaEngine {
-    /// Returns the size of Lua's heap, which includes the compiled scripts.
-    #[must_use]
-    pub fn memory_bytes(&self) -> usize {
-        self.interpreter
-            .as_ref()
-            .map_or(0, Interpreter::memory_bytes)
-    }
-
     fn take_interpreter(&mut self) -> mlua::Result<Interpreter> {
         self.interpreter.take().map_or_else(Interpreter::new, Ok)
     }
@@ -31,6 +23,12 @@ impl LuaEngine {
 impl ScriptEngine for LuaEngine {
     fn digest(&self, text: &[u8]) -> ScriptDigest {
         digest(text)
+    }
+
+    fn memory_bytes(&self) -> usize {
+        self.interpreter
+            .as_ref()
+            .map_or(0, Interpreter::memory_bytes)
     }
 
     fn check(&mut self, text: &[u8]) -> Result<(), String> {

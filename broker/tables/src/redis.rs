@@ -194,6 +194,10 @@ impl Region {
             quota_bytes: self.quota_bytes,
             middle_slot: store.middle_slot().map(u32::from),
             has_garbage: store.has_flushed_keys() || store.has_foreign_cells(),
+            lua_bytes: self
+                .engine
+                .as_ref()
+                .map_or(0, |engine| engine.memory_bytes() as u64),
         }
     }
 

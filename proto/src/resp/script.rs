@@ -61,6 +61,9 @@ pub trait ScriptHost {
 pub trait ScriptEngine: Debug + Send {
     fn digest(&self, text: &[u8]) -> ScriptDigest;
 
+    /// Returns the size of the interpreter's heap, which includes the compiled scripts.
+    fn memory_bytes(&self) -> usize;
+
     /// Checks the syntax and the flags of a script.
     ///
     /// # Errors

@@ -10,6 +10,7 @@ mod examples {
 mod bindings;
 mod commands;
 mod failover;
+mod feature_level;
 mod keys;
 mod large;
 mod lock_command;

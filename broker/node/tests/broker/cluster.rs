@@ -222,6 +222,14 @@ fn keyed(key: &str, value: Option<&str>) -> bytes::Bytes {
 
 /// Reads all records of a topic's only partition, each as its offset, its key and whether it has a value.
 async fn records(cluster: &Cluster, topic: &str) -> Vec<(u64, String, bool)> {
+    eventually_async("a leader to serve the records", async || {
+        records_at_leader(cluster, topic).await
+    })
+    .await
+}
+
+/// Returns `None` if the leader changes meanwhile.
+async fn records_at_leader(cluster: &Cluster, topic: &str) -> Option<Vec<(u64, String, bool)>> {
     let mut any = cluster
         .nodes
         .iter()
@@ -242,11 +250,18 @@ async fn records(cluster: &Cluster, topic: &str) -> Vec<(u64, String, bool)> {
             ..FetchRequest::default()
         };
         let reply = client.fetch(request).await.unwrap().into_inner();
+        if reply
+            .error
+            .as_ref()
+            .is_some_and(|error| error.code() == ErrorCode::NotLeader)
+        {
+            return None;
+        }
         assert_eq!(reply.error, None);
 
         let mut rest = reply.batches.clone();
         if rest.is_empty() {
-            return found;
+            return Some(found);
         }
 
         let mut next = 0;

@@ -303,7 +303,7 @@ impl CommandSpec {
         let has = |from: usize, word| args.iter().skip(from).any(|arg| arguments::is(arg, word));
         match self.name {
             "set" if has(3, "get") || has(3, "ifeq") => Access::ReadWrite,
-            "script" if has(1, "flush") => Access::Write,
+            "script" if args.get(1).is_some_and(|arg| arguments::is(arg, "flush")) => Access::Write,
             "zadd" if has(2, "incr") => Access::ReadWrite,
             _ => self.access,
         }

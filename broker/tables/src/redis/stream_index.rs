@@ -148,9 +148,12 @@ impl StreamIndex {
 
     /// Moves a group's position to its next entry.
     pub fn advance(&self, group: &mut GroupState, id: EntryId) {
+        let previous = group.last_delivered;
+        let is_contiguous = previous >= self.first_id() && !self.has_gap_from(previous);
+
         group.last_delivered = id;
         group.entries_read = match group.entries_read {
-            Some(count) if !self.has_gap_from(id) => Some(count.saturating_add(1)),
+            Some(count) if is_contiguous => Some(count.saturating_add(1)),
             _ => self.added_through(id),
         };
     }
@@ -239,7 +242,7 @@ impl StreamIndex {
 
     /// Returns whether `XDEL` may have left a gap at or after an id.
     fn has_gap_from(&self, id: EntryId) -> bool {
-        self.len() > 0 && self.state.deleted_max >= id.max(self.first_id())
+        self.len() > 0 && self.state.deleted_max != EntryId::ZERO && self.state.deleted_max >= id
     }
 
     /// Returns the number of entries ever added through an id. It is known only at the two ends of the stream.
@@ -250,6 +253,10 @@ impl StreamIndex {
             || (self.len() == 0 && id < state.last_id)
         {
             return Some(state.entries_added);
+        }
+
+        if id != EntryId::ZERO && id < state.deleted_max {
+            return None;
         }
 
         let first = self.first_id();

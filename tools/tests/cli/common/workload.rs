@@ -199,7 +199,7 @@ impl Workload {
     }
 
     /// Runs `work` with a new client, because a restored cluster has a new id.
-    fn with_client<T>(&self, work: impl AsyncFnOnce(&Client) -> T) -> T {
+    pub fn with_client<T>(&self, work: impl AsyncFnOnce(&Client) -> T) -> T {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .build()

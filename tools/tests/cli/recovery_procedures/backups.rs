@@ -2,7 +2,10 @@
 
 use super::deployment::{ALL, Deployment};
 use super::page::Procedure;
+use crate::common::workload::Workload;
 use crate::common::{eventually_contains, line_with};
+use crate::tables::redis::words;
+use raftline_client::RedisReply;
 use raftline_proto::ids::NodeId;
 use raftline_storage::segment::SegmentHeader;
 use raftline_wait::eventually;
@@ -14,6 +17,10 @@ pub fn rolling_backups(page: &Procedure) {
     let old_id = brokers.json("cluster status")["cluster_id"].clone();
     brokers.place("t/0", "1,2,3");
     fs::create_dir(brokers.path("backup")).unwrap();
+
+    brokers.ok("table create streams --redis");
+    execute(&workload, 5, STREAM_WRITES);
+    let stream = execute(&workload, 5, STREAM_READS);
 
     for node in 1..=3 {
         let check = page
@@ -53,6 +60,13 @@ pub fn rolling_backups(page: &Procedure) {
     assert_ne!(brokers.json("cluster status")["cluster_id"], old_id);
     workload.run_round();
 
+    assert_eq!(execute(&workload, 5, STREAM_READS), stream);
+    assert_eq!(
+        execute(&workload, 5, "XACK x g 1-1"),
+        [RedisReply::Integer(1)]
+    );
+    assert_eq!(execute(&workload, 0, "DBSIZE"), [RedisReply::Integer(0)]);
+
     // One backup alone yields its own partitions, and the others start empty.
     brokers.cluster.kill_all();
     let printed = brokers.ok(&restore.replace("DIR BACKUP...", "alone backup/broker-1"));
@@ -65,6 +79,23 @@ pub fn rolling_backups(page: &Procedure) {
 
     workload.allow_loss("round");
     workload.run_round();
+}
+
+const STREAM_WRITES: &str = "SET s v; XADD x 1-1 f 1; XADD x 2-1 f 2; XADD x 3-1 f 3; XDEL x 3-1; \
+    XGROUP CREATE x g 0; XREADGROUP GROUP g c COUNT 1 STREAMS x >";
+const STREAM_READS: &str = "GET s; XRANGE x - +; XINFO STREAM x; XINFO GROUPS x; XPENDING x g";
+
+/// Runs commands in a database of the table `streams`, and asserts that none fails.
+fn execute(workload: &Workload, database: u8, script: &str) -> Vec<RedisReply> {
+    let commands: Vec<_> = script.split("; ").map(words).collect();
+    let replies = workload.with_client(async |client| {
+        let table = client.redis_table("streams").database(database);
+        table.execute(&commands).await.unwrap()
+    });
+
+    let is_error = |reply: &RedisReply| matches!(reply, RedisReply::Error(_));
+    assert!(!replies.iter().any(is_error), "{replies:?}");
+    replies
 }
 
 pub fn corrupt_backups(page: &Procedure) {

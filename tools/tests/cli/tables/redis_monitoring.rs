@@ -62,10 +62,14 @@ fn subscribers_are_counted_and_selected_by_type() {
 fn info_attributes_the_calls_and_errors_of_a_pipeline_to_their_commands() {
     let broker = start();
     let data = data_dir(&broker);
-    exchange(
+    let mut client = Connection::open(
         &data,
-        "SET a 1\nLPOP a\nGET\nSET b 1\nLPOP c\nNOSUCH\nBLPOP a 0\nSELECT 2\nSET a 1 EX 999\n",
+        "SET a 1\nLPOP a\nGET\nSET b 1\nLPOP c\nNOSUCH\nBLPOP a 0\nSELECT 2\nSET a 1 EX 999",
     );
+    for _ in 0..9 {
+        client.reply();
+    }
+    client.finish();
 
     let info = exchange(&data, "INFO all\n");
     for (start, end) in [

@@ -5,7 +5,7 @@ use crate::common::eventually_contains;
 use crate::common::three::ThreeBrokers;
 use raftline_wait::{TEST_TIMEOUT, eventually};
 use std::io::{BufRead, BufReader, Read, Write};
-use std::net::TcpStream;
+use std::net::{Shutdown, TcpStream};
 use std::path::Path;
 
 pub struct Connection(BufReader<TcpStream>);
@@ -25,6 +25,12 @@ impl Connection {
             .get_mut()
             .write_all(format!("{lines}\n").as_bytes())
             .unwrap();
+    }
+
+    /// Waits until the broker has finished its work for the connection.
+    pub fn finish(mut self) {
+        self.0.get_ref().shutdown(Shutdown::Write).unwrap();
+        assert_eq!(self.reply(), "closed");
     }
 
     /// Reads one reply, and returns its strings and numbers.

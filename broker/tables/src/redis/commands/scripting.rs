@@ -80,13 +80,17 @@ fn run(
         seed,
     };
     let database = region.db.store.selected();
-    region.scripts.insert(*digest, text);
 
     let mut engine = region.engine.take().ok_or(NO_ENGINE)?;
     let mut host = RegionHost::new(region, request, &script);
     let done = engine
         .run(&script, &mut host, out)
         .map_err(|stop| host.into_failure(stop));
+
+    // The run has usually left the script compiled, which makes the check cheap.
+    if region.scripts.get(digest).is_none() && engine.check(text).is_ok() {
+        region.scripts.insert(*digest, text);
+    }
 
     region.engine = Some(engine);
     region.db.store.select(database);

@@ -128,7 +128,8 @@ fn requests(method: &MethodDescriptor, row: &Row) -> Vec<(String, Vec<u8>)> {
             );
             for commands in [pipeline, command] {
                 let request = redis::ExecuteRequest {
-                    ..<_>::default()
+                    database: 0,
+                    database_commands: <_>::default(),
                     commands: commands.into(),
                 };
                 requests.push((format!("x{repeats}"), request.encode_to_vec()));

@@ -133,7 +133,8 @@ async fn store_tables(broker: &Capped, value: &str) {
         ..<_>::default()
     };
     let set = redis::ExecuteRequest {
-        ..<_>::default()
+        database: 0,
+        database_commands: <_>::default(),
         commands: format!(
             "*3\r\n$3\r\nSET\r\n$1\r\nk\r\n${}\r\n{value}\r\n",
             value.len()

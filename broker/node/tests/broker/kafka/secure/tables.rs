@@ -6,11 +6,12 @@ use crate::common::TEST_TIMEOUT;
 use raftline_proto::access::Permission;
 use raftline_proto::etcdserverpb::kv_client::KvClient;
 use raftline_proto::etcdserverpb::lease_client::LeaseClient;
+use raftline_proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use raftline_proto::etcdserverpb::watch_client::WatchClient;
 use raftline_proto::etcdserverpb::watch_request::RequestUnion;
 use raftline_proto::etcdserverpb::{
-    DeleteRangeRequest, LeaseKeepAliveRequest, PutRequest, RangeRequest, WatchCreateRequest,
-    WatchRequest, WatchResponse,
+    DeleteRangeRequest, LeaseKeepAliveRequest, PutRequest, RangeRequest, SnapshotRequest,
+    TableChunk, WatchCreateRequest, WatchRequest, WatchResponse,
 };
 use raftline_proto::resp::request::encode_command;
 use raftline_proto::v3electionpb::election_client::ElectionClient;
@@ -310,6 +311,33 @@ async fn large_responses_and_announced_events_arrive_whole() {
 }
 
 #[tokio::test]
+async fn a_snapshot_needs_read_and_an_import_needs_write_and_alter() {
+    let denied = Some(Code::PermissionDenied);
+    for (right, expected) in [
+        ("read topic:kv", [denied, None]),
+        ("write topic:kv", [None, denied]),
+        ("alter topic:kv", [None, denied]),
+    ] {
+        let (secured, channel) = start().await;
+        let mut maintenance = MaintenanceClient::new(channel);
+        secured.grant(Permission::Deny, "ann", right).await;
+
+        let snapshot = maintenance
+            .snapshot(request(ANN, SnapshotRequest {}))
+            .await
+            .err();
+        let import = maintenance
+            .import(request(ANN, TableChunk::default()))
+            .await
+            .err();
+
+        let codes = [snapshot, import].map(|error| error.as_ref().map(Status::code));
+        assert_eq!(codes, expected, "without {right}");
+        secured.stop().await;
+    }
+}
+
+#[tokio::test]
 async fn a_script_acts_with_its_callers_permissions() {
     let (secured, _) = start().await;
     let mut redis = RedisConnection::open(&secured).await;
@@ -334,6 +362,19 @@ async fn a_script_acts_with_its_callers_permissions() {
             .await,
         ":1"
     );
+}
+
+#[tokio::test]
+async fn only_the_subcommand_decides_which_permission_script_needs() {
+    let (secured, _) = start().await;
+    let mut redis = RedisConnection::open(&secured).await;
+    secured
+        .grant(Permission::Deny, "ann", "read topic:redis")
+        .await;
+
+    let reply = redis.ask(&["SCRIPT", "EXISTS", "flush"]).await;
+    assert!(reply.starts_with("-NOPERM"), "{reply}");
+    secured.stop().await;
 }
 
 #[tokio::test]

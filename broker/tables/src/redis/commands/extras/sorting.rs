@@ -187,7 +187,7 @@ fn ordered_items(
         Kind::Hash | Kind::Stream => return Err(WRONG_TYPE),
     };
 
-    // A set has no order to keep. Redis sorts it by name in scripts and for `STORE`, and this does so always.
+    // A set has no order to keep, so it is sorted anyway.
     if options.keeps_order && kind != Kind::Set {
         let start = if options.is_descending {
             End::High
@@ -211,6 +211,16 @@ fn ordered_items(
         })
         .collect();
 
+    // Redis keeps a set of integers in ascending order, and ignores `DESC` for it. For `STORE`, it sorts by name.
+    let number = |entry: &WeightedItem| integer(entry.item.bytes()).ok();
+    if options.keeps_order
+        && options.destination.is_none()
+        && items.iter().all(|entry| number(entry).is_some())
+    {
+        items.sort_by_cached_key(number);
+        return Ok(options.window(items.into_iter().map(|entry| entry.item)));
+    }
+
     let pattern = options
         .weights
         .filter(|_| !options.keeps_order)
@@ -224,7 +234,7 @@ fn ordered_items(
         if options.is_alphabetic || options.keeps_order {
             entry.label = weight;
         } else {
-            if !bytes.is_empty() {
+            if weight.is_some() {
                 // The addition makes both zeros equal.
                 entry.score = parse_float(bytes.trim_ascii_start()).ok_or(NOT_A_SCORE)? + 0.0;
             }
