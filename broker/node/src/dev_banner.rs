@@ -128,20 +128,20 @@ mod tests {
             etcd: None,
             redis: None,
         };
-        let usual = text("d", &ready("127.0.0.1:9192"), true, &<_>::default());
+        let usual = text("d", &ready("127.0.0.1:9192"), true, &<_>::default(), false);
         assert!(
             usual.contains("kcat -b 127.0.0.1:9092") && !usual.contains("--brokers"),
             "{usual}"
         );
 
-        let other = text("d", &ready("127.0.0.1:7777"), true, &<_>::default());
+        let other = text("d", &ready("127.0.0.1:7777"), true, &<_>::default(), false);
         assert!(
             other.contains("raftline produce events --brokers 127.0.0.1:7777\n"),
             "{other}"
         );
         assert!(!other.contains("topic create"), "{other}");
 
-        let without = text("d", &ready("127.0.0.1:7777"), false, &<_>::default());
+        let without = text("d", &ready("127.0.0.1:7777"), false, &<_>::default(), false);
         let made = without.find("topic create events --brokers");
         let used = without.find("produce events");
         assert!(
