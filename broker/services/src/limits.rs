@@ -99,6 +99,9 @@ pub(crate) const APPLICATION_CHECK_INTERVAL: Duration = Duration::from_millis(50
 /// How long a request to a table waits for a leader and for its answer, as in etcd.
 pub const TABLE_REQUEST_TIMEOUT: Duration = Duration::from_secs(7);
 
+/// The longest wait for a request that has reached a table's replica, if its client has set so late a deadline.
+pub(crate) const TABLE_ANSWER_WAIT_MAX: Duration = Duration::from_secs(60);
+
 /// The interval at which a leader checks whether its region must be split.
 pub(crate) const REGION_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 

@@ -1,7 +1,8 @@
 //! Runs the local replicas of one kind of table, and delivers a request to a replica that can serve it.
 
 use crate::limits::{
-    FORWARDED_ANSWERS_BYTES, FORWARDED_MEMORY_WAIT, TABLE_REQUEST_TIMEOUT, TABLE_SMALL_GUESS_BYTES,
+    FORWARDED_ANSWERS_BYTES, FORWARDED_MEMORY_WAIT, TABLE_ANSWER_WAIT_MAX, TABLE_REQUEST_TIMEOUT,
+    TABLE_SMALL_GUESS_BYTES,
 };
 use crate::machines::Machines;
 use crate::machines::router::{Attempt, MachineRouter};
@@ -206,9 +207,16 @@ impl<M: TableMachine> TableReplicas<M> {
         deadline: Option<Monotonic>,
         wait: Duration,
     ) -> M::Answer {
-        let answer_by = self.clock.no_later_than(deadline, TABLE_REQUEST_TIMEOUT) + wait;
+        let deliver_by = self.clock.no_later_than(deadline, TABLE_REQUEST_TIMEOUT) + wait;
+
+        // A healthy leader can be busy with a huge deletion. One without a majority fails its requests by itself.
+        let answer_by = match deadline {
+            Some(_) => self.clock.no_later_than(deadline, TABLE_ANSWER_WAIT_MAX) + wait,
+            None => deliver_by,
+        };
+
         self.router
-            .deliver(answer_by, |_| self.attempt(group, &request, answer_by))
+            .deliver(deliver_by, |_| self.attempt(group, &request, answer_by))
             .await
     }
 
