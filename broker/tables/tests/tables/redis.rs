@@ -552,3 +552,16 @@ fn a_split_survives_new_leaders_at_every_step_and_never_has_two_owners() {
         }
     }
 }
+
+#[test]
+fn an_undefined_product_resets_the_sum_of_an_intersection() {
+    let mut leader = Leader::new(0, "0");
+    leader.run("ZADD a 5 m");
+    leader.run("ZADD b inf m 1 other");
+
+    assert_eq!(leader.run("ZINTER 2 a b WEIGHTS 1 0 WITHSCORES"), "m 0");
+    assert_eq!(
+        leader.run("ZUNION 2 a b WEIGHTS 1 0 WITHSCORES"),
+        "other 0 m 5"
+    );
+}

@@ -173,7 +173,15 @@ fn evaluate<'a>(
             } else {
                 cell.score()
             };
-            zero_if_nan(weights[*set] * score)
+            let term = weights[*set] * score;
+
+            // As in Redis, an intersection corrects only its first term.
+            let is_corrected = operation != SetOperation::Intersection || *set == occurrences[0].0;
+            if is_corrected {
+                zero_if_nan(term)
+            } else {
+                term
+            }
         });
 
         let score = terms.reduce(|total, term| zero_if_nan(aggregate(total, term)));
