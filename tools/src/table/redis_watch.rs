@@ -1,4 +1,5 @@
-//! `raftline table watch` for Redis tables. It consumes the table's topic, whose format `docs/redis.md` describes.
+//! `raftline table watch` for Redis tables. It consumes the table's topic, whose format
+//! `docs/redis-change-feed.md` describes.
 
 use super::reads::{RowWriter, WatchArgs};
 use super::redis_keys::NO_REVISIONS;

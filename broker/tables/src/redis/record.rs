@@ -1,4 +1,5 @@
-//! The records in a Redis table's topic. Consumers read them as a change feed, so `docs/redis.md` documents this format.
+//! The records in a Redis table's topic. Consumers read them as a change feed, so
+//! `docs/redis-change-feed.md` documents this format.
 //! All numbers in headers are decimal text.
 
 use super::cell::{Cell, CollectionId, KeyInfo};

@@ -1,4 +1,5 @@
-//! The names and payloads of a stream's cells. They appear in the change feed, so `docs/redis.md` documents them.
+//! The names and payloads of a stream's cells. They appear in the change feed, so
+//! `docs/redis-change-feed.md` documents them.
 
 use super::cell::Cell;
 use alloc::format;
