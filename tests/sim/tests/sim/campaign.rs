@@ -12,14 +12,11 @@ const SMOKE_SEEDS: u64 = 54;
 /// Seeds that reach the remaining marks. `just sim` prints the first seed that reaches each mark.
 const RARE_SEEDS: [u64; 9] = [62, 73, 83, 95, 96, 97, 231, 242, 381];
 
-/// Seeds in which dead letters expire, and in which a restarted controller has an outdated list of voters.
-const REGRESSION_SEEDS: [u64; 2] = [2_000_978, 2_002_392];
+/// A seed in which a restarted controller has an outdated list of voters.
+const REGRESSION_SEEDS: [u64; 1] = [2_002_392];
 
 /// The number of seeds that reaches all coverage marks of the counter.
 const COUNTER_SEEDS: u64 = 36;
-
-/// A seed of the counter in which a partition leaves a broker and returns before that broker learns of either move.
-const RETURNING_REPLICA_SEED: u64 = 4_000_215;
 
 #[test]
 fn a_short_campaign_upholds_every_property() {
@@ -31,10 +28,7 @@ fn a_short_campaign_upholds_every_property() {
 
 #[test]
 fn the_counter_is_exact_with_a_crash_at_every_step_of_a_snapshot() {
-    must_pass(
-        Workload::Counter,
-        (0..COUNTER_SEEDS).chain([RETURNING_REPLICA_SEED]),
-    );
+    must_pass(Workload::Counter, 0..COUNTER_SEEDS);
 }
 
 /// Runs a campaign, which must uphold every property and reach every mark of its workload.

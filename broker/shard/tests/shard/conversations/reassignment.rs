@@ -185,6 +185,40 @@ fn stale_metadata_does_not_delete_a_replica_that_was_added_back() {
     world.assert_no_alarms();
 }
 
+/// The broker would delete the promoted replica when it learns of the first move.
+#[test]
+fn a_returning_replica_is_not_promoted_while_its_broker_lacks_both_moves() {
+    let (mut world, group) = World::placed(&ALL);
+    let mut texts = Vec::new();
+    world.write(group, &mut texts, 5);
+
+    let controller = world.leader(GroupId::COORDINATOR);
+    let leader = world.leader(group);
+    let lagging = ALL
+        .into_iter()
+        .find(|node| ![controller, leader].contains(node))
+        .unwrap();
+    let is_moving = |world: &mut World| {
+        let image = world.nodes[&controller].process.as_ref().unwrap().shards[0].image();
+        image.topics.named(TOPIC).unwrap().partitions[0].is_moving()
+    };
+
+    world.cut_replica = Some((GroupId::COORDINATOR, lagging));
+    world.place(&[leader]).expect("accepted");
+    world.until("the first move completes", |world| {
+        (!is_moving(world)).then_some(())
+    });
+
+    world.place(&[leader, lagging]).expect("accepted");
+    world.run_for(Duration::from_secs(5));
+    assert!(is_moving(&mut world));
+
+    world.cut_replica = None;
+    assert_eq!(world.settled().replicas, [leader, lagging]);
+    assert_eq!(world.read_all(group), texts);
+    world.assert_no_alarms();
+}
+
 #[test]
 fn three_writers_lose_nothing_during_reassignments_over_ten_nodes() {
     let (mut world, group) = World::with_topic();
