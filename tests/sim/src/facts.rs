@@ -451,6 +451,8 @@ pub enum Fact<'a> {
         /// The next offset to read.
         offset: i64,
     },
+    /// An unsafe recovery has cut a partition of the consumer groups' topic back to `end`.
+    ConsumedLogSetBack { partition: i32, end: i64 },
     /// The consumer groups and offsets that a group coordinator considers committed.
     Groups {
         life: Life,

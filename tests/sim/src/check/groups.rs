@@ -1,8 +1,9 @@
 //! Checks consumer groups, using the committed state of the group coordinator that has the latest Raft term. A
-//! committed offset is never lost and never decreases. No partition has two owners, and epochs only grow. In a classic
+//! committed offset is never lost, and decreases only to the end of a log that was set back.
+//! No partition has two owners, and epochs only grow. In a classic
 //! group, a member of an older generation cannot commit offsets.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use raftline_coordinators::consumer_groups::record::{CurrentValue, GroupRecord};
 use raftline_proto::ids::{GroupId, Term};
@@ -19,6 +20,8 @@ pub(super) struct ConsumerGroupSafety {
     /// For each consumer group and partition, the highest committed offset that a group coordinator has stored or
     /// acknowledged.
     offsets: BTreeMap<(String, i32), i64>,
+    /// The partition and the end offset of each setback.
+    setbacks: BTreeSet<(i32, i64)>,
     /// For each pending offset fetch, the offsets that were committed when it arrived.
     fetches: BTreeMap<RequestId, BTreeMap<i32, i64>>,
     /// The latest generation or epoch of each consumer group.
@@ -37,6 +40,10 @@ impl Check for ConsumerGroupSafety {
 
     fn observe(&mut self, fact: &Fact<'_>, _: &Ledger) -> Result<(), String> {
         match fact {
+            Fact::ConsumedLogSetBack { partition, end } => {
+                self.setbacks.insert((*partition, *end));
+                Ok(())
+            }
             Fact::GroupFetchAsked { request, group } => {
                 let known = self.offsets.iter().filter(|((of, _), _)| of == group);
                 self.fetches.insert(
@@ -54,6 +61,7 @@ impl Check for ConsumerGroupSafety {
             } => {
                 let known = self.fetches.remove(request).unwrap_or_default();
                 offsets.iter().try_for_each(|(partition, told)| match known.get(partition) {
+                    Some(_) if self.setbacks.contains(&(*partition, *told)) => Ok(()),
                     Some(known) if told < known => Err(format!(
                         "{life} tells offset {told} of partition {partition}; {known} was committed before it was asked"
                     )),
@@ -140,7 +148,9 @@ impl ConsumerGroupSafety {
 
         for ((group, partition), known) in &self.offsets {
             let found = shown.get(&(group.clone(), *partition));
-            if found.is_none_or(|found| found < known) {
+            let is_set_back =
+                found.is_some_and(|found| self.setbacks.contains(&(*partition, *found)));
+            if !is_set_back && found.is_none_or(|found| found < known) {
                 return Err(format!(
                     "{life} has {found:?} as what group {group} committed of partition {partition}; it was {known}"
                 ));

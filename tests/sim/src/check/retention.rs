@@ -198,6 +198,8 @@ impl RetentionState {
             )),
             TrimReason::Age => match (self.age_ms, newest_age_ms) {
                 (Some(kept), Some(newest)) if newest >= kept - CLOCKS_DIFFER_MS => Ok(()),
+                // A record can carry the time of a broker whose clock was days behind.
+                (None, Some(newest)) if newest >= DEFAULT_RETENTION_MS => Ok(()),
                 (kept, newest) => Err(format!(
                     "the newest is {newest:?} ms old, where {kept:?} ms are kept"
                 )),
@@ -229,6 +231,9 @@ impl RetentionState {
         Ok(())
     }
 }
+
+/// The `retention.ms` of a topic that sets none: seven days.
+const DEFAULT_RETENTION_MS: i64 = 7 * 24 * 3_600_000;
 
 /// The largest clock error, in milliseconds, that the check of time-based retention tolerates.
 const CLOCKS_DIFFER_MS: i64 = 300;
@@ -354,6 +359,10 @@ mod tests {
             "where None ms are kept",
         );
         must_pass(RetentionSafety::default(), &[KEEPS, by_age(Some(700))]);
+        must_pass(
+            RetentionSafety::default(),
+            &[by_age(Some(DEFAULT_RETENTION_MS))],
+        );
 
         let ends = |left| Fact::FinalAge {
             life: life(1),

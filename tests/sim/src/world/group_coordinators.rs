@@ -1,5 +1,6 @@
 //! Connects the consumer group coordinators to their clients and to the checkers.
 
+use crate::clients::group_member::TOPIC;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -79,6 +80,21 @@ impl Simulated for Groups {
 }
 
 impl World {
+    /// Reports the ends to which a group coordinator with this metadata may lower offsets.
+    pub(super) fn report_consumed_setbacks(&mut self, image: &MetadataImage) {
+        let Some(topic) = image.topics.named(TOPIC) else {
+            return;
+        };
+
+        for (record, partition) in topic.partitions.iter().zip(0..) {
+            for setback in record.changes.iter().flat_map(|changes| &changes.setbacks) {
+                let end = setback.end.0.cast_signed();
+                self.judge
+                    .fact(&Fact::ConsumedLogSetBack { partition, end });
+            }
+        }
+    }
+
     /// Handles a client's consumer group request. A node that does not lead responds with `NotCoordinator`.
     pub(super) fn ask_coordinator(&mut self, life: Life, id: RequestId, request: GroupRequest) {
         self.trace(Place::on(life.node), "asked", id.0, || {

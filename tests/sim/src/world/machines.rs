@@ -212,6 +212,7 @@ impl World {
                 if self.hosted::<M>(life, group).is_none() {
                     self.start_machine::<M>(life, (group, index), &image);
                 }
+                self.report_consumed_setbacks(&image);
 
                 self.with_machine::<M>(life, group, |hosted, now, actions| {
                     hosted.runtime.configure(&topic.configs);

@@ -1,7 +1,6 @@
 //! Reports retention to the checkers: the deletions of old entries that leaders propose, and each log's start before
 //! and after a deletion.
 
-use super::shares::DEAD_LETTERS;
 use std::time::Duration;
 
 use raftline_executor::payload::Payload;
@@ -93,14 +92,6 @@ impl World {
             format!("to let go of what is below {below}, by {reason}; {left_bytes} bytes are left")
         });
 
-        // Dead letters have the default retention, and carry the time of a broker whose clock may have been days behind.
-        if self.internal_group(DEAD_LETTERS) == Some(group) {
-            self.judge.fact(&Fact::RetentionSet {
-                group,
-                bytes: None,
-                age_ms: Some(DEFAULT_RETENTION_MS),
-            });
-        }
         self.judge.fact(&Fact::TrimProposed {
             life,
             group,
@@ -237,9 +228,8 @@ impl World {
             unsettled_bytes_max,
         });
 
-        // A single broker never trusts its clock again after a jump, and no run waits for dead letters to expire.
-        let has_dead_letters = self.internal_group(DEAD_LETTERS) == Some(group);
-        if self.plan.nodes > 1 && !has_young_marker && !has_dead_letters {
+        // A single broker never trusts its clock again after a jump.
+        if self.plan.nodes > 1 && !has_young_marker {
             self.judge.fact(&Fact::FinalAge { life, group, left });
         }
     }
@@ -300,6 +290,3 @@ fn held(log: &Log<SimDisk>) -> Option<Vec<HeldEntry>> {
 
     Some(held)
 }
-
-/// The `retention.ms` of a topic that sets none: seven days.
-const DEFAULT_RETENTION_MS: i64 = 7 * 24 * 3_600_000;

@@ -12,8 +12,8 @@ const SMOKE_SEEDS: u64 = 54;
 /// Seeds that reach the remaining marks. `just sim` prints the first seed that reaches each mark.
 const RARE_SEEDS: [u64; 9] = [62, 73, 83, 95, 96, 97, 231, 242, 381];
 
-/// A seed in which a restarted controller has an outdated list of voters.
-const REGRESSION_SEEDS: [u64; 1] = [2_002_392];
+/// Seeds in which a restarted controller has an outdated list of voters, and in which a setback lowers an offset.
+const REGRESSION_SEEDS: [u64; 2] = [2_002_392, 2_017_837];
 
 /// The number of seeds that reaches all coverage marks of the counter.
 const COUNTER_SEEDS: u64 = 36;
