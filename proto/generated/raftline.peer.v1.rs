@@ -223,7 +223,7 @@ pub struct CoordinateRequest {
     pub cluster_name: ::prost::alloc::string::String,
     #[prost(
         oneof = "coordinate_request::Command",
-        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 24, 22, 23"
+        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 24, 22, 23, 25"
     )]
     pub command: ::core::option::Option<coordinate_request::Command>,
 }
@@ -283,7 +283,120 @@ pub mod coordinate_request {
         /// Since feature level 15. `name` is the id of the group.
         #[prost(message, tag = "23")]
         AlterGroup(super::AlterTopic),
+        /// Since feature level 16.
+        #[prost(message, tag = "25")]
+        ChangeLink(super::ChangeLink),
     }
+}
+/// Changes a cluster link or its topics. Link, ACL and quota records are encoded as in a log entry.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ChangeLink {
+    #[prost(string, tag = "1")]
+    pub link: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub source_cluster: ::prost::alloc::string::String,
+    /// The existing topics that the action concerns.
+    #[prost(message, repeated, tag = "3")]
+    pub topics: ::prost::alloc::vec::Vec<LinkedTopic>,
+    #[prost(
+        oneof = "change_link::Action",
+        tags = "4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14"
+    )]
+    pub action: ::core::option::Option<change_link::Action>,
+}
+/// Nested message and enum types in `ChangeLink`.
+pub mod change_link {
+    #[derive(Clone, PartialEq, ::prost::Oneof)]
+    pub enum Action {
+        /// The new link's record.
+        #[prost(bytes, tag = "4")]
+        Create(::prost::bytes::Bytes),
+        #[prost(message, tag = "5")]
+        Update(super::UpdateLink),
+        #[prost(message, tag = "6")]
+        Pause(super::Done),
+        #[prost(message, tag = "7")]
+        Resume(super::Done),
+        #[prost(message, tag = "8")]
+        Delete(super::Done),
+        #[prost(message, tag = "9")]
+        CreateTopic(super::CreateLinkedTopic),
+        /// Adds partitions until the topic has this many.
+        #[prost(uint32, tag = "10")]
+        PartitionTotal(u32),
+        #[prost(message, tag = "11")]
+        Configure(super::LinkedConfigs),
+        #[prost(message, tag = "12")]
+        BeginCutover(super::BeginCutover),
+        #[prost(message, tag = "13")]
+        FinishCutover(super::Done),
+        #[prost(bytes, tag = "14")]
+        ChangeAccess(::prost::bytes::Bytes),
+    }
+}
+/// A topic in a link's command.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct LinkedTopic {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub id: ::prost::bytes::Bytes,
+    #[prost(uint32, tag = "2")]
+    pub generation: u32,
+    /// For `create`. Empty if the source has no topic ids.
+    #[prost(bytes = "bytes", tag = "3")]
+    pub source_id: ::prost::bytes::Bytes,
+    /// This field and the next are for `resume`.
+    #[prost(uint32, tag = "4")]
+    pub resumptions: u32,
+    #[prost(btree_map = "uint32, uint64", tag = "5")]
+    pub accepted_gaps: ::prost::alloc::collections::BTreeMap<u32, u64>,
+    /// For `finish_cutover`.
+    #[prost(uint64, repeated, tag = "6")]
+    pub end_offsets: ::prost::alloc::vec::Vec<u64>,
+}
+/// Replaces a link's record, if it still equals `previous`.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct UpdateLink {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub previous: ::prost::bytes::Bytes,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub record: ::prost::bytes::Bytes,
+}
+/// Creates the copy of a source topic.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct CreateLinkedTopic {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub id: ::prost::bytes::Bytes,
+    #[prost(string, tag = "2")]
+    pub name: ::prost::alloc::string::String,
+    /// Empty if the source has no topic ids.
+    #[prost(bytes = "bytes", tag = "3")]
+    pub source_id: ::prost::bytes::Bytes,
+    #[prost(uint32, tag = "4")]
+    pub partitions: u32,
+    #[prost(uint32, tag = "5")]
+    pub replication: u32,
+    #[prost(btree_map = "string, string", tag = "6")]
+    pub configs: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
+}
+/// The configs that a link sets on a topic.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct LinkedConfigs {
+    #[prost(btree_map = "string, string", tag = "1")]
+    pub configs: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
+}
+/// Begins a promotion or a failover.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BeginCutover {
+    #[prost(bool, tag = "1")]
+    pub is_failover: bool,
+    #[prost(bool, tag = "2")]
+    pub ends_link: bool,
 }
 /// Begins or commits the split of a sharded table's region.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1090,7 +1203,10 @@ pub struct ConsumerGroupRequest {
     #[prost(string, tag = "1")]
     pub cluster_name: ::prost::alloc::string::String,
     /// Classic members find their coordinator themselves, so their requests are not forwarded.
-    #[prost(oneof = "consumer_group_request::Request", tags = "2, 3, 4, 5, 6, 7, 8, 9")]
+    #[prost(
+        oneof = "consumer_group_request::Request",
+        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10"
+    )]
     pub request: ::core::option::Option<consumer_group_request::Request>,
 }
 /// Nested message and enum types in `ConsumerGroupRequest`.
@@ -1115,6 +1231,9 @@ pub mod consumer_group_request {
         DescribeConsumer(::prost::alloc::string::String),
         #[prost(message, tag = "9")]
         HoldHeartbeat(super::HeldHeartbeat),
+        /// Since feature level 16.
+        #[prost(message, tag = "10")]
+        OffsetCopy(super::OffsetCopy),
     }
 }
 /// A request that waits until the consumer group member's next heartbeat would return a change. The response is `done`.
@@ -1266,6 +1385,25 @@ pub struct OffsetCommit {
     pub generation: i32,
     #[prost(message, repeated, tag = "5")]
     pub offsets: ::prost::alloc::vec::Vec<CommittedOffset>,
+}
+/// Offsets from the source of a cluster link.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct OffsetCopy {
+    #[prost(string, tag = "1")]
+    pub group: ::prost::alloc::string::String,
+    #[prost(message, repeated, tag = "2")]
+    pub offsets: ::prost::alloc::vec::Vec<offset_copy::Replacement>,
+}
+/// Nested message and enum types in `OffsetCopy`.
+pub mod offset_copy {
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Replacement {
+        #[prost(message, optional, tag = "1")]
+        pub offset: ::core::option::Option<super::CommittedOffset>,
+        /// The offset that the group must still have, or -1 for none.
+        #[prost(int64, tag = "2")]
+        pub previous: i64,
+    }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CommittedOffset {

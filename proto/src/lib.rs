@@ -19,6 +19,8 @@ pub mod cursor;
 pub mod entry;
 pub mod group_map;
 pub mod limits;
+pub mod link_state;
+pub mod links;
 pub mod metadata;
 pub mod payload;
 pub mod producers;
@@ -71,6 +73,16 @@ pub mod queues {
 
     /// The metadata entry in which a `ConsumeQueue` stream names its member.
     pub const MEMBER_ID_HEADER: &str = "raftline-member-id";
+}
+
+/// The API for cluster links, generated from `proto/links.proto`.
+#[cfg(feature = "grpc")]
+#[allow(clippy::pedantic, clippy::all)]
+pub mod link_api {
+    include!("../generated/raftline.links.v1.rs");
+
+    /// The Protobuf descriptors of this API, for gRPC reflection.
+    pub const FILE_DESCRIPTOR_SET: &[u8] = include_bytes!("../generated/raftline.links.v1.binpb");
 }
 
 /// The peer transport, generated from `proto/peer.proto`.

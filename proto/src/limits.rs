@@ -10,6 +10,13 @@ pub const BATCH_BYTES_MAX: u32 = ENTRY_PAYLOAD_BYTES_MAX;
 /// Validation rejects a batch with more records than this.
 pub const BATCH_RECORDS_MAX: u32 = 1 << 20;
 
+/// The maximum number of offsets that one gap entry occupies. Only a link, since feature level 16, writes gaps of more
+/// than [`BATCH_RECORDS_MAX`].
+pub const GAP_OFFSETS_MAX: u32 = i32::MAX.cast_unsigned();
+
+/// The highest offset that a link copies. Reaching it takes about half a million gap entries.
+pub const COPIED_OFFSET_MAX: u64 = 1 << 50;
+
 /// The maximum decompressed size of a batch: 64 MiB.
 pub const BATCH_DECOMPRESSED_BYTES_MAX: usize = 64 << 20;
 
@@ -47,6 +54,12 @@ pub const BROKER_MACHINES_MAX: usize = 64;
 
 /// The longest name of a type of state machine.
 pub const MACHINE_NAME_BYTES_MAX: usize = 64;
+
+/// The longest name of a cluster link.
+pub const LINK_NAME_BYTES_MAX: usize = TOPIC_NAME_BYTES_MAX;
+
+/// The maximum addresses or patterns in each list of a cluster link.
+pub const LINK_LIST_ITEMS_MAX: usize = 256;
 
 /// The maximum brokers of one cluster. Each holds a replica of the metadata.
 pub const BROKERS_MAX: usize = 240;

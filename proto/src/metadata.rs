@@ -5,6 +5,7 @@ use crate::ids::{
     ClusterId, GroupId, Incarnation, NodeId, Offset, PartitionIndex, ProducerId, SchemaId, Term,
     TopicId,
 };
+use crate::links::LinkChange;
 use crate::table_binding::TableBinding;
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -79,6 +80,8 @@ pub enum MetadataRecord {
     Access(AccessRecord),
     /// Binds a user to a table, or removes a binding. Since feature level 16.
     TableBound(TableBinding),
+    /// Changes a cluster link, or one of its topics, ACLs or quotas. Since feature level 16.
+    Link(LinkChange),
     /// Sets the brokers that should be the voters of the metadata group. Since feature level 6.
     CoordinatorVoters {
         /// At least one voter, in ascending order.

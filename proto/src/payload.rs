@@ -38,6 +38,7 @@
 //!  28 Broker           as 2, u8 1 if a text rack follows, any number of listeners, u32 machines (at least 1), text
 //!                      each, ascending; since level 16
 //!  29 TableBound       text user, text `etcd` or `redis`, text table or empty; since level 16
+//!  30 Link             a change to a cluster link, see `payload/links.rs`; since level 16
 //! partitions  u32 count, each: u64 group, u8 replicas, u32 each               preferred leader first
 //! listeners   u32 count, each: text name, text kafka address                  names ascending
 //! configs     u32 count, each: text name, text value                          names ascending
@@ -50,6 +51,7 @@
 
 mod access;
 mod error;
+mod links;
 mod machines;
 mod partitions;
 mod schemas;
@@ -382,6 +384,10 @@ fn put_record(writer: &mut Writer, record: &MetadataRecord) -> Result<(), Payloa
             put_text(writer, "subject name", subject, limits::TEXT_BYTES_MAX)?;
             put_configs(writer, configs)?;
         }
+        MetadataRecord::Link(change) => {
+            writer.u8(TAG_LINK);
+            links::put_change(writer, change)?;
+        }
         MetadataRecord::TableBound(binding) => {
             writer.u8(TAG_TABLE_BOUND);
             access::put_binding(writer, binding)?;
@@ -523,6 +529,7 @@ fn get_record(reader: &mut Reader<'_>) -> Result<MetadataRecord, PayloadError> {
             subject: reader.text(limits::TEXT_BYTES_MAX)?,
             configs: get_configs(reader)?,
         },
+        TAG_LINK => MetadataRecord::Link(links::get_change(reader)?),
         TAG_TABLE_BOUND => MetadataRecord::TableBound(access::get_binding(reader)?),
         TAG_ACCESS => MetadataRecord::Access(access::get_access(reader)?),
         TAG_SCHEMA_IDS => MetadataRecord::SchemaIds {

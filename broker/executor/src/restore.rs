@@ -14,6 +14,7 @@ use raftline_proto::ids::{
     ClusterId, EntryId, GroupId, HardState, Incarnation, Index, Membership, NodeId, Offset,
     Position, Term,
 };
+use raftline_proto::links::LinkPhase;
 use raftline_proto::metadata::{HistoryStamp, PartitionRecord, ReplicaChanges, Setback};
 use raftline_shard::controller::apply::apply;
 use raftline_shard::controller::recovery::unused_producer_id;
@@ -278,6 +279,15 @@ impl Restore {
     #[must_use]
     pub fn has_access_records(&self) -> bool {
         self.image.access != Access::default()
+    }
+
+    /// Returns the names of the cluster links that copy nothing until an operator resumes them.
+    pub fn paused_links(&self) -> impl Iterator<Item = &str> {
+        self.image
+            .links
+            .iter()
+            .filter(|link| link.phase == LinkPhase::Paused)
+            .map(|link| link.name.as_str())
     }
 
     /// Returns the path at which [`Restore::write`] creates a broker's data directory.
@@ -722,6 +732,8 @@ fn inherited(old: &MetadataImage, cluster: (ClusterId, String)) -> MetadataImage
         next_producer: unused_producer_id(old),
         schemas: old.schemas.clone(),
         access: old.access.clone(),
+        // The old cluster may have been promoted after the backup, so an operator decides whether copying resumes.
+        links: old.links.paused(),
         group_configs: old.group_configs.clone(),
         applied: new.applied,
         term: new.term,
@@ -733,5 +745,27 @@ fn inherited(old: &MetadataImage, cluster: (ClusterId, String)) -> MetadataImage
         removed: new.removed,
         metadata_voters: new.metadata_voters,
         recoveries: new.recoveries,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use raftline_proto::links::LinkRecord;
+
+    #[test]
+    fn a_restore_keeps_links_and_pauses_the_active_ones() {
+        let mut old = MetadataImage::default();
+        for (name, phase) in [("a", LinkPhase::Active), ("b", LinkPhase::Ended)] {
+            old.links.insert(Arc::new(LinkRecord {
+                name: name.into(),
+                phase,
+                ..LinkRecord::default()
+            }));
+        }
+
+        let image = inherited(&old, (ClusterId(2), "restored".into()));
+        let phases: Vec<_> = image.links.iter().map(|link| link.phase).collect();
+        assert_eq!(phases, [LinkPhase::Paused, LinkPhase::Ended]);
     }
 }

@@ -1,5 +1,6 @@
 //! Converts controller commands and their replies to and from protobuf.
 
+mod links;
 mod schemas;
 
 use raftline_engine::threads::controller::{Reason, Refused};
@@ -79,6 +80,7 @@ pub(crate) fn encode_command(
             Command::AlterGroup(pb::AlterTopic { name, set, reset })
         }
         ControllerCommand::SnapshotMetadata => Command::SnapshotMetadata(pb::SnapshotMetadata {}),
+        ControllerCommand::Link(command) => Command::ChangeLink(links::request(command)),
         ControllerCommand::BindTable(binding) => {
             let encoded = encode_metadata(&[MetadataRecord::TableBound(binding)]);
             Command::BindTable(encoded.unwrap_or_default().into())
@@ -238,6 +240,7 @@ pub(crate) fn decode_command(asked: pb::CoordinateRequest) -> Option<ControllerC
             }
         }
         Command::SnapshotMetadata(_) => ControllerCommand::SnapshotMetadata,
+        Command::ChangeLink(request) => ControllerCommand::Link(links::command(request)?),
         Command::BindTable(encoded) => match &decode_metadata(&encoded).ok()?[..] {
             [MetadataRecord::TableBound(binding)] => ControllerCommand::BindTable(binding.clone()),
             _ => return None,

@@ -24,6 +24,7 @@ use raftline_proto::time::Monotonic;
 use raftline_shard::config::TopicDefaults;
 use raftline_shard::controller::brokers::Quorum;
 use raftline_shard::controller::internal_topics::InternalTopic;
+use raftline_shard::controller::links;
 use raftline_shard::controller::placement::check_assignment;
 use raftline_shard::controller::plan::{Situation, plan};
 use raftline_shard::image::{MetadataImage, TopicImage};
@@ -141,6 +142,10 @@ impl Cluster {
         deadline: Option<Monotonic>,
     ) -> Result<ControllerReply, Refused> {
         self.check_brokers_are_up(&command)?;
+        if let ControllerCommand::Link(command) = &command {
+            links::check_command(command, self.view.image().feature_level)?;
+        }
+
         let awaited = match &command {
             ControllerCommand::CreateTopic { .. } | ControllerCommand::PlacePartition { .. } => {
                 Some(command.clone())
@@ -154,9 +159,10 @@ impl Cluster {
                 .attempt(command.clone(), deadline.since(self.clock.monotonic()))
                 .await;
 
-            // Retry only if the command was not executed, or changes nothing.
+            // Retry only if the command was not executed, or is safe to repeat.
             let again = |refused: &Refused| match refused.reason {
                 Reason::NotLeader | Reason::Busy => true,
+                Reason::OutcomeUnknown if matches!(command, ControllerCommand::Link(_)) => true,
                 Reason::OutcomeUnknown => command == ControllerCommand::ConfirmMetadata,
                 _ => false,
             };

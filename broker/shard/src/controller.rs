@@ -15,6 +15,7 @@ pub mod group_configs;
 mod internal_replicas;
 pub mod internal_topics;
 pub mod leader_balance;
+pub mod links;
 pub mod placement;
 pub mod plan;
 mod reassignment;

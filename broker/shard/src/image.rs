@@ -2,6 +2,7 @@
 //! published.
 
 pub mod access;
+pub mod links;
 pub mod schemas;
 mod topics;
 
@@ -17,6 +18,7 @@ use alloc::vec::Vec;
 use raftline_proto::ids::{
     ClusterId, GroupId, Incarnation, Index, NodeId, PartitionIndex, ProducerId, Term, TopicId,
 };
+use raftline_proto::links::TopicLink;
 use raftline_proto::metadata::{BrokerRecord, HistoryStamp, PartitionRecord};
 
 /// The cluster's state after applying every metadata record through `applied`.
@@ -52,6 +54,8 @@ pub struct MetadataImage {
     pub schemas: Schemas,
     /// Users, ACLs and quotas.
     pub access: access::Access,
+    /// The links that copy topics from other clusters.
+    pub links: links::Links,
 }
 
 /// The brokers that should be the metadata group's voters, once any membership change is complete.
@@ -150,6 +154,8 @@ pub struct TopicImage {
     pub configs: BTreeMap<String, String>,
     /// The partitions whose preferred leader an operator chose. The controller does not rebalance them.
     pub pinned: BTreeSet<PartitionIndex>,
+    /// The topic's part in its current or last link.
+    pub link: Option<Arc<TopicLink>>,
 }
 
 impl TopicImage {
@@ -167,6 +173,7 @@ impl TopicImage {
             partitions,
             configs,
             pinned: BTreeSet::new(),
+            link: None,
         }
     }
 

@@ -23,6 +23,9 @@ pub const PARKED_QUERIES_MAX: usize = 4_096;
 /// The maximum number of record deletions that wait for their commit, per partition.
 pub const PARKED_DELETIONS_MAX: usize = 1_024;
 
+/// The maximum number of a link's requests that wait in one partition. A link normally sends one at a time.
+pub const PARKED_COPIES_MAX: usize = 16;
+
 /// The maximum number of controller commands that wait for their reply.
 pub const PARKED_COMMANDS_MAX: usize = 1_024;
 
@@ -133,6 +136,9 @@ pub const MACHINES_LEVEL: u32 = 16;
 /// The feature level from which users can be bound to tables.
 pub const TABLE_BINDINGS_LEVEL: u32 = 16;
 
+/// The feature level from which the cluster can have links and read-only topics.
+pub const LINKS_LEVEL: u32 = 16;
+
 /// The feature level from which Redis tables have scripts, streams, numbered databases, blocking commands and pub/sub.
 pub const REDIS_EXTENSIONS_LEVEL: u32 = 16;
 
@@ -175,6 +181,12 @@ pub const ACCESS_RECORDS_MAX: usize = 100_000;
 
 /// The maximum number of credentials, ACLs and quotas changed in one entry: about 2 MiB with the longest names.
 pub const ACCESS_CHANGES_MAX: usize = 1_000;
+
+/// The maximum number of cluster links.
+pub const LINKS_MAX: usize = 64;
+
+/// The most topics that one command of a link names. Each takes up to two records of the command's entry.
+pub const LINK_COMMAND_TOPICS_MAX: usize = 5_000;
 
 /// The amount by which an unsafe recovery raises its Raft group's term. Ordinary elections never raise a term by even
 /// half this amount, so a replica can tell from a message's term that it missed a recovery.

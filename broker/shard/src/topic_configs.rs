@@ -10,12 +10,14 @@
 //! tables, and [`machines`] those for the logs of state machines. [`table`] lists all keys. A test compares that list
 //! with `docs/topic-configs.md`.
 
+pub mod links;
 pub mod machines;
 pub mod regions;
 pub mod table;
 pub mod tables;
 
-use crate::limits::{SCHEMAS_LEVEL, SHARES_LEVEL};
+use crate::image::TopicImage;
+use crate::limits::{LINKS_LEVEL, SCHEMAS_LEVEL, SHARES_LEVEL};
 use crate::types::{ConfigFault, ControllerError, Durability, LogConfig};
 use crate::upgrade_hint::upgrade_hint;
 use alloc::borrow::ToOwned;
@@ -25,6 +27,7 @@ use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use raftline_proto::batch::RecordPart;
 use raftline_proto::limits::BATCH_BYTES_MAX;
+use raftline_proto::links::CopyPhase;
 use raftline_proto::time::Timestamp;
 
 pub use table::CONFIG_KEYS;
@@ -245,6 +248,7 @@ pub fn check_config_level(
     ];
     let needed = match name {
         _ if name == table::DEAD_LETTERS_ENABLE.name => SHARES_LEVEL,
+        links::READ_ONLY if value.trim().eq_ignore_ascii_case("true") => LINKS_LEVEL,
         _ if of_schemas.iter().any(|key| key.name == name) => SCHEMAS_LEVEL,
         _ => 0,
     };
@@ -359,6 +363,10 @@ pub struct Settings {
     pub delete_retention_ms: i64,
     /// Whether the topic is the log of an application's state machine.
     pub is_machine_log: bool,
+    /// The value of `raftline.read.only`.
+    pub is_read_only: bool,
+    /// The generation and the phase of the topic's current or last link.
+    pub link: Option<(u32, CopyPhase)>,
 }
 
 /// The value of `cleanup.policy`, which determines how old records are removed.
@@ -421,6 +429,20 @@ impl Settings {
             compaction_lag_ms_max: Some(value(&MAX_COMPACTION_LAG_MS)).filter(|ms| *ms < i64::MAX),
             delete_retention_ms: value(&DELETE_RETENTION_MS),
             is_machine_log: machines::machine_of(configs).is_some(),
+            is_read_only: links::is_read_only(configs),
+            link: None,
+        }
+    }
+
+    /// Returns a topic's settings, including its link.
+    #[must_use]
+    pub fn of_topic(topic: &TopicImage) -> Self {
+        Self {
+            link: topic
+                .link
+                .as_ref()
+                .map(|link| (link.generation, link.phase)),
+            ..Self::of(&topic.configs)
         }
     }
 

@@ -6,9 +6,11 @@
 mod client;
 mod condition;
 mod controller;
+mod copies;
 mod effect;
 mod entries;
 mod event;
+mod links;
 mod metadata_errors;
 mod replica_rpc;
 mod storage;
@@ -24,9 +26,11 @@ pub use controller::{
     ConfigFault, ControllerCommand, ControllerError, ControllerReply, DisplayName, LimitUnit,
     Pinning, RebuildStep, Removal, ReplicaFate, SchemaChange, SplitPhase,
 };
+pub use copies::{CopyPosition, CopyRequest, CopyStep};
 pub use effect::{CopyCheck, Effect};
 pub use entries::ReceivedEntries;
 pub use event::{Event, FailureCause};
+pub use links::{Adoption, LinkAction, LinkCommand, LinkedTopic, Resumption};
 pub use metadata_errors::{ApplyError, InvalidTopicName};
 pub use replica_rpc::{
     Assurance, RepairOrder, RepairOutcome, SegmentChunk, ShipOrder, SideMessage,

@@ -5,6 +5,7 @@ mod batch;
 mod common;
 mod compact;
 mod generated;
+mod link_records;
 mod payload;
 mod properties;
 mod resp;

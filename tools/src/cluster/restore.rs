@@ -110,6 +110,12 @@ pub(super) fn run(common: &GlobalOptions, args: &RestoreArgs) -> anyhow::Result<
                     .to_owned(),
             );
 
+            for link in restore.paused_links() {
+                lines.push(format!(
+                    "Link {link} is paused. To continue copying, run `raftline link resume {link}`"
+                ));
+            }
+
             if restore.has_access_records() {
                 lines.push(
                     "Add the old cluster's TLS, authentication and ACL flags to the `raftlined` commands \

@@ -1,6 +1,7 @@
 //! Describes the records of the metadata log for `log dump`.
 
 use raftline_proto::access::AccessRecord;
+use raftline_proto::links::{CopyPhase, Cutover, LinkChange, LinkPhase, LinkRecord, TopicLink};
 use raftline_proto::metadata::{BrokerRecord, MetadataRecord, PartitionRecord, Schema};
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -57,6 +58,7 @@ pub(super) fn describe(record: &MetadataRecord) -> String {
             }
         }
         MetadataRecord::Access(record) => access(record),
+        MetadataRecord::Link(change) => link_change(change),
         MetadataRecord::CoordinatorVoters { voters, wanted } => {
             format!("metadata voters {}, {wanted} wanted", list(voters))
         }
@@ -170,6 +172,56 @@ fn placement(partition: &PartitionRecord) -> String {
     }
 
     format!("{place} ({})", details.join(", "))
+}
+
+fn link_change(change: &LinkChange) -> String {
+    match change {
+        LinkChange::Set(link) => link_settings(link),
+        LinkChange::Deleted { name } => format!("link {name} deleted"),
+        LinkChange::Topic { id, link } => format!("topic {id} {}", topic_link(link)),
+        LinkChange::Access { link, change } => format!("{} by link {link}", access(change)),
+    }
+}
+
+fn link_settings(link: &LinkRecord) -> String {
+    let phase = match link.phase {
+        LinkPhase::Active => "is active",
+        LinkPhase::Paused => "is paused",
+        LinkPhase::Ended => "has ended",
+    };
+
+    format!(
+        "link {} from cluster {} at {} {phase}, with topics {} except {} and groups {}",
+        link.name,
+        link.source_cluster,
+        list(&link.source),
+        list(&link.topics),
+        list(&link.excluded_topics),
+        list(&link.groups)
+    )
+}
+
+fn topic_link(link: &TopicLink) -> String {
+    let phase = match link.phase {
+        CopyPhase::Copying => "is copied by",
+        CopyPhase::Ending(Cutover::Promotion) => "is being promoted from",
+        CopyPhase::Ending(Cutover::Failover) => "is failing over from",
+        CopyPhase::Ended(Cutover::Promotion) => "was promoted from",
+        CopyPhase::Ended(Cutover::Failover) => "failed over from",
+    };
+    let gaps = link
+        .accepted_gaps
+        .iter()
+        .map(|(partition, offset)| format!("partition {partition} at {offset}"));
+
+    format!(
+        "{phase} link {} (generation {}, {} resumptions, accepted gaps {}, end offsets {})",
+        link.link,
+        link.generation,
+        link.resumptions,
+        list(gaps),
+        list(&link.end_offsets)
+    )
 }
 
 fn access(record: &AccessRecord) -> String {

@@ -186,6 +186,7 @@ impl From<ControllerError> for Refused {
             ControllerError::NoReassignment { .. } => Reason::NothingMoves,
             ControllerError::InvalidAssignment { .. }
             | ControllerError::InvalidSplit { .. }
+            | ControllerError::InvalidLink { .. }
             | ControllerError::InvalidFeatureLevel { .. }
             | ControllerError::InvalidRemoval { .. }
             | ControllerError::UnknownBroker { .. }

@@ -6,11 +6,12 @@ use raftline_coordinators::consumer_groups::types::GroupRequest;
 use raftline_engine::threads::controller::{Reason, Refused};
 use raftline_proto::access::{AccessRecord, Acl, QuotaRate};
 use raftline_proto::ids::NodeId;
+use raftline_proto::links::{Cutover, LinkRecord};
 use raftline_shard::controller::broker_configs::BROKER_CONFIG_KEYS;
 use raftline_shard::controller::group_configs::authors::is_author;
 use raftline_shard::controller::group_configs::known_keys;
 use raftline_shard::topic_configs::ConfigKey;
-use raftline_shard::types::{ControllerCommand, Removal, SchemaChange};
+use raftline_shard::types::{ControllerCommand, LinkAction, LinkCommand, Removal, SchemaChange};
 use serde::Serialize;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -108,6 +109,7 @@ pub(crate) fn of_command(command: &ControllerCommand) -> Vec<AuditedChange> {
             one("finalize-upgrade", "cluster", json!({ "level": level }))
         }
         Command::ChangeSchemas { change, .. } => of_schemas(change),
+        Command::Link(command) => of_link(command),
         Command::BindTable(binding) => one(
             "bind-table",
             format!("user:{}", binding.user),
@@ -166,6 +168,60 @@ pub fn command_outcome<T>(decided: &Result<T, Refused>) -> Outcome {
         }) => Outcome::Unknown,
         decided => outcome(decided),
     }
+}
+
+fn of_link(command: &LinkCommand) -> Vec<AuditedChange> {
+    let (action, details) = match &command.action {
+        LinkAction::Create { record, adopted } => {
+            let mut details = link_settings(record);
+            details["adopted_topics"] = json!(adopted.len());
+            ("create-link", details)
+        }
+        LinkAction::Update { record, .. } => ("alter-link", link_settings(record)),
+        LinkAction::Pause => ("pause-link", json!({})),
+        LinkAction::Resume { topics } => {
+            let gaps: usize = topics.iter().map(|topic| topic.accepted_gaps.len()).sum();
+            ("resume-link", json!({ "accepted_gaps": gaps }))
+        }
+        LinkAction::Delete => ("delete-link", json!({})),
+        LinkAction::BeginCutover {
+            cutover,
+            topics,
+            ends_link,
+        } => {
+            let action = match cutover {
+                Cutover::Promotion => "promote-link",
+                Cutover::Failover => "fail-over-link",
+            };
+            (
+                action,
+                json!({ "topics": topics.len(), "ends_link": ends_link }),
+            )
+        }
+        LinkAction::ChangeAccess(changes) => return changes.iter().flat_map(of_access).collect(),
+        // The brokers send these to carry out an audited command.
+        LinkAction::CreateTopic { .. }
+        | LinkAction::AddPartitions { .. }
+        | LinkAction::Configure { .. }
+        | LinkAction::FinishCutover { .. } => return Vec::new(),
+    };
+
+    one(action, format!("link:{}", command.link), details)
+}
+
+/// Describes a link without its registry's URL, which a client may have sent with a password.
+fn link_settings(link: &LinkRecord) -> Value {
+    json!({
+        "source": link.source,
+        "credentials": link.credentials,
+        "topics": link.topics,
+        "excluded_topics": link.excluded_topics,
+        "groups": link.groups,
+        "bytes_per_second": link.bytes_per_second,
+        "follows_deletions": link.follows_deletions,
+        "copies_acls": link.copies_acls,
+        "copies_quotas": link.copies_quotas,
+    })
 }
 
 fn of_schemas(change: &SchemaChange) -> Vec<AuditedChange> {

@@ -12,6 +12,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use raftline_proto::ids::{GroupId, NodeId, PartitionIndex};
 use raftline_proto::limits::VOTERS_MAX;
+use raftline_proto::links::LinkChange;
 use raftline_proto::metadata::{MetadataRecord, PartitionRecord};
 
 /// Applies one record to the image.
@@ -100,7 +101,11 @@ pub fn apply(image: &mut MetadataImage, record: &MetadataRecord) -> Result<(), A
             }
         }
         MetadataRecord::TableBound(binding) => image.access.bind(binding),
-        MetadataRecord::Access(record) => image.access.apply(record),
+        MetadataRecord::Access(record) => {
+            image.access.apply(record);
+            image.links.note_access(record, None);
+        }
+        MetadataRecord::Link(change) => apply_link(image, change)?,
         MetadataRecord::TopicCreated {
             id,
             name,
@@ -223,6 +228,33 @@ pub fn apply(image: &mut MetadataImage, record: &MetadataRecord) -> Result<(), A
         }
         MetadataRecord::SchemaIds { .. } => {
             return Err("this type of change is valid only inside a metadata snapshot".into());
+        }
+    }
+
+    Ok(())
+}
+
+fn apply_link(image: &mut MetadataImage, change: &LinkChange) -> Result<(), &'static str> {
+    match change {
+        LinkChange::Set(link) => image.links.insert(Arc::clone(link)),
+        LinkChange::Deleted { name } => image.links.remove(name),
+        LinkChange::Topic { id, link } => {
+            let topic = image
+                .topics
+                .get(*id)
+                .ok_or("the topic to link does not exist")?;
+            let linked = TopicImage {
+                link: Some(Arc::clone(link)),
+                ..TopicImage::clone(topic)
+            };
+            image.topics.insert(Arc::new(linked));
+        }
+        LinkChange::Access { link, change } => {
+            if image.links.get(link).is_none() {
+                return Err("the link that changes an ACL or a quota does not exist");
+            }
+            image.access.apply(change);
+            image.links.note_access(change, Some(link.as_str()));
         }
     }
 

@@ -10,11 +10,12 @@ pub use super::situation::{Plan, Situation};
 use super::situation::{at_most, find_topic};
 use super::topic_names::check_topic_name;
 use super::{
-    access, brokers, feature_levels, group_configs, internal_topics, leader_balance, reassignment,
-    rebuilds, recovery, schemas, splits,
+    access, brokers, feature_levels, group_configs, internal_topics, leader_balance, links,
+    reassignment, rebuilds, recovery, schemas, splits,
 };
 use crate::image::MetadataImage;
 use crate::limits::{CLUSTER_PARTITIONS_MAX, PRODUCER_IDS_BLOCK};
+use crate::topic_configs::links::check_read_only;
 use crate::topic_configs::{
     check_config, check_config_combination, check_config_level, check_config_name,
 };
@@ -73,12 +74,18 @@ pub fn plan(situation: Situation<'_>, command: &ControllerCommand) -> Plan {
                 ControllerReply::Done,
             ))
         }
-        ControllerCommand::AlterTopic { name, configs } => alter_topic(image, name, configs),
+        ControllerCommand::AlterTopic { name, configs } => {
+            links::topics::check_config_changes(find_topic(image, name)?, configs)?;
+            alter_topic(image, name, configs)
+        }
         ControllerCommand::AddPartitions {
             name,
             total,
             assignment,
-        } => add_partitions(situation, name, *total, assignment),
+        } => {
+            links::topics::check_partitions_added(find_topic(image, name)?)?;
+            add_partitions(situation, name, *total, assignment)
+        }
         ControllerCommand::SplitRegion {
             name,
             id,
@@ -90,6 +97,7 @@ pub fn plan(situation: Situation<'_>, command: &ControllerCommand) -> Plan {
                 .get(*id)
                 .ok_or_else(|| ControllerError::UnknownTopic { name: name.clone() })?;
 
+            links::topics::check_partitions_added(topic)?;
             splits::plan(topic, (*slot, *phase), || {
                 check_total(image, 1)?;
                 let replication = check_replication(
@@ -155,6 +163,7 @@ pub fn plan(situation: Situation<'_>, command: &ControllerCommand) -> Plan {
             expected_subjects: judged,
             change,
         } => schemas::plan(image, judged, change),
+        ControllerCommand::Link(command) => links::plan(situation, command),
         ControllerCommand::BindTable(binding) => access::plan_binding(image, binding),
         ControllerCommand::ChangeAccess(changes) => access::plan(image, changes),
         ControllerCommand::ConfirmMetadata => {
@@ -166,7 +175,7 @@ pub fn plan(situation: Situation<'_>, command: &ControllerCommand) -> Plan {
 /// The requested partition count and replication factor. `None` selects the default.
 type Counts = (Option<u32>, Option<u32>);
 
-fn create_topic(
+pub(super) fn create_topic(
     situation: Situation<'_>,
     id: TopicId,
     name: &str,
@@ -241,6 +250,7 @@ fn create_topic(
     let configs = tables::completed(configs, count, image.feature_level)?;
     check_config_combination(&configs, replication)?;
     internal_topics::check_created(name, &configs)?;
+    check_read_only(&configs, internal_topics::is_internal(name))?;
 
     let partitions = if assigned.is_empty() {
         // Cordoned brokers are chosen last, and enough other brokers have the machine.
@@ -284,7 +294,7 @@ fn create_topic(
     ))
 }
 
-fn alter_topic(
+pub(super) fn alter_topic(
     image: &MetadataImage,
     name: &str,
     changes: &BTreeMap<String, Option<String>>,
@@ -306,6 +316,7 @@ fn alter_topic(
 
     check_config_combination(&configs, topic.replication())?;
     internal_topics::check_altered(name, &configs)?;
+    check_read_only(&configs, internal_topics::is_internal(name))?;
     tables::check_altered(&topic.configs, &configs)?;
     machines::check_altered(&topic.configs, &configs)?;
     at_most(
@@ -328,7 +339,7 @@ fn alter_topic(
     ))
 }
 
-fn add_partitions(
+pub(super) fn add_partitions(
     situation: Situation<'_>,
     name: &str,
     total: u32,

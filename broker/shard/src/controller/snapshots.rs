@@ -17,7 +17,9 @@ use alloc::vec::Vec;
 use raftline_proto::entry::EntryBody;
 use raftline_proto::ids::{EntryId, Index, Offset, PartitionIndex, SchemaId};
 use raftline_proto::limits::{METADATA_RECORDS_MAX, TEXT_BYTES_MAX};
+use raftline_proto::links::LinkChange;
 use raftline_proto::metadata::{MetadataRecord, PartitionRecord, Schema};
+use raftline_proto::payload::encode_metadata;
 use raftline_proto::snapshot::SnapshotPart;
 
 /// The positions of the committed snapshots in the log.
@@ -191,6 +193,7 @@ fn weight(record: &MetadataRecord) -> usize {
         | MetadataRecord::SubjectConfigured { .. }
         | MetadataRecord::Access(_)
         | MetadataRecord::TableBound(_)
+        | MetadataRecord::Link(_)
         | MetadataRecord::SchemaIds { .. } => 1,
         MetadataRecord::Schema { .. } => 1 + record_bytes(record) / SCHEMA_BYTES_PER_WEIGHT,
     }
@@ -273,6 +276,7 @@ pub fn parts(image: &MetadataImage) -> Vec<SnapshotPart> {
     let schemas = schema_records(&image.schemas);
     let access = image.access.records().map(MetadataRecord::Access);
     let bindings = image.access.bindings().map(MetadataRecord::TableBound);
+    let links = image.links.records(&image.access).map(MetadataRecord::Link);
     let mut parts = Vec::new();
     let mut records = Vec::new();
     let mut bytes = 0;
@@ -293,6 +297,7 @@ pub fn parts(image: &MetadataImage) -> Vec<SnapshotPart> {
         .chain(schemas)
         .chain(access)
         .chain(bindings)
+        .chain(links)
     {
         let record_bytes = record_bytes(&record);
         if bytes + record_bytes > SNAPSHOT_PART_BYTES || records.len() == METADATA_RECORDS_MAX {
@@ -307,8 +312,8 @@ pub fn parts(image: &MetadataImage) -> Vec<SnapshotPart> {
     parts
 }
 
-/// Returns the records that recreate a topic from a snapshot: the topic itself, its reassignments, and the preferred
-/// leaders that an operator chose.
+/// Returns the records that recreate a topic from a snapshot: the topic itself, its reassignments, its link, and the
+/// preferred leaders that an operator chose.
 fn topic_records(topic: &TopicImage) -> impl Iterator<Item = MetadataRecord> + '_ {
     let made = |partition: &PartitionRecord| PartitionRecord {
         group: partition.group,
@@ -337,7 +342,15 @@ fn topic_records(topic: &TopicImage) -> impl Iterator<Item = MetadataRecord> + '
         partitions: topic.pinned.iter().copied().collect(),
         is_pinned: true,
     });
-    core::iter::once(created).chain(placed).chain(pinned)
+    let linked = topic
+        .link
+        .clone()
+        .map(|link| MetadataRecord::Link(LinkChange::Topic { id: topic.id, link }));
+
+    core::iter::once(created)
+        .chain(placed)
+        .chain(pinned)
+        .chain(linked)
 }
 
 /// Returns the records that restore the schema registry. Each schema precedes the versions that use it.
@@ -408,6 +421,10 @@ fn record_bytes(record: &MetadataRecord) -> usize {
         // An access record has at most two long names and some short fields.
         return 3 * TEXT_BYTES_MAX;
     }
+    if let MetadataRecord::Link(_) = record {
+        return encode_metadata(core::slice::from_ref(record)).map_or(0, |bytes| bytes.len());
+    }
+
     if let MetadataRecord::LeadersPinned { partitions, .. } = record {
         return 32 + 4 * partitions.len();
     }
@@ -520,6 +537,13 @@ pub fn restored(
                 .pinned
                 .extend(partitions);
             }
+            MetadataRecord::Link(LinkChange::Topic { id, link }) => {
+                let topic = topics
+                    .last_mut()
+                    .filter(|topic| topic.id == *id)
+                    .ok_or("a metadata snapshot links an unknown topic")?;
+                Arc::make_mut(topic).link = Some(Arc::clone(link));
+            }
             MetadataRecord::Groups { next, deleted } => {
                 image.next_group = *next;
                 image.deleted_groups = GroupRanges::from_ranges(deleted.iter().copied());
@@ -530,6 +554,7 @@ pub fn restored(
             | MetadataRecord::SubjectVersion { .. }
             | MetadataRecord::Access(_)
             | MetadataRecord::TableBound(_)
+            | MetadataRecord::Link(_)
             | MetadataRecord::SubjectConfigured { .. } => apply(&mut image, record)?,
             MetadataRecord::SchemaIds { context, next } => {
                 image.schemas.set_next_id(context, *next)?

@@ -134,6 +134,12 @@ fn put<K: Ord, V>(map: &mut RedBlackTreeMapSync<K, V>, key: K, value: Option<V>)
 }
 
 impl Acls {
+    pub(super) fn contains(&self, acl: &Acl) -> bool {
+        self.by_pattern
+            .get(&acl.pattern)
+            .is_some_and(|acls| acls.contains(acl))
+    }
+
     /// Returns the ACLs in ascending order, which groups them by pattern.
     pub fn iter(&self) -> impl Iterator<Item = &Acl> {
         self.by_pattern.values().flat_map(PatternAcls::iter)

@@ -278,7 +278,7 @@ impl Shard {
     }
 
     fn follow_topic<P>(&mut self, now: Now, topic: &TopicImage, effects: &mut Vec<Effect<P>>) {
-        let settings = Settings::of(&topic.configs);
+        let settings = Settings::of_topic(topic);
         let config = settings.log_config();
         for (index, partition) in (0..).map(PartitionIndex).zip(&topic.partitions) {
             let id = partition.group;

@@ -214,6 +214,15 @@ pub const DEAD_LETTERS_ENABLE: ConfigKey = key(
     "Whether share groups may write dead-letter records to this topic.",
 );
 
+pub(super) const RAFTLINE_LINK_OVERRIDES: ConfigKey = key(
+    "raftline.link.overrides",
+    List,
+    Value(""),
+    Free("config names"),
+    "The configs of a linked topic that keep their local value, such as retention.ms. The link does not \
+     copy them from its source. Other topics ignore this config.",
+);
+
 pub(super) const RAFTLINE_MACHINE: ConfigKey = key(
     "raftline.machine",
     Text,
@@ -233,6 +242,15 @@ pub(super) const RAFTLINE_MACHINE_SNAPSHOT_BYTES: ConfigKey = key(
     },
     "The minimum number of bytes that a state machine's log (see raftline.machine) grows between two \
      snapshots. Other topics ignore this config.",
+);
+
+pub(super) const RAFTLINE_READ_ONLY: ConfigKey = key(
+    "raftline.read.only",
+    Boolean,
+    Value("false"),
+    Words(&["false", "true"]),
+    "If true, the topic rejects new records and DeleteRecords, and a table rejects all requests. Open \
+     transactions can still end, and retention still applies.",
 );
 
 pub(super) const RAFTLINE_TABLE: ConfigKey = key(
@@ -347,7 +365,7 @@ pub(super) const SEGMENT_MS: ConfigKey = key(
 );
 
 /// All topic configs, sorted by name.
-pub const CONFIG_KEYS: [ConfigKey; 50] = [
+pub const CONFIG_KEYS: [ConfigKey; 52] = [
     CLEANUP_POLICY,
     key(
         "compression.gzip.level",
@@ -483,8 +501,10 @@ pub const CONFIG_KEYS: [ConfigKey; 50] = [
         "Accepted but has no effect: Raftline always preallocates disk space as a segment grows.",
     ),
     RAFTLINE_DURABILITY,
+    RAFTLINE_LINK_OVERRIDES,
     RAFTLINE_MACHINE,
     RAFTLINE_MACHINE_SNAPSHOT_BYTES,
+    RAFTLINE_READ_ONLY,
     RAFTLINE_TABLE,
     RAFTLINE_TABLE_QUOTA_BYTES,
     RAFTLINE_TABLE_REDIS_FAILOVER,

@@ -1,6 +1,6 @@
 //! The controller's commands, replies and errors.
 
-use super::InvalidTopicName;
+use super::{InvalidTopicName, LinkCommand};
 use crate::config::Joined;
 use crate::image::schemas::SubjectImage;
 use alloc::collections::BTreeMap;
@@ -45,6 +45,8 @@ pub enum ControllerCommand {
     ChangeAccess(Vec<AccessRecord>),
     /// Binds a user to a table, or removes a binding.
     BindTable(TableBinding),
+    /// Changes a cluster link or its topics.
+    Link(LinkCommand),
     /// Changes the number of brokers that are voters of the metadata group.
     SetVoterCount {
         /// The new number of voters, which must be odd.
@@ -340,6 +342,8 @@ pub enum ControllerError {
     },
     /// A region cannot be split.
     InvalidSplit { why: String },
+    /// A link's command is invalid or outdated, or a link forbids the change.
+    InvalidLink { why: String },
     /// The requested replica assignment is not possible.
     InvalidAssignment {
         /// A description of the problem.
@@ -564,7 +568,7 @@ impl fmt::Display for ControllerError {
                 write!(formatter, "broker {node} cannot be removed or replaced: {why}")
             }
             Self::InvalidRecovery { why } => write!(formatter, "the recovery was rejected: {why}"),
-            Self::InvalidAccess { why } => formatter.write_str(why),
+            Self::InvalidAccess { why } | Self::InvalidLink { why } => formatter.write_str(why),
             Self::InvalidVoters { asked, why } => {
                 write!(formatter, "the cluster's metadata cannot have {asked} voters: {why}")
             }

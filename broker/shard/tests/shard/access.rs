@@ -20,7 +20,7 @@ use raftline_shard::limits::{ACCESS_LEVEL, TABLE_BINDINGS_LEVEL};
 use raftline_shard::types::ControllerCommand;
 
 /// Parses `PERMISSION USER OPERATION TOPIC HOST`. A topic that ends in `+` is a prefix.
-fn acl(line: &str) -> AccessRecord {
+pub(crate) fn acl(line: &str) -> AccessRecord {
     let [permission, user, operation, name, host] =
         line.split(' ').collect::<Vec<_>>().try_into().unwrap();
     let pattern_type = if name.ends_with('+') { 4 } else { 3 };

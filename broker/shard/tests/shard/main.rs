@@ -4,5 +4,6 @@
 mod access;
 mod conversations;
 mod group_configs;
+mod links;
 mod schemas;
 mod topic_configs;

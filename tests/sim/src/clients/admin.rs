@@ -108,6 +108,7 @@ impl Admin {
                 | ControllerError::InvalidPartitions { .. }
                 | ControllerError::InvalidAssignment { .. }
                 | ControllerError::InvalidSplit { .. }
+                | ControllerError::InvalidLink { .. }
                 | ControllerError::InvalidConfig { .. }
                 | ControllerError::InvalidFeatureLevel { .. }
                 | ControllerError::BrokerFull { .. }

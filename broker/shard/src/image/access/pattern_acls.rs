@@ -45,6 +45,10 @@ fn client_key(acl: &Acl) -> (String, Subnet) {
 }
 
 impl PatternAcls {
+    pub(super) fn contains(&self, acl: &Acl) -> bool {
+        self.all.contains(acl)
+    }
+
     pub(super) fn iter(&self) -> impl Iterator<Item = &Acl> {
         self.all.iter()
     }

@@ -1,0 +1,243 @@
+//! The encoding of cluster links in metadata records. A `u32` kind follows the record's tag:
+//!
+//! ```text
+//! 1 Set      text name, texts source, text source cluster, optional texts credentials and registry, texts topics,
+//!            excluded topics and groups, optional u64 rate, u8 each: follows deletions, copies ACLs, copies quotas,
+//!            phase
+//! 2 Deleted  text name
+//! 3 Topic    u128 id, text link, optional u128 source id, u32 generation, u8 phase, u32 resumptions, u32 gaps, each:
+//!            u32 partition (ascending) and u64 offset; u32 end offsets, u64 each
+//! 4 Access   text link, and an ACL or a quota as in `access.rs`
+//! texts      u32 count, text each
+//! optional   u8 1 if the value follows
+//! ```
+
+use super::access::{get_access, put_access};
+use super::{PayloadError, at_most, get_flag, put_count, put_text};
+use crate::cursor::{Reader, Writer};
+use crate::ids::{Offset, TopicId};
+use crate::limits::{LINK_LIST_ITEMS_MAX, LINK_NAME_BYTES_MAX, PARTITIONS_MAX, TEXT_BYTES_MAX};
+use crate::links::{CopyPhase, Cutover, LinkChange, LinkPhase, LinkRecord, TopicLink};
+use alloc::string::String;
+use alloc::vec::Vec;
+
+pub(super) fn put_change(writer: &mut Writer, change: &LinkChange) -> Result<(), PayloadError> {
+    match change {
+        LinkChange::Set(link) => {
+            writer.u32(SET);
+            put_link(writer, link)
+        }
+        LinkChange::Deleted { name } => {
+            writer.u32(DELETED);
+            put_name(writer, name)
+        }
+        LinkChange::Topic { id, link } => {
+            writer.u32(TOPIC);
+            writer.u128(id.0);
+            put_topic(writer, link)
+        }
+        LinkChange::Access { link, change } => {
+            writer.u32(ACCESS);
+            put_name(writer, link)?;
+            put_access(writer, change)
+        }
+    }
+}
+
+pub(super) fn get_change(reader: &mut Reader<'_>) -> Result<LinkChange, PayloadError> {
+    match reader.u32()? {
+        SET => Ok(LinkChange::Set(get_link(reader)?.into())),
+        DELETED => Ok(LinkChange::Deleted {
+            name: reader.text(LINK_NAME_BYTES_MAX)?,
+        }),
+        TOPIC => Ok(LinkChange::Topic {
+            id: TopicId(reader.u128()?),
+            link: get_topic(reader)?.into(),
+        }),
+        ACCESS => Ok(LinkChange::Access {
+            link: reader.text(LINK_NAME_BYTES_MAX)?,
+            change: get_access(reader)?.into(),
+        }),
+        _ => Err(PayloadError::Invalid {
+            what: "link record",
+        }),
+    }
+}
+
+fn put_link(writer: &mut Writer, link: &LinkRecord) -> Result<(), PayloadError> {
+    put_name(writer, &link.name)?;
+    put_list(writer, &link.source)?;
+    put_text(writer, "cluster id", &link.source_cluster, TEXT_BYTES_MAX)?;
+
+    for (what, text) in [
+        ("credentials file name", &link.credentials),
+        ("registry URL", &link.registry),
+    ] {
+        writer.u8(text.is_some().into());
+        if let Some(text) = text {
+            put_text(writer, what, text, TEXT_BYTES_MAX)?;
+        }
+    }
+
+    for patterns in [&link.topics, &link.excluded_topics, &link.groups] {
+        put_list(writer, patterns)?;
+    }
+
+    writer.u8(link.bytes_per_second.is_some().into());
+    if let Some(rate) = link.bytes_per_second {
+        writer.u64(rate);
+    }
+
+    for flag in [link.follows_deletions, link.copies_acls, link.copies_quotas] {
+        writer.u8(flag.into());
+    }
+    writer.u8(match link.phase {
+        LinkPhase::Active => 0,
+        LinkPhase::Paused => 1,
+        LinkPhase::Ended => 2,
+    });
+
+    Ok(())
+}
+
+fn get_link(reader: &mut Reader<'_>) -> Result<LinkRecord, PayloadError> {
+    Ok(LinkRecord {
+        name: reader.text(LINK_NAME_BYTES_MAX)?,
+        source: get_list(reader)?,
+        source_cluster: reader.text(TEXT_BYTES_MAX)?,
+        credentials: get_flag(reader)?
+            .then(|| reader.text(TEXT_BYTES_MAX))
+            .transpose()?,
+        registry: get_flag(reader)?
+            .then(|| reader.text(TEXT_BYTES_MAX))
+            .transpose()?,
+        topics: get_list(reader)?,
+        excluded_topics: get_list(reader)?,
+        groups: get_list(reader)?,
+        bytes_per_second: get_flag(reader)?.then(|| reader.u64()).transpose()?,
+        follows_deletions: get_flag(reader)?,
+        copies_acls: get_flag(reader)?,
+        copies_quotas: get_flag(reader)?,
+        phase: match reader.u8()? {
+            0 => LinkPhase::Active,
+            1 => LinkPhase::Paused,
+            2 => LinkPhase::Ended,
+            _ => return Err(NO_PHASE),
+        },
+    })
+}
+
+fn put_topic(writer: &mut Writer, topic: &TopicLink) -> Result<(), PayloadError> {
+    check_gaps(&topic.accepted_gaps)?;
+    at_most(
+        "end offsets",
+        topic.end_offsets.len(),
+        PARTITIONS_MAX as usize,
+    )?;
+
+    put_name(writer, &topic.link)?;
+    writer.u8(topic.source_id.is_some().into());
+    if let Some(id) = topic.source_id {
+        writer.u128(id.0);
+    }
+
+    writer.u32(topic.generation);
+    writer.u8(match topic.phase {
+        CopyPhase::Copying => 0,
+        CopyPhase::Ending(Cutover::Promotion) => 1,
+        CopyPhase::Ending(Cutover::Failover) => 2,
+        CopyPhase::Ended(Cutover::Promotion) => 3,
+        CopyPhase::Ended(Cutover::Failover) => 4,
+    });
+    writer.u32(topic.resumptions);
+
+    put_count(writer, topic.accepted_gaps.len());
+    for (partition, offset) in &topic.accepted_gaps {
+        writer.u32(*partition);
+        writer.u64(offset.0);
+    }
+
+    put_count(writer, topic.end_offsets.len());
+    for offset in &topic.end_offsets {
+        writer.u64(offset.0);
+    }
+
+    Ok(())
+}
+
+fn get_topic(reader: &mut Reader<'_>) -> Result<TopicLink, PayloadError> {
+    let mut topic = TopicLink {
+        link: reader.text(LINK_NAME_BYTES_MAX)?,
+        source_id: get_flag(reader)?
+            .then(|| reader.u128().map(TopicId))
+            .transpose()?,
+        generation: reader.u32()?,
+        phase: match reader.u8()? {
+            0 => CopyPhase::Copying,
+            1 => CopyPhase::Ending(Cutover::Promotion),
+            2 => CopyPhase::Ending(Cutover::Failover),
+            3 => CopyPhase::Ended(Cutover::Promotion),
+            4 => CopyPhase::Ended(Cutover::Failover),
+            _ => return Err(NO_PHASE),
+        },
+        resumptions: reader.u32()?,
+        accepted_gaps: Vec::new(),
+        end_offsets: Vec::new(),
+    };
+
+    for _ in 0..reader.count(PARTITIONS_MAX as usize, size_of::<u32>() + size_of::<u64>())? {
+        topic
+            .accepted_gaps
+            .push((reader.u32()?, Offset(reader.u64()?)));
+    }
+    check_gaps(&topic.accepted_gaps)?;
+
+    for _ in 0..reader.count(PARTITIONS_MAX as usize, size_of::<u64>())? {
+        topic.end_offsets.push(Offset(reader.u64()?));
+    }
+
+    Ok(topic)
+}
+
+fn check_gaps(gaps: &[(u32, Offset)]) -> Result<(), PayloadError> {
+    let what = "accepted gaps";
+    if gaps.windows(2).any(|pair| pair[0].0 >= pair[1].0) {
+        return Err(PayloadError::Order { what });
+    }
+
+    at_most(what, gaps.len(), PARTITIONS_MAX as usize)
+}
+
+fn put_name(writer: &mut Writer, name: &str) -> Result<(), PayloadError> {
+    put_text(writer, "link name", name, LINK_NAME_BYTES_MAX)
+}
+
+fn put_list(writer: &mut Writer, texts: &[String]) -> Result<(), PayloadError> {
+    at_most(
+        "addresses or patterns in one list",
+        texts.len(),
+        LINK_LIST_ITEMS_MAX,
+    )?;
+
+    put_count(writer, texts.len());
+    for text in texts {
+        put_text(writer, "address or pattern", text, TEXT_BYTES_MAX)?;
+    }
+
+    Ok(())
+}
+
+fn get_list(reader: &mut Reader<'_>) -> Result<Vec<String>, PayloadError> {
+    let count = reader.count(LINK_LIST_ITEMS_MAX, size_of::<u16>())?;
+    (0..count)
+        .map(|_| Ok(reader.text(TEXT_BYTES_MAX)?))
+        .collect()
+}
+
+// The kinds have 32 bits, so that a deletion reaches the minimum size of a record.
+const SET: u32 = 1;
+const DELETED: u32 = 2;
+const TOPIC: u32 = 3;
+const ACCESS: u32 = 4;
+
+const NO_PHASE: PayloadError = PayloadError::Invalid { what: "link phase" };
