@@ -162,6 +162,14 @@ pub(crate) async fn abort_in_partition(
         );
         errors::error(ErrorCode::InvalidTransactionState, text)
     };
+
+    let topic = broker.cluster.topic(&request.topic);
+    if let Some(link) = topic.as_ref().and_then(|topic| topic.linked_by()) {
+        return Err(refuse(&format!(
+            "belongs to the source of link {link}. End its transaction there"
+        )));
+    }
+
     let find_open = || async {
         let open = producers(broker, place)
             .await?

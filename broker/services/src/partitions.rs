@@ -1,5 +1,6 @@
 //! Produce, fetch, offset queries and record deletion on this broker's replicas, for every API.
 
+mod copies;
 pub mod fetch_set;
 pub mod fetches;
 pub(crate) mod traffic;
@@ -30,6 +31,7 @@ use raftline_proto::time::{Monotonic, Timestamp};
 use raftline_proto::transactions::Isolation;
 use raftline_shard::controller::internal_topics::is_internal;
 use raftline_shard::image::TopicImage;
+use raftline_shard::image::links::WriteFence;
 use raftline_shard::topic_configs::machines::machine_of;
 use raftline_shard::topic_configs::tables::is_table;
 use raftline_shard::topic_configs::{TimestampType, timestamp_type};
@@ -66,10 +68,12 @@ pub enum ReadOnlyTopic {
         "`{0}` is the log of a state machine, so its records are read-only: propose a command instead"
     )]
     Machine(String),
+    #[error("{0}")]
+    Fenced(WriteFence),
 }
 
-/// A topic that has been checked to be writable. Clients may not write to internal topics, tables or state
-/// machines' logs. Every method that changes records takes this type, so the check cannot be skipped.
+/// A topic that has been checked to be writable. Clients may not write to internal, linked or read-only topics, tables
+/// or state machines' logs. Every method that changes records takes this type, so the check cannot be skipped.
 #[derive(Clone, Copy, Debug)]
 pub struct Writable<'a>(&'a TopicImage);
 
@@ -77,11 +81,13 @@ impl<'a> Writable<'a> {
     /// Checks that clients may change the topic's records.
     ///
     /// # Errors
-    /// Returns the reason for an internal topic, a table or a state machine's log, whose records only brokers write.
+    /// Returns the reason why only brokers write the topic's records.
     pub fn of(topic: &'a TopicImage) -> Result<Self, ReadOnlyTopic> {
         let name = &topic.name;
         if is_internal(name) {
             Err(ReadOnlyTopic::Internal(name.clone()))
+        } else if let Some(fence) = topic.write_fence() {
+            Err(ReadOnlyTopic::Fenced(fence))
         } else if is_table(&topic.configs) {
             Err(ReadOnlyTopic::Table(name.clone()))
         } else if machine_of(&topic.configs).is_some() {

@@ -83,7 +83,12 @@ pub(super) async fn run(
         if info.leader_node.is_none() {
             leaderless.push(partition);
         } else if topic.name == GROUPS.name || may_have_open_transaction(&snapshot, info) {
-            suspects.extend(open_transactions(admin, &partition).await?);
+            let open = open_transactions(admin, &partition).await?;
+
+            // A linked topic's transactions belong to the source's coordinators.
+            if !open.is_empty() && !is_linked(admin, &topic.name).await {
+                suspects.extend(open);
+            }
         }
     }
 
@@ -172,6 +177,13 @@ async fn coordinated(
     }
 
     Ok(known)
+}
+
+/// Returns whether a link copies the topic. After an error, its transactions remain suspects: a broker would reject
+/// their abort.
+async fn is_linked(admin: &Admin, topic: &str) -> bool {
+    let description = admin.describe_topic(topic).await;
+    description.is_ok_and(|description| description.link.is_some())
 }
 
 fn print(common: &GlobalOptions, hanging: &[Suspect]) -> anyhow::Result<()> {

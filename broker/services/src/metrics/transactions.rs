@@ -45,6 +45,7 @@ impl Metrics {
             .topics
             .iter()
             .take_while(|_| !since.is_empty())
+            .filter(|topic| !topic.is_linked())
             .filter_map(|topic| {
                 let oldest = topic
                     .partitions

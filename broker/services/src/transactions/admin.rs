@@ -122,6 +122,12 @@ impl TransactionCoordinators {
             return Err(TransactionError::InvalidState);
         }
 
+        // A marker would take one of the source's offsets.
+        let topic = self.cluster.topic(&partition.topic);
+        if topic.is_some_and(|topic| topic.is_linked()) {
+            return Err(TransactionError::InvalidState);
+        }
+
         let marker = Marker {
             outcome: Outcome::Abort,
             serial: Serial::NONE,

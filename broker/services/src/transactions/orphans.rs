@@ -102,7 +102,8 @@ impl TransactionCoordinators {
         let of_cluster = of_coordinators.max(image.era_start());
 
         let mut searches = BTreeMap::new();
-        for topic in image.topics.iter() {
+        // A linked topic's transactions belong to the source's coordinators.
+        for topic in image.topics.iter().filter(|topic| !topic.is_linked()) {
             for partition in &topic.partitions {
                 let Some(stamp) = last_stamp(partition).max(of_cluster) else {
                     continue;
