@@ -544,6 +544,7 @@ fn unknown_command(args: &[&[u8]]) -> Refusal {
 
 fn cannot_open(name: &str, error: OpenError) -> Refusal {
     match error {
+        OpenError::ReadOnly(fence) => format!("ERR the table serves no requests: {fence}"),
         OpenError::NotATable => {
             format!(
                 "ERR Raftline stores Redis data in the topic {name}, but that topic is not a Redis table. If \

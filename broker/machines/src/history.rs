@@ -65,6 +65,18 @@ impl LogHistory {
         self.own().is_some_and(PartitionRecord::is_recovering)
     }
 
+    /// Returns whether a link or `raftline.read.only` forbids the state machine to write its log.
+    #[must_use]
+    pub fn is_read_only(&self) -> bool {
+        self.own_topic().is_some_and(TopicImage::is_read_only)
+    }
+
+    /// Returns whether a link has ever copied the state machine's log. The source may then have had more records.
+    #[must_use]
+    pub fn was_linked(&self) -> bool {
+        self.own_topic().is_some_and(|topic| topic.link.is_some())
+    }
+
     /// Returns whether `term` of the state machine's own log follows an unsafe recovery that this history lacks.
     #[must_use]
     pub fn predates(&self, term: Term) -> bool {
@@ -108,6 +120,11 @@ impl LogHistory {
             let mut setbacks = topic.partitions.iter().flat_map(PartitionRecord::setbacks);
             setbacks.any(|setback| Some(setback.stamp) > before.stamp)
         })
+    }
+
+    fn own_topic(&self) -> Option<&TopicImage> {
+        let (topic, _) = self.own?;
+        self.topics.get(topic).map(AsRef::as_ref)
     }
 
     fn own(&self) -> Option<&PartitionRecord> {

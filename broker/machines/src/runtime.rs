@@ -54,6 +54,8 @@ pub struct Runtime<M: Machine> {
     machine: M,
     config: RuntimeConfig,
     /// The term in which the local replica is the Raft leader, as the caller last reported it.
+    raft_leads_in: Option<Term>,
+    /// The term in which the state machine should lead: `raft_leads_in`, unless the log is read-only.
     elected: Option<Term>,
     /// When the caller last reported a change of leadership.
     elected_at: Monotonic,
@@ -126,6 +128,7 @@ impl<M: Machine> Runtime<M> {
         let mut runtime = Self {
             machine,
             config,
+            raft_leads_in: None,
             elected: None,
             elected_at: now.monotonic,
             history: LogHistory::default(),
@@ -170,6 +173,9 @@ impl<M: Machine> Runtime<M> {
         elected: Option<Term>,
         actions: &mut Actions<M>,
     ) {
+        self.raft_leads_in = elected;
+        let elected = elected.filter(|_| !self.history.is_read_only());
+
         self.elected = elected;
         self.feed.failed_loads = 0;
         self.elected_at = now.monotonic;
@@ -261,8 +267,11 @@ impl<M: Machine> Runtime<M> {
         });
 
         let has_recovered = self.history.is_recovering() && !history.is_recovering();
+        let was_read_only = self.history.is_read_only();
         self.history = history;
-        if has_recovered && self.leadership.is_none() {
+        if was_read_only != self.history.is_read_only() {
+            self.leadership_changed(now, self.raft_leads_in, actions);
+        } else if has_recovered && self.leadership.is_none() {
             self.describe_again(actions);
         }
     }

@@ -7,6 +7,7 @@
 
 pub mod feeds;
 mod keyspace;
+mod linked;
 pub mod mailbox;
 pub mod pages;
 pub mod pipeline;
@@ -14,6 +15,8 @@ mod replicas;
 pub mod reservations;
 pub mod shared_responses;
 mod splits;
+
+pub use linked::LinkedTableError;
 
 use super::cluster::{Cluster, Reason, Refused, TopicError};
 use super::host;
@@ -30,6 +33,7 @@ use raftline_proto::ids::{GroupId, NodeId};
 use raftline_proto::table::{Usage, UsageRequest};
 use raftline_proto::time::Monotonic;
 use raftline_shard::image::TopicImage;
+use raftline_shard::image::links::WriteFence;
 use raftline_shard::topic_configs::tables::TableKind;
 use raftline_tables::redis::{self, Region};
 use raftline_tables::tables::limits::{APPEND_TIMEOUT, is_nearly_full};
@@ -86,6 +90,8 @@ pub struct Tables {
 pub enum OpenError {
     /// The topic exists, but is not a table for this API.
     NotATable,
+    /// The table is linked or read-only, so it serves no requests.
+    ReadOnly(WriteFence),
     /// The topic does not exist, or could not be created.
     Topic(TopicError),
 }
@@ -309,7 +315,14 @@ impl Tables {
         let topic = self.cluster.find(name).map_err(OpenError::Topic)?;
         let is_usable =
             TableKind::of(&topic.configs).is_some_and(|found| found.is_redis() == kind.is_redis());
-        is_usable.then_some(topic).ok_or(OpenError::NotATable)
+        if !is_usable {
+            return Err(OpenError::NotATable);
+        }
+
+        match topic.write_fence() {
+            Some(fence) => Err(OpenError::ReadOnly(fence)),
+            None => Ok(topic),
+        }
     }
 }
 

@@ -391,11 +391,11 @@ impl TableCall {
             }
         }
 
-        errors::of_opening(
-            &self.name,
-            TableKind::Etcd,
-            OpenError::Topic(TopicError::Unknown),
-        )
+        let cause = match self.broker.tables.find(&self.name) {
+            Err(error @ OpenError::ReadOnly(_)) => error,
+            _ => OpenError::Topic(TopicError::Unknown),
+        };
+        errors::of_opening(&self.name, TableKind::Etcd, cause)
     }
 
     fn translated(&self, refusal: Status) -> Status {

@@ -151,6 +151,10 @@ pub(crate) fn of_opening(name: &str, kind: TableKind, error: OpenError) -> Statu
     };
 
     match error {
+        OpenError::ReadOnly(fence) => {
+            let text = format!("the table serves no requests: {fence}");
+            status(Code::FailedPrecondition, &text, &text)
+        }
         OpenError::NotATable => status(
             Code::FailedPrecondition,
             "etcdserver: not capable",

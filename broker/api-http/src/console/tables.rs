@@ -13,6 +13,7 @@ use raftline_proto::etcdserverpb::{
 use raftline_proto::resp::reply::{RedisReply, decode_replies};
 use raftline_proto::resp::request::encode_command;
 use raftline_proto::table::UsageRequest;
+use raftline_services::tables::OpenError;
 use raftline_services::tables::pipeline::Pipeline;
 use raftline_shard::image::TopicImage;
 use raftline_shard::topic_configs::tables::{TableKind, quota_bytes};
@@ -281,7 +282,7 @@ async fn run(
     let mut replies = Vec::new();
     let mut table = tables
         .redis_table(&query.name, None)
-        .map_err(|_| not_found("the table no longer exists"))?;
+        .map_err(|error| cannot_open(error, "the table no longer exists".to_owned()))?;
 
     if query.database != 0 {
         tables.check_redis_extensions().map_err(unavailable)?;
@@ -338,8 +339,8 @@ async fn ask(
     query: &ViewQuery,
     request: TableOperation,
 ) -> Result<Outcome, HttpError> {
-    let group = broker.tables.find(&query.name).map_err(|_| {
-        not_found(format!(
+    let group = broker.tables.find(&query.name).map_err(|error| {
+        cannot_open(error, format!(
             "there is no etcd table named {}. `raftline table list` shows the tables and their kinds",
             query.name
         ))
@@ -392,4 +393,12 @@ fn unexpected() -> HttpError {
         "internal error: the table could not be read. Reload the page. If this repeats, please report it \
          with `raftline debug bundle`",
     )
+}
+
+/// Explains why a table cannot be shown. `missing` is the message for a table that does not exist.
+fn cannot_open(error: OpenError, missing: String) -> HttpError {
+    match error {
+        OpenError::ReadOnly(fence) => unavailable(format!("the table serves no requests: {fence}")),
+        OpenError::NotATable | OpenError::Topic(_) => not_found(missing),
+    }
 }

@@ -316,7 +316,7 @@ impl<M: Machine> Runtime<M> {
             None => (took * 2).clamp(RETRY_PAUSE_MAX, RETRY_PAUSE_MAX * 5),
         };
 
-        if self.feed.failed_loads <= 1 && !self.ends_at_setback() {
+        if self.feed.failed_loads <= 1 && !self.ends_at_setback() && !self.history.is_read_only() {
             actions.push(Action::Report(RuntimeEvent::Reloads(
                 OVERTAKEN_BY_COMPACTION,
             )));

@@ -2,6 +2,7 @@
 
 mod following;
 mod leading;
+mod read_only;
 
 use raftline_machines::history::LogHistory;
 use raftline_machines::limits::{CLOCK_JUMP_PAUSE, FAILURE_PAUSE, RETRY_PAUSE_MAX, SETTLE_PAUSE};

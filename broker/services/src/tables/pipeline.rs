@@ -561,7 +561,12 @@ impl Tables {
         deadline: &mut Option<Monotonic>,
     ) -> Result<(), &'static str> {
         let clock = self.regions.clock;
-        let found = self.redis_table(&table.topic.name, Some(table)).ok();
+        let found = match self.redis_table(&table.topic.name, Some(table)) {
+            Err(OpenError::ReadOnly(_)) => {
+                return Err("ERR the command failed, because the table has become read-only");
+            }
+            found => found.ok(),
+        };
         let found = found.filter(|found| found.topic.id == table.topic.id).ok_or(
             "ERR the command failed, because the topic that stored the Redis keys was deleted. Its keys are \
              lost. A retry uses a new, empty topic",

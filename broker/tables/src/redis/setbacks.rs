@@ -22,10 +22,13 @@ pub(super) struct Setbacks {
     latest: u64,
     /// Whether the state was salvaged, and its keys have not been checked since.
     is_salvaged: bool,
+    /// Whether the log is read-only. No leader can repair it then, and only the brokers' own queries reach the region.
+    is_read_only: bool,
 }
 
 impl Setbacks {
     pub fn note(&mut self, history: &LogHistory) {
+        self.is_read_only = history.is_read_only();
         self.own = history.own_setback().map_or(0, |setback| setback.stamp.0);
         self.latest = history
             .era_start()
@@ -91,6 +94,10 @@ impl Region {
 
     /// Returns whether the region must serve nothing until its leader has handled a setback.
     pub(super) fn awaits_repair(&self) -> bool {
+        if self.setbacks.is_read_only {
+            return false;
+        }
+
         let is_outdated = self.db.store.summary.setback < self.setbacks.latest;
         let is_unchecked = self.setbacks.is_salvaged && self.leader.is_some();
         self.routed.is_some() && (is_outdated || is_unchecked)

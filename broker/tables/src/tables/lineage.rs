@@ -15,8 +15,8 @@ use raftline_shard::limits::RECOVERY_TERMS;
 pub(super) struct Lineage {
     /// The id of the cluster, which changes when a backup is restored.
     cluster: u128,
-    /// Whether a restore or a recovery of the metadata may have lost this table's whole log, or an earlier table with
-    /// the same name.
+    /// Whether a restore, a recovery of the metadata or a link's failover may have lost this table's whole log, or an
+    /// earlier table with the same name.
     pub may_have_predecessor: bool,
     /// The timestamp of the last loaded record.
     pub written_at: Timestamp,

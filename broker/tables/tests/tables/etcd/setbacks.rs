@@ -1,7 +1,8 @@
 //! Tests a table that has lost a part of its log.
 
 use super::*;
-use crate::recovered_history;
+use crate::{linked_history, recovered_history};
+use raftline_proto::links::{CopyPhase, Cutover};
 use raftline_tables::tables::limits::LOST_LEASE_TTL;
 
 impl World {
@@ -77,4 +78,30 @@ fn a_part_of_a_compacted_log_is_served_and_its_locks_still_expire() {
     world.pass(2 * LOST_LEASE_TTL.unsigned_abs());
     world.commit();
     assert_eq!(world.contents(), "kept=2");
+}
+
+#[test]
+fn the_revision_leaps_at_each_failover_of_a_link_even_if_nothing_was_copied() {
+    let history = linked_history(CopyPhase::Ended(Cutover::Failover), false);
+    let mut world = World::new();
+
+    for (cluster, is_copied) in [(CLUSTER + 1, true), (CLUSTER, true), (CLUSTER + 1, false)] {
+        world.compact_log();
+        let copied = if is_copied { world.log.len() } else { 0 };
+        world.run([put("lost", "1")]);
+        let issued = world.revision();
+
+        world.now.wall.0 += 1;
+        world.log.truncate(copied);
+        world.table = empty_table(cluster);
+        feed(&mut world.table, &world.log).unwrap();
+        assert_eq!(world.table.caught_up(), Integrity::Exact);
+
+        world.call(|table, now, outputs| {
+            table.history_changed(now, &history, outputs);
+            table.lead(now, Term(1), outputs);
+        });
+        world.commit();
+        assert!(world.revision() > issued);
+    }
 }

@@ -1,8 +1,9 @@
 //! Tests regions after restores and unsafe recoveries. The keys `a` and `b` have the slots 15495 and 3300.
 
 use super::*;
-use crate::recovered_history;
+use crate::{linked_history, recovered_history};
 use raftline_proto::ids::Offset;
+use raftline_proto::links::{CopyPhase, Cutover};
 
 impl Leader {
     fn recover(&mut self, own_end: Option<Offset>) {
@@ -95,4 +96,28 @@ fn copied_slots_replace_a_partial_copy() {
     target.run("rpush {a}new z");
     assert_eq!(target.run("lrange a 0 -1"), "x y");
     assert_eq!(target.region.usage().keys, 2);
+}
+
+#[test]
+fn a_linked_region_in_a_restored_cluster_can_be_checked_before_its_repair() {
+    let mut replica = Leader::new(0, "0");
+    replica.run("set a 1");
+    replica.load(true);
+
+    for (phase, is_served) in [
+        (CopyPhase::Copying, true),
+        (CopyPhase::Ended(Cutover::Promotion), false),
+    ] {
+        replica.call(|region, now, outputs| {
+            region.history_changed(now, &linked_history(phase, true), outputs);
+            region.handle(now, RequestId(1), Operation::Usage(<_>::default()), outputs);
+        });
+
+        let (answer, _) = replica.answers.pop().unwrap();
+        assert_eq!(answer.is_ok(), is_served);
+        assert!(replica.planned.is_empty());
+    }
+
+    replica.lead();
+    assert_eq!(replica.run("get a"), "1");
 }
