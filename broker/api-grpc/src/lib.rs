@@ -4,7 +4,8 @@
 //! In reading order: this file (shared helpers), `middleware` (the checks before every request), `login`,
 //! `permissions`, `errors`, `produce`, `fetch` with `fetch_body`, `metadata`, `admin` (controller commands), `groups`
 //! (consumer groups), `transactions` with `transaction_admin`, `schemas`, `access`, `status`, `health`, `etcd` (etcd's
-//! API, for tables) and `redis` (Redis tables). `queues` serves `queues.proto`. `service` maps each gRPC method to its handler.
+//! API, for tables) and `redis` (Redis tables). `queues` serves `queues.proto`, and `links` serves `links.proto`.
+//! `service` maps each gRPC method to its handler.
 
 mod access;
 mod admin;
@@ -19,6 +20,7 @@ pub mod forwarding;
 mod groups;
 mod health;
 mod limits;
+pub mod links;
 mod login;
 mod machine_calls;
 mod message_reader;

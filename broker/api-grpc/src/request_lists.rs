@@ -1,9 +1,9 @@
-//! Measures the lists of an encoded request without decoding it. The descriptors of `api.proto` and `queues.proto`
-//! drive the walk, so it covers every method of their services.
+//! Measures the lists of an encoded request without decoding it. The descriptors of `api.proto`, `queues.proto` and
+//! `links.proto` drive the walk, so it covers every method of their services.
 
 use prost::encoding::{WireType, decode_key, decode_varint};
 use prost_reflect::{DescriptorPool, Kind, MessageDescriptor};
-use raftline_proto::{api, queues};
+use raftline_proto::{api, link_api, queues};
 use raftline_services::admission::list_memory::ListSize;
 use std::sync::LazyLock;
 
@@ -78,7 +78,12 @@ fn walk(
 }
 
 static DESCRIPTORS: LazyLock<DescriptorPool> = LazyLock::new(|| {
-    let files = [api::FILE_DESCRIPTOR_SET, queues::FILE_DESCRIPTOR_SET].concat();
+    let files = [
+        api::FILE_DESCRIPTOR_SET,
+        queues::FILE_DESCRIPTOR_SET,
+        link_api::FILE_DESCRIPTOR_SET,
+    ]
+    .concat();
     DescriptorPool::decode(&*files).expect("the descriptors are a compiler's")
 });
 

@@ -2,14 +2,16 @@
 
 use super::SecuredBroker;
 use super::admin_apis::quota;
+use super::permissions::call;
 use crate::common::{batch, values};
 use crate::kafka::client::{Connection, text};
 use crate::kafka::samples::samples;
 use expect_test::expect;
 use kafka_protocol::messages::AlterUserScramCredentialsRequest;
 use kafka_protocol::messages::alter_user_scram_credentials_request::ScramCredentialDeletion;
+use prost::Message as _;
 use raftline_proto::access::Permission::Allow;
-use raftline_proto::api;
+use raftline_proto::{api, link_api};
 use raftline_wait::eventually_async;
 use serde_json::Value;
 
@@ -308,4 +310,47 @@ async fn allow_everyone_does_not_expose_the_audit_log_or_super_users() {
     }
 
     secured.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn link_requests_that_change_nothing_are_audited_without_passwords() {
+    let secured = SecuredBroker::start("").await;
+
+    // The link has no source, so each request fails without a connection.
+    let link = Some(link_api::LinkSpec {
+        name: "old".into(),
+        registry: Some(format!("http://ann:planted@{}", secured.broker.address)),
+        ..<_>::default()
+    });
+    let check = link_api::CheckLinkRequest { link: link.clone() };
+    let creation = link_api::CreateLinkRequest {
+        link,
+        dry_run: true,
+    };
+    let verification = link_api::VerifyLinkRequest {
+        name: "old".into(),
+        ..<_>::default()
+    };
+
+    for (method, message) in [
+        ("CheckLink", check.encode_to_vec()),
+        ("CreateLink", creation.encode_to_vec()),
+        ("VerifyLink", verification.encode_to_vec()),
+    ] {
+        let path = format!("raftline.links.v1.Links/{method}");
+        drop(call(&secured, Some("root"), &path, &message).await);
+    }
+
+    let mut recorded = events(&secured).await;
+    recorded.retain(|event| event["resource"] == "link:old");
+
+    let actions: Vec<_> = recorded
+        .iter()
+        .map(|event| event["action"].as_str().unwrap())
+        .collect();
+    assert_eq!(
+        actions,
+        ["check-link", "contact-link-source", "verify-link"]
+    );
+    assert!(!format!("{recorded:?}").contains("planted"));
 }

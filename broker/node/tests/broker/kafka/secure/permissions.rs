@@ -370,7 +370,7 @@ fn grpc_permissions(method: &str) -> (&'static str, Vec<u8>) {
 }
 
 /// Calls a method. Returns the status code if the call fails at once, and otherwise the first reply.
-async fn call(
+pub(super) async fn call(
     secured: &SecuredBroker,
     user: Option<&str>,
     method: &str,
@@ -763,4 +763,34 @@ async fn kept_fetch_waits_end_with_their_permission() {
     secured.grant(Deny, "*", "read topic:*").await;
     assert_eq!(only_fetched(ann.ask(12, &request).await).error_code, 29);
     secured.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn every_link_method_requires_its_permissions() {
+    let secured = start_with_resources().await;
+    let verification = raftline_proto::link_api::VerifyLinkRequest {
+        topic: "t".into(),
+        ..<_>::default()
+    };
+
+    for path in methods(include_str!("../../../../../../proto/proto/links.proto")) {
+        let (permissions, message) = match path.rsplit('/').next().unwrap() {
+            "ListLinks" | "DescribeLink" => ("describe cluster", Vec::new()),
+            "VerifyLink" => ("alter cluster, read topic:t", verification.encode_to_vec()),
+            _ => ("alter cluster", Vec::new()),
+        };
+
+        let anonymous = call(&secured, None, &path, &message).await;
+        assert_eq!(anonymous, Err(tonic::Code::Unauthenticated), "{path}");
+
+        for (user, lacking) in users(&secured, permissions).await {
+            let outcome = call(&secured, Some(&user), &path, &message).await;
+            let is_denied = outcome == Err(tonic::Code::PermissionDenied);
+            assert_eq!(
+                is_denied,
+                lacking.is_some(),
+                "{path} by `{user}`: {outcome:?}"
+            );
+        }
+    }
 }
