@@ -598,6 +598,9 @@ pub struct DescribeTopicReply {
     pub configs: ::prost::alloc::vec::Vec<ConfigEntry>,
     #[prost(message, optional, tag = "3")]
     pub error: ::core::option::Option<Error>,
+    /// The cluster link that copies the topic. While it is set, the topic is read-only.
+    #[prost(string, optional, tag = "4")]
+    pub link: ::core::option::Option<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ConfigEntry {
@@ -796,7 +799,7 @@ pub struct Spent {
     pub appended_bytes: u64,
 }
 /// The results of the HTTP listener's health checks. Each list holds reasons for failure, and is empty if the check passes.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct NodeHealth {
     /// Why the broker is not live and should be restarted.
     #[prost(string, repeated, tag = "1")]
@@ -810,6 +813,24 @@ pub struct NodeHealth {
     /// Problems that need an operator but do not stop the broker, such as an expiring certificate.
     #[prost(string, repeated, tag = "4")]
     pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The warnings about cluster links, which `warnings` does not repeat.
+    #[prost(message, repeated, tag = "5")]
+    pub link_warnings: ::prost::alloc::vec::Vec<LinkWarning>,
+}
+/// A warning about the part of a cluster link that one broker runs.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LinkWarning {
+    #[prost(string, tag = "1")]
+    pub link: ::prost::alloc::string::String,
+    /// "stopped", "failing" or "lagging".
+    #[prost(string, tag = "2")]
+    pub kind: ::prost::alloc::string::String,
+    /// The cause and the next step. It can quote the source cluster, so escape it before printing.
+    #[prost(string, tag = "3")]
+    pub message: ::prost::alloc::string::String,
+    /// The number of affected partitions, or 0 if the warning is about the link's metadata.
+    #[prost(uint64, tag = "4")]
+    pub partitions: u64,
 }
 /// Counts of the messages dropped since startup. Senders retry the ones that matter.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

@@ -121,6 +121,27 @@ groups:
         annotations:
           summary: "A transaction on {{ $labels.instance }} has been open for longer than the maximum transaction timeout, so `read_committed` consumers cannot read past it."
           description: "Check with `raftline cluster health` that every partition of `__transaction_state` has a leader; transactions cannot end without one. Then run `raftline transaction find-hanging`, and the abort commands that it prints. If it prints none, find the transaction with `raftline transaction list --state Ongoing`, and run `raftline transaction abort ID`. To find the affected topic, query `raftline_topic_oldest_transaction_age_seconds`."
+      - alert: RaftlineLinkStopped
+        expr: "sum by (job, link) (raftline_link_partitions{job=\"raftline\", state=\"stopped\"}) > 0"
+        for: 1m
+        labels: { severity: critical, job: "raftline" }
+        annotations:
+          summary: "Link {{ $labels.link }} has stopped copying {{ $value }} partitions."
+          description: "These partitions copy nothing until an operator acts. Run `raftline link describe LINK`, which shows the cause and the next step for each. Act before the source's retention deletes records that are not copied yet."
+      - alert: RaftlineLinkFailing
+        expr: "sum by (job, link) (raftline_link_partitions{job=\"raftline\", state=\"retrying\"} or raftline_link_problems{job=\"raftline\"}) > 0"
+        for: 5m
+        labels: { severity: warning, job: "raftline" }
+        annotations:
+          summary: "Link {{ $labels.link }} keeps failing to copy records or metadata."
+          description: "Run `raftline link describe LINK` to see the errors. Check that every broker can reach the source, and that the link's credentials are valid. The link continues by itself once the cause is fixed. If the source is permanently lost, preview a failover with `raftline link failover LINK --dry-run`."
+      - alert: RaftlineLinkLagging
+        expr: "max by (job, link) (raftline_link_lag_seconds{job=\"raftline\"}) > 60"
+        for: 15m
+        labels: { severity: warning, job: "raftline" }
+        annotations:
+          summary: "Link {{ $labels.link }} is over a minute behind its source."
+          description: "A failover would lose the records that are not copied yet. Lag is normal during a link's first copy. Otherwise run `raftline link describe LINK`. Resume a paused link, raise its limit with `raftline link update LINK --rate SIZE`, or check the network and the source's quotas."
       - alert: RaftlineAuditStalled
         expr: "raftline_audit_events_waiting{job=\"raftline\"} > 0"
         for: 5m

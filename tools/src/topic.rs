@@ -320,6 +320,7 @@ async fn describe(
                     json!(range.map(|range| range.1));
             }
             document["configs"] = reply.configs.iter().map(config_json).collect();
+            document["link"] = json!(reply.link);
             Ok(print_json(&document)?)
         }
         OutputFormat::Text => {
@@ -327,8 +328,12 @@ async fn describe(
                 ConfigSelection::Changed => changed_configs_text(&reply.configs),
                 ConfigSelection::All => configs_text(&reply.configs),
             };
+            let link = reply.link.map_or_else(String::new, |link| {
+                format!("Link {link} copies this topic, so it is read-only. See `raftline link describe {link}`.\n\n")
+            });
+
             Ok(print(&format!(
-                "{}\n{configs}",
+                "{}\n{link}{configs}",
                 partitions_text(&topic, &ranges)
             ))?)
         }

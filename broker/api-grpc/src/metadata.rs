@@ -163,6 +163,7 @@ pub(crate) fn describe_topic(
     DescribeTopicReply {
         topic: Some(topic_info(broker, context, &topic)),
         configs: configs.collect(),
+        link: topic.linked_by().map(str::to_owned),
         error: None,
     }
 }

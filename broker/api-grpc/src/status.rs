@@ -5,8 +5,9 @@ use super::{Broker, find_group};
 use crate::limits;
 use crate::transaction_admin::open_transaction;
 use raftline_proto::api::{
-    AdminReply, AlarmStatus, Condition, Dropped, Error, ErrorCode, FollowerStatus, NodeHealth,
-    NodeStatusReply, NodeStatusRequest, PeerStatus, ReplicaStatus, Spent, TransferRequest,
+    AdminReply, AlarmStatus, Condition, Dropped, Error, ErrorCode, FollowerStatus, LinkWarning,
+    NodeHealth, NodeStatusReply, NodeStatusRequest, PeerStatus, ReplicaStatus, Spent,
+    TransferRequest,
 };
 use raftline_proto::ids::{GroupId, NodeId};
 use raftline_proto::time::Monotonic;
@@ -121,6 +122,7 @@ pub(crate) async fn node_status(broker: &Broker, request: NodeStatusRequest) -> 
             not_live: broker.health.not_live(),
             not_ready: broker.health.not_ready(),
             warnings: broker.health.warnings(),
+            link_warnings: link_warnings(broker),
             not_safe_to_stop,
         }),
         spent: Some(Spent {
@@ -132,6 +134,20 @@ pub(crate) async fn node_status(broker: &Broker, request: NodeStatusRequest) -> 
         }),
         connections_refused: broker.health.has_refused_connections(),
     }
+}
+
+fn link_warnings(broker: &Broker) -> Vec<LinkWarning> {
+    broker
+        .health
+        .link_warnings()
+        .into_iter()
+        .map(|warning| LinkWarning {
+            link: warning.link,
+            kind: warning.kind.to_owned(),
+            message: warning.message,
+            partitions: warning.partitions,
+        })
+        .collect()
 }
 
 fn condition(condition: &types::Condition) -> Condition {

@@ -86,6 +86,7 @@ fn health_response(
     let (reasons, warnings) = if is_told {
         let mut warnings = broker.health.warnings();
         warnings.extend(broker.health.machine_messages());
+        warnings.extend(broker.health.link_messages());
         (reasons, warnings)
     } else {
         Default::default()

@@ -7,6 +7,8 @@ pub use raftline_engine::view::TROUBLE_KEPT;
 use super::audit::AuditLog;
 use super::broker_liveness::BrokerLiveness;
 use super::connection_slots::ListenerSlots;
+use super::links::Links;
+use super::links::warnings::{self, LinkWarning};
 use super::local_node::LocalNode;
 use super::machines::monitor::MachineMonitor;
 use super::replicas::{ReplicaQueries, ReplicaReport};
@@ -44,6 +46,7 @@ pub struct Health {
     replicas: Arc<ReplicaQueries>,
     tables: Arc<Tables>,
     machines: Arc<MachineMonitor>,
+    links: Arc<Links>,
     slots: ListenerSlots,
     /// A token that is cancelled when a graceful shutdown begins. The broker keeps serving while it transfers its
     /// leaderships.
@@ -58,7 +61,7 @@ impl Health {
         (security, audit): (&Arc<Security>, &Arc<AuditLog>),
         liveness: &Arc<BrokerLiveness>,
         replicas: &Arc<ReplicaQueries>,
-        (tables, machines): (&Arc<Tables>, &Arc<MachineMonitor>),
+        (tables, machines, links): (&Arc<Tables>, &Arc<MachineMonitor>, &Arc<Links>),
         slots: ListenerSlots,
         stopping: CancellationToken,
     ) -> Self {
@@ -72,6 +75,7 @@ impl Health {
             replicas: Arc::clone(replicas),
             tables: Arc::clone(tables),
             machines: Arc::clone(machines),
+            links: Arc::clone(links),
             slots,
             stopping,
             behind: Mutex::default(),
@@ -165,6 +169,19 @@ impl Health {
             )
         }));
         warnings
+    }
+
+    /// Returns the warnings about cluster links, which [`Health::warnings`] does not include.
+    pub fn link_warnings(&self) -> Vec<LinkWarning> {
+        warnings::of(&self.links.summary(None), self.clock.now().wall)
+    }
+
+    /// Returns [`Health::link_warnings`] as sentences.
+    pub fn link_messages(&self) -> Vec<String> {
+        self.link_warnings()
+            .into_iter()
+            .map(|warning| warning.message)
+            .collect()
     }
 
     /// Returns the local replicas whose state machine serves no requests.

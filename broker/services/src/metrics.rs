@@ -7,6 +7,7 @@ mod applications;
 mod collector;
 pub mod exposition;
 pub(crate) mod groups;
+mod links;
 mod shares;
 pub(crate) mod table;
 mod tables;
@@ -22,6 +23,7 @@ use super::budgets::Budgets;
 use super::connection_slots::ListenerSlots;
 use super::groups::GroupCoordinators;
 use super::health::Health;
+use super::links::Links;
 use super::local_node::LocalNode;
 use super::partitions::Partitions;
 use super::replicas::ReplicaQueries;
@@ -63,6 +65,7 @@ pub(crate) struct MetricSources {
     pub(crate) budgets: Arc<Budgets>,
     pub(crate) groups: Arc<GroupCoordinators>,
     pub(crate) health: Arc<Health>,
+    pub(crate) links: Arc<Links>,
     pub(crate) liveness: Arc<BrokerLiveness>,
     pub(crate) partitions: Arc<Partitions>,
     pub(crate) replicas: Arc<ReplicaQueries>,

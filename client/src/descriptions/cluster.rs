@@ -70,6 +70,8 @@ received! {
     TopicDescription = DescribeTopicReply {
         topic: Option<TopicInfo>,
         configs: Vec<ConfigEntry>,
+        /// The cluster link that copies the topic. While it is set, the topic is read-only.
+        link: Option<String>,
     }
 
     /// One of a topic's configs, under Kafka's name.

@@ -72,6 +72,19 @@ received! {
         not_safe_to_stop: Vec<String>,
         /// Problems that need an operator but do not stop the broker, such as an expiring certificate.
         warnings: Vec<String>,
+        /// The warnings about cluster links, which `warnings` does not repeat.
+        link_warnings: Vec<LinkWarning>,
+    }
+
+    /// A warning about the part of a cluster link that one broker runs.
+    LinkWarning = LinkWarning {
+        link: String,
+        /// `stopped`, `failing` or `lagging`. Later versions may add kinds.
+        kind: String,
+        /// The cause and the next step. It can quote the source cluster, so escape it before printing.
+        message: String,
+        /// The number of affected partitions, or 0 if the warning is about the link's metadata.
+        partitions: u64,
     }
 
     /// Counts of the broker-to-broker messages that were dropped since startup. A sender retransmits a dropped message

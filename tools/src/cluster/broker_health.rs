@@ -1,7 +1,7 @@
 //! `raftline cluster health --broker`: checks one broker, before stopping it or while waiting for it to return.
 
 use super::finding::{Finding, FindingCode, messages};
-use super::health::{Health, HealthReport};
+use super::health::{Health, HealthReport, link_warnings};
 use crate::global_options::{GlobalOptions, is_access_error};
 
 use crate::timeouts;
@@ -78,6 +78,7 @@ impl BrokerChecks {
             }
         };
         let problems = Health::of_broker(&status);
+        let of_links = link_warnings(&status);
         let warning =
             |message: String| Finding::new(FindingCode::BrokerWarning, message).broker(status.node);
 
@@ -86,7 +87,12 @@ impl BrokerChecks {
                 not_live: told.not_live,
                 not_ready: told.not_ready,
                 not_safe_to_stop: told.not_safe_to_stop,
-                warnings: told.warnings.into_iter().map(warning).collect(),
+                warnings: told
+                    .warnings
+                    .into_iter()
+                    .map(warning)
+                    .chain(of_links)
+                    .collect(),
                 problems,
             },
             None => {

@@ -19,6 +19,8 @@ pub struct Finding {
     pub topic: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub partition: Option<u32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub link: Option<String>,
     /// The number of partitions, log entries, alarms or other items that the message counts.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub count: Option<u64>,
@@ -45,6 +47,9 @@ pub enum FindingCode {
     InodesLow,
     KafkaListenerMissing,
     LastCopy,
+    LinkFailing,
+    LinkLagging,
+    LinkStopped,
     MoreProblems,
     NoController,
     NoLeader,
@@ -73,6 +78,7 @@ impl Finding {
             peer: None,
             topic: None,
             partition: None,
+            link: None,
             count: None,
         }
     }

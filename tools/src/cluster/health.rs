@@ -120,6 +120,7 @@ impl Health {
                 Finding::new(FindingCode::BrokerWarning, message).broker(*node)
             })
             .chain(slow)
+            .chain(status.iter().flat_map(link_warnings))
         });
 
         Self {
@@ -171,6 +172,32 @@ impl Health {
         );
         problems
     }
+}
+
+/// Reports a broker's stopped, failing and lagging links. They are warnings, because the cause is usually in another
+/// cluster, and must not block a rolling restart that waits for this cluster's health.
+pub(super) fn link_warnings(status: &NodeStatus) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    for warning in status
+        .health
+        .iter()
+        .flat_map(|health| &health.link_warnings)
+    {
+        let code = match warning.kind.as_str() {
+            "stopped" => FindingCode::LinkStopped,
+            "failing" => FindingCode::LinkFailing,
+            "lagging" => FindingCode::LinkLagging,
+            _ => FindingCode::BrokerWarning,
+        };
+
+        findings.push(Finding {
+            link: Some(warning.link.clone()),
+            count: Some(warning.partitions).filter(|count| *count > 0),
+            ..Finding::new(code, output::printable(&warning.message)).broker(status.node)
+        });
+    }
+
+    findings
 }
 
 /// Reports a replica whose log works, but whose coordinator or table serves no requests.

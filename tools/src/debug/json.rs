@@ -6,8 +6,9 @@ use raftline_client::access::{
 };
 use raftline_client::descriptions::{
     AclListing, AlarmStatus, BrokerInfo, ClusterMetadata, Condition, ConsumerGroupInfo,
-    ConsumerGroupMember, Dropped, FollowerStatus, NodeHealth, NodeStatus, OpenTransaction,
-    PartitionInfo, PeerStatus, Quota, ReplicaStatus, Spent, TopicInfo, TopicPartitions,
+    ConsumerGroupMember, Dropped, FollowerStatus, LinkWarning, NodeHealth, NodeStatus,
+    OpenTransaction, PartitionInfo, PeerStatus, Quota, ReplicaStatus, Spent, TopicInfo,
+    TopicPartitions,
 };
 use raftline_client::{
     ErrorCode, GroupDescription, GroupPartition, Offset, PartitionIndex, Refusal, TopicPartition,
@@ -118,7 +119,8 @@ objects! {
     Condition { stuck_shards, disk_full, clock_off, disk_slow }
     AlarmStatus { group, topic, partition, text }
     Dropped { to_unknown_groups, to_closed_groups, to_busy_peers, damaged }
-    NodeHealth { not_live, not_ready, not_safe_to_stop, warnings }
+    NodeHealth { not_live, not_ready, not_safe_to_stop, warnings, link_warnings }
+    LinkWarning { link, kind, message, partitions }
     Spent { boot, cpu_us, sync_rounds, synced_files, appended_bytes }
     ConsumerGroupInfo { group, state, r#type, protocol_type, coordinator_node }
     ConsumerGroupMember {
@@ -170,6 +172,7 @@ mod tests {
         assert_complete::<AlarmStatus>();
         assert_complete::<Dropped>();
         assert_complete::<NodeHealth>();
+        assert_complete::<LinkWarning>();
         assert_complete::<Spent>();
         assert_complete::<ConsumerGroupInfo>();
         assert_complete::<ConsumerGroupMember>();

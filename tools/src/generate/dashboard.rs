@@ -86,7 +86,7 @@ const JOB: &str = r#"{job="$job"}"#;
 const COLUMNS: usize = 24;
 
 /// The dashboard's rows: each has a title, a panel width and height, and its panels.
-const ROWS: [(&str, (usize, usize), &[Panel]); 4] = [
+const ROWS: [(&str, (usize, usize), &[Panel]); 5] = [
     (
         "At a glance",
         (4, 4),
@@ -247,6 +247,32 @@ const ROWS: [(&str, (usize, usize), &[Panel]); 4] = [
                 "Event loop iteration time, p99",
                 "s",
                 P99("raftline_shard_turn_duration_seconds", "instance"),
+            ),
+        ],
+    ),
+    (
+        "Cluster links",
+        (6, 7),
+        &[
+            (
+                "Link lag, in time",
+                "s",
+                Max("raftline_link_lag_seconds", "link"),
+            ),
+            (
+                "Link lag, in records",
+                "short",
+                Sum("raftline_link_lag_records", "link"),
+            ),
+            (
+                "Copied",
+                "Bps",
+                Rate("raftline_link_copied_bytes_total", "link"),
+            ),
+            (
+                "Linked partitions by state",
+                "short",
+                Sum("raftline_link_partitions", "link, state"),
             ),
         ],
     ),

@@ -36,7 +36,7 @@ const fn key(
 }
 
 /// All metrics, in output order.
-pub(crate) const METRICS: [MetricKey; 118] = [
+pub(crate) const METRICS: [MetricKey; 123] = [
     key(
         "raftline_build_info",
         Gauge,
@@ -653,6 +653,36 @@ pub(crate) const METRICS: [MetricKey; 118] = [
         Gauge,
         &[],
         "Replicas of applications' state machines that have failed, are blocked or are still loading.",
+    ),
+    key(
+        "raftline_link_partitions",
+        Gauge,
+        &["link", "state"],
+        "Linked partitions that this broker leads, by state: copying, paused, retrying, stopped or closed.",
+    ),
+    key(
+        "raftline_link_lag_records",
+        Gauge,
+        &["link"],
+        "Offsets that the source had at the last contact and that are not copied yet, over the partitions that this broker leads.",
+    ),
+    key(
+        "raftline_link_lag_seconds",
+        Gauge,
+        &["link"],
+        "Longest time since a linked partition that this broker leads was last caught up. It also grows while the source is unreachable.",
+    ),
+    key(
+        "raftline_link_copied_bytes",
+        Counter,
+        &["link"],
+        "Bytes of record batches that this broker has copied from the link's source.",
+    ),
+    key(
+        "raftline_link_problems",
+        Gauge,
+        &["link"],
+        "Current failures to copy the link's topics, configs, group offsets, schemas, ACLs or quotas. Only the controller counts them.",
     ),
     key(
         "raftline_redis_commands",
