@@ -5,6 +5,7 @@ mod access;
 mod appends;
 mod diagnostics;
 mod groups;
+mod links;
 mod members;
 
 pub use members::{MoveOptions, Removal};
@@ -39,6 +40,7 @@ use std::time::Duration;
 pub(crate) use appends::AppendAttempts;
 pub use groups::{GroupDescription, GroupPartition};
 pub(crate) use groups::{by_topic, flatten_partitions};
+pub use links::{LinkCallError, LinkCalls};
 pub use offsets::OffsetReset;
 pub use schemas::SchemaName;
 pub(crate) use shares::queue_stub;

@@ -85,6 +85,8 @@ pub use admin::{
     Admin, GroupDescription, GroupPartition, MoveOptions, NewTable, NewTopic, OffsetReset, Removal,
     SchemaName, TableBinding, TableKind,
 };
+#[doc(hidden)]
+pub use admin::{LinkCallError, LinkCalls};
 pub use attempt::AttemptKind;
 pub use client::Client;
 pub use config::{

@@ -3,7 +3,7 @@
 use crate::global_options::GlobalOptions;
 use crate::{
     acl, bench, broker, cert, cluster, consume, context, debug, demo, dev, dlq, explain, generate,
-    group, lock, log, partition, produce, quota, schema, share, table, top, topic, trace,
+    group, link, lock, log, partition, produce, quota, schema, share, table, top, topic, trace,
     transaction, user,
 };
 use clap::error::{ContextKind, ContextValue, ErrorKind};
@@ -135,6 +135,16 @@ pub enum Command {
         The command gets the variables LOCK_TABLE, LOCK_KEY and LOCK_FENCING_TOKEN. The exit code is the\n\
         command's, or 10 if --no-wait finds the lock taken, or 11 if the lock is lost.")]
     Lock(lock::LockArgs),
+    /// Copy topics from Kafka or Raftline with their offsets, to migrate or to fail over.
+    #[command(
+        subcommand,
+        after_help = "Examples:\n  \
+        raftline link check --source kafka1:9092\n  \
+        raftline link create old --source kafka1:9092 --topics 'orders.*'\n  \
+        raftline link describe old\n  \
+        raftline link promote old"
+    )]
+    Link(link::LinkCommand),
     /// Manage users and passwords.
     #[command(subcommand)]
     User(user::UserCommand),

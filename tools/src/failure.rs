@@ -5,8 +5,8 @@
 
 use raftline_client::{
     AbortCause, AcknowledgeError, AdminError, AppendError, CommitError, ConnectError, ConsumeError,
-    DeliveryError, ErrorCode, FileError, GroupConsumeError, QueueError, Refusal, SendError,
-    TableError, TransactionError,
+    DeliveryError, ErrorCode, FileError, GroupConsumeError, LinkCallError, QueueError, Refusal,
+    SendError, TableError, TransactionError,
 };
 use serde::{Serialize, Serializer};
 use serde_json::{Value, json};
@@ -40,6 +40,7 @@ pub(crate) enum Code {
     OutcomeUnknown,
     SchemaMismatch,
     SchemaRefused,
+    SourceFailed,
     TimedOut,
     UnknownBroker,
     UnknownPartition,
@@ -161,6 +162,7 @@ fn own_code(error: &(dyn Error + 'static)) -> Option<Code> {
         .or_else(|| error.downcast_ref().map(of_acknowledge))
         .or_else(|| error.downcast_ref().map(of_transaction))
         .or_else(|| error.downcast_ref().map(of_table))
+        .or_else(|| error.downcast_ref().map(of_link))
         .or_else(|| error.downcast_ref().map(of_io))
         .or_else(|| error.is::<FileError>().then_some(Code::InvalidInput))
         .or_else(|| {
@@ -308,6 +310,15 @@ fn of_table(error: &TableError) -> Code {
         TableError::TimedOut { .. } => Code::TimedOut,
         TableError::OutcomeUnknown { .. } => Code::OutcomeUnknown,
         _ => Code::Failed,
+    }
+}
+
+fn of_link(error: &LinkCallError) -> Code {
+    match error {
+        LinkCallError::NotFound(_) => Code::NotFound,
+        LinkCallError::Exists(_) => Code::AlreadyExists,
+        LinkCallError::Source(_) => Code::SourceFailed,
+        LinkCallError::Request(error) => of_admin(error),
     }
 }
 

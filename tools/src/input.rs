@@ -52,10 +52,15 @@ pub(crate) fn read_line() -> anyhow::Result<String> {
 
 /// Shows what a command is about to delete, and fails unless the user agrees on a terminal.
 pub(crate) async fn confirm_deletion(summary: &str) -> anyhow::Result<()> {
+    confirm(summary, "nothing was deleted").await
+}
+
+/// Shows an irreversible change, and fails unless the user agrees on a terminal. The error starts with `outcome`.
+pub(crate) async fn confirm(summary: &str, outcome: &str) -> anyhow::Result<()> {
     require!(
         io::stdin().is_terminal() && io::stderr().is_terminal(),
         Code::NotConfirmed,
-        "nothing was deleted, because there is no terminal on which to confirm: add --yes, or preview with --dry-run"
+        "{outcome}, because there is no terminal on which to confirm: add --yes, or preview with --dry-run"
     );
 
     note(&format!(
@@ -66,7 +71,7 @@ pub(crate) async fn confirm_deletion(summary: &str) -> anyhow::Result<()> {
     require!(
         ["y", "yes"].contains(&&*answer.trim().to_ascii_lowercase()),
         Code::NotConfirmed,
-        "nothing was deleted, because the answer was not y. To skip the question, add --yes"
+        "{outcome}, because the answer was not y. To skip the question, add --yes"
     );
 
     Ok(())

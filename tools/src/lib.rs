@@ -1,8 +1,8 @@
 //! The `raftline` command line. Each command has one module, and [`run`] is the binary's entry point.
 //!
 //! Results go to stdout, as text or as JSON (`-o json`). Everything else goes to stderr. The exit code is 0 on success,
-//! 1 on failure, 2 for invalid arguments, and 10 for an unhealthy cluster or a denied `acl test`. [`lock`] has further
-//! codes.
+//! 1 on failure, 2 for invalid arguments, and 10 for an unhealthy cluster, a denied `acl test` or a failed check of a
+//! link. [`lock`] has further codes.
 //!
 //! Start reading at [`cli`], which defines the commands. Several commands share [`output`], [`mod@format`], [`time`],
 //! [`lines`] and [`processes`].
@@ -30,6 +30,7 @@ pub mod global_options;
 pub mod group;
 mod input;
 pub mod lines;
+pub mod link;
 pub mod lock;
 pub mod log;
 pub mod login;
@@ -175,6 +176,7 @@ async fn dispatch(
         Command::Table(command) => table::run(&common, command)
             .await
             .map(|()| ExitCode::SUCCESS),
+        Command::Link(command) => Box::pin(link::run(&common, command)).await,
         Command::Lock(args) => Box::pin(lock::run(&common, args)).await,
         Command::Explain(command) => explain::run(&common, command)
             .await

@@ -18,6 +18,7 @@ mod flipped_bits;
 mod groups;
 mod health;
 mod journal;
+mod link_commands;
 mod operator_mistakes;
 mod protocol_mismatch;
 mod queue_commands;

@@ -1,0 +1,33 @@
+//! Shows the progress of a link command on stderr.
+
+use crate::output;
+use indicatif::{ProgressBar, ProgressFinish};
+use std::time::Duration;
+
+/// One updated line on a terminal, which disappears on drop. Elsewhere, a new line every few seconds.
+pub(super) struct Progress(ProgressBar);
+
+impl Progress {
+    pub(super) fn start(text: &'static str) -> Self {
+        let line = ProgressBar::new_spinner()
+            .with_finish(ProgressFinish::AndClear)
+            .with_message(text);
+        line.tick();
+
+        Self(line)
+    }
+
+    pub(super) fn show(&self, text: &str) {
+        let text = output::printable(text);
+
+        if !self.0.is_hidden() {
+            self.0.set_message(text);
+            self.0.tick();
+        } else if self.0.elapsed() >= LOG_INTERVAL {
+            self.0.reset_elapsed();
+            output::note(&text);
+        }
+    }
+}
+
+const LOG_INTERVAL: Duration = Duration::from_secs(5);
