@@ -12,6 +12,7 @@ mod brokers;
 mod changes;
 mod event_stream;
 mod groups;
+mod links;
 mod offsets;
 mod records;
 mod sessions;
@@ -422,6 +423,16 @@ pub(crate) fn routes(paths: Routes) -> Routes {
             "/console/api/share-group",
             ("ConsoleDeleteShareGroup", Alter, ByName),
             delete(shares::delete),
+        )
+        .serve(
+            "/console/api/links",
+            ("ConsoleLinks", Describe, DESCRIBES),
+            view!(links::list),
+        )
+        .serve(
+            "/console/api/link",
+            ("ConsoleLink", Describe, DESCRIBES),
+            view!(links::describe),
         )
         .serve(
             "/console/api/tables",

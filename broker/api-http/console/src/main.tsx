@@ -9,6 +9,7 @@ import { Heading, href, Input, type PageProps, type Parent, Problem } from "./co
 import { Brokers, Overview } from "./pages/cluster";
 import { BrokerConfigs } from "./pages/configs";
 import { Group, Groups } from "./pages/groups";
+import { ClusterLink, ClusterLinks } from "./pages/links";
 import { Audit } from "./pages/messages";
 import { Subject, Subjects } from "./pages/schemas";
 import { Acls, Quotas, Users } from "./pages/security";
@@ -30,6 +31,7 @@ interface Section {
 const SECTIONS = new Map<string, Section>([
   ["overview", { label: "Overview", All: Overview }],
   ["brokers", { label: "Brokers", All: Brokers }],
+  ["links", { label: "Links", All: ClusterLinks, One: ClusterLink }],
   ["topics", { label: "Topics", All: Topics, One: Topic, startsGroup: true }],
   ["groups", { label: "Consumer groups", All: Groups, One: Group }],
   ["shares", { label: "Share groups", All: ShareGroups, One: ShareGroup }],

@@ -63,6 +63,8 @@ ConsoleAbort DELETE /console/api/transaction?name=x write transactional-id:x
 ConsoleShareGroups GET /console/api/share-groups?filter=workers describe group:workers | describe cluster
 ConsoleShareGroup GET /console/api/share-group?name=missing describe group:missing
 ConsoleDeleteShareGroup DELETE /console/api/share-group?name=gone delete group:gone
+ConsoleLinks GET /console/api/links describe cluster
+ConsoleLink GET /console/api/link?name=missing describe cluster
 ConsoleTables GET /console/api/tables describe topic:table
 ConsoleKeys GET /console/api/keys?name=table read topic:table
 ConsoleLeases GET /console/api/leases?name=t read topic:t
