@@ -31,7 +31,7 @@ pub struct Request {
     /// Whether a heartbeat or a reset creates the group if it does not exist.
     #[prost(bool, tag = "2")]
     pub may_create: bool,
-    #[prost(oneof = "request::Operation", tags = "3, 4, 5, 6, 7, 8, 9, 10, 11")]
+    #[prost(oneof = "request::Operation", tags = "3, 4, 5, 6, 7, 8, 9, 10, 11, 12")]
     pub operation: ::core::option::Option<request::Operation>,
 }
 /// Nested message and enum types in `Request`.
@@ -58,6 +58,9 @@ pub mod request {
         /// Succeeds if the group exists.
         #[prost(message, tag = "11")]
         Find(super::Empty),
+        /// Since feature level 16.
+        #[prost(message, tag = "12")]
+        CopyStarts(super::CopyStarts),
     }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -244,6 +247,25 @@ pub mod reset {
         pub partition: ::core::option::Option<super::Partition>,
         #[prost(uint64, tag = "2")]
         pub offset: u64,
+    }
+}
+/// A reset by a cluster link. It fails with FENCED_STATE_EPOCH if a start offset has changed since the link read it.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct CopyStarts {
+    #[prost(message, repeated, tag = "1")]
+    pub starts: ::prost::alloc::vec::Vec<copy_starts::Replacement>,
+}
+/// Nested message and enum types in `CopyStarts`.
+pub mod copy_starts {
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Replacement {
+        #[prost(message, optional, tag = "1")]
+        pub partition: ::core::option::Option<super::Partition>,
+        #[prost(uint64, tag = "2")]
+        pub offset: u64,
+        /// The start offset that the group must still have.
+        #[prost(uint64, optional, tag = "3")]
+        pub previous: ::core::option::Option<u64>,
     }
 }
 /// Deletes a group's progress in these topics.

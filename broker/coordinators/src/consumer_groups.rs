@@ -62,6 +62,7 @@ pub mod expression;
 mod expression_cache;
 mod held_heartbeats;
 mod leader;
+mod linked_offsets;
 mod names;
 mod offsets;
 mod pending_log;

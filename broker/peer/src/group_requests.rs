@@ -4,8 +4,8 @@ use raftline_coordinators::consumer_groups::record::Assignment;
 use raftline_coordinators::consumer_groups::types::{
     Answer, ClassicDescription, ClassicMemberDescription, CommitOffset, ConsumerDescription,
     ConsumerHeartbeat, ConsumerHeartbeatAnswer, ConsumerMemberDescription, FetchedOffset,
-    GroupError, GroupListing, GroupRequest, GroupResponse, GroupType, OffsetCommit, OffsetDelete,
-    OffsetFetch, PartitionOutcome, TopicFilter, TopicPartition,
+    GroupError, GroupListing, GroupRequest, GroupResponse, GroupType, OffsetCommit, OffsetCopy,
+    OffsetDelete, OffsetFetch, PartitionOutcome, TopicFilter, TopicPartition,
 };
 use raftline_proto::ids::NodeId;
 use raftline_proto::peer as pb;
@@ -61,6 +61,15 @@ pub(crate) fn encode_request(
             instance_id: commit.instance_id,
             generation: commit.generation,
             offsets: commit.offsets.into_iter().map(committed).collect(),
+        }),
+        GroupRequest::OffsetCopy(copy) => Request::OffsetCopy(pb::OffsetCopy {
+            group: copy.group,
+            offsets: each(copy.offsets, |(offset, previous)| {
+                pb::offset_copy::Replacement {
+                    offset: Some(committed(offset)),
+                    previous,
+                }
+            }),
         }),
         GroupRequest::OffsetFetch(fetch) => Request::OffsetFetch(pb::OffsetFetch {
             group: fetch.group,
@@ -138,6 +147,12 @@ pub fn decode_request(
             instance_id: commit.instance_id,
             generation: commit.generation,
             offsets: each_of(commit.offsets, to_commit)?,
+        }),
+        Request::OffsetCopy(copy) => GroupRequest::OffsetCopy(OffsetCopy {
+            group: copy.group,
+            offsets: each_of(copy.offsets, |new| {
+                Some((to_commit(new.offset?)?, new.previous))
+            })?,
         }),
         Request::OffsetFetch(fetch) => GroupRequest::OffsetFetch(OffsetFetch {
             group: fetch.group,

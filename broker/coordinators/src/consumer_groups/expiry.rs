@@ -47,6 +47,7 @@ impl LeaderContext<'_> {
         more
     }
 
+    /// Returns tombstones for the expired offsets, and renewals for the offsets of linked topics.
     fn old_offsets(&self) -> Vec<GroupRecord> {
         let mut tombstones = Vec::new();
         for (id, offsets) in &self.store.offsets {
@@ -67,7 +68,9 @@ impl LeaderContext<'_> {
                     since.max(value.commit_timestamp)
                 });
 
-                if self.is_old(since)
+                if self.link_of(&key.0).is_some_and(|link| link.is_read_only()) {
+                    tombstones.extend(self.renewal(id, key, value));
+                } else if self.is_old(since)
                     && !self.turn.log.is_pending(id, &key)
                     && !self.is_unstable(id, &key)
                 {

@@ -263,6 +263,7 @@ impl LeaderContext<'_> {
             GroupRequest::Heartbeat(heartbeat) => self.heartbeat(&heartbeat, id),
             GroupRequest::Leave(leave) => self.leave(leave, id),
             GroupRequest::OffsetCommit(commit) => self.commit_offsets(commit, None, id),
+            GroupRequest::OffsetCopy(copy) => self.copy_offsets(copy, id),
             GroupRequest::TransactionalCommit(commit, within) => {
                 self.commit_offsets(commit, Some(&within), id)
             }

@@ -43,7 +43,7 @@ pub struct GroupsConfig {
     /// Whether ACLs are enforced, so that each heartbeat carries the topics that its member may see. Not a Kafka
     /// config.
     pub filters_topics: bool,
-    /// The source of the configs that single groups have set. Not a Kafka config.
+    /// The source of the configs that single groups have set, and of the topics' links. Not a Kafka config.
     pub group_configs: Option<MetadataSource>,
 }
 

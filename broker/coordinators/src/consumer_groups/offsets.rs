@@ -259,7 +259,7 @@ impl LeaderContext<'_> {
         self.groups.get(group).is_some() || self.turn.log.has_planned_offsets(self.store, group)
     }
 
-    fn check_commit(&mut self, commit: &OffsetCommit) -> Result<(), GroupError> {
+    pub(super) fn check_commit(&mut self, commit: &OffsetCommit) -> Result<(), GroupError> {
         match self.groups.get_mut(&commit.group) {
             Some(ProtocolState::Classic(group)) => group.check_commit(commit, &self.turn),
             Some(ProtocolState::Consumer(group)) => group.check_commit(commit),
@@ -338,7 +338,7 @@ impl LeaderContext<'_> {
         }
     }
 
-    fn fetched(&self, group: &str, asked: TopicPartition) -> FetchedOffset {
+    pub(super) fn fetched(&self, group: &str, asked: TopicPartition) -> FetchedOffset {
         let key = (asked.topic.clone(), asked.partition);
         let stored = self.store.offset(group, &key);
         let value = stored

@@ -16,8 +16,9 @@ pub use consumer::{
 };
 pub use error::GroupError;
 pub use offsets::{
-    CommitOffset, FetchedOffset, GroupListing, GroupType, ListGroups, OffsetCommit, OffsetDelete,
-    OffsetFetch, PartitionOutcome, PendingProducer, TopicPartition, VerifiedTransaction,
+    CommitOffset, FetchedOffset, GroupListing, GroupType, ListGroups, OffsetCommit, OffsetCopy,
+    OffsetDelete, OffsetFetch, PartitionOutcome, PendingProducer, TopicPartition,
+    VerifiedTransaction,
 };
 pub use topic_filter::TopicFilter;
 
@@ -39,6 +40,8 @@ pub enum GroupRequest {
     Leave(LeaveGroup),
     /// OffsetCommit (API 8).
     OffsetCommit(OffsetCommit),
+    /// Offsets from the source of a cluster link. Since feature level 16.
+    OffsetCopy(OffsetCopy),
     /// TxnOffsetCommit (API 28).
     TransactionalCommit(OffsetCommit, VerifiedTransaction),
     /// The end of a transaction, for the pending offsets of all groups.
@@ -98,6 +101,7 @@ impl GroupRequest {
             | Self::Leave(LeaveGroup { group, .. })
             | Self::OffsetCommit(OffsetCommit { group, .. })
             | Self::TransactionalCommit(OffsetCommit { group, .. }, _)
+            | Self::OffsetCopy(OffsetCopy { group, .. })
             | Self::OffsetFetch(OffsetFetch { group, .. })
             | Self::OffsetDelete(OffsetDelete { group, .. })
             | Self::ConsumerHeartbeat(ConsumerHeartbeat { group, .. })

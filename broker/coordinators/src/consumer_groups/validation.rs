@@ -28,6 +28,10 @@ pub(super) fn check(request: &GroupRequest, config: &GroupsConfig) -> Result<(),
         GroupRequest::OffsetCommit(commit) | GroupRequest::TransactionalCommit(commit, _) => {
             check_commit(commit)
         }
+        GroupRequest::OffsetCopy(copy) => {
+            check_name("group id", &copy.group).map_err(|_| GroupError::InvalidGroupId)?;
+            check_partitions(copy.offsets.iter().map(|(new, _)| &new.topic_partition))
+        }
         GroupRequest::OffsetFetch(fetch) => check_partitions(fetch.partitions.iter().flatten()),
         GroupRequest::OffsetDelete(delete) => check_partitions(delete.partitions.iter()),
         GroupRequest::DeleteGroup { .. }

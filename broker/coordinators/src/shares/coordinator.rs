@@ -141,6 +141,7 @@ impl Context<'_> {
             Operation::Write(write) => self.store_progress(write).map(done),
             Operation::Describe(_) => self.describe().map(Response::Description),
             Operation::Reset(reset) => self.reset(&reset, may_create).map(done),
+            Operation::CopyStarts(copy) => self.copy_starts(&copy, may_create).map(done),
             Operation::Forget(forget) => self.forget(&forget.topics).map(done),
             Operation::Delete(_) => self
                 .check_empty()

@@ -9,9 +9,10 @@ use raftline_proto::ids::TopicId;
 use raftline_proto::metadata::HistoryStamp;
 use raftline_proto::shares::description::{DescribedMember, DescribedPartition};
 use raftline_proto::shares::reply::Response;
+use raftline_proto::shares::reset::Start;
 use raftline_proto::shares::{
-    Code, Description, Empty, Failure, Group, Head, Member, Open, Partition, Progress, Reset,
-    StoredPage, Topic, Write,
+    Code, CopyStarts, Description, Empty, Failure, Group, Head, Member, Open, Partition, Progress,
+    Reset, StoredPage, Topic, Write,
 };
 
 impl Context<'_> {
@@ -177,6 +178,31 @@ impl Context<'_> {
         }
 
         Ok(())
+    }
+
+    /// Resets the group for a cluster link, unless a newer copy or a consumer has moved it meanwhile.
+    pub(super) fn copy_starts(
+        &mut self,
+        copy: &CopyStarts,
+        may_create: bool,
+    ) -> Result<(), Failure> {
+        let mut starts = Vec::new();
+        for start in &copy.starts {
+            let (topic, index) = key(start.partition);
+            let head = self.store.head(self.group, topic, index);
+            if head.map(|head| head.start) != start.previous {
+                self.check_empty()?;
+                let why = "the group's start offsets changed while the link was copying them";
+                return Err(Failure::new(Code::FencedStateEpoch, why));
+            }
+
+            starts.push(Start {
+                partition: start.partition,
+                offset: start.offset,
+            });
+        }
+
+        self.reset(&Reset { starts }, may_create)
     }
 
     pub(super) fn forget(&mut self, topics: &[alloc::string::String]) -> Result<(), Failure> {

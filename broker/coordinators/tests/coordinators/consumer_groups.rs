@@ -8,6 +8,7 @@ mod expressions;
 mod held_heartbeats;
 mod late_commits;
 mod ledger;
+mod links;
 mod migration;
 mod model;
 mod offsets;

@@ -1,5 +1,6 @@
 //! Tests a share group's queue together with its coordinator, over a log in memory.
 
+mod links;
 mod setbacks;
 
 use bytes::Bytes;

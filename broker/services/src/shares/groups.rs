@@ -18,8 +18,8 @@ use raftline_proto::shares::reply::Response;
 use raftline_proto::shares::request::Operation;
 use raftline_proto::shares::reset::Start;
 use raftline_proto::shares::{
-    Assignment, Code, Description, Empty, Failure, Forget, Head, Heartbeat, Inspect, LogPosition,
-    Partition, QueueName, Request, Reset,
+    Assignment, Code, CopyStarts, Description, Empty, Failure, Forget, Head, Heartbeat, Inspect,
+    LogPosition, Partition, QueueName, Request, Reset,
 };
 use raftline_proto::transactions::Isolation;
 use raftline_shard::controller::group_configs::ShareSettings;
@@ -279,6 +279,20 @@ impl ShareGroups {
         )
         .await
         .map(drop)
+    }
+
+    /// Sets start offsets for a cluster link, and creates the group if necessary.
+    ///
+    /// # Errors
+    /// Fails like [`ShareGroups::reset`], or if a start offset is no longer the expected one.
+    pub async fn copy_starts(
+        self: &Arc<Self>,
+        group: &str,
+        copy: CopyStarts,
+    ) -> Result<(), Failure> {
+        self.ask_creating(group, Operation::CopyStarts(copy))
+            .await
+            .map(drop)
     }
 
     /// Deletes the progress that a group without members has in these topics. Audits the change.

@@ -27,6 +27,16 @@ pub struct OffsetCommit {
     pub offsets: Vec<CommitOffset>,
 }
 
+/// A cluster link's request to store offsets for a group without members.
+///
+/// It fails with `REBALANCE_IN_PROGRESS` if it is outdated: an offset has changed, or a topic is no longer copied.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct OffsetCopy {
+    pub group: String,
+    /// Each new offset, with the one that the group had here (or -1) before the link read the source.
+    pub offsets: Vec<(CommitOffset, i64)>,
+}
+
 /// A transaction whose coordinator has confirmed that it is ongoing and includes this partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct VerifiedTransaction {
