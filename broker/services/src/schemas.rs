@@ -10,6 +10,7 @@ mod equivalence;
 mod error;
 mod explanation;
 mod guid;
+mod import;
 mod names;
 mod record_subjects;
 mod registration;

@@ -25,7 +25,7 @@ use tokio_util::sync::CancellationToken;
 
 /// The highest id or version of an imported schema. It is below Java clients' limit of 2,147,483,647, to leave numbers
 /// for later registrations.
-const IMPORTED_NUMBER_MAX: u32 = 2_000_000_000;
+pub(super) const IMPORTED_NUMBER_MAX: u32 = 2_000_000_000;
 
 /// The result of checking a schema for registration.
 enum RegistrationPlan {
@@ -224,7 +224,7 @@ fn look_up(
 }
 
 /// Gives `schema` the GUID of an import. A schema that the context already stores keeps the GUID that it has.
-fn assign_guid(
+pub(super) fn assign_guid(
     schemas: &Schemas,
     context: &str,
     wanted: &SchemaDraft,
