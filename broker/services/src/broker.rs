@@ -19,6 +19,7 @@ use super::groups::router::GroupRouter;
 use super::health::Health;
 use super::inspection::Inspection;
 use super::leadership::LeaderTransfers;
+use super::links::Links;
 use super::local_node::LocalNode;
 use super::machines::EngineHandles;
 use super::machines::registry::MachineRegistry;
@@ -61,6 +62,7 @@ pub struct Broker {
     pub health: Arc<Health>,
     pub inspection: Arc<Inspection>,
     pub leadership: LeaderTransfers,
+    pub links: Arc<Links>,
     pub liveness: Arc<BrokerLiveness>,
     pub machines: MachineRegistry,
     pub metrics: Metrics,
@@ -168,6 +170,7 @@ impl Broker {
             group_router(),
         );
 
+        let links = Arc::new(Links::default());
         let replicas = Arc::new(ReplicaQueries::new(&node, &forwarder));
         let liveness = Arc::new(BrokerLiveness::new(&node, options.broker_session));
         let health = Arc::new(Health::new(
@@ -175,7 +178,7 @@ impl Broker {
             (&security, &audit),
             &liveness,
             &replicas,
-            (&tables, &machines.threads.monitor),
+            (&tables, &machines.threads.monitor, &links),
             slots.clone(),
             stopping,
         ));
@@ -189,7 +192,7 @@ impl Broker {
             &liveness,
             &health,
             (&copy_checks, &recovery),
-            &tables,
+            (&tables, &links),
         );
 
         let sources = MetricSources {
@@ -199,6 +202,7 @@ impl Broker {
             budgets: Arc::clone(&budgets),
             groups: Arc::clone(&groups),
             health: Arc::clone(&health),
+            links: Arc::clone(&links),
             liveness: Arc::clone(&liveness),
             partitions: Arc::clone(&partitions),
             replicas: Arc::clone(&replicas),
@@ -230,6 +234,7 @@ impl Broker {
             cluster,
             groups,
             health,
+            links,
             liveness,
             machines,
             partitions,

@@ -46,6 +46,8 @@ pub enum Inquiry {
     History,
     /// Asks for a `TopicUsage` by topic name, for the partitions that the broker leads.
     Usage,
+    /// Asks for the progress of one cluster link, or of all. The answer is a `BrokerLinks`.
+    Links(Option<String>),
     /// Asks a leader to resolve a position in each of these partitions. The answer has, for each, the offsets from that
     /// position to the high watermark (or the last stable offset), or null.
     Offsets {
@@ -120,8 +122,8 @@ impl Inquiry {
             | Self::Offsets { .. }
             | Self::Append { .. }
             | Self::DeleteRecords { .. } => crate::limits::FORWARD_TIMEOUT,
-            // This one visits every partition of the broker.
-            Self::Usage => INQUIRY_WAIT.saturating_mul(4),
+            // These visit every partition of the broker.
+            Self::Usage | Self::Links(_) => INQUIRY_WAIT.saturating_mul(4),
             Self::Broker
             | Self::History
             | Self::EtcdUrl

@@ -16,6 +16,7 @@ use super::copy_checks::CopyChecks;
 use super::forward::Forwarder;
 use super::health::Health;
 use super::inquiry::{Inquiry, InquiryError, decoded, json_text};
+use super::links::Links;
 use super::local_node::LocalNode;
 use super::partitions::Partitions;
 use super::recovery_checks::RecoveryCheck;
@@ -69,6 +70,7 @@ pub struct Inspection {
     health: Arc<Health>,
     copy_checks: Arc<CopyChecks>,
     recovery: Arc<RecoveryCheck>,
+    links: Arc<Links>,
     etcd_url: Option<String>,
     redis_listener: Option<(String, String)>,
     survey: overview::OverviewCache,
@@ -83,7 +85,7 @@ impl Inspection {
         liveness: &Arc<BrokerLiveness>,
         health: &Arc<Health>,
         (copy_checks, recovery): (&Arc<CopyChecks>, &Arc<RecoveryCheck>),
-        tables: &Tables,
+        (tables, links): (&Tables, &Arc<Links>),
     ) -> Self {
         Self {
             identity: Arc::clone(&node.identity),
@@ -97,6 +99,7 @@ impl Inspection {
             health: Arc::clone(health),
             copy_checks: Arc::clone(copy_checks),
             recovery: Arc::clone(recovery),
+            links: Arc::clone(links),
             etcd_url: tables.options.etcd_url.clone(),
             redis_listener: tables
                 .options
@@ -179,6 +182,7 @@ impl Inspection {
             Inquiry::DeleteRecords { topic, ends } => {
                 (json_text(&self.delete_here(&topic, ends).await), Vec::new())
             }
+            Inquiry::Links(link) => (json_text(&self.links.summary(link.as_deref())), Vec::new()),
             Inquiry::EtcdUrl => (json_text(&self.etcd_url), Vec::new()),
             Inquiry::RedisListener => (json_text(&self.redis_listener), Vec::new()),
             Inquiry::Replicas(groups) => (json_text(&self.own_replicas(groups).await), Vec::new()),

@@ -12,6 +12,7 @@
 //! | Replicas and leaders | [`replicas`], [`broker_liveness`], [`leadership`] |
 //! | State machines | [`machines`], [`groups`], [`tables`], [`applications`] |
 //! | Checks before data is deleted | `copy_checks`, `disk_loss_check`, `recovery_checks`, `clock_trust` |
+//! | Cluster links | [`links`] |
 //! | Monitoring | [`health`], [`inspection`], [`metrics`] |
 //!
 //! The APIs do not import the engine. A service re-exports the engine's types that appear in its methods.
@@ -38,6 +39,7 @@ pub mod inquiry;
 pub mod inspection;
 pub mod leadership;
 pub mod limits;
+pub mod links;
 pub mod local_node;
 pub mod machines;
 pub mod metrics;

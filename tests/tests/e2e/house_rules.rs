@@ -10,7 +10,7 @@ use raftline_tests::mutations;
 use toml::Table;
 
 /// Each crate's folder and layer. A crate may depend only on crates of lower layers.
-const LAYERS: [(&str, u8); 33] = [
+const LAYERS: [(&str, u8); 35] = [
     ("tests/wait", 0),
     ("proto/model", 0),
     ("broker/schemas", 0),
@@ -22,6 +22,7 @@ const LAYERS: [(&str, u8); 33] = [
     ("broker/lua", 2),
     ("broker/common", 2),
     ("broker/shard", 3),
+    ("broker/kafka-client", 3),
     ("client", 3),
     ("broker/machines", 4),
     ("broker/identity", 4),
@@ -35,6 +36,7 @@ const LAYERS: [(&str, u8); 33] = [
     ("broker/applications", 8),
     ("tests/sim", 9),
     ("broker/services", 9),
+    ("broker/links", 10),
     ("broker/listener", 10),
     ("broker/api-grpc", 11),
     ("broker/api-http", 11),

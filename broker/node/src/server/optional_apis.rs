@@ -12,6 +12,7 @@ use raftline_listener::kafka_socket::KafkaSocket;
 use raftline_listener::protocol_mismatch::ListenerHints;
 use raftline_services::broker::Broker;
 use std::sync::Arc;
+use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 /// Fails if the configuration has a listener that this build cannot serve.
@@ -51,6 +52,16 @@ pub(super) async fn serve_kafka(
 
     #[cfg(not(feature = "kafka"))]
     broker.stop.cancelled().await;
+}
+
+/// Installs the operations on cluster links, and returns the set of their background tasks.
+pub(super) fn start_links(config: &Config, broker: &Arc<Broker>) -> JoinSet<()> {
+    #[cfg(feature = "kafka")]
+    let tasks = raftline_links::start(Arc::clone(broker), config.link_secrets_dir.clone());
+    #[cfg(not(feature = "kafka"))]
+    let tasks = JoinSet::new();
+
+    tasks
 }
 
 pub(super) async fn serve_http(

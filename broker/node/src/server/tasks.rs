@@ -123,6 +123,7 @@ pub(super) fn start(
     let view = engine.view();
     let node = identity.node();
     let stop = &broker.stop;
+    let mut tasks = optional_apis::start_links(config, broker);
     let told = listeners.advertised_addresses();
     let signposts = Arc::new(ListenerHints::new(clock, told.grpc, &told.kafka, told.http));
     let incoming = Incoming::new(
@@ -176,7 +177,6 @@ pub(super) fn start(
         None => tokio::spawn(http_closes.clone().cancelled_owned()),
     };
 
-    let mut tasks = JoinSet::new();
     if let Some(((socket, _), listener)) = listeners.redis.zip(config.tables.redis.as_ref()) {
         enable_tcp_keepalive(&socket);
         let incoming = Incoming::new(socket, Arc::clone(&broker.slots.kafka), listener.security);
@@ -231,6 +231,7 @@ fn grpc(
     let reflection = tonic_reflection::server::Builder::configure()
         .register_encoded_file_descriptor_set(raftline_proto::api::FILE_DESCRIPTOR_SET)
         .register_encoded_file_descriptor_set(raftline_proto::queues::FILE_DESCRIPTOR_SET)
+        .register_encoded_file_descriptor_set(raftline_proto::link_api::FILE_DESCRIPTOR_SET)
         .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
         .build_v1()
         .expect("the descriptors are a compiler's")
@@ -251,6 +252,7 @@ fn grpc(
 
     http2_server()
         .add_routes(etcd::routes(broker))
+        .add_service(raftline_api_grpc::links::service(broker))
         .add_service(raftline_api_grpc::queues::service(broker))
         .add_service(raftline_api_grpc::redis::service(broker))
         .add_service(GatedService::for_clients(service, Arc::clone(broker)))

@@ -24,6 +24,11 @@ pub fn generate(into: &Path) -> Result<(), Box<dyn Error>> {
         .out_dir(into)
         .compile_fds(protox::compile(["queues.proto"], [&sources])?)?;
 
+    let links = protox::Compiler::new([&sources])?
+        .open_file("links.proto")?
+        .encode_file_descriptor_set();
+    std::fs::write(into.join("raftline.links.v1.binpb"), links)?;
+
     let api = protox::Compiler::new([&sources])?
         .open_file("api.proto")?
         .encode_file_descriptor_set();
@@ -35,7 +40,7 @@ pub fn generate(into: &Path) -> Result<(), Box<dyn Error>> {
         .encode_file_descriptor_set();
     std::fs::write(into.join("etcd.binpb"), etcd)?;
 
-    let descriptors = protox::compile(["api.proto", "peer.proto"], [&sources])?;
+    let descriptors = protox::compile(["api.proto", "links.proto", "peer.proto"], [&sources])?;
     tonic_prost_build::configure()
         .bytes(".")
         .btree_map(".")

@@ -1,0 +1,343 @@
+//! Reports the problems that a link would have, without changing either cluster.
+
+use crate::context::{LinkContext, Mode};
+use crate::limits::NAMES_AT_ONCE;
+use crate::operations::check_level;
+use crate::problems::{Problem, Problems, Severity, error, problem, unreadable, warning};
+use crate::schemas::SchemaCache;
+use crate::settings::{Job, Selection, identify_source, to_record};
+use crate::topics::count;
+use crate::{access, groups, schemas, topics};
+use raftline_coordinators::consumer_groups::types::ListGroups;
+use raftline_kafka_client::{ClientError, ConfigSource, GroupListing, Stability};
+use raftline_proto::access::ScramMechanism;
+use raftline_proto::link_api::{CheckLinkRequest, CheckLinkResponse, SourceTopic};
+use raftline_services::inquiry::Inquiry;
+use raftline_services::links::LinkError;
+use serde::Deserialize;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// A part of the answer to [`Inquiry::Broker`].
+#[derive(Deserialize)]
+struct DiskReport {
+    disk_free_bytes: u64,
+}
+
+pub(crate) async fn run(
+    context: &LinkContext,
+    request: CheckLinkRequest,
+) -> Result<CheckLinkResponse, LinkError> {
+    let mut link = to_record(request.link)?;
+    let selection = Selection::of(&link).await?;
+    let image = context.confirmed_image().await?;
+
+    let mut problems = Problems::default();
+    problems.note(check_level(&image).map_err(|cause| error("feature_level", "", cause, "")));
+
+    let mut response = CheckLinkResponse::default();
+    if let Some((source, metadata)) = problems.note(identify_source(context, &mut link).await) {
+        let job = Job {
+            context,
+            link: &link,
+            selection: &selection,
+            source: &source,
+        };
+        response = Box::pin(survey(job, &mut problems)).await;
+        response.source_brokers = count(metadata.brokers.len());
+
+        if let Some(broker) = metadata.brokers.keys().next() {
+            let outcome = check_mechanisms(job, *broker, &mut problems).await;
+            problems.note(outcome);
+        }
+    }
+
+    response.problems = problems.to_api();
+    Ok(response)
+}
+
+/// Returns the topics that a link would copy, sorted by name, and reports those that it would not.
+pub(crate) async fn check_topics(
+    job: Job<'_>,
+    problems: &mut Problems,
+) -> Result<Vec<SourceTopic>, Problem> {
+    let mut found = topics::discover(job, problems).await?;
+    found.sort_by(|one, other| one.name.cmp(&other.name));
+    if found.is_empty() {
+        problems.add(warning(
+            "no_topics",
+            "",
+            "the link has no topic to copy",
+            "Check the patterns, and that the link's user may describe the topics",
+        ));
+    }
+
+    let outcome = topics::copy(job, &found, Mode::DryRun, problems).await;
+    problems.note(outcome);
+
+    Ok(found
+        .into_iter()
+        .map(|topic| SourceTopic {
+            partitions: count(topic.partitions.len()),
+            name: topic.name,
+            bytes: None,
+        })
+        .collect())
+}
+
+async fn survey(job: Job<'_>, problems: &mut Problems) -> CheckLinkResponse {
+    let mut response = CheckLinkResponse {
+        source_cluster: job.link.source_cluster.clone(),
+        ..CheckLinkResponse::default()
+    };
+
+    let topics = check_topics(job, problems).await;
+    response.topics = problems.note(topics).unwrap_or_default();
+
+    let required_bytes = check_disk(job, &mut response.topics, problems).await;
+    response.required_bytes = problems.note(required_bytes);
+
+    let groups = check_groups(job, problems).await;
+    response.groups = problems.note(groups).map_or(0, count);
+
+    let subjects = schemas::copy(job, &SchemaCache::default(), Mode::DryRun, problems).await;
+    response.subjects = problems.note(subjects).map_or(0, count);
+
+    let access = access::copy(job, Mode::DryRun, problems).await;
+    problems.note(access);
+
+    let users = check_users(job, problems).await;
+    problems.note(users);
+
+    check_omissions(job, problems).await;
+    response
+}
+
+/// Fills in the topics' sizes, and returns the space that all their replicas need.
+async fn check_disk(
+    job: Job<'_>,
+    topics: &mut [SourceTopic],
+    problems: &mut Problems,
+) -> Result<u64, Problem> {
+    let broker = &job.context.broker;
+    let partitions = job
+        .source
+        .partition_sizes()
+        .await
+        .map_err(|cause| unchecked("the topics' sizes", &cause))?;
+
+    let mut sizes: BTreeMap<Arc<str>, u64> = BTreeMap::new();
+    for (partition, bytes) in partitions {
+        let size = sizes.entry(partition.topic).or_default();
+        *size = size.saturating_add(bytes);
+    }
+    for topic in topics.iter_mut() {
+        topic.bytes = sizes.get(topic.name.as_str()).copied();
+    }
+
+    let bytes = topics
+        .iter()
+        .filter_map(|topic| topic.bytes)
+        .fold(0, u64::saturating_add);
+    let required = bytes.saturating_mul(broker.cluster.default_replication().into());
+
+    let nodes: Vec<_> = broker.view.image().brokers.keys().copied().collect();
+    let disks = broker
+        .inspection
+        .inquire_all::<DiskReport>(nodes, &Inquiry::Broker)
+        .await;
+    let free = disks
+        .into_values()
+        .flatten()
+        .map(|disk| disk.disk_free_bytes.saturating_sub(broker.reserve_bytes))
+        .fold(0, u64::saturating_add);
+    if required > free {
+        let message = format!(
+            "the copies need {} MiB, but the reachable brokers have {} MiB free",
+            required >> 20,
+            free >> 20
+        );
+        problems.add(error(
+            "disk_space",
+            "",
+            message,
+            "Add disk space, or select fewer topics",
+        ));
+    }
+
+    Ok(required)
+}
+
+async fn check_groups(job: Job<'_>, problems: &mut Problems) -> Result<usize, Problem> {
+    let listings = groups::list(job).await?;
+    let local = job
+        .context
+        .broker
+        .group_router
+        .list_groups(&ListGroups::default(), None)
+        .await;
+    for group in &listings {
+        problems.note(check_group_type(group));
+
+        if local
+            .groups
+            .get(&group.name)
+            .is_some_and(|(listing, _)| listing.members > 0)
+        {
+            let message =
+                "the offsets cannot be copied while the group has members on this cluster";
+            problems.add(warning(
+                "group_has_members",
+                &group.name,
+                message,
+                "Stop those members",
+            ));
+        }
+    }
+
+    for chunk in listings.chunks(NAMES_AT_ONCE) {
+        for (name, offsets) in groups::source_offsets(job, chunk, Stability::Any).await {
+            problems
+                .note(offsets.map_err(|cause| unreadable("the group's offsets", &name, &cause)));
+        }
+    }
+
+    Ok(listings.len())
+}
+
+fn check_group_type(group: &GroupListing) -> Result<(), Problem> {
+    let group_type = group.group_type.as_str();
+    if matches!(group_type, "" | "classic" | "consumer" | "share") {
+        return Ok(());
+    }
+
+    let message = format!(
+        "the group's offsets are copied, but Raftline does not serve the {group_type} protocol"
+    );
+    Err(warning(
+        "group_type",
+        &group.name,
+        message,
+        "Set group.protocol=classic when the application moves",
+    ))
+}
+
+async fn check_users(job: Job<'_>, problems: &mut Problems) -> Result<(), Problem> {
+    let users = job
+        .source
+        .scram_users()
+        .await
+        .map_err(|cause| unchecked("the users", &cause))?;
+    let image = job.context.broker.view.image();
+
+    for user in users {
+        let name: Arc<str> = user.into();
+        let has_password = ScramMechanism::ALL.iter().any(|mechanism| {
+            image
+                .access
+                .credentials
+                .contains_key(&(Arc::clone(&name), *mechanism))
+        });
+        if !has_password {
+            problems.add(warning(
+                "password_needed",
+                &name,
+                "the user's password cannot be read from the source",
+                "Create the user on this cluster",
+            ));
+        }
+    }
+
+    Ok(())
+}
+
+async fn check_mechanisms(
+    job: Job<'_>,
+    broker: i32,
+    problems: &mut Problems,
+) -> Result<(), Problem> {
+    let configs = job
+        .source
+        .broker_configs(broker)
+        .await
+        .map_err(|cause| unchecked("the login mechanisms", &cause))?;
+
+    // Kafka's default is GSSAPI, even on a cluster without SASL.
+    let lists = configs.iter().filter(|entry| {
+        entry.name.ends_with("sasl.enabled.mechanisms") && entry.source != ConfigSource::Default
+    });
+    for mechanism in lists
+        .filter_map(|entry| entry.value.as_deref())
+        .flat_map(|list| list.split(','))
+        .map(str::trim)
+    {
+        let (message, next_step) = match mechanism {
+            "" | "SCRAM-SHA-256" | "SCRAM-SHA-512" => continue,
+            "PLAIN" => (
+                "the source cannot list the users of this mechanism",
+                "Create those users on this cluster",
+            ),
+            "OAUTHBEARER" => (
+                "the source's OAuth settings are not copied",
+                "Configure OAuth on this cluster",
+            ),
+            _ => (
+                "Raftline does not support this login mechanism",
+                "Move its clients to SCRAM, OAuth or certificates",
+            ),
+        };
+        problems.add(warning("login_mechanism", mechanism, message, next_step));
+    }
+
+    Ok(())
+}
+
+/// Reports the source's schemas, ACLs and quotas if the link is not set to copy them.
+async fn check_omissions(job: Job<'_>, problems: &mut Problems) {
+    if schemas::registry_url(job).is_none()
+        && let Ok(metadata) = job.source.metadata(Some(&["_schemas".to_owned()])).await
+        && metadata.topics.iter().any(|topic| topic.error.is_none())
+    {
+        problems.add(warning(
+            "schemas_not_copied",
+            "",
+            "the source has a schema registry, but the link has no URL for it",
+            "Add the registry to the link",
+        ));
+    }
+
+    if !job.link.copies_acls && job.source.acls().await.is_ok_and(|acls| !acls.is_empty()) {
+        problems.add(warning(
+            "acls_not_copied",
+            "",
+            "the source has ACLs",
+            "Let the link copy them, or create them on this cluster",
+        ));
+    }
+
+    if !job.link.copies_quotas
+        && job
+            .source
+            .quotas()
+            .await
+            .is_ok_and(|quotas| !quotas.is_empty())
+    {
+        problems.add(warning(
+            "quotas_not_copied",
+            "",
+            "the source has quotas",
+            "Let the link copy them, or set them on this cluster",
+        ));
+    }
+}
+
+/// Describes a failed request that the link itself does not need.
+fn unchecked(what: &str, cause: &ClientError) -> Problem {
+    problem(
+        Severity::Note,
+        "not_checked",
+        "",
+        format!("{what} were not checked: {cause}"),
+        "",
+    )
+}

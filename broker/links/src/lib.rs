@@ -1,0 +1,47 @@
+//! Cluster links, which copy topics from a Kafka-compatible cluster with their offsets (docs/internals/links.md).
+//!
+//! | runs on | modules |
+//! | --- | --- |
+//! | Each partition's leader | `records` |
+//! | The controller's broker | `controller`, which repeats `topics`, `groups`, `schemas` and `access` |
+//! | The broker that receives a request | `operations`, `check`, `description`, `cutover`, `reversal`, `verify` |
+#![forbid(unsafe_code)]
+
+mod access;
+mod check;
+mod configs;
+mod context;
+mod controller;
+mod cutover;
+mod description;
+mod groups;
+mod limits;
+mod operations;
+mod problems;
+mod promotion;
+mod records;
+mod reversal;
+mod schemas;
+mod settings;
+mod statuses;
+mod topics;
+mod verify;
+
+pub use context::LinkContext;
+
+use raftline_services::broker::Broker;
+use std::path::PathBuf;
+use std::sync::Arc;
+use tokio::task::JoinSet;
+
+/// Installs the operations of [`Broker::links`], and starts the tasks. The operations work until the tasks are dropped.
+pub fn start(broker: Arc<Broker>, secrets_dir: Option<PathBuf>) -> JoinSet<()> {
+    let context = Arc::new(LinkContext::new(broker, secrets_dir));
+    let operations = Arc::downgrade(&context);
+    context.broker.links.install(operations);
+
+    let mut tasks = JoinSet::new();
+    tasks.spawn(records::run(Arc::clone(&context)));
+    tasks.spawn(controller::run(context));
+    tasks
+}

@@ -1,0 +1,205 @@
+//! A link's settings: their form in the API, and the topics and groups that they select.
+
+use crate::context::LinkContext;
+use crate::limits::PATTERN_BYTES_MAX;
+use crate::problems::{Problem, error, unreachable_source};
+use raftline_coordinators::consumer_groups::expression::Expression;
+use raftline_kafka_client::{Metadata, Source, TopicMetadata, printable};
+use raftline_proto::limits::LINK_LIST_ITEMS_MAX;
+use raftline_proto::link_api::LinkSpec;
+use raftline_proto::links::{LinkPhase, LinkRecord};
+use raftline_services::links::LinkError;
+use raftline_shard::controller::internal_topics::is_internal;
+
+/// Everything that one copy of a link's metadata works with.
+#[derive(Clone, Copy)]
+pub(crate) struct Job<'a> {
+    pub(crate) context: &'a LinkContext,
+    pub(crate) link: &'a LinkRecord,
+    pub(crate) selection: &'a Selection,
+    pub(crate) source: &'a Source,
+}
+
+/// A link's compiled patterns.
+pub(crate) struct Selection {
+    topics: Vec<Expression>,
+    excluded_topics: Vec<Expression>,
+    groups: Vec<Expression>,
+}
+
+impl Selection {
+    /// Compiles the patterns on a blocking thread, because one can take tens of milliseconds.
+    pub(crate) async fn of(link: &LinkRecord) -> Result<Self, LinkError> {
+        let link = link.clone();
+
+        tokio::task::spawn_blocking(move || Self::compile(&link))
+            .await
+            .map_err(|cause| LinkError::Unavailable(cause.to_string()))?
+    }
+
+    pub(crate) fn has_topic(&self, topic: &TopicMetadata) -> bool {
+        let name = topic.name.as_str();
+        let is_reserved =
+            topic.is_internal || is_internal(name) || FOREIGN_INTERNAL_TOPICS.contains(&name);
+
+        !is_reserved && matches_any(&self.topics, name) && !matches_any(&self.excluded_topics, name)
+    }
+
+    pub(crate) fn has_group(&self, name: &str) -> bool {
+        matches_any(&self.groups, name)
+    }
+
+    fn compile(link: &LinkRecord) -> Result<Self, LinkError> {
+        Ok(Self {
+            topics: compile(&link.topics)?,
+            excluded_topics: compile(&link.excluded_topics)?,
+            groups: compile(&link.groups)?,
+        })
+    }
+}
+
+/// Contacts the source of settings that are not stored yet, and fills in its cluster id.
+pub(crate) async fn identify_source(
+    context: &LinkContext,
+    link: &mut LinkRecord,
+) -> Result<(Source, Metadata), Problem> {
+    let source = context.new_source(link).map_err(unreachable_source)?;
+    let metadata = source
+        .metadata(Some(&[]))
+        .await
+        .map_err(unreachable_source)?;
+    if metadata.cluster_id == context.cluster_id() {
+        return Err(error(
+            "same_cluster",
+            "",
+            "the source is this cluster itself",
+            "Give the address of another cluster",
+        ));
+    }
+
+    link.source_cluster.clone_from(&metadata.cluster_id);
+    Ok((source, metadata))
+}
+
+/// Converts a request's settings. The source's cluster id is left empty.
+pub(crate) fn to_record(spec: Option<LinkSpec>) -> Result<LinkRecord, LinkError> {
+    let Some(spec) = spec.filter(|spec| !spec.source.is_empty()) else {
+        return Err(LinkError::Invalid(
+            "a link needs the address of at least one source broker".to_owned(),
+        ));
+    };
+    let or_all = |patterns: Vec<String>| {
+        if patterns.is_empty() {
+            vec![".*".to_owned()]
+        } else {
+            patterns
+        }
+    };
+
+    Ok(LinkRecord {
+        name: spec.name,
+        source: spec.source,
+        source_cluster: String::new(),
+        credentials: spec.credentials,
+        registry: spec.registry,
+        topics: or_all(spec.topics),
+        excluded_topics: spec.excluded_topics,
+        groups: or_all(spec.groups),
+        bytes_per_second: spec.bytes_per_second,
+        follows_deletions: spec.follow_deletions,
+        copies_acls: spec.copy_acls,
+        copies_quotas: spec.copy_quotas,
+        phase: LinkPhase::Active,
+    })
+}
+
+pub(crate) fn to_spec(link: LinkRecord) -> LinkSpec {
+    LinkSpec {
+        name: link.name,
+        source: link.source,
+        credentials: link.credentials,
+        registry: link.registry,
+        topics: link.topics,
+        excluded_topics: link.excluded_topics,
+        groups: link.groups,
+        bytes_per_second: link.bytes_per_second,
+        follow_deletions: link.follows_deletions,
+        copy_acls: link.copies_acls,
+        copy_quotas: link.copies_quotas,
+    }
+}
+
+fn compile(patterns: &[String]) -> Result<Vec<Expression>, LinkError> {
+    let mut expressions = Vec::new();
+    let mut bytes = 0;
+    for pattern in patterns {
+        let expression = Expression::compile(pattern).map_err(|cause| {
+            LinkError::Invalid(format!(
+                "`{}` is not a valid regular expression: {cause}",
+                printable(pattern)
+            ))
+        })?;
+
+        bytes += expression.bytes();
+        if bytes > PATTERN_BYTES_MAX || patterns.len() > LINK_LIST_ITEMS_MAX {
+            return Err(LinkError::Invalid(
+                "the link's patterns are too large: use fewer or simpler ones".to_owned(),
+            ));
+        }
+        expressions.push(expression);
+    }
+
+    Ok(expressions)
+}
+
+fn matches_any(expressions: &[Expression], name: &str) -> bool {
+    expressions
+        .iter()
+        .any(|expression| expression.matches(name))
+}
+
+/// The topics that belong to the source itself, although Kafka does not mark them as internal.
+const FOREIGN_INTERNAL_TOPICS: [&str; 3] =
+    ["_schemas", "__cluster_metadata", "__remote_log_metadata"];
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_default_selects_all_but_internal_and_excluded_topics() {
+        let spec = LinkSpec {
+            source: vec!["source:9092".into()],
+            excluded_topics: vec!["tmp".into()],
+            ..LinkSpec::default()
+        };
+        let selection = Selection::compile(&to_record(Some(spec)).unwrap()).unwrap();
+
+        let mut names = vec![
+            "orders",
+            "tmp",
+            "tmp2",
+            "_schemas",
+            "__consumer_offsets",
+            "__audit",
+        ];
+        names.retain(|name| {
+            selection.has_topic(&TopicMetadata {
+                name: (*name).to_owned(),
+                ..TopicMetadata::default()
+            })
+        });
+
+        assert_eq!(names, ["orders", "tmp2"]);
+        assert!(selection.has_group("büro"));
+    }
+
+    #[test]
+    fn invalid_settings_are_rejected() {
+        assert!(matches!(compile(&["*".into()]), Err(LinkError::Invalid(_))));
+        assert!(matches!(
+            to_record(Some(LinkSpec::default())),
+            Err(LinkError::Invalid(_))
+        ));
+    }
+}
