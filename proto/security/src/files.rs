@@ -131,18 +131,26 @@ pub fn read_key_pair(certificate: &Path, key: &Path) -> Result<CertifiedKey, Fil
         )
     };
 
+    key_pair(chain, private).map_err(unusable)
+}
+
+/// Joins a certificate chain, with the leaf certificate first, and its private key.
+///
+/// # Errors
+/// Fails if either is unusable, or they do not match.
+pub fn key_pair(
+    chain: Vec<CertificateDer<'static>>,
+    private: PrivateKeyDer<'static>,
+) -> Result<CertifiedKey, rustls::Error> {
     let provider = crate::tls::provider();
-    let Some(public) = version_1_public_key(&chain[0]) else {
-        return CertifiedKey::from_der(chain, private, &provider).map_err(unusable);
+    let Some(public) = chain.first().and_then(|leaf| version_1_public_key(leaf)) else {
+        return CertifiedKey::from_der(chain, private, &provider);
     };
 
     // rustls cannot parse a version 1 certificate, but it can send one, and Kafka's clients accept it.
-    let private = provider
-        .key_provider
-        .load_private_key(private)
-        .map_err(unusable)?;
+    let private = provider.key_provider.load_private_key(private)?;
     if private.public_key().is_some_and(|own| *own != *public) {
-        return Err(unusable(rustls::InconsistentKeys::KeyMismatch.into()));
+        return Err(rustls::InconsistentKeys::KeyMismatch.into());
     }
 
     Ok(CertifiedKey::new(chain, private))

@@ -46,7 +46,17 @@ impl TrustStore {
     /// # Errors
     /// The file cannot be read, has no certificate, or has a malformed one.
     pub fn read(path: &Path) -> Result<Self, FileError> {
-        let pinned = files::read_certificates(path)?;
+        Self::of_certificates(path, files::read_certificates(path)?)
+    }
+
+    /// Trusts certificates that were already read. `path` only names them in errors.
+    ///
+    /// # Errors
+    /// A certificate is malformed.
+    pub fn of_certificates(
+        path: &Path,
+        pinned: Vec<CertificateDer<'static>>,
+    ) -> Result<Self, FileError> {
         let mut all = RootCertStore::empty();
         let mut roots = RootCertStore::empty();
         for (number, certificate) in (1..).zip(&pinned) {
