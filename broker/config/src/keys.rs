@@ -741,6 +741,11 @@ pub const KEYS: &[Key] = &[
              in GRPC=100. For limits per client address, see `raftline quota` [default: no limit]",
         )
     },
+    unset(
+        "link-secrets-dir",
+        "DIR",
+        "Directory with the client.properties and PEM files that cluster links may use",
+    ),
     one("log-format", "text|json", "text", "Log output format"),
     Key {
         // Keep the developer's terminal quiet. The startup banner shows the essentials.

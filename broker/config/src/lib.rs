@@ -46,6 +46,8 @@ pub struct Config {
     pub node: NodeId,
     pub cluster_name: String,
     pub data_dir: PathBuf,
+    /// The only directory from which cluster links read credentials.
+    pub link_secrets_dir: Option<PathBuf>,
     /// The bind address of the gRPC listener, as `host:port`.
     pub grpc: String,
     /// The advertised address of the gRPC listener. `None` means the bind address.
@@ -347,6 +349,9 @@ fn resolve(values: &Values, cores: usize) -> Result<Config, ConfigError> {
         node,
         cluster_name,
         data_dir,
+        link_secrets_dir: reader.optional("link-secrets-dir", "a path", |text| {
+            (!text.is_empty()).then(|| PathBuf::from(text))
+        })?,
         grpc,
         advertise_grpc,
         kafka,
