@@ -13,7 +13,7 @@ use uuid::Uuid;
 
 mod frame_writer;
 
-pub(crate) use frame_writer::FrameWriter;
+pub use frame_writer::FrameWriter;
 
 /// The representation of sizes, which depends on the message version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -102,10 +102,10 @@ impl fmt::Display for WireError {
 
 impl core::error::Error for WireError {}
 
-/// A reader over a request. Strings and byte fields share the frame's memory, so the caller must copy any value that
+/// A reader over a message. Strings and byte fields share the frame's memory, so the caller must copy any value that
 /// outlives the request.
 #[derive(Clone, Debug)]
-pub(crate) struct Input<'a> {
+pub struct Input<'a> {
     whole: &'a Bytes,
     reader: Reader<'a>,
     encoding: Encoding,
@@ -115,7 +115,7 @@ pub(crate) struct Input<'a> {
 
 impl<'a> Input<'a> {
     /// Creates a reader that accepts at most `elements_max` array elements in total.
-    pub(crate) fn new(whole: &'a Bytes, encoding: Encoding, elements_max: usize) -> Self {
+    pub fn new(whole: &'a Bytes, encoding: Encoding, elements_max: usize) -> Self {
         Self {
             whole,
             reader: Reader::new(whole),
@@ -126,36 +126,36 @@ impl<'a> Input<'a> {
     }
 
     /// Switches the encoding, which may differ between a header and its body.
-    pub(crate) const fn set_encoding(&mut self, encoding: Encoding) {
+    pub const fn set_encoding(&mut self, encoding: Encoding) {
         self.encoding = encoding;
     }
 
-    pub(crate) fn i8(&mut self) -> Result<i8, WireError> {
+    pub fn i8(&mut self) -> Result<i8, WireError> {
         Ok(i8::from_be_bytes(self.reader.array()?))
     }
 
-    pub(crate) fn i16(&mut self) -> Result<i16, WireError> {
+    pub fn i16(&mut self) -> Result<i16, WireError> {
         Ok(i16::from_be_bytes(self.reader.array()?))
     }
 
-    pub(crate) fn i32(&mut self) -> Result<i32, WireError> {
+    pub fn i32(&mut self) -> Result<i32, WireError> {
         Ok(i32::from_be_bytes(self.reader.array()?))
     }
 
-    pub(crate) fn i64(&mut self) -> Result<i64, WireError> {
+    pub fn i64(&mut self) -> Result<i64, WireError> {
         Ok(i64::from_be_bytes(self.reader.array()?))
     }
 
-    pub(crate) fn uuid(&mut self) -> Result<Uuid, WireError> {
+    pub fn uuid(&mut self) -> Result<Uuid, WireError> {
         Ok(Uuid::from_bytes(self.reader.array()?))
     }
 
     /// Reads a string that must not be null.
-    pub(crate) fn text(&mut self) -> Result<StrBytes, WireError> {
+    pub fn text(&mut self) -> Result<StrBytes, WireError> {
         self.optional_text()?.ok_or(WireError::Size { found: -1 })
     }
 
-    pub(crate) fn optional_text(&mut self) -> Result<Option<StrBytes>, WireError> {
+    pub fn optional_text(&mut self) -> Result<Option<StrBytes>, WireError> {
         let Some(size) = text_size(&mut self.reader, self.encoding)? else {
             return Ok(None);
         };
@@ -165,7 +165,7 @@ impl<'a> Input<'a> {
             .map_err(|_| WireError::Text)
     }
 
-    pub(crate) fn optional_bytes(&mut self) -> Result<Option<Bytes>, WireError> {
+    pub fn optional_bytes(&mut self) -> Result<Option<Bytes>, WireError> {
         let Some(size) = long_size(&mut self.reader, self.encoding)? else {
             return Ok(None);
         };
@@ -188,7 +188,7 @@ impl<'a> Input<'a> {
     }
 
     /// Reads a leader epoch. A negative epoch means that the client does not know it.
-    pub(crate) fn epoch(&mut self) -> Result<Option<i32>, WireError> {
+    pub fn epoch(&mut self) -> Result<Option<i32>, WireError> {
         Ok(Some(self.i32()?).filter(|epoch| *epoch >= 0))
     }
 
@@ -199,10 +199,7 @@ impl<'a> Input<'a> {
     }
 
     /// Reads the length of a nullable array, like [`Input::count`].
-    pub(crate) fn optional_count(
-        &mut self,
-        element_bytes_min: usize,
-    ) -> Result<Option<usize>, WireError> {
+    pub fn optional_count(&mut self, element_bytes_min: usize) -> Result<Option<usize>, WireError> {
         let Some(count) = long_size(&mut self.reader, self.encoding)? else {
             return Ok(None);
         };
@@ -223,7 +220,7 @@ impl<'a> Input<'a> {
     }
 
     /// Skips the tagged fields at the end of a structure, if the encoding has them.
-    pub(crate) fn skip_tags(&mut self) -> Result<(), WireError> {
+    pub fn skip_tags(&mut self) -> Result<(), WireError> {
         match self.encoding {
             Encoding::Fixed => Ok(()),
             Encoding::Flexible => skip_tags(&mut self.reader).map(drop),
@@ -231,7 +228,7 @@ impl<'a> Input<'a> {
     }
 
     /// Checks that no bytes remain.
-    pub(crate) fn finish(&self) -> Result<(), WireError> {
+    pub fn finish(&self) -> Result<(), WireError> {
         Ok(self.reader.finish()?)
     }
 

@@ -1,4 +1,4 @@
-//! Encodes Kafka's primitive types into size-prefixed response frames.
+//! Encodes Kafka's primitive types into size-prefixed frames.
 
 use super::{Encoding, SIZE_BYTES};
 use crate::limits::TEXT_BYTES_MAX;
@@ -8,21 +8,21 @@ use uuid::Uuid;
 
 /// A growable buffer that encodes values in the fixed or the flexible encoding.
 #[derive(Debug)]
-pub(crate) struct FrameWriter {
+pub struct FrameWriter {
     bytes: BytesMut,
     encoding: Encoding,
 }
 
 impl FrameWriter {
     /// Starts a frame with a placeholder for its size, which `finish` fills in.
-    pub(crate) fn frame(encoding: Encoding, bytes_hint: usize) -> Self {
+    pub fn frame(encoding: Encoding, bytes_hint: usize) -> Self {
         let mut bytes = BytesMut::with_capacity(bytes_hint);
         bytes.put_i32(0);
         Self { bytes, encoding }
     }
 
     /// Switches the encoding, which may differ between a response's header and its body.
-    pub(crate) const fn set_encoding(&mut self, encoding: Encoding) {
+    pub const fn set_encoding(&mut self, encoding: Encoding) {
         self.encoding = encoding;
     }
 
@@ -30,19 +30,19 @@ impl FrameWriter {
         self.bytes.len()
     }
 
-    pub(crate) fn i16(&mut self, value: i16) {
+    pub fn i16(&mut self, value: i16) {
         self.bytes.put_i16(value);
     }
 
-    pub(crate) fn i32(&mut self, value: i32) {
+    pub fn i32(&mut self, value: i32) {
         self.bytes.put_i32(value);
     }
 
-    pub(crate) fn i64(&mut self, value: i64) {
+    pub fn i64(&mut self, value: i64) {
         self.bytes.put_i64(value);
     }
 
-    pub(crate) fn uuid(&mut self, value: Uuid) {
+    pub fn uuid(&mut self, value: Uuid) {
         self.bytes.put_slice(value.as_bytes());
     }
 
@@ -56,7 +56,7 @@ impl FrameWriter {
 
     /// Writes a nullable string. A string over the limit, such as a long error message, is truncated at a character
     /// boundary.
-    pub(crate) fn optional_text(&mut self, text: Option<&str>) {
+    pub fn optional_text(&mut self, text: Option<&str>) {
         let text = text.map(|text| &text[..text.floor_char_boundary(TEXT_BYTES_MAX)]);
         match self.encoding {
             Encoding::Flexible => self.compact_size(text.map(str::len)),
@@ -71,7 +71,7 @@ impl FrameWriter {
         self.bytes.put_slice(text.unwrap_or_default().as_bytes());
     }
 
-    pub(crate) fn text(&mut self, text: &str) {
+    pub fn text(&mut self, text: &str) {
         self.optional_text(Some(text));
     }
 
@@ -92,7 +92,7 @@ impl FrameWriter {
     }
 
     /// Writes the length of an array or a byte field.
-    pub(crate) fn size(&mut self, size: Option<usize>) {
+    pub fn size(&mut self, size: Option<usize>) {
         match self.encoding {
             Encoding::Flexible => self.compact_size(size),
             Encoding::Fixed => {
@@ -105,7 +105,7 @@ impl FrameWriter {
     }
 
     /// Writes an empty list of tagged fields, if the encoding is flexible.
-    pub(crate) fn no_tags(&mut self) {
+    pub fn no_tags(&mut self) {
         if self.encoding == Encoding::Flexible {
             self.varint(0);
         }
@@ -141,13 +141,13 @@ impl FrameWriter {
     }
 
     /// Returns the underlying buffer, for messages that the `kafka-protocol` crate encodes.
-    pub(crate) const fn buffer(&mut self) -> &mut BytesMut {
+    pub const fn buffer(&mut self) -> &mut BytesMut {
         &mut self.bytes
     }
 
     /// Fills in the frame's size prefix and returns the frame. The size includes `apart_bytes`, the bytes of this frame
     /// that the caller sends from other buffers.
-    pub(crate) fn finish(mut self, apart_bytes: usize) -> Bytes {
+    pub fn finish(mut self, apart_bytes: usize) -> Bytes {
         let size = self.bytes.len() - SIZE_BYTES + apart_bytes;
         let size = i32::try_from(size).expect("a response's size fits in 31 bits");
         self.bytes[..SIZE_BYTES].copy_from_slice(&size.to_be_bytes());

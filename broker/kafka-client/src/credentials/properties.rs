@@ -1,0 +1,116 @@
+//! The syntax of Java's properties files.
+
+use raftline_security::text::{self, TextError};
+use std::collections::BTreeMap;
+
+/// The keys and values of a file. The last value of a repeated key wins.
+pub(super) struct Properties(BTreeMap<String, String>);
+
+impl Properties {
+    pub(super) fn parse(bytes: &[u8]) -> Result<Self, String> {
+        let text = decode(bytes)?.replace("\r\n", "\n");
+        let mut lines = text.split(['\n', '\r']).map(str::trim_start).zip(1..);
+        let mut values = BTreeMap::new();
+
+        while let Some((mut line, number)) = lines.next() {
+            if line.is_empty() || line.starts_with(['#', '!']) {
+                continue;
+            }
+
+            let mut entry = String::new();
+            while let Some(start) = continued(line) {
+                entry.push_str(start);
+                line = lines.next().map_or("", |(line, _)| line);
+            }
+            entry.push_str(line);
+
+            let (key, value) = split(&entry);
+            let (key, value) = unescape(key).zip(unescape(value)).ok_or_else(|| {
+                format!("line {number} has an invalid \\u escape. Write a backslash as \\\\")
+            })?;
+            values.insert(key, value);
+        }
+
+        Ok(Self(values))
+    }
+
+    /// Returns a value that is not empty.
+    pub(super) fn get(&self, key: &str) -> Option<&str> {
+        self.get_even_empty(key).filter(|value| !value.is_empty())
+    }
+
+    /// Returns a value without its surrounding spaces, which Kafka removes too.
+    pub(super) fn get_even_empty(&self, key: &str) -> Option<&str> {
+        self.0.get(key).map(|value| value.trim())
+    }
+
+    pub(super) fn has_prefix(&self, prefix: &str) -> bool {
+        self.0.keys().any(|key| key.starts_with(prefix))
+    }
+}
+
+/// Decodes Unicode, or else ISO 8859-1, which is Java's encoding for properties.
+pub(super) fn decode(bytes: &[u8]) -> Result<String, String> {
+    match text::decode(bytes) {
+        Err(TextError::NotUtf8 { .. }) => Ok(bytes.iter().copied().map(char::from).collect()),
+        decoded => decoded.map_err(|error| error.to_string()),
+    }
+}
+
+/// Returns the line without its final backslash if it continues. Unlike Java, allows spaces after that backslash.
+fn continued(line: &str) -> Option<&str> {
+    let line = line.trim_end();
+    let backslashes = line.len() - line.trim_end_matches('\\').len();
+    line.strip_suffix('\\').filter(|_| backslashes % 2 == 1)
+}
+
+/// Splits at the first `=`, `:` or space that is not escaped.
+fn split(entry: &str) -> (&str, &str) {
+    let mut is_escaped = false;
+    for (position, character) in entry.char_indices() {
+        if !is_escaped && (matches!(character, '=' | ':') || character.is_whitespace()) {
+            let rest = entry[position..].trim_start();
+            return (
+                &entry[..position],
+                rest.strip_prefix(['=', ':']).unwrap_or(rest),
+            );
+        }
+        is_escaped = !is_escaped && character == '\\';
+    }
+
+    (entry, "")
+}
+
+fn unescape(text: &str) -> Option<String> {
+    // Two escapes can form one character, as a UTF-16 surrogate pair.
+    let mut units = Vec::new();
+    let mut characters = text.chars();
+
+    while let Some(mut character) = characters.next() {
+        if character == '\\' {
+            character = match characters.next()? {
+                'u' => {
+                    let (digits, rest) = characters.as_str().split_at_checked(4)?;
+                    units.push(u16::from_str_radix(digits, 16).ok()?);
+                    characters = rest.chars();
+                    continue;
+                }
+                other => escaped(other),
+            };
+        }
+        units.extend_from_slice(character.encode_utf16(&mut [0; 2]));
+    }
+
+    String::from_utf16(&units).ok()
+}
+
+/// Returns the meaning of a character after a backslash.
+pub(super) const fn escaped(character: char) -> char {
+    match character {
+        'n' => '\n',
+        'r' => '\r',
+        't' => '\t',
+        'f' => '\x0c',
+        other => other,
+    }
+}

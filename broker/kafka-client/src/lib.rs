@@ -1,0 +1,27 @@
+//! The Kafka client with which a cluster link reads its source: Kafka 2.1 or later, or Raftline.
+//!
+//! A [`Source`] batches requests, and routes them to leaders and coordinators. A [`Connection`] belongs to one fetcher.
+//! Every call has a timeout. Responses are untrusted: their frames and their decoded size are bounded.
+#![forbid(unsafe_code)]
+
+mod connection;
+mod credentials;
+mod error;
+mod fetch;
+mod limits;
+mod messages;
+mod registry;
+mod source;
+mod types;
+mod wire;
+
+pub use connection::Connection;
+pub use credentials::Credentials;
+pub use error::{ClientError, KafkaCode, printable};
+pub use raftline_kafka::error::ErrorCode;
+pub use registry::RegistryClient;
+pub use source::Source;
+pub use types::*;
+
+#[cfg(test)]
+mod tests;

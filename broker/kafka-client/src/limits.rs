@@ -1,0 +1,66 @@
+//! The bounds on the time and memory that a source can make the client use.
+
+use std::time::Duration;
+
+/// The time for DNS, TCP, TLS, the login and the check of the cluster id together.
+pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The time after which the next bootstrap address is tried beside one that has not answered.
+pub(crate) const CONNECT_STAGGER: Duration = Duration::from_millis(500);
+
+/// The time for a request and its response, excluding the wait of a fetch.
+pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The most by which a source's quota extends the timeout of the next fetch.
+pub(crate) const THROTTLE_MAX: Duration = Duration::from_secs(300);
+
+/// The longest SASL session that the client relies on.
+pub(crate) const SESSION_MAX: Duration = Duration::from_secs(24 * 3600);
+
+/// The attempts to reach a leader or coordinator within one call.
+pub(crate) const ATTEMPTS_MAX: u32 = 3;
+
+/// The pause between those attempts.
+pub(crate) const RETRY_PAUSE: Duration = Duration::from_millis(100);
+
+/// The largest response other than a fetch's.
+pub(crate) const FRAME_BYTES_MAX: usize = 16 << 20;
+
+/// The memory for the frames and decoded responses of one call, over all brokers.
+pub(crate) const CALL_BYTES_MAX: usize = 64 << 20;
+
+/// The same for opening a connection.
+pub(crate) const HANDSHAKE_BYTES_MAX: usize = 1 << 20;
+
+/// The space in a fetch response for aborted transactions and the fields outside the partitions.
+pub(crate) const FETCH_HEADER_BYTES: usize = 1 << 20;
+
+/// The space in a fetch response for one partition's fields, including its topic's name.
+pub(crate) const FETCH_PARTITION_BYTES: usize = 512;
+
+/// The assumed overhead of one heap allocation.
+pub(crate) const ALLOCATION_BYTES: usize = 32;
+
+/// The most brokers of a source.
+pub(crate) const BROKERS_MAX: usize = 1024;
+
+/// The longest host name of a broker.
+pub(crate) const HOST_BYTES_MAX: usize = 255;
+
+/// The most brokers that one call asks at the same time.
+pub(crate) const BROKERS_AT_ONCE: usize = 16;
+
+/// The most unused connections that a source keeps open.
+pub(crate) const IDLE_CONNECTIONS_MAX: usize = 64;
+
+/// The most partitions in one request. Further requests follow without waiting for its response.
+pub(crate) const REQUEST_PARTITIONS_MAX: usize = 10_000;
+
+/// The same for groups and config resources, whose responses are larger.
+pub(crate) const REQUEST_NAMES_MAX: usize = 250;
+
+/// The largest response of a schema registry.
+pub(crate) const REGISTRY_BYTES_MAX: usize = 8 << 20;
+
+/// The most characters of source text in an error.
+pub(crate) const QUOTED_CHARS_MAX: usize = 400;

@@ -1,0 +1,6 @@
+//! Tests against scripted servers on loopback, which encode and decode with `kafka-protocol`.
+
+mod credentials;
+mod registry;
+mod requests;
+mod server;

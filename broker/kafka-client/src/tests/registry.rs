@@ -1,0 +1,79 @@
+//! The schema registry's client.
+
+use super::credentials::load;
+use crate::{ClientError, Credentials, RegistryClient};
+use serde_json::{Value, json};
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+use tokio::net::TcpListener;
+
+async fn get(status: &str, body: &str) -> Result<Value, ClientError> {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("http://{}/base/", listener.local_addr().unwrap());
+    let client = RegistryClient::new(&url, &load("basic.auth.user.info=a:b").unwrap()).unwrap();
+    let task = tokio::spawn(async move {
+        client
+            .get(&format!("/subjects/{}", RegistryClient::escape("a/b")))
+            .await
+    });
+
+    let mut stream = BufReader::new(listener.accept().await.unwrap().0);
+    let mut request = String::new();
+    while stream.read_line(&mut request).await.unwrap() > 2 {}
+    assert!(
+        request.starts_with("GET /base/subjects/a%2Fb ") && request.contains("Basic YTpi"),
+        "{request}"
+    );
+
+    // The client closes the connection in the middle of an oversized body.
+    let response = format!(
+        "HTTP/1.1 {status}\r\ncontent-length: {}\r\n\r\n{body}",
+        body.len()
+    );
+    _ = stream.write_all(response.as_bytes()).await;
+    task.await.unwrap()
+}
+
+#[tokio::test]
+async fn responses_are_bounded_and_redirects_are_not_followed() {
+    assert_eq!(get("200 OK", "[1]").await, Ok(json!([1])));
+    assert!(matches!(
+        get("200 OK", "<html>").await,
+        Err(ClientError::Malformed(_))
+    ));
+    assert!(matches!(
+        get("302 Found\r\nlocation: /other", "").await,
+        Err(ClientError::Http { status: 302, .. })
+    ));
+    assert!(matches!(
+        get("404 Not Found", r#"{"error_code":40401}"#).await,
+        Err(ClientError::Http {
+            code: Some(40401),
+            ..
+        })
+    ));
+
+    for body in [
+        " ".repeat(9 << 20),
+        format!("[{}0]", r#"{"":0},"#.repeat(100_000)),
+    ] {
+        assert!(matches!(
+            get("200 OK", &body).await,
+            Err(ClientError::Oversized { .. })
+        ));
+    }
+}
+
+#[test]
+fn an_invalid_url_is_rejected_without_being_quoted() {
+    for url in [
+        "http://ann:hunter@localhost",
+        "ftp://hunter",
+        "hunter:8081",
+        "http://hunter:99999",
+    ] {
+        let error = RegistryClient::new(url, &Credentials::default())
+            .err()
+            .unwrap();
+        assert!(!error.to_string().contains("hunter"));
+    }
+}
