@@ -1,0 +1,178 @@
+//! `link verify`: compares the committed records of one partition with the source, a part in each call.
+//!
+//! The cursor holds all state, so any broker can continue a comparison. Both logs are read from their leaders.
+
+mod comparison;
+mod cursor;
+mod limits;
+mod logs;
+mod page;
+
+use crate::context::LinkContext;
+use comparison::Comparison;
+use cursor::{Cursor, Scope};
+use limits::{CALL_TIME, CALLS_MAX, PAGES_MAX};
+use logs::Logs;
+use raftline_kafka_client::{OffsetKind, printable};
+use raftline_proto::link_api::{VerifyLinkRequest, VerifyLinkResponse};
+use raftline_proto::links::CopyPhase;
+use raftline_services::links::LinkError;
+use std::sync::Arc;
+use tokio::sync::{Semaphore, SemaphorePermit};
+
+/// Continues the comparison at the request's cursor, or starts one.
+pub(crate) async fn run(
+    context: &LinkContext,
+    request: VerifyLinkRequest,
+) -> Result<VerifyLinkResponse, LinkError> {
+    let worker = Worker(Arc::new(CALLS.acquire().await.map_err(|_| stopping())?));
+    let (link, _) = context.link(&request.name).await?;
+
+    let not_linked = || {
+        LinkError::Invalid(format!(
+            "partition {} of topic {} is not part of link `{}`",
+            request.partition,
+            printable(&request.topic),
+            link.name
+        ))
+    };
+    let topic = context
+        .broker
+        .cluster
+        .topic(&request.topic)
+        .ok_or_else(not_linked)?;
+    let topic_link = topic
+        .link
+        .as_ref()
+        .filter(|own| own.link == link.name)
+        .ok_or_else(not_linked)?;
+    let partition = topic
+        .partitions
+        .get(request.partition as usize)
+        .ok_or_else(not_linked)?;
+    let scope = Scope {
+        topic_id: topic.id.0,
+        partition: request.partition,
+        generation: topic_link.generation,
+    };
+
+    let mut logs = Box::pin(Logs::open(
+        context,
+        &link,
+        &topic,
+        request.partition,
+        partition.group,
+    ))
+    .await?;
+    let mut comparison = if request.cursor.is_empty() {
+        Box::pin(start(context, &mut logs, &request, scope)).await?
+    } else {
+        let cursor = worker
+            .run(move || Cursor::decode(&request.cursor, scope))
+            .await?;
+        Comparison::new(cursor)
+    };
+
+    let started = context.broker.clock.monotonic();
+    for pages in 0..PAGES_MAX {
+        let Some((side, from)) = comparison.wanted() else {
+            break;
+        };
+        // The position advances only after a page of each side.
+        if pages >= 2 && context.broker.clock.monotonic().since(started) >= CALL_TIME {
+            break;
+        }
+
+        let fetched = Box::pin(logs.read(side, from, comparison.cursor.offsets.end)).await?;
+        comparison = worker
+            .run(move || {
+                comparison.accept(side, fetched.into_page(side, comparison.cursor.salt)?);
+                Ok(comparison)
+            })
+            .await?;
+    }
+
+    worker.run(move || Ok(comparison.into_response())).await
+}
+
+/// Chooses the offsets to compare: those that the link copied, and that both sides still have and have decided.
+async fn start(
+    context: &LinkContext,
+    logs: &mut Logs<'_>,
+    request: &VerifyLinkRequest,
+    scope: Scope,
+) -> Result<Comparison, LinkError> {
+    // The copy's end is read first. The phase then shows whether it can include local records, and the source's end
+    // cannot be lower unless the source has lost records.
+    let copied = logs.target_offsets().await?;
+    context.confirmed_image().await?;
+
+    let changing =
+        || LinkError::Unavailable("the topic's link or leader is changing: try again".to_owned());
+    let topic = context
+        .broker
+        .cluster
+        .topic(&request.topic)
+        .ok_or_else(changing)?;
+    let link = topic.link.as_ref().ok_or_else(changing)?;
+    let copied_end = match link.phase {
+        CopyPhase::Copying => copied.end,
+        CopyPhase::Ending(_) => return Err(changing()),
+        CopyPhase::Ended(_) => link
+            .end_offsets
+            .get(request.partition as usize)
+            .map_or(0, |end| end.0),
+    };
+    if copied_end == 0 {
+        // This includes a partition that was added after the promotion, which the source does not have.
+        return Ok(Comparison::new(Cursor::new(scope, 0..0, 0)));
+    }
+
+    let source_start = logs.source_offset(OffsetKind::Earliest).await?;
+    let source_stable = logs.source_offset(OffsetKind::LastStable).await?;
+    let source_end = logs.source_offset(OffsetKind::HighWatermark).await?;
+    let up_to = copied_end.min(source_stable);
+    let from = copied.start.max(source_start).min(up_to);
+
+    let mut cursor = Cursor::new(scope, from..up_to, rand::random());
+    cursor.is_compacted = logs.is_compacted().await?;
+
+    let mut comparison = Comparison::new(cursor);
+    if source_end < copied_end {
+        comparison.report(
+            source_end,
+            (
+                "source_end",
+                "the source's log ends here, before the end of the copied records",
+            ),
+        );
+    }
+    Ok(comparison)
+}
+
+/// The permission to compare. A blocking thread keeps it until its work ends, even if the call was cancelled.
+struct Worker(Arc<SemaphorePermit<'static>>);
+
+impl Worker {
+    async fn run<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> Result<T, LinkError> + Send + 'static,
+    ) -> Result<T, LinkError> {
+        let permit = Arc::clone(&self.0);
+        let task = tokio::task::spawn_blocking(move || {
+            let _permit = permit;
+            work()
+        });
+
+        task.await.map_err(|_| stopping())?
+    }
+}
+
+fn stopping() -> LinkError {
+    LinkError::Unavailable("the broker is shutting down".to_owned())
+}
+
+static CALLS: Semaphore = Semaphore::const_new(CALLS_MAX);
+
+#[cfg(test)]
+mod tests;
