@@ -156,6 +156,9 @@ fn bodies() -> Vec<EntryBody> {
             next: ProducerId(1000),
         },
         MetadataRecord::FeatureLevel { level: 2 },
+        MetadataRecord::TopicDefaults {
+            configs: [("log.retention.ms".into(), "1".into())].into(),
+        },
         MetadataRecord::Access(AccessRecord::AclCreated(
             Acl::from_parts([2, 4, 3, 3], ["t", "User:u", "::/8"]).expect("valid"),
         )),

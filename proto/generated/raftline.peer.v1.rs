@@ -223,7 +223,7 @@ pub struct CoordinateRequest {
     pub cluster_name: ::prost::alloc::string::String,
     #[prost(
         oneof = "coordinate_request::Command",
-        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 24, 22, 23, 25"
+        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 24, 22, 23, 25, 26"
     )]
     pub command: ::core::option::Option<coordinate_request::Command>,
 }
@@ -286,6 +286,9 @@ pub mod coordinate_request {
         /// Since feature level 16.
         #[prost(message, tag = "25")]
         ChangeLink(super::ChangeLink),
+        /// Since feature level 16. `name` is empty.
+        #[prost(message, tag = "26")]
+        AlterTopicDefaults(super::AlterTopic),
     }
 }
 /// Changes a cluster link or its topics. Link, ACL and quota records are encoded as in a log entry.

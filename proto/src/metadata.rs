@@ -76,6 +76,9 @@ pub enum MetadataRecord {
         group: String,
         configs: BTreeMap<String, String>,
     },
+    /// Replaces the cluster-wide defaults of topic configs, which have the names of Kafka's broker configs. Since
+    /// feature level 16.
+    TopicDefaults { configs: BTreeMap<String, String> },
     /// Changes a user, an ACL or a quota. Since feature level 10.
     Access(AccessRecord),
     /// Binds a user to a table, or removes a binding. Since feature level 16.

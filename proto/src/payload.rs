@@ -39,6 +39,7 @@
 //!                      each, ascending; since level 16
 //!  29 TableBound       text user, text `etcd` or `redis`, text table or empty; since level 16
 //!  30 Link             a change to a cluster link, see `payload/links.rs`; since level 16
+//!  31 TopicDefaults    configs; since level 16
 //! partitions  u32 count, each: u64 group, u8 replicas, u32 each               preferred leader first
 //! listeners   u32 count, each: text name, text kafka address                  names ascending
 //! configs     u32 count, each: text name, text value                          names ascending
@@ -314,6 +315,10 @@ fn put_record(writer: &mut Writer, record: &MetadataRecord) -> Result<(), Payloa
             put_text(writer, "group id", group, limits::TEXT_BYTES_MAX)?;
             put_configs(writer, configs)?;
         }
+        MetadataRecord::TopicDefaults { configs } => {
+            writer.u8(TAG_TOPIC_DEFAULTS);
+            put_configs(writer, configs)?;
+        }
         MetadataRecord::BrokerConfigured { node, configs } => {
             writer.u8(TAG_BROKER_CONFIGURED);
             writer.u32(node.0);
@@ -478,6 +483,9 @@ fn get_record(reader: &mut Reader<'_>) -> Result<MetadataRecord, PayloadError> {
                 configs: get_configs(reader)?,
             }
         }
+        TAG_TOPIC_DEFAULTS => MetadataRecord::TopicDefaults {
+            configs: get_configs(reader)?,
+        },
         TAG_BROKER_CONFIGURED => MetadataRecord::BrokerConfigured {
             node: NodeId(reader.u32()?),
             configs: get_configs(reader)?,

@@ -134,6 +134,10 @@ async fn submit_offsets(
             let elsewhere = leader.filter(|node| *node != broker.identity.node());
             Err(errors::rejection(no_group_coordinator(&group, elsewhere)))
         }
+        // A producer cannot refresh the epoch or join the group, so it learns only that the member is not current.
+        Err(Refusal::Participant(GroupError::StaleMemberEpoch | GroupError::GroupIdNotFound)) => {
+            Ok(Err(GroupError::IllegalGeneration))
+        }
         Err(Refusal::Participant(error)) => Ok(Err(error)),
         Err(Refusal::Coordinator(error)) => Err(errors::transaction(sender.id, error)),
     }

@@ -5,6 +5,7 @@ use super::response_meter::ResponseMeter;
 use super::sequence_gaps::SequenceGaps;
 use bytes::Bytes;
 use parking_lot::Mutex;
+use raftline_kafka::extended::{self, ExtendedResponse};
 use raftline_kafka::kafka_protocol::protocol::Encodable;
 use raftline_kafka::messages;
 use raftline_proto::time::Monotonic;
@@ -49,6 +50,38 @@ impl Call {
         self.meter.add(bytes).await;
     }
 
+    /// Encodes a response together with the fields that its newest version adds.
+    pub(crate) fn respond_extended<A: ExtendedResponse>(
+        &self,
+        admission: &Admission,
+        mut response: A,
+        added: &[A::Added],
+    ) -> EncodedResponse {
+        let frame = self.prepare(admission, &mut response).and_then(|()| {
+            extended::encode(self.version(), self.correlation_id, &response, added)
+                .map_err(CloseReason::refused)
+        });
+
+        EncodedResponse::now(frame.map(|frame| vec![frame]))
+    }
+
+    /// Reserves a response's memory, counts its errors and sets its throttle time.
+    fn prepare(
+        &self,
+        admission: &Admission,
+        response: &mut impl messages::Response,
+    ) -> Result<(), CloseReason> {
+        let bytes = response.compute_size(self.version()).unwrap_or(0);
+        self.meter.reserve(bytes).map_err(CloseReason::refused)?;
+
+        if response.has_error() {
+            admission.count_error(&self.context);
+        }
+
+        response.set_throttle_time(self.throttle_ms());
+        Ok(())
+    }
+
     /// Returns the API version of the request and its response.
     pub(crate) fn version(&self) -> i16 {
         self.context.version
@@ -90,13 +123,8 @@ impl<A: messages::Response> HandlerOutput for A {
         call: &Call,
         admission: &Admission,
     ) -> Result<PendingResponse, CloseReason> {
-        let bytes = self.compute_size(call.version()).unwrap_or(0);
-        call.meter.reserve(bytes).map_err(CloseReason::refused)?;
+        call.prepare(admission, &mut self)?;
 
-        if self.has_error() {
-            admission.count_error(&call.context);
-        }
-        self.set_throttle_time(call.throttle_ms());
         let frame = messages::encode(call.version(), call.correlation_id, &self)
             .map_err(CloseReason::refused)?;
         Ok(Box::pin(ready(Ok(vec![frame]))))

@@ -4,12 +4,14 @@ use super::call::Call;
 use super::errors::OK;
 use super::groups::{ask_audited, owned, unexpected};
 use super::listener::{ListenerState, text};
+use super::metadata;
 use super::request_lists::distinct;
 use raftline_coordinators::consumer_groups::types::{
     CommitOffset, FetchedOffset, GroupError, GroupRequest, GroupResponse, OffsetCommit,
     OffsetDelete, OffsetFetch, TopicPartition,
 };
 use raftline_kafka::error::ErrorCode;
+use raftline_kafka::extended::OFFSET_IDS_FROM;
 use raftline_kafka::kafka_protocol::messages::offset_commit_response::{
     OffsetCommitResponsePartition, OffsetCommitResponseTopic,
 };
@@ -25,25 +27,30 @@ use raftline_kafka::kafka_protocol::messages::{
     OffsetCommitRequest, OffsetCommitResponse, OffsetDeleteRequest, OffsetDeleteResponse,
     OffsetFetchRequest, OffsetFetchResponse, TopicName,
 };
+use raftline_kafka::uuid::Uuid;
 use raftline_proto::access::Operation;
-use std::collections::{BTreeSet, VecDeque};
+use raftline_proto::ids::TopicId;
+use raftline_shard::image::MetadataImage;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// Handles OffsetCommit. Responds once the offsets are committed in the log, like any record.
 pub(crate) async fn commit(
     listener: &ListenerState,
     call: &Call,
-    request: OffsetCommitRequest,
+    mut request: OffsetCommitRequest,
 ) -> OffsetCommitResponse {
     let group = request.group_id.to_string();
-    let denied = denied(
-        listener,
-        call,
-        request.topics.iter().map(|topic| &topic.name),
-    );
+    let has_ids = call.version() >= OFFSET_IDS_FROM;
+    let topics = request
+        .topics
+        .iter_mut()
+        .map(|topic| (&mut topic.name, has_ids.then_some(topic.topic_id)));
+    let rejected = resolve_topics(listener, call, topics);
+
     let offsets = request
         .topics
         .iter()
-        .filter(|topic| !denied.contains(&topic.name))
+        .filter(|topic| !rejected.contains_key(&topic.name))
         .flat_map(|topic| {
             topic.partitions.iter().map(|partition| CommitOffset {
                 topic_partition: topic_partition(&topic.name, partition.partition_index),
@@ -84,8 +91,8 @@ pub(crate) async fn commit(
         let known = known.map_or(0, |topic| topic.partitions.len());
         let partitions = topic.partitions.iter().map(|partition| {
             let is_there = usize::try_from(partition.partition_index).is_ok_and(|at| at < known);
-            let code = if denied.contains(&topic.name) {
-                DENIED
+            let code = if let Some(code) = rejected.get(&topic.name) {
+                *code
             } else if is_refused && !is_there {
                 GroupError::UnknownTopicOrPartition.code()
             } else {
@@ -98,6 +105,7 @@ pub(crate) async fn commit(
         let partitions = partitions.collect();
 
         OffsetCommitResponseTopic::default()
+            .with_topic_id(topic.topic_id)
             .with_name(topic.name)
             .with_partitions(partitions)
     });
@@ -160,8 +168,42 @@ pub(crate) async fn delete(
     OffsetDeleteResponse::default().with_topics(topics)
 }
 
+/// Fills in the name of each topic of a commit that has an id. Returns the error codes of the topics whose offsets must
+/// not be committed. An unknown id keeps the empty name, which no topic has.
+pub(crate) fn resolve_topics<'a>(
+    listener: &ListenerState,
+    call: &Call,
+    topics: impl Iterator<Item = (&'a mut TopicName, Option<Uuid>)>,
+) -> BTreeMap<TopicName, i16> {
+    let image = listener.broker.view.image();
+    let mut rejected = BTreeMap::new();
+
+    for (name, id) in topics {
+        if let Some(id) = id {
+            *name = name_of(&image, id).unwrap_or_default();
+        }
+
+        if id.is_some() && name.is_empty() {
+            let error = listener.missing(
+                ErrorCode::UnknownTopicId,
+                ErrorCode::CoordinatorLoadInProgress,
+            );
+            rejected.insert(name.clone(), error.code());
+        } else if listener.require_topic(call, Operation::Read, name).is_err() {
+            rejected.insert(name.clone(), DENIED);
+        }
+    }
+
+    rejected
+}
+
+fn name_of(image: &MetadataImage, id: Uuid) -> Option<TopicName> {
+    let topic = image.topics.get(TopicId(id.as_u128()))?;
+    Some(TopicName(text(topic.name.as_str())))
+}
+
 /// Returns the topics whose offsets the client may not change.
-pub(crate) fn denied<'a>(
+fn denied<'a>(
     listener: &ListenerState,
     call: &Call,
     topics: impl Iterator<Item = &'a TopicName>,
@@ -228,42 +270,22 @@ pub(crate) async fn fetch(
         let key = |group: &OffsetFetchRequestGroup| {
             let topics = group.topics.iter().flatten();
             let topics: Vec<_> = topics
-                .map(|topic| (topic.name.clone(), topic.partition_indexes.clone()))
+                .map(|topic| {
+                    (
+                        topic.name.clone(),
+                        topic.topic_id,
+                        topic.partition_indexes.clone(),
+                    )
+                })
                 .collect();
             (group.group_id.clone(), group.topics.is_some(), topics)
         };
 
         for group in distinct(request.groups, key) {
-            let partitions = group.topics.map(|topics| {
-                let topics = topics
-                    .into_iter()
-                    .map(|topic| (topic.name, topic.partition_indexes));
-                topics.collect::<Vec<_>>()
-            });
-            let asked = OffsetFetch {
-                group: group.group_id.to_string(),
-                member_id: owned(group.member_id.as_ref()),
-                member_epoch: group.member_epoch,
-                require_stable: request.require_stable,
-                partitions: partitions.map(|topics| topic_partitions(&topics)),
-            };
-
-            let response = OffsetFetchResponseGroup::default().with_group_id(group.group_id);
-            let result = match fetch_group_offsets(listener, call, asked).await {
-                Ok(offsets) => response.with_topics(by_topic(offsets, |name, partitions| {
-                    let partitions = partitions.into_iter().map(|(found, code)| {
-                        OffsetFetchResponsePartitions::default()
-                            .with_partition_index(found.topic_partition.partition)
-                            .with_error_code(code)
-                            .with_committed_offset(found.offset)
-                            .with_committed_leader_epoch(found.leader_epoch)
-                            .with_metadata(Some(text(found.metadata)))
-                    });
-                    OffsetFetchResponseTopics::default()
-                        .with_name(name)
-                        .with_partitions(partitions.collect())
-                })),
-                Err(error) => response.with_error_code(error),
+            let result = if version >= OFFSET_IDS_FROM {
+                fetch_by_ids(listener, call, group, request.require_stable).await
+            } else {
+                fetch_by_names(listener, call, group, request.require_stable).await
             };
             call.push(&mut groups, result).await;
         }
@@ -329,6 +351,98 @@ pub(crate) async fn fetch(
             response.with_topics(refused.collect())
         }
     }
+}
+
+async fn fetch_by_names(
+    listener: &ListenerState,
+    call: &Call,
+    group: OffsetFetchRequestGroup,
+    require_stable: bool,
+) -> OffsetFetchResponseGroup {
+    let partitions = group.topics.map(|topics| {
+        let topics = topics
+            .into_iter()
+            .map(|topic| (topic.name, topic.partition_indexes));
+        topics.collect::<Vec<_>>()
+    });
+    let asked = OffsetFetch {
+        group: group.group_id.to_string(),
+        member_id: owned(group.member_id.as_ref()),
+        member_epoch: group.member_epoch,
+        require_stable,
+        partitions: partitions.map(|topics| topic_partitions(&topics)),
+    };
+
+    let response = OffsetFetchResponseGroup::default().with_group_id(group.group_id);
+    match fetch_group_offsets(listener, call, asked).await {
+        Ok(offsets) => response.with_topics(by_topic(offsets, |name, partitions| {
+            let partitions = partitions.into_iter().map(|(found, code)| {
+                OffsetFetchResponsePartitions::default()
+                    .with_partition_index(found.topic_partition.partition)
+                    .with_error_code(code)
+                    .with_committed_offset(found.offset)
+                    .with_committed_leader_epoch(found.leader_epoch)
+                    .with_metadata(Some(text(found.metadata)))
+            });
+            OffsetFetchResponseTopics::default()
+                .with_name(name)
+                .with_partitions(partitions.collect())
+        })),
+        Err(error) => response.with_error_code(error),
+    }
+}
+
+async fn fetch_by_ids(
+    listener: &ListenerState,
+    call: &Call,
+    mut group: OffsetFetchRequestGroup,
+    require_stable: bool,
+) -> OffsetFetchResponseGroup {
+    let broker = &listener.broker;
+    if broker.view.may_lack_topics(broker.identity.node()) {
+        return OffsetFetchResponseGroup::default()
+            .with_group_id(group.group_id)
+            .with_error_code(ErrorCode::CoordinatorLoadInProgress.code());
+    }
+
+    let image = broker.view.image();
+    let mut unknown = Vec::new();
+    if let Some(topics) = &mut group.topics {
+        for topic in std::mem::take(topics) {
+            match name_of(&image, topic.topic_id) {
+                Some(name) => topics.push(topic.with_name(name)),
+                None => unknown.push(unknown_topic(topic.topic_id, &topic.partition_indexes)),
+            }
+        }
+    }
+
+    let mut response = fetch_by_names(listener, call, group, require_stable).await;
+    for topic in std::mem::take(&mut response.topics) {
+        // As in Kafka, a request for all offsets omits those of topics that no longer exist.
+        if let Some(known) = image.topics.named(&topic.name) {
+            response
+                .topics
+                .push(topic.with_topic_id(metadata::uuid(known.id)));
+        }
+    }
+
+    if response.error_code == OK {
+        response.topics.extend(unknown);
+    }
+    response
+}
+
+fn unknown_topic(id: Uuid, partitions: &[i32]) -> OffsetFetchResponseTopics {
+    let partitions = partitions.iter().map(|index| {
+        OffsetFetchResponsePartitions::default()
+            .with_partition_index(*index)
+            .with_committed_offset(-1)
+            .with_error_code(ErrorCode::UnknownTopicId.code())
+    });
+
+    OffsetFetchResponseTopics::default()
+        .with_topic_id(id)
+        .with_partitions(partitions.collect())
 }
 
 fn topic_partitions(topics: &[(TopicName, Vec<i32>)]) -> Vec<TopicPartition> {
@@ -414,7 +528,7 @@ fn by_topic<T>(
         .collect()
 }
 
-pub(crate) const DENIED: i16 = ErrorCode::TopicAuthorizationFailed.code();
+const DENIED: i16 = ErrorCode::TopicAuthorizationFailed.code();
 const ERROR_FROM: i16 = 2;
 const EPOCHS_FROM: i16 = 5;
 const GROUPS_FROM: i16 = 8;

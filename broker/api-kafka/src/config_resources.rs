@@ -1,7 +1,7 @@
 //! ListConfigResources (KIP-1142).
 
 use super::call::Call;
-use super::configs::{BROKER, GROUP, TOPIC};
+use super::configs::{BROKER, BROKER_LOGGER, GROUP, TOPIC};
 use super::listener::{ListenerState, text};
 use raftline_kafka::error::ErrorCode;
 use raftline_kafka::kafka_protocol::messages::list_config_resources_response::ConfigResource;
@@ -9,9 +9,8 @@ use raftline_kafka::kafka_protocol::messages::{
     ListConfigResourcesRequest, ListConfigResourcesResponse,
 };
 
-/// Kafka's config resource types for broker loggers and client metrics. Raftline has no configs of these types,
-/// so none are listed.
-const TYPES_WITHOUT_CONFIGS: [i8; 2] = [8, 16];
+/// Kafka's config resource type for client metrics. Raftline has no such configs, so none are listed.
+const CLIENT_METRICS: i8 = 16;
 
 /// Lists the topics, the brokers and the groups that have configs. An empty list of resource types asks for all types. Version 0 of
 /// the request asks only for client metrics.
@@ -24,7 +23,7 @@ pub(crate) async fn list(
     let types = request.resource_types;
     if !types
         .iter()
-        .all(|kind| [TOPIC, BROKER, GROUP].contains(kind) || TYPES_WITHOUT_CONFIGS.contains(kind))
+        .all(|kind| [TOPIC, BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP].contains(kind))
     {
         return response.with_error_code(ErrorCode::UnsupportedVersion.code());
     }
@@ -48,12 +47,15 @@ pub(crate) async fn list(
         resources.extend(shown.map(|topic| resource(TOPIC, &topic.name)));
     }
 
-    if is_wanted(BROKER) {
+    for kind in [BROKER, BROKER_LOGGER]
+        .into_iter()
+        .filter(|kind| is_wanted(*kind))
+    {
         resources.extend(
             image
                 .brokers
                 .keys()
-                .map(|node| resource(BROKER, &node.to_string())),
+                .map(|node| resource(kind, &node.to_string())),
         );
     }
 

@@ -1,11 +1,11 @@
-//! DescribeConfigs, AlterConfigs and IncrementalAlterConfigs, for topics, brokers and share groups.
+//! DescribeConfigs, AlterConfigs and IncrementalAlterConfigs, for topics, brokers, loggers and groups.
 
 use super::broker_configs::{self, BrokerConfig};
 use super::call::Call;
 use super::errors::{self, KafkaError, OK, outcome};
 use super::listener::{ListenerState, text};
-use super::metadata;
 use super::request_lists::distinct;
+use super::{loggers, metadata};
 use raftline_kafka::error::ErrorCode;
 use raftline_kafka::kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use raftline_kafka::kafka_protocol::messages::describe_configs_response::{
@@ -22,6 +22,8 @@ use raftline_services::cluster::configs::{ConfigChange, ConfigOwner};
 use raftline_services::shares::GroupConfigError;
 use raftline_shard::controller::broker_configs::BROKER_CONFIG_KEYS;
 use raftline_shard::controller::group_configs::known_keys;
+use raftline_shard::image::TopicImage;
+use raftline_shard::topic_configs::defaults::topic_key;
 use raftline_shard::topic_configs::{CONFIG_KEYS, ConfigKey, ConfigKind, ListChange, effective};
 use std::collections::BTreeMap;
 
@@ -90,17 +92,26 @@ fn described(
                 .map_err(errors::no_topic)?;
             let keys = CONFIG_KEYS.iter().filter(|key| asked(key.name));
 
+            let image = listener.broker.view.image();
+
             Ok(keys
                 .map(|key| {
-                    describe_key(
-                        key,
-                        (&topic.configs, FROM_TOPIC),
-                        topic.replication(),
-                        synonyms,
-                        documentation,
-                    )
+                    describe_topic_key(key, &topic, &image.topic_defaults, synonyms, documentation)
                 })
                 .collect())
+        }
+        BROKER_LOGGER => {
+            let mut levels = loggers::levels(listener, &resource.resource_name)?;
+            levels.retain(|name, _| asked(name));
+
+            let results = levels.into_iter().map(|(name, level)| {
+                DescribeConfigsResourceResult::default()
+                    .with_name(text(name))
+                    .with_value(Some(text(level)))
+                    .with_config_source(FROM_LOGGER)
+                    .with_documentation(None)
+            });
+            Ok(results.collect())
         }
         BROKER => {
             let own = metadata::node_id(listener.broker.identity.node());
@@ -132,6 +143,10 @@ fn described(
                 }));
             }
 
+            let mut defaults = listener.broker.cluster.configs_set(ConfigOwner::Cluster);
+            defaults.retain(|name, _| asked(name));
+            add_cluster_defaults(&mut told, &defaults, synonyms, documentation);
+
             told.sort_by(|one, other| one.name.cmp(&other.name));
             Ok(told)
         }
@@ -147,13 +162,12 @@ fn described(
         }
         other => {
             let name = match other {
-                8 => " (BROKER_LOGGER)",
                 16 => " (CLIENT_METRICS)",
                 _ => "",
             };
             let why = format!(
-                "resources of type {other}{name} have no configs in Raftline. Only topics, brokers and \
-                 groups do"
+                "resources of type {other}{name} have no configs in Raftline. Only topics, brokers, \
+                loggers and groups do"
             );
             Err((ErrorCode::InvalidRequest, why))
         }
@@ -180,21 +194,83 @@ fn describe_key(
 
     if synonyms {
         // The synonyms are in order of precedence, starting with the effective value.
-        let synonym = |value: String, source| {
-            DescribeConfigsSynonym::default()
-                .with_name(text(key.name))
-                .with_value(Some(text(value)))
-                .with_source(source)
-        };
         let own = configs
             .get(key.name)
-            .map(|value| synonym(value.clone(), set_by));
-        let default = synonym(key.default_for(configs, replicas), FROM_DEFAULT);
+            .map(|value| synonym(key.name, value, set_by));
+        let default = synonym(key.name, &key.default_for(configs, replicas), FROM_DEFAULT);
 
         result.synonyms = own.into_iter().chain([default]).collect();
     }
 
     result
+}
+
+fn describe_topic_key(
+    key: &ConfigKey,
+    topic: &TopicImage,
+    defaults: &BTreeMap<String, String>,
+    synonyms: bool,
+    documentation: bool,
+) -> DescribeConfigsResourceResult {
+    let set_by = source(key, topic);
+    let mut result = describe_key(
+        key,
+        (&topic.configs, set_by),
+        topic.replication(),
+        synonyms,
+        documentation,
+    );
+
+    if synonyms && let Some((name, value)) = topic.cluster_default(defaults, key.name) {
+        let default = synonym(name, value, FROM_CLUSTER);
+        match set_by {
+            FROM_CLUSTER => result.synonyms[0] = default,
+            FROM_TOPIC => result.synonyms.insert(1, default),
+            _ => {}
+        }
+    }
+
+    result
+}
+
+/// Adds the cluster-wide defaults to a broker's configs. Each one replaces the startup setting of the same name.
+fn add_cluster_defaults(
+    results: &mut Vec<DescribeConfigsResourceResult>,
+    defaults: &BTreeMap<String, String>,
+    synonyms: bool,
+    documentation: bool,
+) {
+    for (name, value) in defaults {
+        let Some(key) = topic_key(name) else {
+            continue;
+        };
+
+        let position = results.iter().position(|it| *it.name == **name);
+        let hidden = position.map(|position| results.remove(position));
+        let mut result = DescribeConfigsResourceResult::default()
+            .with_name(text(name))
+            .with_value(Some(text(value)))
+            .with_config_source(FROM_CLUSTER)
+            .with_config_type(config_type(key.kind))
+            .with_documentation(documentation.then(|| text(key.documentation)));
+
+        if synonyms {
+            let fallback = match hidden {
+                Some(it) => synonym(name, &it.value.unwrap_or_default(), it.config_source),
+                None => synonym(name, &key.default_for(&BTreeMap::new(), 1), FROM_DEFAULT),
+            };
+            result.synonyms = vec![synonym(name, value, FROM_CLUSTER), fallback];
+        }
+
+        results.push(result);
+    }
+}
+
+fn synonym(name: &str, value: &str, source: i8) -> DescribeConfigsSynonym {
+    DescribeConfigsSynonym::default()
+        .with_name(text(name))
+        .with_value(Some(text(value)))
+        .with_source(source)
 }
 
 fn read_only(config: BrokerConfig, documentation: bool) -> DescribeConfigsResourceResult {
@@ -212,8 +288,10 @@ fn read_only(config: BrokerConfig, documentation: bool) -> DescribeConfigsResour
 }
 
 /// Returns Kafka's code for the source of a topic config's value.
-pub(crate) fn source(key: &ConfigKey, configs: &BTreeMap<String, String>) -> i8 {
-    if configs.contains_key(key.name) {
+pub(crate) fn source(key: &ConfigKey, topic: &TopicImage) -> i8 {
+    if topic.inherited.contains(key.name) {
+        FROM_CLUSTER
+    } else if topic.configs.contains_key(key.name) {
         FROM_TOPIC
     } else {
         FROM_DEFAULT
@@ -334,6 +412,11 @@ pub(crate) async fn alter_incrementally(
             )?;
 
             let mut changes = changes?;
+            if resource.resource_type == BROKER_LOGGER {
+                let broker = &resource.resource_name;
+                return loggers::alter(listener, broker, changes, request.validate_only).await;
+            }
+
             let owner = owner(resource.resource_type, &resource.resource_name)?;
             changes
                 .retain(|(name, change)| *change != ConfigChange::Reset || is_known(owner, name));
@@ -387,17 +470,19 @@ fn is_known(owner: ConfigOwner<'_>, name: &str) -> bool {
 fn owner(resource_type: i8, name: &str) -> Result<ConfigOwner<'_>, KafkaError> {
     let owner = match resource_type {
         TOPIC => Ok(ConfigOwner::Topic(name)),
+        BROKER_LOGGER => Err("change log levels with IncrementalAlterConfigs"),
+        BROKER if name.is_empty() => Ok(ConfigOwner::Cluster),
         BROKER => name
             .parse()
             .map(|node| ConfigOwner::Broker(NodeId(node)))
             .or(Err(
-                "specify one broker by its id: cluster-wide broker configs are not supported",
+                "specify one broker by its id, or all brokers by an empty name",
             )),
         GROUP if name.is_empty() => {
             Err("specify a group by its id: default group configs are not supported")
         }
         GROUP => Ok(ConfigOwner::Group(name)),
-        _ => Err("only the configs of topics, brokers and groups can be changed"),
+        _ => Err("only the configs of topics, brokers, loggers and groups can be changed"),
     };
 
     owner.map_err(|why| (ErrorCode::InvalidRequest, why.into()))
@@ -416,13 +501,16 @@ const fn acl_resource(resource_type: i8, name: &str) -> Resource<'_> {
 // Resource types.
 pub(crate) const TOPIC: i8 = 2;
 pub(crate) const BROKER: i8 = 4;
+pub(crate) const BROKER_LOGGER: i8 = 8;
 pub(crate) const GROUP: i8 = 32;
 
 // Config sources.
 const FROM_TOPIC: i8 = 1;
 const FROM_RUNNING_BROKER: i8 = 2;
+const FROM_CLUSTER: i8 = 3;
 const FROM_BROKER: i8 = 4;
 const FROM_DEFAULT: i8 = 5;
+const FROM_LOGGER: i8 = 6;
 const FROM_GROUP: i8 = 8;
 
 // Config value types.

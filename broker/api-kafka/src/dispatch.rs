@@ -7,19 +7,18 @@ use super::listener::ListenerState;
 use super::response_meter::{OnShortage, Shortage};
 use super::{
     acls, committed_offsets, config_resources, configs, consumer_protocol, deletion, elections,
-    fetch, groups, log_dirs, metadata, offsets, produce, quorum, quotas, reassignments, sasl,
-    share_fetch, share_groups, topic_pages, topics, transaction_admin, transactions,
+    features, fetch, groups, log_dirs, metadata, offsets, produce, quorum, quotas, reassignments,
+    sasl, share_fetch, share_groups, topic_pages, topics, transaction_admin, transactions,
     unregister_broker, users,
 };
 use crate::limits::CROWDED_FETCH_WAIT_MS;
 use raftline_kafka::api::{Api, ServedApis};
-use raftline_kafka::api_versions::{ApiVersionsRequest, Features};
+use raftline_kafka::api_versions::ApiVersionsRequest;
 use raftline_kafka::messages::Body;
 use raftline_kafka::request::Request;
 use raftline_services::admission::list_memory::ListSize;
 use raftline_services::admission::receive_memory::ReceiveMemory;
 use raftline_services::request::Work;
-use raftline_shard::limits::TRANSACTIONS_LEVEL;
 use std::pin::pin;
 use std::sync::Arc;
 
@@ -131,6 +130,7 @@ apis! {
     DescribeUserScramCredentials: users::describe, Describe, EndsWithClient, Retries;
     AlterUserScramCredentials: users::alter, Alter, RunsToCompletion, Overdraws;
     DescribeQuorum: quorum::describe, Describe, EndsWithClient, Retries;
+    UpdateFeatures: features::update, Alter, EndsWithClient, Overdraws;
     DescribeCluster: metadata::describe_cluster, Describe, EndsWithClient, Retries;
     DescribeProducers: transaction_admin::describe_producers, Describe, EndsWithClient, Retries;
     UnregisterBroker: unregister_broker::unregister, Alter, RunsToCompletion, Overdraws;
@@ -222,9 +222,7 @@ async fn versions(
         error,
         call.throttle_ms(),
         SERVED,
-        Features {
-            has_transactions: listener.broker.view.image().feature_level >= TRANSACTIONS_LEVEL,
-        },
+        features::enabled(listener),
     )]))
 }
 

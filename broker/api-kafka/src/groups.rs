@@ -1,7 +1,7 @@
 //! Consumer groups: finding the coordinator, the classic membership protocol, and listing, describing and deleting
 //! groups.
 
-use super::call::Call;
+use super::call::{Call, EncodedResponse};
 use super::errors::OK;
 use super::listener::{ListenerState, text};
 use super::metadata;
@@ -444,22 +444,16 @@ pub(crate) async fn delete(
     listener: &ListenerState,
     call: &Call,
     request: DeleteGroupsRequest,
-) -> DeleteGroupsResponse {
+) -> EncodedResponse {
     let mut results = Vec::with_capacity(request.groups_names.len());
+    let mut causes = Vec::with_capacity(request.groups_names.len());
+
     for group in request.groups_names {
-        let asked = GroupRequest::DeleteGroup {
-            group: group.to_string(),
-        };
-        let error = match listener.require_group(call, Operation::Delete, &group) {
-            Ok(()) if listener.broker.shares.exists(&group).await => listener
-                .broker
-                .shares
-                .delete(&group)
-                .await
-                .map_or_else(|failure| share_groups::code(&failure), |()| OK),
-            Ok(()) => done(ask_audited(listener, asked).await),
-            Err(code) => code,
-        };
+        let (error, cause) = delete_group(listener, call, &group).await;
+        if call.version() >= DELETION_CAUSES_FROM {
+            call.meter.add(cause.as_ref().map_or(0, String::len)).await;
+            causes.push(cause);
+        }
 
         let result = DeletableGroupResult::default()
             .with_group_id(group)
@@ -467,7 +461,36 @@ pub(crate) async fn delete(
         call.push(&mut results, result).await;
     }
 
-    DeleteGroupsResponse::default().with_results(results)
+    let response = DeleteGroupsResponse::default().with_results(results);
+    call.respond_extended(&listener.broker.admission, response, &causes)
+}
+
+/// The first version of DeleteGroups whose response has error messages.
+const DELETION_CAUSES_FROM: i16 = 3;
+
+/// Deletes a consumer group or a share group. Returns the error code and the error message.
+async fn delete_group(listener: &ListenerState, call: &Call, group: &str) -> (i16, Option<String>) {
+    if let Err(code) = listener.require_group(call, Operation::Delete, group) {
+        return (code, None);
+    }
+
+    let shares = &listener.broker.shares;
+    if shares.exists(group).await {
+        return match shares.delete(group).await {
+            Ok(()) => (OK, None),
+            Err(failure) => (share_groups::code(&failure), Some(failure.message)),
+        };
+    }
+
+    let request = GroupRequest::DeleteGroup {
+        group: group.to_owned(),
+    };
+    let answer = ask_audited(listener, request).await;
+    let cause = answer
+        .as_ref()
+        .err()
+        .map(|error| error.message().to_owned());
+    (done(answer), cause)
 }
 
 pub(crate) async fn ask_audited(

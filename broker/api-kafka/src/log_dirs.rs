@@ -1,6 +1,6 @@
 //! DescribeLogDirs: the disk usage of this broker's replicas. A broker has exactly one log directory.
 
-use super::call::Call;
+use super::call::{Call, EncodedResponse};
 use super::errors::OK;
 use super::listener::{ListenerState, text};
 use super::metadata;
@@ -12,6 +12,7 @@ use raftline_kafka::kafka_protocol::messages::{
     DescribeLogDirsRequest, DescribeLogDirsResponse, TopicName,
 };
 use raftline_proto::ids::GroupId;
+use raftline_shard::controller::broker_configs::is_cordoned;
 use raftline_shard::image::TopicImage;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -19,9 +20,9 @@ use std::sync::Arc;
 /// Handles DescribeLogDirs. As in Kafka, partitions without a replica on this broker are omitted.
 pub(crate) async fn describe(
     listener: &ListenerState,
-    _: &Call,
+    call: &Call,
     request: DescribeLogDirsRequest,
-) -> DescribeLogDirsResponse {
+) -> EncodedResponse {
     let mut topics = Vec::new();
     for (topic, indexes) in asked(listener, request) {
         let mut partitions = Vec::new();
@@ -59,9 +60,13 @@ pub(crate) async fn describe(
         Err(_) => result.with_error_code(ErrorCode::KafkaStorageError.code()),
     };
 
-    DescribeLogDirsResponse::default()
+    let response = DescribeLogDirsResponse::default()
         .with_error_code(OK)
-        .with_results(vec![result])
+        .with_results(vec![result]);
+
+    let broker = &listener.broker;
+    let cordons = [is_cordoned(&broker.view.image(), broker.identity.node())];
+    call.respond_extended(&broker.admission, response, &cordons)
 }
 
 /// Returns the requested topics and partitions, without duplicates. A null list means all.

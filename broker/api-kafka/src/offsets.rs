@@ -190,7 +190,7 @@ async fn list_partition_offset(
         EARLIEST | EARLIEST_LOCAL => OffsetQuery::Earliest,
         MAX_TIMESTAMP => OffsetQuery::MaxTimestamp,
         // No records are tiered.
-        LATEST_TIERED => {
+        LATEST_TIERED | EARLIEST_PENDING_UPLOAD => {
             return Ok(OffsetFound {
                 offset: None,
                 timestamp: None,
@@ -249,6 +249,7 @@ const fn known_from(timestamp: i64) -> i16 {
         MAX_TIMESTAMP => 7,
         EARLIEST_LOCAL => 8,
         LATEST_TIERED => 9,
+        EARLIEST_PENDING_UPLOAD => 11,
         _ => 1,
     }
 }
@@ -263,6 +264,7 @@ const EARLIEST: i64 = -2;
 const MAX_TIMESTAMP: i64 = -3;
 const EARLIEST_LOCAL: i64 = -4;
 const LATEST_TIERED: i64 = -5;
+const EARLIEST_PENDING_UPLOAD: i64 = -6;
 
 #[cfg(test)]
 mod tests {

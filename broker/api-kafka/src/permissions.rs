@@ -25,6 +25,7 @@ pub(crate) fn required_by_request(body: &Body) -> Option<(Operation, Resource<'_
         | Body::AlterPartitionReassignments(_)
         | Body::ElectLeaders(_)
         | Body::WriteTxnMarkers(_)
+        | Body::UpdateFeatures(_)
         | Body::UnregisterBroker(_) => (Alter, Resource::CLUSTER),
         Body::DescribeClientQuotas(_) | Body::ListConfigResources(_) => {
             (DescribeConfigs, Resource::CLUSTER)
@@ -54,9 +55,10 @@ pub(crate) fn required_by_request(body: &Body) -> Option<(Operation, Resource<'_
         Body::AddOffsetsToTxn(request) => {
             (Write, Resource::transactional_id(&request.transactional_id))
         }
-        Body::TxnOffsetCommit(request) => {
-            (Write, Resource::transactional_id(&request.transactional_id))
-        }
+        Body::TxnOffsetCommit(request) => (
+            Write,
+            Resource::transactional_id(&request.message.transactional_id),
+        ),
         // These return a result per resource, so their handlers check each resource.
         Body::Produce(_)
         | Body::InitProducerId(_)

@@ -1,7 +1,9 @@
 //! Measures the lists of a request, and removes repeated names from them.
 
+use raftline_kafka::extended::has_offset_topic_ids;
 use raftline_kafka::messages::{self, Body};
 use raftline_kafka::request::Request;
+use raftline_proto::limits::TOPIC_NAME_BYTES_MAX;
 use raftline_services::admission::list_memory::ListSize;
 use std::collections::HashSet;
 use std::hash::Hash;
@@ -47,6 +49,11 @@ pub(crate) fn measure(request: &Request, body: &Body) -> ListSize {
                 messages::cost(header.api, header.version, &request.body).unwrap_or_default();
             size.elements = cost.elements;
             size.repeated_name_bytes = cost.repeated_name_bytes;
+
+            // The handler looks up the name of each topic id, and copies it for each partition.
+            if has_offset_topic_ids(header.api, header.version) {
+                size.repeated_name_bytes += cost.elements * TOPIC_NAME_BYTES_MAX;
+            }
         }
     }
 

@@ -21,6 +21,7 @@ use raftline_proto::ids::{NodeId, TopicId};
 use raftline_proto::time::Monotonic;
 use raftline_services::admission::permissions::Denial;
 use raftline_services::cluster::Reason;
+use raftline_shard::image::TopicImage;
 use raftline_shard::topic_configs::{CONFIG_KEYS, effective};
 use raftline_shard::types::{ControllerCommand, ControllerReply};
 use std::collections::{BTreeMap, HashMap};
@@ -182,11 +183,12 @@ async fn create_one(
             replication
         };
 
+        let planned = planned_topic(listener, &topic.name, configs);
         return Ok(described(
             CreatableTopicResult::default(),
             partitions,
             replication,
-            &configs,
+            &planned,
         ));
     }
 
@@ -202,8 +204,7 @@ async fn create_one(
 
     // This broker usually knows the topic by now. If not, the client gets these details from Metadata.
     let image = metadata::topic(listener, &topic.name);
-    let empty = BTreeMap::new();
-    let configs = image.as_ref().map_or(&empty, |image| &image.configs);
+    let planned = planned_topic(listener, &topic.name, configs);
     let id = image.as_ref().map(|image| metadata::uuid(image.id));
     let replication = image
         .as_ref()
@@ -217,7 +218,7 @@ async fn create_one(
         result,
         partitions,
         u32::try_from(replication).unwrap_or_default(),
-        configs,
+        image.as_deref().unwrap_or(&planned),
     ))
 }
 
@@ -228,18 +229,28 @@ fn assigned(partitions: impl Iterator<Item = Vec<BrokerId>>) -> Vec<Vec<NodeId>>
         .collect()
 }
 
+/// Returns a topic without an id or partitions, to describe the configs of one that is not in the metadata.
+fn planned_topic(
+    listener: &ListenerState,
+    name: &str,
+    configs: BTreeMap<String, String>,
+) -> TopicImage {
+    TopicImage::new(TopicId(0), name.to_owned(), Vec::new(), configs)
+        .with_defaults(&listener.broker.view.image().topic_defaults)
+}
+
 fn described(
     result: CreatableTopicResult,
     partitions: u32,
     replication: u32,
-    configs: &BTreeMap<String, String>,
+    topic: &TopicImage,
 ) -> CreatableTopicResult {
     let replicas = usize::try_from(replication).unwrap_or(usize::MAX);
     let configs = CONFIG_KEYS.iter().map(|key| {
         CreatableTopicConfigs::default()
             .with_name(text(key.name))
-            .with_value(Some(text(effective(key, configs, replicas))))
-            .with_config_source(super::configs::source(key, configs))
+            .with_value(Some(text(effective(key, &topic.configs, replicas))))
+            .with_config_source(super::configs::source(key, topic))
     });
 
     result

@@ -1,8 +1,8 @@
 //! The requests of idempotent and transactional producers: InitProducerId, AddPartitionsToTxn, AddOffsetsToTxn,
 //! TxnOffsetCommit and EndTxn.
 
-use super::call::Call;
-use super::committed_offsets::{self, Codes, DENIED};
+use super::call::{Call, EncodedResponse};
+use super::committed_offsets::{self, Codes};
 use super::errors::{self, KafkaError, OK};
 use super::listener::ListenerState;
 use super::metadata;
@@ -11,9 +11,11 @@ use raftline_coordinators::transactions::limits::IDS_MAX;
 use raftline_coordinators::transactions::record::Participant;
 use raftline_coordinators::transactions::types::{Operation, TransactionError};
 use raftline_kafka::error::ErrorCode;
+use raftline_kafka::extended::{TXN_OFFSET_IDS_FROM, TxnCommitRequest};
 use raftline_kafka::kafka_protocol::messages as m;
 use raftline_kafka::leader::NodeEndpoint;
 use raftline_kafka::transactions::{added_partitions, committed_offsets as offsets_response};
+use raftline_kafka::uuid::Uuid;
 use raftline_proto::access::Operation::{Describe, Read, Write};
 use raftline_proto::access::Resource;
 use raftline_proto::ids::ProducerId;
@@ -338,21 +340,35 @@ pub(crate) async fn end(
 pub(crate) async fn commit_offsets(
     listener: &ListenerState,
     call: &Call,
-    request: m::TxnOffsetCommitRequest,
+    request: TxnCommitRequest,
+) -> EncodedResponse {
+    let TxnCommitRequest { message, topic_ids } = request;
+    let response = commit_in_transaction(listener, call, message, &topic_ids).await;
+
+    call.respond_extended(&listener.broker.admission, response, &topic_ids)
+}
+
+async fn commit_in_transaction(
+    listener: &ListenerState,
+    call: &Call,
+    mut request: m::TxnOffsetCommitRequest,
+    topic_ids: &[Uuid],
 ) -> m::TxnOffsetCommitResponse {
     if let Err(code) = listener.require_group(call, Read, &request.group_id) {
         return offsets_response(&request, |_| code);
     }
 
-    let denied = committed_offsets::denied(
-        listener,
-        call,
-        request.topics.iter().map(|topic| &topic.name),
-    );
+    let mut ids = topic_ids.iter().copied();
+    let topics = request
+        .topics
+        .iter_mut()
+        .map(|topic| (&mut topic.name, ids.next()));
+    let rejected = committed_offsets::resolve_topics(listener, call, topics);
+
     let offsets = request
         .topics
         .iter()
-        .filter(|topic| !denied.contains(&topic.name))
+        .filter(|topic| !rejected.contains_key(&topic.name))
         .flat_map(|topic| {
             topic.partitions.iter().map(|partition| CommitOffset {
                 topic_partition: committed_offsets::topic_partition(
@@ -408,11 +424,7 @@ pub(crate) async fn commit_offsets(
     };
 
     offsets_response(&request, |topic| {
-        if denied.contains(topic) {
-            DENIED
-        } else {
-            codes.next()
-        }
+        rejected.get(topic).copied().unwrap_or_else(|| codes.next())
     })
 }
 
@@ -421,6 +433,12 @@ fn commit_code(refusal: Refusal<GroupError>, version: i16) -> i16 {
         // `NOT_COORDINATOR` would send the client looking for the group's coordinator.
         Refusal::Coordinator(error) if error.is_retriable() => TransactionError::Loading.code(),
         Refusal::Coordinator(error) => code(error, false),
+        // Producers know these two errors only since KIP-1319.
+        Refusal::Participant(GroupError::StaleMemberEpoch | GroupError::GroupIdNotFound)
+            if version < TXN_OFFSET_IDS_FROM =>
+        {
+            GroupError::IllegalGeneration.code()
+        }
         Refusal::Participant(error) => error.code(),
     };
 

@@ -1,6 +1,7 @@
 //! Structured logging to stderr, as text or JSON.
 
 mod level;
+pub mod loggers;
 #[cfg(feature = "otlp")]
 mod otlp;
 mod targets;

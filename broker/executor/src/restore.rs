@@ -735,6 +735,7 @@ fn inherited(old: &MetadataImage, cluster: (ClusterId, String)) -> MetadataImage
         // The old cluster may have been promoted after the backup, so an operator decides whether copying resumes.
         links: old.links.paused(),
         group_configs: old.group_configs.clone(),
+        topic_defaults: old.topic_defaults.clone(),
         applied: new.applied,
         term: new.term,
         topics: new.topics,
@@ -752,6 +753,17 @@ fn inherited(old: &MetadataImage, cluster: (ClusterId, String)) -> MetadataImage
 mod tests {
     use super::*;
     use raftline_proto::links::LinkRecord;
+
+    #[test]
+    fn a_restore_keeps_the_topic_defaults() {
+        let old = MetadataImage {
+            topic_defaults: Arc::new([("log.retention.ms".into(), "-1".into())].into()),
+            ..MetadataImage::default()
+        };
+
+        let image = inherited(&old, (ClusterId(2), "restored".into()));
+        assert_eq!(image.topic_defaults, old.topic_defaults);
+    }
 
     #[test]
     fn a_restore_keeps_links_and_pauses_the_active_ones() {

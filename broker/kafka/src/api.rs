@@ -51,6 +51,7 @@ pub enum Api {
     DescribeUserScramCredentials,
     AlterUserScramCredentials,
     DescribeQuorum,
+    UpdateFeatures,
     DescribeCluster,
     DescribeProducers,
     UnregisterBroker,
@@ -89,13 +90,13 @@ struct Row {
 }
 
 #[rustfmt::skip]
-const TABLE: [Row; 60] = [
+const TABLE: [Row; 61] = [
     row(Api::Produce,                  0,  (0, 3, 13), 13, Some(9)),
     row(Api::Fetch,                    1,  (4, 4, 18), 18, Some(12)),
-    row(Api::ListOffsets,              2,  (1, 1, 10), 10, Some(6)),
+    row(Api::ListOffsets,              2,  (1, 1, 11), 11, Some(6)),
     row(Api::Metadata,                 3,  (0, 0, 13), 13, Some(9)),
-    row(Api::OffsetCommit,             8,  (2, 2, 9),   9, Some(8)),
-    row(Api::OffsetFetch,              9,  (1, 1, 9),   9, Some(6)),
+    row(Api::OffsetCommit,             8,  (2, 2, 10), 10, Some(8)),
+    row(Api::OffsetFetch,              9,  (1, 1, 10), 10, Some(6)),
     row(Api::FindCoordinator,          10, (0, 0, 6),   6, Some(3)),
     row(Api::JoinGroup,                11, (0, 0, 9),   9, Some(6)),
     row(Api::Heartbeat,                12, (0, 0, 4),   4, Some(4)),
@@ -113,17 +114,17 @@ const TABLE: [Row; 60] = [
     row(Api::AddPartitionsToTxn,       24, (0, 0, 3),   3, Some(3)),
     row(Api::AddOffsetsToTxn,          25, (0, 0, 4),   4, Some(3)),
     row(Api::EndTxn,                   26, (0, 0, 5),   5, Some(3)),
-    row(Api::WriteTxnMarkers,          27, (1, 1, 1),   1, Some(1)),
-    row(Api::TxnOffsetCommit,          28, (0, 0, 5),   5, Some(3)),
+    row(Api::WriteTxnMarkers,          27, (1, 1, 2),   2, Some(1)),
+    row(Api::TxnOffsetCommit,          28, (0, 0, 6),   6, Some(3)),
     row(Api::DescribeAcls,             29, (1, 1, 3),   3, Some(2)),
     row(Api::CreateAcls,               30, (1, 1, 3),   3, Some(2)),
     row(Api::DeleteAcls,               31, (1, 1, 3),   3, Some(2)),
     row(Api::DescribeConfigs,          32, (1, 1, 4),   4, Some(4)),
     row(Api::AlterConfigs,             33, (0, 0, 2),   2, Some(2)),
-    row(Api::DescribeLogDirs,          35, (1, 1, 4),   4, Some(2)),
+    row(Api::DescribeLogDirs,          35, (1, 1, 5),   5, Some(2)),
     row(Api::SaslAuthenticate,         36, (0, 0, 2),   2, Some(2)),
     row(Api::CreatePartitions,         37, (0, 0, 3),   3, Some(2)),
-    row(Api::DeleteGroups,             42, (0, 0, 2),   2, Some(2)),
+    row(Api::DeleteGroups,             42, (0, 0, 3),   3, Some(2)),
     row(Api::ElectLeaders,             43, (0, 0, 2),   2, Some(2)),
     row(Api::IncrementalAlterConfigs,  44, (0, 0, 1),   1, Some(1)),
     row(Api::AlterPartitionReassignments, 45, (0, 0, 1), 1, Some(0)),
@@ -134,6 +135,7 @@ const TABLE: [Row; 60] = [
     row(Api::DescribeUserScramCredentials, 50, (0, 0, 0),   0, Some(0)),
     row(Api::AlterUserScramCredentials, 51, (0, 0, 0),   0, Some(0)),
     row(Api::DescribeQuorum,           55, (0, 0, 2),   2, Some(0)),
+    row(Api::UpdateFeatures,           57, (0, 0, 2),   2, Some(0)),
     row(Api::DescribeCluster,          60, (0, 0, 2),   2, Some(0)),
     row(Api::DescribeProducers,        61, (0, 0, 0),   0, Some(0)),
     row(Api::UnregisterBroker,         64, (0, 0, 0),   0, Some(0)),
@@ -439,7 +441,8 @@ mod tests {
                     | Api::ShareAcknowledge
                     | Api::DescribeShareGroupOffsets
             );
-            let is_covered = may_be_ahead || api.last_version() <= range.max;
+            let is_covered =
+                may_be_ahead || crate::extended::base_version(api, api.last_version()) <= range.max;
             assert!(
                 range.min <= api.first_version() && is_covered,
                 "{api}: {range}"

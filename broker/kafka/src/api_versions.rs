@@ -11,18 +11,34 @@ pub const KAFKA_VERSION: &str = "4.1-IV1";
 
 /// The Kafka features that ApiVersions reports, and their levels. `metadata.version` 27 corresponds to
 /// [`KAFKA_VERSION`].
-const FEATURES: [(&str, i16); 3] = [
+const FEATURES: [(&str, i16); 4] = [
     ("group.version", 1),
     ("metadata.version", 27),
     ("transaction.version", 2),
+    ("share.version", 2),
 ];
 
 /// The part of the reported features that depends on the cluster.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Features {
-    /// Whether the cluster runs transactions. Clients then use transaction version 2 (KIP-890). It never reverts to
-    /// false, so it also serves as the features epoch.
+    /// Whether the cluster runs transactions. Clients then use transaction version 2 (KIP-890).
     pub has_transactions: bool,
+    /// Whether the cluster runs share groups with dead-letter topics (KIP-1191). It implies `has_transactions`.
+    pub has_shares: bool,
+}
+
+impl Features {
+    /// Returns the name and the level of each feature that is in force.
+    #[must_use]
+    pub fn finalized(self) -> &'static [(&'static str, i16)] {
+        let missing = usize::from(!self.has_transactions) + usize::from(!self.has_shares);
+        &FEATURES[..FEATURES.len() - missing]
+    }
+
+    /// Returns a number that rises with every change, because no feature is ever turned off.
+    fn epoch(self) -> i64 {
+        i64::from(self.has_transactions) + i64::from(self.has_shares)
+    }
 }
 
 /// An ApiVersions request. It is decoded by hand because the `kafka-protocol` crate lacks version 5.
@@ -130,8 +146,8 @@ pub fn unsupported(correlation_id: i32, served: ServedApis) -> Bytes {
 }
 
 /// Writes the tagged fields with the supported and the finalized features.
-fn encode_features(output: &mut FrameWriter, Features { has_transactions }: Features) {
-    let reported = &FEATURES[..FEATURES.len() - usize::from(!has_transactions)];
+fn encode_features(output: &mut FrameWriter, enabled: Features) {
+    let reported = enabled.finalized();
     let features = || {
         FrameWriter::tag(|list| {
             list.size(Some(reported.len()));
@@ -145,7 +161,7 @@ fn encode_features(output: &mut FrameWriter, Features { has_transactions }: Feat
         })
     };
 
-    let epoch = FrameWriter::tag(|field| field.i64(has_transactions.into()));
+    let epoch = FrameWriter::tag(|field| field.i64(enabled.epoch()));
     output.tags(&[
         Some((0, features())),
         Some((1, epoch)),
@@ -228,6 +244,7 @@ mod tests {
 
     const ALL: Features = Features {
         has_transactions: true,
+        has_shares: true,
     };
 
     #[test]

@@ -206,6 +206,8 @@ error_codes! {
     DuplicateResource = 92, "DUPLICATE_RESOURCE", Useless;
     /// The SCRAM credential is invalid.
     UnacceptableCredential = 93, "UNACCEPTABLE_CREDENTIAL", Useless;
+    /// A feature cannot be changed to the requested level.
+    InvalidUpdateVersion = 95, "INVALID_UPDATE_VERSION", Useless;
     /// This broker does not know the topic id.
     UnknownTopicId = 100, "UNKNOWN_TOPIC_ID", Allowed;
     /// The broker id is not registered.

@@ -21,6 +21,7 @@ pub mod api;
 pub mod api_versions;
 pub mod batch;
 pub mod error;
+pub mod extended;
 pub mod fetch;
 pub mod frame;
 pub mod leader;

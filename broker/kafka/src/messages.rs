@@ -1,11 +1,13 @@
 //! Decodes request bodies after the precheck, and encodes responses as frames.
 //!
 //! Produce, Fetch, ApiVersions and the messages in [`crate::shares`] are hand-written. The other messages use the types of the
-//! `kafka-protocol` crate.
+//! `kafka-protocol` crate. [`crate::extended`] has the versions that this crate lacks.
 
 use crate::api::Api;
 use crate::api_versions::ApiVersionsRequest;
+use crate::extended::{TxnCommitRequest, base_version, requests};
 use crate::fetch::FetchRequest;
+use crate::limits::REQUEST_ELEMENTS_MAX;
 use crate::outcome::MayFail;
 use crate::precheck::{Cost, PrecheckError, Shape, precheck};
 use crate::produce::ProduceRequest;
@@ -13,7 +15,7 @@ use crate::request::Request;
 use crate::shapes;
 use crate::shares::ShareRequest;
 use crate::shares::offsets::ShareOffsetsRequest;
-use crate::wire::{FrameWriter, WireError};
+use crate::wire::{FrameWriter, Input, WireError};
 use bytes::Bytes;
 use core::fmt;
 use core::time::Duration;
@@ -50,6 +52,7 @@ macro_rules! messages {
             ShareFetch(ShareRequest),
             ShareAcknowledge(ShareRequest),
             DescribeShareGroupOffsets(ShareOffsetsRequest),
+            TxnOffsetCommit(TxnCommitRequest),
             $($api(m::$request),)+
         }
 
@@ -61,6 +64,7 @@ macro_rules! messages {
             pub fn decode(request: &Request) -> Result<Self, DecodeError> {
                 let version = request.header.version;
                 let body = &request.body;
+                let is_extended = version > base_version(request.header.api, version);
                 match request.header.api {
                     Api::Produce => Ok(Self::Produce(ProduceRequest::decode(version, body)?)),
                     Api::Fetch => Ok(Self::Fetch(FetchRequest::decode(version, body)?)),
@@ -68,6 +72,12 @@ macro_rules! messages {
                     api @ Api::ShareFetch => Ok(Self::ShareFetch(ShareRequest::decode(api, version, body)?)),
                     api @ Api::ShareAcknowledge => Ok(Self::ShareAcknowledge(ShareRequest::decode(api, version, body)?)),
                     Api::DescribeShareGroupOffsets => Ok(Self::DescribeShareGroupOffsets(ShareOffsetsRequest::decode(body)?)),
+                    Api::OffsetCommit if is_extended => decode_extended(request, requests::offset_commit).map(Self::OffsetCommit),
+                    Api::OffsetFetch if is_extended => decode_extended(request, requests::offset_fetch).map(Self::OffsetFetch),
+                    Api::WriteTxnMarkers if is_extended => decode_extended(request, requests::write_txn_markers).map(Self::WriteTxnMarkers),
+                    Api::TxnOffsetCommit if is_extended => decode_extended(request, requests::txn_offset_commit).map(Self::TxnOffsetCommit),
+                    api @ Api::TxnOffsetCommit => decode::<m::TxnOffsetCommitRequest>(api, &shapes::TXN_OFFSET_COMMIT, version, body)
+                        .map(|message| Self::TxnOffsetCommit(message.into())),
                     $(Api::$api => decode(Api::$api, &shapes::$shape, version, body).map(Self::$api),)+
                 }
             }
@@ -128,6 +138,7 @@ macro_rules! messages {
                     | Self::ListConfigResources(_)
                     | Self::DescribeCluster(_)
                     | Self::UnregisterBroker(_)
+                    | Self::UpdateFeatures(_)
                     | Self::ConsumerGroupHeartbeat(_)
                     | Self::ConsumerGroupDescribe(_)
                     | Self::ShareGroupHeartbeat(_)
@@ -150,6 +161,7 @@ macro_rules! messages {
             match api {
                 Api::Produce | Api::Fetch | Api::ApiVersions => None,
                 Api::ShareFetch | Api::ShareAcknowledge | Api::DescribeShareGroupOffsets => None,
+                Api::TxnOffsetCommit => Some(&shapes::TXN_OFFSET_COMMIT),
                 $(Api::$api => Some(&shapes::$shape),)+
             }
         }
@@ -185,7 +197,6 @@ messages! {
     AddOffsetsToTxn: AddOffsetsToTxnRequest, AddOffsetsToTxnResponse, ADD_OFFSETS_TO_TXN;
     EndTxn: EndTxnRequest, EndTxnResponse, END_TXN;
     WriteTxnMarkers: WriteTxnMarkersRequest, WriteTxnMarkersResponse, WRITE_TXN_MARKERS;
-    TxnOffsetCommit: TxnOffsetCommitRequest, TxnOffsetCommitResponse, TXN_OFFSET_COMMIT;
     DescribeProducers: DescribeProducersRequest, DescribeProducersResponse, DESCRIBE_PRODUCERS;
     DescribeTransactions: DescribeTransactionsRequest, DescribeTransactionsResponse, DESCRIBE_TRANSACTIONS;
     ListTransactions: ListTransactionsRequest, ListTransactionsResponse, LIST_TRANSACTIONS;
@@ -215,6 +226,7 @@ messages! {
     AlterUserScramCredentials:
         AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse, ALTER_USER_SCRAM_CREDENTIALS;
     DescribeQuorum: DescribeQuorumRequest, DescribeQuorumResponse, DESCRIBE_QUORUM;
+    UpdateFeatures: UpdateFeaturesRequest, UpdateFeaturesResponse, UPDATE_FEATURES;
     DescribeCluster: DescribeClusterRequest, DescribeClusterResponse, DESCRIBE_CLUSTER;
     UnregisterBroker: UnregisterBrokerRequest, UnregisterBrokerResponse, UNREGISTER_BROKER;
     ConsumerGroupHeartbeat:
@@ -240,6 +252,14 @@ pub trait Response: Encodable + MayFail {
     fn set_throttle_time(&mut self, millis: i32);
 }
 
+impl Response for m::TxnOffsetCommitResponse {
+    const API: Api = Api::TxnOffsetCommit;
+
+    fn set_throttle_time(&mut self, millis: i32) {
+        self.throttle_time_ms = millis;
+    }
+}
+
 /// Encodes a complete response frame for the request with this version and correlation id.
 ///
 /// # Errors
@@ -251,6 +271,13 @@ pub fn encode<A: Response>(
     answer: &A,
 ) -> Result<Bytes, EncodeError> {
     let api = A::API;
+    let has_base_layout = matches!(api, Api::ListOffsets | Api::WriteTxnMarkers);
+    let version = if has_base_layout {
+        base_version(api, version)
+    } else {
+        version
+    };
+
     let bytes = HEADER_BYTES_MAX + answer.compute_size(version).unwrap_or(0);
     let mut output = FrameWriter::frame(api.response_header_encoding(version), bytes);
     output.i32(correlation_id);
@@ -293,13 +320,33 @@ fn decode<M: Decodable>(
     };
 
     let mut rest = body.slice(..cost.body_bytes);
-    let message = M::decode(&mut rest, version).map_err(|error| refused(error.to_string()))?;
+    let message = M::decode(&mut rest, base_version(api, version))
+        .map_err(|error| refused(error.to_string()))?;
     if !rest.is_empty() {
         return Err(refused(format!(
             "{} unexpected bytes follow the request's last field",
             rest.len()
         )));
     }
+
+    Ok(message)
+}
+
+/// Prechecks a request of [`crate::extended`], and decodes it with `fields`.
+fn decode_extended<M>(
+    request: &Request,
+    fields: fn(&mut Input<'_>) -> Result<M, WireError>,
+) -> Result<M, DecodeError> {
+    let api = request.header.api;
+    let version = request.header.version;
+    let body = request
+        .body
+        .slice(..cost(api, version, &request.body)?.body_bytes);
+
+    let mut input = Input::new(&body, api.encoding(version), REQUEST_ELEMENTS_MAX);
+    let message = fields(&mut input)?;
+    input.skip_tags()?;
+    input.finish()?;
 
     Ok(message)
 }

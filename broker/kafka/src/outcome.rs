@@ -71,6 +71,7 @@ codes! {
     AlterUserScramCredentialsResponse: [results];
     DescribeQuorumResponse: [] [topics partitions];
     ListConfigResourcesResponse: [];
+    UpdateFeaturesResponse: [] [results];
     DescribeClusterResponse: [];
     UnregisterBrokerResponse: [];
     ConsumerGroupHeartbeatResponse: [];

@@ -75,7 +75,8 @@ pub(crate) const OFFSET_COMMIT: Shape = Shape::of::<m::OffsetCommitRequest>(
 const OFFSET_COMMIT_TOPIC: Shape = Shape::of::<m::offset_commit_request::OffsetCommitRequestTopic>(
     "OffsetCommitTopic",
     &[
-        Field::text("name"),
+        Field::text("name").through(9),
+        Field::uuid("topic_id").since(10),
         Field::array("partitions", &OFFSET_COMMIT_PARTITION),
     ],
 );
@@ -122,7 +123,8 @@ const OFFSET_FETCH_GROUP: Shape = Shape::of::<m::offset_fetch_request::OffsetFet
 const OFFSET_FETCH_TOPICS: Shape = Shape::of::<m::offset_fetch_request::OffsetFetchRequestTopics>(
     "OffsetFetchTopics",
     &[
-        Field::text("name").since(8),
+        Field::text("name").since(8).through(9),
+        Field::uuid("topic_id").since(10),
         Field::i32s("partition_indexes").since(8),
     ],
 );
@@ -426,6 +428,25 @@ const CREATE_PARTITIONS_ASSIGNMENT: Shape =
 
 pub(crate) const DELETE_GROUPS: Shape =
     Shape::of::<m::DeleteGroupsRequest>("DeleteGroups", &[Field::texts("groups_names")]);
+
+pub(crate) const UPDATE_FEATURES: Shape = Shape::of::<m::UpdateFeaturesRequest>(
+    "UpdateFeatures",
+    &[
+        Field::i32("timeout_ms"),
+        Field::array("feature_updates", &FEATURE_UPDATE),
+        Field::i8("validate_only").since(1),
+    ],
+);
+
+const FEATURE_UPDATE: Shape = Shape::of::<m::update_features_request::FeatureUpdateKey>(
+    "FeatureUpdateKey",
+    &[
+        Field::text("feature"),
+        Field::i16("max_version_level"),
+        Field::i8("allow_downgrade").through(0),
+        Field::i8("upgrade_type").since(1),
+    ],
+);
 
 pub(crate) const UNREGISTER_BROKER: Shape =
     Shape::of::<m::UnregisterBrokerRequest>("UnregisterBroker", &[Field::i32("broker_id")]);

@@ -4,6 +4,7 @@
 use crate::api::{Api, ServedApis};
 use crate::api_versions::Features;
 use crate::error::ErrorCode;
+use crate::extended;
 use crate::fetch::{FetchPartitionResponse, FetchRequest, FetchResponse, FetchTopicResponse};
 use crate::messages::{Body, EncodeError, Response, encode};
 use crate::produce::{
@@ -79,7 +80,9 @@ pub fn deny(
         Body::ListGroups(_) => {
             call.encode(&m::ListGroupsResponse::default().with_error_code(CLUSTER))?
         }
-        Body::DeleteGroups(body) => call.encode(&delete_groups(body))?,
+        Body::DeleteGroups(body) => {
+            extended::encode(version, correlation_id, &delete_groups(body), &[])?
+        }
         Body::OffsetDelete(_) => {
             call.encode(&m::OffsetDeleteResponse::default().with_error_code(GROUP))?
         }
@@ -147,7 +150,8 @@ pub fn deny(
             call.encode(&transactions::written_markers(&body, || CLUSTER))?
         }
         Body::TxnOffsetCommit(body) => {
-            call.encode(&transactions::committed_offsets(&body, |_| TRANSACTION))?
+            let response = transactions::committed_offsets(&body.message, |_| TRANSACTION);
+            extended::encode(version, correlation_id, &response, &body.topic_ids)?
         }
         Body::DescribeProducers(body) => {
             let denied =
@@ -176,7 +180,9 @@ pub fn deny(
         Body::AlterUserScramCredentials(body) => call.encode(&alter_credentials(&body))?,
         Body::CreateAcls(body) => call.encode(&create_acls(&body))?,
         Body::DeleteAcls(body) => call.encode(&delete_acls(&body))?,
-        Body::DescribeLogDirs(_) => call.encode(&describe_log_dirs(version))?,
+        Body::DescribeLogDirs(_) => {
+            extended::encode(version, correlation_id, &describe_log_dirs(version), &[])?
+        }
         Body::ElectLeaders(body) => call.encode(&elect_leaders(version, body))?,
         Body::AlterPartitionReassignments(_) => call
             .encode(&m::AlterPartitionReassignmentsResponse::default().with_error_code(CLUSTER))?,
@@ -192,6 +198,11 @@ pub fn deny(
         Body::DescribeCluster(_) => {
             call.encode(&m::DescribeClusterResponse::default().with_error_code(CLUSTER))?
         }
+        Body::UpdateFeatures(_) => call.encode(
+            &m::UpdateFeaturesResponse::default()
+                .with_error_code(CLUSTER)
+                .with_error_message(None),
+        )?,
         Body::UnregisterBroker(_) => {
             call.encode(&m::UnregisterBrokerResponse::default().with_error_code(CLUSTER))?
         }
@@ -447,6 +458,7 @@ fn offset_commit(body: m::OffsetCommitRequest) -> m::OffsetCommitResponse {
                 .with_error_code(GROUP)
         });
         OffsetCommitResponseTopic::default()
+            .with_topic_id(topic.topic_id)
             .with_name(topic.name)
             .with_partitions(partitions)
     }))

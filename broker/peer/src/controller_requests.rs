@@ -79,6 +79,14 @@ pub(crate) fn encode_command(
             let (set, reset) = set_and_reset(configs);
             Command::AlterGroup(pb::AlterTopic { name, set, reset })
         }
+        ControllerCommand::AlterTopicDefaults { configs } => {
+            let (set, reset) = set_and_reset(configs);
+            Command::AlterTopicDefaults(pb::AlterTopic {
+                name: String::new(),
+                set,
+                reset,
+            })
+        }
         ControllerCommand::SnapshotMetadata => Command::SnapshotMetadata(pb::SnapshotMetadata {}),
         ControllerCommand::Link(command) => Command::ChangeLink(links::request(command)),
         ControllerCommand::BindTable(binding) => {
@@ -280,6 +288,9 @@ pub(crate) fn decode_command(asked: pb::CoordinateRequest) -> Option<ControllerC
         Command::AlterGroup(pb::AlterTopic { name, set, reset }) => ControllerCommand::AlterGroup {
             group: name,
             configs: changes(set, reset),
+        },
+        Command::AlterTopicDefaults(defaults) => ControllerCommand::AlterTopicDefaults {
+            configs: changes(defaults.set, defaults.reset),
         },
         Command::AlterTopic(topic) => ControllerCommand::AlterTopic {
             name: topic.name,
@@ -563,6 +574,9 @@ mod tests {
             },
             ControllerCommand::AlterBroker {
                 node: NodeId(4),
+                configs: [(name(), None)].into(),
+            },
+            ControllerCommand::AlterTopicDefaults {
                 configs: [(name(), None)].into(),
             },
             ControllerCommand::SetVoterCount { wanted: 5 },

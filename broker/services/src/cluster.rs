@@ -29,6 +29,7 @@ use raftline_shard::controller::placement::check_assignment;
 use raftline_shard::controller::plan::{Situation, plan};
 use raftline_shard::image::{MetadataImage, TopicImage};
 use raftline_shard::limits::PRODUCER_IDS_BLOCK;
+use raftline_shard::topic_configs::defaults::find_default;
 use raftline_shard::topic_configs::machines::{SEGMENT_BYTES_DEFAULT, machine_of};
 use raftline_shard::topic_configs::tables::is_table;
 use raftline_shard::types::{ControllerCommand, ControllerError, ControllerReply};
@@ -324,19 +325,29 @@ impl Cluster {
         assignment: Vec<Vec<NodeId>>,
     ) -> ControllerCommand {
         let is_machine_log = machine_of(&configs).is_some();
+        let is_ordinary = !raftline_shard::controller::internal_topics::is_internal(&name)
+            && !is_table(&configs)
+            && !is_machine_log;
+
+        // As in Kafka, a cluster-wide default takes precedence over this broker's options.
+        let defaults = Arc::clone(&self.view.image().topic_defaults);
+        let inherits = |config: &str| is_ordinary && find_default(&defaults, config).is_some();
+
         if let Some(bytes) = self.new_topics.segment_bytes
             && (!is_machine_log || bytes < SEGMENT_BYTES_DEFAULT)
+            && !inherits(SEGMENT_BYTES)
         {
             configs
                 .entry(SEGMENT_BYTES.to_owned())
                 .or_insert_with(|| bytes.to_string());
         }
 
-        if !raftline_shard::controller::internal_topics::is_internal(&name)
-            && !is_table(&configs)
-            && !is_machine_log
-        {
-            configs = self.new_topics.configs.entries().chain(configs).collect();
+        if is_ordinary {
+            let options = self.new_topics.configs.entries();
+            configs = options
+                .filter(|(config, _)| !inherits(config))
+                .chain(configs)
+                .collect();
         }
 
         ControllerCommand::CreateTopic {

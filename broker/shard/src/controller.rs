@@ -25,6 +25,7 @@ mod schemas;
 pub mod situation;
 pub mod snapshots;
 mod splits;
+mod topic_defaults;
 pub mod topic_names;
 
 use crate::group::context::Context;

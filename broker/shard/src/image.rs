@@ -37,6 +37,8 @@ pub struct MetadataImage {
     pub broker_configs: Arc<BTreeMap<NodeId, BTreeMap<String, String>>>,
     /// The configs of each share group that has any.
     pub group_configs: Arc<BTreeMap<String, BTreeMap<String, String>>>,
+    /// The cluster-wide defaults of topic configs, by their broker config names.
+    pub topic_defaults: Arc<BTreeMap<String, String>>,
     /// The node id and data directory id of each removed broker.
     pub removed: Arc<BTreeSet<(NodeId, Incarnation)>>,
     /// The brokers that should be the metadata group's voters. `None` means the founding brokers.
@@ -150,8 +152,10 @@ pub struct TopicImage {
     pub name: String,
     /// The partitions, ordered by partition index.
     pub partitions: Vec<PartitionRecord>,
-    /// The configs that were set explicitly.
+    /// The configs that were set for the topic, and the cluster-wide defaults that it inherits.
     pub configs: BTreeMap<String, String>,
+    /// The names in `configs` whose values are cluster-wide defaults. Metadata records never store these values.
+    pub inherited: BTreeSet<&'static str>,
     /// The partitions whose preferred leader an operator chose. The controller does not rebalance them.
     pub pinned: BTreeSet<PartitionIndex>,
     /// The topic's part in its current or last link.
@@ -172,6 +176,7 @@ impl TopicImage {
             name,
             partitions,
             configs,
+            inherited: BTreeSet::new(),
             pinned: BTreeSet::new(),
             link: None,
         }

@@ -139,6 +139,12 @@ pub const TABLE_BINDINGS_LEVEL: u32 = 16;
 /// The feature level from which the cluster can have links and read-only topics.
 pub const LINKS_LEVEL: u32 = 16;
 
+/// The feature level from which topic configs can have cluster-wide defaults.
+pub const TOPIC_DEFAULTS_LEVEL: u32 = 16;
+
+/// The longest value of a cluster-wide default. Every topic that inherits it holds a copy.
+pub const TOPIC_DEFAULT_BYTES_MAX: usize = 64;
+
 /// The feature level from which Redis tables have scripts, streams, numbered databases, blocking commands and pub/sub.
 pub const REDIS_EXTENSIONS_LEVEL: u32 = 16;
 

@@ -10,6 +10,7 @@
 //! tables, and [`machines`] those for the logs of state machines. [`table`] lists all keys. A test compares that list
 //! with `docs/topic-configs.md`.
 
+pub mod defaults;
 pub mod links;
 pub mod machines;
 pub mod regions;

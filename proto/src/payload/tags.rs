@@ -30,3 +30,4 @@ pub(super) const TAG_PARTITION_SET_BACK: u8 = 27;
 pub(super) const TAG_BROKER_WITH_MACHINES: u8 = 28;
 pub(super) const TAG_TABLE_BOUND: u8 = 29;
 pub(super) const TAG_LINK: u8 = 30;
+pub(super) const TAG_TOPIC_DEFAULTS: u8 = 31;

@@ -359,6 +359,7 @@ pub fn metadata() -> impl Strategy<Value = Vec<MetadataRecord>> {
         }),
         ("[a-z]{1,20}", configs())
             .prop_map(|(group, configs)| MetadataRecord::GroupConfigured { group, configs }),
+        configs().prop_map(|configs| MetadataRecord::TopicDefaults { configs }),
         access_record().prop_map(MetadataRecord::Access),
         (
             "[a-z]{1,20}",

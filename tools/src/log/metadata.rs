@@ -47,6 +47,9 @@ pub(super) fn describe(record: &MetadataRecord) -> String {
         MetadataRecord::BrokerConfigured { node, configs } => {
             format!("broker {node} has configs {}", pairs(configs))
         }
+        MetadataRecord::TopicDefaults { configs } => {
+            format!("topics have the defaults {}", pairs(configs))
+        }
         MetadataRecord::GroupConfigured { group, configs } => {
             format!("group {group} has configs {}", pairs(configs))
         }

@@ -108,10 +108,11 @@ pub(super) async fn partitions(viewer: &Viewer, query: &ViewQuery) -> ViewResult
 
 pub(super) async fn topic_configs(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
     let topic = viewer.topic(Operation::DescribeConfigs, &query.name)?;
+    let image = viewer.broker.view.image();
     let rows = CONFIG_KEYS.iter().map(|key| json!({
         "name": key.name, "value": effective(key, &topic.configs, topic.replication()), "documentation": key.documentation,
-        "source": if topic.configs.contains_key(key.name) { "set for the topic" } else { "default" },
-        "default": effective(key, &BTreeMap::new(), topic.replication()),
+        "source": if topic.has_own_config(key.name) { "set for the topic" } else { "default" },
+        "default": topic.default_value(&image.topic_defaults, key),
         "choices": match key.values {
             ValidValues::Words(words) => words,
             _ => &[],

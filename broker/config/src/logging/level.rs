@@ -64,6 +64,15 @@ pub fn set_level(
     Ok(control.level.clone())
 }
 
+/// Replaces the log filter with the result of `edit`, without a concurrent change in between.
+pub(super) fn edit_level(edit: impl FnOnce(&str) -> String) -> Result<(), LogLevelError> {
+    let mut control = CONTROL.lock();
+    let control = control.as_mut().ok_or(LogLevelError::Foreign)?;
+
+    let text = edit(&control.level.current);
+    control.change(Some(&text))
+}
+
 pub(super) fn install(configured: &str, apply: impl Fn(Targets) + Send + 'static) {
     let level = LogLevel {
         current: configured.to_owned(),

@@ -290,8 +290,9 @@ impl LeaderContext<'_> {
         match self.check_commit(commit) {
             // The member belongs to the current generation, and only waits for its assignment.
             Err(GroupError::RebalanceInProgress) => Ok(()),
-            // Producers do not know this error.
-            Err(GroupError::StaleMemberEpoch) => Err(GroupError::IllegalGeneration),
+            Err(GroupError::IllegalGeneration) if !self.exists(&commit.group) => {
+                Err(GroupError::GroupIdNotFound)
+            }
             checked => checked,
         }
     }

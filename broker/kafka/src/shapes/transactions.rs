@@ -47,6 +47,7 @@ const MARKER: Shape = Shape::of::<m::write_txn_markers_request::WritableTxnMarke
         Field::i8("transaction_result"),
         Field::array("topics", &MARKER_TOPIC),
         Field::i32("coordinator_epoch"),
+        Field::i8("transaction_version").since(2),
     ],
 );
 const MARKER_TOPIC: Shape = Shape::of::<m::write_txn_markers_request::WritableTxnMarkerTopic>(
@@ -67,10 +68,14 @@ pub(crate) const TXN_OFFSET_COMMIT: Shape = Shape::of::<m::TxnOffsetCommitReques
         Field::array("topics", &COMMITTED_TOPIC),
     ],
 );
-const COMMITTED_TOPIC: Shape = Shape::of::<m::txn_offset_commit_request::TxnOffsetCommitRequestTopic>(
+const COMMITTED_TOPIC: Shape = Shape::of::<(
+    m::txn_offset_commit_request::TxnOffsetCommitRequestTopic,
+    uuid::Uuid,
+)>(
     "TxnOffsetCommitTopic",
     &[
-        Field::text("name"),
+        Field::text("name").through(5),
+        Field::uuid("topic_id").since(6),
         Field::array("partitions", &COMMITTED_PARTITION),
     ],
 );

@@ -2,8 +2,9 @@
 
 use bytes::{Buf, Bytes};
 use kafka_protocol::messages as m;
-use kafka_protocol::protocol::{Decodable, Encodable, StrBytes};
+use kafka_protocol::protocol::{Decodable, Encodable, Message, StrBytes};
 use raftline_kafka::api::Api;
+use raftline_kafka::extended::{self, ExtendedResponse};
 use raftline_kafka::messages::{EncodeError, Response, encode};
 
 /// Decodes the response to correlation id 7, as a client of `version` would.
@@ -25,7 +26,7 @@ fn read<A: Response + Decodable>(mut frame: Bytes, version: i16) -> A {
 }
 
 /// Round-trips the default response in every version that can encode it, and returns the number of those versions.
-fn check<A: Response + Decodable + Default + PartialEq + core::fmt::Debug>() -> usize {
+fn check<A: Response + Message + Decodable + Default + PartialEq + core::fmt::Debug>() -> usize {
     let mut written = 0;
     for version in A::API.first_version()..=A::API.last_version() {
         let mut answer = A::default();
@@ -40,12 +41,29 @@ fn check<A: Response + Decodable + Default + PartialEq + core::fmt::Debug>() -> 
             A::API
         );
 
-        let read: A = read(frame.clone(), version);
+        let read: A = read(frame.clone(), version.min(A::VERSIONS.max));
         assert_eq!(encode(version, 7, &read), Ok(frame), "{} {version}", A::API);
         written += 1;
     }
 
     written
+}
+
+/// Checks that the extended versions of an empty response equal its base version, and returns their number.
+fn check_extended<A: ExtendedResponse + Message + Default>() -> usize {
+    let mut answer = A::default();
+    answer.set_throttle_time(5);
+
+    let base = A::VERSIONS.max;
+    let versions = base + 1..=A::API.last_version();
+    for version in versions.clone() {
+        assert_eq!(
+            extended::encode(version, 7, &answer, &[]),
+            encode(base, 7, &answer)
+        );
+    }
+
+    versions.count()
 }
 
 #[test]
@@ -78,10 +96,14 @@ fn every_response_round_trips_in_every_version() {
         AlterClientQuotasResponse
         DescribeUserScramCredentialsResponse
         AlterUserScramCredentialsResponse DescribeClusterResponse UnregisterBrokerResponse ConsumerGroupHeartbeatResponse ConsumerGroupDescribeResponse
-        DescribeQuorumResponse ListConfigResourcesResponse DescribeTopicPartitionsResponse
+        DescribeQuorumResponse UpdateFeaturesResponse ListConfigResourcesResponse DescribeTopicPartitionsResponse
         ShareGroupHeartbeatResponse ShareGroupDescribeResponse
         AlterShareGroupOffsetsResponse DeleteShareGroupOffsetsResponse
     );
+
+    written += check_extended::<m::DeleteGroupsResponse>();
+    written += check_extended::<m::DescribeLogDirsResponse>();
+    written += check_extended::<m::TxnOffsetCommitResponse>();
 
     let has_shape = |api: &Api| raftline_kafka::messages::shape(*api).is_some();
     let versions =

@@ -1,16 +1,22 @@
 //! Checks that the precheck's shapes match the decoders of the `kafka-protocol` crate, in every version.
 
-use crate::support::{EVERYTHING, Random, Sampler, frame, mutate, sample, shaped};
+use crate::support::{EVERYTHING, Random, Sampler, frame, mutate, sample};
 use bytes::{Bytes, BytesMut};
 use expect_test::expect;
 use kafka_protocol::protocol::Encodable;
 use proptest::prelude::*;
 use raftline_kafka::api::Api;
+use raftline_kafka::extended::base_version;
 use raftline_kafka::limits::{BODY_BYTES_MAX, DECODED_BYTES_MAX, REQUEST_TAGS_MAX};
 use raftline_kafka::messages::{Body, DecodeError, cost};
-use raftline_kafka::precheck::PrecheckError;
+use raftline_kafka::precheck::{PrecheckError, Shape};
 use raftline_kafka::request::{self, Request};
 use raftline_kafka::wire::WireError;
+
+/// Returns the shaped versions that the `kafka-protocol` crate has too.
+fn shaped() -> impl Iterator<Item = (Api, i16, &'static Shape)> {
+    crate::support::shaped().filter(|(api, version, _)| base_version(*api, *version) == *version)
+}
 
 fn open(api: Api, version: i16, body: &[u8]) -> Request {
     request::open(&frame(api, version, body), EVERYTHING).expect("a header that is right")
@@ -27,6 +33,7 @@ fn encode(body: &Body, version: i16) -> Bytes {
         ($($api:ident)+) => {
             match body {
                 $(Body::$api(message) => message.encode(&mut output, version),)+
+                Body::TxnOffsetCommit(request) => request.message.encode(&mut output, version),
                 other => panic!("{other:?} has no shape, or is missing in this list"),
             }
         };
@@ -36,8 +43,7 @@ fn encode(body: &Body, version: i16) -> Bytes {
         ListOffsets Metadata OffsetCommit OffsetFetch FindCoordinator JoinGroup Heartbeat LeaveGroup SyncGroup
         DescribeGroups ListGroups
         SaslHandshake CreateTopics DeleteTopics DeleteRecords InitProducerId
-        AddPartitionsToTxn AddOffsetsToTxn EndTxn WriteTxnMarkers TxnOffsetCommit
-        DescribeProducers DescribeTransactions ListTransactions
+        AddPartitionsToTxn AddOffsetsToTxn EndTxn WriteTxnMarkers DescribeProducers DescribeTransactions ListTransactions
         OffsetForLeaderEpoch DescribeAcls CreateAcls DeleteAcls DescribeConfigs AlterConfigs DescribeLogDirs
         SaslAuthenticate CreatePartitions DeleteGroups
         ElectLeaders IncrementalAlterConfigs AlterPartitionReassignments ListPartitionReassignments OffsetDelete
@@ -45,7 +51,7 @@ fn encode(body: &Body, version: i16) -> Bytes {
         AlterClientQuotas
         DescribeUserScramCredentials
         AlterUserScramCredentials DescribeCluster UnregisterBroker ConsumerGroupHeartbeat ConsumerGroupDescribe
-        DescribeQuorum ListConfigResources DescribeTopicPartitions
+        DescribeQuorum UpdateFeatures ListConfigResources DescribeTopicPartitions
         ShareGroupHeartbeat ShareGroupDescribe AlterShareGroupOffsets DeleteShareGroupOffsets
     );
 
@@ -99,6 +105,20 @@ proptest! {
             if was_written {
                 prop_assert!(undecodable(api, version, &body), "{} {} takes null", api, version);
             }
+        }
+    }
+
+    #[test]
+    fn extended_versions_decode_exactly_what_passes_the_precheck(seed in any::<u64>()) {
+        let mut rng = Random(seed);
+        let extended = crate::support::shaped().filter(|(api, version, _)| base_version(*api, *version) < *version);
+
+        for (api, version, shape) in extended {
+            let body = sample(shape, api, version, &mut rng);
+            prop_assert_eq!(decode(api, version, &body).err(), None, "{} {}", api, version);
+
+            let body = mutate(&body, &mut rng);
+            prop_assert_eq!(decode(api, version, &body).err(), cost(api, version, &body).err(), "{} {}", api, version);
         }
     }
 
@@ -160,6 +180,7 @@ fn undecodable(api: Api, version: i16, body: &Bytes) -> bool {
         DescribeUserScramCredentials: DescribeUserScramCredentialsRequest
         AlterUserScramCredentials: AlterUserScramCredentialsRequest DescribeCluster: DescribeClusterRequest UnregisterBroker: UnregisterBrokerRequest
         ConsumerGroupHeartbeat: ConsumerGroupHeartbeatRequest ConsumerGroupDescribe: ConsumerGroupDescribeRequest
+        UpdateFeatures: UpdateFeaturesRequest
         DescribeQuorum: DescribeQuorumRequest ListConfigResources: ListConfigResourcesRequest
         DescribeTopicPartitions: DescribeTopicPartitionsRequest
         ShareGroupHeartbeat: ShareGroupHeartbeatRequest

@@ -56,6 +56,7 @@ pub const EVERYTHING: ServedApis = ServedApis::new(&[
     Api::DescribeUserScramCredentials.recommended(),
     Api::AlterUserScramCredentials.recommended(),
     Api::DescribeQuorum.recommended(),
+    Api::UpdateFeatures.recommended(),
     Api::DescribeCluster.recommended(),
     Api::DescribeProducers.recommended(),
     Api::UnregisterBroker.recommended(),

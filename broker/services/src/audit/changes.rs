@@ -11,6 +11,7 @@ use raftline_shard::controller::broker_configs::BROKER_CONFIG_KEYS;
 use raftline_shard::controller::group_configs::authors::is_author;
 use raftline_shard::controller::group_configs::known_keys;
 use raftline_shard::topic_configs::ConfigKey;
+use raftline_shard::topic_configs::defaults::topic_key;
 use raftline_shard::types::{ControllerCommand, LinkAction, LinkCommand, Removal, SchemaChange};
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -51,6 +52,9 @@ pub(crate) fn of_command(command: &ControllerCommand) -> Vec<AuditedChange> {
         }
         Command::AlterBroker { node, configs } => {
             one("alter-configs", broker(node), redacted(configs))
+        }
+        Command::AlterTopicDefaults { configs } => {
+            one("alter-configs", "cluster", redacted(configs))
         }
         Command::AlterGroup { group, configs } => {
             let mut configs = configs.clone();
@@ -283,6 +287,7 @@ fn of_access(change: &AccessRecord) -> Vec<AuditedChange> {
 fn redacted(configs: &BTreeMap<String, impl Serialize>) -> Value {
     let is_ours = |name: &str| {
         ConfigKey::find(name).is_some()
+            || topic_key(name).is_some()
             || BROKER_CONFIG_KEYS
                 .iter()
                 .chain(known_keys())

@@ -1,12 +1,13 @@
-//! Changes the configs of a topic, a broker or a share group.
+//! Changes the configs of a topic, a broker or a share group, and the cluster-wide defaults of topic configs.
 
 use super::{Cluster, TopicError};
 use raftline_engine::threads::controller::{Reason, Refused};
 use raftline_proto::ids::NodeId;
 use raftline_shard::controller::broker_configs::{BROKER_CONFIG_KEYS, CORDONED_LOG_DIRS};
 use raftline_shard::controller::group_configs::known_keys;
-use raftline_shard::limits::{MOVES_LEVEL, SHARES_LEVEL};
-use raftline_shard::topic_configs::{ConfigKey, ListChange, changed_list, effective};
+use raftline_shard::limits::{MOVES_LEVEL, SHARES_LEVEL, TOPIC_DEFAULTS_LEVEL};
+use raftline_shard::topic_configs::defaults::{find_default, topic_key};
+use raftline_shard::topic_configs::{ConfigKey, ListChange, changed_list};
 use raftline_shard::types::ControllerCommand;
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -27,6 +28,8 @@ pub enum ConfigOwner<'a> {
     Topic(&'a str),
     Broker(NodeId),
     Group(&'a str),
+    /// All brokers. Their shared configs are the defaults of topic configs.
+    Cluster,
 }
 
 impl Cluster {
@@ -94,6 +97,10 @@ impl Cluster {
                 group: group.to_owned(),
                 configs,
             },
+            ConfigOwner::Cluster => {
+                self.check_deleted_defaults(&configs)?;
+                ControllerCommand::AlterTopicDefaults { configs }
+            }
             ConfigOwner::Broker(node) => {
                 if let Some(Some(directories)) = configs.get(CORDONED_LOG_DIRS.name) {
                     self.check_cordoned(node, directories)?;
@@ -108,6 +115,7 @@ impl Cluster {
             ConfigOwner::Topic(_) => false,
             ConfigOwner::Broker(_) => level < MOVES_LEVEL,
             ConfigOwner::Group(_) => level < SHARES_LEVEL,
+            ConfigOwner::Cluster => level < TOPIC_DEFAULTS_LEVEL,
         };
         let done = match validate_only || is_too_new {
             true => self.validate(&change),
@@ -120,11 +128,39 @@ impl Cluster {
     /// Returns the explicitly set configs. The map is empty if the owner does not exist.
     pub fn configs_set(&self, owner: ConfigOwner<'_>) -> BTreeMap<String, String> {
         let configs = match owner {
-            ConfigOwner::Topic(name) => self.topic(name).map(|topic| topic.configs.clone()),
+            ConfigOwner::Topic(name) => self.topic(name).map(|topic| topic.own_configs()),
+            ConfigOwner::Cluster => Some(BTreeMap::clone(&self.view.image().topic_defaults)),
             ConfigOwner::Group(group) => self.view.image().group_configs.get(group).cloned(),
             ConfigOwner::Broker(node) => self.view.image().broker_configs.get(&node).cloned(),
         };
         configs.unwrap_or_default()
+    }
+
+    /// Rejects the deletion of a default that hides one of this broker's options. In Kafka, topics would fall back to
+    /// the option. Here they would get the built-in default, whose retention may be shorter.
+    fn check_deleted_defaults(
+        &self,
+        changes: &BTreeMap<String, Option<String>>,
+    ) -> Result<(), TopicError> {
+        let image = self.view.image();
+
+        for (name, value) in self.new_topics.configs.entries() {
+            if let Some((synonym, _)) = find_default(&image.topic_defaults, &name)
+                && changes.get(synonym) == Some(&None)
+                && image
+                    .topics
+                    .iter()
+                    .any(|topic| topic.inherited.contains(name.as_str()))
+            {
+                let text = format!(
+                    "{synonym} was not deleted, because existing topics would get the built-in default, \
+                    and not the value {value} of the broker's option. Set {synonym}={value} instead"
+                );
+                return Err(refused(Reason::InvalidConfig, text));
+            }
+        }
+
+        Ok(())
     }
 
     /// Validates `cordoned.log.dirs`. A path is accepted only for this broker, because no broker knows another's data
@@ -158,6 +194,7 @@ impl Cluster {
     ) -> Result<String, TopicError> {
         let (key, replicas) = match owner {
             ConfigOwner::Topic(topic) => (ConfigKey::find(name), self.find(topic)?.replication()),
+            ConfigOwner::Cluster => (topic_key(name), 1),
             ConfigOwner::Group(_) => (known_keys().find(|key| key.name == name), 1),
             ConfigOwner::Broker(_) => (BROKER_CONFIG_KEYS.iter().find(|key| key.name == name), 1),
         };
@@ -166,7 +203,17 @@ impl Cluster {
             return Ok(words);
         };
 
-        let value = effective(key, &self.configs_set(owner), replicas);
+        let configs = match owner {
+            ConfigOwner::Topic(topic) => self.find(topic)?.configs.clone(),
+            ConfigOwner::Broker(_) | ConfigOwner::Group(_) | ConfigOwner::Cluster => {
+                self.configs_set(owner)
+            }
+        };
+        let value = configs
+            .get(name)
+            .cloned()
+            .unwrap_or_else(|| key.default_for(&configs, replicas));
+
         changed_list(key, &value, &words, change).ok_or_else(|| {
             let operation = match change {
                 ListChange::Append => "APPEND",

@@ -8,6 +8,7 @@ use crate::image::schemas::SubjectVersion;
 use crate::image::{MetadataImage, MetadataVoters, TopicImage};
 use crate::limits::{FEATURE_LEVEL_MAX, SETBACKS_LEVEL};
 use crate::types::ApplyError;
+use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use raftline_proto::ids::{GroupId, NodeId, PartitionIndex};
@@ -117,7 +118,16 @@ pub fn apply(image: &mut MetadataImage, record: &MetadataRecord) -> Result<(), A
             }
             take_groups(image, partitions)?;
             let topic = TopicImage::new(*id, name.clone(), partitions.clone(), configs.clone());
-            image.topics.insert(Arc::new(topic));
+            insert_with_defaults(image, topic);
+        }
+        MetadataRecord::TopicDefaults { configs } => {
+            image.topic_defaults = Arc::new(configs.clone());
+
+            let before = image.topics.clone();
+            let topics = before
+                .iter()
+                .map(|topic| Arc::new(TopicImage::clone(topic).with_defaults(configs)));
+            image.topics.replace(topics);
         }
         MetadataRecord::TopicDeleted { id } => {
             let topic = image
@@ -135,9 +145,10 @@ pub fn apply(image: &mut MetadataImage, record: &MetadataRecord) -> Result<(), A
                 .ok_or("the topic to configure does not exist")?;
             let configured = TopicImage {
                 configs: configs.clone(),
+                inherited: BTreeSet::new(),
                 ..TopicImage::clone(topic)
             };
-            image.topics.insert(Arc::new(configured));
+            insert_with_defaults(image, configured);
         }
         MetadataRecord::PartitionsAdded { id, partitions } => {
             let topic = image
@@ -234,6 +245,11 @@ pub fn apply(image: &mut MetadataImage, record: &MetadataRecord) -> Result<(), A
     Ok(())
 }
 
+fn insert_with_defaults(image: &mut MetadataImage, topic: TopicImage) {
+    let topic = topic.with_defaults(&image.topic_defaults);
+    image.topics.insert(Arc::new(topic));
+}
+
 fn apply_link(image: &mut MetadataImage, change: &LinkChange) -> Result<(), &'static str> {
     match change {
         LinkChange::Set(link) => image.links.insert(Arc::clone(link)),
@@ -247,7 +263,7 @@ fn apply_link(image: &mut MetadataImage, change: &LinkChange) -> Result<(), &'st
                 link: Some(Arc::clone(link)),
                 ..TopicImage::clone(topic)
             };
-            image.topics.insert(Arc::new(linked));
+            insert_with_defaults(image, linked);
         }
         LinkChange::Access { link, change } => {
             if image.links.get(link).is_none() {

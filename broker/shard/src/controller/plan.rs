@@ -11,7 +11,7 @@ use super::situation::{at_most, find_topic};
 use super::topic_names::check_topic_name;
 use super::{
     access, brokers, feature_levels, group_configs, internal_topics, leader_balance, links,
-    reassignment, rebuilds, recovery, schemas, splits,
+    reassignment, rebuilds, recovery, schemas, splits, topic_defaults,
 };
 use crate::image::MetadataImage;
 use crate::limits::{CLUSTER_PARTITIONS_MAX, PRODUCER_IDS_BLOCK};
@@ -50,6 +50,9 @@ pub fn plan(situation: Situation<'_>, command: &ControllerCommand) -> Plan {
         }
         ControllerCommand::AlterBroker { node, configs } => {
             broker_configs::alter(image, *node, configs)
+        }
+        ControllerCommand::AlterTopicDefaults { configs } => {
+            topic_defaults::alter(situation, configs)
         }
         ControllerCommand::SetVoterCount { wanted } => brokers::set_voter_count(situation, *wanted),
         ControllerCommand::CreateTopic {
@@ -300,7 +303,7 @@ pub(super) fn alter_topic(
     changes: &BTreeMap<String, Option<String>>,
 ) -> Plan {
     let topic = find_topic(image, name)?;
-    let mut configs = topic.configs.clone();
+    let mut configs = topic.own_configs();
     for (name, value) in changes {
         match value {
             Some(value) => {
@@ -326,7 +329,7 @@ pub(super) fn alter_topic(
         "Reset some of them to their defaults",
     )?;
 
-    if configs == topic.configs {
+    if configs == topic.own_configs() {
         return Ok((Vec::new(), ControllerReply::Done));
     }
 

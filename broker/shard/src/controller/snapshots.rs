@@ -182,6 +182,7 @@ fn weight(record: &MetadataRecord) -> usize {
         | MetadataRecord::CoordinatorRecovered { .. }
         | MetadataRecord::CoordinatorVoters { .. }
         | MetadataRecord::TopicDeleted { .. }
+        | MetadataRecord::TopicDefaults { .. }
         | MetadataRecord::TopicConfigured { .. }
         | MetadataRecord::PartitionPlaced { .. }
         | MetadataRecord::LeadersPinned { .. }
@@ -267,8 +268,12 @@ pub fn parts(image: &MetadataImage) -> Vec<SnapshotPart> {
         group: group.clone(),
         configs: configs.clone(),
     });
+    let defaults = (!image.topic_defaults.is_empty()).then(|| MetadataRecord::TopicDefaults {
+        configs: (*image.topic_defaults).clone(),
+    });
     let brokers = brokers
         .chain(configured)
+        .chain(defaults)
         .chain(recovered)
         .chain(share_groups);
 
@@ -324,7 +329,7 @@ fn topic_records(topic: &TopicImage) -> impl Iterator<Item = MetadataRecord> + '
         id: topic.id,
         name: topic.name.clone(),
         partitions: topic.partitions.iter().map(made).collect(),
-        configs: topic.configs.clone(),
+        configs: topic.own_configs(),
     };
 
     let changed = (0..)
@@ -493,6 +498,9 @@ pub fn restored(
             | MetadataRecord::CoordinatorVoters { .. } => {
                 apply(&mut image, record)?;
             }
+            MetadataRecord::TopicDefaults { configs } => {
+                image.topic_defaults = Arc::new(configs.clone());
+            }
             // The snapshot's group ids already include the recovery's leap.
             MetadataRecord::CoordinatorRecovered { epoch } => image.recoveries = *epoch,
             MetadataRecord::TopicCreated {
@@ -569,6 +577,10 @@ pub fn restored(
         }
     }
 
+    let defaults = &image.topic_defaults;
+    let topics = topics
+        .into_iter()
+        .map(|topic| Arc::new(Arc::unwrap_or_clone(topic).with_defaults(defaults)));
     image.topics.replace(topics);
     Ok(image)
 }

@@ -173,6 +173,11 @@ pub(crate) fn check_altered(
     Ok(())
 }
 
+/// Returns whether a linked topic with these configs takes the config `name` from its source.
+pub(crate) fn is_followed(configs: &Configs, name: &str) -> bool {
+    followed(configs).any(|key| key.name == name) && !is_overridden(configs, name)
+}
+
 fn is_overridden(configs: &Configs, name: &str) -> bool {
     configs
         .get(RAFTLINE_LINK_OVERRIDES.name)

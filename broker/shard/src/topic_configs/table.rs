@@ -182,7 +182,7 @@ pub(super) const SUBJECT_NAME_STRATEGIES: [&str; 3] = [
     "io.confluent.kafka.serializers.subject.TopicRecordNameStrategy",
 ];
 
-pub(super) const MIN_INSYNC_REPLICAS: ConfigKey = key(
+pub(crate) const MIN_INSYNC_REPLICAS: ConfigKey = key(
     "min.insync.replicas",
     Int,
     ReplicasAwaited,

@@ -36,6 +36,10 @@ pub enum ControllerCommand {
         node: NodeId,
         configs: BTreeMap<String, Option<String>>,
     },
+    /// Sets (`Some`) or deletes (`None`) cluster-wide defaults of topic configs, by their broker config names.
+    AlterTopicDefaults {
+        configs: BTreeMap<String, Option<String>>,
+    },
     /// Sets configs of a share group, or resets those that are `None`.
     AlterGroup {
         group: String,

@@ -27,10 +27,10 @@ const ORDERS: LinkedTopic = LinkedTopic {
 };
 
 /// The metadata of one broker, with the link `old` and its topic `orders`.
-struct Cluster(MetadataImage);
+pub struct Cluster(pub MetadataImage);
 
 impl Cluster {
-    fn new() -> Self {
+    pub fn new() -> Self {
         let broker = BrokerRecord {
             node: NodeId(1),
             incarnation: Incarnation(1),
@@ -52,7 +52,7 @@ impl Cluster {
         cluster
     }
 
-    fn execute(
+    pub fn execute(
         &mut self,
         command: &ControllerCommand,
     ) -> Result<Vec<MetadataRecord>, ControllerError> {
@@ -88,7 +88,7 @@ impl Cluster {
     }
 
     #[track_caller]
-    fn rejects(&mut self, command: &ControllerCommand, cause: &str) {
+    pub fn rejects(&mut self, command: &ControllerCommand, cause: &str) {
         let message = self.execute(command).unwrap_err().to_string();
         assert!(message.contains(cause), "{message}");
     }

@@ -7,3 +7,4 @@ mod group_configs;
 mod links;
 mod schemas;
 mod topic_configs;
+mod topic_defaults;

@@ -5,8 +5,10 @@ use crate::kafka::client::{Connection, SingleBroker, name, text};
 use crate::kafka::every_version::served;
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use kafka_protocol::messages::describe_quorum_request::{PartitionData, TopicData};
+use kafka_protocol::messages::update_features_request::FeatureUpdateKey;
 use kafka_protocol::messages::{
     ApiKey, DescribeConfigsRequest, DescribeQuorumRequest, ListConfigResourcesRequest,
+    UpdateFeaturesRequest,
 };
 use std::collections::BTreeMap;
 
@@ -98,7 +100,7 @@ async fn list_config_resources_names_topics_and_brokers() {
         (answer.error_code, listed.collect::<Vec<_>>().join(" "))
     };
     assert_eq!(list(0, &[]).await, (0, String::new()));
-    assert_eq!(list(1, &[]).await, (0, "2:t 4:1".to_owned()));
+    assert_eq!(list(1, &[]).await, (0, "2:t 4:1 8:1".to_owned()));
     assert_eq!(list(1, &[BROKER, 32]).await, (0, "4:1".to_owned()));
     assert_eq!(list(1, &[TOPIC, 3]).await, (35, String::new()));
 
@@ -155,6 +157,33 @@ async fn broker_options_are_reported_under_kafkas_names() {
     let applied =
         ["retention.ms", "retention.bytes", "max.message.bytes"].map(|config| &topic[config]);
     assert_eq!(applied, ["-1", "7", "5000"]);
+
+    lone.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn update_features_accepts_only_the_levels_in_force() {
+    let lone = SingleBroker::with_topic("t", 1).await;
+    let mut connection = lone.connect().await;
+
+    for version in served(&mut connection, ApiKey::UpdateFeatures).await {
+        for (feature, level, code) in [
+            ("transaction.version", 2, 0),
+            ("share.version", 1, 0),
+            ("group.version", 0, 95),
+            ("group.version", 2, 95),
+            ("streams.version", 1, 95),
+        ] {
+            let update = FeatureUpdateKey::default()
+                .with_feature(text(feature))
+                .with_max_version_level(level);
+            let request = UpdateFeaturesRequest::default().with_feature_updates(vec![update]);
+
+            let answer = connection.ask(version, &request).await;
+            assert_eq!(answer.error_code, code, "{feature}={level}");
+            assert_eq!(answer.results.len(), usize::from(code == 0 && version < 2));
+        }
+    }
 
     lone.stop().await;
 }

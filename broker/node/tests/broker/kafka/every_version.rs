@@ -21,11 +21,13 @@ use kafka_protocol::messages::*;
 use kafka_protocol::messages::{
     incremental_alter_configs_request as incremental, metadata_response,
 };
+use raftline_kafka::api::Api;
+use raftline_kafka::extended::base_version;
 use raftline_kafka::uuid::Uuid;
 use std::ops::RangeInclusive;
 
 /// Returns the advertised versions of an API, or an empty range. Produce versions 0 to 2 are left out, because they are
-/// advertised but rejected.
+/// advertised but rejected. So are the versions that `extended_versions.rs` tests.
 pub async fn served(connection: &mut Connection, key: ApiKey) -> RangeInclusive<i16> {
     let answer = connection.ask(0, &ApiVersionsRequest::default()).await;
     let key = key as i16;
@@ -38,7 +40,7 @@ pub async fn served(connection: &mut Connection, key: ApiKey) -> RangeInclusive<
     } else {
         line.min_version
     };
-    first..=line.max_version
+    first..=base_version(Api::from_key(key).unwrap(), line.max_version)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -47,8 +49,8 @@ async fn every_advertised_api_is_tested() {
     let mut connection = lone.connect().await;
     let answer = connection.ask(0, &ApiVersionsRequest::default()).await;
     let tried = [
-        0, 1, 2, 3, 18, 19, 20, 21, 22, 23, 29, 30, 31, 32, 33, 35, 37, 43, 44, 45, 46, 55, 60, 64,
-        74, 75,
+        0, 1, 2, 3, 18, 19, 20, 21, 22, 23, 29, 30, 31, 32, 33, 35, 37, 43, 44, 45, 46, 55, 57, 60,
+        64, 74, 75,
     ];
 
     // The consumer group APIs are tested in their own file.

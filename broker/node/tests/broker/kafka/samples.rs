@@ -55,7 +55,7 @@ fn sample<R: Request<Response: Debug>>(request: impl Fn(i16) -> R) -> Vec<Sample
     let api = Api::from_key(R::KEY).unwrap();
     let read = |version, answer| format!("{:?}", decode::<R>(version, 0, answer).unwrap());
 
-    // The crate cannot encode ApiVersions v5, which `handshake.rs` sends by hand.
+    // The crate cannot encode the versions that `handshake.rs` and `extended_versions.rs` send by hand.
     (api.first_version()..=api.last_version().min(R::VERSIONS.max))
         .map(|version| Sample {
             api,
@@ -221,6 +221,7 @@ pub fn samples(id: Uuid) -> Vec<Sample> {
         sample(|_| shares::reset(0).with_group_id(group())),
         sample(|_| shares::forget().with_group_id(group())),
         sample(|_| DescribeQuorumRequest::default()),
+        sample(|_| UpdateFeaturesRequest::default()),
         sample(|_| ListConfigResourcesRequest::default()),
         sample(|_| SaslHandshakeRequest::default()),
         sample(|_| SaslAuthenticateRequest::default()),

@@ -8,6 +8,7 @@ use crate::kafka::shares;
 use bytes::{BufMut, Bytes};
 use kafka_protocol::messages::{ShareAcknowledgeRequest, share_acknowledge_request};
 use raftline_kafka::api::Api;
+use raftline_kafka::extended::{base_version, has_offset_topic_ids};
 use raftline_kafka::limits::{
     BODY_BYTES_MAX, DECODED_BYTES_MAX, REQUEST_ELEMENTS_MAX, SHARE_ACKNOWLEDGEMENTS_MAX,
 };
@@ -19,8 +20,13 @@ use raftline_kafka::wire::Encoding;
 /// Sends the API's requests, each until it is answered or its connection is closed. Returns their number.
 pub async fn send_all(broker: &Capped, api: Api, row: &Row) -> usize {
     let topic = broker.kafka().await.topic_id("t").await;
+    let newest = api.last_version();
     let requests = match messages::shape(api) {
-        Some(shape) => of_shape(api, shape, row, topic),
+        // Only the older version can have long topic names.
+        Some(shape) if has_offset_topic_ids(api, newest) => [base_version(api, newest), newest]
+            .map(|version| of_shape(api, version, shape, row, topic))
+            .concat(),
+        Some(shape) => of_shape(api, newest, shape, row, topic),
         None => without_shape(api, row, topic)
             .into_iter()
             .map(|request| (String::new(), request))
@@ -42,11 +48,12 @@ pub async fn send_all(broker: &Capped, api: Api, row: &Row) -> usize {
     requests.len()
 }
 
-fn of_shape(api: Api, shape: &Shape, row: &Row, topic: Uuid) -> Vec<(String, Bytes)> {
+fn of_shape(api: Api, version: i16, shape: &Shape, row: &Row, topic: Uuid) -> Vec<(String, Bytes)> {
     let mut requests = Vec::new();
-    for path in lists(shape, api.last_version()) {
+    for path in lists(shape, version) {
         let writer = |names| RequestWriter {
             api,
+            version,
             row,
             names,
             topic,
@@ -90,9 +97,10 @@ fn lists(shape: &Shape, version: i16) -> Vec<Vec<&'static str>> {
     paths
 }
 
-/// An encoder for the newest version of a request.
+/// An encoder for one version of a request.
 struct RequestWriter<'a> {
     api: Api,
+    version: i16,
     row: &'a Row,
     names: Names,
     topic: Uuid,
@@ -103,7 +111,7 @@ impl RequestWriter<'_> {
     fn limit(&self, shape: &Shape, path: &[&str]) -> usize {
         let [none, one] = [0, 1].map(|repeats| {
             let body = self.structure(shape, path, repeats, false);
-            messages::cost(self.api, self.api.last_version(), &body.into()).unwrap()
+            messages::cost(self.api, self.version, &body.into()).unwrap()
         });
 
         let by_size = (BODY_BYTES_MAX - size_of::<u32>() - none.body_bytes)
@@ -117,7 +125,7 @@ impl RequestWriter<'_> {
     /// Encodes a structure. Lists off the path are null, which asks for everything, or else have one element.
     fn structure(&self, shape: &Shape, path: &[&str], repeats: usize, is_in_list: bool) -> Vec<u8> {
         let mut output = Vec::new();
-        for field in shape.fields(self.api.last_version()) {
+        for field in shape.fields(self.version) {
             let name = field.name();
             let rest = path.strip_prefix(&[name]);
             let is_null =
@@ -180,7 +188,7 @@ impl RequestWriter<'_> {
     fn framed(&self, body: &[u8]) -> Bytes {
         let mut request = Vec::new();
         request.put_i16(self.api.key());
-        request.put_i16(self.api.last_version());
+        request.put_i16(self.version);
         // The correlation id, and an empty client id.
         request.put_bytes(0, size_of::<i32>() + size_of::<i16>());
         request.extend(self.is_flexible().then_some(NO_TAGS));
@@ -189,7 +197,7 @@ impl RequestWriter<'_> {
     }
 
     fn is_flexible(&self) -> bool {
-        self.api.encoding(self.api.last_version()) == Encoding::Flexible
+        self.api.encoding(self.version) == Encoding::Flexible
     }
 }
 

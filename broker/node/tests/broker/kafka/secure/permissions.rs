@@ -6,6 +6,7 @@
 use super::SecuredBroker;
 use crate::common::batch;
 use crate::kafka::client::{Connection, fetch, name, only_fetched, produce, text};
+use crate::kafka::extended_versions::{commit, committed};
 use crate::kafka::gate::methods;
 use crate::kafka::samples::samples;
 use kafka_protocol::messages as m;
@@ -146,6 +147,7 @@ const fn kafka_permissions(api: Api) -> &'static str {
         | AlterPartitionReassignments
         | AlterUserScramCredentials
         | WriteTxnMarkers
+        | UpdateFeatures
         | UnregisterBroker => "alter cluster",
         DescribeClientQuotas | ListConfigResources => "describe-configs cluster",
         AlterClientQuotas => "alter-configs cluster",
@@ -793,4 +795,23 @@ async fn every_link_method_requires_its_permissions() {
             );
         }
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn offsets_by_topic_id_need_the_permissions_of_the_topics_name() {
+    let secured = start_with_resources().await;
+    secured
+        .grant(Allow, "ann", "read group:g, read topic:t")
+        .await;
+    let mut root = secured.connect("root").await;
+    let mut ann = secured.connect("ann").await;
+
+    for (topic, code, offset) in [("t", 0, 7), ("hidden", 29, -1)] {
+        let id = root.topic_id(topic).await;
+        assert_eq!(commit(&mut ann, id).await, code);
+        assert_eq!(committed(&mut ann, id).await, (code, offset));
+        assert_eq!(commit(&mut secured.connect("nobody").await, id).await, 30);
+    }
+
+    secured.stop().await;
 }

@@ -1,0 +1,88 @@
+//! Merges the cluster-wide defaults into a topic's configs. This happens when the metadata changes, so readers need no
+//! second lookup.
+
+use crate::controller::internal_topics::is_internal;
+use crate::image::TopicImage;
+use crate::topic_configs::defaults::{SYNONYMS, find_default};
+use crate::topic_configs::links::is_followed;
+use crate::topic_configs::machines::machine_of;
+use crate::topic_configs::table::MIN_INSYNC_REPLICAS;
+use crate::topic_configs::tables::is_table;
+use crate::topic_configs::{ConfigKey, check_config_combination};
+use alloc::borrow::ToOwned;
+use alloc::collections::BTreeMap;
+use alloc::string::String;
+
+type Configs = BTreeMap<String, String>;
+
+impl TopicImage {
+    /// Returns the configs that were set for this topic.
+    #[must_use]
+    pub fn own_configs(&self) -> Configs {
+        let mut configs = self.configs.clone();
+        configs.retain(|name, _| !self.inherited.contains(name.as_str()));
+        configs
+    }
+
+    /// Returns whether the config was set for this topic.
+    #[must_use]
+    pub fn has_own_config(&self, name: &str) -> bool {
+        self.configs.contains_key(name) && !self.inherited.contains(name)
+    }
+
+    /// Returns the entry of `defaults` that applies to the config `name` unless the topic has its own value.
+    #[must_use]
+    pub fn cluster_default<'a>(
+        &self,
+        defaults: &'a Configs,
+        name: &str,
+    ) -> Option<(&'a String, &'a String)> {
+        find_default(defaults, name).filter(|_| self.may_inherit(name))
+    }
+
+    /// Returns the value that a config has after a reset.
+    #[must_use]
+    pub fn default_value(&self, defaults: &Configs, key: &ConfigKey) -> String {
+        match self.cluster_default(defaults, key.name) {
+            Some((_, value)) => value.clone(),
+            None => key.default_for(&self.configs, self.replication()),
+        }
+    }
+
+    /// Replaces the inherited configs with those of `defaults`.
+    #[must_use]
+    pub fn with_defaults(mut self, defaults: &Configs) -> Self {
+        for name in core::mem::take(&mut self.inherited) {
+            self.configs.remove(name);
+        }
+
+        for (synonym, name) in SYNONYMS {
+            if let Some(value) = defaults.get(synonym)
+                && !self.configs.contains_key(name)
+                && self.may_inherit(name)
+            {
+                self.configs.insert(name.to_owned(), value.clone());
+
+                // The topic's own compaction lag wins over a default that contradicts it. The replica count must not
+                // matter here: a snapshot taken after a reassignment would restore different configs.
+                if check_config_combination(&self.configs, usize::MAX).is_ok() {
+                    self.inherited.insert(name);
+                } else {
+                    self.configs.remove(name);
+                }
+            }
+        }
+
+        self
+    }
+
+    fn may_inherit(&self, name: &str) -> bool {
+        let holds_state = is_internal(&self.name)
+            || is_table(&self.configs)
+            || machine_of(&self.configs).is_some();
+        let is_copied = self.is_linked() && is_followed(&self.configs, name);
+
+        // A topic keeps reporting the number of replicas that it really waits for.
+        !holds_state && !is_copied && name != MIN_INSYNC_REPLICAS.name
+    }
+}
