@@ -48,6 +48,8 @@ pub mod compact;
 #[cfg(feature = "std")]
 mod compression;
 #[cfg(feature = "std")]
+pub mod foreign;
+#[cfg(feature = "std")]
 mod scan;
 #[cfg(feature = "std")]
 mod validate;

@@ -8,6 +8,7 @@
 //!   4 TrimTo   u64 offset, u8 reason: 1 age, 2 size
 //!   5 MachineSnapshot  u32 part, u8 1 if it is the last one, and the machine's own bytes; since feature level 3
 //!   6 Producers  with the state of their transactions; since feature level 12
+//!   7 LinkState  see `link_state`; since feature level 16
 //! ```
 //!
 //! Integers are little-endian, and each command has exactly one encoding. A new tag or field needs a new version and a
@@ -15,6 +16,7 @@
 
 use crate::cursor::{Reader, Writer};
 use crate::ids::{Index, Offset};
+use crate::link_state::LinkState;
 use crate::payload::PayloadError;
 use crate::producers::{self, ProducerState};
 use alloc::sync::Arc;
@@ -59,6 +61,8 @@ pub enum Command {
         /// The state, in the machine's own encoding.
         state: Arc<[u8]>,
     },
+    /// The state of the link that copies this partition from another cluster. Since feature level 16.
+    LinkState(Arc<LinkState>),
 }
 
 /// The reason why records are deleted.
@@ -135,6 +139,10 @@ impl Command {
                 writer.u32(*part);
                 writer.u8((*is_last).into());
                 writer.bytes(state);
+            }
+            Self::LinkState(state) => {
+                writer.u8(TAG_LINK_STATE);
+                state.encode(&mut writer);
             }
         }
 
@@ -213,6 +221,7 @@ impl Command {
                     state,
                 }
             }
+            TAG_LINK_STATE => Self::LinkState(Arc::new(LinkState::decode(&mut reader)?)),
             found => return Err(PayloadError::Command { found }),
         };
 
@@ -230,6 +239,7 @@ const TAG_PRODUCERS: u8 = 3;
 const TAG_TRIM_BY_RETENTION: u8 = 4;
 const TAG_MACHINE_SNAPSHOT: u8 = 5;
 const TAG_TRANSACTIONAL_PRODUCERS: u8 = 6;
+const TAG_LINK_STATE: u8 = 7;
 
 const REASON_AGE: u8 = 1;
 const REASON_SIZE: u8 = 2;

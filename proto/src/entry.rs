@@ -94,7 +94,8 @@ pub enum EntryBody {
     Metadata(Vec<MetadataRecord>),
     /// The body of an [`EntryKind::Command`] entry: an instruction that every replica applies to its log.
     Command(Command),
-    /// The body of an [`EntryKind::Gap`] entry, which replaces an entry that compaction removed.
+    /// The body of an [`EntryKind::Gap`] entry, which replaces an entry that compaction removed, or offsets
+    /// that a link did not copy.
     Gap {
         /// The number of offsets that the removed entry occupied.
         offsets: u32,
@@ -284,7 +285,7 @@ impl EntryHeader {
             | EntryKind::Command
             | EntryKind::Snapshot => self.record_count == 0,
             EntryKind::Gap => {
-                self.payload_bytes > 0 || self.record_count <= crate::limits::BATCH_RECORDS_MAX
+                self.payload_bytes > 0 || self.record_count <= crate::limits::GAP_OFFSETS_MAX
             }
         };
 

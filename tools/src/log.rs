@@ -18,6 +18,7 @@ use raftline_proto::batch::BatchView;
 use raftline_proto::command::{Command, TrimReason};
 use raftline_proto::entry::{BatchInfo, EntryBody, EntryHeader, EntryInfo};
 use raftline_proto::ids::{GroupId, Index};
+use raftline_proto::link_state::{CopyStage, LinkState};
 use raftline_proto::producers::ProducerState;
 use raftline_proto::snapshot::SnapshotPart;
 use raftline_proto::transactions::{BatchRole, Outcome};
@@ -306,6 +307,7 @@ fn command_text(command: &Command) -> String {
             let producers: Vec<String> = producers.iter().map(describe).collect();
             format!("snapshot of idempotent producers: {}", producers.join(", "))
         }
+        Command::LinkState(state) => link_state_text(state),
         Command::MachineSnapshot {
             part,
             is_last,
@@ -318,6 +320,18 @@ fn command_text(command: &Command) -> String {
             )
         }
     }
+}
+
+fn link_state_text(state: &LinkState) -> String {
+    let stage = match (state.stage, state.source_epoch) {
+        (CopyStage::Copying, Some(epoch)) => format!("copying source epoch {epoch}"),
+        (CopyStage::Copying, None) => "copying".to_owned(),
+        (CopyStage::Diverged, _) => "diverged".to_owned(),
+        (CopyStage::Closing(end), _) => format!("closing at offset {}", end.offset),
+        (CopyStage::Closed(end), _) => format!("closed at offset {}", end.offset),
+    };
+
+    format!("link state, generation {}: {stage}", state.generation)
 }
 
 fn last_sequence(producer: &ProducerState) -> impl std::fmt::Display {
@@ -348,6 +362,7 @@ fn command_json(command: &Command) -> String {
             format!("TrimTo {{ offset: Offset({offset}), reason: {reason} }}")
         }
         Command::Producers { producers } => producers_json(producers),
+        Command::LinkState(state) => link_state_text(state),
         Command::MachineSnapshot {
             part,
             is_last,

@@ -252,7 +252,7 @@ pub(crate) fn produce(place: PartitionName<'_>, found: &ProduceError) -> Error {
                  idempotent producer can resend the batch without risking duplicates"
             ),
         ),
-        ProduceError::Busy | ProduceError::Unverified => busy(),
+        ProduceError::Busy | ProduceError::Unverified | ProduceError::ReadOnly => busy(),
         ProduceError::TransactionState => error(
             ErrorCode::InvalidTransactionState,
             format!(

@@ -21,7 +21,9 @@ pub(crate) fn produce(found: &ProduceError) -> ErrorCode {
         | ProduceError::LeadershipLost { .. }
         | ProduceError::Stopping => ErrorCode::NotLeaderOrFollower,
         ProduceError::TimedOut => ErrorCode::RequestTimedOut,
-        ProduceError::Busy | ProduceError::Unverified => ErrorCode::NotEnoughReplicas,
+        ProduceError::Busy | ProduceError::Unverified | ProduceError::ReadOnly => {
+            ErrorCode::NotEnoughReplicas
+        }
         ProduceError::TransactionState => ErrorCode::InvalidTxnState,
         ProduceError::DiskFull { .. } => ErrorCode::KafkaStorageError,
         ProduceError::TooLarge { .. } => ErrorCode::MessageTooLarge,

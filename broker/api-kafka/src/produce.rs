@@ -485,7 +485,8 @@ fn error_message(found: &ProduceError) -> String {
                  partition's next offset is {next}"
             )
         }
-        ProduceError::TransactionState => {
+        ProduceError::ReadOnly => "the topic is read-only at the moment: try again".into(),
+ProduceError::TransactionState => {
             "the producer has an open transaction in this partition, so its batches must be transactional"
                 .into()
         }

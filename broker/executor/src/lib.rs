@@ -38,6 +38,7 @@ mod idle_logs;
 mod journal;
 mod lazy_writes;
 mod limits;
+pub mod link_copy;
 mod log_recovery;
 pub mod machine_log;
 mod open_logs;

@@ -91,3 +91,10 @@ pub const SHARE_SCAN_RECORDS_MAX: usize = 32_768;
 
 /// The decompressed size after which a share group's read omits its remaining batches.
 pub const SHARE_SCAN_BYTES_MAX: usize = 4 << 20;
+
+/// The decompressed bytes after which a link stops checking one partition's fetched batches, and fetches the rest
+/// again. It bounds the time for which one partition occupies a validation thread.
+pub const COPY_DECOMPRESSED_BYTES_MAX: usize = 64 << 20;
+
+/// The minimum time, in milliseconds, between two log entries that only advance a link's time of the last sync.
+pub const SYNC_LOG_INTERVAL_MS: i64 = 60_000;

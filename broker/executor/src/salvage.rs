@@ -10,7 +10,7 @@ use raftline_proto::batch::marker::MARKER_BYTES;
 use raftline_proto::batch::{Attributes, BatchHeader};
 use raftline_proto::entry::{EntryBody, EntryHeader, EntryInfo, EntryKind, HEADER_BYTES};
 use raftline_proto::ids::{EntryId, GroupId, Index, NodeId, Offset, Position, Term};
-use raftline_proto::limits::BATCH_RECORDS_MAX;
+use raftline_proto::limits::{BATCH_RECORDS_MAX, GAP_OFFSETS_MAX};
 use raftline_proto::time::Timestamp;
 use raftline_storage::salvage::{Fragment, LogBuilder, Remains};
 use raftline_storage::{Disk, GroupState};
@@ -199,7 +199,9 @@ impl Salvage {
         timestamp: Timestamp,
         visit: &mut EntryVisitor<'_>,
     ) -> io::Result<()> {
-        if header.record_count == 0 || header.next_offset() < self.end.1 {
+        // A link's gap can have more offsets than a batch.
+        let fits_batch = (1..=BATCH_RECORDS_MAX).contains(&header.record_count);
+        if !fits_batch || header.next_offset() < self.end.1 {
             header.kind = EntryKind::Gap;
             header.payload_bytes = 0;
             return visit(&header, &[]);
@@ -284,7 +286,7 @@ impl Hole {
         let entries = next.index.0.checked_sub(last.index.next().0)?;
         let offsets = up_to.0.checked_sub(from.0)?;
         let is_possible =
-            last.term <= next.term && offsets <= entries.saturating_mul(BATCH_RECORDS_MAX.into());
+            last.term <= next.term && offsets <= entries.saturating_mul(GAP_OFFSETS_MAX.into());
 
         is_possible.then_some(Self {
             term: next.term,
@@ -319,6 +321,16 @@ impl Hole {
     fn entries(self, group: GroupId) -> impl Iterator<Item = EntryHeader> {
         let mut base_offset = self.offsets.start;
 
+        // Only a linked partition can need large gaps, which older releases cannot read.
+        let count = self.indexes.end.0 - self.indexes.start.0;
+        let is_wide =
+            self.offsets.end.0 - base_offset.0 > count.saturating_mul(BATCH_RECORDS_MAX.into());
+        let offsets_max = if is_wide {
+            GAP_OFFSETS_MAX
+        } else {
+            BATCH_RECORDS_MAX
+        };
+
         (self.indexes.start.0..self.indexes.end.0).map(move |index| {
             let remaining = u32::try_from(self.offsets.end.0 - base_offset.0).unwrap_or(u32::MAX);
             let header = EntryHeader {
@@ -326,7 +338,7 @@ impl Hole {
                 id: EntryId::new(self.term, Index(index)),
                 kind: EntryKind::Gap,
                 base_offset,
-                record_count: remaining.min(BATCH_RECORDS_MAX),
+                record_count: remaining.min(offsets_max),
                 payload_bytes: 0,
             };
 

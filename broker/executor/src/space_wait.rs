@@ -256,6 +256,12 @@ fn space_needed(
                 },
             ))
         }
+        Event::Copy(copy) => Some((
+            copy.group,
+            copy.batches()
+                .map(|batch| SpaceDemand::batch(batch.batch_bytes, batch.max_timestamp))
+                .fold(SpaceDemand::default(), SpaceDemand::and),
+        )),
         Event::Peer {
             group,
             message,

@@ -13,6 +13,7 @@ extern crate alloc;
 
 pub mod history;
 pub mod limits;
+pub mod links;
 pub mod machine;
 pub mod progress;
 pub mod runtime;

@@ -4,6 +4,7 @@
 pub(crate) mod adding_replicas;
 pub(crate) mod catch_up;
 pub(crate) mod compaction;
+pub(crate) mod copies;
 pub(crate) mod delete_records;
 pub(crate) mod fetch;
 pub(crate) mod in_sync;
@@ -30,6 +31,7 @@ use alloc::boxed::Box;
 use alloc::vec::Vec;
 use catch_up::CatchUp;
 use compaction::Compaction;
+use copies::Copies;
 use fetch::ParkedFetches;
 use in_sync::InSync;
 use machine_snapshots::MachineSnapshots;
@@ -75,6 +77,7 @@ pub(crate) struct Partition {
     pub in_sync: InSync,
     pub catch_up: CatchUp,
     pub machine_snapshots: MachineSnapshots,
+    pub copies: Copies,
 }
 
 impl Partition {
@@ -100,6 +103,7 @@ impl Partition {
             in_sync: InSync::default(),
             catch_up: CatchUp::default(),
             machine_snapshots: MachineSnapshots::default(),
+            copies: Copies::default(),
         }
     }
 
@@ -116,7 +120,10 @@ impl Partition {
     pub fn dropped(&mut self, entry: &TailEntry) {
         match &entry.body {
             TailBody::Data(info) => self.producers.dropped(entry.id, info),
-            TailBody::Command(_) => self.producers.producer_snapshot_dropped(entry.id.index),
+            TailBody::Command(_) => {
+                self.producers.producer_snapshot_dropped(entry.id.index);
+                self.copies.dropped(entry.id.index);
+            }
             TailBody::Plain | TailBody::Metadata(_) | TailBody::Snapshot(_) => {}
         }
     }
@@ -150,6 +157,7 @@ impl Partition {
         {
             self.acknowledge(entry.id, &status, effects);
             self.acknowledge_deletions(entry.id, (tail.start_offset(), status.leader()), effects);
+            self.acknowledge_copies(entry.id.index, tail, effects);
         }
     }
 
@@ -224,6 +232,7 @@ impl Partition {
         self.machine_snapshots.reset();
         if applied < start.previous.index {
             self.producers.clear();
+            self.copies.reset();
             self.transactions = TransactionIndex::default();
         }
     }
@@ -266,11 +275,12 @@ impl Partition {
             .into_iter()
             .for_each(Parking::free_unused);
         self.deletions.free_unused();
+        self.copies.requests.free_unused();
     }
 
-    /// Returns the number of waiting produces and record deletions.
+    /// Returns the number of waiting produces, record deletions and requests of a link.
     pub fn parked_writes(&self) -> usize {
-        self.parked_produces() + self.deletions.len()
+        self.parked_produces() + self.deletions.len() + self.copies.requests.len()
     }
 
     /// Returns the number of waiting produces, over all durability levels.
@@ -284,7 +294,7 @@ impl Partition {
         let produces: usize = produces.into_iter().map(Parking::footprint).sum();
         let waiting =
             self.deletions.footprint() + self.fetches.footprint() + self.queries.footprint();
-        produces + waiting + self.machine_snapshots.footprint()
+        produces + waiting + self.machine_snapshots.footprint() + self.copies.requests.footprint()
     }
 
     /// Returns the earliest deadline of any waiting request.
@@ -296,6 +306,7 @@ impl Partition {
             self.fetches.first_deadline(),
             self.queries.first_deadline(),
             self.deletions.first_deadline(),
+            self.copies.requests.first_deadline(),
         ])
     }
 }

@@ -13,7 +13,7 @@
 use super::{EntryError, EntryHeader, EntryKind};
 use crate::cursor::{Reader, Writer};
 use crate::ids::{EntryId, GroupId, Index, Offset};
-use crate::limits::BATCH_RECORDS_MAX;
+use crate::limits::GAP_OFFSETS_MAX;
 use crate::payload::PayloadError;
 use alloc::vec::Vec;
 
@@ -35,7 +35,7 @@ pub struct Gap {
 struct Run {
     /// The number of entries. Invariant: 1 to `i32::MAX`.
     entries: u32,
-    /// The offsets per entry. Invariant: at most [`BATCH_RECORDS_MAX`].
+    /// The offsets per entry. Invariant: at most [`GAP_OFFSETS_MAX`].
     offsets: u32,
 }
 
@@ -208,7 +208,7 @@ fn decode_runs(header: &EntryHeader, payload: &[u8]) -> Result<Vec<Run>, Payload
     while !reader.is_empty() {
         let run = Run {
             entries: bound("entries in one range", reader.varint()?, ENTRIES_MAX)?,
-            offsets: bound("records in one entry", reader.varint()?, BATCH_RECORDS_MAX)?,
+            offsets: bound("records in one entry", reader.varint()?, GAP_OFFSETS_MAX)?,
         };
 
         if runs.len() == RUNS_MAX {
@@ -258,6 +258,7 @@ const ENTRIES_MAX: u32 = i32::MAX.cast_unsigned();
 mod tests {
     use super::*;
     use crate::ids::Term;
+    use crate::limits::BATCH_RECORDS_MAX;
 
     fn dropped(index: u64, base_offset: u64, record_count: u32) -> EntryHeader {
         EntryHeader {

@@ -51,7 +51,7 @@ fn reason(reply: &Reply) -> Option<&'static str> {
             ProduceError::UnknownGroup => "unknown_partition",
             ProduceError::NotLeader { .. } => "not_leader",
             ProduceError::LeadershipLost { .. } | ProduceError::TimedOut => "outcome_unknown",
-            ProduceError::Busy => "busy",
+            ProduceError::Busy | ProduceError::ReadOnly => "busy",
             ProduceError::DiskFull { .. } => "disk_full",
             ProduceError::TooLarge { .. } => "too_large",
             ProduceError::OutOfOrderSequence { .. } => "out_of_order_sequence",

@@ -455,6 +455,7 @@ fn route(event: &Event<Payload>) -> Route {
         | Event::ExpiredFound { group, .. }
         | Event::CopiesVerified { group, .. }
         | Event::TrimHeld { group, .. } => Route::Group(*group),
+        Event::Copy(copy) => Route::Group(copy.group),
         Event::Drain
         | Event::DiskSpace(_)
         | Event::Image(_)
@@ -471,6 +472,7 @@ fn route(event: &Event<Payload>) -> Route {
 fn weigh(event: &Event<Payload>) -> (Class, usize) {
     match event {
         Event::Produce { payload, .. } => (Class::Client, payload.bytes().len()),
+        Event::Copy(copy) => (Class::Client, copy.batch_bytes()),
         Event::WriteSnapshot(write) => (Class::Client, write.state.len()),
         Event::Fetch(_)
         | Event::ListOffset { .. }

@@ -80,6 +80,7 @@ type PendingRequest = (ReplySink, Kind, Option<BatchTimer>);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
     Produce,
+    Copy,
     Fetch,
     Offset,
     Barrier,
@@ -97,6 +98,7 @@ impl Kind {
     pub(crate) fn of(event: &Event<Payload>) -> Option<Self> {
         match event {
             Event::Produce { .. } | Event::WriteSnapshot(_) => Some(Self::Produce),
+            Event::Copy(_) => Some(Self::Copy),
             Event::ReadSnapshot { .. } => Some(Self::Snapshot),
             Event::Fetch(_) => Some(Self::Fetch),
             Event::Barrier { .. } => Some(Self::Barrier),
@@ -121,6 +123,7 @@ impl Kind {
 
         OutReply::Shard(match self {
             Self::Produce => Reply::Produced(Err(ProduceError::LeadershipLost { leader: None })),
+            Self::Copy => Reply::Copied(Err(ProduceError::LeadershipLost { leader: None })),
             Self::Fetch => Reply::Fetched(Err(not_leader())),
             Self::Offset => Reply::Offset(Err(not_leader())),
             Self::Barrier => Reply::Assured(Err(not_leader())),

@@ -116,7 +116,7 @@ impl<M: Machine> Runtime<M> {
                      the topic's max.message.bytes"
                 ),
             ),
-            Err(ProduceError::NotLeader { .. } | ProduceError::Stopping) => {
+            Err(ProduceError::NotLeader { .. } | ProduceError::Stopping | ProduceError::ReadOnly) => {
                 return self.step_down(now, Abort::Rejected, actions);
             }
             Err(

@@ -77,6 +77,16 @@ impl<'a> ScanBudget<'a> {
 }
 
 impl BatchValidator {
+    /// Runs other checks of batches on a validation thread. Each `queue` gets the same share as one producer. Returns
+    /// `None` if no thread can be started.
+    pub async fn run_on_pool<T: Send + 'static>(
+        &self,
+        queue: &Arc<str>,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Option<T> {
+        self.pool.run(queue, work).await
+    }
+
     /// Passes every record of a batch with a valid header to `visitor`, and returns the visitor with the outcome.
     ///
     /// # Errors

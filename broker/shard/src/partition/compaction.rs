@@ -198,6 +198,14 @@ impl Partition {
             Command::MachineSnapshot { part, is_last, .. } => {
                 self.machine_snapshots.committed(id, part, is_last);
             }
+            Command::LinkState(ref state) => {
+                let place = SnapshotPosition {
+                    index,
+                    offset: base_offset,
+                };
+                self.copies.committed(place, **state);
+                self.resume_held_retention(context);
+            }
         }
     }
 

@@ -4,8 +4,8 @@
 //! never truncated, so that entry stays in place while this replica leads. When the replica steps down, every waiting
 //! request fails with "leadership lost", even if its entry commits later.
 
-use super::Partition;
 use super::producers::Verdict;
+use super::{Partition, copies};
 use crate::group::WriteAdmission;
 use crate::group::context::Context;
 use crate::group::parked_requests::Parked;
@@ -130,6 +130,9 @@ impl Partition {
             Some(status)
                 if status.leads() && request.in_term.is_none_or(|term| term == status.term()) =>
             {
+                if self.is_read_only_for(&request.batch) {
+                    return Admission::Refused(ProduceError::ReadOnly);
+                }
                 if self.awaits_recovery(request, context.group()) {
                     return Admission::Refused(ProduceError::Busy);
                 }
@@ -386,6 +389,10 @@ impl Partition {
                 effects.push(refuse(parked.request, why.clone()));
             }
         }
+
+        for parked in self.copies.requests.take_from(from) {
+            effects.push(copies::answer(parked.request, Err(why.clone())));
+        }
     }
 
     /// Fails the produces whose deadline has passed.
@@ -395,10 +402,14 @@ impl Partition {
                 effects.push(refuse(request, ProduceError::TimedOut));
             }
         }
+
+        for request in self.copies.requests.take_overdue(now) {
+            effects.push(copies::answer(request, Err(ProduceError::TimedOut)));
+        }
     }
 }
 
-const fn is_marker(batch: &BatchInfo) -> bool {
+pub(super) const fn is_marker(batch: &BatchInfo) -> bool {
     matches!(batch.role, BatchRole::Marker(_))
 }
 

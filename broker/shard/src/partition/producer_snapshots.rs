@@ -4,8 +4,11 @@
 //! The leader writes a snapshot before each command that removes entries. No replica removes entries at or above its
 //! last committed snapshot. If a segment is kept only for that reason, the executor reports it, and the leader writes a
 //! new snapshot so that the segment can be removed.
+//!
+//! In a partition that is or was linked, a snapshot also repeats the link's state, in a second entry.
 
 use super::Partition;
+use super::copies::LoggedState;
 use super::marks::Mark;
 use super::producers::{EXPIRATION, SnapshotPosition};
 use super::retention::PendingTrim;
@@ -30,9 +33,9 @@ impl Partition {
         through: Index,
         context: &mut Context<'_, '_, P>,
     ) -> Result<(), ProposeError> {
-        let wanted = match self.producers.last_snapshot() {
+        let wanted = match self.last_snapshot() {
             Some(place) => place.index <= through,
-            None => !self.producers.is_empty(),
+            None => self.needs_snapshots(),
         };
         if wanted {
             self.propose_producer_snapshot(context)
@@ -48,11 +51,10 @@ impl Partition {
         offset: Offset,
         context: &mut Context<'_, '_, P>,
     ) -> Result<(), ProposeError> {
-        let producers = &self.producers;
-        let stands = producers
+        let stands = self
             .last_snapshot()
             .is_some_and(|place| place.offset >= offset);
-        if producers.is_empty() || stands {
+        if !self.needs_snapshots() || stands {
             Ok(())
         } else {
             self.propose_producer_snapshot(context)
@@ -66,8 +68,7 @@ impl Partition {
             return;
         }
 
-        let producers = &self.producers;
-        if producers
+        if self
             .committed_snapshot()
             .is_some_and(|place| place.index >= up_to)
         {
@@ -76,7 +77,7 @@ impl Partition {
             return;
         }
 
-        let under_way = producers
+        let under_way = self
             .last_snapshot()
             .is_some_and(|place| place.index >= up_to);
         self.retention.held = PendingTrim::ForSnapshot;
@@ -97,6 +98,11 @@ impl Partition {
         self.producers.producer_snapshot_committed(place, producers);
         self.transactions
             .restore(producers, context.now().monotonic);
+        self.resume_held_retention(context);
+    }
+
+    /// Resumes the retention that waited for a snapshot.
+    pub fn resume_held_retention<P>(&mut self, context: &mut Context<'_, '_, P>) {
         if self.retention.held == PendingTrim::ForSnapshot {
             self.resume_retention(context);
         }
@@ -105,13 +111,10 @@ impl Partition {
     /// Returns the first entry that retention must keep so that a restart can rebuild the idempotent producers' state,
     /// if any.
     pub fn kept_from(&self, tail: &Tail) -> Option<Index> {
-        let producers = &self.producers;
         let first = tail.start().previous.index.next();
-        producers.has_committed().then(|| {
-            producers
-                .committed_snapshot()
-                .map_or(first, |place| place.index)
-        })
+        let has_state = self.producers.has_committed() || self.copies.last_committed().is_some();
+
+        has_state.then(|| self.committed_snapshot().map_or(first, |place| place.index))
     }
 
     /// Records when the last applied entry was reached. These times determine when idle idempotent producers expire.
@@ -138,9 +141,31 @@ impl Partition {
     ) -> Result<(), ProposeError> {
         let expired = self.expired_through(context.now().monotonic);
         let producers = self.producers.to_snapshot(expired);
-        context
-            .propose(EntryBody::Command(Command::Producers { producers }), None)
-            .map(|_| ())
+        context.propose(EntryBody::Command(Command::Producers { producers }), None)?;
+
+        if let Some(logged) = self.copies.last() {
+            let state = Command::LinkState(Arc::new(logged.state));
+            context.propose(EntryBody::Command(state), None)?;
+        }
+
+        Ok(())
+    }
+
+    fn needs_snapshots(&self) -> bool {
+        !self.producers.is_empty() || self.copies.last().is_some()
+    }
+
+    /// Returns the position from which the log holds the whole state, committed or not.
+    fn last_snapshot(&self) -> Option<SnapshotPosition> {
+        Some(earlier(self.producers.last_snapshot()?, self.copies.last()))
+    }
+
+    /// Returns the position from which the committed log holds the whole state.
+    fn committed_snapshot(&self) -> Option<SnapshotPosition> {
+        Some(earlier(
+            self.producers.committed_snapshot()?,
+            self.copies.last_committed(),
+        ))
     }
 
     /// Tracks an appended log entry, if it holds a valid snapshot of the idempotent producers' state.
@@ -156,6 +181,7 @@ impl Partition {
             {
                 self.producers.producer_snapshot_appended(place, producers);
             }
+            Command::LinkState(state) => self.copies.appended(place, **state),
             Command::Producers { .. }
             | Command::Compact { .. }
             | Command::TrimTo { .. }
@@ -181,4 +207,10 @@ pub(crate) fn refers_only_to_earlier_entries(
     producers
         .iter()
         .all(|producer| producer.last_write().0.index < index)
+}
+
+fn earlier(snapshot: SnapshotPosition, link: Option<&LoggedState>) -> SnapshotPosition {
+    link.map(|logged| logged.place)
+        .filter(|place| place.index < snapshot.index)
+        .unwrap_or(snapshot)
 }

@@ -6,7 +6,7 @@ use crate::group::context::Context;
 use crate::limits::LAZY_WRITES_LEVEL;
 use crate::partition::fetch::refuse_fetch;
 use crate::partition::produce::refuse;
-use crate::partition::{Partition, delete_records};
+use crate::partition::{Partition, copies, delete_records};
 use crate::types::{
     ControllerError, DeleteError, Effect, Event, FetchError, LogRead, ProduceError, RepairOutcome,
     Reply,
@@ -43,6 +43,14 @@ impl Shard {
                 });
                 if !is_partition {
                     effects.push(refuse(produce.request, ProduceError::UnknownGroup));
+                }
+            }
+            Event::Copy(copy) => {
+                let request = copy.request;
+                if !self.with_partition(now, copy.group, effects, |partition, context| {
+                    partition.copy(*copy, context);
+                }) {
+                    effects.push(copies::answer(request, Err(ProduceError::UnknownGroup)));
                 }
             }
             Event::Fetch(fetch) => {

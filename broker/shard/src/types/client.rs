@@ -1,7 +1,8 @@
 //! Client requests to a partition, and their replies and errors.
 
 use super::{
-    Assurance, ControllerError, ControllerReply, OpenTransaction, Precondition, ProducerDescription,
+    Assurance, ControllerError, ControllerReply, CopyPosition, OpenTransaction, Precondition,
+    ProducerDescription,
 };
 #[cfg(doc)]
 use super::{Effect, Event};
@@ -173,6 +174,8 @@ pub enum FindBy {
 pub enum Reply {
     /// The reply to [`Event::Produce`].
     Produced(Result<Produced, ProduceError>),
+    /// The reply to [`Event::Copy`].
+    Copied(Result<Box<CopyPosition>, ProduceError>),
     /// The reply to an [`Event::Fetch`] that returns no records. A reply with records is built by the executor, when it
     /// performs [`Effect::Read`].
     Fetched(Result<EmptyFetch, FetchError>),
@@ -264,6 +267,9 @@ pub enum ProduceError {
     Unverified,
     /// A plain batch came from a producer with an open transaction, or an operator's marker found no open transaction.
     TransactionState,
+    /// The topic is linked, or has `raftline.read.only` set. The batch was not appended. The APIs reject such a batch
+    /// earlier, unless the topic is changing right now, so this error is retriable.
+    ReadOnly,
     /// The batch would not get the offset of its [`Precondition::NextOffset`], so it was not appended.
     UnexpectedOffset {
         expected: Offset,

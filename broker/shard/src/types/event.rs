@@ -3,9 +3,9 @@
 #[cfg(doc)]
 use super::Effect;
 use super::{
-    Assurance, CompactionFacts, CompactionRule, ControllerCommand, DeleteUpTo, DiskSpace,
-    ExpiredPrefix, FetchRequest, LivenessChange, LogRead, OffsetQuery, OpenedGroup, ProduceRequest,
-    ReceivedEntries, RepairOutcome, RequestId, SideMessage, SnapshotWrite,
+    Assurance, CompactionFacts, CompactionRule, ControllerCommand, CopyRequest, DeleteUpTo,
+    DiskSpace, ExpiredPrefix, FetchRequest, LivenessChange, LogRead, OffsetQuery, OpenedGroup,
+    ProduceRequest, ReceivedEntries, RepairOutcome, RequestId, SideMessage, SnapshotWrite,
 };
 use crate::image::MetadataImage;
 use alloc::boxed::Box;
@@ -32,6 +32,8 @@ pub enum Event<P> {
         /// The bytes of the batch.
         payload: P,
     },
+    /// A link's request to append another cluster's batches. Answered with [`Reply::Copied`](super::Reply::Copied).
+    Copy(Box<CopyRequest<P>>),
     /// A client's request to read records.
     Fetch(FetchRequest),
     /// A client's offset query. The leader answers it only after a majority has confirmed its leadership.

@@ -408,6 +408,7 @@ impl Producer {
             | ProduceError::TooLarge { .. }
             | ProduceError::UnexpectedOffset { .. }
             | ProduceError::Unverified
+            | ProduceError::ReadOnly
             | ProduceError::TransactionState => {
                 wishes.violation = Some(format!("{} is told {error:?}", self.describe()));
             }

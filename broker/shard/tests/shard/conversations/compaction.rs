@@ -430,6 +430,7 @@ fn a_new_leader_continues_from_the_last_compaction_point() {
             Command::Compact { end_offset, .. } => *end_offset,
             Command::TrimTo { .. }
             | Command::Producers { .. }
+            | Command::LinkState(_)
             | Command::MachineSnapshot { .. } => {
                 panic!("{command:?}")
             }

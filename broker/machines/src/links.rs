@@ -1,0 +1,3 @@
+//! The pure decisions of cluster links.
+
+pub mod offsets;
