@@ -706,6 +706,7 @@ mod tests {
             followers: Vec::new(),
             failure: None,
             has_lost_votes: false,
+            is_read_only: false,
             oldest_transaction: None,
         };
 

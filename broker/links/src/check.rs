@@ -1,7 +1,7 @@
 //! Reports the problems that a link would have, without changing either cluster.
 
 use crate::context::{LinkContext, Mode};
-use crate::limits::NAMES_AT_ONCE;
+use crate::limits::{NAMES_AT_ONCE, SCHEMA_CHECK_TIMEOUT};
 use crate::operations::check_level;
 use crate::problems::{Problem, Problems, Severity, error, problem, unreadable, warning};
 use crate::schemas::SchemaCache;
@@ -100,7 +100,7 @@ async fn survey(job: Job<'_>, problems: &mut Problems) -> CheckLinkResponse {
     let groups = check_groups(job, problems).await;
     response.groups = problems.note(groups).map_or(0, count);
 
-    let subjects = schemas::copy(job, &SchemaCache::default(), Mode::DryRun, problems).await;
+    let subjects = check_schemas(job, problems).await;
     response.subjects = problems.note(subjects).map_or(0, count);
 
     let access = access::copy(job, Mode::DryRun, problems).await;
@@ -166,6 +166,22 @@ async fn check_disk(
     }
 
     Ok(required)
+}
+
+async fn check_schemas(job: Job<'_>, problems: &mut Problems) -> Result<usize, Problem> {
+    let cache = SchemaCache::default();
+    let comparing = schemas::copy(job, &cache, Mode::DryRun, problems);
+
+    tokio::time::timeout(SCHEMA_CHECK_TIMEOUT, comparing)
+        .await
+        .map_err(|_| {
+            warning(
+                "not_checked",
+                "",
+                "the registry is too large or too slow to check all of its schemas",
+                "Create the link, and look for schema errors in `raftline link describe`",
+            )
+        })?
 }
 
 async fn check_groups(job: Job<'_>, problems: &mut Problems) -> Result<usize, Problem> {

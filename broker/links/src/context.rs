@@ -1,5 +1,6 @@
 //! The state that the tasks and operations of all links share on one broker.
 
+use crate::final_schemas::SchemaWait;
 use crate::limits::{CALLS_AT_ONCE, CREDENTIALS_INTERVAL, SOURCE_OPERATIONS_MAX};
 use futures_util::{StreamExt, stream};
 use parking_lot::Mutex;
@@ -21,6 +22,7 @@ pub struct LinkContext {
     pub broker: Arc<Broker>,
     /// The limit on operators' requests that hold responses of a source.
     pub(crate) source_operations: Semaphore,
+    pub(crate) schema_waits: Mutex<BTreeMap<String, SchemaWait>>,
     secrets_dir: Option<PathBuf>,
     sources: Mutex<BTreeMap<String, CachedSource>>,
 }
@@ -54,6 +56,7 @@ impl LinkContext {
         Self {
             broker,
             source_operations: Semaphore::new(SOURCE_OPERATIONS_MAX),
+            schema_waits: Mutex::default(),
             secrets_dir,
             sources: Mutex::default(),
         }
@@ -99,9 +102,12 @@ impl LinkContext {
         Ok(Source::new(link.source.clone(), credentials, cluster_id))
     }
 
-    /// Drops the clients of deleted links.
+    /// Drops the clients and the waits of deleted links.
     pub(crate) fn forget_sources(&self, image: &MetadataImage) {
         self.sources
+            .lock()
+            .retain(|name, _| image.links.get(name).is_some());
+        self.schema_waits
             .lock()
             .retain(|name, _| image.links.get(name).is_some());
     }

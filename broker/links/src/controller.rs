@@ -206,11 +206,25 @@ impl Worker {
                 Ok(())
             }
             Part::Offsets => Box::pin(self.copy_offsets(job, problems)).await,
-            Part::Schemas => schemas::copy(job, &self.schemas, Mode::Apply, problems)
-                .await
-                .map(drop),
+            Part::Schemas => self.copy_schemas(job, problems).await,
             Part::Access => access::copy(job, Mode::Apply, problems).await,
         }
+    }
+
+    async fn copy_schemas(&self, job: Job<'_>, problems: &mut Problems) -> Result<(), Problem> {
+        let reports = &self.context.broker.links.reports;
+        let begun_at_ms = self.context.now_ms();
+        reports.update(&self.link.name, |report| {
+            report.schemas_begun_at_ms = Some(begun_at_ms);
+        });
+
+        let outcome = schemas::copy(job, &self.schemas, Mode::Apply, problems).await;
+        let is_complete = outcome.is_ok() && !problems.has_errors();
+        reports.update(&self.link.name, |report| {
+            report.schemas_copied_at_ms = is_complete.then_some(begun_at_ms);
+        });
+
+        outcome.map(drop)
     }
 
     async fn copy_offsets(&self, job: Job<'_>, problems: &mut Problems) -> Result<(), Problem> {

@@ -14,6 +14,7 @@ mod context;
 mod controller;
 mod cutover;
 mod description;
+mod final_schemas;
 mod groups;
 mod limits;
 mod operations;

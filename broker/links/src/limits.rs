@@ -14,8 +14,17 @@ pub(crate) const BARRIER_PATIENCE: Duration = Duration::from_secs(60);
 /// The pause between two looks at the partitions that are closing their copies.
 pub(crate) const CUTOVER_INTERVAL: Duration = Duration::from_millis(200);
 
-/// The time for which end offsets must not move before a promotion or a reversal.
+/// The time for which end offsets must not move before a promotion.
 pub(crate) const QUIET_TIME: Duration = Duration::from_secs(1);
+
+/// The time for which a reversal waits for its partitions to become read-only, and to commit their last writes.
+pub(crate) const READ_ONLY_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The time for which one request of a promotion copies schemas.
+pub(crate) const FINAL_SCHEMAS_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The time for which `link check` compares schemas.
+pub(crate) const SCHEMA_CHECK_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The time after which a credentials file is read again.
 pub(crate) const CREDENTIALS_INTERVAL: Duration = Duration::from_secs(2);

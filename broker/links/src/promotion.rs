@@ -5,10 +5,9 @@ use crate::description::partition_problem;
 use crate::groups::{OffsetSnapshot, source_ends};
 use crate::limits::QUIET_TIME;
 use crate::problems::{Problem, Problems, Severity, WAIT, error, warning};
-use crate::schemas::SchemaCache;
 use crate::settings::Job;
 use crate::statuses::Statuses;
-use crate::{access, schemas, topics};
+use crate::{access, final_schemas, topics};
 use raftline_kafka_client::{GroupListing, OffsetKind, Stability};
 use raftline_proto::ids::Offset;
 use raftline_services::links::status::PartitionStatus;
@@ -49,7 +48,7 @@ pub(crate) async fn prepare(
     }
 
     if !problems.has_errors() {
-        schemas::copy(job, &SchemaCache::default(), mode, problems).await?;
+        final_schemas::copy(job, &ends, &statuses, mode, problems).await?;
         access::copy(job, mode, problems).await?;
         tokio::time::sleep(quiet_end.since(clock.monotonic())).await;
     }

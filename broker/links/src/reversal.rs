@@ -1,13 +1,13 @@
 //! Turns a promoted link around. It runs on the old source, which adopts its own topics as copies.
 
 use crate::context::{LinkContext, Mode, concurrently};
-use crate::limits::QUIET_TIME;
+use crate::limits::{CUTOVER_INTERVAL, READ_ONLY_TIMEOUT};
 use crate::operations::check_level;
-use crate::problems::{Problem, Problems, WAIT, error, source_error, unreachable_source};
+use crate::problems::{Problem, Problems, error, source_error, unreachable_source};
 use crate::settings::{Selection, identify_source, to_record};
 use raftline_coordinators::consumer_groups::limits::EXPRESSION_BYTES_MAX;
 use raftline_kafka_client::{Source, printable};
-use raftline_proto::ids::NodeId;
+use raftline_proto::ids::{GroupId, NodeId};
 use raftline_proto::limits::TEXT_BYTES_MAX;
 use raftline_proto::link_api::{
     CutoverState, LinkedTopic, ReverseLinkRequest, ReverseLinkResponse,
@@ -20,7 +20,7 @@ use raftline_shard::image::{MetadataImage, TopicImage};
 use raftline_shard::limits::LINK_COMMAND_TOPICS_MAX;
 use raftline_shard::topic_configs::links::READ_ONLY;
 use raftline_shard::types::{Adoption, ControllerCommand, LinkAction};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 pub(crate) async fn run(
@@ -70,11 +70,18 @@ pub(crate) async fn run(
         .change(&link, creation(Vec::new()), Mode::DryRun)
         .await?;
 
-    if !request.dry_run {
+    let groups = locals
+        .iter()
+        .flat_map(|topic| &topic.partitions)
+        .map(|partition| partition.group.0)
+        .collect::<Vec<_>>();
+    let ends = if request.dry_run {
+        local_ends(context, &groups).await
+    } else {
         make_read_only(context, &locals).await?;
-    }
+        final_ends(context, groups).await
+    };
 
-    let ends = local_ends(context, &locals).await;
     for (local, promoted) in locals.iter().zip(&request.topics) {
         for (index, (partition, recorded)) in local
             .partitions
@@ -201,22 +208,62 @@ async fn make_read_only(
         outcome?;
     }
 
-    // Writes that the leaders have already accepted get time to commit.
-    tokio::time::sleep(QUIET_TIME).await;
     Ok(())
 }
 
+/// Waits until the partitions can no longer grow, and returns their ends. It omits those that take too long.
+async fn final_ends(context: &LinkContext, mut groups: Vec<u64>) -> BTreeMap<u64, u64> {
+    let clock = context.broker.clock;
+    let deadline = clock.after(READ_ONLY_TIMEOUT);
+    let mut ends = BTreeMap::new();
+
+    loop {
+        for chunk in groups.chunks(ROWS_MAX) {
+            let read_only = read_only_groups(context, chunk).await;
+            ends.extend(local_ends(context, &read_only).await);
+        }
+
+        groups.retain(|group| !ends.contains_key(group));
+        if groups.is_empty() || clock.monotonic() >= deadline {
+            return ends;
+        }
+        tokio::time::sleep(CUTOVER_INTERVAL).await;
+    }
+}
+
+/// Returns the groups that are read-only on their leader, and on every reachable replica that could succeed it.
+async fn read_only_groups(context: &LinkContext, groups: &[u64]) -> Vec<u64> {
+    let broker = &context.broker;
+    let nodes: Vec<_> = broker.view.image().brokers.keys().copied().collect();
+    let inquiry = Inquiry::Writable(groups.to_vec());
+    let answers = broker
+        .inspection
+        .inquire_all::<BTreeSet<u64>>(nodes, &inquiry)
+        .await;
+
+    let is_read_only = |group: &u64| {
+        let of_leader = leader_of(context, *group).and_then(|leader| answers.get(&leader));
+        of_leader.is_some_and(Result::is_ok)
+            && answers
+                .values()
+                .flatten()
+                .all(|writable| !writable.contains(group))
+    };
+    groups.iter().copied().filter(is_read_only).collect()
+}
+
+fn leader_of(context: &LinkContext, group: u64) -> Option<NodeId> {
+    context.broker.view.leader(GroupId(group))?.leader
+}
+
 /// Returns the high watermarks by Raft group id, for the partitions whose leaders answer and have no entry in flight.
-async fn local_ends(context: &LinkContext, topics: &[Arc<TopicImage>]) -> BTreeMap<u64, u64> {
+/// An open transaction counts as one, because a read-only partition still accepts its marker.
+async fn local_ends(context: &LinkContext, groups: &[u64]) -> BTreeMap<u64, u64> {
     let broker = &context.broker;
     let mut by_leader: BTreeMap<NodeId, Vec<u64>> = BTreeMap::new();
-    for partition in topics.iter().flat_map(|topic| &topic.partitions) {
-        if let Some(leader) = broker
-            .view
-            .leader(partition.group)
-            .and_then(|known| known.leader)
-        {
-            by_leader.entry(leader).or_default().push(partition.group.0);
+    for group in groups {
+        if let Some(leader) = leader_of(context, *group) {
+            by_leader.entry(leader).or_default().push(*group);
         }
     }
 
@@ -232,9 +279,14 @@ async fn local_ends(context: &LinkContext, topics: &[Arc<TopicImage>]) -> BTreeM
 
             for (group, state) in chunk.iter().zip(states) {
                 if let Some(ReplicaLogState::Open {
-                    last, commit, end, ..
+                    last,
+                    commit,
+                    end,
+                    stable,
+                    ..
                 }) = state
                     && last == commit
+                    && stable == Some(end)
                 {
                     ends.insert(*group, end);
                 }
@@ -262,7 +314,7 @@ fn compare_end(name: &str, end: Option<u64>, recorded: u64) -> Result<(), Proble
             "no_status",
             name,
             "the partition's leader has not reported a final end offset",
-            WAIT,
+            "Wait until its open transactions have ended, and check the old source's health",
         )),
     }
 }

@@ -48,6 +48,8 @@ pub enum Inquiry {
     Usage,
     /// Asks for the progress of one cluster link, or of all. The answer is a `BrokerLinks`.
     Links(Option<String>),
+    /// Asks which of these Raft groups have a replica on the broker that has not applied `raftline.read.only`.
+    Writable(Vec<u64>),
     /// Asks a leader to resolve a position in each of these partitions. The answer has, for each, the offsets from that
     /// position to the high watermark (or the last stable offset), or null.
     Offsets {
@@ -129,6 +131,7 @@ impl Inquiry {
             | Self::EtcdUrl
             | Self::RedisListener
             | Self::Replicas(_)
+            | Self::Writable(_)
             | Self::Scrub { .. }
             | Self::Copy(_) => INQUIRY_WAIT,
         }

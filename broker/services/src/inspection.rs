@@ -183,6 +183,7 @@ impl Inspection {
                 (json_text(&self.delete_here(&topic, ends).await), Vec::new())
             }
             Inquiry::Links(link) => (json_text(&self.links.summary(link.as_deref())), Vec::new()),
+            Inquiry::Writable(groups) => (json_text(&self.own_writable(groups).await), Vec::new()),
             Inquiry::EtcdUrl => (json_text(&self.etcd_url), Vec::new()),
             Inquiry::RedisListener => (json_text(&self.redis_listener), Vec::new()),
             Inquiry::Replicas(groups) => (json_text(&self.own_replicas(groups).await), Vec::new()),
@@ -224,6 +225,28 @@ impl Inspection {
                 (json_text(&objection), Vec::new())
             }
         }
+    }
+
+    async fn own_writable(&self, groups: Vec<u64>) -> Vec<u64> {
+        let groups: Vec<GroupId> = groups.into_iter().take(ROWS_MAX).map(GroupId).collect();
+        let replies = self
+            .shards
+            .ask_each(&groups, |request, group| Event::Describe { request, group })
+            .await;
+
+        let mut writable = Vec::new();
+        for (group, reply) in groups.iter().zip(replies) {
+            let may_write = if let Ok(OutReply::Described { description, .. }) = &reply {
+                !description.is_read_only
+            } else {
+                reply.is_err()
+            };
+            if may_write {
+                writable.push(group.0);
+            }
+        }
+
+        writable
     }
 
     async fn own_replicas(&self, groups: Vec<u64>) -> Vec<Option<ReplicaLogState>> {

@@ -701,6 +701,7 @@ impl Group {
             followers: Vec::new(),
             failure,
             has_lost_votes,
+            is_read_only: false,
         };
 
         match &self.stage {
@@ -736,6 +737,7 @@ impl Group {
                     .collect(),
                 failure: None,
                 has_lost_votes,
+                is_read_only: false,
             },
         }
     }

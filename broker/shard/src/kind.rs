@@ -336,6 +336,7 @@ impl GroupKind {
         let mut description = group.describe(self.partition());
         if let Self::Partition(partition) = self {
             description.oldest_transaction = partition.transactions.oldest_open();
+            description.is_read_only = partition.settings.is_read_only;
             for follower in &mut description.followers {
                 follower.bytes_per_second = partition.catch_up.bytes_per_second(follower.node);
             }

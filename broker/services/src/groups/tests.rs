@@ -398,6 +398,7 @@ fn description(end: Offset) -> ReplicaDescription {
         followers: Vec::new(),
         failure: None,
         has_lost_votes: false,
+        is_read_only: false,
         oldest_transaction: None,
     }
 }

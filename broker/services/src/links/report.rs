@@ -27,6 +27,10 @@ pub struct LinkReport {
     pub offsets_copied_at_ms: Option<i64>,
     /// The number of groups in that copy.
     pub groups: u32,
+    /// When the latest copy of the schemas began. It may still be running.
+    pub schemas_begun_at_ms: Option<i64>,
+    /// When the last finished copy of the schemas began, if it had no error.
+    pub schemas_copied_at_ms: Option<i64>,
 }
 
 /// A finding, with its remedy.

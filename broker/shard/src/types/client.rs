@@ -411,6 +411,8 @@ pub struct ReplicaDescription {
     pub failure: Option<String>,
     /// Whether the replica is offline because its saved term and vote were lost.
     pub has_lost_votes: bool,
+    /// Whether the replica has applied its topic's `raftline.read.only`.
+    pub is_read_only: bool,
 }
 
 impl ReplicaDescription {
