@@ -2,7 +2,7 @@
 //! controller makes the topics writable. All progress is in the metadata and the logs, so any broker can continue.
 
 use crate::context::{LinkContext, Mode, concurrently};
-use crate::description::brief_topic;
+use crate::description::cutover_topic;
 use crate::limits::{CUTOVER_CHECK_TIMEOUT, END_OFFSETS_AT_ONCE};
 use crate::problems::{
     Problem, Problems, Severity, WAIT, error, unavailable, unreachable_source, warning,
@@ -261,7 +261,7 @@ async fn check_table(context: &LinkContext, topic: &TopicImage) -> Result<(), Pr
 fn progress(selected: &[Arc<TopicImage>], statuses: &Statuses, now_ms: i64) -> CutoverResponse {
     let mut response = CutoverResponse::default();
     for topic in selected {
-        response.topics.push(brief_topic(topic, statuses, now_ms));
+        response.topics.push(cutover_topic(topic, statuses, now_ms));
 
         for (partition, status) in statuses.of_topic(topic) {
             let mut is_closed = !topic.is_linked();

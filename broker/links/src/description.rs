@@ -61,15 +61,25 @@ pub(crate) async fn describe(
 }
 
 /// Describes a topic with only its stopped and retrying partitions.
-pub(crate) fn brief_topic(
+fn brief_topic(topic: &TopicImage, statuses: &Statuses, now_ms: i64) -> api::LinkedTopic {
+    let mut described = full_topic(topic, statuses, now_ms);
+    described
+        .partitions
+        .retain(|partition| partition.problem.is_some());
+    described
+}
+
+/// Describes a topic with the partitions that have a problem, or whose loss in a failover is unknown.
+pub(crate) fn cutover_topic(
     topic: &TopicImage,
     statuses: &Statuses,
     now_ms: i64,
 ) -> api::LinkedTopic {
     let mut described = full_topic(topic, statuses, now_ms);
-    described
-        .partitions
-        .retain(|partition| partition.problem.is_some());
+    let is_copying = described.phase() == TopicPhase::Copying;
+    described.partitions.retain(|partition| {
+        partition.problem.is_some() || is_copying && partition.source_end.is_none()
+    });
     described
 }
 
