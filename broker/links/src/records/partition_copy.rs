@@ -77,9 +77,10 @@ pub(super) async fn run(
     }
 
     loop {
+        let began_at = copy.broker.clock.monotonic();
         let flow = match copy.step().await {
             Ok(flow) => flow,
-            Err(failure) => copy.recover(failure).await,
+            Err(failure) => copy.recover(failure, began_at).await,
         };
 
         if let ControlFlow::Break(state) = flow {
@@ -275,9 +276,11 @@ impl PartitionCopy {
     }
 
     /// Reports a failure, and pauses. Returns the final state if only an operator can help.
-    async fn recover(&mut self, failure: Failure) -> ControlFlow<CopyState> {
+    ///
+    /// The failure counts from the start of its step, so that the first timeout of a hanging source is reported.
+    async fn recover(&mut self, failure: Failure, began_at: Monotonic) -> ControlFlow<CopyState> {
         let now = self.broker.clock.monotonic();
-        let duration = now.since(*self.failing_since.get_or_insert(now));
+        let duration = now.since(*self.failing_since.get_or_insert(began_at));
         self.verified = None;
         self.outdated_at = now;
 
