@@ -1,0 +1,206 @@
+"""Clusters for one case each, and the link between two of them."""
+
+import json
+import os
+import pathlib
+import shlex
+import shutil
+import subprocess
+import tempfile
+import time
+import urllib.error
+import urllib.request
+from collections.abc import Callable
+from typing import Any, Self
+
+from confluent_kafka import Producer
+from harness import CLI, TARGET, Cluster, plain_environment
+
+BROKER = pathlib.Path(os.environ.get("RAFTLINED", TARGET / "debug/raftlined"))
+TIMEOUT = 60
+# The exit code of a check that found an error.
+FOUND_ERROR = 10
+
+
+def same(found: object, expected: object) -> None:
+    assert found == expected, f"expected {expected!r:.1000}, but found {found!r:.1000}"
+
+
+def eventually(read: Callable[[], object], expected: object = True) -> None:
+    """Polls until `read` returns the expected value. Its commands may fail meanwhile."""
+    deadline = time.monotonic() + TIMEOUT
+    while True:
+        try:
+            return same(read(), expected)
+        except (AssertionError, LookupError, urllib.error.HTTPError):
+            if time.monotonic() > deadline:
+                raise
+        time.sleep(0.25)
+
+
+def codes(problems: list[dict[str, str]]) -> set[tuple[str, str]]:
+    return {(problem["code"], problem["resource"]) for problem in problems if problem["severity"] == "error"}
+
+
+class Site(Cluster):
+    """A cluster with every listener, which runs inside a `with` block on any thread."""
+
+    def __init__(self, size: int = 1) -> None:
+        # The base class's constructor works only on the main thread.
+        self.size = size
+        self.directory = pathlib.Path(tempfile.mkdtemp(prefix="raftline-links-"))
+        self.binary = BROKER
+        self.flags = {"default-partitions": 1, "group-initial-rebalance-delay-ms": 0}
+        self.processes = {}
+        self.is_kept = False
+        self.deaths = []
+        self.twins = []
+        self.grpc, self.kafka, self.http, self.etcd, self.redis = (self._free_ports(size) for _ in range(5))
+
+    def __enter__(self) -> Self:
+        try:
+            self.start_all()
+            self.wait_until_healthy()
+        except BaseException:
+            self.close()
+            raise
+        return self
+
+    def __exit__(self, _kind: object, error: BaseException | None, _trace: object) -> None:
+        try:
+            if error and self.processes:
+                error.add_note(self.cli("link describe dr --partitions --timeout 5").stdout)
+
+            for broker in range(1, self.size + 1):
+                assert "panicked" not in self.log(broker).read_text(), self.tail(broker)
+            for broker, process in self.processes.items():
+                assert process.poll() is None, self.tail(broker)
+        finally:
+            self.close()
+
+    def listeners(self, broker: int) -> list[str]:
+        tables = [f"--etcd=127.0.0.1:{self.etcd[broker - 1]}", f"--redis=127.0.0.1:{self.redis[broker - 1]}"]
+        return super().listeners(broker) + (tables if self.binary == BROKER else [])
+
+    @property
+    def address(self) -> str:
+        return f"127.0.0.1:{self.grpc[0]}"
+
+    def run(self, line: str, stdin: str = "") -> subprocess.CompletedProcess[str]:
+        command = [*self.cli_command(""), *shlex.split(line)]
+        return subprocess.run(command, input=stdin, env=plain_environment(), capture_output=True, text=True, timeout=180, check=False)
+
+    def ok(self, line: str, stdin: str = "", status: int = 0) -> str:
+        done = self.run(line, stdin)
+        assert done.returncode == status, f"`{line}` exited with {done.returncode}: {done.stdout:.2000}{done.stderr}"
+        return done.stdout
+
+    def json(self, line: str, status: int = 0) -> Any:
+        return json.loads(self.ok(f"{line} -o json", status=status))
+
+    def refuses(self, line: str, reason: str, stdin: str = "") -> None:
+        done = self.run(line, stdin)
+        assert done.returncode == 1 and reason in done.stderr.lower(), done
+
+    def produce(self, topic: str, *values: object, partition: int = 0) -> None:
+        self.ok(f"produce {topic} -p {partition}", "".join(f"{value}\n" for value in values))
+
+    def records(self, topic: str, partition: int = 0) -> list[str]:
+        """Returns each committed record as `OFFSET:VALUE`."""
+        return self.ok(rf"consume {topic} --partition {partition} --until-end --isolation read-committed -f '%o:%s\n'").split()
+
+    def commit(self, group: str, topic: str, offset: int) -> None:
+        self.ok(f"group reset {group} --topic {topic} -p 0 --to-offset {offset} --new")
+
+    def offsets(self, group: str) -> list[str]:
+        return self.ok(f"group export {group}").split()
+
+    def open_transaction(self, topic: str, value: str) -> Producer:
+        producer = Producer({"bootstrap.servers": self.bootstrap, "log_level": 0, "transactional.id": value, "transaction.timeout.ms": 900_000})
+        producer.init_transactions(TIMEOUT)
+        producer.list_topics(topic, TIMEOUT)
+        producer.begin_transaction()
+        producer.produce(topic, value, partition=0)
+        same(producer.flush(TIMEOUT), 0)
+        return producer
+
+    def registry(self, path: str, body: object = None, method: str | None = None) -> Any:
+        data = None if body is None else json.dumps(body).encode()
+        request = urllib.request.Request(self.registries[0] + path, data, {"Content-Type": "application/json"}, method=method)
+        with urllib.request.urlopen(request, timeout=TIMEOUT) as response:
+            return json.load(response)
+
+    def leave_replica_behind(self, partition: str) -> None:
+        """Stops one of a partition's replicas, in a cluster of five brokers."""
+        self.ok(f"partition move {partition} --replicas 4,5,1")
+        self.wait_until_healthy()
+        self.stop(1)
+
+    def recover_from_stale_replica(self, partition: str) -> None:
+        self.kill(4)
+        self.kill(5)
+        self.start(1)
+        eventually(lambda: self.run(f"partition recover {partition}", "accept data loss\n").returncode, 0)
+
+        self.start(4)
+        self.start(5)
+        self.wait_until_healthy()
+
+    def restore(self) -> None:
+        """Replaces the cluster with one that is restored from its data directories, at the same addresses."""
+        brokers = list(self.processes)
+        for broker in brokers:
+            self.kill(broker)
+
+        restored = self.directory / "restored"
+        command = [CLI, "cluster", "restore", "--to", restored, *map(self.data_dir, brokers)]
+        done = subprocess.run(command, env=plain_environment(), capture_output=True, text=True, check=False)
+        assert done.returncode == 0, done
+
+        for broker in brokers:
+            shutil.rmtree(self.data_dir(broker))
+            (restored / f"node-{broker}").rename(self.data_dir(broker))
+        self.start_all()
+        self.wait_until_healthy()
+
+
+class Link:
+    """Creates the link `dr` on the target."""
+
+    def __init__(self, source: Site, target: Site, options: str = "") -> None:
+        self.source = source
+        self.target = target
+        target.ok(f"link create dr --source {source.bootstrap} {options}")
+
+    def describe(self) -> Any:
+        return self.target.json("link describe dr")
+
+    def errors(self) -> set[tuple[str, str]]:
+        return codes(self.describe()["problems"])
+
+    def partition(self, topic: str, partition: int = 0) -> Any:
+        return self.target.json(f"link describe dr --topic {topic}")["topics"][0]["partitions"][partition]
+
+    def wait_for_copy(self, topic: str, partition: int = 0) -> None:
+        eventually(lambda: self.partition(topic, partition)["copied_end"] == self.source.end(topic, partition))
+
+    def wait_for_stop(self, topic: str, code: str, next_step: str) -> None:
+        eventually(lambda: (self.partition(topic)["problem"] or {}).get("code"), code)
+
+        status = self.partition(topic)
+        same(status["state"], "stopped")
+        assert next_step in status["problem"]["next_step"], status
+        assert status["problem"]["message"] in self.target.ok("link describe dr")
+
+    def wait_for_metadata(self) -> None:
+        """Waits until the link has finished another copy of the topics."""
+        now_ms = time.time() * 1000
+        eventually(lambda: (self.describe()["metadata_copied_at_ms"] or 0) > now_ms)
+
+    def pause(self) -> None:
+        self.target.ok("link pause dr")
+        eventually(lambda: {partition["state"] for topic in self.describe()["topics"] for partition in topic["partitions"]}, {"paused"})
+
+    def verify(self, record_count: int) -> None:
+        report = self.target.json("link verify dr")
+        same((report["difference_count"], report["compared_records"]), (0, record_count))
