@@ -4,6 +4,7 @@
 mod acked;
 mod append_durable;
 mod atomicity;
+mod cluster_link;
 mod commit_kept;
 mod compaction;
 mod counter;
@@ -107,6 +108,7 @@ impl Default for Checks {
                 Box::<redis::RedisSafety>::default(),
                 Box::<shares::ShareSafety>::default(),
                 Box::<counter::CounterSafety>::default(),
+                Box::<cluster_link::LinkSafety>::default(),
                 Box::new(isolation::ReadIsolation),
                 Box::<hanging::NothingHangs>::default(),
                 Box::<atomicity::Atomicity>::default(),

@@ -39,6 +39,9 @@ pub struct SimArgs {
     /// Add a replicated counter to every seed, and crash it at each step of its snapshots.
     #[arg(long)]
     counter: bool,
+    /// Add a topic to every seed that a cluster link copies, and then promote it or fail over.
+    #[arg(long, conflicts_with = "counter")]
+    link: bool,
     /// Run only seeds that include this fault.
     #[arg(long, value_name = "FAULT")]
     with: Option<Fault>,
@@ -62,6 +65,8 @@ const DEFAULT_SEEDS: u64 = 1000;
 pub fn run(sim: &SimArgs) -> ExitCode {
     let workload = if sim.counter {
         Workload::Counter
+    } else if sim.link {
+        Workload::Link
     } else {
         Workload::Standard
     };

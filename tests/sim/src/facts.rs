@@ -16,12 +16,13 @@ use raftline_proto::entry::{EntryHeader, EntryKind, ProducerBatch};
 use raftline_proto::ids::{
     EntryId, GroupId, HardState, Index, Membership, NodeId, Offset, ProducerId, Term,
 };
+use raftline_proto::link_state::LinkState;
 use raftline_proto::producers::SEQUENCE_MAX;
 use raftline_proto::time::Monotonic;
 use raftline_proto::transactions::BatchRole;
 use raftline_raft::types::Message;
 use raftline_shard::image::MetadataImage;
-use raftline_shard::types::{Durability, RequestId, ServedBy};
+use raftline_shard::types::{CopyPosition, Durability, RequestId, ServedBy};
 use raftline_tables::redis::RegionAnswer;
 use raftline_tables::tables::{Operation, TableAnswer};
 
@@ -69,6 +70,8 @@ pub enum CommandFact {
     DeleteBelow(Offset),
     /// A snapshot of the idempotent producers' state. Earlier entries are then no longer needed to rebuild that state.
     Producers,
+    /// A link's state, which the log must keep.
+    Link(LinkState),
 }
 
 impl Digest {
@@ -467,6 +470,17 @@ pub enum Fact<'a> {
     Table(TableFact<'a>),
     /// The counter's replica or client did something.
     Counter(counter::CounterFact<'a>),
+    /// A link began to copy into a partition.
+    Linked {
+        group: GroupId,
+        /// The base offset and the [`Digest::content`] of every batch that the source will have.
+        source: &'a [(Offset, u64)],
+    },
+    /// The linked partition answered a request of the link.
+    Copied {
+        life: Life,
+        position: &'a CopyPosition,
+    },
     /// The share group's queue or a consumer did something.
     Share(shares::ShareFact<'a>),
     /// A transaction reached a replica of a Redis table.

@@ -7,8 +7,9 @@ pub use transactions::{Ending, PartitionTransactions};
 use std::collections::BTreeMap;
 
 use raftline_proto::ids::{GroupId, Index, Offset, Term};
+use raftline_proto::link_state::CopyStage;
 
-use super::facts::{Digest, Fact, RecordFact, Rule};
+use super::facts::{CommandFact, Digest, Fact, RecordFact, Rule};
 
 /// Every entry that any replica has committed, by Raft group and index.
 #[derive(Debug, Default)]
@@ -16,6 +17,8 @@ pub struct Ledger {
     groups: BTreeMap<GroupId, Vec<LedgerEntry>>,
     batches: BTreeMap<u64, Vec<RecordFact>>,
     rules: BTreeMap<GroupId, Rule>,
+    /// The last stage of each linked partition's copy.
+    stages: BTreeMap<GroupId, CopyStage>,
     transactions: BTreeMap<GroupId, PartitionTransactions>,
 }
 
@@ -88,6 +91,39 @@ impl Ledger {
                 .is_some_and(|entry| entry.digest.header.next_offset() >= offset)
     }
 
+    /// Returns whether a fetch may pass over the offsets `from..up_to`, because compaction covers them or a link's
+    /// source lacked them.
+    #[must_use]
+    pub fn may_skip(&self, group: GroupId, from: Offset, up_to: Offset) -> bool {
+        let through = self.rule(group).through;
+        let is_required = |entry: &LedgerEntry| {
+            let header = entry.digest.header;
+            entry.digest.is_data()
+                && header.id.index > through
+                && header.base_offset < up_to
+                && from < header.next_offset()
+        };
+
+        self.is_compacted_before(group, up_to)
+            || self.stages.contains_key(&group) && !self.entries(group).iter().any(is_required)
+    }
+
+    /// Returns those of a Raft group's next committed entries that no link wrote.
+    pub fn local_entries<'a>(
+        &self,
+        group: GroupId,
+        entries: &'a [Digest],
+    ) -> impl Iterator<Item = &'a Digest> {
+        let mut stage = self.stages.get(&group).copied();
+
+        entries.iter().filter(move |entry| {
+            if let Some(CommandFact::Link(state)) = entry.told {
+                stage = Some(state.stage);
+            }
+            matches!(stage, None | Some(CopyStage::Closed(_)))
+        })
+    }
+
     /// Returns the parameters of the latest compaction command that a Raft group has committed.
     #[must_use]
     pub fn rule(&self, group: GroupId) -> Rule {
@@ -133,6 +169,9 @@ impl Ledger {
             let transactions = self.transactions.entry(*group).or_default();
             for entry in entries.iter() {
                 transactions.add(entry);
+                if let Some(CommandFact::Link(state)) = entry.told {
+                    self.stages.insert(*group, state.stage);
+                }
             }
 
             let known = self.groups.entry(*group).or_default();

@@ -25,5 +25,6 @@ pub mod plan;
 pub mod random;
 pub mod run;
 pub mod shrink;
+pub mod source_log;
 pub mod trace;
 pub mod world;

@@ -235,7 +235,7 @@ pub enum Mark {
     RetentionPassedQueue,
     /// A dead letter was committed.
     DeadLetterWritten,
-    /// The counter's leader reported an outcome as unknown. The marks from here on need [`Workload::Counter`].
+    /// The counter's leader reported an outcome as unknown. The counter's marks need [`Workload::Counter`].
     CounterOutcomeUnknown,
     /// The counter's leader crashed right after it froze its state for a snapshot.
     CrashWithStateFrozen,
@@ -259,13 +259,25 @@ pub enum Mark {
     CrashDuringRestore,
     /// A replica of the counter crashed after a restore, before it read the commands that follow the snapshot.
     CrashAfterRewind,
+    /// A linked topic was promoted. The marks from here on need [`Workload::Link`].
+    Promoted,
+    /// A failover aborted an open transaction.
+    AbortedAtFailover,
+    /// A leader found the copy partly closed.
+    ClosingResumed,
+    /// A leader with stale metadata learned from the log that copying had ended.
+    StaleCopierStopped,
+    /// A leader read the link's state from a log whose first copied records were deleted.
+    LinkStateReadAfterTrim,
 }
 
 impl Mark {
     /// Returns the workload whose campaigns must reach this situation.
     #[must_use]
     pub fn workload(self) -> Workload {
-        if self >= Self::CounterOutcomeUnknown {
+        if self >= Self::Promoted {
+            Workload::Link
+        } else if self >= Self::CounterOutcomeUnknown {
             Workload::Counter
         } else {
             Workload::Standard
@@ -274,7 +286,7 @@ impl Mark {
 }
 
 /// Every situation that the simulator must cover, in declaration order. [`Marks`] indexes its counters in this order.
-pub const ALL: [Mark; 124] = [
+pub const ALL: [Mark; 129] = [
     Mark::FollowerTruncates,
     Mark::OldTermPendingAtElection,
     Mark::TornTailCut,
@@ -399,6 +411,11 @@ pub const ALL: [Mark; 124] = [
     Mark::CrashDuringTrim,
     Mark::CrashDuringRestore,
     Mark::CrashAfterRewind,
+    Mark::Promoted,
+    Mark::AbortedAtFailover,
+    Mark::ClosingResumed,
+    Mark::StaleCopierStopped,
+    Mark::LinkStateReadAfterTrim,
 ];
 
 /// How often each situation occurred that the simulator must cover.

@@ -1,9 +1,11 @@
 //! The configuration that a seed determines before a run: the cluster, its timings, the workload and the faults. Each
 //! kind of fault is randomly enabled, and then given a random intensity.
 
+mod cluster_link;
 mod machines;
 mod topology;
 
+pub use cluster_link::LinkLoad;
 pub use machines::{CounterLoad, Grouping, RedisLoad, ShareLoad, TableLoad, TransactionLoad};
 
 use std::time::Duration;
@@ -70,6 +72,8 @@ pub enum Workload {
     Standard,
     /// The seed's plan also gets a replicated counter.
     Counter,
+    /// The seed's plan also gets a topic that a cluster link copies.
+    Link,
 }
 
 impl Workload {
@@ -77,8 +81,10 @@ impl Workload {
     #[must_use]
     pub fn plan(self, seed: u64) -> Plan {
         let mut plan = Plan::draw(seed);
-        if self == Self::Counter {
-            plan.draw_counter(&mut Random::from_seed(seed ^ 0xc047));
+        match self {
+            Self::Standard => {}
+            Self::Counter => plan.draw_counter(&mut Random::from_seed(seed ^ 0xc047)),
+            Self::Link => plan.draw_link(&mut Random::from_seed(seed ^ 0x1174)),
         }
 
         plan
@@ -210,6 +216,8 @@ pub struct Upkeep {
     pub shares: Option<ShareLoad>,
     /// The settings of the replicated counter, which only [`Workload::Counter`] adds.
     pub counter: Option<CounterLoad>,
+    /// The settings of the cluster link, which only [`Workload::Link`] adds.
+    pub link: Option<LinkLoad>,
 }
 
 /// The settings for creating and altering extra topics that have no producers.
@@ -230,6 +238,7 @@ impl Upkeep {
             || self.redis.is_some()
             || self.shares.is_some()
             || self.counter.is_some()
+            || self.link.is_some()
             || self.configs.iter().any(|configs| !configs.is_empty())
     }
 

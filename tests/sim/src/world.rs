@@ -8,6 +8,7 @@ mod backup_restore;
 mod broker_removal;
 mod client_setup;
 mod client_traffic;
+mod cluster_link;
 mod committed_reads;
 mod compaction;
 mod convergence;
@@ -106,6 +107,7 @@ pub struct World {
     first_markers: transaction_coordinators::FirstMarkers,
     final_reads: committed_reads::FinalReads,
     snapshot_crashes: snapshot_crashes::SnapshotCrashes,
+    link: Option<cluster_link::ClusterLink>,
     /// The time at which the faults stopped, or `None` while they continue.
     faults_ended_at: Option<Monotonic>,
     /// Whether the cluster has recovered. The share group's consumers then stop, so that it can become idle.
@@ -258,6 +260,8 @@ pub(super) enum Step {
     FailLeader(Life, GroupId),
     /// A process crashes at a step of the counter's snapshot, unless the given request has been answered.
     SnapshotCrash(Life, Mark, Option<RequestId>),
+    /// The cluster link takes a step.
+    Link,
     /// A network partition ends.
     HealPartition(Vec<(NodeId, NodeId)>),
     /// A node verifies the checksums of all its logs, as its background scrubber does.
@@ -330,6 +334,7 @@ impl World {
             first_markers: BTreeMap::new(),
             final_reads: BTreeMap::new(),
             snapshot_crashes: snapshot_crashes::SnapshotCrashes::default(),
+            link: None,
             faults_ended_at: None,
             has_recovered: false,
             rng,
@@ -462,6 +467,7 @@ impl World {
             Step::Scrub(node) => self.scrub(node),
             Step::FreeDisk(node) => self.end_disk_full(node),
             Step::Descriptors(node, shortages) => self.lift_descriptor_limit(node, shortages),
+            Step::Link => self.step_link(),
             Step::Growth => self.check_growth(),
             Step::RestoreDisk(node) => self.restore_disk(node),
             Step::Replace => self.replace(),

@@ -49,11 +49,11 @@ impl Check for Atomicity {
         "transactions are atomic"
     }
 
-    fn observe(&mut self, fact: &Fact<'_>, _: &Ledger) -> Result<(), String> {
+    fn observe(&mut self, fact: &Fact<'_>, ledger: &Ledger) -> Result<(), String> {
         match fact {
             Fact::Transaction(number, step) => self.step(*number, *step),
-            Fact::FirstCommitted { group, entries, .. } => entries
-                .iter()
+            Fact::FirstCommitted { group, entries, .. } => ledger
+                .local_entries(*group, entries)
                 .try_for_each(|entry| self.committed(*group, entry)),
             Fact::Groups { records, .. } => records.iter().try_for_each(|record| match record {
                 GroupRecord::Offset {

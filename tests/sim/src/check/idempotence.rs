@@ -31,10 +31,10 @@ impl Check for Idempotence {
         "each producer's batches once and in order"
     }
 
-    fn observe(&mut self, fact: &Fact<'_>, _: &Ledger) -> Result<(), String> {
+    fn observe(&mut self, fact: &Fact<'_>, ledger: &Ledger) -> Result<(), String> {
         match fact {
-            Fact::FirstCommitted { group, entries, .. } => entries
-                .iter()
+            Fact::FirstCommitted { group, entries, .. } => ledger
+                .local_entries(*group, entries)
                 .filter(|entry| entry.is_data())
                 .try_for_each(|entry| self.check_batch(*group, entry)),
             Fact::Elected { group, term, .. } => {

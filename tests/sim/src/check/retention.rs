@@ -178,7 +178,7 @@ impl RetentionState {
         match entry.told {
             Some(CommandFact::DeleteBelow(offset)) => self.deleted = self.deleted.max(offset),
             Some(CommandFact::Producers) => self.snapshot = Some(index),
-            None => {}
+            Some(CommandFact::Link(_)) | None => {}
         }
     }
 

@@ -104,9 +104,7 @@ fn served(
     batches: &[ServedBatch],
     ledger: &Ledger,
 ) -> Result<(), String> {
-    if batches.is_empty()
-        && from < high_watermark
-        && !ledger.is_compacted_before(group, high_watermark)
+    if batches.is_empty() && from < high_watermark && !ledger.may_skip(group, from, high_watermark)
     {
         return Err(format!(
             "{life} was asked for offset {from} of group {group} and served nothing, below its high watermark \
@@ -125,7 +123,8 @@ fn served(
         }
 
         // A gap is allowed within the agreed compaction range, whose records `compaction` checks.
-        let gap = base > expected.unwrap_or(from) && ledger.is_compacted_before(group, base);
+        let next = expected.unwrap_or(from);
+        let gap = base > next && ledger.may_skip(group, next, base);
         let follows = expected.map_or(base <= from && from < up_to, |expected: Offset| {
             expected == base
         });

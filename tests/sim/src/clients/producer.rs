@@ -29,6 +29,8 @@ pub struct ProducerSettings {
     pub group: GroupId,
     /// Whether the producer uses sequence numbers and retries batches until they are acknowledged.
     pub idempotent: bool,
+    /// For a linked partition, an id that its source also uses. The producer keeps trying until the link has ended.
+    pub source_id: Option<ProducerId>,
     /// The durability that the producer requests.
     pub durability: Durability,
     /// The maximum number of batches in flight.
@@ -79,16 +81,18 @@ impl Producer {
     /// Creates a producer that starts at `now`.
     #[must_use]
     pub fn new(habits: ProducerSettings, now: Monotonic) -> Self {
+        let id = habits.source_id.filter(|_| habits.idempotent);
+
         Self {
             habits,
-            id: None,
+            id,
             asking: None,
             leader: None,
             batches: VecDeque::new(),
             calls: BTreeMap::new(),
             next_tag: 0,
             next_number: 0,
-            next_sequence: 0,
+            next_sequence: id.map_or(0, first_sequence),
             next_batch_at: now,
             retry_at: now,
             acked: 0,
@@ -395,6 +399,9 @@ impl Producer {
                     around,
                     wishes,
                 );
+            }
+            ProduceError::ReadOnly if self.habits.source_id.is_some() => {
+                self.resend(number, None, AttemptOutcome::NotAppended, around, wishes)
             }
             ProduceError::UnknownGroup => {
                 self.resend(number, None, AttemptOutcome::NotAppended, around, wishes)

@@ -1,6 +1,6 @@
 //! Creates the clients that a run's plan calls for.
 
-use raftline_proto::ids::TopicId;
+use raftline_proto::ids::{ProducerId, TopicId};
 use raftline_proto::metadata::BrokerRecord;
 use raftline_proto::transactions::Isolation;
 use raftline_shard::controller::internal_topics::GROUPS;
@@ -98,7 +98,7 @@ impl World {
         let commands: Vec<ControllerCommand> = registrations
             .into_iter()
             .chain(counted)
-            .chain(creations)
+            .chain(creations.flat_map(|creation| self.with_link(creation)))
             .chain(internal)
             .chain(self.transaction_state_creation(replication))
             .chain(self.table_creation(replication))
@@ -157,6 +157,11 @@ impl World {
     pub(super) fn spawn_clients(&mut self) {
         for (group, topic, cleanup) in std::mem::take(&mut self.users.found) {
             self.users.served.push(group);
+            let link = self.plan.upkeep.link.filter(|link| link.topic == topic);
+            if let Some(link) = link {
+                self.start_link(link, group);
+            }
+
             let (bytes, age_ms) = self.plan.upkeep.retention(topic);
             let outlives = bytes.is_some() || age_ms.is_some();
             if outlives {
@@ -187,6 +192,7 @@ impl World {
                     name: self.clients().len() as u64,
                     group,
                     idempotent,
+                    source_id: link.map(|_| ProducerId(u64::from(nth) + 1)),
                     durability,
                     window: if idempotent { load.window } else { 1 },
                     keys,
@@ -198,14 +204,14 @@ impl World {
                 self.add_client(Client::Producer(Producer::new(habits, self.heap.now())));
             }
 
-            let may_go = erasures.is_some() || outlives;
+            let may_go = erasures.is_some() || outlives || link.is_some();
             let lasting = if may_go {
                 RecordLifetime::Deletable
             } else {
                 RecordLifetime::Permanent
             };
 
-            let committed = self.plan.transactions.map(|_| Isolation::ReadCommitted);
+            let committed = self.plan.has_markers().then_some(Isolation::ReadCommitted);
             for isolation in [Isolation::ReadUncommitted].into_iter().chain(committed) {
                 for _ in 0..load.consumers {
                     self.add_client(Client::Consumer(Consumer::new(

@@ -651,9 +651,10 @@ impl World {
                 let (digest, asker) = match pending.asker {
                     Requester::Client { number, .. } => (number as u64, format!("client {number}")),
                     Requester::Machine { number, .. } => (number, "a state machine".to_owned()),
-                    Requester::Relay(_) | Requester::Share(_) | Requester::FinalRead(_) => {
-                        (0, "a broker".to_owned())
-                    }
+                    Requester::Relay(_)
+                    | Requester::Share(_)
+                    | Requester::FinalRead(_)
+                    | Requester::Link => (0, "a broker".to_owned()),
                 };
 
                 let now = self.heap.now();
@@ -772,6 +773,7 @@ impl World {
             Requester::Relay(relay) => self.relay_shard_reply(*relay, reply),
             Requester::Share(relay) => self.relay_share_reply(*relay, reply),
             Requester::FinalRead(group) => self.on_final_read(life, group, &reply),
+            Requester::Link => self.on_copied(life, request, reply),
         }
     }
 

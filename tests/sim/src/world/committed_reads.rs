@@ -59,7 +59,7 @@ impl World {
     /// Reads all stable records of every replica. The checkers compare each response with the committed log, so all
     /// replicas must show the same records.
     pub(super) fn read_every_replica(&mut self) {
-        if self.plan.transactions.is_none() {
+        if !self.plan.has_markers() {
             return;
         }
 

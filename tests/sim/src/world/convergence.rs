@@ -208,6 +208,10 @@ impl World {
             return Some("not all topics were created".to_owned());
         }
 
+        if let Some(complaint) = self.unfinished_link() {
+            return Some(complaint);
+        }
+
         for client in self.clients() {
             match client {
                 Client::Producer(producer) if !producer.is_satisfied() => {

@@ -195,13 +195,10 @@ impl World {
             && moving.is_none();
 
         // A table is always compacted, and a compacted segment cannot be repaired by range.
-        // The counter's log is always trimmed.
-        let topics = self
-            .users
-            .image()
-            .topics
-            .iter()
-            .filter(|topic| !is_table(&topic.configs) && topic.name != COUNTER);
+        // The counter's log and a linked one are always trimmed.
+        let topics = self.users.image().topics.iter().filter(|topic| {
+            !is_table(&topic.configs) && topic.name != COUNTER && topic.link.is_none()
+        });
         let partition = topics
             .flat_map(|topic| &topic.partitions)
             .find(|partition| partition.group == group)?;

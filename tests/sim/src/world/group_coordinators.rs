@@ -129,7 +129,10 @@ impl World {
                 commits,
             } => (number, tag, commits),
             Requester::Relay(relay) => return self.relay_group_answer(*relay, answer),
-            Requester::Machine { .. } | Requester::Share(_) | Requester::FinalRead(_) => return,
+            Requester::Machine { .. }
+            | Requester::Share(_)
+            | Requester::FinalRead(_)
+            | Requester::Link => return,
         };
 
         if let (Some(commit), Ok(GroupResponse::Partitions(outcomes))) = (&commits, &answer)

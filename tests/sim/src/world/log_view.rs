@@ -193,7 +193,8 @@ pub fn digest(header: EntryHeader, entry: &[u8]) -> Result<Digest, String> {
             ),
             Command::TrimTo { offset, .. } => (None, Some(CommandFact::DeleteBelow(offset))),
             Command::Producers { .. } => (None, Some(CommandFact::Producers)),
-            Command::LinkState(_) | Command::MachineSnapshot { .. } => (None, None),
+            Command::LinkState(state) => (None, Some(CommandFact::Link(*state))),
+            Command::MachineSnapshot { .. } => (None, None),
         },
         _ => (None, None),
     };

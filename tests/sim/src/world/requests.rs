@@ -51,6 +51,8 @@ pub(super) enum Requester {
     Share(Box<ShareRelay>),
     /// The simulator, which reads this Raft group's replica at the end of the run.
     FinalRead(GroupId),
+    /// A leader's task that copies the linked partition.
+    Link,
 }
 
 /// The details of a request that the checkers need when it is answered.
@@ -216,7 +218,10 @@ impl World {
         match asker {
             Requester::Client { number, tag, .. } => self.send_back(number, node, tag, None),
             Requester::Relay(relay) => self.fail_relay(*relay),
-            Requester::Machine { .. } | Requester::Share(_) | Requester::FinalRead(_) => {}
+            Requester::Machine { .. }
+            | Requester::Share(_)
+            | Requester::FinalRead(_)
+            | Requester::Link => {}
         }
     }
 

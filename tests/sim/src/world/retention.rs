@@ -218,8 +218,7 @@ impl World {
         let is_young = |entry: &HeldEntry| {
             entry.is_marker && entry.newest > Some(Timestamp(WALL_START + expired_ms))
         };
-        let has_young_marker =
-            self.plan.transactions.is_some() && held(log).iter().flatten().any(is_young);
+        let has_young_marker = self.plan.has_markers() && held(log).iter().flatten().any(is_young);
 
         self.judge.fact(&Fact::FinalBytes {
             life,

@@ -130,11 +130,10 @@ impl World {
             let keys = Cleanup::of(&topic.configs)
                 .compacts()
                 .then_some(self.plan.upkeep.keys);
-            let served = topic
-                .partitions
-                .iter()
-                .zip(0..)
-                .filter(|(it, _)| self.users.served.contains(&it.group));
+            let served =
+                topic.partitions.iter().zip(0..).filter(|(it, _)| {
+                    self.users.served.contains(&it.group) && topic.link.is_none()
+                });
 
             partitions.extend(served.map(|(it, partition)| {
                 (

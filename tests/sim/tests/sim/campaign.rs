@@ -18,6 +18,9 @@ const REGRESSION_SEEDS: [u64; 2] = [2_002_392, 2_017_837];
 /// The number of seeds that reaches all coverage marks of the counter.
 const COUNTER_SEEDS: u64 = 36;
 
+/// The number of seeds that reaches all coverage marks of a cluster link.
+const LINK_SEEDS: u64 = 16;
+
 #[test]
 fn a_short_campaign_upholds_every_property() {
     must_pass(
@@ -29,6 +32,11 @@ fn a_short_campaign_upholds_every_property() {
 #[test]
 fn the_counter_is_exact_with_a_crash_at_every_step_of_a_snapshot() {
     must_pass(Workload::Counter, 0..COUNTER_SEEDS);
+}
+
+#[test]
+fn a_link_copies_exactly_and_completes_its_cutover() {
+    must_pass(Workload::Link, 0..LINK_SEEDS);
 }
 
 /// Runs a campaign, which must uphold every property and reach every mark of its workload.
