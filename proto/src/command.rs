@@ -9,6 +9,7 @@
 //!   5 MachineSnapshot  u32 part, u8 1 if it is the last one, and the machine's own bytes; since feature level 3
 //!   6 Producers  with the state of their transactions; since feature level 12
 //!   7 LinkState  see `link_state`; since feature level 16
+//!   8 Manifest  see `manifest`; since feature level 16
 //! ```
 //!
 //! Integers are little-endian, and each command has exactly one encoding. A new tag or field needs a new version and a
@@ -17,6 +18,7 @@
 use crate::cursor::{Reader, Writer};
 use crate::ids::{Index, Offset};
 use crate::link_state::LinkState;
+use crate::manifest::ManifestChange;
 use crate::payload::PayloadError;
 use crate::producers::{self, ProducerState};
 use alloc::sync::Arc;
@@ -63,6 +65,8 @@ pub enum Command {
     },
     /// The state of the link that copies this partition from another cluster. Since feature level 16.
     LinkState(Arc<LinkState>),
+    /// A change to the list of the partition's objects in the bucket. Since feature level 16.
+    Manifest(Arc<ManifestChange>),
 }
 
 /// The reason why records are deleted.
@@ -144,6 +148,10 @@ impl Command {
                 writer.u8(TAG_LINK_STATE);
                 state.encode(&mut writer);
             }
+            Self::Manifest(change) => {
+                writer.u8(TAG_MANIFEST);
+                change.encode(&mut writer);
+            }
         }
 
         writer.into_bytes()
@@ -222,6 +230,7 @@ impl Command {
                 }
             }
             TAG_LINK_STATE => Self::LinkState(Arc::new(LinkState::decode(&mut reader)?)),
+            TAG_MANIFEST => Self::Manifest(Arc::new(ManifestChange::decode(&mut reader)?)),
             found => return Err(PayloadError::Command { found }),
         };
 
@@ -240,6 +249,7 @@ const TAG_TRIM_BY_RETENTION: u8 = 4;
 const TAG_MACHINE_SNAPSHOT: u8 = 5;
 const TAG_TRANSACTIONAL_PRODUCERS: u8 = 6;
 const TAG_LINK_STATE: u8 = 7;
+const TAG_MANIFEST: u8 = 8;
 
 const REASON_AGE: u8 = 1;
 const REASON_SIZE: u8 = 2;

@@ -21,6 +21,7 @@ pub mod group_map;
 pub mod limits;
 pub mod link_state;
 pub mod links;
+pub mod manifest;
 pub mod metadata;
 pub mod payload;
 pub mod producers;

@@ -17,6 +17,9 @@ pub const GAP_OFFSETS_MAX: u32 = i32::MAX.cast_unsigned();
 /// The highest offset that a link copies. Reaching it takes about half a million gap entries.
 pub const COPIED_OFFSET_MAX: u64 = 1 << 50;
 
+/// The maximum number of rows in a partition's manifest. One row can stand for a page of 256 objects.
+pub const MANIFEST_ROWS_MAX: usize = 65_536;
+
 /// The maximum decompressed size of a batch: 64 MiB.
 pub const BATCH_DECOMPRESSED_BYTES_MAX: usize = 64 << 20;
 

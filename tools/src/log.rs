@@ -19,6 +19,7 @@ use raftline_proto::command::{Command, TrimReason};
 use raftline_proto::entry::{BatchInfo, EntryBody, EntryHeader, EntryInfo};
 use raftline_proto::ids::{GroupId, Index};
 use raftline_proto::link_state::{CopyStage, LinkState};
+use raftline_proto::manifest::ManifestChange;
 use raftline_proto::producers::ProducerState;
 use raftline_proto::snapshot::SnapshotPart;
 use raftline_proto::transactions::{BatchRole, Outcome};
@@ -307,6 +308,7 @@ fn command_text(command: &Command) -> String {
             let producers: Vec<String> = producers.iter().map(describe).collect();
             format!("snapshot of idempotent producers: {}", producers.join(", "))
         }
+        Command::Manifest(change) => manifest_text(change),
         Command::LinkState(state) => link_state_text(state),
         Command::MachineSnapshot {
             part,
@@ -319,6 +321,24 @@ fn command_text(command: &Command) -> String {
                 state.len()
             )
         }
+    }
+}
+
+fn manifest_text(change: &ManifestChange) -> String {
+    match change {
+        ManifestChange::Snapshot(manifest) => format!(
+            "manifest, revision {}: {} rows, local start offset {}",
+            manifest.revision.number,
+            manifest.rows.len(),
+            manifest.local_start
+        ),
+        ManifestChange::Splice(splice) => format!(
+            "manifest, revision {}: {} rows added, {} removed",
+            splice.revision.number,
+            splice.rows.len(),
+            splice.replaced.len()
+        ),
+        ManifestChange::LocalStart(offset) => format!("local start offset {offset}"),
     }
 }
 
@@ -362,6 +382,7 @@ fn command_json(command: &Command) -> String {
             format!("TrimTo {{ offset: Offset({offset}), reason: {reason} }}")
         }
         Command::Producers { producers } => producers_json(producers),
+        Command::Manifest(change) => manifest_text(change),
         Command::LinkState(state) => link_state_text(state),
         Command::MachineSnapshot {
             part,

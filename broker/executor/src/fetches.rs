@@ -267,6 +267,10 @@ impl<D: Disk> Executor<D> {
 
         let found = match found {
             Ok(found) => found,
+            // The retry is sent to the bucket. An out-of-range error would make the consumer skip records.
+            Err(ReadError::Trimmed { .. }) if read.is_tiered => {
+                return outside.reply(request, refusal(FetchError::NotYet));
+            }
             Err(error) => {
                 outside.reply(request, refusal(fetch_error(&error, from, high_watermark)));
                 self.read_failed(group, &error, outside, answers);

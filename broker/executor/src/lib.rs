@@ -569,6 +569,12 @@ impl<D: Disk> Executor<D> {
             } => {
                 self.check_retention(group, (older_than, bytes_max), up_to, answers);
             }
+            Effect::MeasureLocal {
+                group,
+                older_than,
+                bytes_max,
+                up_to,
+            } => answers.extend(self.measure_local(group, (older_than, bytes_max), up_to)),
             Effect::Trim { group, trim } => self.trim(group, trim, answers),
             Effect::PublishImage(image) => outside.publish_image(image),
             Effect::LeaderChanged {

@@ -13,7 +13,7 @@ use raftline_proto::group_map::GroupMap;
 use raftline_proto::ids::{GroupId, Index};
 use raftline_proto::time::Timestamp;
 use raftline_shard::types::{
-    CompactionFacts, Event, ExpiredPrefix, FailureCause, FetchError, Trim,
+    CompactionFacts, Event, ExpiredPrefix, FailureCause, FetchError, LocalExtent, Trim,
 };
 use raftline_storage::{AppendError, Disk, Log, is_out_of_descriptors};
 
@@ -430,6 +430,24 @@ impl<D: Disk> Executor<D> {
             reason: outlived.reason,
         });
         answers.push(Event::ExpiredFound { group, outlived });
+    }
+
+    /// Measures a tiered log's segments against the limits of local retention.
+    pub(crate) fn measure_local(
+        &self,
+        group: GroupId,
+        (older_than, bytes_max): (Option<Timestamp>, Option<u64>),
+        up_to: Index,
+    ) -> Option<Event<Payload>> {
+        let log = self.log(group)?;
+        let expired = log.expired_prefix(older_than, bytes_max, up_to);
+        let extent = LocalExtent {
+            from: log.start().1,
+            bytes: log.bytes(),
+            expired_below: expired.map(|prefix| prefix.below),
+        };
+
+        Some(Event::LocalMeasured { group, extent })
     }
 
     /// Starts deleting the oldest segments. Their files are removed after the next batch of fsyncs has made the new log

@@ -26,6 +26,12 @@ pub const PARKED_DELETIONS_MAX: usize = 1_024;
 /// The maximum number of a link's requests that wait in one partition. A link normally sends one at a time.
 pub const PARKED_COPIES_MAX: usize = 16;
 
+/// The maximum number of requests about a manifest that wait in one partition.
+pub const PARKED_TIER_REQUESTS_MAX: usize = 16;
+
+/// The time for which compaction waits for an upload. It then proceeds, and the next upload is a new base.
+pub const UPLOAD_WAIT_MAX: Duration = Duration::from_secs(3600);
+
 /// The maximum number of controller commands that wait for their reply.
 pub const PARKED_COMMANDS_MAX: usize = 1_024;
 
@@ -132,6 +138,9 @@ pub const SETBACKS_LEVEL: u32 = 16;
 /// The feature level that adds applications' state machines. An older broker cannot read their names in a registration,
 /// and would let clients produce to their topics.
 pub const MACHINES_LEVEL: u32 = 16;
+
+/// The feature level from which logs have manifests, for tiered storage and backups.
+pub const TIERING_LEVEL: u32 = 16;
 
 /// The feature level from which users can be bound to tables.
 pub const TABLE_BINDINGS_LEVEL: u32 = 16;

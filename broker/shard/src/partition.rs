@@ -15,6 +15,8 @@ pub(crate) mod produce;
 pub(crate) mod producer_snapshots;
 pub(crate) mod producers;
 pub(crate) mod retention;
+pub(crate) mod tier_retention;
+pub(crate) mod tiers;
 pub(crate) mod tombstone_horizon;
 pub(crate) mod transaction_index;
 pub(crate) mod transactions;
@@ -43,6 +45,7 @@ use raftline_proto::ids::{Index, NodeId, PartitionIndex, TopicId};
 use raftline_proto::time::Monotonic;
 use raftline_raft::types::LogStart;
 use retention::RetentionState;
+use tiers::Uploads;
 use transaction_index::TransactionIndex;
 
 /// A partition's state, apart from its log and its Raft state.
@@ -78,6 +81,7 @@ pub(crate) struct Partition {
     pub catch_up: CatchUp,
     pub machine_snapshots: MachineSnapshots,
     pub copies: Copies,
+    pub uploads: Uploads,
 }
 
 impl Partition {
@@ -104,6 +108,7 @@ impl Partition {
             catch_up: CatchUp::default(),
             machine_snapshots: MachineSnapshots::default(),
             copies: Copies::default(),
+            uploads: Uploads::default(),
         }
     }
 
@@ -123,6 +128,7 @@ impl Partition {
             TailBody::Command(_) => {
                 self.producers.producer_snapshot_dropped(entry.id.index);
                 self.copies.dropped(entry.id.index);
+                self.uploads.dropped(entry.id.index);
             }
             TailBody::Plain | TailBody::Metadata(_) | TailBody::Snapshot(_) => {}
         }
@@ -158,6 +164,7 @@ impl Partition {
             self.acknowledge(entry.id, &status, effects);
             self.acknowledge_deletions(entry.id, (tail.start_offset(), status.leader()), effects);
             self.acknowledge_copies(entry.id.index, tail, effects);
+            self.acknowledge_tier_requests(entry.id.index, context);
         }
     }
 
@@ -233,6 +240,7 @@ impl Partition {
         if applied < start.previous.index {
             self.producers.clear();
             self.copies.reset();
+            self.uploads.reset();
             self.transactions = TransactionIndex::default();
         }
     }
@@ -276,11 +284,15 @@ impl Partition {
             .for_each(Parking::free_unused);
         self.deletions.free_unused();
         self.copies.requests.free_unused();
+        self.uploads.requests.free_unused();
     }
 
-    /// Returns the number of waiting produces, record deletions and requests of a link.
+    /// Returns the number of waiting produces, record deletions and requests of links and uploads.
     pub fn parked_writes(&self) -> usize {
-        self.parked_produces() + self.deletions.len() + self.copies.requests.len()
+        self.parked_produces()
+            + self.deletions.len()
+            + self.copies.requests.len()
+            + self.uploads.requests.len()
     }
 
     /// Returns the number of waiting produces, over all durability levels.
@@ -294,7 +306,11 @@ impl Partition {
         let produces: usize = produces.into_iter().map(Parking::footprint).sum();
         let waiting =
             self.deletions.footprint() + self.fetches.footprint() + self.queries.footprint();
-        produces + waiting + self.machine_snapshots.footprint() + self.copies.requests.footprint()
+        produces
+            + waiting
+            + self.machine_snapshots.footprint()
+            + self.copies.requests.footprint()
+            + self.uploads.requests.footprint()
     }
 
     /// Returns the earliest deadline of any waiting request.
@@ -307,6 +323,7 @@ impl Partition {
             self.queries.first_deadline(),
             self.deletions.first_deadline(),
             self.copies.requests.first_deadline(),
+            self.uploads.requests.first_deadline(),
         ])
     }
 }

@@ -14,6 +14,7 @@ mod links;
 mod metadata_errors;
 mod replica_rpc;
 mod storage;
+mod tiers;
 mod transactions;
 
 pub use client::{
@@ -39,4 +40,5 @@ pub use storage::{
     CompactionFacts, CompactionRule, DiskSpace, ExpiredPrefix, LivenessChange, LogConfig,
     OpenedGroup, ShardAlarm, Trim,
 };
+pub use tiers::{Hold, LocalExtent, TierAction, TierRequest, TierStatus, Tiers};
 pub use transactions::{OpenTransaction, Precondition, ProducerDescription};

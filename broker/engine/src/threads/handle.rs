@@ -453,9 +453,11 @@ fn route(event: &Event<Payload>) -> Route {
         | Event::CompactionFailed { group }
         | Event::Trimmed { group, .. }
         | Event::ExpiredFound { group, .. }
+        | Event::LocalMeasured { group, .. }
         | Event::CopiesVerified { group, .. }
         | Event::TrimHeld { group, .. } => Route::Group(*group),
         Event::Copy(copy) => Route::Group(copy.group),
+        Event::Tier(tier) => Route::Group(tier.group),
         Event::Drain
         | Event::DiskSpace(_)
         | Event::Image(_)
@@ -475,6 +477,7 @@ fn weigh(event: &Event<Payload>) -> (Class, usize) {
         Event::Copy(copy) => (Class::Client, copy.batch_bytes()),
         Event::WriteSnapshot(write) => (Class::Client, write.state.len()),
         Event::Fetch(_)
+        | Event::Tier(_)
         | Event::ListOffset { .. }
         | Event::PeekOffset { .. }
         | Event::CheckTransaction { .. }

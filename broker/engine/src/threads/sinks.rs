@@ -81,6 +81,7 @@ type PendingRequest = (ReplySink, Kind, Option<BatchTimer>);
 pub(crate) enum Kind {
     Produce,
     Copy,
+    Tier,
     Fetch,
     Offset,
     Barrier,
@@ -99,6 +100,7 @@ impl Kind {
         match event {
             Event::Produce { .. } | Event::WriteSnapshot(_) => Some(Self::Produce),
             Event::Copy(_) => Some(Self::Copy),
+            Event::Tier(_) => Some(Self::Tier),
             Event::ReadSnapshot { .. } => Some(Self::Snapshot),
             Event::Fetch(_) => Some(Self::Fetch),
             Event::Barrier { .. } => Some(Self::Barrier),
@@ -124,6 +126,7 @@ impl Kind {
         OutReply::Shard(match self {
             Self::Produce => Reply::Produced(Err(ProduceError::LeadershipLost { leader: None })),
             Self::Copy => Reply::Copied(Err(ProduceError::LeadershipLost { leader: None })),
+            Self::Tier => Reply::TierStatus(Err(ProduceError::LeadershipLost { leader: None })),
             Self::Fetch => Reply::Fetched(Err(not_leader())),
             Self::Offset => Reply::Offset(Err(not_leader())),
             Self::Barrier => Reply::Assured(Err(not_leader())),

@@ -396,6 +396,7 @@ pub fn read_effect(from: u64, up_to: u64, bytes_min: u64, bytes_max: u64) -> Eff
     let up_to = Offset(up_to);
     let aborted = Box::default();
     Effect::Read(LogRead {
+        is_tiered: false,
         fetch,
         up_to,
         force: false,

@@ -74,6 +74,13 @@ impl<'a, 't, P> Context<'a, 't, P> {
         self.status().map_or(Term::ZERO, |status| status.term())
     }
 
+    /// Returns whether this replica leads, knows the commit index, and has applied all entries through it.
+    pub fn has_applied_commit(&self) -> bool {
+        self.status().is_some_and(|status| {
+            status.leads() && status.knows_commit() && self.tail().applied() >= status.commit
+        })
+    }
+
     /// Returns the current leader, if known.
     pub fn leader(&self) -> Option<NodeId> {
         self.status().and_then(|status| status.leader())
@@ -176,5 +183,10 @@ impl<'a, 't, P> Context<'a, 't, P> {
     /// Hides the records below `offset` from readers, because a committed log entry has ordered their deletion.
     pub fn trim_to(&mut self, offset: Offset) {
         self.group.tail.trim_to(offset);
+    }
+
+    /// Leaves the records below `offset` to the bucket: see [`Tail::trim_local`].
+    pub fn trim_local(&mut self, offset: Offset) {
+        self.group.tail.trim_local(offset);
     }
 }

@@ -19,6 +19,8 @@ pub(crate) struct Tail {
     /// Records below this offset were deleted by retention or on request. They are hidden from readers even if they are
     /// still on disk.
     trimmed_to: Offset,
+    /// Records below this offset, unless they were deleted, are read from the bucket. They may still be on disk.
+    local_start: Offset,
     last: EntryId,
     applied: Index,
     end_offset: Offset,
@@ -66,6 +68,7 @@ impl Tail {
         *self = Self {
             start,
             trimmed_to: Offset::ZERO,
+            local_start: Offset::ZERO,
             last: start.previous,
             applied: start.previous.index,
             end_offset: start.offset,
@@ -79,9 +82,11 @@ impl Tail {
     pub fn reset(&mut self, start: LogStart) {
         let applied = self.applied.max(start.previous.index);
         let trimmed_to = self.trimmed_to;
+        let local_start = self.local_start;
         self.begin(start);
         self.applied = applied;
         self.trimmed_to = trimmed_to;
+        self.local_start = local_start;
     }
 
     /// Skips the entries before `header`, which were left out when the log was replayed at startup. They are committed,
@@ -217,7 +222,26 @@ impl Tail {
 
     /// Returns the first offset that readers can see.
     pub fn start_offset(&self) -> Offset {
-        self.start.offset.max(self.trimmed_to)
+        if self.has_remote_records() {
+            self.trimmed_to
+        } else {
+            self.local_start()
+        }
+    }
+
+    /// Returns the first offset that readers get from the disk.
+    pub fn local_start(&self) -> Offset {
+        self.start.offset.max(self.trimmed_to).max(self.local_start)
+    }
+
+    /// Returns whether some records must be read from the bucket.
+    pub fn has_remote_records(&self) -> bool {
+        self.local_start > self.trimmed_to
+    }
+
+    /// Leaves the records below `offset` to the bucket, as a committed log entry has ordered.
+    pub fn trim_local(&mut self, offset: Offset) {
+        self.local_start = self.local_start.max(offset);
     }
 
     /// Returns the index of the last appended entry.

@@ -113,7 +113,13 @@ impl Compaction {
             >= self.rule().tombstones_before
     }
 
-    fn outstanding(&self) -> Option<CompactionRule> {
+    /// Returns the offset below which the last committed order compacts.
+    pub fn end_offset(&self) -> Offset {
+        self.ordered.unwrap_or_default().end_offset
+    }
+
+    /// Returns the last committed order, unless this replica has carried it out.
+    pub fn outstanding(&self) -> Option<CompactionRule> {
         self.ordered
             .map(|ordered| ordered.rule)
             .filter(|rule| self.done != Some(*rule))
@@ -198,6 +204,7 @@ impl Partition {
             Command::MachineSnapshot { part, is_last, .. } => {
                 self.machine_snapshots.committed(id, part, is_last);
             }
+            Command::Manifest(_) => self.manifest_committed(index, context),
             Command::LinkState(ref state) => {
                 let place = SnapshotPosition {
                     index,
@@ -300,7 +307,7 @@ impl Partition {
             .pending()
             .any(|entry| matches!(entry.body, TailBody::Command(Command::Compact { .. })))
             || self.compaction.outstanding().is_some();
-        if under_way {
+        if under_way || tail.has_remote_records() {
             self.compaction.again = Some(soon);
             return;
         }
@@ -319,6 +326,14 @@ impl Partition {
             at: now.monotonic,
         };
 
+        let compactable =
+            self.uploads
+                .compactable(here, self.compaction.end_offset(), context.admission().disk);
+        let Some(here) = compactable else {
+            self.compaction.again = Some(soon);
+            return;
+        };
+
         // Keep tombstones during a reassignment: a replica that left may be added back with its old log.
         let held = status
             .held_by_all()
@@ -330,7 +345,10 @@ impl Partition {
         let Some((through, command)) =
             next_compaction(self, facts, (here, held), tail.start_offset(), now)
         else {
-            self.compaction.again = next_check(self, facts, here, now).map(|at| at.max(soon));
+            self.compaction.again = match here.index < index {
+                true => Some(soon),
+                false => next_check(self, facts, here, now).map(|at| at.max(soon)),
+            };
             return;
         };
 

@@ -113,6 +113,12 @@ impl Partition {
             return Err(DeleteError::Stopping);
         }
 
+        // A restarted leader takes its first segment for the log's start until it has applied its manifest.
+        let may_lack_start = self.uploads.last().is_some() && !context.has_applied_commit();
+        if may_lack_start || self.uploads.holds_records(offset, context) {
+            return Err(DeleteError::Busy);
+        }
+
         if self.deletions.len() >= PARKED_DELETIONS_MAX
             || context.tail().pending().len() >= PENDING_ENTRIES_MAX
         {
@@ -202,10 +208,10 @@ impl Partition {
     }
 }
 
-/// Returns the start offset, if the log on disk still holds deleted records below it.
+/// Returns the local start offset, if the log on disk still holds records below it.
 pub(crate) fn deleted_below(tail: &Tail) -> Option<Offset> {
-    let start_offset = tail.start_offset();
-    (start_offset > tail.start().offset).then_some(start_offset)
+    let local_start = tail.local_start();
+    (local_start > tail.start().offset).then_some(local_start)
 }
 
 /// Returns the effect that replies to a deletion.

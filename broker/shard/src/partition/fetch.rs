@@ -211,6 +211,11 @@ impl Partition {
             return;
         }
 
+        if want.from < tail.local_start() {
+            effects.push(self.remote_reply(want.request, tail));
+            return;
+        }
+
         let want = FetchRequest {
             bytes_max: want.bytes_max.min(FETCH_BYTES_MAX),
             bytes_min: want.bytes_min.min(want.bytes_max).min(FETCH_BYTES_MAX),
@@ -236,6 +241,7 @@ impl Partition {
                 high_watermark,
                 last_stable_offset: offsets.last_stable_offset,
                 aborted,
+                is_tiered: self.uploads.last().is_some(),
             };
 
             effects.push(Effect::Read(read));
@@ -246,7 +252,7 @@ impl Partition {
         }
     }
 
-    fn offsets(&self, tail: &Tail) -> EmptyFetch {
+    pub(super) fn offsets(&self, tail: &Tail) -> EmptyFetch {
         EmptyFetch {
             start_offset: tail.start_offset(),
             high_watermark: tail.high_watermark(),
@@ -346,7 +352,8 @@ fn may_serve(want: &FetchRequest, status: &RaftStatus<'_>, tail: &Tail) -> bool 
     if want.known_term.is_some_and(|known| known < status.term()) {
         return false;
     }
-    let is_within = (tail.start_offset()..=tail.end_offset()).contains(&want.from);
+    // A follower whose log was replaced may not have the manifest yet, so the leader reads the bucket.
+    let is_within = (tail.local_start()..=tail.end_offset()).contains(&want.from);
     if status.leads() {
         // A follower fetch that was parked before the election has not passed the leadership check.
         return want.served_by == ServedBy::Leader || status.knows_commit();

@@ -263,8 +263,8 @@ impl Partition {
             reply: Reply::Offset(Ok(offset)),
         };
 
-        let find = |by| {
-            let from = tail.start_offset();
+        let find_local = |by| {
+            let from = tail.local_start();
             let up_to = tail.high_watermark();
             Effect::FindOffset {
                 request,
@@ -275,7 +275,14 @@ impl Partition {
             }
         };
 
+        let find = |by| match tail.has_remote_records() {
+            true => self.remote_reply(request, tail),
+            false => find_local(by),
+        };
+
         match query {
+            OffsetQuery::Tiers => self.remote_reply(request, tail),
+            OffsetQuery::Local(by) => find_local(by),
             OffsetQuery::Earliest => reply(tail.start_offset()),
             OffsetQuery::LastStable => reply(self.last_stable_offset(tail)),
             OffsetQuery::LatestIn(asked) if asked != term => LeaderQuery::Offset(request, query)

@@ -5,7 +5,7 @@
 //! request fails with "leadership lost", even if its entry commits later.
 
 use super::producers::Verdict;
-use super::{Partition, copies};
+use super::{Partition, copies, tiers};
 use crate::group::WriteAdmission;
 use crate::group::context::Context;
 use crate::group::parked_requests::Parked;
@@ -393,6 +393,9 @@ impl Partition {
         for parked in self.copies.requests.take_from(from) {
             effects.push(copies::answer(parked.request, Err(why.clone())));
         }
+        for parked in self.uploads.requests.take_from(from) {
+            effects.push(tiers::answer(parked.request, Err(why.clone())));
+        }
     }
 
     /// Fails the produces whose deadline has passed.
@@ -405,6 +408,9 @@ impl Partition {
 
         for request in self.copies.requests.take_overdue(now) {
             effects.push(copies::answer(request, Err(ProduceError::TimedOut)));
+        }
+        for request in self.uploads.requests.take_overdue(now) {
+            effects.push(tiers::answer(request, Err(ProduceError::TimedOut)));
         }
     }
 }

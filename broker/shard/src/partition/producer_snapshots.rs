@@ -5,13 +5,14 @@
 //! last committed snapshot. If a segment is kept only for that reason, the executor reports it, and the leader writes a
 //! new snapshot so that the segment can be removed.
 //!
-//! In a partition that is or was linked, a snapshot also repeats the link's state, in a second entry.
+//! A snapshot also repeats the link's state and the manifest, if the partition has them, in further entries.
 
 use super::Partition;
 use super::copies::LoggedState;
 use super::marks::Mark;
 use super::producers::{EXPIRATION, SnapshotPosition};
 use super::retention::PendingTrim;
+use super::tiers::LoggedManifest;
 use crate::group::context::Context;
 use crate::group::tail::{Tail, TailEntry};
 use alloc::sync::Arc;
@@ -112,7 +113,9 @@ impl Partition {
     /// if any.
     pub fn kept_from(&self, tail: &Tail) -> Option<Index> {
         let first = tail.start().previous.index.next();
-        let has_state = self.producers.has_committed() || self.copies.last_committed().is_some();
+        let has_state = self.producers.has_committed()
+            || self.copies.last_committed().is_some()
+            || self.uploads.last_committed().is_some();
 
         has_state.then(|| self.committed_snapshot().map_or(first, |place| place.index))
     }
@@ -148,23 +151,28 @@ impl Partition {
             context.propose(EntryBody::Command(state), None)?;
         }
 
-        Ok(())
+        self.propose_manifest_snapshot(context)
     }
 
     fn needs_snapshots(&self) -> bool {
-        !self.producers.is_empty() || self.copies.last().is_some()
+        !self.producers.is_empty() || self.copies.last().is_some() || self.uploads.last().is_some()
     }
 
     /// Returns the position from which the log holds the whole state, committed or not.
     fn last_snapshot(&self) -> Option<SnapshotPosition> {
-        Some(earlier(self.producers.last_snapshot()?, self.copies.last()))
+        Some(first_part(
+            self.producers.last_snapshot()?,
+            self.copies.last(),
+            self.uploads.last(),
+        ))
     }
 
     /// Returns the position from which the committed log holds the whole state.
     fn committed_snapshot(&self) -> Option<SnapshotPosition> {
-        Some(earlier(
+        Some(first_part(
             self.producers.committed_snapshot()?,
             self.copies.last_committed(),
+            self.uploads.last_committed(),
         ))
     }
 
@@ -181,6 +189,7 @@ impl Partition {
             {
                 self.producers.producer_snapshot_appended(place, producers);
             }
+            Command::Manifest(change) => self.uploads.appended(place, change),
             Command::LinkState(state) => self.copies.appended(place, **state),
             Command::Producers { .. }
             | Command::Compact { .. }
@@ -209,8 +218,17 @@ pub(crate) fn refers_only_to_earlier_entries(
         .all(|producer| producer.last_write().0.index < index)
 }
 
-fn earlier(snapshot: SnapshotPosition, link: Option<&LoggedState>) -> SnapshotPosition {
-    link.map(|logged| logged.place)
-        .filter(|place| place.index < snapshot.index)
-        .unwrap_or(snapshot)
+fn first_part(
+    snapshot: SnapshotPosition,
+    link: Option<&LoggedState>,
+    manifest: Option<&LoggedManifest>,
+) -> SnapshotPosition {
+    let others = [
+        link.map(|logged| logged.place),
+        manifest.map(|logged| logged.snapshot),
+    ];
+
+    others.into_iter().flatten().fold(snapshot, |one, other| {
+        core::cmp::min_by_key(one, other, |place| place.index)
+    })
 }

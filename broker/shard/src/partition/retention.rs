@@ -17,7 +17,8 @@ use crate::types::{Effect, ExpiredPrefix};
 use core::time::Duration;
 use raftline_proto::command::{Command, TrimReason};
 use raftline_proto::entry::EntryBody;
-use raftline_proto::time::{Monotonic, Timestamp};
+use raftline_proto::time::Monotonic;
+use raftline_raft::types::ProposeError;
 
 /// The schedule and state of a partition's retention checks.
 #[derive(Clone, Copy, Debug)]
@@ -104,13 +105,13 @@ impl Partition {
     fn retention_due(&self, group: &Group) -> Option<Monotonic> {
         let leads = group.status()?.leads();
         let tail = &group.tail;
-        let empty = tail.start().offset == tail.high_watermark();
+        let empty = tail.start().offset.min(tail.start_offset()) == tail.high_watermark();
         let grown = self.retention.bytes_seen != Some(self.committed_bytes);
-        let by_age = leads && self.settings.retention_ms.is_some();
+        let by_age =
+            leads && (self.settings.retention_ms.is_some() || self.has_ageing_uploads(tail));
 
         // Deleted records leave the disk only after growth seals their segment.
-        let by_growth =
-            leads && self.settings.retention_bytes.is_some() || deleted_below(tail).is_some();
+        let by_growth = leads && self.size_limit().is_some() || deleted_below(tail).is_some();
         let again = match self.retention.held {
             PendingTrim::No => false,
             PendingTrim::ForSnapshot => leads,
@@ -136,6 +137,12 @@ impl Partition {
         }
     }
 
+    fn size_limit(&self) -> Option<u64> {
+        self.settings
+            .local_retention_bytes
+            .or(self.settings.retention_bytes)
+    }
+
     fn retain<P>(&mut self, context: &mut Context<'_, '_, P>) {
         let Some(status) = context.status() else {
             return;
@@ -146,8 +153,11 @@ impl Partition {
         let group = context.id();
         let now = context.now();
         let settings = &self.settings;
-        let slowest = match (settings.retention_bytes, deleted_below(context.tail())) {
-            (None, None) => settings.retention_ms.map_or(Duration::ZERO, age_interval),
+        let slowest = match (self.size_limit(), deleted_below(context.tail())) {
+            (None, None) => settings
+                .local_retention_ms
+                .or(settings.retention_ms)
+                .map_or(Duration::ZERO, age_interval),
             (Some(_), _) | (_, Some(_)) => Duration::ZERO,
         };
 
@@ -157,14 +167,9 @@ impl Partition {
         retention.held = PendingTrim::No;
 
         if leads {
-            // A clock that is days ahead would delete everything.
-            let timings = &context.config().timings;
-            let by_age = settings.retention_ms.filter(|_| {
-                context
-                    .peers()
-                    .is_clock_trusted(context.node(), now, timings)
-            });
-            let older_than = by_age.map(|ms| Timestamp(now.wall.get().saturating_sub(ms)));
+            self.measure_local(context);
+
+            let older_than = self.segment_age_limit(context);
             let bytes_max = settings.retention_bytes;
             let up_to = commit.next();
 
@@ -209,15 +214,22 @@ impl Partition {
 
         if is_news && may {
             // If the proposal fails as busy or during a leadership transfer, the next check retries it.
-            let trim = EntryBody::Command(Command::TrimTo {
-                offset: below,
-                reason,
-            });
             let stands = self.producer_snapshot_above_offset(below, context);
-            let _ = stands.and_then(|()| context.propose(trim, None));
+            let _ = stands.and_then(|()| propose_trim(ExpiredPrefix { below, reason }, context));
             self.schedule_recheck(context);
         }
     }
+}
+
+pub(super) fn propose_trim<P>(
+    expired: ExpiredPrefix,
+    context: &mut Context<'_, '_, P>,
+) -> Result<(), ProposeError> {
+    let trim = Command::TrimTo {
+        offset: expired.below,
+        reason: expired.reason,
+    };
+    context.propose(EntryBody::Command(trim), None).map(drop)
 }
 
 /// Returns the interval between age checks: a sixteenth of the retention time, and at most ten minutes.

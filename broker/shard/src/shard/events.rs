@@ -3,10 +3,10 @@
 use super::Shard;
 use crate::controller::Controller;
 use crate::group::context::Context;
-use crate::limits::LAZY_WRITES_LEVEL;
+use crate::limits::{LAZY_WRITES_LEVEL, TIERING_LEVEL};
 use crate::partition::fetch::refuse_fetch;
 use crate::partition::produce::refuse;
-use crate::partition::{Partition, copies, delete_records};
+use crate::partition::{Partition, copies, delete_records, tiers};
 use crate::types::{
     ControllerError, DeleteError, Effect, Event, FetchError, LogRead, ProduceError, RepairOutcome,
     Reply,
@@ -52,6 +52,22 @@ impl Shard {
                 }) {
                     effects.push(copies::answer(request, Err(ProduceError::UnknownGroup)));
                 }
+            }
+            Event::Tier(tier) => {
+                let request = tier.request;
+                let is_enabled = self.image.feature_level >= TIERING_LEVEL;
+                if !is_enabled
+                    || !self.with_partition(now, tier.group, effects, |partition, context| {
+                        partition.tier_request(*tier, context);
+                    })
+                {
+                    effects.push(tiers::answer(request, Err(ProduceError::UnknownGroup)));
+                }
+            }
+            Event::LocalMeasured { group, extent } => {
+                self.partition_answered(now, group, effects, |partition, context| {
+                    partition.local_measured(extent, context);
+                });
             }
             Event::Fetch(fetch) => {
                 let announces = self.image.feature_level >= LAZY_WRITES_LEVEL;

@@ -2,7 +2,7 @@
 
 use super::{
     Assurance, ControllerError, ControllerReply, CopyPosition, OpenTransaction, Precondition,
-    ProducerDescription,
+    ProducerDescription, TierStatus, Tiers,
 };
 #[cfg(doc)]
 use super::{Effect, Event};
@@ -123,6 +123,8 @@ pub struct LogRead {
     pub last_stable_offset: Offset,
     /// The aborted transactions that overlap the read, if the fetch is `read_committed`.
     pub aborted: Box<[AbortedRange]>,
+    /// Whether records that leave the disk during the read may still be in the bucket.
+    pub is_tiered: bool,
 }
 
 /// The offset below which a DeleteRecords request deletes records.
@@ -155,6 +157,10 @@ pub enum OffsetQuery {
     /// The offset after this term's last record. If the term has no records, the offset after the last record of an
     /// earlier term.
     EndOfTerm(Term),
+    /// The state of both tiers, as a [`Reply::Remote`].
+    Tiers,
+    /// A search of only the records from the local start offset on.
+    Local(FindBy),
 }
 
 /// The criterion for an offset search in the log.
@@ -174,6 +180,10 @@ pub enum FindBy {
 pub enum Reply {
     /// The reply to [`Event::Produce`].
     Produced(Result<Produced, ProduceError>),
+    /// The reply to [`Event::Tier`].
+    TierStatus(Result<Box<TierStatus>, ProduceError>),
+    /// The reply to [`OffsetQuery::Tiers`], and to a fetch or a search that needs records that only the bucket has.
+    Remote(Box<Tiers>),
     /// The reply to [`Event::Copy`].
     Copied(Result<Box<CopyPosition>, ProduceError>),
     /// The reply to an [`Event::Fetch`] that returns no records. A reply with records is built by the executor, when it

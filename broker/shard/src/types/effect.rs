@@ -176,6 +176,14 @@ pub enum Effect<P> {
         /// Retention never deletes a segment that holds an entry at or above this index.
         up_to: Index,
     },
+    /// Measure a tiered log's segments against the limits of local retention, which work as in
+    /// [`Effect::FindExpired`]. Answer [`Event::LocalMeasured`].
+    MeasureLocal {
+        group: GroupId,
+        older_than: Option<Timestamp>,
+        bytes_max: Option<u64>,
+        up_to: Index,
+    },
     /// Remove whole segments that hold only deleted records. Answer [`Event::Trimmed`] once the removal is durable.
     /// Also answer [`Event::TrimHeld`] if further segments were kept only to preserve the last snapshot of the
     /// idempotent producers' state (`kept_from`).

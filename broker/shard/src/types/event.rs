@@ -4,8 +4,9 @@
 use super::Effect;
 use super::{
     Assurance, CompactionFacts, CompactionRule, ControllerCommand, CopyRequest, DeleteUpTo,
-    DiskSpace, ExpiredPrefix, FetchRequest, LivenessChange, LogRead, OffsetQuery, OpenedGroup,
-    ProduceRequest, ReceivedEntries, RepairOutcome, RequestId, SideMessage, SnapshotWrite,
+    DiskSpace, ExpiredPrefix, FetchRequest, LivenessChange, LocalExtent, LogRead, OffsetQuery,
+    OpenedGroup, ProduceRequest, ReceivedEntries, RepairOutcome, RequestId, SideMessage,
+    SnapshotWrite, TierRequest,
 };
 use crate::image::MetadataImage;
 use alloc::boxed::Box;
@@ -34,6 +35,8 @@ pub enum Event<P> {
     },
     /// A link's request to append another cluster's batches. Answered with [`Reply::Copied`](super::Reply::Copied).
     Copy(Box<CopyRequest<P>>),
+    /// A request about the partition's manifest. Answered with [`Reply::TierStatus`](super::Reply::TierStatus).
+    Tier(Box<TierRequest>),
     /// A client's request to read records.
     Fetch(FetchRequest),
     /// A client's offset query. The leader answers it only after a majority has confirmed its leadership.
@@ -215,6 +218,8 @@ pub enum Event<P> {
     },
     /// Answer to [`Effect::Compact`]: the job failed, and the log is unchanged.
     CompactionFailed { group: GroupId },
+    /// Answer to [`Effect::MeasureLocal`].
+    LocalMeasured { group: GroupId, extent: LocalExtent },
     /// Answer to [`Effect::FindExpired`].
     ExpiredFound {
         group: GroupId,

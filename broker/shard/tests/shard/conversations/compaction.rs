@@ -431,6 +431,7 @@ fn a_new_leader_continues_from_the_last_compaction_point() {
             Command::TrimTo { .. }
             | Command::Producers { .. }
             | Command::LinkState(_)
+            | Command::Manifest(_)
             | Command::MachineSnapshot { .. } => {
                 panic!("{command:?}")
             }

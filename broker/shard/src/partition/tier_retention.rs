@@ -1,0 +1,166 @@
+//! Retention for a tiered partition. Local retention leaves uploaded records to the bucket, and total retention counts
+//! each byte once across both tiers. Both decide from the manifest alone, so they continue while the bucket is down.
+
+use super::Partition;
+use super::retention::propose_trim;
+use super::tiers::propose_change;
+use crate::group::context::Context;
+use crate::group::tail::Tail;
+use crate::types::{Effect, ExpiredPrefix, LocalExtent};
+use raftline_proto::command::TrimReason;
+use raftline_proto::ids::Offset;
+use raftline_proto::manifest::{Manifest, ManifestChange};
+use raftline_proto::time::Timestamp;
+
+impl Partition {
+    /// Returns whether local retention can remove uploaded records as time passes.
+    pub fn has_ageing_uploads(&self, tail: &Tail) -> bool {
+        self.settings.local_retention_ms.is_some()
+            && self
+                .uploads
+                .last()
+                .is_some_and(|last| last.manifest.stable() > tail.local_start())
+    }
+
+    /// Starts the leader's check of a tiered partition, which [`Partition::local_measured`] completes.
+    pub fn measure_local<P>(&self, context: &mut Context<'_, '_, P>) {
+        let settings = &self.settings;
+        let has_limits =
+            settings.local_retention_ms.is_some() || settings.local_retention_bytes.is_some();
+        if self.uploads.last().is_none() || !(has_limits || context.tail().has_remote_records()) {
+            return;
+        }
+
+        context.effect(Effect::MeasureLocal {
+            group: context.id(),
+            older_than: age_limit(settings.local_retention_ms, context),
+            bytes_max: settings.local_retention_bytes,
+            up_to: context.tail().applied().next(),
+        });
+    }
+
+    /// Returns the age limit for deleting local segments with their records. That also deletes all remote records, so
+    /// there is none while one of those is younger.
+    pub fn segment_age_limit<P>(&self, context: &Context<'_, '_, P>) -> Option<Timestamp> {
+        let limit = age_limit(self.settings.retention_ms, context)?;
+        let Some(last) = self.uploads.last() else {
+            return Some(limit);
+        };
+
+        let tail = context.tail();
+        let mut remote = last
+            .manifest
+            .rows
+            .iter()
+            .filter(|row| row.up_to > tail.start_offset() && row.from < tail.local_start());
+        let keeps_remote =
+            tail.has_remote_records() && remote.any(|row| row.max_timestamp >= limit);
+
+        (context.has_applied_commit() && !keeps_remote).then_some(limit)
+    }
+
+    /// Proposes to delete expired remote records, and to leave more records to the bucket.
+    pub fn local_measured<P>(&mut self, extent: LocalExtent, context: &mut Context<'_, '_, P>) {
+        let Some(last) = self.uploads.last() else {
+            return;
+        };
+        if !context.has_applied_commit() || context.admission().draining {
+            return self.schedule_recheck(context);
+        }
+
+        let expired = self.expired_rows(&last.manifest, extent, context);
+        let local_start = self.next_local_start(&last.manifest, extent, context);
+
+        // If a proposal fails as busy or during a leadership transfer, the next check retries it.
+        if let Some(offset) = local_start {
+            // The snapshot is for this offset or the expired rows, whichever needs the later one.
+            let kept = expired.map_or(offset, |expired| expired.below.max(offset));
+            let _ = self
+                .producer_snapshot_above_offset(kept, context)
+                .and_then(|()| propose_change(ManifestChange::LocalStart(offset), context))
+                .and_then(|()| expired.map_or(Ok(()), |expired| propose_trim(expired, context)));
+            self.schedule_recheck(context);
+        } else {
+            self.appraised(expired, context);
+        }
+    }
+
+    fn expired_rows<P>(
+        &self,
+        manifest: &Manifest,
+        extent: LocalExtent,
+        context: &Context<'_, '_, P>,
+    ) -> Option<ExpiredPrefix> {
+        let tail = context.tail();
+        if !tail.has_remote_records() {
+            return None;
+        }
+
+        let older_than = age_limit(self.settings.retention_ms, context);
+        let kept = tail.start_offset()..tail.high_watermark();
+        let mut bytes_left = extent.bytes + manifest.bytes_within(&(kept.start..extent.from));
+        let mut expired = None;
+
+        for row in manifest
+            .rows
+            .iter()
+            .filter(|row| row.up_to > kept.start && row.from < tail.local_start())
+        {
+            bytes_left = bytes_left.saturating_sub(row.bytes_within(&kept));
+
+            let reason = if Some(row.max_timestamp) < older_than {
+                TrimReason::Age
+            } else if self
+                .settings
+                .retention_bytes
+                .is_some_and(|max| bytes_left >= max)
+            {
+                TrimReason::Size
+            } else {
+                break;
+            };
+            expired = Some(ExpiredPrefix {
+                below: row.up_to,
+                reason,
+            });
+        }
+
+        expired
+    }
+
+    fn next_local_start<P>(
+        &self,
+        manifest: &Manifest,
+        extent: LocalExtent,
+        context: &Context<'_, '_, P>,
+    ) -> Option<Offset> {
+        // The upload's time also counts, or a record from the future would stay on disk.
+        let older_than = age_limit(self.settings.local_retention_ms, context);
+        let old_rows = manifest
+            .rows
+            .iter()
+            .take_while(|row| Some(row.uploaded_at) < older_than);
+        let expired_below = extent
+            .expired_below
+            .max(old_rows.last().map(|row| row.up_to))?;
+
+        // A reader of the bucket must find the outcome of every transaction there.
+        let offset = expired_below.min(manifest.stable());
+        let tail = context.tail();
+        let is_covered = manifest.offsets()?.start <= tail.start_offset();
+
+        (is_covered && offset > manifest.local_start.max(tail.local_start())).then_some(offset)
+    }
+}
+
+/// Returns the time before which records have this age. There is none while the clock is distrusted, because a clock
+/// that is days ahead would delete everything.
+fn age_limit<P>(age_ms: Option<i64>, context: &Context<'_, '_, P>) -> Option<Timestamp> {
+    let now = context.now();
+    let limit = Timestamp(now.wall.get().saturating_sub(age_ms?));
+
+    context
+        .peers()
+        .is_clock_trusted(context.node(), now, &context.config().timings)
+        .then_some(limit)
+}

@@ -1,0 +1,12 @@
+//! Uploads partitions to a bucket, and reads them from it (docs/internals/tiering.md).
+//!
+//! The code reaches the bucket and the partitions only through traits, and needs no runtime or clock. The broker and
+//! the simulator therefore both run it.
+#![forbid(unsafe_code)]
+
+pub mod archiver;
+pub mod bucket;
+pub mod folder;
+pub mod limits;
+pub mod object;
+pub mod reader;
