@@ -102,7 +102,13 @@ impl PartitionCopy {
                     self.fetch(&reader, route, offset).await?;
                 }
             }
-            CopyAction::Stop(cause) => return Err(Failure::Stop(cause)),
+            CopyAction::Stop(cause) => {
+                // During a cutover, this broker's metadata may merely be late. It then restarts this task.
+                if cause == StopCause::AlreadyClosed {
+                    sleep(FAILURE_GRACE).await;
+                }
+                return Err(Failure::Stop(cause));
+            }
             CopyAction::Finish(end) => {
                 let aborted_transactions = end.aborted_transactions;
                 return Ok(ControlFlow::Break(CopyState::Closed {
