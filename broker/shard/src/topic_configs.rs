@@ -16,9 +16,10 @@ pub mod machines;
 pub mod regions;
 pub mod table;
 pub mod tables;
+pub mod tiers;
 
 use crate::image::TopicImage;
-use crate::limits::{LINKS_LEVEL, SCHEMAS_LEVEL, SHARES_LEVEL};
+use crate::limits::{LINKS_LEVEL, SCHEMAS_LEVEL, SHARES_LEVEL, TIERING_LEVEL};
 use crate::types::{ConfigFault, ControllerError, Durability, LogConfig};
 use crate::upgrade_hint::upgrade_hint;
 use alloc::borrow::ToOwned;
@@ -250,6 +251,7 @@ pub fn check_config_level(
     let needed = match name {
         _ if name == table::DEAD_LETTERS_ENABLE.name => SHARES_LEVEL,
         links::READ_ONLY if value.trim().eq_ignore_ascii_case("true") => LINKS_LEVEL,
+        _ if tiers::needs_level(name, value) => TIERING_LEVEL,
         _ if of_schemas.iter().any(|key| key.name == name) => SCHEMAS_LEVEL,
         _ => 0,
     };
@@ -349,6 +351,12 @@ pub struct Settings {
     pub retention_ms: Option<i64>,
     /// How many bytes are kept. `None` means no limit.
     pub retention_bytes: Option<u64>,
+    /// How long uploaded records stay on disk. `None` leaves them there until they are deleted.
+    pub local_retention_ms: Option<i64>,
+    /// How many bytes stay on disk once they are uploaded. `None` means no limit of its own.
+    pub local_retention_bytes: Option<u64>,
+    /// Whether tiering was disabled, so that the records that only the bucket has must be deleted.
+    pub discards_remote: bool,
     /// The size at which a segment is sealed.
     pub segment_bytes: u64,
     /// A segment is also sealed when the next record is this much newer than its first record.
@@ -422,6 +430,10 @@ impl Settings {
             retention_bytes: u64::try_from(value(&RETENTION_BYTES))
                 .ok()
                 .filter(|_| cleanup.deletes()),
+            local_retention_ms: tiers::local_limit(&table::LOCAL_RETENTION_MS, configs),
+            local_retention_bytes: tiers::local_limit(&table::LOCAL_RETENTION_BYTES, configs)
+                .map(i64::unsigned_abs),
+            discards_remote: tiers::discards_remote(configs),
             segment_bytes: value(&SEGMENT_BYTES).unsigned_abs(),
             segment_ms: value(&SEGMENT_MS),
             cleanup,

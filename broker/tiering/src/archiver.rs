@@ -21,6 +21,8 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+pub use raftline_shard::topic_configs::tiers::UploadMode;
+
 /// A partition that this broker leads in one term.
 pub trait LeaderLog: Send + Sync {
     /// A part of the broker's memory for transfers, which is returned when it is dropped.
@@ -71,18 +73,6 @@ pub struct UploadPolicy {
     pub lag: Duration,
     /// The number of rows in a page, at least 4.
     pub page_rows: usize,
-}
-
-/// Whether a partition is uploaded.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum UploadMode {
-    On,
-    /// The uploaded records stay readable until they expire, but no more are uploaded.
-    Paused,
-    /// The rows are dropped, unless they hold the only copy of a record.
-    Off,
-    /// The rows are dropped, and the records that only they hold are deleted.
-    Discard,
 }
 
 /// The outcome of [`Archiver::step`].

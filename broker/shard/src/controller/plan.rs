@@ -13,13 +13,13 @@ use super::{
     access, brokers, feature_levels, group_configs, internal_topics, leader_balance, links,
     reassignment, rebuilds, recovery, schemas, splits, topic_defaults,
 };
-use crate::image::MetadataImage;
+use crate::image::{MetadataImage, TopicImage};
 use crate::limits::{CLUSTER_PARTITIONS_MAX, PRODUCER_IDS_BLOCK};
 use crate::topic_configs::links::check_read_only;
 use crate::topic_configs::{
     check_config, check_config_combination, check_config_level, check_config_name,
 };
-use crate::topic_configs::{machines, tables};
+use crate::topic_configs::{machines, tables, tiers};
 use crate::types::{ControllerCommand, ControllerError, ControllerReply, Pinning};
 use alloc::borrow::ToOwned;
 use alloc::collections::BTreeMap;
@@ -255,6 +255,9 @@ pub(super) fn create_topic(
     internal_topics::check_created(name, &configs)?;
     check_read_only(&configs, internal_topics::is_internal(name))?;
 
+    let created = TopicImage::new(id, name.to_owned(), Vec::new(), configs.clone());
+    tiers::check_topic(&created.with_defaults(&image.topic_defaults))?;
+
     let partitions = if assigned.is_empty() {
         // Cordoned brokers are chosen last, and enough other brokers have the machine.
         let fitness = |node| {
@@ -328,6 +331,14 @@ pub(super) fn alter_topic(
         limits::TOPIC_CONFIGS_MAX,
         "Reset some of them to their defaults",
     )?;
+
+    let altered = TopicImage {
+        link: topic.link.clone(),
+        ..TopicImage::new(topic.id, name.to_owned(), Vec::new(), configs.clone())
+    }
+    .with_defaults(&image.topic_defaults);
+    tiers::check_altered(topic, &altered)?;
+    tiers::check_topic(&altered)?;
 
     if configs == topic.own_configs() {
         return Ok((Vec::new(), ControllerReply::Done));

@@ -3,9 +3,10 @@
 mod inheritance;
 
 use super::situation::{Plan, Situation, check_value_length};
+use crate::image::TopicImage;
 use crate::limits::{TOPIC_DEFAULT_BYTES_MAX, TOPIC_DEFAULTS_LEVEL};
 use crate::topic_configs::defaults::{SYNONYMS, topic_key};
-use crate::topic_configs::{check_config_combination, invalid};
+use crate::topic_configs::{check_config_combination, invalid, tiers};
 use crate::types::{ConfigFault, ControllerReply};
 use crate::upgrade_hint::upgrade_hint;
 use alloc::collections::BTreeMap;
@@ -34,6 +35,12 @@ pub(super) fn alter(situation: Situation<'_>, changes: &BTreeMap<String, Option<
         .filter_map(|(name, value)| Some((topic_key(name)?.name.into(), value.clone())))
         .collect();
     check_config_combination(&of_new_topic, situation.defaults.replication as usize)?;
+
+    for topic in image.topics.iter() {
+        if tiers::is_tiered(&topic.configs) {
+            tiers::check_altered(topic, &TopicImage::clone(topic).with_defaults(&configs))?;
+        }
+    }
 
     let record =
         (configs != *image.topic_defaults).then_some(MetadataRecord::TopicDefaults { configs });

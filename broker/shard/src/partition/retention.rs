@@ -117,7 +117,10 @@ impl Partition {
             PendingTrim::ForSnapshot => leads,
             PendingTrim::Recheck => true,
         };
-        (!empty && (by_age || (by_growth && grown) || again)).then_some(self.retention.due)
+        let discards = leads && self.settings.discards_remote && tail.has_remote_records();
+
+        (!empty && (by_age || (by_growth && grown) || again || discards))
+            .then_some(self.retention.due)
     }
 
     /// Resumes removing old segments, which had to wait until a newer snapshot of the idempotent producers' state was

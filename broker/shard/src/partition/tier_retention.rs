@@ -96,6 +96,14 @@ impl Partition {
             return None;
         }
 
+        // The uploader cannot do this by dropping all rows if the topic is still uploaded for backups.
+        if self.settings.discards_remote {
+            return Some(ExpiredPrefix {
+                below: manifest.local_start.max(tail.local_start()),
+                reason: TrimReason::Asked,
+            });
+        }
+
         let older_than = age_limit(self.settings.retention_ms, context);
         let kept = tail.start_offset()..tail.high_watermark();
         let mut bytes_left = extent.bytes + manifest.bytes_within(&(kept.start..extent.from));

@@ -364,8 +364,90 @@ pub(super) const SEGMENT_MS: ConfigKey = key(
      measured by record timestamps, from the segment's first batch to the batch being appended.",
 );
 
+pub(super) const LOCAL_RETENTION_BYTES: ConfigKey = key(
+    "local.retention.bytes",
+    Long,
+    Value("-2"),
+    Integer {
+        min: -2,
+        max: i64::MAX,
+    },
+    "The bytes of a tiered partition that stay on each replica's disk; -2 means retention.bytes, and -1 no \
+     limit. Records leave the disk only after their upload.",
+);
+
+pub(super) const LOCAL_RETENTION_MS: ConfigKey = key(
+    "local.retention.ms",
+    Long,
+    Value("-2"),
+    Integer {
+        min: -2,
+        max: i64::MAX,
+    },
+    "How many milliseconds a tiered topic's records stay on disk; -2 means retention.ms, and -1 no limit. \
+     Records leave the disk only after their upload.",
+);
+
+pub(super) const RAFTLINE_BACKUP: ConfigKey = key(
+    "raftline.backup",
+    Text,
+    Value("auto"),
+    Words(&["auto", "true", "false"]),
+    "Whether the topic is uploaded to the bucket for backups. auto includes tiered topics, tables, the logs \
+     of state machines and internal topics, or every topic if the brokers have --backup-all-topics.",
+);
+
+pub(super) const REMOTE_COPY_LAG_BYTES: ConfigKey = key(
+    "remote.copy.lag.bytes",
+    Long,
+    Value("-1"),
+    Integer {
+        min: -1,
+        max: i64::MAX,
+    },
+    "Delays a tiered partition's upload until this many bytes wait, or until remote.copy.lag.ms has passed; \
+     -1 means the local retention. If either config is 0, uploads are not delayed.",
+);
+
+pub(super) const REMOTE_COPY_LAG_MS: ConfigKey = key(
+    "remote.copy.lag.ms",
+    Long,
+    Value("0"),
+    Integer {
+        min: -1,
+        max: i64::MAX,
+    },
+    "Delays a tiered partition's upload for this many milliseconds, or until remote.copy.lag.bytes wait; -1 \
+     means the local retention. If either config is 0, uploads are not delayed.",
+);
+
+pub(super) const REMOTE_LOG_COPY_DISABLE: ConfigKey = key(
+    "remote.log.copy.disable",
+    Boolean,
+    Value("false"),
+    Words(&["false", "true"]),
+    "Stops the uploads of a tiered topic. The records in the bucket stay readable until they expire.",
+);
+
+pub(super) const REMOTE_LOG_DELETE_ON_DISABLE: ConfigKey = key(
+    "remote.log.delete.on.disable",
+    Boolean,
+    Value("false"),
+    Words(&["false", "true"]),
+    "Allows remote.storage.enable to change to false, which deletes the records that only the bucket has.",
+);
+
+pub(super) const REMOTE_STORAGE_ENABLE: ConfigKey = key(
+    "remote.storage.enable",
+    Boolean,
+    Value("false"),
+    Words(&["false", "true"]),
+    "Makes the topic tiered: its records are uploaded to the brokers' bucket, and local.retention.ms and \
+     local.retention.bytes limit the part on disk.",
+);
+
 /// All topic configs, sorted by name.
-pub const CONFIG_KEYS: [ConfigKey; 52] = [
+pub const CONFIG_KEYS: [ConfigKey; 53] = [
     CLEANUP_POLICY,
     key(
         "compression.gzip.level",
@@ -460,20 +542,8 @@ pub const CONFIG_KEYS: [ConfigKey; 52] = [
         Free("PARTITION:BROKER pairs, or *"),
         "Accepted but has no effect: replication is not throttled.",
     ),
-    only(
-        "local.retention.bytes",
-        Long,
-        "-2",
-        "there is no remote storage, so use retention.bytes and leave this config at its default",
-        "Accepted only as -2, which means that retention.bytes applies: Raftline has no tiered storage.",
-    ),
-    only(
-        "local.retention.ms",
-        Long,
-        "-2",
-        "there is no remote storage, so use retention.ms and leave this config at its default",
-        "Accepted only as -2, which means that retention.ms applies: Raftline has no tiered storage.",
-    ),
+    LOCAL_RETENTION_BYTES,
+    LOCAL_RETENTION_MS,
     MAX_COMPACTION_LAG_MS,
     key(
         "max.decompressed.message.bytes",
@@ -500,6 +570,7 @@ pub const CONFIG_KEYS: [ConfigKey; 52] = [
         Words(&["false", "true"]),
         "Accepted but has no effect: Raftline always preallocates disk space as a segment grows.",
     ),
+    RAFTLINE_BACKUP,
     RAFTLINE_DURABILITY,
     RAFTLINE_LINK_OVERRIDES,
     RAFTLINE_MACHINE,
@@ -511,47 +582,11 @@ pub const CONFIG_KEYS: [ConfigKey; 52] = [
     RAFTLINE_TABLE_REGION_BYTES,
     RAFTLINE_TABLE_REGIONS,
     RAFTLINE_VALIDATE_COMPRESSED,
-    key(
-        "remote.copy.lag.bytes",
-        Long,
-        Value("-1"),
-        Integer {
-            min: -1,
-            max: i64::MAX,
-        },
-        "Accepted but has no effect: Raftline has no tiered storage.",
-    ),
-    key(
-        "remote.copy.lag.ms",
-        Long,
-        Value("0"),
-        Integer {
-            min: -1,
-            max: i64::MAX,
-        },
-        "Accepted but has no effect: Raftline has no tiered storage.",
-    ),
-    only(
-        "remote.log.copy.disable",
-        Boolean,
-        "false",
-        "there is no remote storage",
-        "Accepted only as false: Raftline has no tiered storage.",
-    ),
-    only(
-        "remote.log.delete.on.disable",
-        Boolean,
-        "false",
-        "there is no remote storage",
-        "Accepted only as false: Raftline has no tiered storage.",
-    ),
-    only(
-        "remote.storage.enable",
-        Boolean,
-        "false",
-        "there is no remote storage",
-        "Accepted only as false: Raftline has no tiered storage.",
-    ),
+    REMOTE_COPY_LAG_BYTES,
+    REMOTE_COPY_LAG_MS,
+    REMOTE_LOG_COPY_DISABLE,
+    REMOTE_LOG_DELETE_ON_DISABLE,
+    REMOTE_STORAGE_ENABLE,
     RETENTION_BYTES,
     RETENTION_MS,
     SEGMENT_BYTES,

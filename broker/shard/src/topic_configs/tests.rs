@@ -167,9 +167,9 @@ fn invalid_values_are_rejected_with_the_reason() {
             "out of range; it must be from -131072 to 22",
         ),
         (
-            "remote.log.copy.disable",
-            "true",
-            "there is no remote storage; it must be false",
+            "local.retention.ms",
+            "-3",
+            "out of range; it must be -2 or more",
         ),
     ];
 

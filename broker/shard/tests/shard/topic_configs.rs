@@ -1,5 +1,7 @@
-//! Checks that `docs/topic-configs.md` matches the table of topic configs.
+//! Checks that `docs/topic-configs.md` matches the table of topic configs, and that backups cover the internal topics.
 
+use raftline_shard::controller::internal_topics::{INTERNAL_TOPICS, TRANSACTIONS};
+use raftline_shard::topic_configs::tiers::{Exclusion, topic_uploads};
 use raftline_shard::topic_configs::{CONFIG_KEYS, ConfigDefault, ConfigKind};
 
 const PAGE: &str = include_str!("../../../../docs/topic-configs.md");
@@ -10,6 +12,15 @@ fn rows() -> Vec<Vec<&'static str>> {
     lines
         .map(|line| line.trim_matches('|').split(" | ").map(str::trim).collect())
         .collect()
+}
+
+#[test]
+fn every_internal_topic_but_the_transaction_state_is_uploaded() {
+    for topic in INTERNAL_TOPICS {
+        let uploads = topic_uploads(topic.name, &topic.initial_configs(), false);
+        let expected = (topic.name == TRANSACTIONS.name).then_some(Exclusion::TransactionState);
+        assert_eq!(uploads.exclusion, expected, "{}", topic.name);
+    }
 }
 
 #[test]

@@ -215,10 +215,9 @@ async fn unsupported_configs_are_rejected_with_the_reason() {
              which is 1 of the topic's 1 replicas. Use 1 or less",
         ),
         (
-            "remote.log.copy.disable",
-            "true",
-            "Invalid value true for configuration remote.log.copy.disable: there is no remote storage; it must be \
-             false",
+            "local.retention.ms",
+            "-3",
+            "Invalid value -3 for configuration local.retention.ms: out of range; it must be -2 or more",
         ),
         (
             "retention.ms",
