@@ -746,6 +746,68 @@ pub const KEYS: &[Key] = &[
         "DIR",
         "Directory with the client.properties and PEM files that cluster links may use",
     ),
+    unset(
+        "bucket",
+        "URL",
+        "Object store for tiered topics and backups, the same on all brokers: s3://BUCKET/PREFIX, \
+         az://CONTAINER/PREFIX, gs://BUCKET/PREFIX, a shared directory, or none [default: none; with --dev, \
+         the folder `bucket` in the data directory]",
+    ),
+    unset(
+        "bucket-credentials",
+        "env|instance|FILE",
+        "Source of the bucket's credentials: static keys in the environment, the identity of this machine \
+         or pod, or a file with static keys. Required unless the bucket is a directory",
+    ),
+    unset(
+        "bucket-endpoint",
+        "URL",
+        "Address of the object store, such as https://minio.example.com:9000 [default: the cloud provider's]",
+    ),
+    unset(
+        "bucket-region",
+        "REGION",
+        "Region of an S3 bucket [default: the region given with the credentials, or us-east-1]",
+    ),
+    unset(
+        "bucket-ca",
+        "FILE",
+        "CA certificates used to verify the object store [default: the system's CAs]",
+    ),
+    one(
+        "bucket-memory-bytes",
+        "SIZE",
+        "256MiB",
+        "Memory for uploads, downloads and the cache of records from the bucket",
+    ),
+    one(
+        "bucket-cleanup-interval-ms",
+        "MS",
+        "86400000",
+        "Interval at which unused objects are deleted from the bucket",
+    ),
+    one(
+        "backup-interval-ms",
+        "MS",
+        "300000",
+        "Interval between backups to the bucket; 0 disables periodic backups",
+    ),
+    one(
+        "backup-retention-ms",
+        "MS",
+        "172800000",
+        "Time for which backups are kept. The newest consistent backup never expires",
+    ),
+    Key {
+        arity: Arity::Switch,
+        ..one(
+            "backup-all-topics",
+            "",
+            "false",
+            "Include every topic in backups, unless it sets raftline.backup=false. Otherwise backups hold \
+             tiered topics, tables, state machines, internal topics and topics with raftline.backup=true",
+        )
+    },
     one("log-format", "text|json", "text", "Log output format"),
     Key {
         // Keep the developer's terminal quiet. The startup banner shows the essentials.

@@ -3,6 +3,7 @@
 //! `keys` is the table of options, and `sources` reads them. [`security`] loads certificates and token keys, and [`logging`] sets up
 //! the log.
 
+mod bucket_options;
 mod kafka_settings;
 mod keys;
 mod limits;
@@ -30,6 +31,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 use units::{option_number, size};
 
+pub use bucket_options::{
+    BucketLocation, BucketOptions, CloudLocation, CredentialSource, MissingRoot, Provider,
+};
 pub use kafka_settings::TopicConfigDefaults;
 pub use keys::{Arity, KEYS, Key};
 pub use listeners::KafkaListener;
@@ -46,6 +50,8 @@ pub struct Config {
     pub node: NodeId,
     pub cluster_name: String,
     pub data_dir: PathBuf,
+    /// The object store for tiered topics and backups.
+    pub bucket: Option<BucketOptions>,
     /// The only directory from which cluster links read credentials.
     pub link_secrets_dir: Option<PathBuf>,
     /// The bind address of the gRPC listener, as `host:port`.
@@ -348,6 +354,7 @@ fn resolve(values: &Values, cores: usize) -> Result<Config, ConfigError> {
         dev,
         node,
         cluster_name,
+        bucket: reader.bucket(dev.then_some(data_dir.as_path()))?,
         data_dir,
         link_secrets_dir: reader.optional("link-secrets-dir", "a path", |text| {
             (!text.is_empty()).then(|| PathBuf::from(text))
@@ -669,7 +676,7 @@ impl Reader<'_> {
         ConfigError::Invalid {
             key,
             value: value
-                .map(|value| security_options::redacted(&value.texts))
+                .map(|value| security_options::redacted(key, &value.texts))
                 .unwrap_or_default(),
             origin: value.map_or(Origin::Default, |value| value.origin.clone()),
             expected: expected.to_owned(),

@@ -21,7 +21,7 @@ impl Reader<'_> {
         ConfigError::Unusable {
             key,
             value: value
-                .map(|value| redacted(&value.texts))
+                .map(|value| redacted(key, &value.texts))
                 .unwrap_or_default(),
             origin: value.map_or(crate::Origin::Default, |value| value.origin.clone()),
             why: why.to_owned(),
@@ -391,11 +391,12 @@ fn jwks_source(text: &str) -> Option<String> {
 }
 
 /// Returns a value for display. Hides PEM data given in place of a path, and URLs that may contain secrets.
-pub(crate) fn redacted(texts: &[String]) -> String {
+pub(crate) fn redacted(key: &str, texts: &[String]) -> String {
     let value = texts.join(",");
     match value.split_once("://") {
         _ if value.contains(PEM) => "(hidden)".to_owned(),
         Some((scheme, rest)) if rest.contains(['@', '?']) => format!("{scheme}://(hidden)"),
+        _ if crate::bucket_options::may_hold_secret(key, value.trim()) => "(hidden)".to_owned(),
         _ => value,
     }
 }

@@ -87,7 +87,7 @@ impl Values {
     fn redacted(&self, key: &Key) -> Option<(String, String)> {
         self.get(key.name).map(|it| {
             (
-                crate::security_options::redacted(&it.texts),
+                crate::security_options::redacted(key.name, &it.texts),
                 it.origin.to_string(),
             )
         })
@@ -100,7 +100,7 @@ impl Values {
         for key in KEYS {
             let (value, origin) = match self.0.get(key.name) {
                 Some(value) => (
-                    crate::security_options::redacted(&value.texts),
+                    crate::security_options::redacted(key.name, &value.texts),
                     value.origin.to_string(),
                 ),
                 None => ("-".to_owned(), "not set".to_owned()),
@@ -241,7 +241,9 @@ fn with_defaults(mut values: Values) -> Result<Values, ConfigError> {
 /// Expands `~` in the value of a key that takes a path. The shell does not expand it in a config file, in a systemd
 /// unit, or after `--flag=`.
 fn expand_paths(key: &Key, value: &mut Value, home: Option<&Path>) -> Result<(), ConfigError> {
-    if !["DIR", "FILE", "FILE|URL"].contains(&key.value) {
+    let is_bucket_directory = key.name == "bucket" && !value.texts.concat().contains("://");
+    let takes_path = ["DIR", "FILE", "FILE|URL", "env|instance|FILE"].contains(&key.value);
+    if !takes_path && !is_bucket_directory {
         return Ok(());
     }
 

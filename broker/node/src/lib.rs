@@ -90,6 +90,7 @@ fn check(config: &Config) -> Result<(), Box<dyn std::error::Error>> {
         .enable_all()
         .build()?;
     let security = runtime.block_on(server::prepare(config))?;
+    server::open_bucket(config)?;
     for warning in security.warnings(clock::Clock::start().now().wall).iter() {
         print_error(warning);
     }
@@ -172,6 +173,7 @@ fn run_broker(config: Config, unread: &[String]) -> ExitCode {
                 error,
                 server::ServeError::Exposed { .. }
                     | server::ServeError::Security(_)
+                    | server::ServeError::Bucket(_)
                     | server::ServeError::MissingFeature { .. }
             );
 

@@ -25,6 +25,7 @@ use raftline_services::request::{ETCD, GRPC, HTTP, REDIS};
 use raftline_services::tables::TableOptions;
 use raftline_shard::config::{ShardConfig, Timings, TopicDefaults};
 use raftline_storage::RealDisk;
+use raftline_tiering::bucket::Bucket;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -162,6 +163,7 @@ async fn open_and_run(
 ) -> Result<(), ServeError> {
     let clock = Clock::start();
     let security = Arc::new(prepare(&config).await?);
+    let bucket = open_bucket(&config)?;
     let _reloading = security
         .keep_current(embedding.role)
         .map_err(ServeError::Signals)?;
@@ -207,6 +209,7 @@ async fn open_and_run(
         joins,
         pending: &pending,
         security: &security,
+        bucket: bucket.as_ref(),
     };
 
     let clock_note = ClockFile::read(&config.data_dir);
@@ -245,6 +248,12 @@ pub(crate) async fn prepare(config: &Config) -> Result<Security, ServeError> {
         &config.cluster_name,
         config.node,
     )?)
+}
+
+/// Reads the bucket's keys and certificates. It sends no request, so an outage cannot delay the start.
+pub(crate) fn open_bucket(config: &Config) -> Result<Option<Arc<dyn Bucket>>, ServeError> {
+    let location = config.bucket.as_ref().map(|options| &options.location);
+    Ok(location.map(raftline_bucket::open).transpose()?)
 }
 
 /// Locks the data directory for this process.
@@ -370,6 +379,7 @@ struct StartupContext<'a> {
     identity: &'a Arc<Identity>,
     disk: &'a RealDisk,
     security: &'a Arc<Security>,
+    bucket: Option<&'a Arc<dyn Bucket>>,
     boot: BootId,
     clock: Clock,
     /// Whether this broker, or its data directory, is new to an existing cluster and may not be registered yet.
@@ -426,7 +436,7 @@ async fn run(
         }
     }
 
-    let options = service_options(config, own.security, embedding, &told);
+    let options = service_options(config, own, embedding, &told);
     let broker = Arc::new(Broker::new(
         local_node(own, peers, engine, &stop),
         options,
@@ -493,13 +503,14 @@ async fn run(
 
 fn service_options(
     config: &Config,
-    security: &Arc<Security>,
+    own: StartupContext<'_>,
     embedding: Embedding,
     addresses: &Ready,
 ) -> ServiceOptions {
     let connections = connection_limits(config);
     ServiceOptions {
-        security: Arc::clone(security),
+        security: Arc::clone(own.security),
+        bucket: config.bucket.clone().zip(own.bucket.cloned()),
         gate: embedding.gate,
         applications: embedding.applications,
         slots: ListenerSlots::new(connections.grpc, connections.kafka, connections.http),
@@ -509,6 +520,7 @@ fn service_options(
             partitions: config.default_partitions,
             segment_bytes: config.default_segment_bytes,
             configs: config.default_topic_configs,
+            has_bucket: config.bucket.is_some(),
         },
         groups: config.groups.clone(),
         transactions: config.transactions,

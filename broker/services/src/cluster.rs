@@ -32,7 +32,8 @@ use raftline_shard::limits::PRODUCER_IDS_BLOCK;
 use raftline_shard::topic_configs::defaults::find_default;
 use raftline_shard::topic_configs::machines::{SEGMENT_BYTES_DEFAULT, machine_of};
 use raftline_shard::topic_configs::tables::is_table;
-use raftline_shard::types::{ControllerCommand, ControllerError, ControllerReply};
+use raftline_shard::topic_configs::tiers::needs_bucket;
+use raftline_shard::types::{ConfigFault, ControllerCommand, ControllerError, ControllerReply};
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
@@ -51,6 +52,8 @@ pub struct NewTopicDefaults {
     pub segment_bytes: Option<u64>,
     /// Further default configs for new topics. They do not apply to internal topics.
     pub configs: raftline_config::TopicConfigDefaults,
+    /// Whether this broker has a bucket, without which a topic cannot ask for uploads.
+    pub has_bucket: bool,
 }
 
 /// The reason why a topic lookup or change failed.
@@ -143,6 +146,7 @@ impl Cluster {
         deadline: Option<Monotonic>,
     ) -> Result<ControllerReply, Refused> {
         self.check_brokers_are_up(&command)?;
+        self.check_bucket(&command)?;
         if let ControllerCommand::Link(command) = &command {
             links::check_command(command, self.view.image().feature_level)?;
         }
@@ -215,6 +219,35 @@ impl Cluster {
                 Err(ControllerError::OutcomeUnknown.into())
             }
         }
+    }
+
+    /// Rejects a command that turns a topic's uploads on, unless this broker has a bucket.
+    fn check_bucket(&self, command: &ControllerCommand) -> Result<(), ControllerError> {
+        let enabled = match command {
+            _ if self.new_topics.has_bucket => None,
+            ControllerCommand::CreateTopic { configs, .. } => {
+                configs.iter().find(|(key, value)| needs_bucket(key, value))
+            }
+            ControllerCommand::AlterTopic { name, configs } => self.topic(name).and_then(|topic| {
+                configs
+                    .iter()
+                    .filter_map(|(key, value)| Some((key, value.as_ref()?)))
+                    .find(|&(key, value)| {
+                        needs_bucket(key, value) && topic.configs.get(key) != Some(value)
+                    })
+            }),
+            _ => None,
+        };
+        let Some((name, value)) = enabled else {
+            return Ok(());
+        };
+
+        let why = "this broker has no bucket. Start every broker with --bucket URL";
+        Err(ControllerError::InvalidConfig {
+            name: name.clone(),
+            value: value.clone(),
+            fault: ConfigFault::Value(why.to_owned()),
+        })
     }
 
     /// Rejects a command that assigns replicas to a broker that is down, because the reassignment would wait for that
@@ -292,6 +325,7 @@ impl Cluster {
     /// Returns the error with which the controller would reject the command.
     pub fn validate(&self, command: &ControllerCommand) -> Result<(), Refused> {
         self.check_brokers_are_up(command)?;
+        self.check_bucket(command)?;
         let mut alive = self.view.alive();
         alive.insert(self.identity.node());
 

@@ -59,6 +59,7 @@ pub(crate) fn node(data_dir: &Path, shards: Shards, peers: &BTreeMap<NodeId, Str
 
 pub(crate) fn new_topics() -> NewTopicDefaults {
     NewTopicDefaults {
+        has_bucket: false,
         auto_create: false,
         replication: Some(1),
         partitions: 1,

@@ -10,7 +10,7 @@ use raftline_tests::mutations;
 use toml::Table;
 
 /// Each crate's folder and layer. A crate may depend only on crates of lower layers.
-const LAYERS: [(&str, u8); 36] = [
+const LAYERS: [(&str, u8); 37] = [
     ("tests/wait", 0),
     ("proto/model", 0),
     ("broker/schemas", 0),
@@ -31,6 +31,7 @@ const LAYERS: [(&str, u8); 36] = [
     ("broker/executor", 6),
     ("broker/engine", 7),
     ("broker/tiering", 7),
+    ("broker/bucket", 8),
     ("broker/peer", 8),
     // Above the engine, so that a change to a table does not rebuild the engine.
     ("broker/tables", 8),

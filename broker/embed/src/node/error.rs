@@ -66,6 +66,7 @@ impl NodeError {
 
         match error {
             ServeError::Security(_)
+            | ServeError::Bucket(_)
             | ServeError::Exposed { .. }
             | ServeError::UnnamedOldPeer { .. } => Self::Config(message),
             ServeError::MissingFeature { feature } => Self::MissingFeature(feature),

@@ -69,6 +69,9 @@ pub enum ServeError {
     /// A certificate or a key cannot be used.
     #[error(transparent)]
     Security(#[from] FileError),
+    /// The bucket's keys or CA certificates cannot be used.
+    #[error(transparent)]
+    Bucket(#[from] raftline_bucket::OpenError),
     /// A listener without authentication is not on loopback, and `--insecure-listen` is not set.
     #[error(
         "--{key} {address} is not on loopback and has no authentication, so anyone on the network could \

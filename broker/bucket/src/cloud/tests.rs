@@ -1,0 +1,147 @@
+//! Requests with static keys to a scripted server on loopback.
+
+use super::*;
+use tempfile::NamedTempFile;
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+use tokio::net::TcpListener;
+
+const KEYS: &str =
+    "\u{feff}[default]\r\naws_access_key_id = first\r\naws_secret_access_key = hunter2\r\n";
+
+struct Fixture {
+    listener: TcpListener,
+    keys: NamedTempFile,
+    bucket: CloudBucket,
+}
+
+impl Fixture {
+    async fn open(provider: Provider, text: &str) -> Result<Self, String> {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let keys = NamedTempFile::new().unwrap();
+        std::fs::write(keys.path(), text).unwrap();
+
+        let bucket = CloudBucket::open(&CloudLocation {
+            provider,
+            name: "logs".to_owned(),
+            prefix: "p".to_owned(),
+            credentials: CredentialSource::File(keys.path().to_owned()),
+            endpoint: Some(format!("http://{}", listener.local_addr().unwrap())),
+            region: None,
+            ca_file: None,
+        })?;
+
+        Ok(Self {
+            listener,
+            keys,
+            bucket,
+        })
+    }
+
+    /// Answers every attempt of `request` alike. Returns the outcome, and the head of each attempt.
+    async fn answer<T>(
+        &self,
+        request: BucketFuture<'_, T>,
+        status: &str,
+        body: &str,
+    ) -> (Result<T, BucketError>, Vec<String>) {
+        let response = format!(
+            "HTTP/1.1 {status}\r\nconnection: close\r\netag: \"1\"\r\ncontent-length: {}\r\n\r\n{body}",
+            body.len()
+        );
+        let mut heads = Vec::new();
+
+        let serving = async {
+            while let Ok((socket, _)) = self.listener.accept().await {
+                let mut socket = BufReader::new(socket);
+                let mut head = String::new();
+                while socket.read_line(&mut head).await.unwrap() > "\r\n".len() {}
+
+                heads.push(head);
+                socket.write_all(response.as_bytes()).await.unwrap();
+            }
+        };
+        let outcome = tokio::select! {
+            outcome = request => outcome,
+            () = serving => panic!("the listener failed"),
+        };
+
+        (outcome, heads)
+    }
+}
+
+#[tokio::test]
+async fn a_bucket_without_valid_static_keys_does_not_open() {
+    for provider in [Provider::S3, Provider::Azure, Provider::Google] {
+        for text in [
+            "",
+            "AWS_SECRET_ACCESS_KEY=hunter2\nAZURE_STORAGE_ACCOUNT=a",
+            "AccountName=a;AccountKey=hunter2!",
+            r#"{"type": "external_account", "disable_oauth": "hunter2"}"#,
+        ] {
+            let message = Fixture::open(provider, text).await.err().expect(text);
+            assert!(!message.contains("hunter2"), "{message}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn failures_name_their_cause_and_are_retried_at_most_once() {
+    let store = Fixture::open(Provider::S3, KEYS).await.unwrap();
+
+    for (status, code, expected, attempts) in [
+        (
+            "403 No",
+            "SignatureDoesNotMatch",
+            "credentials are wrong",
+            1,
+        ),
+        ("403 No", "AccessDenied", "permission is denied", 1),
+        ("404 No", "NoSuchBucket", "the bucket does not exist", 1),
+        ("404 No", "NoSuchKey", "is missing", 1),
+        ("404 No", "", "--bucket-endpoint", 1),
+        (
+            "301 No\r\nx-amz-bucket-region: eu-west-1",
+            "",
+            "--bucket-region eu-west-1",
+            1,
+        ),
+        ("302 No\r\nlocation: /elsewhere", "", "--bucket-endpoint", 1),
+        ("503 No", "SlowDown", "overloaded", 2),
+        (
+            "206 Part\r\ncontent-range: bytes 0-1/2",
+            "",
+            "is corrupt",
+            1,
+        ),
+        ("206 Part\r\ncontent-range: bytes 0-3/9", "", "too large", 1),
+    ] {
+        let body = format!("<Error><Code>{code}</Code><Token>hunter2</Token></Error>");
+        let (outcome, heads) = store
+            .answer(store.bucket.get("a", 0..4), status, &body)
+            .await;
+
+        let message = outcome.unwrap_err().to_string();
+        assert!(
+            message.contains(expected) && !message.contains("hunter2"),
+            "{message}"
+        );
+        assert_eq!(heads.len(), attempts, "{status}");
+    }
+}
+
+#[tokio::test]
+async fn rotated_keys_are_used_after_a_rejection() {
+    let store = Fixture::open(Provider::S3, KEYS).await.unwrap();
+    std::fs::write(store.keys.path(), KEYS.replace("first", "second")).unwrap();
+
+    let (outcome, _) = store.answer(store.bucket.list(""), "403 No", "").await;
+    assert!(matches!(outcome, Err(BucketError::Misconfigured(_))));
+
+    let status = "206 Part\r\ncontent-range: bytes 2-5/9";
+    let (outcome, heads) = store
+        .answer(store.bucket.get("a/b", 2..6), status, "data")
+        .await;
+    assert_eq!(outcome.unwrap(), "data");
+    assert!(heads[0].starts_with("GET /logs/p/a/b "), "{heads:?}");
+    assert!(heads[0].contains("Credential=second/"), "{heads:?}");
+}
