@@ -8,6 +8,7 @@ RUN --mount=type=cache,target=/usr/local/cargo/registry --mount=type=cache,targe
 
 FROM scratch
 COPY --from=build /image/raftline /usr/bin/raftline
+COPY --from=build /image/ca-certificates.crt /etc/ssl/certs/ca-certificates.crt
 COPY --from=build --chown=10001:10001 /image/empty /var/lib/raftline
 USER 10001:10001
 # A subdirectory, because root may own the volume and the broker must be able to restrict its data directory.

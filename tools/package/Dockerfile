@@ -1,6 +1,7 @@
 # docker build -t raftline "$(tools/package/static)"
 FROM scratch
 COPY raftline /usr/bin/raftline
+COPY ca-certificates.crt /etc/ssl/certs/ca-certificates.crt
 COPY --chown=10001:10001 empty /var/lib/raftline
 USER 10001:10001
 # Within the volume, which may be root's: the broker closes its directory to others.

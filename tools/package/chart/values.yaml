@@ -29,6 +29,19 @@ storage:
   # Default: the cluster's default storage class.
   className: ""
 
+# The object store for tiered topics and backups. Set the backup options under `config`.
+bucket:
+  # s3://BUCKET/PREFIX, az://CONTAINER/PREFIX, gs://BUCKET/PREFIX, or a directory on a shared volume from extraVolumes.
+  url: ""
+  endpoint: ""
+  region: ""
+  # A Secret whose key `credentials` holds a file of static keys.
+  secretName: ""
+  # Uses the cloud identity of serviceAccountName, or of the node, instead of a Secret.
+  workloadIdentity: false
+  # A Secret with the ca.crt of a private CA.
+  caSecretName: ""
+
 rack:
   # A pod label that holds the broker's rack, such as topology.kubernetes.io/zone.
   podLabel: ""

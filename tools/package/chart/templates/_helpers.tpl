@@ -126,6 +126,21 @@ advertise-kafka:
   - "EXTERNAL={{ include "raftline.host" .host }}:{{ int .port }}"
   {{- end }}
   {{- end }}
+{{- with .Values.bucket }}
+{{- range $option, $value := dict "bucket" .url "bucket-endpoint" .endpoint "bucket-region" .region }}
+{{- if $value }}
+{{ $option }}: {{ quote $value }}
+{{- end }}
+{{- end }}
+{{- if .secretName }}
+bucket-credentials: /etc/raftline/bucket/credentials
+{{- else if .workloadIdentity }}
+bucket-credentials: instance
+{{- end }}
+{{- if .caSecretName }}
+bucket-ca: /etc/raftline/bucket-ca/ca.crt
+{{- end }}
+{{- end }}
 {{- if .Values.rack.podLabel }}
 rack-file: /etc/raftline/pod/rack
 {{- end }}
@@ -161,6 +176,15 @@ insecure-listen: true
 {{- $before := dig "metadata" "annotations" "raftline/initial-replicas" $initial . | int }}
 {{- if ne $before $initial }}
 {{- fail (printf "initialReplicas must stay %d, because other initial brokers could form a second cluster. To scale, change replicas" $before) }}
+{{- end }}
+{{- end }}
+{{- with .Values.bucket }}
+{{- if regexMatch "^(?i)(s3|az|gs)://" (.url | default "") }}
+{{- if eq (empty .secretName) (empty .workloadIdentity) }}
+{{- fail "bucket.url needs one source of credentials: set either bucket.secretName or bucket.workloadIdentity" }}
+{{- end }}
+{{- else if or .endpoint .region .secretName .workloadIdentity .caSecretName }}
+{{- fail "the values under bucket need a bucket.url that starts with s3://, az:// or gs://" }}
 {{- end }}
 {{- end }}
 {{- with .Values.sasl }}

@@ -1,6 +1,7 @@
 {{- include "raftline.validate" . -}}
 {{- $name := include "raftline.name" . -}}
 {{- $scheme := empty .Values.tls.secretName | ternary "HTTP" "HTTPS" -}}
+{{- $bucket := .Values.bucket | default dict -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -101,10 +102,16 @@ spec:
             {{- if .Values.rack.podLabel }}
             - {name: pod, mountPath: /etc/raftline/pod, readOnly: true}
             {{- end }}
+            {{- if $bucket.secretName }}
+            - {name: bucket, mountPath: /etc/raftline/bucket, readOnly: true}
+            {{- end }}
+            {{- if $bucket.caSecretName }}
+            - {name: bucket-ca, mountPath: /etc/raftline/bucket-ca, readOnly: true}
+            {{- end }}
             {{- range .Values.extraVolumeMounts }}
             - {{ toJson . }}
             {{- end }}
-      {{- if or .Values.tls.secretName .Values.rack.podLabel .Values.extraVolumes }}
+      {{- if or .Values.tls.secretName .Values.rack.podLabel $bucket.secretName $bucket.caSecretName .Values.extraVolumes }}
       volumes:
         {{- with .Values.tls.secretName }}
         - {name: tls, secret: {secretName: {{ quote . }}}}
@@ -117,6 +124,12 @@ spec:
           downwardAPI:
             items:
               - {path: rack, fieldRef: {fieldPath: "metadata.labels['{{ . }}']"}}
+        {{- end }}
+        {{- with $bucket.secretName }}
+        - {name: bucket, secret: {secretName: {{ quote . }}}}
+        {{- end }}
+        {{- with $bucket.caSecretName }}
+        - {name: bucket-ca, secret: {secretName: {{ quote . }}}}
         {{- end }}
         {{- range .Values.extraVolumes }}
         - {{ toJson . }}
