@@ -2,6 +2,7 @@
 
 mod pool;
 mod routes;
+mod share_starts;
 
 use crate::connection::{Connection, Settings};
 use crate::credentials::Credentials;
@@ -9,7 +10,7 @@ use crate::error::ClientError;
 use crate::limits::CALL_BYTES_MAX;
 use crate::messages::access::{DescribeAcls, DescribeClientQuotas, DescribeUserScramCredentials};
 use crate::messages::configs::{DescribeConfigs, Resource, SetTopicConfig};
-use crate::messages::groups::{DescribeShareGroupOffsets, ListGroups, OffsetFetch};
+use crate::messages::groups::{ListGroups, OffsetFetch};
 use crate::messages::partitions::{DescribeLogDirs, ListOffsets, OffsetForLeaderEpoch};
 use crate::messages::{outcomes, single};
 use crate::types::{
@@ -169,17 +170,6 @@ impl Source {
         stability: Stability,
     ) -> Result<Outcomes<String, Vec<CommittedOffset>>> {
         routes::ask_owners(&self.pool, &OffsetFetch(stability), groups, |group| group).await
-    }
-
-    /// Returns each share group's start offsets.
-    pub async fn share_offsets(
-        &self,
-        groups: &[String],
-    ) -> Result<Outcomes<String, Vec<(TopicPartition, Offset)>>> {
-        routes::ask_owners(&self.pool, &DescribeShareGroupOffsets, groups, |group| {
-            group
-        })
-        .await
     }
 
     /// Lists all ACLs. A source without an authorizer returns `SECURITY_DISABLED`.

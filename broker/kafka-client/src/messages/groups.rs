@@ -145,13 +145,22 @@ impl Request for OffsetFetch {
 /// A request for all start offsets of each share group.
 pub(crate) struct DescribeShareGroupOffsets;
 
+/// A share group's stored start offset in one partition.
+#[derive(Clone, Debug)]
+pub(crate) struct ShareStart {
+    pub partition: TopicPartition,
+    pub offset: Offset,
+    /// Whether the source reports a lag of zero.
+    pub is_drained: bool,
+}
+
 impl Request for DescribeShareGroupOffsets {
     type Item = String;
-    type Answer = (String, Result<Vec<(TopicPartition, Offset)>>);
+    type Answer = (String, Result<Vec<ShareStart>>);
 
     const API: Api = Api::DescribeShareGroupOffsets;
     const NAME: &'static str = "DescribeShareGroupOffsets";
-    const VERSIONS: RangeInclusive<i16> = 0..=0;
+    const VERSIONS: RangeInclusive<i16> = 0..=1;
 
     fn items_max(_: i16) -> usize {
         REQUEST_NAMES_MAX
@@ -171,8 +180,15 @@ impl Request for DescribeShareGroupOffsets {
 
                 input.list(|input| {
                     let partition = input.partition(&topic)?;
-                    let start = input.offset()?.map(|offset| (partition, offset));
+                    let offset = input.offset()?;
                     let _epoch = input.epoch()?;
+                    let is_drained = input.version >= 1 && input.i64()? == 0;
+
+                    let start = offset.map(|offset| ShareStart {
+                        partition,
+                        offset,
+                        is_drained,
+                    });
                     Ok(input.explained_status()?.map(|()| start))
                 })
             })?;

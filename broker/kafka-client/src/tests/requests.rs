@@ -452,7 +452,9 @@ fn administrator(call: &Call) -> Vec<u8> {
 
 #[tokio::test]
 async fn the_administrative_messages_agree_with_another_implementation() {
-    let source = Server::start(LATEST, None, administrator)
+    // The other implementation has only this version.
+    let release = &[(Api::DescribeShareGroupOffsets, 0)];
+    let source = Server::start(release, None, administrator)
         .await
         .source(Credentials::default());
     let partition = TopicPartition::new("", 0);
@@ -495,4 +497,49 @@ async fn the_administrative_messages_agree_with_another_implementation() {
             .await
     });
     task.await.unwrap().unwrap();
+}
+
+#[tokio::test]
+async fn a_share_group_resumes_at_the_end_only_if_it_has_no_lag_after_the_end_was_read() {
+    use kafka::list_offsets_response::{ListOffsetsPartitionResponse, ListOffsetsTopicResponse};
+    use raftline_kafka::shares::offsets::{self, GroupOffsets, PartitionOffset, TopicOffsets};
+
+    const HEADER_BYTES: usize = 9;
+
+    for (later_lag, expected) in [(Some(0), 30), (Some(1), 6), (None, 6)] {
+        let mut lag = Some(0);
+        let server = Server::start(LATEST, None, move |call| {
+            if call.api == Api::ListOffsets {
+                lag = later_lag;
+                let end = ListOffsetsPartitionResponse::default().with_offset(30);
+                let topic = ListOffsetsTopicResponse::default().with_partitions(vec![end]);
+                call.reply(kafka::ListOffsetsResponse::default().with_topics(vec![topic]))
+            } else if call.api == Api::DescribeShareGroupOffsets {
+                let start = PartitionOffset {
+                    start_offset: Some(Offset(6)),
+                    lag,
+                    ..Default::default()
+                };
+                let topic = TopicOffsets {
+                    partitions: vec![start],
+                    ..Default::default()
+                };
+                let group = GroupOffsets {
+                    topics: vec![topic],
+                    ..Default::default()
+                };
+                offsets::encode(call.version, 0, 0, &[group])[HEADER_BYTES..].to_vec()
+            } else {
+                coordinator(call)
+            }
+        })
+        .await;
+
+        let source = server.source(Credentials::default());
+        let starts = source.share_offsets(&[String::new()]).await.unwrap();
+        assert_eq!(
+            starts[""],
+            Ok(vec![(TopicPartition::new("", 0), Offset(expected))])
+        );
+    }
 }
