@@ -310,7 +310,8 @@ pub(crate) async fn within<T>(
 
 fn with_protocol_hint(mut error: ClientError) -> ClientError {
     if let ClientError::Unreachable { cause, .. } | ClientError::Tls { cause, .. } = &mut error {
-        cause.push_str(". Check that security.protocol and any client certificate in the link's credentials match the listener");
+        cause.push_str(". Check that this is a Kafka listener. If it needs TLS or a login, give --credentials a \
+            file whose security.protocol and client certificate match");
     }
     error
 }

@@ -122,7 +122,7 @@ pub(crate) fn unreadable(what: &str, resource: &str, cause: &ClientError) -> Pro
     ) {
         (
             "credentials",
-            "Correct the link's credentials file on every broker",
+            "Correct the link's settings, or its credentials file on every broker",
         )
     } else if matches!(cause, ClientError::ClusterChanged { .. }) {
         (

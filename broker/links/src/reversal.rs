@@ -45,7 +45,7 @@ pub(crate) async fn run(
     link.source_cluster = request.promoted_cluster;
     let mut problems = Problems::default();
     if let Some(existing) = image.links.get(&link.name) {
-        let is_done = existing.source_cluster == link.source_cluster
+        let is_done = **existing == link
             && locals
                 .iter()
                 .all(|topic| topic.linked_by() == Some(link.name.as_str()));

@@ -98,7 +98,11 @@ pub(crate) fn to_record(spec: Option<LinkSpec>) -> Result<LinkRecord, LinkError>
 
     Ok(LinkRecord {
         name: spec.name,
-        source: spec.source,
+        source: spec
+            .source
+            .iter()
+            .map(|address| without_listener(address).to_owned())
+            .collect(),
         source_cluster: String::new(),
         credentials: spec.credentials,
         registry: spec.registry,
@@ -129,13 +133,18 @@ pub(crate) fn to_spec(link: LinkRecord) -> LinkSpec {
     }
 }
 
+/// Removes a prefix such as `PLAINTEXT://`, which Kafka's clients ignore.
+fn without_listener(address: &str) -> &str {
+    address.split_once("://").map_or(address, |(_, rest)| rest)
+}
+
 fn compile(patterns: &[String]) -> Result<Vec<Expression>, LinkError> {
     let mut expressions = Vec::new();
     let mut bytes = 0;
     for pattern in patterns {
         let expression = Expression::compile(pattern).map_err(|cause| {
             LinkError::Invalid(format!(
-                "`{}` is not a valid regular expression: {cause}",
+                "`{}` is not a valid regular expression: {cause}. To match any text, write `.*`",
                 printable(pattern)
             ))
         })?;

@@ -10,6 +10,7 @@ use raftline_client::LinkCalls;
 use raftline_proto::link_api::{self as pb, CutoverState};
 use raftline_proto::links::Cutover;
 use serde_json::{Value, json};
+use std::collections::BTreeMap;
 use std::process::ExitCode;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -32,6 +33,8 @@ pub(super) async fn failover(
     args: &CutoverArgs,
     is_confirmed: bool,
 ) -> anyhow::Result<ExitCode> {
+    let mut last_lags = BTreeMap::new();
+
     if !args.dry_run {
         let request = pb::CutoverRequest {
             dry_run: true,
@@ -51,9 +54,21 @@ pub(super) async fn failover(
                 input::confirm(&format!("{summary}{warnings}"), "nothing was changed").await?;
             }
         }
+
+        last_lags.extend(
+            preview
+                .topics
+                .into_iter()
+                .map(|topic| (topic.name, topic.lag_ms)),
+        );
     }
 
-    let response = poll(common, links, args, Cutover::Failover, Duration::ZERO).await?;
+    let mut response = poll(common, links, args, Cutover::Failover, Duration::ZERO).await?;
+
+    // A closed topic has no lag, but the report must show for how long the source's records may be lost.
+    for topic in &mut response.topics {
+        topic.lag_ms = topic.lag_ms.or(last_lags.remove(&topic.name).flatten());
+    }
 
     report(common, args, Cutover::Failover, &response)
 }

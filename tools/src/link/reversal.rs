@@ -9,6 +9,7 @@ use crate::cli::Cli;
 use crate::context;
 use crate::failure::{Code, fail, require};
 use crate::global_options::GlobalOptions;
+use crate::output;
 use anyhow::Context as _;
 use clap::{Args, CommandFactory as _, FromArgMatches as _};
 use raftline_client::Admin;
@@ -103,6 +104,16 @@ async fn plan(admin: &Admin, args: ReverseArgs) -> anyhow::Result<pb::ReverseLin
 
     let old = described.link.unwrap_or_default();
     let brokers = admin.cluster(Vec::new()).await?.brokers;
+
+    if old
+        .spec
+        .as_ref()
+        .is_some_and(|spec| spec.registry.is_some())
+    {
+        output::note(
+            "The reversed link copies schemas only if --registry names this cluster's registry.",
+        );
+    }
 
     // Credentials and the registry's URL describe the other direction, so they are never inherited.
     let mut defaults = pb::LinkSpec {
