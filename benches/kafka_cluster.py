@@ -1,6 +1,8 @@
-"""Runs Apache Kafka for the benchmarks that compare with it. `tests/clients` must be on the import path."""
+"""Runs Apache Kafka for benchmarks and tests. `tests/clients` must be on the import path."""
 
+import pathlib
 import subprocess
+from collections.abc import Mapping
 
 from harness import Cluster, checked, wait_for  # type: ignore[import-not-found]
 from measuring import Process  # type: ignore[import-not-found]
@@ -29,26 +31,36 @@ KAFKA_CLUSTER_ID = "cmFmdGxpbmUtY29tcGFyZQ"
 
 
 class Kafka(Cluster):  # type: ignore[misc]
-    """Three Kafka brokers in KRaft mode. Their controllers use the ports that Raftline would use for gRPC."""
+    """Kafka brokers in KRaft mode. Their controllers use the ports that Raftline would use for gRPC."""
 
-    def __init__(self, class_path: str) -> None:
+    jvm_flags = KAFKA_JVM_FLAGS
+
+    def __init__(self, class_path: str, size: int = 3) -> None:
         self.java = [*JAVA, "-cp", class_path]
-        super().__init__()
+        super().__init__(size=size)
 
-    def start(self, broker: int) -> None:
-        settings = {
+    def settings(self, broker: int) -> dict[str, object]:
+        return {
             **KAFKA_SETTINGS,
             "node.id": broker,
             "log.dirs": self.data_dir(broker),
             "listeners": f"PLAINTEXT://127.0.0.1:{self.kafka[broker - 1]},CONTROLLER://127.0.0.1:{self.grpc[broker - 1]}",
             "controller.quorum.voters": ",".join(f"{peer}@127.0.0.1:{port}" for peer, port in self.peers(broker)),
         }
-        config = self.directory / f"broker-{broker}.properties"
-        config.write_text("".join(f"{name}={value}\n" for name, value in settings.items()))
+
+    def prepare(self, config: pathlib.Path) -> None:
+        """Runs before a broker's first start."""
         storage_tool = [*self.java, "-XX:TieredStopAtLevel=1", "kafka.tools.StorageTool"]
         checked("format Kafka's data directory", [*storage_tool, "format", "-t", KAFKA_CLUSTER_ID, "-c", config])
+
+    def start(self, broker: int) -> None:
+        config = self.directory / f"broker-{broker}.properties"
+        if not config.exists():
+            write_properties(config, self.settings(broker))
+            self.prepare(config)
+
         with open(self.log(broker), "ab") as log:
-            command = [*self.java, *KAFKA_JVM_FLAGS, "kafka.Kafka", config]
+            command = [*self.java, *self.jvm_flags, "kafka.Kafka", config]
             self.processes[broker] = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
 
     def wait_until_ready(self) -> None:
@@ -60,6 +72,11 @@ class Kafka(Cluster):  # type: ignore[misc]
                 return False
 
         wait_for("Kafka is ready", lambda: all(map(is_ready, self.processes)), 180)
+
+
+def write_properties(file: pathlib.Path, settings: Mapping[str, object]) -> pathlib.Path:
+    file.write_text("".join(f"{name}={value}\n" for name, value in settings.items()))
+    return file
 
 
 def cpu_seconds(pids: list[int]) -> float:
