@@ -816,6 +816,22 @@ pub struct NodeHealth {
     /// The warnings about cluster links, which `warnings` does not repeat.
     #[prost(message, repeated, tag = "5")]
     pub link_warnings: ::prost::alloc::vec::Vec<LinkWarning>,
+    /// The warnings about the bucket and backups, which `warnings` does not repeat.
+    #[prost(message, repeated, tag = "6")]
+    pub bucket_warnings: ::prost::alloc::vec::Vec<BucketWarning>,
+}
+/// A warning about one broker's use of the bucket.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BucketWarning {
+    /// "failing", "lagging", "backup_old", "inherited" or "missing".
+    #[prost(string, tag = "1")]
+    pub kind: ::prost::alloc::string::String,
+    /// The cause and the next step. It can quote the object store, so escape it before printing.
+    #[prost(string, tag = "2")]
+    pub message: ::prost::alloc::string::String,
+    /// The number of affected partitions, or 0 if the warning is not about particular ones.
+    #[prost(uint64, tag = "3")]
+    pub partitions: u64,
 }
 /// A warning about the part of a cluster link that one broker runs.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1840,7 +1856,8 @@ pub enum ErrorCode {
     /// A request field is invalid. The message names it.
     InvalidRequest = 31,
     /// The replica was taken offline after a storage error; the broker's log has the details. If it was the leader,
-    /// another replica takes over: refresh the metadata and retry.
+    /// another replica takes over: refresh the metadata and retry. A read also gets this error, from a replica that stays
+    /// online, if its records cannot be downloaded from the bucket.
     StorageError = 32,
     /// A cluster-wide limit was reached.
     LimitExceeded = 33,

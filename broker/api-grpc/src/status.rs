@@ -5,8 +5,8 @@ use super::{Broker, find_group};
 use crate::limits;
 use crate::transaction_admin::open_transaction;
 use raftline_proto::api::{
-    AdminReply, AlarmStatus, Condition, Dropped, Error, ErrorCode, FollowerStatus, LinkWarning,
-    NodeHealth, NodeStatusReply, NodeStatusRequest, PeerStatus, ReplicaStatus, Spent,
+    AdminReply, AlarmStatus, BucketWarning, Condition, Dropped, Error, ErrorCode, FollowerStatus,
+    LinkWarning, NodeHealth, NodeStatusReply, NodeStatusRequest, PeerStatus, ReplicaStatus, Spent,
     TransferRequest,
 };
 use raftline_proto::ids::{GroupId, NodeId};
@@ -123,6 +123,7 @@ pub(crate) async fn node_status(broker: &Broker, request: NodeStatusRequest) -> 
             not_ready: broker.health.not_ready(),
             warnings: broker.health.warnings(),
             link_warnings: link_warnings(broker),
+            bucket_warnings: bucket_warnings(broker),
             not_safe_to_stop,
         }),
         spent: Some(Spent {
@@ -134,6 +135,19 @@ pub(crate) async fn node_status(broker: &Broker, request: NodeStatusRequest) -> 
         }),
         connections_refused: broker.health.has_refused_connections(),
     }
+}
+
+fn bucket_warnings(broker: &Broker) -> Vec<BucketWarning> {
+    broker
+        .health
+        .bucket_warnings()
+        .into_iter()
+        .map(|warning| BucketWarning {
+            kind: warning.kind.to_owned(),
+            message: warning.message,
+            partitions: warning.partitions,
+        })
+        .collect()
 }
 
 fn link_warnings(broker: &Broker) -> Vec<LinkWarning> {

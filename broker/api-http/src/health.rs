@@ -87,6 +87,7 @@ fn health_response(
         let mut warnings = broker.health.warnings();
         warnings.extend(broker.health.machine_messages());
         warnings.extend(broker.health.link_messages());
+        warnings.extend(broker.health.bucket_messages());
         (reasons, warnings)
     } else {
         Default::default()

@@ -23,7 +23,7 @@ use raftline_proto::ids::{Offset, Term};
 use raftline_proto::time::Timestamp;
 use raftline_services::partitions::{FoundOffset, TermEnd};
 use raftline_shard::image::TopicImage;
-use raftline_shard::types::{FetchError, OffsetQuery};
+use raftline_shard::types::{FetchError, OffsetQuery, Tiers};
 
 /// Handles ListOffsets.
 pub(crate) async fn list(
@@ -186,15 +186,21 @@ async fn list_partition_offset(
     let query = match wanted.timestamp {
         LATEST if reads_committed => OffsetQuery::LastStable,
         LATEST => OffsetQuery::Latest,
-        // There is no tiered storage, so the earliest local offset is the earliest offset.
-        EARLIEST | EARLIEST_LOCAL => OffsetQuery::Earliest,
+        EARLIEST => OffsetQuery::Earliest,
         MAX_TIMESTAMP => OffsetQuery::MaxTimestamp,
-        // No records are tiered.
-        LATEST_TIERED | EARLIEST_PENDING_UPLOAD => {
+        EARLIEST_LOCAL | LATEST_TIERED | EARLIEST_PENDING_UPLOAD => {
+            let tiers = listener.broker.partitions.tiers(record.group).await;
+            metadata::check_epoch(listener, record, Some(wanted.current_leader_epoch))?;
+            let tiers = tiers
+                .map_err(errors::overloaded)?
+                .map_err(|found| errors::fetch(&found))?;
+
+            let offset = tier_boundary(&tiers, wanted.timestamp);
+            let epoch = offset.map_or(-1, |_| metadata::leader(listener, record).epoch);
             return Ok(OffsetFound {
-                offset: None,
+                offset,
                 timestamp: None,
-                epoch: -1,
+                epoch,
             });
         }
         time if time >= 0 => OffsetQuery::AtOrAfter(Timestamp(time)),
@@ -240,6 +246,16 @@ async fn list_partition_offset(
             epoch: -1,
         },
     })
+}
+
+/// Returns the offset for one of the three special timestamps of tiered storage. Two have none without uploads.
+fn tier_boundary(tiers: &Tiers, timestamp: i64) -> Option<Offset> {
+    let uploaded_up_to = tiers.manifest.offsets().map(|uploaded| uploaded.end);
+    match timestamp {
+        LATEST_TIERED => uploaded_up_to?.0.checked_sub(1).map(Offset),
+        EARLIEST_PENDING_UPLOAD => Some(uploaded_up_to?.max(tiers.offsets.start_offset)),
+        _ => Some(tiers.local_start),
+    }
 }
 
 /// Returns the first ListOffsets version that supports `timestamp`, which may be a special value such as "earliest" or

@@ -157,7 +157,7 @@ impl Node {
         Health {
             is_ready,
             problems,
-            warnings: broker.health.warnings(),
+            warnings: [broker.health.warnings(), broker.health.bucket_messages()].concat(),
             stopped_groups: self.stopped_groups(),
         }
     }

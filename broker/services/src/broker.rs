@@ -31,17 +31,19 @@ use super::replicas::ReplicaQueries;
 use super::schemas::SchemaRegistry;
 use super::shares::ShareGroups;
 use super::tables::{TableOptions, Tables};
+use super::tiering::Tiering;
 use super::transactions::TransactionCoordinators;
 use super::{partition_reports, remote_metadata};
 use crate::limits;
 use raftline_common::clock::Clock;
-use raftline_config::Values;
 use raftline_config::security::Security;
+use raftline_config::{BucketOptions, Values};
 use raftline_coordinators::consumer_groups::limits::GroupsConfig;
 use raftline_coordinators::transactions::limits::TransactionsConfig;
 use raftline_engine::view::NodeView;
 use raftline_identity::Identity;
 use raftline_peer::Peers;
+use raftline_tiering::bucket::Bucket;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::JoinSet;
@@ -73,6 +75,7 @@ pub struct Broker {
     pub shares: Arc<ShareGroups>,
     pub slots: ListenerSlots,
     pub tables: Arc<Tables>,
+    pub tiering: Arc<Tiering>,
     pub transactions: Arc<TransactionCoordinators>,
     copy_checks: Arc<CopyChecks>,
     forwarder: Arc<Forwarder>,
@@ -102,6 +105,8 @@ pub struct ServiceOptions {
     pub groups: GroupsConfig,
     pub transactions: TransactionsConfig,
     pub tables: TableOptions,
+    /// The bucket for tiered storage and backups.
+    pub bucket: Option<(BucketOptions, Arc<dyn Bucket>)>,
     /// The state machines of a program that embeds the broker.
     pub applications: ApplicationFactories,
     /// How long a broker that is down stays in the metadata that clients receive.
@@ -138,7 +143,8 @@ impl Broker {
             node.clock,
         ));
 
-        let partitions = Arc::new(Partitions::new(&node));
+        let tiering = Arc::new(Tiering::new(&node, options.bucket));
+        let partitions = Arc::new(Partitions::new(&node, &tiering));
         let mut machines = MachineRegistry::new(EngineHandles::of(&node), node.stop.clone());
         let router = Arc::new(MachineRouter::new(&node, &forwarder));
         let groups = Arc::new(GroupCoordinators::new(options.groups, &mut machines));
@@ -178,7 +184,7 @@ impl Broker {
             (&security, &audit),
             &liveness,
             &replicas,
-            (&tables, &machines.threads.monitor, &links),
+            (&tables, &machines.threads.monitor, &links, &tiering),
             slots.clone(),
             stopping,
         ));
@@ -192,7 +198,7 @@ impl Broker {
             &liveness,
             &health,
             (&copy_checks, &recovery),
-            (&tables, &links),
+            (&tables, &links, &tiering),
         );
 
         let sources = MetricSources {
@@ -210,6 +216,7 @@ impl Broker {
             shares: Arc::clone(&shares),
             slots: slots.clone(),
             tables: Arc::clone(&tables),
+            tiering: Arc::clone(&tiering),
             transactions: Arc::clone(&transactions),
         };
 
@@ -244,6 +251,7 @@ impl Broker {
             shares,
             slots,
             tables,
+            tiering,
             transactions,
             copy_checks,
             forwarder,
@@ -263,6 +271,7 @@ impl Broker {
         self.transactions.spawn_tasks(tasks);
         self.shares.spawn_tasks(tasks);
         self.tables.spawn_tasks(tasks);
+        self.tiering.spawn_tasks(tasks);
         tasks.spawn(self.machines.follow_metadata());
         tasks.spawn(Arc::clone(&self.applications).supervise());
 

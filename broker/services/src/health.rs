@@ -13,6 +13,8 @@ use super::local_node::LocalNode;
 use super::machines::monitor::MachineMonitor;
 use super::replicas::{ReplicaQueries, ReplicaReport};
 use super::tables::Tables;
+use super::tiering::Tiering;
+use super::tiering::warnings::BucketWarning;
 use parking_lot::Mutex;
 use raftline_common::clock::Clock;
 use raftline_config::security::Security;
@@ -47,6 +49,7 @@ pub struct Health {
     tables: Arc<Tables>,
     machines: Arc<MachineMonitor>,
     links: Arc<Links>,
+    tiering: Arc<Tiering>,
     slots: ListenerSlots,
     /// A token that is cancelled when a graceful shutdown begins. The broker keeps serving while it transfers its
     /// leaderships.
@@ -61,7 +64,12 @@ impl Health {
         (security, audit): (&Arc<Security>, &Arc<AuditLog>),
         liveness: &Arc<BrokerLiveness>,
         replicas: &Arc<ReplicaQueries>,
-        (tables, machines, links): (&Arc<Tables>, &Arc<MachineMonitor>, &Arc<Links>),
+        (tables, machines, links, tiering): (
+            &Arc<Tables>,
+            &Arc<MachineMonitor>,
+            &Arc<Links>,
+            &Arc<Tiering>,
+        ),
         slots: ListenerSlots,
         stopping: CancellationToken,
     ) -> Self {
@@ -76,6 +84,7 @@ impl Health {
             tables: Arc::clone(tables),
             machines: Arc::clone(machines),
             links: Arc::clone(links),
+            tiering: Arc::clone(tiering),
             slots,
             stopping,
             behind: Mutex::default(),
@@ -179,6 +188,19 @@ impl Health {
     /// Returns [`Health::link_warnings`] as sentences.
     pub fn link_messages(&self) -> Vec<String> {
         self.link_warnings()
+            .into_iter()
+            .map(|warning| warning.message)
+            .collect()
+    }
+
+    /// Returns the warnings about the bucket and backups, which [`Health::warnings`] does not include.
+    pub fn bucket_warnings(&self) -> Vec<BucketWarning> {
+        self.tiering.warnings()
+    }
+
+    /// Returns [`Health::bucket_warnings`] as sentences.
+    pub fn bucket_messages(&self) -> Vec<String> {
+        self.bucket_warnings()
             .into_iter()
             .map(|warning| warning.message)
             .collect()

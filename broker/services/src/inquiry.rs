@@ -48,6 +48,8 @@ pub enum Inquiry {
     Usage,
     /// Asks for the progress of one cluster link, or of all. The answer is a `BrokerLinks`.
     Links(Option<String>),
+    /// Asks for the `UploadStatus` of each partition that the broker leads, of one topic or of all.
+    Uploads(Option<String>),
     /// Asks which of these Raft groups have a replica on the broker that has not applied `raftline.read.only`.
     Writable(Vec<u64>),
     /// Asks a leader to resolve a position in each of these partitions. The answer has, for each, the offsets from that
@@ -125,7 +127,7 @@ impl Inquiry {
             | Self::Append { .. }
             | Self::DeleteRecords { .. } => crate::limits::FORWARD_TIMEOUT,
             // These visit every partition of the broker.
-            Self::Usage | Self::Links(_) => INQUIRY_WAIT.saturating_mul(4),
+            Self::Usage | Self::Links(_) | Self::Uploads(_) => INQUIRY_WAIT.saturating_mul(4),
             Self::Broker
             | Self::History
             | Self::EtcdUrl

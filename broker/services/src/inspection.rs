@@ -21,6 +21,7 @@ use super::local_node::LocalNode;
 use super::partitions::Partitions;
 use super::recovery_checks::RecoveryCheck;
 use super::tables::Tables;
+use super::tiering::Tiering;
 use crate::limits::ROWS_MAX;
 use bytes::Bytes;
 use raftline_common::clock::Clock;
@@ -71,6 +72,7 @@ pub struct Inspection {
     copy_checks: Arc<CopyChecks>,
     recovery: Arc<RecoveryCheck>,
     links: Arc<Links>,
+    tiering: Arc<Tiering>,
     etcd_url: Option<String>,
     redis_listener: Option<(String, String)>,
     survey: overview::OverviewCache,
@@ -85,7 +87,7 @@ impl Inspection {
         liveness: &Arc<BrokerLiveness>,
         health: &Arc<Health>,
         (copy_checks, recovery): (&Arc<CopyChecks>, &Arc<RecoveryCheck>),
-        (tables, links): (&Tables, &Arc<Links>),
+        (tables, links, tiering): (&Tables, &Arc<Links>, &Arc<Tiering>),
     ) -> Self {
         Self {
             identity: Arc::clone(&node.identity),
@@ -100,6 +102,7 @@ impl Inspection {
             copy_checks: Arc::clone(copy_checks),
             recovery: Arc::clone(recovery),
             links: Arc::clone(links),
+            tiering: Arc::clone(tiering),
             etcd_url: tables.options.etcd_url.clone(),
             redis_listener: tables
                 .options
@@ -183,6 +186,11 @@ impl Inspection {
                 (json_text(&self.delete_here(&topic, ends).await), Vec::new())
             }
             Inquiry::Links(link) => (json_text(&self.links.summary(link.as_deref())), Vec::new()),
+            Inquiry::Uploads(topic) => {
+                let mut statuses = self.tiering.statuses();
+                statuses.retain(|status| topic.as_ref().is_none_or(|topic| *topic == status.topic));
+                (json_text(&statuses), Vec::new())
+            }
             Inquiry::Writable(groups) => (json_text(&self.own_writable(groups).await), Vec::new()),
             Inquiry::EtcdUrl => (json_text(&self.etcd_url), Vec::new()),
             Inquiry::RedisListener => (json_text(&self.redis_listener), Vec::new()),

@@ -8,7 +8,7 @@
 //! | Building blocks | [`local_node`], [`request`], [`inquiry`], `forward`, [`host`], `fair_budget`, `budgets`, [`connection_slots`] |
 //! | Access control | [`audit`], [`admission`] |
 //! | Cluster metadata | [`cluster`], [`registration`], `partition_reports`, `remote_metadata`, [`schemas`] |
-//! | Records | [`partitions`], [`batches`], `audit_writer` |
+//! | Records | [`tiering`], [`partitions`], [`batches`], `audit_writer` |
 //! | Replicas and leaders | [`replicas`], [`broker_liveness`], [`leadership`] |
 //! | State machines | [`machines`], [`groups`], [`tables`], [`applications`] |
 //! | Checks before data is deleted | `copy_checks`, `disk_loss_check`, `recovery_checks`, `clock_trust` |
@@ -55,6 +55,7 @@ pub mod shares;
 pub mod tables;
 #[doc(hidden)]
 pub mod testing;
+pub mod tiering;
 pub mod transactions;
 
 pub use raftline_engine::inline_waker;

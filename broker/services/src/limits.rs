@@ -278,6 +278,18 @@ pub(crate) const LONG_LISTS_BYTES: usize = 224 << 20;
 /// follower report its readers again, so this is shorter than the time for which a leader remembers them.
 pub(crate) const FETCH_WAIT_LIFETIME: Duration = Duration::from_secs(40);
 
+/// The shortest time for which a fetch of several partitions waits for the bucket, while it has no records at all.
+pub(crate) const REMOTE_FETCH_WAIT_MIN: Duration = Duration::from_millis(500);
+
+/// How long a read or a search of the bucket may take. It is shorter than a forwarded request's timeout.
+pub(crate) const REMOTE_READ_TIMEOUT: Duration = Duration::from_secs(8);
+
+/// The delay of the error after a failed read of the bucket, which keeps a caller from retrying in a busy loop.
+pub(crate) const REMOTE_FAILURE_PAUSE: Duration = Duration::from_millis(100);
+
+/// How often a read of both tiers starts over because the local start offset has moved.
+pub(crate) const REMOTE_ATTEMPTS_MAX: usize = 8;
+
 /// The memory for the lists of fetches.
 pub(crate) const FETCH_LISTS_BYTES: usize = 256 << 20;
 

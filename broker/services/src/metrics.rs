@@ -11,6 +11,7 @@ mod links;
 mod shares;
 pub(crate) mod table;
 mod tables;
+mod tiering;
 mod topics;
 mod traffic_shares;
 mod transactions;
@@ -30,6 +31,7 @@ use super::replicas::ReplicaQueries;
 use super::request::Work;
 use super::shares::ShareGroups;
 use super::tables::Tables;
+use super::tiering::Tiering;
 use super::transactions::TransactionCoordinators;
 use raftline_common::clock::Clock;
 use raftline_config::security::Security;
@@ -73,6 +75,7 @@ pub(crate) struct MetricSources {
     pub(crate) slots: ListenerSlots,
     pub(crate) shares: Arc<ShareGroups>,
     pub(crate) tables: Arc<Tables>,
+    pub(crate) tiering: Arc<Tiering>,
     pub(crate) transactions: Arc<TransactionCoordinators>,
 }
 

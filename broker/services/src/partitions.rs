@@ -3,6 +3,7 @@
 mod copies;
 pub mod fetch_set;
 pub mod fetches;
+mod tiers;
 pub(crate) mod traffic;
 
 pub use raftline_engine::threads::handle::{Busy, Permits, ReplySink};
@@ -14,6 +15,7 @@ pub use raftline_executor::payload::{FetchedBatches, OutReply};
 use super::audit::{self, Outcome, changes};
 use super::local_node::LocalNode;
 use super::request::Arrival;
+use super::tiering::{Downloads, Tiering};
 use crate::limits;
 use bytes::Bytes;
 use raftline_common::clock::Clock;
@@ -51,6 +53,7 @@ pub struct Partitions {
     view: Arc<NodeView>,
     shards: Shards,
     clock: Clock,
+    downloads: Downloads,
     pub(crate) traffic: Traffic,
 }
 
@@ -167,12 +170,13 @@ pub enum TermEnd {
 }
 
 impl Partitions {
-    pub(crate) fn new(node: &LocalNode) -> Self {
+    pub(crate) fn new(node: &LocalNode, tiering: &Tiering) -> Self {
         Self {
             node: node.identity.node(),
             view: Arc::clone(&node.view),
             shards: node.shards.clone(),
             clock: node.clock,
+            downloads: Downloads::new(node, tiering.store.clone()),
             traffic: Traffic::default(),
         }
     }
@@ -322,7 +326,12 @@ impl Partitions {
                 .shards
                 .ask(|request| fetch_event(request, fetch, None))
                 .await;
-            let mut found = fetched(reply.map_err(|Busy| FetchError::Busy)?)?;
+            let mut found = match reply.map_err(|Busy| FetchError::Busy)? {
+                OutReply::Shard(Reply::Remote(tiers)) => {
+                    Box::pin(self.fetch_remote(fetch, *tiers)).await?
+                }
+                reply => fetched(reply)?,
+            };
             found.hide_markers_and_aborted();
             Ok(found)
         })
@@ -379,15 +388,8 @@ impl Partitions {
         group: GroupId,
         query: OffsetQuery,
     ) -> Result<FoundOffset, FetchError> {
-        let reply = self
-            .shards
-            .ask(|request| Event::PeekOffset {
-                request,
-                group,
-                query,
-            })
-            .await;
-        found_offset(reply.map_err(|Busy| FetchError::Busy)?)
+        let reply = self.ask_replica(group, query).await?;
+        found_offset(self.across_tiers(group, query, reply).await)
     }
 
     /// Looks up an offset in several of this broker's replicas. The queries are submitted together, so that each shard
@@ -406,10 +408,14 @@ impl Partitions {
             })
             .await;
 
-        replies
-            .into_iter()
-            .map(|reply| found_offset(reply.map_err(|Busy| FetchError::Busy)?))
-            .collect()
+        let mut offsets = Vec::with_capacity(groups.len());
+        for (group, reply) in groups.iter().zip(replies) {
+            offsets.push(match reply {
+                Ok(reply) => found_offset(self.across_tiers(*group, query, reply).await),
+                Err(Busy) => Err(FetchError::Busy),
+            });
+        }
+        offsets
     }
 
     /// Waits until this broker's replica has every entry that is committed now (a read barrier). Returns how that was
@@ -510,13 +516,15 @@ impl Partitions {
     }
 
     async fn ask(&self, group: GroupId, query: OffsetQuery) -> Result<OutReply, Busy> {
-        self.shards
+        let reply = self
+            .shards
             .ask(|request| Event::ListOffset {
                 request,
                 group,
                 query,
             })
-            .await
+            .await?;
+        Ok(self.across_tiers(group, query, reply).await)
     }
 }
 

@@ -74,6 +74,18 @@ received! {
         warnings: Vec<String>,
         /// The warnings about cluster links, which `warnings` does not repeat.
         link_warnings: Vec<LinkWarning>,
+        /// The warnings about the bucket and backups, which `warnings` does not repeat.
+        bucket_warnings: Vec<BucketWarning>,
+    }
+
+    /// A warning about one broker's use of the bucket.
+    BucketWarning = BucketWarning {
+        /// `failing`, `lagging`, `backup_old`, `inherited` or `missing`. Later versions may add kinds.
+        kind: String,
+        /// The cause and the next step. It can quote the object store, so escape it before printing.
+        message: String,
+        /// The number of affected partitions, or 0 if the warning is not about particular ones.
+        partitions: u64,
     }
 
     /// A warning about the part of a cluster link that one broker runs.

@@ -1,7 +1,7 @@
 //! `raftline cluster health --broker`: checks one broker, before stopping it or while waiting for it to return.
 
 use super::finding::{Finding, FindingCode, messages};
-use super::health::{Health, HealthReport, link_warnings};
+use super::health::{Health, HealthReport, bucket_warnings, link_warnings};
 use crate::global_options::{GlobalOptions, is_access_error};
 
 use crate::timeouts;
@@ -79,6 +79,7 @@ impl BrokerChecks {
         };
         let problems = Health::of_broker(&status);
         let of_links = link_warnings(&status);
+        let of_bucket = bucket_warnings(&status);
         let warning =
             |message: String| Finding::new(FindingCode::BrokerWarning, message).broker(status.node);
 
@@ -92,6 +93,7 @@ impl BrokerChecks {
                     .into_iter()
                     .map(warning)
                     .chain(of_links)
+                    .chain(of_bucket)
                     .collect(),
                 problems,
             },

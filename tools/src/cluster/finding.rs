@@ -31,11 +31,14 @@ pub struct Finding {
 #[serde(rename_all = "snake_case")]
 pub enum FindingCode {
     Alarm,
+    BackupOld,
     BrokerDataLost,
     BrokerDown,
     BrokerNotChecked,
     BrokerNotReady,
     BrokerWarning,
+    BucketFailing,
+    BucketMissing,
     ClockSkew,
     ConnectionLimit,
     DiskFull,
@@ -44,6 +47,7 @@ pub enum FindingCode {
     FewVoters,
     FileDescriptorsExhausted,
     FileDescriptorsLow,
+    InheritedObjects,
     InodesLow,
     KafkaListenerMissing,
     LastCopy,
@@ -66,6 +70,7 @@ pub enum FindingCode {
     UnevenLeaders,
     Unreachable,
     UpgradeNotFinalized,
+    UploadLagging,
     VotersChanging,
 }
 

@@ -121,6 +121,7 @@ impl Health {
             })
             .chain(slow)
             .chain(status.iter().flat_map(link_warnings))
+            .chain(status.iter().flat_map(bucket_warnings))
         });
 
         Self {
@@ -194,6 +195,37 @@ pub(super) fn link_warnings(status: &NodeStatus) -> Vec<Finding> {
             link: Some(warning.link.clone()),
             count: Some(warning.partitions).filter(|count| *count > 0),
             ..Finding::new(code, output::printable(&warning.message)).broker(status.node)
+        });
+    }
+
+    findings
+}
+
+/// Reports a broker's problems with the bucket and with backups. Like those of links, they must not block a restart.
+pub(super) fn bucket_warnings(status: &NodeStatus) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    for warning in status
+        .health
+        .iter()
+        .flat_map(|health| &health.bucket_warnings)
+    {
+        let code = match warning.kind.as_str() {
+            "failing" => FindingCode::BucketFailing,
+            "missing" => FindingCode::BucketMissing,
+            "lagging" => FindingCode::UploadLagging,
+            "backup_old" => FindingCode::BackupOld,
+            "inherited" => FindingCode::InheritedObjects,
+            _ => FindingCode::BrokerWarning,
+        };
+
+        let message = format!(
+            "broker {}: {}",
+            status.node,
+            output::printable(&warning.message)
+        );
+        findings.push(Finding {
+            count: Some(warning.partitions).filter(|count| *count > 0),
+            ..Finding::new(code, message).broker(status.node)
         });
     }
 

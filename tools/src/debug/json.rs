@@ -5,9 +5,9 @@ use raftline_client::access::{
     ResourcePattern, ResourceType,
 };
 use raftline_client::descriptions::{
-    AclListing, AlarmStatus, BrokerInfo, ClusterMetadata, Condition, ConsumerGroupInfo,
-    ConsumerGroupMember, Dropped, FollowerStatus, LinkWarning, NodeHealth, NodeStatus,
-    OpenTransaction, PartitionInfo, PeerStatus, Quota, ReplicaStatus, Spent, TopicInfo,
+    AclListing, AlarmStatus, BrokerInfo, BucketWarning, ClusterMetadata, Condition,
+    ConsumerGroupInfo, ConsumerGroupMember, Dropped, FollowerStatus, LinkWarning, NodeHealth,
+    NodeStatus, OpenTransaction, PartitionInfo, PeerStatus, Quota, ReplicaStatus, Spent, TopicInfo,
     TopicPartitions,
 };
 use raftline_client::{
@@ -119,7 +119,8 @@ objects! {
     Condition { stuck_shards, disk_full, clock_off, disk_slow }
     AlarmStatus { group, topic, partition, text }
     Dropped { to_unknown_groups, to_closed_groups, to_busy_peers, damaged }
-    NodeHealth { not_live, not_ready, not_safe_to_stop, warnings, link_warnings }
+    NodeHealth { not_live, not_ready, not_safe_to_stop, warnings, link_warnings, bucket_warnings }
+    BucketWarning { kind, message, partitions }
     LinkWarning { link, kind, message, partitions }
     Spent { boot, cpu_us, sync_rounds, synced_files, appended_bytes }
     ConsumerGroupInfo { group, state, r#type, protocol_type, coordinator_node }
@@ -173,6 +174,7 @@ mod tests {
         assert_complete::<Dropped>();
         assert_complete::<NodeHealth>();
         assert_complete::<LinkWarning>();
+        assert_complete::<BucketWarning>();
         assert_complete::<Spent>();
         assert_complete::<ConsumerGroupInfo>();
         assert_complete::<ConsumerGroupMember>();

@@ -242,7 +242,11 @@ impl Consumer {
             } else {
                 read.check_epoch(listener)
             };
-            let answer = read.answer(listener, self.isolation, epoch_check, found);
+            let mut answer = read.answer(listener, self.isolation, epoch_check, found);
+            answer
+                .preferred_read_replica
+                .take_if(|_| !self.fetches.is_redirected(slot));
+
             let has_records = !answer.records.is_empty();
             results.push(FetchedPartition {
                 topic: topic.clone(),

@@ -81,6 +81,7 @@ impl Metrics {
         self.gather_tables(&mut found).await;
         self.gather_applications(&mut found);
         self.gather_links(&mut found);
+        self.gather_tiering(&mut found);
         self.gather_transactions(&mut found).await;
         Box::pin(self.gather_shares(&mut found)).await;
 

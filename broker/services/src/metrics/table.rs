@@ -36,7 +36,7 @@ const fn key(
 }
 
 /// All metrics, in output order.
-pub(crate) const METRICS: [MetricKey; 123] = [
+pub(crate) const METRICS: [MetricKey; 138] = [
     key(
         "raftline_build_info",
         Gauge,
@@ -683,6 +683,96 @@ pub(crate) const METRICS: [MetricKey; 123] = [
         Gauge,
         &["link"],
         "Current failures to copy the link's topics, configs, group offsets, schemas, ACLs or quotas. Only the controller counts them.",
+    ),
+    key(
+        "raftline_bucket_requests",
+        Counter,
+        &["operation"],
+        "Requests to the bucket, by operation: put, get, list or delete.",
+    ),
+    key(
+        "raftline_bucket_errors",
+        Counter,
+        &["operation"],
+        "Requests to the bucket that failed.",
+    ),
+    key(
+        "raftline_bucket_uploaded_bytes",
+        Counter,
+        &[],
+        "Bytes that this broker has written to the bucket.",
+    ),
+    key(
+        "raftline_bucket_downloaded_bytes",
+        Counter,
+        &[],
+        "Bytes that this broker has read from the bucket.",
+    ),
+    key(
+        "raftline_bucket_cache_lookups",
+        Counter,
+        &["result"],
+        "Look-ups in the cache of downloaded blocks, by result: hit or miss.",
+    ),
+    key(
+        "raftline_bucket_memory_used_bytes",
+        Gauge,
+        &["budget"],
+        "Memory in use for `uploads`, for cached `blocks` and `footers`, and for `background` downloads. Full caches are normal.",
+    ),
+    key(
+        "raftline_bucket_memory_max_bytes",
+        Gauge,
+        &["budget"],
+        "The share of --bucket-memory-bytes for each purpose.",
+    ),
+    key(
+        "raftline_remote_bytes",
+        Gauge,
+        &[],
+        "Bytes of record batches in the bucket, over the partitions that this broker leads. Records that only backups keep do not count.",
+    ),
+    key(
+        "raftline_remote_only_bytes",
+        Gauge,
+        &[],
+        "The part of raftline_remote_bytes that local retention has removed from the replicas.",
+    ),
+    key(
+        "raftline_inherited_objects",
+        Gauge,
+        &[],
+        "Objects that this broker has yet to copy from the cluster from which this one was restored.",
+    ),
+    key(
+        "raftline_upload_failing_partitions",
+        Gauge,
+        &[],
+        "Partitions that this broker leads and whose last upload failed.",
+    ),
+    key(
+        "raftline_upload_lag_seconds",
+        Gauge,
+        &[],
+        "Longest time for which a record has been seen to wait for its upload. A leader change resets it.",
+    ),
+    key(
+        "raftline_upload_overdue_seconds",
+        Gauge,
+        &[],
+        "Like raftline_upload_lag_seconds, but without the wait that the topic's copy lag allows.",
+    ),
+    key(
+        "raftline_backup_age_seconds",
+        Gauge,
+        &[],
+        "Age of the newest consistent backup, or the time for which the controller has had none. Only the controller reports it.",
+    ),
+    key(
+        "raftline_backup_interval_seconds",
+        Gauge,
+        &[],
+        "The interval of periodic backups. Absent if they are disabled.",
     ),
     key(
         "raftline_redis_commands",

@@ -5,6 +5,8 @@
 //! - A *read* returns the available records without waiting for more. The response waits for all reads.
 //! - A *wait* returns when the partition's offsets change. It may outlive the request, and then returns no records.
 
+mod remote_reads;
+
 use super::fetches::{AnswerBytes, FetchLimits, PartialResult, PartitionFetch, ReadRoute};
 use super::{Fetch, Partitions, fetched};
 use crate::limits::FETCH_WAIT_LIFETIME;
@@ -14,7 +16,7 @@ use raftline_executor::payload::{FetchedBatches, OutReply};
 use raftline_proto::ids::{GroupId, Offset};
 use raftline_proto::time::Monotonic;
 use raftline_proto::transactions::Isolation;
-use raftline_shard::types::{EmptyFetch, FetchError, RequestId, ServedBy};
+use raftline_shard::types::{EmptyFetch, FetchError, Reply, RequestId, ServedBy, Tiers};
 use std::pin::pin;
 use std::sync::Arc;
 use tokio::sync::mpsc;
@@ -66,6 +68,8 @@ struct Progress {
     pending_reads: usize,
     /// True once the request waits for no further records.
     is_complete: bool,
+    /// The slots whose next records are only in the bucket.
+    remote: Vec<(usize, Tiers)>,
 }
 
 impl FetchSet {
@@ -129,6 +133,7 @@ impl FetchSet {
             bytes: 0,
             pending_reads: 0,
             is_complete: limits.bytes_min == 0,
+            remote: Vec::new(),
         };
         self.budget.open(limits.bytes_max);
         self.sort_changed();
@@ -142,6 +147,10 @@ impl FetchSet {
                 reply = self.next_reply() => self.handle_reply(reply, &mut progress),
                 () = &mut timeout, if !progress.is_complete => progress.is_complete = true,
             }
+        }
+
+        if !progress.remote.is_empty() {
+            Box::pin(self.read_remote(&mut progress, timeout.deadline())).await;
         }
 
         // Collect the waits that have begun to read. Their records would otherwise stay in the inbox.
@@ -201,11 +210,14 @@ impl FetchSet {
         let mut unanswered = self.cancelled.len();
         self.cancelled.clear();
         while unanswered > 0 || !self.inbox.is_empty() {
-            let (number, found) = self.next_reply().await;
+            let (number, reply) = self.next_reply().await;
             let slot = &mut self.slots[number];
             if slot.pending.take().is_some() {
                 // An error may be over by now, so it only causes a read.
-                slot.offsets = found.as_ref().ok().map(offsets_of);
+                slot.offsets = match reply {
+                    OutReply::Shard(Reply::Remote(_)) => None,
+                    reply => fetched(reply).as_ref().ok().map(offsets_of),
+                };
                 self.mark_changed(number);
             } else {
                 unanswered -= 1;
@@ -277,24 +289,27 @@ impl FetchSet {
         }
     }
 
-    async fn next_reply(&mut self) -> (usize, Result<FetchedBatches, FetchError>) {
+    async fn next_reply(&mut self) -> (usize, OutReply) {
         let (tag, reply) = self.inbox.recv().await.expect("the set holds a sender");
         (
             usize::try_from(tag).expect("a tag is a slot's number"),
-            fetched(reply),
+            reply,
         )
     }
 
     /// Adds a reply to its partition's result, and submits the partition's next fetch if the request still waits.
-    fn handle_reply(
-        &mut self,
-        (number, found): (usize, Result<FetchedBatches, FetchError>),
-        progress: &mut Progress,
-    ) {
+    fn handle_reply(&mut self, (number, reply): (usize, OutReply), progress: &mut Progress) {
         self.mark_changed(number);
         let slot = &mut self.slots[number];
         let expiry = slot.pending.take().and_then(|pending| pending.expiry);
         progress.pending_reads -= usize::from(expiry.is_none());
+
+        let found = match reply {
+            OutReply::Shard(Reply::Remote(tiers)) => {
+                return self.defer_to_bucket(number, *tiers, progress);
+            }
+            reply => fetched(reply),
+        };
 
         let is_empty = found.as_ref().is_ok_and(|found| found.batches.is_empty());
         let offsets_before = slot.offsets;

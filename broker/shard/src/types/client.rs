@@ -346,7 +346,7 @@ pub enum FetchError {
     },
     /// Too many fetches or queries are already waiting.
     Busy,
-    /// The replica is offline after a storage failure, for the given reason.
+    /// A read from the disk or the bucket failed, or the replica is offline, for the given reason.
     Storage(String),
 }
 

@@ -1,0 +1,168 @@
+//! Uploads the partitions that this broker leads, and downloads records for readers (docs/internals/tiering.md).
+//!
+//! `supervisor` runs one `uploader` per partition. `downloads` and `read_ahead` fill the `cache`. All of them take their
+//! memory from a `budget`, and send their requests through a `metered_bucket`.
+
+mod budget;
+mod cache;
+mod downloads;
+mod leader_log;
+mod limits;
+pub(crate) mod metered_bucket;
+mod read_ahead;
+pub mod status;
+mod store;
+mod supervisor;
+mod uploader;
+pub mod warnings;
+
+pub use store::BudgetedChunks;
+
+pub(crate) use downloads::Downloads;
+
+use super::local_node::LocalNode;
+use leader_log::LeaderHandle;
+use parking_lot::Mutex;
+use raftline_common::clock::Clock;
+use raftline_config::BucketOptions;
+use raftline_engine::threads::handle::Shards;
+use raftline_engine::view::NodeView;
+use raftline_executor::payload::FetchedBatches;
+use raftline_proto::ids::{GroupId, NodeId, Offset, Term};
+use raftline_proto::manifest::Chunk;
+use raftline_shard::types::{FetchError, ProduceError, TierAction, TierStatus};
+use raftline_tiering::archiver::UploadError;
+use raftline_tiering::bucket::Bucket;
+use status::{BackupSummary, UploadStatus};
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+use store::Store;
+use uploader::Uploader;
+
+/// The service for this broker's transfers to and from the bucket.
+pub struct Tiering {
+    node: NodeId,
+    view: Arc<NodeView>,
+    shards: Arc<Shards>,
+    clock: Clock,
+    pub(crate) store: Option<Arc<Store>>,
+    uploaders: Mutex<BTreeMap<GroupId, Arc<Uploader>>>,
+    backups: Mutex<Option<BackupSummary>>,
+}
+
+impl Tiering {
+    pub(crate) fn new(node: &LocalNode, bucket: Option<(BucketOptions, Arc<dyn Bucket>)>) -> Self {
+        Self {
+            node: node.identity.node(),
+            view: Arc::clone(&node.view),
+            shards: Arc::new(node.shards.clone()),
+            clock: node.clock,
+            store: bucket.map(|(options, bucket)| Arc::new(Store::new(options, bucket))),
+            uploaders: Mutex::default(),
+            backups: Mutex::default(),
+        }
+    }
+
+    /// Returns the bucket for background work. Its requests are counted and bounded, and never delay a consumer's.
+    pub fn bucket(&self) -> Option<&Arc<dyn Bucket>> {
+        Some(&self.store.as_ref()?.bucket)
+    }
+
+    /// Returns the bucket's options, if this broker has a bucket.
+    pub fn options(&self) -> Option<&BucketOptions> {
+        Some(&self.store.as_ref()?.options)
+    }
+
+    /// Returns a `ChunkSource` for background work. It bypasses the cache, and so shows the bucket's current contents.
+    pub fn chunks(&self) -> Option<BudgetedChunks> {
+        self.store.clone().map(BudgetedChunks)
+    }
+
+    /// Sends a request to a partition that this broker leads. It does not wait for a running upload.
+    ///
+    /// # Errors
+    /// Returns the partition's error.
+    pub async fn request(
+        &self,
+        group: GroupId,
+        action: TierAction,
+    ) -> Result<TierStatus, ProduceError> {
+        self.leader(group).request(action).await
+    }
+
+    /// Reads a leader's local batches unchanged, markers and aborted batches included.
+    ///
+    /// # Errors
+    /// Returns the partition's error. Below the local start offset, that is `OffsetOutOfRange`.
+    pub async fn read_local(
+        &self,
+        group: GroupId,
+        from: Offset,
+        bytes_max: u64,
+    ) -> Result<FetchedBatches, FetchError> {
+        self.leader(group).read(from, bytes_max).await
+    }
+
+    /// Runs `Archiver::store_cut` after the partition's running upload. The call may be cancelled.
+    ///
+    /// # Errors
+    /// Also fails with [`UploadError::Request`] if this broker does not upload the partition, or not yet.
+    pub async fn store_cut(
+        &self,
+        group: GroupId,
+        cut: Range<Offset>,
+        previous: Option<Chunk>,
+    ) -> Result<(Option<Chunk>, Offset), UploadError> {
+        Box::pin(self.uploader(group)?.store_cut(cut, previous)).await
+    }
+
+    /// Runs `Archiver::repair` after the partition's running upload.
+    ///
+    /// # Errors
+    /// Fails like [`Tiering::store_cut`].
+    pub async fn repair(&self, group: GroupId, offset: Offset) -> Result<(), UploadError> {
+        Box::pin(self.uploader(group)?.repair(offset)).await
+    }
+
+    /// Returns the last known state of a partition that this broker leads, and that is uploaded or has objects.
+    pub fn status(&self, group: GroupId) -> Option<UploadStatus> {
+        self.uploader(group).ok()?.status()
+    }
+
+    /// Returns [`Tiering::status`] for all such partitions, without any I/O.
+    pub fn statuses(&self) -> Vec<UploadStatus> {
+        self.uploaders
+            .lock()
+            .values()
+            .filter_map(|uploader| uploader.status())
+            .collect()
+    }
+
+    /// Publishes the state of the backups for health and metrics. A broker that is not the controller passes `None`.
+    pub fn report_backups(&self, summary: Option<BackupSummary>) {
+        *self.backups.lock() = summary;
+    }
+
+    /// Returns the summary that [`Tiering::report_backups`] last received.
+    pub fn backup_summary(&self) -> Option<BackupSummary> {
+        self.backups.lock().clone()
+    }
+
+    fn uploader(&self, group: GroupId) -> Result<Arc<Uploader>, UploadError> {
+        let uploader = self.uploaders.lock().get(&group).cloned();
+        uploader.ok_or(UploadError::Request(ProduceError::Busy))
+    }
+
+    fn leader(&self, group: GroupId) -> LeaderHandle {
+        LeaderHandle {
+            shards: Arc::clone(&self.shards),
+            clock: self.clock,
+            group,
+            term: self
+                .view
+                .leader(group)
+                .map_or(Term::ZERO, |known| known.term),
+        }
+    }
+}

@@ -1,0 +1,185 @@
+//! Keeps one uploader for each partition that this broker leads.
+//!
+//! Only its log shows whether a partition still has objects. A partition that is not uploaded therefore also gets a
+//! task in each term, which usually ends after one query.
+
+use super::Tiering;
+use super::leader_log::LeaderHandle;
+use super::limits::RECONCILE_INTERVAL;
+use super::store::Store;
+use super::uploader::{UploadSettings, Uploader};
+use raftline_config::BucketOptions;
+use raftline_proto::ids::{ClusterId, GroupId, Index, PartitionIndex, Term};
+use raftline_shard::image::TopicImage;
+use raftline_shard::limits::TIERING_LEVEL;
+use raftline_shard::topic_configs::Settings;
+use raftline_shard::topic_configs::tiers::topic_uploads;
+use raftline_tiering::archiver::{UploadMode, UploadPolicy};
+use raftline_tiering::folder::Folder;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use tokio::task::{AbortHandle, JoinSet};
+
+struct Supervisor {
+    tiering: Arc<Tiering>,
+    store: Arc<Store>,
+    assignments: BTreeMap<GroupId, Assignment>,
+    tasks: JoinSet<()>,
+}
+
+struct Assignment {
+    term: Term,
+    settings: UploadSettings,
+    uploader: Arc<Uploader>,
+    task: AbortHandle,
+}
+
+impl Tiering {
+    /// Starts the uploads, if this broker has a bucket.
+    pub(crate) fn spawn_tasks(self: &Arc<Self>, tasks: &mut JoinSet<()>) {
+        if let Some(store) = self.store.clone() {
+            let supervisor = Supervisor {
+                tiering: Arc::clone(self),
+                store,
+                assignments: BTreeMap::new(),
+                tasks: JoinSet::new(),
+            };
+            tasks.spawn(supervisor.run());
+        }
+    }
+}
+
+impl Supervisor {
+    async fn run(mut self) {
+        let view = Arc::clone(&self.tiering.view);
+        let mut changes = view.changes();
+        let mut applied = Index::ZERO;
+        let mut topics = Vec::new();
+
+        // Outdated configs could make an uploader discard remote records.
+        view.current().await;
+
+        loop {
+            let image = view.image();
+            if let Some((cluster, _)) = &image.cluster
+                && image.feature_level >= TIERING_LEVEL
+            {
+                if applied != image.applied {
+                    applied = image.applied;
+                    topics = image
+                        .topics
+                        .iter()
+                        .map(|topic| (Arc::clone(topic), settings_of(topic, &self.store.options)))
+                        .collect();
+                }
+                self.reconcile(*cluster, &topics);
+            }
+
+            tokio::time::sleep(RECONCILE_INTERVAL).await;
+            if changes.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+
+    fn reconcile(&mut self, cluster: ClusterId, topics: &[(Arc<TopicImage>, UploadSettings)]) {
+        let mut earlier = std::mem::take(&mut self.assignments);
+        let mut uploader_count = 0;
+
+        for (topic, settings) in topics {
+            for (partition, index) in topic.partitions.iter().zip(0..) {
+                let group = partition.group;
+                let leader = self.tiering.view.leader(group);
+                let Some(leader) = leader.filter(|known| known.leader == Some(self.tiering.node))
+                else {
+                    continue;
+                };
+                let term = leader.term;
+
+                let assignment = match earlier.remove(&group).filter(|known| known.term == term) {
+                    Some(known) if known.settings == *settings => known,
+                    Some(known) => {
+                        known.task.abort();
+                        self.start(Arc::clone(&known.uploader), term, *settings)
+                    }
+                    None => {
+                        let handle = LeaderHandle {
+                            term,
+                            ..self.tiering.leader(group)
+                        };
+                        let folder = Folder {
+                            topic: topic.id,
+                            partition: PartitionIndex(index),
+                        };
+                        let uploader = Arc::new(Uploader::new(
+                            &self.store,
+                            handle,
+                            (cluster, folder),
+                            &topic.name,
+                            *settings,
+                        ));
+                        self.tiering
+                            .uploaders
+                            .lock()
+                            .insert(group, Arc::clone(&uploader));
+                        self.start(uploader, term, *settings)
+                    }
+                };
+
+                self.assignments.insert(group, assignment);
+                uploader_count += u32::from(matches!(
+                    settings.policy.mode,
+                    UploadMode::On | UploadMode::Paused
+                ));
+            }
+        }
+
+        for group in earlier.keys() {
+            self.tiering.uploaders.lock().remove(group);
+        }
+        self.store
+            .uploader_count
+            .store(uploader_count, Ordering::Relaxed);
+        while self.tasks.try_join_next().is_some() {}
+    }
+
+    fn start(
+        &mut self,
+        uploader: Arc<Uploader>,
+        term: Term,
+        settings: UploadSettings,
+    ) -> Assignment {
+        let task = self.tasks.spawn(Arc::clone(&uploader).run(settings));
+        Assignment {
+            term,
+            settings,
+            uploader,
+            task,
+        }
+    }
+}
+
+impl Drop for Assignment {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+fn settings_of(topic: &TopicImage, options: &BucketOptions) -> UploadSettings {
+    let settings = Settings::of(&topic.configs);
+    let uploads = topic_uploads(&topic.name, &topic.configs, options.backup_all_topics);
+    let defaults = UploadPolicy::default();
+    let object_bytes = defaults.object_bytes.min(settings.segment_bytes);
+
+    UploadSettings {
+        policy: UploadPolicy {
+            mode: uploads.mode,
+            object_bytes,
+            lag_bytes: uploads.lag_bytes.unwrap_or(object_bytes),
+            lag: uploads.lag.unwrap_or(defaults.lag),
+            ..defaults
+        },
+        batch_bytes_max: settings.message_bytes_max.into(),
+    }
+}
