@@ -27,7 +27,7 @@ pub enum TransactionCall {
 pub type MarkerAnswer = Result<(), TransactionError>;
 
 impl TransactionCall {
-    /// Encodes the call. A request for counts is never forwarded, and cannot be decoded.
+    /// Encodes the call. A request for counts or about a pause is never forwarded, and cannot be decoded.
     #[must_use]
     pub fn encode(self) -> Bytes {
         let mut message = pb::TransactionCall::default();
@@ -50,7 +50,11 @@ impl TransactionCall {
             Self::Coordinator(TransactionRequest::ListOpen(stamp)) => {
                 (None, Wire::ListOpen(stamp.0))
             }
-            Self::Coordinator(TransactionRequest::Count) => return Bytes::new(),
+            Self::Coordinator(
+                TransactionRequest::Count
+                | TransactionRequest::PauseCommits(_)
+                | TransactionRequest::ResumeCommits(_),
+            ) => return Bytes::new(),
             Self::Participant(
                 request @ (CallRequest::Marker(write) | CallRequest::OffsetsMarker(write)),
             ) => {
@@ -140,7 +144,7 @@ impl TransactionCall {
     }
 }
 
-/// Returns the `TransactionReply` for another broker. Counts are never forwarded, and become an error.
+/// Returns the `TransactionReply` for another broker. Counts and pauses are never forwarded, and become an error.
 #[must_use]
 pub fn encode_answer(answer: TransactionAnswer) -> Bytes {
     let listing = |it: TransactionListing| reply::Listing {
@@ -163,7 +167,7 @@ pub fn encode_answer(answer: TransactionAnswer) -> Bytes {
             listings: all.into_iter().map(listing).collect(),
         }),
         Ok(TransactionResponse::NeedsProducerId) => Replied::NeedsProducerId(pb::Done {}),
-        Ok(TransactionResponse::Counted { .. }) => {
+        Ok(TransactionResponse::Counted { .. } | TransactionResponse::Paused) => {
             Replied::Error(TransactionError::Unavailable.code().into())
         }
     };

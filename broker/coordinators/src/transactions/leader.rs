@@ -4,6 +4,8 @@
 //! that it reveals is committed. A response without a record of its own also waits for a majority to confirm this
 //! leader, because a deposed leader could otherwise verify a batch whose transaction has ended.
 
+mod commit_pause;
+
 use super::Transactions;
 use super::limits::{
     EXPIRED_AT_ONCE, HOLD_MAX, ID_BYTES_MAX, IDS_MAX, ROLLBACK_PAUSE, TransactionsConfig,
@@ -19,6 +21,7 @@ use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::string::String;
 use alloc::vec::Vec;
 use alloc::{format, vec};
+use commit_pause::{CommitPause, is_committing};
 use core::sync::atomic::Ordering;
 use core::time::Duration;
 use raftline_machines::history::LogHistory;
@@ -50,6 +53,7 @@ pub(super) struct Leader {
     last_call: CallId,
     /// When to search for expired ids next.
     expire_at: Monotonic,
+    pause: CommitPause,
 }
 
 type Response = Output<TransactionAnswer, TransactionRecord>;
@@ -125,6 +129,7 @@ impl Leader {
         timers
             .map(|(at, _)| *at)
             .chain(has_ids.then_some(self.expire_at))
+            .chain(self.pause.until)
             .min()
     }
 
@@ -146,7 +151,8 @@ impl Leader {
         let held = core::mem::take(&mut self.held)
             .into_values()
             .flatten()
-            .map(|held| held.request);
+            .map(|held| held.request)
+            .chain(core::mem::take(&mut self.pause).into_requests());
         outputs.extend(waiting.chain(held).map(|request| Output::Respond {
             request,
             answer: Err(error),
@@ -184,7 +190,9 @@ impl Coordinator<'_> {
                 Err(TransactionError::InvalidId)
             }
             TransactionRequest::One { .. }
-                if self.leader.responses.len() + self.leader.held_deadlines.len()
+                if self.leader.responses.len()
+                    + self.leader.held_deadlines.len()
+                    + self.leader.pause.delayed.len()
                     >= WAITING_MAX =>
             {
                 Err(TransactionError::Loading)
@@ -214,6 +222,12 @@ impl Coordinator<'_> {
                 Err(TransactionError::Loading)
             }
             TransactionRequest::ListOpen(_) => return self.list_open(request),
+            TransactionRequest::PauseCommits(attempt) => {
+                return self.pause_commits(request, attempt);
+            }
+            TransactionRequest::ResumeCommits(attempt) => {
+                return self.resume_commits(request, attempt);
+            }
             TransactionRequest::Count => {
                 let open = self.leader.timers.by_id.len() + self.leader.markers_left.len();
                 Ok(TransactionResponse::Counted {
@@ -310,6 +324,10 @@ impl Coordinator<'_> {
 
     pub fn tick(&mut self, expiry: Expiry) {
         let now = self.now.monotonic;
+        if self.leader.pause.until.is_some_and(|until| until <= now) {
+            self.end_pause();
+        }
+
         while let Some((id, timer)) = self.leader.timers.take_due(now) {
             let Some(current) = self.planned(&id) else {
                 continue;
@@ -428,6 +446,12 @@ impl Coordinator<'_> {
                 request,
                 answer: Err(TransactionError::OverLimit),
             },
+            Ok(Decision {
+                write: Some(next), ..
+            }) if is_committing(&next) && self.leader.pause.until.is_some() => {
+                self.leader.pause.delayed.push((id.into(), held));
+                return false;
+            }
             Ok(Decision { write, response }) => {
                 let has_record = write.map(|next| self.write(id, next)).is_some();
                 match response {
@@ -464,6 +488,10 @@ impl Coordinator<'_> {
 
     /// Appends an id's new state, and starts or stops its timeout.
     fn write(&mut self, id: &str, next: Transaction) {
+        if is_committing(&next) {
+            self.leader.pause.attempt = None;
+        }
+
         if next.state != TransactionState::Ongoing {
             self.leader.timers.cancel(id);
         } else if !self.leader.timers.by_id.contains_key(id) {
@@ -507,6 +535,10 @@ impl Coordinator<'_> {
 
     /// Sends the markers of a committed decision.
     fn send_markers(&mut self, id: &str, decided: &Transaction, outcome: Outcome) {
+        if outcome == Outcome::Commit {
+            self.leader.pause.note_commit(id);
+        }
+
         if decided.participants.is_empty() {
             return self.complete(id);
         }
@@ -550,6 +582,7 @@ impl Coordinator<'_> {
         };
 
         self.write(id, transitions::complete(prepared, *outcome, self.now.wall));
+        self.markers_finished(id);
         for held in self.leader.held.remove(id).into_iter().flatten() {
             self.decide(id, held);
         }

@@ -57,3 +57,6 @@ pub const ROLLBACK_PAUSE: Duration = Duration::from_millis(500);
 
 /// The most ids that expire in one append.
 pub const EXPIRED_AT_ONCE: usize = 1_000;
+
+/// The longest time for which a backup's cut delays a commit.
+pub const COMMIT_PAUSE_MAX: Duration = Duration::from_secs(1);

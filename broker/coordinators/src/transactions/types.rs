@@ -27,6 +27,11 @@ pub enum TransactionRequest {
     ListOpen(HistoryStamp),
     /// A query for the numbers of ids and open transactions.
     Count,
+    /// Delays commit decisions for this attempt of a backup. It is answered once every decided commit has all its
+    /// markers. It must not be repeated, because a new pause would hide the commits since the first one.
+    PauseCommits(u64),
+    /// Ends the pause. It fails unless this leader has led, and decided no commit, since that pause began.
+    ResumeCommits(u64),
 }
 
 /// An operation on a transactional id.
@@ -80,6 +85,8 @@ pub enum TransactionResponse {
     },
     /// The request had no effect, and must be sent again with a spare producer id.
     NeedsProducerId,
+    /// No transaction is partly committed, or was during the pause.
+    Paused,
 }
 
 /// One transactional id in a list.

@@ -1,5 +1,6 @@
 //! Tests of the transaction coordinator, with a log and partitions that the tests control.
 
+mod commit_pause;
 mod setbacks;
 
 use raftline_coordinators::transactions::Transactions;
