@@ -48,7 +48,8 @@ pub struct CopyEnd {
 }
 
 impl LinkState {
-    pub(crate) fn encode(&self, writer: &mut Writer) {
+    /// Writes the state.
+    pub fn encode(&self, writer: &mut Writer) {
         writer.u32(self.generation);
         writer.u64(self.first_offset.0);
         writer.u64(self.skipped_up_to.0);
@@ -69,7 +70,11 @@ impl LinkState {
         }
     }
 
-    pub(crate) fn decode(reader: &mut Reader<'_>) -> Result<Self, PayloadError> {
+    /// Reads a state.
+    ///
+    /// # Errors
+    /// Fails if the input is malformed.
+    pub fn decode(reader: &mut Reader<'_>) -> Result<Self, PayloadError> {
         Ok(Self {
             generation: reader.u32()?,
             first_offset: Offset(reader.u64()?),

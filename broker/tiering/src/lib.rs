@@ -5,7 +5,9 @@
 #![forbid(unsafe_code)]
 
 pub mod archiver;
+pub mod backup;
 pub mod bucket;
+pub mod cleanup;
 pub mod folder;
 pub mod limits;
 pub mod object;

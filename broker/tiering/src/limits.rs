@@ -25,3 +25,33 @@ pub const BASE_AGE_MS: i64 = 24 * 3600 * 1000;
 
 /// The time for which compaction waits for each object of a base.
 pub const BASE_HOLD: Duration = Duration::from_secs(60);
+
+/// The size above which a backup's description or metadata snapshot is invalid.
+pub const CATALOG_OBJECT_BYTES_MAX: u64 = 1 << 30;
+
+/// The attempts to read the newest roster of backups.
+pub const CATALOG_ATTEMPTS: usize = 3;
+
+/// The attempts at a consistent cut, after which a backup is inconsistent.
+pub const CUT_ATTEMPTS: usize = 3;
+
+/// The pause after a failed attempt, in which commits are not delayed.
+pub const CUT_RETRY_PAUSE: Duration = Duration::from_millis(500);
+
+/// The time for which a backup waits for an election or a region split to end.
+pub const OBSTACLE_WAIT: Duration = Duration::from_secs(5);
+
+/// The pause before a backup repeats a check.
+pub const BACKUP_POLL_PAUSE: Duration = Duration::from_millis(100);
+
+/// The time for which a backup waits for uploads while no partition finishes.
+pub const STORE_WAIT: Duration = Duration::from_secs(30 * 60);
+
+/// The most causes that an inconsistent backup or a clean-up names.
+pub const CAUSES_MAX: usize = 20;
+
+/// The number of a partition's oldest stored manifests that a clean-up remembers and reads.
+pub const FLOOR_MANIFESTS: usize = 4;
+
+/// The partitions that are cleaned at once, and the deletions that each runs at once.
+pub const CLEANUPS_AT_ONCE: usize = 6;
