@@ -76,6 +76,16 @@ pub mod queues {
     pub const MEMBER_ID_HEADER: &str = "raftline-member-id";
 }
 
+/// The API for backups and the bucket, generated from `proto/backups.proto`.
+#[cfg(feature = "grpc")]
+#[allow(clippy::pedantic, clippy::all)]
+pub mod backup_api {
+    include!("../generated/raftline.backups.v1.rs");
+
+    /// The Protobuf descriptors of this API, for gRPC reflection.
+    pub const FILE_DESCRIPTOR_SET: &[u8] = include_bytes!("../generated/raftline.backups.v1.binpb");
+}
+
 /// The API for cluster links, generated from `proto/links.proto`.
 #[cfg(feature = "grpc")]
 #[allow(clippy::pedantic, clippy::all)]

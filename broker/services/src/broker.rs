@@ -5,6 +5,7 @@ use super::admission::gate::Gate;
 use super::applications::{ApplicationFactories, Applications};
 use super::audit::AuditLog;
 use super::audit_writer::AuditWriter;
+use super::backups::Backups;
 use super::batches::BatchValidator;
 use super::broker_liveness::BrokerLiveness;
 use super::budgets::Budgets;
@@ -54,6 +55,7 @@ pub struct Broker {
     pub admission: Arc<Admission>,
     pub applications: Arc<Applications>,
     pub audit_writer: Arc<AuditWriter>,
+    pub backups: Arc<Backups>,
     pub batches: BatchValidator,
     pub budgets: Arc<Budgets>,
     pub clock_trust: ClockTrust,
@@ -176,6 +178,14 @@ impl Broker {
             group_router(),
         );
 
+        let backups = Backups::new(
+            &node,
+            &forwarder,
+            &cluster,
+            &partitions,
+            &tiering,
+            &transactions,
+        );
         let links = Arc::new(Links::default());
         let replicas = Arc::new(ReplicaQueries::new(&node, &forwarder));
         let liveness = Arc::new(BrokerLiveness::new(&node, options.broker_session));
@@ -198,7 +208,7 @@ impl Broker {
             &liveness,
             &health,
             (&copy_checks, &recovery),
-            (&tables, &links, &tiering),
+            (&tables, &links, &tiering, &backups),
         );
 
         let sources = MetricSources {
@@ -237,6 +247,7 @@ impl Broker {
             metrics: Metrics::new(&node, sources, options.metrics_series_max),
             admission,
             applications,
+            backups,
             budgets,
             cluster,
             groups,
@@ -272,6 +283,7 @@ impl Broker {
         self.shares.spawn_tasks(tasks);
         self.tables.spawn_tasks(tasks);
         self.tiering.spawn_tasks(tasks);
+        tasks.spawn(Arc::clone(&self.backups).run());
         tasks.spawn(self.machines.follow_metadata());
         tasks.spawn(Arc::clone(&self.applications).supervise());
 

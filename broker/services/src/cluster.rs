@@ -13,6 +13,7 @@ use super::forward::{Forwarder, LeaderRoute};
 use super::local_node::LocalNode;
 use super::request::RequestContext;
 use crate::limits;
+use futures_util::future::BoxFuture;
 use producer_ids::ProducerIds;
 use raftline_common::clock::Clock;
 use raftline_common::log_limit::LogLimit;
@@ -36,7 +37,7 @@ use raftline_shard::topic_configs::tiers::needs_bucket;
 use raftline_shard::types::{ConfigFault, ControllerCommand, ControllerError, ControllerReply};
 use std::collections::BTreeMap;
 use std::ops::Range;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
@@ -69,6 +70,10 @@ pub enum TopicError {
     Refused(Refused),
 }
 
+/// The work that precedes the deletion of a topic, given its name and the client's deadline.
+pub(crate) type DeletionHook =
+    Box<dyn Fn(String, Option<Monotonic>) -> BoxFuture<'static, ()> + Send + Sync>;
+
 /// The service that looks up topics and sends commands to the controller.
 pub struct Cluster {
     pub(crate) identity: Arc<Identity>,
@@ -81,6 +86,7 @@ pub struct Cluster {
     /// A rate limit for warnings about a failure to create an internal topic, because every request that needs the
     /// topic tries again.
     internal_topic_lines: LogLimit,
+    pub(crate) deletion_hook: OnceLock<DeletionHook>,
     stop: CancellationToken,
 }
 
@@ -105,6 +111,7 @@ impl Cluster {
             new_topics,
             producer_ids: ProducerIds::default(),
             internal_topic_lines: LogLimit::once_in(limits::REPEATED_LOG_INTERVAL),
+            deletion_hook: OnceLock::new(),
             stop: node.stop.clone(),
         }
     }
@@ -149,6 +156,12 @@ impl Cluster {
         self.check_bucket(&command)?;
         if let ControllerCommand::Link(command) = &command {
             links::check_command(command, self.view.image().feature_level)?;
+        }
+
+        if let ControllerCommand::DeleteTopic { name, .. } = &command
+            && let Some(hook) = self.deletion_hook.get()
+        {
+            hook(name.clone(), deadline).await;
         }
 
         let awaited = match &command {

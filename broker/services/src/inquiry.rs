@@ -1,5 +1,7 @@
 //! The JSON queries that one broker sends another about its state, its replicas and its records.
 
+pub mod backups;
+
 use crate::limits::INQUIRY_WAIT;
 use bytes::Bytes;
 use raftline_proto::ids::NodeId;
@@ -52,6 +54,7 @@ pub enum Inquiry {
     Uploads(Option<String>),
     /// Asks which of these Raft groups have a replica on the broker that has not applied `raftline.read.only`.
     Writable(Vec<u64>),
+    Backups(backups::BackupInquiry),
     /// Asks a leader to resolve a position in each of these partitions. The answer has, for each, the offsets from that
     /// position to the high watermark (or the last stable offset), or null.
     Offsets {
@@ -124,6 +127,7 @@ impl Inquiry {
             Self::Excerpts { .. }
             | Self::Recovery { .. }
             | Self::Offsets { .. }
+            | Self::Backups(_)
             | Self::Append { .. }
             | Self::DeleteRecords { .. } => crate::limits::FORWARD_TIMEOUT,
             // These visit every partition of the broker.

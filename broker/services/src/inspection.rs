@@ -11,6 +11,7 @@ pub(crate) mod overview;
 pub mod usage;
 pub mod writes;
 
+use super::backups::Backups;
 use super::broker_liveness::BrokerLiveness;
 use super::copy_checks::CopyChecks;
 use super::forward::Forwarder;
@@ -73,6 +74,7 @@ pub struct Inspection {
     recovery: Arc<RecoveryCheck>,
     links: Arc<Links>,
     tiering: Arc<Tiering>,
+    backups: Arc<Backups>,
     etcd_url: Option<String>,
     redis_listener: Option<(String, String)>,
     survey: overview::OverviewCache,
@@ -87,7 +89,7 @@ impl Inspection {
         liveness: &Arc<BrokerLiveness>,
         health: &Arc<Health>,
         (copy_checks, recovery): (&Arc<CopyChecks>, &Arc<RecoveryCheck>),
-        (tables, links, tiering): (&Tables, &Arc<Links>, &Arc<Tiering>),
+        (tables, links, tiering, backups): (&Tables, &Arc<Links>, &Arc<Tiering>, &Arc<Backups>),
     ) -> Self {
         Self {
             identity: Arc::clone(&node.identity),
@@ -103,6 +105,7 @@ impl Inspection {
             recovery: Arc::clone(recovery),
             links: Arc::clone(links),
             tiering: Arc::clone(tiering),
+            backups: Arc::clone(backups),
             etcd_url: tables.options.etcd_url.clone(),
             redis_listener: tables
                 .options
@@ -191,6 +194,7 @@ impl Inspection {
                 statuses.retain(|status| topic.as_ref().is_none_or(|topic| *topic == status.topic));
                 (json_text(&statuses), Vec::new())
             }
+            Inquiry::Backups(inquiry) => (self.backups.answer(inquiry).await, Vec::new()),
             Inquiry::Writable(groups) => (json_text(&self.own_writable(groups).await), Vec::new()),
             Inquiry::EtcdUrl => (json_text(&self.etcd_url), Vec::new()),
             Inquiry::RedisListener => (json_text(&self.redis_listener), Vec::new()),

@@ -12,6 +12,7 @@
 //! | Replicas and leaders | [`replicas`], [`broker_liveness`], [`leadership`] |
 //! | State machines | [`machines`], [`groups`], [`tables`], [`applications`] |
 //! | Checks before data is deleted | `copy_checks`, `disk_loss_check`, `recovery_checks`, `clock_trust` |
+//! | Backups | [`backups`] |
 //! | Cluster links | [`links`] |
 //! | Monitoring | [`health`], [`inspection`], [`metrics`] |
 //!
@@ -21,6 +22,7 @@ pub mod admission;
 pub mod applications;
 pub mod audit;
 pub(crate) mod audit_writer;
+pub mod backups;
 pub mod batches;
 pub mod broker;
 pub mod broker_liveness;

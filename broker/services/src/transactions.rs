@@ -257,7 +257,12 @@ impl TransactionCoordinators {
         self.links.view.leader(group).and_then(|known| known.leader)
     }
 
-    async fn ask_here(&self, group: GroupId, request: TransactionRequest) -> TransactionAnswer {
+    /// Sends a request to a coordinator on this broker, once.
+    pub(crate) async fn ask_here(
+        &self,
+        group: GroupId,
+        request: TransactionRequest,
+    ) -> TransactionAnswer {
         match self.machines.submit(group, request, Freshness::Local) {
             Ok(answered) => answered
                 .await

@@ -29,6 +29,11 @@ pub fn generate(into: &Path) -> Result<(), Box<dyn Error>> {
         .encode_file_descriptor_set();
     std::fs::write(into.join("raftline.links.v1.binpb"), links)?;
 
+    let backups = protox::Compiler::new([&sources])?
+        .open_file("backups.proto")?
+        .encode_file_descriptor_set();
+    std::fs::write(into.join("raftline.backups.v1.binpb"), backups)?;
+
     let api = protox::Compiler::new([&sources])?
         .open_file("api.proto")?
         .encode_file_descriptor_set();
@@ -40,7 +45,10 @@ pub fn generate(into: &Path) -> Result<(), Box<dyn Error>> {
         .encode_file_descriptor_set();
     std::fs::write(into.join("etcd.binpb"), etcd)?;
 
-    let descriptors = protox::compile(["api.proto", "links.proto", "peer.proto"], [&sources])?;
+    let descriptors = protox::compile(
+        ["api.proto", "backups.proto", "links.proto", "peer.proto"],
+        [&sources],
+    )?;
     tonic_prost_build::configure()
         .bytes(".")
         .btree_map(".")

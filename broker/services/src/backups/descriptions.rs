@@ -1,0 +1,225 @@
+//! Lists and describes backups and uploads.
+
+use super::{BackupError, Backups, Destination};
+use crate::inquiry::backups::BackupInquiry;
+use crate::tiering::status::UploadStatus;
+use futures_util::future::join_all;
+use raftline_proto::backup_api as api;
+use raftline_proto::ids::NodeId;
+use raftline_shard::image::TopicImage;
+use raftline_shard::topic_configs::tiers::topic_uploads;
+use raftline_tiering::backup::{self, Backup, BackupId, TopicBackup};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+impl Backups {
+    /// Lists the backups in the bucket.
+    pub async fn list(
+        &self,
+        _: api::ListBackupsRequest,
+    ) -> Result<api::ListBackupsResponse, BackupError> {
+        let Destination {
+            bucket, cluster, ..
+        } = self.destination()?;
+        let listed = backup::list_backups(&bucket, cluster).await?;
+        let backups = listed.iter().map(|backup| api::BackupListing {
+            id: backup.id.to_string(),
+            time_ms: backup.time.0,
+            consistent: backup.is_consistent,
+        });
+
+        Ok(api::ListBackupsResponse {
+            backups: backups.collect(),
+        })
+    }
+
+    /// Reads a backup's description from the bucket.
+    pub async fn describe(
+        &self,
+        request: api::DescribeBackupRequest,
+    ) -> Result<api::DescribeBackupResponse, BackupError> {
+        let Destination {
+            bucket, cluster, ..
+        } = self.destination()?;
+        let mut listed = backup::list_backups(&bucket, cluster).await?;
+        let id = BackupId::parse(&request.id);
+        listed.retain(|backup| request.id.is_empty() || Some(backup.id) == id);
+
+        let Some(found) = listed.last() else {
+            return Err(BackupError::NotFound(match request.id.as_str() {
+                "" => "there is no backup yet: run `raftline backup create`".to_owned(),
+                id => format!("backup `{id:.64}` does not exist: run `raftline backup list`"),
+            }));
+        };
+
+        let backup = backup::load(&bucket, found).await?;
+        let description = if request.with_partitions {
+            describe_with(&backup, partitions_of)
+        } else {
+            description_of(&backup)
+        };
+        Ok(api::DescribeBackupResponse {
+            backup: Some(description),
+        })
+    }
+
+    /// Asks the leaders for the progress of their uploads. A topic that is not uploaded lists only the partitions that
+    /// still have objects.
+    pub async fn describe_bucket(
+        &self,
+        request: api::DescribeBucketRequest,
+    ) -> Result<api::DescribeBucketResponse, BackupError> {
+        let backup_all_topics = self.destination()?.options.backup_all_topics;
+        let selected = self.select_topics(&request.topic)?;
+        let mut statuses = self.upload_statuses(&selected).await;
+
+        let mut topics = Vec::new();
+        for topic in selected {
+            let exclusion = topic_uploads(&topic.name, &topic.configs, backup_all_topics).exclusion;
+            let unknown = exclusion
+                .is_none()
+                .then_some("no leader has reported the partition's uploads");
+
+            let mut partitions = Vec::new();
+            for (partition, record) in (0..).zip(&topic.partitions) {
+                let status = statuses
+                    .remove(&record.group.0)
+                    .or_else(|| unknown.map(failed_status));
+                partitions.extend(status.map(|status| api::BucketPartition {
+                    partition,
+                    ..status
+                }));
+            }
+
+            topics.push(api::BucketTopic {
+                name: topic.name.clone(),
+                not_uploaded: exclusion
+                    .map(|reason| reason.to_string())
+                    .unwrap_or_default(),
+                partitions,
+            });
+        }
+
+        Ok(api::DescribeBucketResponse { topics })
+    }
+
+    /// Returns the named topic or, for an empty name, all topics in the order of their names.
+    pub(super) fn select_topics(&self, name: &str) -> Result<Vec<Arc<TopicImage>>, BackupError> {
+        if !name.is_empty() {
+            let unknown = || BackupError::NotFound(format!("topic `{name:.255}` does not exist"));
+            return Ok(vec![self.cluster.topic(name).ok_or_else(unknown)?]);
+        }
+
+        let mut topics: Vec<_> = self.view.image().topics.iter().cloned().collect();
+        topics.sort_by(|left, right| left.name.cmp(&right.name));
+        Ok(topics)
+    }
+
+    async fn upload_statuses(
+        &self,
+        topics: &[Arc<TopicImage>],
+    ) -> BTreeMap<u64, api::BucketPartition> {
+        let mut by_leader: BTreeMap<NodeId, Vec<u64>> = BTreeMap::new();
+        for partition in topics.iter().flat_map(|topic| &topic.partitions) {
+            if let Some(node) = self.leader_of(partition.group) {
+                by_leader.entry(node).or_default().push(partition.group.0);
+            }
+        }
+
+        let calls = by_leader
+            .into_iter()
+            .map(|(node, groups)| self.statuses_on(node, groups));
+        join_all(calls).await.into_iter().flatten().collect()
+    }
+
+    async fn statuses_on(
+        &self,
+        node: NodeId,
+        groups: Vec<u64>,
+    ) -> Vec<(u64, api::BucketPartition)> {
+        match self
+            .ask::<Vec<UploadStatus>>(node, BackupInquiry::Statuses(groups.clone()))
+            .await
+        {
+            Ok(statuses) => statuses
+                .into_iter()
+                .map(|status| (status.group, status_of(node, status)))
+                .collect(),
+            Err(error) => groups
+                .into_iter()
+                .map(|group| (group, failed_status(&error.to_string())))
+                .collect(),
+        }
+    }
+}
+
+/// Describes a backup without its partitions.
+pub(super) fn description_of(backup: &Backup) -> api::BackupDescription {
+    describe_with(backup, |_| Vec::new())
+}
+
+fn describe_with(
+    backup: &Backup,
+    partitions: fn(&TopicBackup) -> Vec<api::BackupPartition>,
+) -> api::BackupDescription {
+    let mut topics: Vec<_> = backup
+        .topics
+        .iter()
+        .map(|(id, topic)| api::BackupTopic {
+            name: topic.name.clone(),
+            id: id.to_string(),
+            left_out: topic.left_out.clone().unwrap_or_default(),
+            partition_count: u32::try_from(topic.partitions.len()).unwrap_or(u32::MAX),
+            offset_count: topic
+                .partitions
+                .iter()
+                .map(|part| part.cut.end.since(part.cut.start))
+                .fold(0, u64::saturating_add),
+            partitions: partitions(topic),
+        })
+        .collect();
+    topics.sort_by(|left, right| left.name.cmp(&right.name));
+
+    api::BackupDescription {
+        id: backup.id.to_string(),
+        time_ms: backup.time.0,
+        consistent: backup.is_consistent(),
+        inconsistencies: backup.inconsistencies.clone(),
+        cluster_id: backup.cluster.to_string(),
+        commit_delay_us: u64::try_from(backup.commit_delay.as_micros()).unwrap_or(u64::MAX),
+        topics,
+    }
+}
+
+fn partitions_of(topic: &TopicBackup) -> Vec<api::BackupPartition> {
+    (0..)
+        .zip(&topic.partitions)
+        .map(|(partition, part)| api::BackupPartition {
+            partition,
+            start_offset: part.cut.start.0,
+            end_offset: part.cut.end.0,
+        })
+        .collect()
+}
+
+fn status_of(leader: NodeId, status: UploadStatus) -> api::BucketPartition {
+    api::BucketPartition {
+        partition: status.partition,
+        leader: Some(leader.0),
+        start_offset: status.start_offset,
+        local_start_offset: status.local_start,
+        next_upload_offset: status.uploaded_up_to,
+        high_watermark: status.high_watermark,
+        uploaded_bytes: status.remote_bytes,
+        lag_ms: status.lag_ms,
+        inherited_objects: status.inherited_objects,
+        error: status.error.unwrap_or_default(),
+    }
+}
+
+fn failed_status(error: &str) -> api::BucketPartition {
+    api::BucketPartition {
+        error: error.to_owned(),
+        ..<_>::default()
+    }
+}
