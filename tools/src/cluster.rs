@@ -122,7 +122,7 @@ pub enum ClusterCommand {
     /// NOT SAFE: recover the cluster metadata from one broker, after most brokers that store it are permanently lost.
     Recover(recovery::RecoverArgs),
     /// Create data directories for a new cluster from a backup. Needs no running broker.
-    Restore(restore::RestoreArgs),
+    Restore(Box<restore::RestoreArgs>),
     /// Take a snapshot of the cluster metadata. Brokers keep the last two snapshots, and delete older entries of the
     /// metadata log.
     Snapshot,
@@ -276,7 +276,7 @@ pub async fn run(common: &GlobalOptions, command: ClusterCommand) -> anyhow::Res
         ClusterCommand::Snapshot => snapshot_metadata(common).await,
         ClusterCommand::Voters { count } => membership::count_voters(common, count).await,
         ClusterCommand::Recover(args) => recovery::metadata(common, args).await,
-        ClusterCommand::Restore(args) => restore::run(common, &args),
+        ClusterCommand::Restore(args) => restore::run(common, &args).await,
         _ => return run_bounded(common, command).await,
     };
 

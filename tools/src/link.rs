@@ -5,7 +5,7 @@
 mod cutover;
 mod lifecycle;
 mod problems;
-mod progress;
+pub(crate) mod progress;
 mod reversal;
 mod settings;
 mod status;

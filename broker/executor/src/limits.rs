@@ -98,3 +98,6 @@ pub const COPY_DECOMPRESSED_BYTES_MAX: usize = 64 << 20;
 
 /// The minimum time, in milliseconds, between two log entries that only advance a link's time of the last sync.
 pub const SYNC_LOG_INTERVAL_MS: i64 = 60_000;
+
+/// The most batches that a restore writes at once. Each may start a segment, so this bounds a log's open files.
+pub const RESTORE_BUFFERED_BATCHES_MAX: usize = 32;

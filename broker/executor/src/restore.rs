@@ -2,8 +2,15 @@
 //!
 //! The copies may have been taken at different times, and some may be missing, so their votes are meaningless. For each
 //! group, every new replica gets the most complete log. The copies are only read.
+//!
+//! A backup in the bucket is restored in the same way, after a [`CutWriter`] has built each partition's log.
 
 mod amendments;
+mod cut_writer;
+mod cuts;
+
+pub use cut_writer::CutWriter;
+pub use cuts::Cut;
 
 use crate::salvage::{LogCopy, Salvage};
 use crate::shard_dirs::current_dir;
@@ -52,6 +59,8 @@ pub struct Restore {
     image: MetadataImage,
     /// The batches to append to the chosen logs; see [`Restore::amend`].
     amendments: BTreeMap<GroupId, Vec<Bytes>>,
+    /// Whether the chosen logs were downloaded for this restore, which may then move their files.
+    owns_sources: bool,
 }
 
 /// The plan for one partition.
@@ -272,6 +281,7 @@ impl Restore {
             corrupt_metadata_copies: metadata_passed_over,
             image,
             amendments: BTreeMap::new(),
+            owns_sources: false,
         })
     }
 
@@ -296,23 +306,27 @@ impl Restore {
         to.join(format!("node-{node}"))
     }
 
+    /// Checks that [`Restore::write`] would overwrite nothing.
+    ///
+    /// # Errors
+    /// [`RestoreError::Exists`].
+    pub fn check_target(&self, to: &Path) -> Result<(), RestoreError> {
+        let mut names = self.nodes.keys().flat_map(|node| output_dirs(to, *node));
+        match names.find(|name| name.exists()) {
+            Some(taken) => Err(RestoreError::Exists(taken)),
+            None => Ok(()),
+        }
+    }
+
     /// Creates the data directories durably. Each has the extension `.partial` until it is complete.
     ///
     /// # Errors
     /// See [`RestoreError`].
     pub fn write(&self, to: &Path) -> Result<(), RestoreError> {
-        let names = |node: &NodeId| {
-            [
-                Self::data_dir(to, *node),
-                Self::data_dir(to, *node).with_extension("partial"),
-            ]
-        };
-        if let Some(taken) = self.nodes.keys().flat_map(names).find(|name| name.exists()) {
-            return Err(RestoreError::Exists(taken));
-        }
+        self.check_target(to)?;
 
         for node in self.nodes.keys() {
-            let [directory, partial] = names(node);
+            let [directory, partial] = output_dirs(to, *node);
             let identity = Identity::claim(
                 &partial,
                 *node,
@@ -330,8 +344,12 @@ impl Restore {
             // Record the shard count, so that even the first start can use a different one.
             identity.save_shard_generations(vec![1; self.nodes[node] as usize], 0)?;
 
-            // Copy only the contents, not the permissions: a backup may be read-only.
-            let copy = |_, from: &Path, to: &Path| {
+            let copy = |source: NodeId, from: &Path, to: &Path| {
+                if self.owns_sources && source == *node {
+                    return std::fs::rename(from, to);
+                }
+
+                // Copy only the contents, not the permissions: a backup may be read-only.
                 io::copy(&mut File::open(from)?, &mut File::create(to)?).map(drop)
             };
             let written = RealDisk::new(&partial).and_then(|disk| {
@@ -457,6 +475,13 @@ impl Restore {
             .map_err(io::Error::other)
         })
     }
+}
+
+/// Returns the paths of a broker's complete and incomplete data directory.
+fn output_dirs(to: &Path, node: NodeId) -> [PathBuf; 2] {
+    let directory = Restore::data_dir(to, node);
+    let partial = directory.with_extension("partial");
+    [directory, partial]
 }
 
 /// Appends and fsyncs entries that every replica receives. Returns a replica state in which they are committed.

@@ -1,5 +1,6 @@
 //! `raftline cluster restore`: creates the data directories of a new cluster from backups.
 
+mod bucket;
 mod regions;
 
 use super::membership::print_outcome;
@@ -16,13 +17,13 @@ use raftline_shard::controller::internal_topics::TRANSACTIONS;
 use regions::MissingSlots;
 use serde_json::{Value, json};
 use std::ops::Range;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 /// The options of `raftline cluster restore`.
 #[derive(Clone, Debug, Args)]
 pub struct RestoreArgs {
     /// Backups of the old data directories, one per new broker. They are not modified.
-    #[arg(required = true, value_name = "DIR")]
+    #[arg(required_unless_present = "from_bucket", value_name = "DIR")]
     copies: Vec<PathBuf>,
     /// Directory in which to create node-1, node-2 and so on.
     #[arg(long, value_name = "DIR", required_unless_present = "dry_run")]
@@ -30,9 +31,29 @@ pub struct RestoreArgs {
     /// Show what each partition would contain, without writing anything.
     #[arg(long)]
     dry_run: bool,
+    #[command(flatten)]
+    bucket: bucket::BucketArgs,
 }
 
-pub(super) fn run(common: &GlobalOptions, args: &RestoreArgs) -> anyhow::Result<()> {
+pub(super) async fn run(common: &GlobalOptions, args: &RestoreArgs) -> anyhow::Result<()> {
+    let to = args
+        .to
+        .as_ref()
+        .filter(|_| !args.dry_run)
+        .map(std::path::absolute)
+        .transpose()?;
+
+    match &args.bucket.from_bucket {
+        Some(url) => Box::pin(bucket::run(common, &args.bucket, url, to.as_deref())).await,
+        None => restore_copies(common, args, to.as_deref()),
+    }
+}
+
+fn restore_copies(
+    common: &GlobalOptions,
+    args: &RestoreArgs,
+    to: Option<&Path>,
+) -> anyhow::Result<()> {
     let backups = Backup::open_all(&ReadOnlyDisk, &args.copies)?;
     let mut restore = Restore::of_backups(&backups, ClusterId(rand::random()))?;
     let now = Timestamp(crate::clock::wall_ms());
@@ -60,70 +81,16 @@ pub(super) fn run(common: &GlobalOptions, args: &RestoreArgs) -> anyhow::Result<
     }
 
     if restore.nodes.len() < 3 {
-        lines.push(
-            "The restored cluster has fewer than three brokers, so partitions have fewer than three replicas. \
-             After more brokers have joined, add replicas with `raftline topic alter TOPIC --replication 3`. Do \
-             this for each topic and table. Internal topics gain replicas automatically"
-                .to_owned(),
-        );
+        lines.push(FEW_BROKERS_NOTE.to_owned());
     }
 
-    match args
-        .to
-        .as_ref()
-        .filter(|_| !args.dry_run)
-        .map(std::path::absolute)
-        .transpose()?
-    {
+    match to {
         None => lines.push("Dry run: nothing was written".to_owned()),
         Some(to) => {
-            restore.write(&to).map_err(|error| match error {
-                RestoreError::Exists(_) => failure!(Code::AlreadyExists, "{error}"),
-                RestoreError::Io { .. } => failure!(Code::Io, "{error}"),
-                other => other.into(),
-            })?;
-
-            lines.push(
-                "The new cluster has a new id. Start the brokers as follows, with each HOST:PORT replaced \
-                 by that broker's gRPC address:"
-                    .to_owned(),
-            );
-
-            let peers: Vec<String> = restore
-                .nodes
-                .keys()
-                .map(|node| format!("--peer {node}=HOST:PORT"))
-                .collect();
-            let name = &restore.cluster_name;
-            let peers = peers.join(" ");
-
-            lines.extend(restore.nodes.iter().map(|(node, shards)| {
-                let directory = Restore::data_dir(&to, *node);
-                format!(
-                    "  raftlined --node-id {node} --cluster {name} --shards {shards} --data-dir {} {peers}",
-                    directory.display()
-                )
+            restore.write(to).map_err(write_failure)?;
+            lines.extend(start_lines(&restore, to, |shards| {
+                format!("--shards {shards}")
             }));
-            lines.push(
-                "If you move one of these directories to another disk, its broker refuses to start on the \
-                 copy, and prints a token. Confirm the move with --adopt-copy-token TOKEN"
-                    .to_owned(),
-            );
-
-            for link in restore.paused_links() {
-                lines.push(format!(
-                    "Link {link} is paused. To continue copying, run `raftline link resume {link}`"
-                ));
-            }
-
-            if restore.has_access_records() {
-                lines.push(
-                    "Add the old cluster's TLS, authentication and ACL flags to the `raftlined` commands \
-                     above. Users, ACLs and quotas come from the backup, so anything revoked since then is \
-                     valid again"
-                        .to_owned(),
-                );
-            }
         }
     }
 
@@ -135,6 +102,62 @@ pub(super) fn run(common: &GlobalOptions, args: &RestoreArgs) -> anyhow::Result<
             "missing_slots": missing.iter().map(MissingSlots::document).collect::<Value>() }),
         &lines.join("\n"),
     )
+}
+
+fn write_failure(error: RestoreError) -> anyhow::Error {
+    match error {
+        RestoreError::Exists(_) => failure!(Code::AlreadyExists, "{error}"),
+        RestoreError::Io { .. } => failure!(Code::Io, "{error}"),
+        other => other.into(),
+    }
+}
+
+/// Explains how to start the new cluster. `flags` returns a broker's further flags, given its number of shards.
+fn start_lines(restore: &Restore, to: &Path, flags: impl Fn(u32) -> String) -> Vec<String> {
+    let mut lines = vec![
+        "The new cluster has a new id. Start the brokers as follows, with each HOST:PORT replaced \
+         by that broker's gRPC address:"
+            .to_owned(),
+    ];
+
+    let peers: Vec<String> = restore
+        .nodes
+        .keys()
+        .map(|node| format!("--peer {node}=HOST:PORT"))
+        .collect();
+    let name = &restore.cluster_name;
+    let peers = peers.join(" ");
+
+    lines.extend(restore.nodes.iter().map(|(node, shards)| {
+        let directory = Restore::data_dir(to, *node);
+        format!(
+            "  raftlined --node-id {node} --cluster {name} {} --data-dir {} {peers}",
+            flags(*shards),
+            directory.display()
+        )
+    }));
+    lines.push(
+        "If you move one of these directories to another disk, its broker refuses to start on the \
+         copy, and prints a token. Confirm the move with --adopt-copy-token TOKEN"
+            .to_owned(),
+    );
+
+    for link in restore.paused_links() {
+        lines.push(format!(
+            "Link {link} is paused. To continue copying, run `raftline link resume {link}`"
+        ));
+    }
+
+    if restore.has_access_records() {
+        lines.push(
+            "Add the old cluster's TLS, authentication and ACL flags to the `raftlined` commands \
+             above. Users, ACLs and quotas come from the backup, so anything revoked since then is \
+             valid again"
+                .to_owned(),
+        );
+    }
+
+    lines
 }
 
 fn line(
@@ -258,6 +281,11 @@ fn document(
 
 /// The most ranges of offsets that one remark lists.
 const RANGES_SHOWN_MAX: usize = 10;
+
+/// The advice for a cluster of one or two brokers.
+const FEW_BROKERS_NOTE: &str = "The restored cluster has fewer than three brokers, so partitions have fewer than \
+    three replicas. After more brokers have joined, add replicas with `raftline topic alter TOPIC --replication 3`. \
+    Do this for each topic and table. Internal topics gain replicas automatically";
 
 /// The effect of a restore or an unsafe recovery on transactions.
 pub(super) const TRANSACTIONS_NOTE: &str = "A transaction may be visible in only some of its partitions, because their \

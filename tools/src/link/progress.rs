@@ -1,14 +1,14 @@
-//! Shows the progress of a link command on stderr.
+//! Shows the progress of a long command on stderr.
 
 use crate::output;
 use indicatif::{ProgressBar, ProgressFinish};
 use std::time::Duration;
 
 /// One updated line on a terminal, which disappears on drop. Elsewhere, a new line every few seconds.
-pub(super) struct Progress(ProgressBar);
+pub(crate) struct Progress(ProgressBar);
 
 impl Progress {
-    pub(super) fn start(text: &'static str) -> Self {
+    pub(crate) fn start(text: &'static str) -> Self {
         let line = ProgressBar::new_spinner()
             .with_finish(ProgressFinish::AndClear)
             .with_message(text);
@@ -17,7 +17,7 @@ impl Progress {
         Self(line)
     }
 
-    pub(super) fn show(&self, text: &str) {
+    pub(crate) fn show(&self, text: &str) {
         let text = output::printable(text);
 
         if !self.0.is_hidden() {

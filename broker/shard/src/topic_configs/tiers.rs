@@ -264,7 +264,9 @@ impl Dimension {
     }
 }
 
-fn may_leave_disk(configs: &Configs) -> bool {
+/// Returns whether the topic may have records that only the bucket holds.
+#[must_use]
+pub fn may_leave_disk(configs: &Configs) -> bool {
     is_tiered(configs) && !stays_on_disk(configs)
 }
 

@@ -85,6 +85,20 @@ impl MissingSlots {
         }
     }
 
+    /// Returns the line for a restore from a bucket, which has only one copy of each region.
+    pub(super) fn bucket_line(&self) -> String {
+        if self.source.is_none() {
+            return self.line();
+        }
+
+        format!(
+            "{}: hash slots {} to {} come from the region that had them at another step of a split",
+            self.table,
+            self.slots.start,
+            self.slots.end - 1
+        )
+    }
+
     pub(super) fn document(&self) -> Value {
         json!({
             "table": self.table,

@@ -1,0 +1,204 @@
+//! `raftline cluster restore --from-bucket`: restores one of the backups in a bucket.
+
+mod choice;
+mod download;
+mod plan;
+mod report;
+mod source;
+
+use super::{regions, start_lines, write_failure};
+use crate::cluster::membership::print_outcome;
+use crate::failure::{Code, failure, require};
+use crate::global_options::GlobalOptions;
+use crate::link::progress::Progress;
+use crate::log::disk::ReadOnlyDisk;
+use anyhow::Context;
+use clap::Args;
+use plan::Plans;
+use raftline_bucket::BucketLocation;
+use raftline_executor::restore::{Backup, Restore};
+use raftline_proto::ids::{ClusterId, NodeId};
+use raftline_proto::limits::VOTERS_MAX;
+use raftline_proto::time::Timestamp;
+use raftline_tiering::backup::{self, BackupId};
+use report::{Repairs, Report};
+use source::{Source, bucket_failure, retried};
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::Permissions;
+use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
+
+/// The options of a restore from a bucket.
+#[derive(Clone, Debug, Args)]
+#[group(conflicts_with = "copies")]
+pub(super) struct BucketArgs {
+    /// Restore a backup from this bucket, which is the old brokers' --bucket. It is not modified.
+    #[arg(long, value_name = "URL", requires = "nodes")]
+    pub(super) from_bucket: Option<String>,
+    /// Node ids of the new brokers, such as 1,2,3. They need not match the old ones.
+    #[arg(long, value_name = "IDS", value_delimiter = ',', value_parser = clap::value_parser!(u32).range(1..))]
+    nodes: Vec<u32>,
+    /// Use the last backup at or before this time, such as 2026-11-22T08:30 (UTC) or -15m.
+    #[arg(long, value_name = "TIME", allow_hyphen_values = true, value_parser = crate::time::parse_flag)]
+    at: Option<i64>,
+    /// Use this backup, even if it is not consistent.
+    #[arg(long, value_name = "ID", conflicts_with = "at", value_parser = parse_backup_id)]
+    backup: Option<BackupId>,
+    /// Also consider backups that are not consistent.
+    #[arg(long)]
+    allow_inconsistent: bool,
+    /// Id of the old cluster, if the bucket has backups of several.
+    #[arg(long, value_name = "ID")]
+    source_cluster: Option<String>,
+    /// Also download the old records of tiered topics, so that the new cluster can use another bucket.
+    #[arg(long)]
+    download_all: bool,
+    /// Source of the bucket's credentials. Required unless the bucket is a directory.
+    #[arg(long, value_name = "env|instance|FILE")]
+    bucket_credentials: Option<String>,
+    /// Address of the object store, if it is not the cloud provider's.
+    #[arg(long, value_name = "URL")]
+    bucket_endpoint: Option<String>,
+    /// Region of the bucket.
+    #[arg(long, value_name = "REGION")]
+    bucket_region: Option<String>,
+    /// CA certificates of the object store, to trust instead of the system's.
+    #[arg(long, value_name = "FILE")]
+    bucket_ca: Option<String>,
+}
+
+/// Restores into `to`. Without it, only prints the plan.
+pub(super) async fn run(
+    common: &GlobalOptions,
+    args: &BucketArgs,
+    url: &str,
+    to: Option<&Path>,
+) -> anyhow::Result<()> {
+    let nodes = args.node_ids()?;
+    let options = args.broker_options();
+    let location = BucketLocation::parse(url, &options)
+        .map_err(|error| failure!(Code::InvalidArgument, "{error}"))?;
+    let bucket = raftline_bucket::open(&location)
+        .map_err(|error| failure!(Code::InvalidArgument, "{error}"))?;
+
+    let progress = Progress::start("Reading the backup");
+    let choice = choice::choose(&bucket, args).await?;
+    let backup = retried(|| backup::load(&bucket, &choice.backup))
+        .await
+        .map_err(bucket_failure)?;
+    let old = retried(|| backup::load_metadata(&bucket, &backup))
+        .await
+        .map_err(bucket_failure)?;
+
+    let source = Source(bucket);
+    let plans = plan::read_all(&source, &backup, &old, args).await?;
+    let mut restore = Restore::of_cuts(
+        &old,
+        |group| &plans[&group].cut,
+        &nodes,
+        ClusterId(rand::random()),
+    )?;
+
+    let repairs = match to {
+        Some(to) => Some(write(&mut restore, &source, &plans, to, &progress).await?),
+        None => None,
+    };
+    drop(progress);
+
+    let report = Report {
+        backup: &backup,
+        skipped: choice.skipped,
+        restore: &restore,
+        plans: &plans,
+        repairs,
+    };
+    let mut lines = report.lines();
+    match to {
+        Some(to) => {
+            let flags: String = options
+                .iter()
+                .map(|(name, value)| format!(" --{name} {value}"))
+                .collect();
+            lines.extend(start_lines(&restore, to, |_| {
+                format!("--bucket {location}{flags}")
+            }));
+        }
+        None => lines.push("Dry run: nothing was written".to_owned()),
+    }
+
+    print_outcome(common, &report.document(), &lines.join("\n"))
+}
+
+impl BucketArgs {
+    fn node_ids(&self) -> anyhow::Result<BTreeSet<NodeId>> {
+        let nodes: BTreeSet<NodeId> = self.nodes.iter().copied().map(NodeId).collect();
+        require!(
+            nodes.len() == self.nodes.len(),
+            Code::InvalidArgument,
+            "--nodes lists a broker twice"
+        );
+        require!(
+            nodes.len() <= VOTERS_MAX,
+            Code::InvalidArgument,
+            "a cluster starts with at most {VOTERS_MAX} brokers. Add the others afterwards with `raftlined --join`"
+        );
+        Ok(nodes)
+    }
+
+    /// Returns the given options that brokers also take.
+    fn broker_options(&self) -> Vec<(String, String)> {
+        let options = [
+            ("bucket-credentials", &self.bucket_credentials),
+            ("bucket-endpoint", &self.bucket_endpoint),
+            ("bucket-region", &self.bucket_region),
+            ("bucket-ca", &self.bucket_ca),
+        ];
+        options
+            .into_iter()
+            .filter_map(|(name, value)| Some((name.to_owned(), value.clone()?)))
+            .collect()
+    }
+}
+
+/// Downloads the logs into a temporary directory, and then continues like a restore from data directories.
+async fn write(
+    restore: &mut Restore,
+    source: &Source,
+    plans: &Plans,
+    to: &Path,
+    progress: &Progress,
+) -> anyhow::Result<Repairs> {
+    restore.check_target(to).map_err(write_failure)?;
+    let staging = std::fs::create_dir_all(to)
+        .and_then(|()| {
+            tempfile::Builder::new()
+                .prefix("download-")
+                .permissions(Permissions::from_mode(0o700))
+                .tempdir_in(to)
+        })
+        .with_context(|| format!("{} could not be written", to.display()))?;
+
+    let now = Timestamp(crate::clock::wall_ms());
+    let aborted = download::all(restore, source, plans, staging.path(), now, progress).await?;
+
+    progress.show("Writing the data directories");
+    let directories: Vec<_> = restore
+        .nodes
+        .keys()
+        .map(|node| (*node, Restore::data_dir(staging.path(), *node)))
+        .collect();
+    let mut downloads = BTreeMap::new();
+    for (node, directory) in &directories {
+        std::fs::create_dir_all(directory)?;
+        downloads.insert(*node, Backup::new(ReadOnlyDisk, directory, 1, None)?);
+    }
+
+    let missing = regions::complete(restore, &downloads, now)
+        .context("a Redis table's hash slots could not be checked")?;
+    restore.write(to).map_err(write_failure)?;
+    Ok(Repairs { aborted, missing })
+}
+
+fn parse_backup_id(text: &str) -> Result<BackupId, &'static str> {
+    BackupId::parse(text).ok_or("a backup's id consists of two numbers, such as 3-17")
+}
