@@ -303,7 +303,7 @@ pub struct ChangeLink {
     pub topics: ::prost::alloc::vec::Vec<LinkedTopic>,
     #[prost(
         oneof = "change_link::Action",
-        tags = "4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14"
+        tags = "4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15"
     )]
     pub action: ::core::option::Option<change_link::Action>,
 }
@@ -335,7 +335,25 @@ pub mod change_link {
         FinishCutover(super::Done),
         #[prost(bytes, tag = "14")]
         ChangeAccess(::prost::bytes::Bytes),
+        #[prost(message, tag = "15")]
+        RestoreTopic(super::CreateRestoredTopic),
     }
+}
+/// A topic that the brokers fill from a backup.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct CreateRestoredTopic {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(uint32, tag = "2")]
+    pub replication: u32,
+    #[prost(btree_map = "string, string", tag = "3")]
+    pub configs: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
+    /// The metadata record with the topic's id and its backup.
+    #[prost(bytes = "bytes", tag = "4")]
+    pub record: ::prost::bytes::Bytes,
 }
 /// A topic in a link's command.
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -1,11 +1,12 @@
 //! The metadata of cluster links (docs/internals/links.md). Since feature level 16.
 
 use crate::access::AccessRecord;
-use crate::ids::{Offset, TopicId};
+use crate::ids::{ClusterId, Offset, TopicId};
 use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
+use core::ops::Range;
 
 /// A metadata record that concerns a link.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -64,7 +65,7 @@ pub enum LinkPhase {
 /// A topic's part in a link. It stays with the topic after the link has ended or was deleted.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TopicLink {
-    /// The link's name.
+    /// The link's name. Empty if the source is a backup.
     pub link: String,
     /// The topic's id on the source, if the source has topic ids.
     pub source_id: Option<TopicId>,
@@ -77,6 +78,23 @@ pub struct TopicLink {
     pub accepted_gaps: Vec<(u32, Offset)>,
     /// Each partition's offset after its last copied record. Empty until the phase is [`CopyPhase::Ended`].
     pub end_offsets: Vec<Offset>,
+    /// The backup that takes the place of a link. Such a topic skips the phase [`CopyPhase::Ending`].
+    pub restore: Option<Arc<TopicRestore>>,
+}
+
+/// The part of a backup that `raftline topic restore` copies into a new topic.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TopicRestore {
+    /// The cluster that took the backup.
+    pub cluster: ClusterId,
+    /// The backup's id, as it is displayed.
+    pub backup: String,
+    /// The topic's id in the backup.
+    pub source: TopicId,
+    /// Whether the offsets of consumer groups are restored too.
+    pub with_groups: bool,
+    /// The offsets to copy, in the order of the partition indexes.
+    pub offsets: Vec<Range<Offset>>,
 }
 
 /// The phase of one linked topic.
@@ -98,6 +116,16 @@ pub enum Cutover {
 }
 
 impl TopicLink {
+    /// Returns the first state of a restored topic.
+    #[must_use]
+    pub fn restoring(restore: Arc<TopicRestore>) -> Self {
+        Self {
+            generation: 1,
+            restore: Some(restore),
+            ..Self::default()
+        }
+    }
+
     /// Returns whether only the link may write to the topic.
     #[must_use]
     pub const fn is_read_only(&self) -> bool {

@@ -1,11 +1,13 @@
-//! `raftline topic`: creates, lists, describes, alters and deletes topics, and deletes records.
+//! `raftline topic`: creates, lists, describes, alters, deletes and restores topics, and deletes records.
 
 mod delete_records;
 mod deletion_warning;
 mod lifecycle;
 pub(crate) mod names;
+mod restore;
 mod usage;
 
+use crate::bucket;
 use crate::cluster::backlog::{Backlogs, backlog_suffix};
 use crate::cluster::{ensure_formed, reassign};
 use crate::failure::{Code, fail};
@@ -56,6 +58,11 @@ pub enum TopicCommand {
         raftline topic delete-records orders --before '7 days ago' --dry-run\n  \
         raftline topic delete-records orders --partition 0 --before 1500 --yes")]
     DeleteRecords(delete_records::DeleteRecordsArgs),
+    /// Restore a topic or a table from a backup, with its offsets. Never overwrites a topic.
+    #[command(after_help = "Examples:\n  \
+        raftline topic restore orders --with-groups\n  \
+        raftline topic restore orders --at '2 hours ago' --as orders-old")]
+    Restore(restore::RestoreTopicArgs),
 }
 
 /// The options of `raftline topic delete`.
@@ -118,7 +125,7 @@ impl TopicCommand {
         self.moves_replicas()
             || matches!(
                 self,
-                Self::Create(_) | Self::Delete(_) | Self::DeleteRecords(_)
+                Self::Create(_) | Self::Delete(_) | Self::DeleteRecords(_) | Self::Restore(_)
             )
     }
 }
@@ -181,6 +188,7 @@ pub async fn run(common: &GlobalOptions, command: TopicCommand) -> anyhow::Resul
         TopicCommand::Alter(args) => alter(common, &admin.await?, args).await,
         TopicCommand::Delete(args) => lifecycle::delete(common, args).await,
         TopicCommand::DeleteRecords(args) => delete_records::run(common, args).await,
+        TopicCommand::Restore(args) => restore::run(common, args).await,
     }
 }
 
@@ -309,7 +317,11 @@ async fn describe(
         topic.partitions = told.partitions;
     }
 
-    let ranges = ranges(common, admin, &topic).await;
+    let (ranges, uploads) = tokio::join!(
+        ranges(common, admin, &topic),
+        bucket::status::uploads_of(admin, name, common.timeout() / 4)
+    );
+
     match common.output {
         OutputFormat::Json => {
             let mut document = topic_json(&topic);
@@ -321,6 +333,7 @@ async fn describe(
             }
             document["configs"] = reply.configs.iter().map(config_json).collect();
             document["link"] = json!(reply.link);
+            document["uploads"] = uploads.iter().map(bucket::status::partition_document).collect();
             Ok(print_json(&document)?)
         }
         OutputFormat::Text => {
@@ -332,8 +345,10 @@ async fn describe(
                 format!("Link {link} copies this topic, so it is read-only. See `raftline link describe {link}`.\n\n")
             });
 
+            let uploads = if uploads.is_empty() { String::new() } else { bucket::status::partitions_table(&uploads) + "\n" };
+
             Ok(print(&format!(
-                "{}\n{link}{configs}",
+                "{}\n{uploads}{link}{configs}",
                 partitions_text(&topic, &ranges)
             ))?)
         }

@@ -170,6 +170,12 @@ pub(crate) async fn abort_in_partition(
         )));
     }
 
+    if topic.as_ref().is_some_and(|topic| topic.is_linked()) {
+        return Err(refuse(
+            "belongs to a running restore, which ends its transaction",
+        ));
+    }
+
     let find_open = || async {
         let open = producers(broker, place)
             .await?

@@ -73,7 +73,12 @@ impl Supervisor {
             self.topics = image
                 .topics
                 .iter()
-                .filter(|topic| topic.link.is_some())
+                .filter(|topic| {
+                    topic
+                        .link
+                        .as_ref()
+                        .is_some_and(|link| link.restore.is_none())
+                })
                 .cloned()
                 .collect();
             broker

@@ -77,6 +77,13 @@ impl LogHistory {
         self.own_topic().is_some_and(|topic| topic.link.is_some())
     }
 
+    /// Returns the id of the state machine's topic, if `raftline topic restore` created that topic.
+    #[must_use]
+    pub fn restored_topic(&self) -> Option<TopicId> {
+        let topic = self.own_topic()?;
+        topic.link.as_ref()?.restore.as_ref().map(|_| topic.id)
+    }
+
     /// Returns whether `term` of the state machine's own log follows an unsafe recovery that this history lacks.
     #[must_use]
     pub fn predates(&self, term: Term) -> bool {

@@ -65,6 +65,12 @@ pub enum BackupError {
     /// The backup or the topic does not exist.
     #[error("{0}")]
     NotFound(String),
+    /// The name of a restored topic is in use.
+    #[error("{0}")]
+    Exists(String),
+    /// A restore cannot do what the request asks.
+    #[error("{0}")]
+    Invalid(String),
     /// The bucket failed, or has unusable contents.
     #[error("{0}")]
     Bucket(String),

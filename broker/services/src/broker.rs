@@ -33,6 +33,7 @@ use super::schemas::SchemaRegistry;
 use super::shares::ShareGroups;
 use super::tables::{TableOptions, Tables};
 use super::tiering::Tiering;
+use super::topic_restores::TopicRestores;
 use super::transactions::TransactionCoordinators;
 use super::{partition_reports, remote_metadata};
 use crate::limits;
@@ -56,7 +57,7 @@ pub struct Broker {
     pub applications: Arc<Applications>,
     pub audit_writer: Arc<AuditWriter>,
     pub backups: Arc<Backups>,
-    pub batches: BatchValidator,
+    pub batches: Arc<BatchValidator>,
     pub budgets: Arc<Budgets>,
     pub clock_trust: ClockTrust,
     pub cluster: Arc<Cluster>,
@@ -78,6 +79,7 @@ pub struct Broker {
     pub slots: ListenerSlots,
     pub tables: Arc<Tables>,
     pub tiering: Arc<Tiering>,
+    pub topic_restores: Arc<TopicRestores>,
     pub transactions: Arc<TransactionCoordinators>,
     copy_checks: Arc<CopyChecks>,
     forwarder: Arc<Forwarder>,
@@ -201,7 +203,7 @@ impl Broker {
 
         let copy_checks = Arc::new(CopyChecks::new(&node, &forwarder));
         let recovery = Arc::new(RecoveryCheck::new(&node, &forwarder, &cluster, &replicas));
-        let inspection = Inspection::new(
+        let inspection = Arc::new(Inspection::new(
             &node,
             &forwarder,
             &partitions,
@@ -209,7 +211,22 @@ impl Broker {
             &health,
             (&copy_checks, &recovery),
             (&tables, &links, &tiering, &backups),
-        );
+        ));
+
+        let batches = Arc::new(BatchValidator::new(&node, &admission, &schemas));
+        let topic_restores = Arc::new(TopicRestores {
+            node: node.identity.node(),
+            view: Arc::clone(&node.view),
+            clock: node.clock,
+            batches: Arc::clone(&batches),
+            cluster: Arc::clone(&cluster),
+            group_router: group_router(),
+            inspection: Arc::clone(&inspection),
+            partitions: Arc::clone(&partitions),
+            shares: Arc::clone(&shares),
+            tables: Arc::clone(&tables),
+            tiering: Arc::clone(&tiering),
+        });
 
         let sources = MetricSources {
             admission: Arc::clone(&admission),
@@ -238,11 +255,11 @@ impl Broker {
                 &cluster,
                 &partitions,
             )),
-            batches: BatchValidator::new(&node, &admission, &schemas),
+            batches,
             clock_trust: ClockTrust::new(&node),
             disk_loss: DiskLossCheck::new(&node, &forwarder, &cluster, &replicas),
             group_router: group_router(),
-            inspection: Arc::new(inspection),
+            inspection,
             leadership: LeaderTransfers::new(&node, &forwarder),
             metrics: Metrics::new(&node, sources, options.metrics_series_max),
             admission,
@@ -263,6 +280,7 @@ impl Broker {
             slots,
             tables,
             tiering,
+            topic_restores,
             transactions,
             copy_checks,
             forwarder,
@@ -284,6 +302,7 @@ impl Broker {
         self.tables.spawn_tasks(tasks);
         self.tiering.spawn_tasks(tasks);
         tasks.spawn(Arc::clone(&self.backups).run());
+        tasks.spawn(Arc::clone(&self.topic_restores).supervise());
         tasks.spawn(self.machines.follow_metadata());
         tasks.spawn(Arc::clone(&self.applications).supervise());
 

@@ -52,6 +52,8 @@ pub enum Inquiry {
     Links(Option<String>),
     /// Asks for the `UploadStatus` of each partition that the broker leads, of one topic or of all.
     Uploads(Option<String>),
+    /// Asks for the broker's list of `RestoreStatus` for the topic with this id.
+    Restore(String),
     /// Asks which of these Raft groups have a replica on the broker that has not applied `raftline.read.only`.
     Writable(Vec<u64>),
     Backups(backups::BackupInquiry),
@@ -138,6 +140,7 @@ impl Inquiry {
             | Self::RedisListener
             | Self::Replicas(_)
             | Self::Writable(_)
+            | Self::Restore(_)
             | Self::Scrub { .. }
             | Self::Copy(_) => INQUIRY_WAIT,
         }

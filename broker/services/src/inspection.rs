@@ -189,6 +189,10 @@ impl Inspection {
                 (json_text(&self.delete_here(&topic, ends).await), Vec::new())
             }
             Inquiry::Links(link) => (json_text(&self.links.summary(link.as_deref())), Vec::new()),
+            Inquiry::Restore(topic) => (
+                json_text(&self.tiering.restores.of_topic(&topic)),
+                Vec::new(),
+            ),
             Inquiry::Uploads(topic) => {
                 let mut statuses = self.tiering.statuses();
                 statuses.retain(|status| topic.as_ref().is_none_or(|topic| *topic == status.topic));

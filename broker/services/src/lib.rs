@@ -15,6 +15,7 @@
 //! | Backups | [`backups`] |
 //! | Cluster links | [`links`] |
 //! | Monitoring | [`health`], [`inspection`], [`metrics`] |
+//! | Restores | [`topic_restores`] |
 //!
 //! The APIs do not import the engine. A service re-exports the engine's types that appear in its methods.
 
@@ -58,6 +59,7 @@ pub mod tables;
 #[doc(hidden)]
 pub mod testing;
 pub mod tiering;
+pub mod topic_restores;
 pub mod transactions;
 
 pub use raftline_engine::inline_waker;

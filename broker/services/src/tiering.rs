@@ -10,6 +10,7 @@ mod leader_log;
 mod limits;
 pub(crate) mod metered_bucket;
 mod read_ahead;
+pub(crate) mod restore_progress;
 pub mod status;
 mod store;
 mod supervisor;
@@ -33,6 +34,7 @@ use raftline_proto::manifest::Chunk;
 use raftline_shard::types::{FetchError, ProduceError, TierAction, TierStatus};
 use raftline_tiering::archiver::UploadError;
 use raftline_tiering::bucket::Bucket;
+use restore_progress::RestoreProgress;
 use status::{BackupSummary, UploadStatus};
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -47,6 +49,7 @@ pub struct Tiering {
     shards: Arc<Shards>,
     clock: Clock,
     pub(crate) store: Option<Arc<Store>>,
+    pub(crate) restores: RestoreProgress,
     uploaders: Mutex<BTreeMap<GroupId, Arc<Uploader>>>,
     backups: Mutex<Option<BackupSummary>>,
 }
@@ -59,6 +62,7 @@ impl Tiering {
             shards: Arc::new(node.shards.clone()),
             clock: node.clock,
             store: bucket.map(|(options, bucket)| Arc::new(Store::new(options, bucket))),
+            restores: RestoreProgress::default(),
             uploaders: Mutex::default(),
             backups: Mutex::default(),
         }

@@ -367,6 +367,7 @@ impl Machine for Table {
     /// Notes whether the table may have lost its whole log. The next leader's revision then leaps; see `lineage`.
     fn history_changed(&mut self, _: Now, history: &LogHistory, _: &mut TableOutputs) {
         self.lineage.may_have_predecessor = history.era_start().is_some() || history.was_linked();
+        self.lineage.restored_topic = history.restored_topic();
         self.allows_bulk_deletions = history.stamp().is_some();
     }
 

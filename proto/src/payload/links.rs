@@ -6,8 +6,9 @@
 //!            phase
 //! 2 Deleted  text name
 //! 3 Topic    u128 id, text link, optional u128 source id, u32 generation, u8 phase, u32 resumptions, u32 gaps, each:
-//!            u32 partition (ascending) and u64 offset; u32 end offsets, u64 each
+//!            u32 partition (ascending) and u64 offset; u32 end offsets, u64 each; optional restore
 //! 4 Access   text link, and an ACL or a quota as in `access.rs`
+//! restore    u128 cluster, text backup, u128 source id, u8 with groups, u32 partitions, each: u64 start and end
 //! texts      u32 count, text each
 //! optional   u8 1 if the value follows
 //! ```
@@ -15,9 +16,11 @@
 use super::access::{get_access, put_access};
 use super::{PayloadError, at_most, get_flag, put_count, put_text};
 use crate::cursor::{Reader, Writer};
-use crate::ids::{Offset, TopicId};
+use crate::ids::{ClusterId, Offset, TopicId};
 use crate::limits::{LINK_LIST_ITEMS_MAX, LINK_NAME_BYTES_MAX, PARTITIONS_MAX, TEXT_BYTES_MAX};
-use crate::links::{CopyPhase, Cutover, LinkChange, LinkPhase, LinkRecord, TopicLink};
+use crate::links::{
+    CopyPhase, Cutover, LinkChange, LinkPhase, LinkRecord, TopicLink, TopicRestore,
+};
 use alloc::string::String;
 use alloc::vec::Vec;
 
@@ -162,6 +165,10 @@ fn put_topic(writer: &mut Writer, topic: &TopicLink) -> Result<(), PayloadError>
         writer.u64(offset.0);
     }
 
+    writer.u8(topic.restore.is_some().into());
+    if let Some(restore) = &topic.restore {
+        put_restore(writer, restore)?;
+    }
     Ok(())
 }
 
@@ -183,6 +190,7 @@ fn get_topic(reader: &mut Reader<'_>) -> Result<TopicLink, PayloadError> {
         resumptions: reader.u32()?,
         accepted_gaps: Vec::new(),
         end_offsets: Vec::new(),
+        restore: None,
     };
 
     for _ in 0..reader.count(PARTITIONS_MAX as usize, size_of::<u32>() + size_of::<u64>())? {
@@ -196,7 +204,47 @@ fn get_topic(reader: &mut Reader<'_>) -> Result<TopicLink, PayloadError> {
         topic.end_offsets.push(Offset(reader.u64()?));
     }
 
+    if get_flag(reader)? {
+        topic.restore = Some(get_restore(reader)?.into());
+    }
     Ok(topic)
+}
+
+fn put_restore(writer: &mut Writer, restore: &TopicRestore) -> Result<(), PayloadError> {
+    at_most(
+        "restored partitions",
+        restore.offsets.len(),
+        PARTITIONS_MAX as usize,
+    )?;
+
+    writer.u128(restore.cluster.0);
+    put_text(writer, "backup id", &restore.backup, TEXT_BYTES_MAX)?;
+    writer.u128(restore.source.0);
+    writer.u8(restore.with_groups.into());
+
+    put_count(writer, restore.offsets.len());
+    for offsets in &restore.offsets {
+        writer.u64(offsets.start.0);
+        writer.u64(offsets.end.0);
+    }
+    Ok(())
+}
+
+fn get_restore(reader: &mut Reader<'_>) -> Result<TopicRestore, PayloadError> {
+    let mut restore = TopicRestore {
+        cluster: ClusterId(reader.u128()?),
+        backup: reader.text(TEXT_BYTES_MAX)?,
+        source: TopicId(reader.u128()?),
+        with_groups: get_flag(reader)?,
+        offsets: Vec::new(),
+    };
+
+    for _ in 0..reader.count(PARTITIONS_MAX as usize, 2 * size_of::<u64>())? {
+        restore
+            .offsets
+            .push(Offset(reader.u64()?)..Offset(reader.u64()?));
+    }
+    Ok(restore)
 }
 
 fn check_gaps(gaps: &[(u32, Offset)]) -> Result<(), PayloadError> {

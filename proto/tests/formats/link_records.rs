@@ -1,8 +1,10 @@
 //! Tests the metadata records of cluster links.
 
 use raftline_proto::access::{AccessRecord, Acl};
-use raftline_proto::ids::{Offset, TopicId};
-use raftline_proto::links::{CopyPhase, Cutover, LinkChange, LinkPhase, LinkRecord, TopicLink};
+use raftline_proto::ids::{ClusterId, Offset, TopicId};
+use raftline_proto::links::{
+    CopyPhase, Cutover, LinkChange, LinkPhase, LinkRecord, TopicLink, TopicRestore,
+};
 use raftline_proto::metadata::MetadataRecord;
 use raftline_proto::payload::{decode_metadata, encode_metadata};
 
@@ -19,6 +21,13 @@ fn samples() -> [MetadataRecord; 4] {
         phase: LinkPhase::Ended,
         ..LinkRecord::default()
     };
+    let restore = TopicRestore {
+        cluster: ClusterId(4),
+        backup: "2-1".into(),
+        source: TopicId(9),
+        with_groups: true,
+        offsets: vec![Offset(1)..Offset(3), Offset(7)..Offset(7)],
+    };
     let topic = TopicLink {
         link: "a".into(),
         source_id: Some(TopicId(8)),
@@ -27,6 +36,7 @@ fn samples() -> [MetadataRecord; 4] {
         resumptions: 3,
         accepted_gaps: vec![(0, Offset(5)), (1, Offset(6))],
         end_offsets: vec![Offset(1 << 40), Offset(7)],
+        restore: Some(restore.into()),
     };
     let acl = Acl::from_parts([2, 3, 3, 3], ["orders", "User:ann", "*"]).unwrap();
 

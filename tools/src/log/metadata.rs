@@ -205,6 +205,18 @@ fn link_settings(link: &LinkRecord) -> String {
 }
 
 fn topic_link(link: &TopicLink) -> String {
+    if let Some(restore) = &link.restore {
+        let verb = if link.is_read_only() {
+            "is being"
+        } else {
+            "was"
+        };
+        return format!(
+            "{verb} restored from topic {} in backup {}",
+            restore.source, restore.backup
+        );
+    }
+
     let phase = match link.phase {
         CopyPhase::Copying => "is copied by",
         CopyPhase::Ending(Cutover::Promotion) => "is being promoted from",

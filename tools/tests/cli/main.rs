@@ -1,6 +1,7 @@
 //! Tests of the CLI and the client against broker processes.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+mod backup_commands;
 mod basics;
 mod bucket_restore;
 mod cli_examples;
@@ -37,5 +38,6 @@ mod tables;
 mod terminal;
 mod timeouts;
 mod topic_commands;
+mod topic_restores;
 mod transactions;
 mod wording;

@@ -4,7 +4,7 @@ use super::{id_bytes, topic_id};
 use bytes::Bytes;
 use raftline_proto::access::AccessRecord;
 use raftline_proto::ids::Offset;
-use raftline_proto::links::{Cutover, LinkChange, LinkRecord};
+use raftline_proto::links::{Cutover, LinkChange, LinkRecord, TopicLink};
 use raftline_proto::metadata::MetadataRecord;
 use raftline_proto::payload::{decode_metadata, encode_metadata};
 use raftline_proto::peer as pb;
@@ -44,6 +44,22 @@ pub(super) fn request(command: LinkCommand) -> pb::ChangeLink {
             replication,
             configs,
         }),
+        LinkAction::RestoreTopic {
+            id,
+            name,
+            replication,
+            configs,
+            restore,
+        } => {
+            let link = Arc::new(TopicLink::restoring(restore));
+            let record = encode_records(&[MetadataRecord::Link(LinkChange::Topic { id, link })]);
+            Action::RestoreTopic(pb::CreateRestoredTopic {
+                name,
+                replication,
+                configs,
+                record,
+            })
+        }
         LinkAction::AddPartitions { topic, total } => {
             listed.push(encode_topic(topic));
             Action::PartitionTotal(total)
@@ -112,6 +128,7 @@ pub(super) fn command(request: pb::ChangeLink) -> Option<LinkCommand> {
             replication: topic.replication,
             configs: topic.configs,
         },
+        Action::RestoreTopic(topic) => decode_restore(topic)?,
         Action::PartitionTotal(total) => LinkAction::AddPartitions {
             topic: decode_topic(listed.first()?)?,
             total,
@@ -165,6 +182,21 @@ fn decode_link(encoded: &[u8]) -> Option<LinkRecord> {
         MetadataRecord::Link(LinkChange::Set(link)) => Some(Arc::unwrap_or_clone(link)),
         _ => None,
     }
+}
+
+fn decode_restore(topic: pb::CreateRestoredTopic) -> Option<LinkAction> {
+    let record = decode_metadata(&topic.record).ok()?.pop()?;
+    let MetadataRecord::Link(LinkChange::Topic { id, link }) = record else {
+        return None;
+    };
+
+    Some(LinkAction::RestoreTopic {
+        id,
+        name: topic.name,
+        replication: topic.replication,
+        configs: topic.configs,
+        restore: link.restore.clone()?,
+    })
 }
 
 fn encode_topic(topic: LinkedTopic) -> pb::LinkedTopic {

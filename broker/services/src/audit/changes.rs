@@ -202,6 +202,11 @@ fn of_link(command: &LinkCommand) -> Vec<AuditedChange> {
                 json!({ "topics": topics.len(), "ends_link": ends_link }),
             )
         }
+        LinkAction::RestoreTopic { name, restore, .. } => {
+            let details =
+                json!({ "backup": restore.backup, "source_id": restore.source.to_string() });
+            return one("restore-topic", format!("topic:{name}"), details);
+        }
         LinkAction::ChangeAccess(changes) => return changes.iter().flat_map(of_access).collect(),
         // The brokers send these to carry out an audited command.
         LinkAction::CreateTopic { .. }

@@ -126,6 +126,6 @@ impl CleanupHost for Host<'_> {
     }
 
     fn needed_backups(&self, image: &MetadataImage) -> BTreeSet<BackupId> {
-        crate::topic_restore::needed_backups(image)
+        crate::topic_restores::needed_backups(image)
     }
 }

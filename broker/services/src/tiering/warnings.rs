@@ -29,7 +29,9 @@ impl Tiering {
         let statuses = self.statuses();
         let backups = self.backup_summary().zip(store.options.backup_interval);
         let warnings = [
-            failing_uploads(&statuses).or_else(|| failing_requests(store)),
+            failing_uploads(&statuses)
+                .or_else(|| self.failing_restore())
+                .or_else(|| failing_requests(store)),
             lagging_uploads(&statuses),
             inherited_objects(&statuses),
             backups.and_then(|(summary, interval)| {
@@ -37,6 +39,16 @@ impl Tiering {
             }),
         ];
         warnings.into_iter().flatten().collect()
+    }
+
+    fn failing_restore(&self) -> Option<BucketWarning> {
+        let cause = self.restores.first_error()?;
+        let message = format!("{cause}. The restore is retried; delete the topic to cancel it");
+        Some(BucketWarning {
+            kind: "failing",
+            message,
+            partitions: 0,
+        })
     }
 
     fn missing_bucket(&self) -> Option<BucketWarning> {

@@ -18,7 +18,7 @@ use alloc::vec;
 use alloc::vec::Vec;
 use raftline_proto::access::AccessRecord;
 use raftline_proto::limits::LINK_NAME_BYTES_MAX;
-use raftline_proto::links::{LinkChange, LinkPhase, LinkRecord};
+use raftline_proto::links::{LinkChange, LinkPhase, LinkRecord, TopicLink};
 use raftline_proto::metadata::MetadataRecord;
 use raftline_proto::payload::encode_metadata;
 
@@ -54,6 +54,7 @@ pub fn check_command(command: &LinkCommand, feature_level: u32) -> Result<(), Co
         LinkAction::Pause
         | LinkAction::Delete
         | LinkAction::CreateTopic { .. }
+        | LinkAction::RestoreTopic { .. }
         | LinkAction::AddPartitions { .. }
         | LinkAction::Configure { .. } => Ok(()),
     }
@@ -86,12 +87,28 @@ pub(super) fn plan(situation: Situation<'_>, command: &LinkCommand) -> Plan {
             let topic = topics::NewTopic {
                 id: *id,
                 name,
-                source_id: *source_id,
                 partitions: *partitions,
                 replication: *replication,
                 configs,
             };
-            return topics::create(situation, &link.name, &topic);
+            let state = topics::first_state(&link.name, *source_id, 1);
+            return topics::create(situation, state, &topic);
+        }
+        LinkAction::RestoreTopic {
+            id,
+            name,
+            replication,
+            configs,
+            restore,
+        } => {
+            let topic = topics::NewTopic {
+                id: *id,
+                name,
+                partitions: u32::try_from(restore.offsets.len()).unwrap_or(u32::MAX),
+                replication: *replication,
+                configs,
+            };
+            return topics::create(situation, TopicLink::restoring(Arc::clone(restore)), &topic);
         }
         LinkAction::AddPartitions { topic, total } => {
             find_active(image, command)?;

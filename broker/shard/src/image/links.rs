@@ -10,7 +10,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::fmt;
 use raftline_proto::access::{AccessRecord, Acl, Permission, QuotaEntity, QuotaKind};
-use raftline_proto::links::{LinkChange, LinkPhase, LinkRecord};
+use raftline_proto::links::{LinkChange, LinkPhase, LinkRecord, TopicRestore};
 use rpds::RedBlackTreeMapSync;
 
 /// All links. Clones share their common structure.
@@ -208,16 +208,26 @@ impl AccessKey {
 }
 
 impl TopicImage {
-    /// Returns whether the topic is read-only because of a link.
+    /// Returns whether the topic is read-only because of a link or a restore.
     #[must_use]
     pub fn is_linked(&self) -> bool {
-        self.linked_by().is_some()
+        self.link.as_ref().is_some_and(|link| link.is_read_only())
+    }
+
+    /// Returns the restore that is still filling the topic.
+    #[must_use]
+    pub fn running_restore(&self) -> Option<&TopicRestore> {
+        self.link
+            .as_ref()
+            .filter(|link| link.is_read_only())?
+            .restore
+            .as_deref()
     }
 
     /// Returns the name of the link that makes the topic read-only.
     #[must_use]
     pub fn linked_by(&self) -> Option<&str> {
-        let link = self.link.as_deref()?;
+        let link = self.link.as_deref().filter(|link| link.restore.is_none())?;
         link.is_read_only().then_some(link.link.as_str())
     }
 
@@ -242,6 +252,7 @@ impl TopicImage {
         self.is_read_only().then(|| WriteFence {
             topic: self.name.clone(),
             link: self.linked_by().map(String::from),
+            is_restoring: self.running_restore().is_some(),
         })
     }
 }
@@ -250,8 +261,9 @@ impl TopicImage {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WriteFence {
     pub topic: String,
-    /// The link that copies the topic. `None` if the cause is `raftline.read.only`.
+    /// The link that copies the topic. `None` if the cause is a restore or `raftline.read.only`.
     pub link: Option<String>,
+    pub is_restoring: bool,
 }
 
 impl fmt::Display for WriteFence {
@@ -262,6 +274,11 @@ impl fmt::Display for WriteFence {
                 formatter,
                 "topic {topic} is read-only, because link {link} copies it from another cluster. Use that \
                  cluster, or run `raftline link promote {link}`"
+            ),
+            None if self.is_restoring => write!(
+                formatter,
+                "topic {topic} is read-only, because it is being restored from a backup. Wait for \
+                 the restore, or delete the topic to cancel it"
             ),
             None => write!(
                 formatter,

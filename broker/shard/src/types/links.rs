@@ -3,10 +3,11 @@
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::string::String;
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 use raftline_proto::access::AccessRecord;
 use raftline_proto::ids::{Offset, TopicId};
-use raftline_proto::links::{Cutover, LinkRecord};
+use raftline_proto::links::{Cutover, LinkRecord, TopicRestore};
 
 /// A change to a link or to its topics. Each one is atomic, and may be retried after an unknown outcome.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -19,6 +20,16 @@ pub struct LinkCommand {
 }
 
 impl LinkCommand {
+    /// Creates a command for a topic whose source is a backup.
+    #[must_use]
+    pub const fn for_restore(action: LinkAction) -> Self {
+        Self {
+            link: String::new(),
+            source_cluster: String::new(),
+            action,
+        }
+    }
+
     /// Creates a command for `link`.
     #[must_use]
     pub fn new(link: &LinkRecord, action: LinkAction) -> Self {
@@ -60,6 +71,14 @@ pub enum LinkAction {
         partitions: u32,
         replication: u32,
         configs: BTreeMap<String, String>,
+    },
+    /// Creates a read-only topic that the brokers fill from a backup. `FinishCutover` makes it writable.
+    RestoreTopic {
+        id: TopicId,
+        name: String,
+        replication: u32,
+        configs: BTreeMap<String, String>,
+        restore: Arc<TopicRestore>,
     },
     /// Raises a topic's partition count to at least `total`.
     AddPartitions { topic: LinkedTopic, total: u32 },

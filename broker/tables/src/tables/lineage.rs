@@ -6,7 +6,7 @@
 
 use super::record::Summary;
 use super::store::hash;
-use raftline_proto::ids::Term;
+use raftline_proto::ids::{Term, TopicId};
 use raftline_proto::time::Timestamp;
 use raftline_shard::limits::RECOVERY_TERMS;
 
@@ -15,6 +15,8 @@ use raftline_shard::limits::RECOVERY_TERMS;
 pub(super) struct Lineage {
     /// The id of the cluster, which changes when a backup is restored.
     cluster: u128,
+    /// The table's id, if it was restored on its own. The cluster's id does not change then.
+    pub restored_topic: Option<TopicId>,
     /// Whether a restore, a recovery of the metadata or a link's failover may have lost this table's whole log, or an
     /// earlier table with the same name.
     pub may_have_predecessor: bool,
@@ -26,6 +28,7 @@ impl Lineage {
     pub const fn new(cluster: u128) -> Self {
         Self {
             cluster,
+            restored_topic: None,
             may_have_predecessor: false,
             written_at: Timestamp(0),
         }
@@ -34,7 +37,8 @@ impl Lineage {
     /// Returns the number that a leader in `term` writes into summaries. It is never 0.
     pub fn number(&self, term: Term) -> i64 {
         let recoveries = term.0 / RECOVERY_TERMS;
-        hash(&self.cluster.to_le_bytes(), recoveries.cast_signed()) | 1
+        let origin = self.cluster ^ self.restored_topic.map_or(0, |topic| topic.0);
+        hash(&origin.to_le_bytes(), recoveries.cast_signed()) | 1
     }
 
     /// Returns the first revision of a lineage that follows `last`, or `None` if the table is simply new.

@@ -25,7 +25,6 @@ use raftline_proto::metadata::MetadataRecord;
 pub(super) struct NewTopic<'a> {
     pub id: TopicId,
     pub name: &'a str,
-    pub source_id: Option<TopicId>,
     pub partitions: u32,
     pub replication: u32,
     pub configs: &'a BTreeMap<String, String>,
@@ -35,6 +34,8 @@ pub(super) struct NewTopic<'a> {
 pub(in crate::controller) fn check_partitions_added(
     topic: &TopicImage,
 ) -> Result<(), ControllerError> {
+    check_not_restoring(topic)?;
+
     match topic.linked_by() {
         Some(link) => Err(refusal(format!(
             "partitions cannot be added to topic {}, because link {link} copies it. Add them on the source",
@@ -64,7 +65,7 @@ pub(in crate::controller) fn check_config_changes(
     check_altered(link, &topic.configs, &configs)
 }
 
-pub(super) fn create(situation: Situation<'_>, link: &str, topic: &NewTopic<'_>) -> Plan {
+pub(super) fn create(situation: Situation<'_>, state: TopicLink, topic: &NewTopic<'_>) -> Plan {
     check_kind(topic.name, topic.configs)?;
 
     let counts = (Some(topic.partitions), Some(topic.replication));
@@ -78,10 +79,7 @@ pub(super) fn create(situation: Situation<'_>, link: &str, topic: &NewTopic<'_>)
 
     // A retry has no records, and must not link a topic that was promoted in the meantime.
     if !records.is_empty() {
-        records.push(topic_record(
-            topic.id,
-            first_state(link, topic.source_id, 1),
-        ));
+        records.push(topic_record(topic.id, state));
     }
 
     Ok((records, reply))
@@ -102,6 +100,7 @@ pub(super) fn adopt(image: &MetadataImage, link: &str, adoption: Adoption) -> Re
         .ok_or_else(|| topics_changed(link))?;
     let name = &topic.name;
     check_kind(name, &topic.configs)?;
+    check_not_restoring(topic)?;
 
     if let Some(other) = topic.linked_by() {
         return Err(refusal(format!(
@@ -225,8 +224,10 @@ pub(super) fn finish_cutover(
         let Ok((topic, state)) = find(image, link, *topic) else {
             continue;
         };
-        let CopyPhase::Ending(cutover) = state.phase else {
-            continue;
+        let cutover = match state.phase {
+            CopyPhase::Ending(cutover) => cutover,
+            CopyPhase::Copying if state.restore.is_some() => Cutover::Failover,
+            CopyPhase::Copying | CopyPhase::Ended(_) => continue,
         };
         if end_offsets.len() != topic.partitions.len() {
             return Err(topics_changed(link));
@@ -272,6 +273,16 @@ fn find_copying<'a>(
     }
 }
 
+fn check_not_restoring(topic: &TopicImage) -> Result<(), ControllerError> {
+    match topic.running_restore() {
+        Some(_) => Err(refusal(format!(
+            "nothing was done, because topic {} is being restored. Try again afterwards",
+            topic.name
+        ))),
+        None => Ok(()),
+    }
+}
+
 fn check_kind(name: &str, configs: &BTreeMap<String, String>) -> Result<(), ControllerError> {
     if is_internal(name) {
         return Err(ControllerError::InternalTopic {
@@ -288,7 +299,7 @@ fn check_kind(name: &str, configs: &BTreeMap<String, String>) -> Result<(), Cont
     })
 }
 
-fn first_state(link: &str, source_id: Option<TopicId>, generation: u32) -> TopicLink {
+pub(super) fn first_state(link: &str, source_id: Option<TopicId>, generation: u32) -> TopicLink {
     TopicLink {
         link: link.into(),
         source_id,

@@ -1,0 +1,225 @@
+//! Restores one topic from a backup, through the append path of cluster links (docs/internals/links.md).
+//!
+//! A request makes a `plan`, and creates a read-only topic whose metadata names the backup. The `supervisor` then runs a
+//! `partition_copy` on each leader, and the `completion` on the controller's broker. All progress is in the metadata
+//! and the logs, so any broker can continue.
+
+mod completion;
+mod group_offsets;
+mod limits;
+mod partition_copy;
+mod plan;
+mod supervisor;
+
+use crate::backups::BackupError;
+use crate::batches::BatchValidator;
+use crate::cluster::{Cluster, Reason, Refused};
+use crate::groups::router::GroupRouter;
+use crate::inquiry::Inquiry;
+use crate::inspection::Inspection;
+use crate::partitions::Partitions;
+use crate::shares::ShareGroups;
+use crate::tables::Tables;
+use crate::tiering::restore_progress::RestoreStatus;
+use crate::tiering::{BudgetedChunks, Tiering};
+use limits::ERRORS_MAX;
+use raftline_common::clock::Clock;
+use raftline_engine::view::NodeView;
+use raftline_proto::backup_api as api;
+use raftline_proto::ids::{NodeId, TopicId};
+use raftline_proto::links::TopicRestore;
+use raftline_shard::image::MetadataImage;
+use raftline_shard::types::{ControllerCommand, DisplayName, LinkAction, LinkCommand};
+use raftline_tiering::backup::{self, Backup, BackupId};
+use raftline_tiering::bucket::Bucket;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// The service for `raftline topic restore`. The caller checks permissions, which `backups.proto` documents.
+pub struct TopicRestores {
+    pub(crate) node: NodeId,
+    pub(crate) view: Arc<NodeView>,
+    pub(crate) clock: Clock,
+    pub(crate) batches: Arc<BatchValidator>,
+    pub(crate) cluster: Arc<Cluster>,
+    pub(crate) group_router: GroupRouter,
+    pub(crate) inspection: Arc<Inspection>,
+    pub(crate) partitions: Arc<Partitions>,
+    pub(crate) shares: Arc<ShareGroups>,
+    pub(crate) tables: Arc<Tables>,
+    pub(crate) tiering: Arc<Tiering>,
+}
+
+impl TopicRestores {
+    /// Begins a restore. Repeating the request succeeds while that restore runs.
+    ///
+    /// # Errors
+    /// Fails if the new name is in use, or if no backup can satisfy the request.
+    pub async fn restore(
+        &self,
+        request: api::RestoreTopicRequest,
+    ) -> Result<api::RestoreTopicResponse, BackupError> {
+        let image = self.confirmed_image().await?;
+        let plan = Box::pin(self.plan(&image, &request)).await?;
+        let name = plan.response.topic.clone();
+
+        if let Some(existing) = image.topics.named(&name) {
+            if existing.running_restore() == Some(&plan.restore) {
+                return Ok(plan.response);
+            }
+            return Err(BackupError::Exists(format!(
+                "topic {name} exists, and a restore never overwrites a topic. Choose another name with --as"
+            )));
+        }
+
+        let command = ControllerCommand::Link(LinkCommand::for_restore(LinkAction::RestoreTopic {
+            id: TopicId(rand::random()),
+            name,
+            replication: plan.replication,
+            configs: plan.configs,
+            restore: Arc::new(plan.restore),
+        }));
+        if request.dry_run {
+            self.cluster.validate(&command)?;
+        } else {
+            self.cluster.execute(command, None).await?;
+        }
+        Ok(plan.response)
+    }
+
+    /// Returns the progress of a running or finished restore.
+    ///
+    /// # Errors
+    /// Fails unless a restore created the topic.
+    pub async fn describe(
+        &self,
+        request: api::DescribeTopicRestoreRequest,
+    ) -> Result<api::DescribeTopicRestoreResponse, BackupError> {
+        let image = self.confirmed_image().await?;
+        let topic = image.topics.named(&request.topic);
+        let restore = topic.and_then(|topic| topic.link.as_ref()?.restore.as_ref());
+        let Some((topic, restore)) = topic.zip(restore) else {
+            return Err(BackupError::NotFound(format!(
+                "topic {} was deleted, or is not a restored topic",
+                DisplayName(&request.topic)
+            )));
+        };
+
+        let mut response = api::DescribeTopicRestoreResponse {
+            backup_id: restore.backup.clone(),
+            done: topic.running_restore().is_none(),
+            offsets_total: restore
+                .offsets
+                .iter()
+                .map(|offsets| offsets.end.since(offsets.start))
+                .sum(),
+            ..Default::default()
+        };
+        if response.done {
+            response.offsets_done = response.offsets_total;
+            return Ok(response);
+        }
+
+        let statuses = self.statuses(topic.id).await;
+        for (index, offsets) in (0..).zip(&restore.offsets) {
+            if let Some(status) = statuses.get(&Some(index)) {
+                response.offsets_done += status.copied_end.saturating_sub(offsets.start.0);
+            }
+        }
+        response.errors = statuses
+            .into_values()
+            .filter_map(|status| status.error)
+            .take(ERRORS_MAX)
+            .collect();
+        Ok(response)
+    }
+
+    /// Asks all brokers about a topic's tasks. The report with the highest term counts.
+    async fn statuses(&self, topic: TopicId) -> BTreeMap<Option<u32>, RestoreStatus> {
+        let nodes: Vec<_> = self.view.image().brokers.keys().copied().collect();
+        let inquiry = Inquiry::Restore(topic.to_string());
+        let answers = self
+            .inspection
+            .inquire_all::<Vec<RestoreStatus>>(nodes, &inquiry)
+            .await;
+
+        let mut statuses: Vec<_> = answers.into_values().flatten().flatten().collect();
+        statuses.sort_by_key(|status| status.term);
+        statuses
+            .into_iter()
+            .map(|status| (status.partition, status))
+            .collect()
+    }
+
+    async fn load_backup(&self, restore: &TopicRestore) -> Result<Backup, BackupError> {
+        let bucket = self.bucket()?;
+        let backups = backup::list_backups(bucket, restore.cluster).await?;
+        let listed = plan::find_backup(&backups, &restore.backup)?;
+
+        Ok(backup::load(bucket, &listed).await?)
+    }
+
+    /// Runs work that may decompress batches on the validation threads.
+    async fn on_pool<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> Result<T, BackupError> + Send + 'static,
+    ) -> Result<T, BackupError> {
+        let outcome = self
+            .batches
+            .run_on_pool(&Arc::from("topic-restore"), work)
+            .await;
+        outcome.ok_or_else(|| unavailable("the check of a batch was interrupted"))?
+    }
+
+    async fn confirmed_image(&self) -> Result<Arc<MetadataImage>, BackupError> {
+        let image = self.cluster.confirmed_image(None).await?;
+        image.ok_or_else(|| unavailable("this broker's metadata is not current: try again"))
+    }
+
+    fn bucket(&self) -> Result<&Arc<dyn Bucket>, BackupError> {
+        self.tiering.bucket().ok_or_else(|| self.no_bucket())
+    }
+
+    fn chunks(&self) -> Result<BudgetedChunks, BackupError> {
+        self.tiering.chunks().ok_or_else(|| self.no_bucket())
+    }
+
+    fn no_bucket(&self) -> BackupError {
+        BackupError::Disabled(format!(
+            "broker {} has no bucket: start every broker with --bucket URL",
+            self.node
+        ))
+    }
+}
+
+/// Returns this cluster's backups that running restores read. The clean-up keeps them.
+pub(crate) fn needed_backups(image: &MetadataImage) -> BTreeSet<BackupId> {
+    let cluster = image.cluster.as_ref().map(|(id, _)| *id);
+    image
+        .topics
+        .iter()
+        .filter_map(|topic| topic.running_restore())
+        .filter(|restore| Some(restore.cluster) == cluster)
+        .filter_map(|restore| BackupId::parse(&restore.backup))
+        .collect()
+}
+
+impl From<Refused> for BackupError {
+    fn from(refused: Refused) -> Self {
+        match refused.reason {
+            Reason::NotLeader | Reason::Busy | Reason::OutcomeUnknown => {
+                Self::Unavailable(refused.text)
+            }
+            Reason::TopicExists => Self::Exists(refused.text),
+            _ => Self::Invalid(refused.text),
+        }
+    }
+}
+
+fn unavailable(cause: &str) -> BackupError {
+    BackupError::Unavailable(cause.to_owned())
+}
+
+fn unreadable(cause: impl std::fmt::Display) -> BackupError {
+    BackupError::Bucket(format!("a batch of the backup cannot be restored: {cause}"))
+}
