@@ -1,8 +1,8 @@
 //! `raftline topic restore`: starts a topic's restore from a backup, and follows it. The brokers do the work.
 
 use crate::global_options::GlobalOptions;
-use crate::link::progress::Progress;
 use crate::output::{self, note, printable};
+use crate::progress::Progress;
 use crate::{time, timeouts};
 use anyhow::Context;
 use clap::Args;
