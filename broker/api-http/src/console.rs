@@ -8,6 +8,7 @@
 //! preflight. `cross_origin` and the session's CSRF token protect these routes too.
 
 mod access;
+mod backups;
 mod brokers;
 mod changes;
 mod event_stream;
@@ -70,6 +71,7 @@ pub(crate) struct Console {
     replicas: RecentAnswers<Vec<u64>, ReplicaLogStates>,
     groups: RecentAnswers<(), AllGroups>,
     usage: topics::UsageCache,
+    bucket: backups::BucketAnswers,
 }
 
 /// Each broker's response to a query about replicas: one state per requested Raft group, or an error.
@@ -433,6 +435,21 @@ pub(crate) fn routes(paths: Routes) -> Routes {
             "/console/api/link",
             ("ConsoleLink", Describe, DESCRIBES),
             view!(links::describe),
+        )
+        .serve(
+            "/console/api/backups",
+            ("ConsoleBackups", Describe, DESCRIBES),
+            view!(backups::list),
+        )
+        .serve(
+            "/console/api/backup",
+            ("ConsoleBackup", Describe, DESCRIBES),
+            view!(backups::describe),
+        )
+        .serve(
+            "/console/api/uploads",
+            ("ConsoleUploads", Describe, DESCRIBES),
+            view!(backups::uploads),
         )
         .serve(
             "/console/api/tables",

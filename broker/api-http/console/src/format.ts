@@ -33,6 +33,13 @@ export function localTime(ms: number): string {
   return Number.isNaN(shifted.getTime()) ? `${ms}` : shifted.toISOString().replace("T", " ").replace("Z", "");
 }
 
+/** Formats a time to the second, with the browser's offset from UTC. */
+export function zonedTime(ms: number): string {
+  const minutes = -new Date(ms).getTimezoneOffset();
+  const offset = new Date(Math.abs(minutes || 0) * 60_000).toISOString().slice(11, 16);
+  return `${localTime(ms).slice(0, 19)}${minutes < 0 ? "-" : "+"}${offset}`;
+}
+
 /** Formats a config's value in the unit that its name implies. */
 export function configValue(name: string, value: string): string {
   const units = unitsOf(name);

@@ -6,6 +6,7 @@ import { loadSession, messageOf, send, session } from "./api";
 import { fromText, toBase64 } from "./codec/bytes";
 import { Form, type Values } from "./components/forms";
 import { Heading, href, Input, type PageProps, type Parent, Problem } from "./components/parts";
+import { Backup, Backups, Bucket } from "./pages/backups";
 import { Brokers, Overview } from "./pages/cluster";
 import { BrokerConfigs } from "./pages/configs";
 import { Group, Groups } from "./pages/groups";
@@ -32,6 +33,8 @@ const SECTIONS = new Map<string, Section>([
   ["overview", { label: "Overview", All: Overview }],
   ["brokers", { label: "Brokers", All: Brokers }],
   ["links", { label: "Links", All: ClusterLinks, One: ClusterLink }],
+  ["bucket", { label: "Bucket", All: Bucket }],
+  ["backups", { label: "Backups", All: Backups, One: Backup }],
   ["topics", { label: "Topics", All: Topics, One: Topic, startsGroup: true }],
   ["groups", { label: "Consumer groups", All: Groups, One: Group }],
   ["shares", { label: "Share groups", All: ShareGroups, One: ShareGroup }],

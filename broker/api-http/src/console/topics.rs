@@ -115,6 +115,7 @@ pub(super) async fn describe(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
         "id": topic.id.to_string(), "partitions": topic.partitions.len(), "replication": topic.replication(),
         "records": usage.map(|it| it.records), "size": measured.map(|it| it.bytes), "rate": measured.map(|it| it.rate),
         "cleanup": config(viewer, &topic, "cleanup.policy"), "retention_ms": config(viewer, &topic, "retention.ms"),
+        "remote_size": measured.map(|it| it.remote_bytes),
         "may_read": may(Operation::Read), "may_write": is_writable && may(Operation::Write), "may_add_partitions": is_writable && may(Operation::Alter),
         "may_delete_records": is_writable && may(Operation::Delete),
         "may_delete": may_delete && (is_writable || is_table(&topic.configs) || machine_of(&topic.configs).is_some()),
@@ -206,6 +207,7 @@ async fn usage(
     for (name, part) in answers.into_values().flatten().flatten() {
         let total = totals.entry(name).or_default();
         total.bytes += part.bytes;
+        total.remote_bytes += part.remote_bytes;
         total.records += part.records;
         total.rate += part.rate;
     }

@@ -6,6 +6,7 @@ use parking_lot::Mutex;
 use raftline_proto::time::Monotonic;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::sync::OnceCell;
 
 /// A cache of recent answers by query, with at most one entry for each console page that can be open.
@@ -31,18 +32,34 @@ impl<Question: Ord, Answer> RecentAnswers<Question, Answer> {
         question: Question,
         ask: impl Future<Output = Answer>,
     ) -> Arc<Answer> {
+        self.get_within(SHARED_AGE_MAX, now, question, ask).await
+    }
+
+    /// Does the same as [`Self::get`] with another age, for answers that cost more.
+    pub async fn get_within(
+        &self,
+        age_max: Duration,
+        now: Monotonic,
+        question: Question,
+        ask: impl Future<Output = Answer>,
+    ) -> Arc<Answer> {
         Arc::clone(
-            self.place(now, question)
+            self.place(age_max, now, question)
                 .answer
                 .get_or_init(|| async { Arc::new(ask.await) })
                 .await,
         )
     }
 
-    fn place(&self, now: Monotonic, question: Question) -> Arc<RecentAnswer<Answer>> {
+    fn place(
+        &self,
+        age_max: Duration,
+        now: Monotonic,
+        question: Question,
+    ) -> Arc<RecentAnswer<Answer>> {
         let mut all = self.0.lock();
         all.retain(|_, it| match it.answer.get() {
-            Some(_) => now.since(it.asked) < SHARED_AGE_MAX,
+            Some(_) => now.since(it.asked) < age_max,
             None => Arc::strong_count(it) > 1,
         });
 

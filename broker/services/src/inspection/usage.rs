@@ -13,6 +13,9 @@ use std::collections::BTreeMap;
 pub struct TopicUsage {
     /// The size of the leaders' logs.
     pub bytes: u64,
+    /// The size of the records in the bucket. Older brokers omit it.
+    #[serde(default)]
+    pub remote_bytes: u64,
     /// The number of offsets, which includes transaction markers and records that compaction has removed.
     pub records: u64,
     /// Produced records per second.
@@ -44,7 +47,7 @@ impl Inspection {
                 .ask_each(&groups, |request, group| Event::Describe { request, group })
                 .await;
 
-            for ((name, _), reply) in some.iter().zip(replies) {
+            for ((name, group), reply) in some.iter().zip(replies) {
                 if let Ok(OutReply::Described {
                     description,
                     log_bytes,
@@ -52,6 +55,10 @@ impl Inspection {
                 {
                     let total = usage.entry(name).or_default();
                     total.bytes += log_bytes;
+                    total.remote_bytes += self
+                        .tiering
+                        .status(*group)
+                        .map_or(0, |status| status.remote_bytes);
                     total.records += description
                         .high_watermark
                         .0

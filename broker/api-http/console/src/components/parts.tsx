@@ -3,7 +3,7 @@
 import type { ComponentChildren, JSX } from "preact";
 import { useId } from "preact/hooks";
 import type { View } from "../api";
-import { localTime, NONE } from "../format";
+import { localTime, NONE, zonedTime } from "../format";
 
 export interface Parent {
   children?: ComponentChildren;
@@ -47,6 +47,9 @@ export const Status = ({ view }: { view: View<unknown> }) =>
 
 export const Time = ({ ms }: { ms: number | null }) =>
   ms == null ? <>{NONE}</> : <time title={new Date(ms).toJSON()}>{localTime(ms)}</time>;
+
+export const ZonedTime = ({ ms }: { ms: number | null }) =>
+  ms == null ? <>{NONE}</> : <time title={new Date(ms).toJSON()}>{zonedTime(ms)}</time>;
 
 /** A page's title, with its actions as children. */
 export function Heading({ title, parent, children }: Parent & { title: string; parent?: [label: string, section: string] }) {

@@ -1,6 +1,6 @@
 // Cluster links: their lag, their partitions and their problems.
 
-import { Badge, Facts, Heading, LinkTo, type PageProps, Time } from "../components/parts";
+import { Badge, Facts, Heading, LinkTo, type PageProps, ZonedTime } from "../components/parts";
 import { type Column, List, Table } from "../components/table";
 import { bytes, count, duration, plural } from "../format";
 
@@ -97,7 +97,7 @@ function Summary({ link, problems, offsets_copied_at, groups }: Details) {
           Behind: duration(link.lag_ms),
           "Rate limit": link.rate && `${bytes(link.rate)}/s`,
           Groups: count(groups),
-          "Group offsets as of": <Time ms={offsets_copied_at} />,
+          "Group offsets as of": <ZonedTime ms={offsets_copied_at} />,
         }}
       />
       <Table label="Problems" rows={problems} rowKey={(it) => `${it.resource}/${it.message}`} columns={PROBLEM_COLUMNS} />

@@ -43,6 +43,7 @@ interface TopicRow extends TopicFacts {
 
 interface TopicSummary extends TopicFacts {
   id: string;
+  remote_size: number | null;
   retention_ms: string | null;
   may_read: boolean;
   may_write: boolean;
@@ -179,6 +180,7 @@ function TopicDetails({ name, topic, tab }: { name: string; topic: TopicSummary;
         facts={{
           Records: count(topic.records),
           Size: bytes(topic.size),
+          ...(!!topic.remote_size && { "Remote size": bytes(topic.remote_size) }),
           Rate: perSecond(topic.rate),
           Partitions: count(topic.partitions),
           Replicas: topic.replication,

@@ -65,6 +65,9 @@ ConsoleShareGroup GET /console/api/share-group?name=missing describe group:missi
 ConsoleDeleteShareGroup DELETE /console/api/share-group?name=gone delete group:gone
 ConsoleLinks GET /console/api/links describe cluster
 ConsoleLink GET /console/api/link?name=missing describe cluster
+ConsoleBackups GET /console/api/backups describe cluster
+ConsoleBackup GET /console/api/backup?name=missing describe cluster
+ConsoleUploads GET /console/api/uploads describe cluster
 ConsoleTables GET /console/api/tables describe topic:table
 ConsoleKeys GET /console/api/keys?name=table read topic:table
 ConsoleLeases GET /console/api/leases?name=t read topic:t
