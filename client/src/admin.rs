@@ -3,6 +3,7 @@
 
 mod access;
 mod appends;
+mod backups;
 mod diagnostics;
 mod groups;
 mod links;
@@ -38,6 +39,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 pub(crate) use appends::AppendAttempts;
+pub use backups::{BackupCallError, BackupCalls};
 pub use groups::{GroupDescription, GroupPartition};
 pub(crate) use groups::{by_topic, flatten_partitions};
 pub use links::{LinkCallError, LinkCalls};

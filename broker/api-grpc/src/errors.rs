@@ -414,6 +414,28 @@ pub(crate) fn rejection(found: Refused) -> Error {
     }
 }
 
+/// Returns the gRPC code for a rejected controller command.
+pub(crate) fn rejection_code(refused: Refused) -> tonic::Code {
+    let retriable = [
+        ErrorCode::NotCoordinator,
+        ErrorCode::TimedOut,
+        ErrorCode::Busy,
+    ];
+
+    if retriable.contains(&rejection(refused).code()) {
+        tonic::Code::Unavailable
+    } else {
+        tonic::Code::InvalidArgument
+    }
+}
+
+/// Returns a status for a message that may quote another server at any length.
+pub(crate) fn bounded_status(code: tonic::Code, mut message: String) -> tonic::Status {
+    message.truncate(message.floor_char_boundary(crate::limits::STATUS_BYTES_MAX));
+
+    tonic::Status::new(code, message)
+}
+
 fn controller_error(found: ControllerError) -> Error {
     rejection(found.into())
 }

@@ -97,3 +97,6 @@ pub(crate) const LEADERLESS_WAIT: std::time::Duration = std::time::Duration::fro
 
 /// The time to live, in seconds, of the lease that is granted for a lock or a candidate that has none.
 pub(crate) const IMPLIED_LEASE_TTL: i64 = 60;
+
+/// The longest message of a gRPC status. It travels in an HTTP/2 header, whose size clients limit.
+pub(crate) const STATUS_BYTES_MAX: usize = 2048;

@@ -4,7 +4,6 @@ use crate::errors;
 use crate::middleware::{GatedService, context};
 use raftline_proto::access::Operation::{Alter, Describe, Read};
 use raftline_proto::access::Resource;
-use raftline_proto::api::ErrorCode;
 use raftline_proto::limits::MESSAGE_BYTES_MAX;
 use raftline_proto::link_api as pb;
 use raftline_proto::link_api::links_server::{Links, LinksServer};
@@ -186,10 +185,7 @@ fn respond<T>(result: Result<T, LinkError>) -> Reply<T> {
 }
 
 fn status(error: LinkError) -> Status {
-    // The message travels in an HTTP/2 header, whose size clients limit.
-    let mut message = error.to_string();
-    message.truncate(message.floor_char_boundary(STATUS_BYTES_MAX));
-
+    let message = error.to_string();
     let code = match error {
         LinkError::NotFound(_) => Code::NotFound,
         LinkError::Exists(_) => Code::AlreadyExists,
@@ -197,25 +193,13 @@ fn status(error: LinkError) -> Status {
         LinkError::Source(_) => Code::FailedPrecondition,
         LinkError::Unavailable(_) => Code::Unavailable,
         LinkError::Unsupported => Code::Unimplemented,
-        LinkError::Refused(refused) => {
-            let retriable = [
-                ErrorCode::NotCoordinator,
-                ErrorCode::TimedOut,
-                ErrorCode::Busy,
-            ];
-            if retriable.contains(&errors::rejection(refused).code()) {
-                Code::Unavailable
-            } else {
-                Code::InvalidArgument
-            }
-        }
+        LinkError::Refused(refused) => errors::rejection_code(refused),
     };
 
-    Status::new(code, message)
+    errors::bounded_status(code, message)
 }
 
 const CONTACT_ACTION: &str = "contact-link-source";
-const STATUS_BYTES_MAX: usize = 2048;
 
 /// The methods, each with its kind of work and its permission. A method that contacts the source is `Work::Alter`,
 /// because the middleware may run a `Work::Describe` twice.
@@ -237,6 +221,7 @@ pub(crate) const METHODS: [(&str, Work, RequiredPermission); 12] = [
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::limits::STATUS_BYTES_MAX;
 
     #[test]
     fn method_table_matches_the_proto_file() {

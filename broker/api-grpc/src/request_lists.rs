@@ -1,9 +1,9 @@
-//! Measures the lists of an encoded request without decoding it. The descriptors of `api.proto`, `queues.proto` and
-//! `links.proto` drive the walk, so it covers every method of their services.
+//! Measures the lists of an encoded request without decoding it. The descriptors of the proto files drive the walk,
+//! so it covers every method of their services.
 
 use prost::encoding::{WireType, decode_key, decode_varint};
 use prost_reflect::{DescriptorPool, Kind, MessageDescriptor};
-use raftline_proto::{api, link_api, queues};
+use raftline_proto::{api, backup_api, link_api, queues};
 use raftline_services::admission::list_memory::ListSize;
 use std::sync::LazyLock;
 
@@ -82,6 +82,7 @@ static DESCRIPTORS: LazyLock<DescriptorPool> = LazyLock::new(|| {
         api::FILE_DESCRIPTOR_SET,
         queues::FILE_DESCRIPTOR_SET,
         link_api::FILE_DESCRIPTOR_SET,
+        backup_api::FILE_DESCRIPTOR_SET,
     ]
     .concat();
     DescriptorPool::decode(&*files).expect("the descriptors are a compiler's")

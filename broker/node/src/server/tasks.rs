@@ -232,6 +232,7 @@ fn grpc(
         .register_encoded_file_descriptor_set(raftline_proto::api::FILE_DESCRIPTOR_SET)
         .register_encoded_file_descriptor_set(raftline_proto::queues::FILE_DESCRIPTOR_SET)
         .register_encoded_file_descriptor_set(raftline_proto::link_api::FILE_DESCRIPTOR_SET)
+        .register_encoded_file_descriptor_set(raftline_proto::backup_api::FILE_DESCRIPTOR_SET)
         .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
         .build_v1()
         .expect("the descriptors are a compiler's")
@@ -252,6 +253,7 @@ fn grpc(
 
     http2_server()
         .add_routes(etcd::routes(broker))
+        .add_service(raftline_api_grpc::backups::service(broker))
         .add_service(raftline_api_grpc::links::service(broker))
         .add_service(raftline_api_grpc::queues::service(broker))
         .add_service(raftline_api_grpc::redis::service(broker))

@@ -12,7 +12,7 @@ use kafka_protocol::messages::alter_user_scram_credentials_request::ScramCredent
 use prost::Message as _;
 use raftline_kafka::extended::base_version;
 use raftline_proto::access::Permission::Allow;
-use raftline_proto::{api, link_api};
+use raftline_proto::{api, backup_api, link_api};
 use raftline_wait::eventually_async;
 use serde_json::Value;
 
@@ -354,4 +354,28 @@ async fn link_requests_that_change_nothing_are_audited_without_passwords() {
         ["check-link", "contact-link-source", "verify-link"]
     );
     assert!(!format!("{recorded:?}").contains("planted"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn requests_that_write_to_the_bucket_are_audited() {
+    let secured = SecuredBroker::start("").await;
+    let repair = backup_api::VerifyBucketRequest {
+        repair: true,
+        ..<_>::default()
+    };
+
+    for (method, message) in [
+        ("CreateBackup", Vec::new()),
+        ("CleanBucket", Vec::new()),
+        ("VerifyBucket", repair.encode_to_vec()),
+    ] {
+        let path = format!("raftline.backups.v1.Backups/{method}");
+        drop(call(&secured, Some("root"), &path, &message).await);
+    }
+
+    let recorded = events(&secured).await;
+    for action in ["create-backup", "clean-bucket", "repair-bucket"] {
+        let matching = recorded.iter().filter(|event| event["action"] == action);
+        assert_eq!(matching.count(), 1, "{action}");
+    }
 }

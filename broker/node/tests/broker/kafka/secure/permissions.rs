@@ -782,18 +782,50 @@ async fn every_link_method_requires_its_permissions() {
             _ => ("alter cluster", Vec::new()),
         };
 
-        let anonymous = call(&secured, None, &path, &message).await;
-        assert_eq!(anonymous, Err(tonic::Code::Unauthenticated), "{path}");
+        assert_status_requires(&secured, &path, &message, permissions).await;
+    }
+}
 
-        for (user, lacking) in users(&secured, permissions).await {
-            let outcome = call(&secured, Some(&user), &path, &message).await;
-            let is_denied = outcome == Err(tonic::Code::PermissionDenied);
-            assert_eq!(
-                is_denied,
-                lacking.is_some(),
-                "{path} by `{user}`: {outcome:?}"
-            );
-        }
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn every_backup_method_requires_its_permissions() {
+    let secured = start_with_resources().await;
+    let restore = raftline_proto::backup_api::RestoreTopicRequest {
+        topic: "t".into(),
+        new_name: "copy".into(),
+        ..<_>::default()
+    };
+
+    for path in methods(include_str!("../../../../../../proto/proto/backups.proto")) {
+        let (permissions, message) = match path.rsplit('/').next().unwrap() {
+            "ListBackups" | "DescribeBackup" | "DescribeBucket" | "DescribeTopicRestore" => {
+                ("describe cluster", Vec::new())
+            }
+            "RestoreTopic" => ("alter cluster, read topic:t", restore.encode_to_vec()),
+            _ => ("alter cluster", Vec::new()),
+        };
+
+        assert_status_requires(&secured, &path, &message, permissions).await;
+    }
+}
+
+/// Checks the permissions of a method that reports a denial as its gRPC status.
+async fn assert_status_requires(
+    secured: &SecuredBroker,
+    path: &str,
+    message: &[u8],
+    permissions: &str,
+) {
+    let anonymous = call(secured, None, path, message).await;
+    assert_eq!(anonymous, Err(tonic::Code::Unauthenticated), "{path}");
+
+    for (user, lacking) in users(secured, permissions).await {
+        let outcome = call(secured, Some(&user), path, message).await;
+        let is_denied = outcome == Err(tonic::Code::PermissionDenied);
+        assert_eq!(
+            is_denied,
+            lacking.is_some(),
+            "{path} by `{user}`: {outcome:?}"
+        );
     }
 }
 
