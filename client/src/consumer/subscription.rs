@@ -45,6 +45,8 @@ pub(crate) struct Subscription {
 enum StreamEnd {
     /// Refresh the metadata, then retry.
     Refresh(String),
+    /// The broker cannot read its disk or the bucket. Refresh the metadata, because another replica may take over.
+    Unreadable(String),
     /// Retry after a backoff.
     Pause(String),
     /// The position has changed, so subscribe again immediately.
@@ -60,6 +62,7 @@ impl Subscription {
         self.cluster.track_topic(&self.topic);
         let mut backoff = Backoff::new(&self.cluster.config);
         let mut stale_view = None;
+        let mut warned_at = None;
         loop {
             let end = match self.find_leader(stale_view).await {
                 Ok((stub, _seat)) => self.read(stub, &mut backoff).await,
@@ -80,6 +83,14 @@ impl Subscription {
                 }
                 StreamEnd::Refresh(reason) => {
                     self.log_interruption(&reason);
+                    stale_view = Some(self.cluster.view().version);
+                }
+                StreamEnd::Unreadable(reason) => {
+                    // An outage of the bucket can last for hours, so warn once per position.
+                    if warned_at.replace(self.next) != Some(self.next) {
+                        tracing::warn!(topic = %self.topic, partition = %self.partition, reason, "the next \
+                            records are unavailable; the consumer waits and retries");
+                    }
                     stale_view = Some(self.cluster.view().version);
                 }
                 StreamEnd::Pause(reason) => self.log_interruption(&reason),
@@ -366,17 +377,20 @@ impl Subscription {
             ErrorCode::NotLeader
             | ErrorCode::NotCoordinator
             | ErrorCode::LeadershipLost
-            // The replica is closed. If it was the leader, another replica takes over.
-            | ErrorCode::StorageError
             | ErrorCode::Stopping => StreamEnd::Refresh(refusal.message),
+            ErrorCode::StorageError => StreamEnd::Unreadable(refusal.message),
             ErrorCode::UnknownTopicOrPartition => self.handle_unknown_partition(),
-            ErrorCode::Busy | ErrorCode::TimedOut | ErrorCode::DiskFull => StreamEnd::Pause(refusal.message),
+            ErrorCode::Busy | ErrorCode::TimedOut | ErrorCode::DiskFull => {
+                StreamEnd::Pause(refusal.message)
+            }
             ErrorCode::OffsetOutOfRange => match self.config.out_of_range {
                 OutOfRange::Start => self.resume_at(StartAt::Start),
                 OutOfRange::End => self.resume_at(StartAt::End),
                 OutOfRange::Fail => {
                     let (start, high_watermark) = range.unwrap_or_default();
-                    let StartAt::Offset(asked) = self.next else { return StreamEnd::Pause(refusal.message) };
+                    let StartAt::Offset(asked) = self.next else {
+                        return StreamEnd::Pause(refusal.message);
+                    };
                     StreamEnd::Failed(ConsumeError::OffsetOutOfRange {
                         topic: self.topic.to_string(),
                         partition: self.partition,
@@ -388,7 +402,11 @@ impl Subscription {
             },
             _ => {
                 let topic = self.topic.to_string();
-                StreamEnd::Failed(ConsumeError::Refused { topic, partition: self.partition, refusal })
+                StreamEnd::Failed(ConsumeError::Refused {
+                    topic,
+                    partition: self.partition,
+                    refusal,
+                })
             }
         }
     }
