@@ -142,6 +142,20 @@ groups:
         annotations:
           summary: "Link {{ $labels.link }} is over a minute behind its source."
           description: "A failover would lose the records that are not copied yet. Lag is normal during a link's first copy. Otherwise run `raftline link describe LINK`. Resume a paused link, raise its limit with `raftline link update LINK --rate SIZE`, or check the network and the source's quotas."
+      - alert: RaftlineUploadsLagging
+        expr: "raftline_upload_overdue_seconds{job=\"raftline\"} > 300"
+        for: 10m
+        labels: { severity: warning, job: "raftline" }
+        annotations:
+          summary: "Uploads from {{ $labels.instance }} to the bucket are over 5 minutes late."
+          description: "Local retention waits for the uploads, so watch the free disk space. Run `raftline bucket status`, which shows each topic's lag and the bucket's error. Uploads resume by themselves once the cause is fixed. Lag without an error is normal during a topic's first upload. Otherwise check the network, or raise `--bucket-memory-bytes`."
+      - alert: RaftlineBackupOld
+        expr: "max by (job) (raftline_backup_age_seconds{job=\"raftline\"}) > 3 * max by (job) (raftline_backup_interval_seconds{job=\"raftline\"})"
+        for: 10m
+        labels: { severity: warning, job: "raftline" }
+        annotations:
+          summary: "The last consistent backup is older than three backup intervals."
+          description: "A restore would lose every change since that backup. Run `raftline backup create`, which reports the bucket's error, or the reason why the backup is not consistent. A consistent backup needs a leader for every uploaded partition, so also check `raftline cluster health`."
       - alert: RaftlineAuditStalled
         expr: "raftline_audit_events_waiting{job=\"raftline\"} > 0"
         for: 5m

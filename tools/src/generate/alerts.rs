@@ -277,6 +277,28 @@ const ALERTS: &[Alert] = &[
                  `raftline link update LINK --rate SIZE`, or check the network and the source's quotas.",
     },
     Alert {
+        name: "UploadsLagging",
+        query: "raftline_upload_overdue_seconds{JOB} > 300",
+        minutes: 10,
+        severity: WARNING,
+        summary: "Uploads from {{ $labels.instance }} to the bucket are over 5 minutes late.",
+        remedy: "Local retention waits for the uploads, so watch the free disk space. Run `raftline bucket status`, \
+                 which shows each topic's lag and the bucket's error. Uploads resume by themselves once the cause is \
+                 fixed. Lag without an error is normal during a topic's first upload. Otherwise check the network, \
+                 or raise `--bucket-memory-bytes`.",
+    },
+    Alert {
+        name: "BackupOld",
+        query: "max by (job) (raftline_backup_age_seconds{JOB}) > 3 * max by (job) \
+                (raftline_backup_interval_seconds{JOB})",
+        minutes: 10,
+        severity: WARNING,
+        summary: "The last consistent backup is older than three backup intervals.",
+        remedy: "A restore would lose every change since that backup. Run `raftline backup create`, which reports \
+                 the bucket's error, or the reason why the backup is not consistent. A consistent backup needs a \
+                 leader for every uploaded partition, so also check `raftline cluster health`.",
+    },
+    Alert {
         name: "AuditStalled",
         query: "raftline_audit_events_waiting{JOB} > 0",
         minutes: 5,

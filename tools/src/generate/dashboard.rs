@@ -86,7 +86,7 @@ const JOB: &str = r#"{job="$job"}"#;
 const COLUMNS: usize = 24;
 
 /// The dashboard's rows: each has a title, a panel width and height, and its panels.
-const ROWS: [(&str, (usize, usize), &[Panel]); 5] = [
+const ROWS: [(&str, (usize, usize), &[Panel]); 6] = [
     (
         "At a glance",
         (4, 4),
@@ -273,6 +273,42 @@ const ROWS: [(&str, (usize, usize), &[Panel]); 5] = [
                 "Linked partitions by state",
                 "short",
                 Sum("raftline_link_partitions", "link, state"),
+            ),
+        ],
+    ),
+    (
+        "Bucket and backups",
+        (8, 7),
+        &[
+            (
+                "Upload lag",
+                "s",
+                Max("raftline_upload_lag_seconds", "instance"),
+            ),
+            (
+                "Age of the last consistent backup",
+                "s",
+                Max("raftline_backup_age_seconds", "job"),
+            ),
+            (
+                "Records in the bucket",
+                "bytes",
+                Sum("raftline_remote_bytes", "job"),
+            ),
+            (
+                "Uploaded",
+                "Bps",
+                Rate("raftline_bucket_uploaded_bytes_total", "instance"),
+            ),
+            (
+                "Downloaded",
+                "Bps",
+                Rate("raftline_bucket_downloaded_bytes_total", "instance"),
+            ),
+            (
+                "Failed requests to the bucket",
+                "reqps",
+                Rate("raftline_bucket_errors_total", "operation"),
             ),
         ],
     ),
