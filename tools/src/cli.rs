@@ -2,9 +2,9 @@
 
 use crate::global_options::GlobalOptions;
 use crate::{
-    acl, bench, broker, cert, cluster, consume, context, debug, demo, dev, dlq, explain, generate,
-    group, link, lock, log, partition, produce, quota, schema, share, table, top, topic, trace,
-    transaction, user,
+    acl, backup, bench, broker, bucket, cert, cluster, consume, context, debug, demo, dev, dlq,
+    explain, generate, group, link, lock, log, partition, produce, quota, schema, share, table,
+    top, topic, trace, transaction, user,
 };
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Parser, Subcommand};
@@ -145,6 +145,23 @@ pub enum Command {
         raftline link promote old"
     )]
     Link(link::LinkCommand),
+    /// Take and inspect backups.
+    #[command(
+        subcommand,
+        after_help = "Examples:\n  \
+        raftline backup create\n  \
+        raftline backup describe\n\n\
+        To use a backup, see `raftline topic restore` and `raftline cluster restore`."
+    )]
+    Backup(backup::BackupCommand),
+    /// Inspect, verify and clean the bucket of tiered topics and backups.
+    #[command(
+        subcommand,
+        after_help = "Examples:\n  \
+        raftline bucket status\n  \
+        raftline bucket verify --topic orders --repair"
+    )]
+    Bucket(bucket::BucketCommand),
     /// Manage users and passwords.
     #[command(subcommand)]
     User(user::UserCommand),

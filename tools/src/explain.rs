@@ -1,5 +1,6 @@
 //! `raftline explain`: diagnoses a problem, and prints its cause in one sentence with the evidence. It changes nothing.
 
+mod bucket;
 mod lag;
 mod latency;
 mod open_transaction;
@@ -71,7 +72,7 @@ pub async fn run(common: &GlobalOptions, command: ExplainCommand) -> anyhow::Res
         ExplainCommand::Latency { topic, window } => {
             latency::explain(common, &admin, &topic, Duration::from_secs(window)).await?
         }
-        ExplainCommand::Unhealthy => unhealthy(&take_snapshot(&admin, common.deadline()).await?),
+        ExplainCommand::Unhealthy => of_cluster(&take_snapshot(&admin, common.deadline()).await?),
     };
 
     let evidence: String = found
@@ -111,7 +112,26 @@ async fn of_partition(
         .get(index as usize)
         .ok_or_else(|| missing(Code::UnknownPartition))?;
 
-    Ok(partition::explain(&sight, topic, found))
+    let mut explanation = partition::explain(&sight, topic, found);
+    if found.leader_node.is_some() {
+        Box::pin(bucket::add_uploads(admin, topic, index, &mut explanation)).await;
+    }
+
+    Ok(explanation)
+}
+
+fn of_cluster(sight: &ClusterSnapshot) -> Explanation {
+    let mut explanation = unhealthy(sight);
+    let warnings = Health::of(sight).warnings;
+
+    if explanation.cause == "none"
+        && let Some((cause, warning)) = bucket::worst(&warnings)
+    {
+        explanation.cause = cause;
+        explanation.sentence = format!("The brokers and partitions are healthy, but on {warning}");
+    }
+
+    explanation
 }
 
 fn unhealthy(sight: &ClusterSnapshot) -> Explanation {

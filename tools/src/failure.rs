@@ -4,9 +4,9 @@
 //! and [`require!`], which otherwise work like anyhow's `anyhow!`, `bail!` and `ensure!`.
 
 use raftline_client::{
-    AbortCause, AcknowledgeError, AdminError, AppendError, CommitError, ConnectError, ConsumeError,
-    DeliveryError, ErrorCode, FileError, GroupConsumeError, LinkCallError, QueueError, Refusal,
-    SendError, TableError, TransactionError,
+    AbortCause, AcknowledgeError, AdminError, AppendError, BackupCallError, CommitError,
+    ConnectError, ConsumeError, DeliveryError, ErrorCode, FileError, GroupConsumeError,
+    LinkCallError, QueueError, Refusal, SendError, TableError, TransactionError,
 };
 use serde::{Serialize, Serializer};
 use serde_json::{Value, json};
@@ -19,6 +19,7 @@ use std::{fmt, io, iter};
 pub(crate) enum Code {
     AlreadyExists,
     BrokerDown,
+    BucketFailed,
     Cancelled,
     ConditionFailed,
     CorruptData,
@@ -163,6 +164,7 @@ fn own_code(error: &(dyn Error + 'static)) -> Option<Code> {
         .or_else(|| error.downcast_ref().map(of_transaction))
         .or_else(|| error.downcast_ref().map(of_table))
         .or_else(|| error.downcast_ref().map(of_link))
+        .or_else(|| error.downcast_ref().map(of_backup))
         .or_else(|| error.downcast_ref().map(of_io))
         .or_else(|| error.is::<FileError>().then_some(Code::InvalidInput))
         .or_else(|| {
@@ -319,6 +321,16 @@ fn of_link(error: &LinkCallError) -> Code {
         LinkCallError::Exists(_) => Code::AlreadyExists,
         LinkCallError::Source(_) => Code::SourceFailed,
         LinkCallError::Request(error) => of_admin(error),
+    }
+}
+
+fn of_backup(error: &BackupCallError) -> Code {
+    match error {
+        BackupCallError::NotFound(_) => Code::NotFound,
+        BackupCallError::Exists(_) => Code::AlreadyExists,
+        BackupCallError::Disabled(_) => Code::InvalidState,
+        BackupCallError::Bucket(_) => Code::BucketFailed,
+        BackupCallError::Request(error) => of_admin(error),
     }
 }
 

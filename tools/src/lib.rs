@@ -2,15 +2,17 @@
 //!
 //! Results go to stdout, as text or as JSON (`-o json`). Everything else goes to stderr. The exit code is 0 on success,
 //! 1 on failure, 2 for invalid arguments, and 10 for an unhealthy cluster, a denied `acl test` or a failed check of a
-//! link. [`lock`] has further codes.
+//! link, a backup or the bucket. [`lock`] has further codes.
 //!
 //! Start reading at [`cli`], which defines the commands. Several commands share [`output`], [`mod@format`], [`time`],
 //! [`lines`] and [`processes`].
 #![forbid(unsafe_code)]
 
 pub mod acl;
+pub mod backup;
 pub mod bench;
 pub mod broker;
+pub mod bucket;
 pub mod cert;
 pub mod cli;
 pub mod clock;
@@ -38,6 +40,7 @@ pub mod output;
 pub mod partition;
 pub mod processes;
 pub mod produce;
+mod progress;
 pub mod quota;
 pub mod schema;
 mod scrapes;
@@ -177,6 +180,8 @@ async fn dispatch(
             .await
             .map(|()| ExitCode::SUCCESS),
         Command::Link(command) => Box::pin(link::run(&common, command)).await,
+        Command::Backup(command) => Box::pin(backup::run(&common, command)).await,
+        Command::Bucket(command) => Box::pin(bucket::run(&common, command)).await,
         Command::Lock(args) => Box::pin(lock::run(&common, args)).await,
         Command::Explain(command) => explain::run(&common, command)
             .await
@@ -215,6 +220,15 @@ async fn run_bounded(
     timeouts::bounded(common, command)
         .await
         .map(|()| ExitCode::SUCCESS)
+}
+
+/// Returns the exit code of a check that ran to its end.
+fn verdict(has_passed: bool) -> ExitCode {
+    if has_passed {
+        ExitCode::SUCCESS
+    } else {
+        ExitCode::from(NOT_HEALTHY)
+    }
 }
 
 /// The exit code after a broken pipe, as shells show it (128 + SIGPIPE).

@@ -5,14 +5,14 @@
 mod cutover;
 mod lifecycle;
 mod problems;
-pub(crate) mod progress;
 mod reversal;
 mod settings;
 mod status;
 mod verification;
 
 use crate::global_options::GlobalOptions;
-use crate::{NOT_HEALTHY, output, units};
+use crate::output::counted;
+use crate::{units, verdict};
 use clap::{Args, Subcommand};
 use settings::SettingsArgs;
 use std::process::ExitCode;
@@ -132,23 +132,6 @@ pub async fn run(common: &GlobalOptions, command: LinkCommand) -> anyhow::Result
         LinkCommand::Delete { name, dry_run } => {
             lifecycle::delete(common, links, name, dry_run).await
         }
-    }
-}
-
-/// Returns the exit code of a check that ran to its end.
-fn verdict(has_passed: bool) -> ExitCode {
-    if has_passed {
-        ExitCode::SUCCESS
-    } else {
-        ExitCode::from(NOT_HEALTHY)
-    }
-}
-
-/// Formats a number with its noun, such as `1 topic` or `1,200 topics`.
-fn counted(count: impl TryInto<u64>, noun: &str) -> String {
-    match count.try_into().unwrap_or(u64::MAX) {
-        1 => format!("1 {noun}"),
-        count => format!("{} {noun}s", output::count(count)),
     }
 }
 

@@ -188,6 +188,14 @@ pub fn count(count: u64) -> String {
     text
 }
 
+/// Formats a number with its noun, such as `1 topic` or `1,200 topics`.
+pub(crate) fn counted(number: impl TryInto<u64>, noun: &str) -> String {
+    match number.try_into().unwrap_or(u64::MAX) {
+        1 => format!("1 {noun}"),
+        number => format!("{} {noun}s", count(number)),
+    }
+}
+
 /// Formats node ids as a comma-separated list, or a dash if there are none.
 pub fn nodes(nodes: &[u32]) -> String {
     if nodes.is_empty() {

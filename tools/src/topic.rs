@@ -333,7 +333,10 @@ async fn describe(
             }
             document["configs"] = reply.configs.iter().map(config_json).collect();
             document["link"] = json!(reply.link);
-            document["uploads"] = uploads.iter().map(bucket::status::partition_document).collect();
+            document["uploads"] = uploads
+                .iter()
+                .map(bucket::status::partition_document)
+                .collect();
             Ok(print_json(&document)?)
         }
         OutputFormat::Text => {
@@ -345,7 +348,11 @@ async fn describe(
                 format!("Link {link} copies this topic, so it is read-only. See `raftline link describe {link}`.\n\n")
             });
 
-            let uploads = if uploads.is_empty() { String::new() } else { bucket::status::partitions_table(&uploads) + "\n" };
+            let uploads = if uploads.is_empty() {
+                String::new()
+            } else {
+                bucket::status::partitions_table(&uploads) + "\n"
+            };
 
             Ok(print(&format!(
                 "{}\n{uploads}{link}{configs}",

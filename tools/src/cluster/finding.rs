@@ -75,7 +75,7 @@ pub enum FindingCode {
 }
 
 impl Finding {
-    pub(super) fn new(code: FindingCode, message: impl Into<String>) -> Self {
+    pub(crate) fn new(code: FindingCode, message: impl Into<String>) -> Self {
         Self {
             code,
             message: message.into(),

@@ -202,7 +202,7 @@ pub(super) fn link_warnings(status: &NodeStatus) -> Vec<Finding> {
 }
 
 /// Reports a broker's problems with the bucket and with backups. Like those of links, they must not block a restart.
-pub(super) fn bucket_warnings(status: &NodeStatus) -> Vec<Finding> {
+pub(crate) fn bucket_warnings(status: &NodeStatus) -> Vec<Finding> {
     let mut findings = Vec::new();
     for warning in status
         .health

@@ -2,7 +2,7 @@
 //! how far its committed offsets advanced.
 
 use super::open_transaction::{self, Blocker};
-use super::{Explanation, of_partition, unhealthy};
+use super::{Explanation, bucket, of_partition, unhealthy};
 use crate::cluster::take_snapshot;
 use crate::global_options::GlobalOptions;
 use crate::output::count;
@@ -146,6 +146,19 @@ pub(super) async fn explain(
         }
 
         evidence.push(held);
+    }
+
+    if cause == "stuck"
+        && let Some(pace) = paces.iter().find(|pace| pace.is_behind && pace.read == 0)
+        && let Some(failure) = Box::pin(bucket::read_failure(
+            admin,
+            &pace.now.partition,
+            position(pace.now),
+        ))
+        .await
+    {
+        cause = bucket::FAILING;
+        why = failure;
     }
 
     let state = if cause == "out-of-range" {

@@ -1,11 +1,11 @@
 //! `raftline link promote` and `failover`, which make linked topics writable.
 
-use super::progress::Progress;
 use super::{CutoverArgs, DRY_RUN, ENDING_WAIT, POLL_INTERVAL, counted, problems, status, verdict};
 use crate::failure::{Code, fail, require};
 use crate::global_options::GlobalOptions;
 use crate::input;
 use crate::output::{self, table};
+use crate::progress::Progress;
 use raftline_client::LinkCalls;
 use raftline_proto::link_api::{self as pb, CutoverState};
 use raftline_proto::links::Cutover;

@@ -1,11 +1,11 @@
 //! Checks, creates, updates, pauses, resumes and deletes links.
 
-use super::progress::Progress;
 use super::settings::{self, SettingsArgs, fact};
 use super::{DRY_RUN, Selection, counted, problems, verdict};
 use crate::failure::{Code, require};
 use crate::global_options::GlobalOptions;
 use crate::output::{self, table};
+use crate::progress::Progress;
 use anyhow::Context as _;
 use clap::Args;
 use raftline_client::LinkCalls;

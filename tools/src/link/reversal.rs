@@ -1,6 +1,5 @@
 //! `raftline link reverse`, the only command that talks to both clusters.
 
-use super::progress::Progress;
 use super::settings::{self, SettingsArgs};
 use super::{
     CutoverArgs, DRY_RUN, ENDING_WAIT, POLL_INTERVAL, counted, cutover, problems, status, verdict,
@@ -10,6 +9,7 @@ use crate::context;
 use crate::failure::{Code, fail, require};
 use crate::global_options::GlobalOptions;
 use crate::output;
+use crate::progress::Progress;
 use anyhow::Context as _;
 use clap::{Args, CommandFactory as _, FromArgMatches as _};
 use raftline_client::Admin;

@@ -1,10 +1,10 @@
 //! `raftline link verify`. The brokers compare the records, so none of them travels to this process.
 
-use super::progress::Progress;
 use super::{Selection, counted, status, verdict};
 use crate::failure::{Code, require};
 use crate::global_options::GlobalOptions;
 use crate::output::{self, table};
+use crate::progress::Progress;
 use anyhow::Context as _;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use raftline_client::LinkCalls;

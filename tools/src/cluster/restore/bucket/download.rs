@@ -2,8 +2,8 @@
 
 use super::plan::{PartitionPlan, Plans};
 use super::source::{Source, bucket_failure};
-use crate::link::progress::Progress;
 use crate::output;
+use crate::progress::Progress;
 use anyhow::Context;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use raftline_executor::restore::{CutWriter, Restore, RestoredPartition};

@@ -1,0 +1,110 @@
+//! `raftline bucket`: shows uploads, verifies objects and deletes unused ones (docs/tiered-storage.md). The brokers do
+//! the work, so this process needs no credentials for the bucket.
+
+pub(crate) mod status;
+mod verification;
+
+use crate::global_options::GlobalOptions;
+use crate::output::{bytes, counted, printable};
+use crate::progress::Progress;
+use crate::verdict;
+use anyhow::Context as _;
+use clap::Subcommand;
+use raftline_client::BackupCalls;
+use raftline_proto::backup_api as pb;
+use serde_json::json;
+use std::process::ExitCode;
+
+/// The subcommands of `raftline bucket`.
+#[derive(Debug, Subcommand)]
+pub enum BucketCommand {
+    /// Show each topic's uploaded size, upload lag and errors. Exits with 10 on errors.
+    Status {
+        /// Show only this topic, with its partitions.
+        #[arg(long, value_name = "NAME")]
+        topic: Option<String>,
+    },
+    /// Check the objects, and compare them with the replicas. Exits with 10 if damage remains.
+    Verify {
+        /// Check only this topic [default: all topics and the last backup].
+        #[arg(long, value_name = "NAME")]
+        topic: Option<String>,
+        /// Upload replacements for damaged objects, under new keys.
+        #[arg(long)]
+        repair: bool,
+    },
+    /// Delete expired backups and unused objects now. Exits with 10 if partitions were skipped.
+    Clean,
+}
+
+/// Runs a bucket subcommand. `--timeout` applies to each request.
+///
+/// # Errors
+/// The brokers have no bucket, the bucket fails, or the topic does not exist.
+pub async fn run(common: &GlobalOptions, command: BucketCommand) -> anyhow::Result<ExitCode> {
+    let calls = &common.client().await?.admin().backup_calls();
+
+    match command {
+        BucketCommand::Status { topic } => {
+            status::run(common, calls, topic.unwrap_or_default()).await
+        }
+        BucketCommand::Verify { topic, repair } => {
+            let request = pb::VerifyBucketRequest {
+                topic: topic.unwrap_or_default(),
+                repair,
+                cursor: None,
+            };
+            verification::run(common, calls, request).await
+        }
+        BucketCommand::Clean => clean(common, calls).await,
+    }
+}
+
+async fn clean(common: &GlobalOptions, calls: &BackupCalls) -> anyhow::Result<ExitCode> {
+    let progress = Progress::start("Cleaning the bucket");
+    let mut request = pb::CleanBucketRequest::default();
+
+    let report = loop {
+        let report = calls
+            .clean_bucket(&request)
+            .await
+            .context("cannot clean the bucket")?;
+        if report.done {
+            break report;
+        }
+
+        progress.show(&format!(
+            "Cleaning the bucket: deleted {}",
+            counted(report.deleted_objects, "object")
+        ));
+        request.ticket = report.ticket;
+    };
+    drop(progress);
+
+    let mut text = format!(
+        "Deleted {} and {} ({}).\n",
+        counted(report.expired_backups, "expired backup"),
+        counted(report.deleted_objects, "unused object"),
+        bytes(report.deleted_bytes)
+    );
+    if report.skipped_partitions > 0 {
+        text += &format!(
+            "Skipped {}, whose objects may still be needed.\n",
+            counted(report.skipped_partitions, "partition")
+        );
+    }
+    for doubt in &report.doubts {
+        text += &format!("  {}\n", printable(doubt));
+    }
+
+    let document = json!({
+        "expired_backups": report.expired_backups,
+        "deleted_objects": report.deleted_objects,
+        "deleted_bytes": report.deleted_bytes,
+        "skipped_partitions": report.skipped_partitions,
+        "reasons": report.doubts,
+    });
+    common.print(&text, &document)?;
+
+    Ok(verdict(report.skipped_partitions == 0))
+}
