@@ -3,6 +3,7 @@
 //! Each test owns some sections of the page. It fails if it runs a command that they lack, or omits one that they have.
 
 mod backups;
+mod buckets;
 mod corruption;
 mod deployment;
 mod lost_brokers;
@@ -36,7 +37,8 @@ procedures! {
     lost_brokers::lost_data_directory: ["Replacing a lost data directory"],
     lost_brokers::lost_majority: ["Recovering from a lost majority"],
     lost_brokers::no_usable_replica: ["Recreating a partition without its records"],
-    backups::rolling_backups: ["Backing up", "Restoring a backup"],
+    buckets::bucket_backups: ["Backing up", "Restoring a topic", "Restoring a backup"],
+    backups::rolling_backups: ["Copying a data directory", "Restoring from data directories"],
     backups::corrupt_backups: ["Corrupt backups"],
     backups::moved_directory: ["Moving a data directory"],
 }
