@@ -109,8 +109,6 @@ const fn code(error: &BackupError) -> Code {
         BackupError::NotFound(_) => Code::NotFound,
         BackupError::Exists(_) => Code::AlreadyExists,
         BackupError::Invalid(_) => Code::InvalidArgument,
-        BackupError::Exists(_) => Code::AlreadyExists,
-        BackupError::Invalid(_) => Code::InvalidArgument,
         BackupError::Bucket(_) => Code::FailedPrecondition,
         BackupError::Unavailable(_) => Code::Unavailable,
     }

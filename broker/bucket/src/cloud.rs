@@ -18,7 +18,7 @@ use object_store::path::Path;
 use object_store::{ObjectStoreExt, PutPayload};
 use parking_lot::Mutex;
 use raftline_proto::time::Timestamp;
-use raftline_tiering::bucket::{Bucket, BucketError, BucketFuture, ListedObject, Listing};
+use raftline_tiering::bucket::{Bucket, BucketFuture, ListedObject, Listing};
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;

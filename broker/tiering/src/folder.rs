@@ -80,7 +80,7 @@ fn name_of(object: ObjectId) -> String {
     format!("{}-{number}-{:016x}.{extension}", term.0, object.nonce)
 }
 
-impl ChunkSource for std::sync::Arc<dyn Bucket> {
+impl<B: Bucket + ?Sized> ChunkSource for std::sync::Arc<B> {
     async fn chunk(&self, folder: Folder, chunk: Chunk) -> Result<Bytes, BucketError> {
         let key = folder.key_of(chunk.object);
         if chunk.bytes > CHUNK_BYTES_MAX {

@@ -154,8 +154,6 @@ fn refusal(error: &BackupError) -> HttpError {
             HttpError::unprocessable(422, message.clone())
         }
         BackupError::Bucket(message)
-        | BackupError::Exists(message)
-        | BackupError::Invalid(message)
         | BackupError::Unavailable(message) => unavailable(message),
     }
 }

@@ -47,7 +47,7 @@ impl<L: LeaderLog> Archiver<L> {
 
         let mut rows = Vec::new();
         while from < row.up_to {
-            let replacement = self
+            let (replacement, _) = self
                 .put_object(&status, from..row.up_to, &mut open, None)
                 .await?;
             from = replacement.up_to;
@@ -76,7 +76,7 @@ impl<L: LeaderLog> Archiver<L> {
 
         let mut open = OpenTransactions(frontier.open.into_iter().collect());
         let offsets = from..status.tiers.offsets.high_watermark;
-        let row = self
+        let (row, _) = self
             .put_object(status, offsets, &mut open, self.waiting_bytes(status))
             .await?;
 
@@ -123,13 +123,15 @@ impl<L: LeaderLog> Archiver<L> {
 
         let offsets = status.tiers.offsets;
         let mut from = offsets.start_offset;
+        let mut compacted_up_to = status.compacted_up_to;
         let mut open = OpenTransactions::default();
         let mut rows = Vec::new();
 
         while from < offsets.high_watermark {
-            let row = self
+            let (row, decided_up_to) = self
                 .put_object(&status, from..offsets.high_watermark, &mut open, None)
                 .await?;
+            compacted_up_to = compacted_up_to.max(decided_up_to);
             from = row.up_to;
             rows.push(row);
 
@@ -143,13 +145,8 @@ impl<L: LeaderLog> Archiver<L> {
         }
 
         let all = 0..status.tiers.manifest.rows.len();
-        self.splice(
-            &status,
-            all,
-            rows,
-            frontier_of(open, status.compacted_up_to),
-        )
-        .await?;
+        self.splice(&status, all, rows, frontier_of(open, compacted_up_to))
+            .await?;
 
         self.uploaded_bytes = Some(status.committed_bytes);
         self.waiting_since = None;
@@ -157,13 +154,16 @@ impl<L: LeaderLog> Archiver<L> {
     }
 
     /// Uploads one object with the first of these offsets. `known_bytes` is the size of all their batches.
+    ///
+    /// Also returns the offset after its last marker of a transaction with compacted records. A cut before that marker
+    /// would abort the transaction, although compaction has removed the values that it replaced.
     async fn put_object(
         &mut self,
         status: &TierStatus,
         offsets: Range<Offset>,
         open: &mut OpenTransactions,
         known_bytes: Option<u64>,
-    ) -> Result<Row, UploadError> {
+    ) -> Result<(Row, Offset), UploadError> {
         let bytes_max = known_bytes
             .unwrap_or(u64::MAX)
             .clamp(1, self.policy.object_bytes);
@@ -172,6 +172,7 @@ impl<L: LeaderLog> Archiver<L> {
         let id = self.new_id(next_revision(status), ObjectKind::Batches);
         let mut builder = ObjectBuilder::new(id);
         let mut up_to = offsets.start;
+        let mut decided_up_to = Offset::ZERO;
 
         while up_to < offsets.end && builder.batch_bytes() < bytes_max {
             let batches = self.read(up_to..offsets.end).await?;
@@ -180,6 +181,15 @@ impl<L: LeaderLog> Archiver<L> {
             }
 
             for (header, batch) in batches {
+                let first = header
+                    .producer
+                    .and_then(|producer| open.0.get(&producer.id));
+                if header.attributes.is_control()
+                    && first.is_some_and(|first| *first < status.compacted_up_to)
+                {
+                    decided_up_to = header.next_offset();
+                }
+
                 builder.push(&header, &batch, open.apply(&header, &batch)?);
                 up_to = header.next_offset();
                 if builder.batch_bytes() >= bytes_max {
@@ -197,7 +207,7 @@ impl<L: LeaderLog> Archiver<L> {
 
         let (row, parts) = builder.finish(offsets.start..up_to, open, self.log.now().wall);
         self.bucket.put(&self.folder.key_of(id), parts).await?;
-        Ok(row)
+        Ok((row, decided_up_to))
     }
 
     /// Reads the first batches within `offsets`. Returns none only if there are only gaps.
