@@ -153,12 +153,12 @@ impl Bucket for CloudBucket {
 async fn list_folder(store: Arc<dyn Store>, folder: Path) -> Result<Listing, Failure> {
     let prefix = folder.filename().map(|_| format!("{folder}/"));
     let mut listing = Listing::default();
-    let mut page_token = None;
+    let mut page_token: Option<String> = None;
 
     while listing.folders.len() + listing.objects.len() < LISTING_ENTRIES_MAX {
         let options = PaginatedListOptions {
             delimiter: Some("/".into()),
-            page_token,
+            page_token: page_token.clone(),
             ..PaginatedListOptions::default()
         };
         let page = store.list_paginated(prefix.as_deref(), options).await?;
@@ -182,6 +182,11 @@ async fn list_folder(store: Arc<dyn Store>, folder: Path) -> Result<Listing, Fai
                 bytes: object.size,
                 modified_at: Timestamp(object.last_modified.timestamp_millis()),
             });
+        }
+
+        // A store or proxy that ignores the token would return the same page until the timeout.
+        if page_token.is_some() && page.page_token == page_token {
+            return Err(Failure::Unexpected);
         }
 
         page_token = page.page_token.filter(|token| !token.is_empty());

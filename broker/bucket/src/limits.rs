@@ -28,6 +28,9 @@ pub(crate) const LISTING_ENTRIES_MAX: usize = 1_000_000;
 /// The size of a response other than a range of an object, such as a page of a listing.
 pub(crate) const RESPONSE_BYTES_MAX: usize = 16 << 20;
 
+/// The size of Azure's response to a batch of one deletion.
+pub(crate) const BATCH_RESPONSE_BYTES_MAX: usize = 16 << 10;
+
 /// The size of an error response in which its code is looked up.
 pub(crate) const ERROR_BYTES_MAX: usize = 64 << 10;
 

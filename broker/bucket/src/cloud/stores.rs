@@ -119,6 +119,18 @@ fn azure(location: &CloudLocation, keys: &Keys) -> Result<MicrosoftAzureBuilder,
         Some(endpoint) => endpoint.trim_end_matches('/').to_owned(),
         None => format!("https://{account}.blob.{suffix}"),
     };
+
+    // `object_store` accepts other URLs, and then panics at a request.
+    if !endpoint
+        .parse::<Uri>()
+        .is_ok_and(|url| matches!(url.scheme_str(), Some("http" | "https")))
+    {
+        return Err(
+            "the credentials give no valid https:// or http:// URL. Correct the account's name or BlobEndpoint"
+                .to_owned(),
+        );
+    }
+
     let mut builder = MicrosoftAzureBuilder::new()
         .with_container_name(&location.name)
         .with_account(account)

@@ -1,6 +1,7 @@
 //! Requests with static keys to a scripted server on loopback.
 
 use super::*;
+use raftline_tiering::bucket::BucketError;
 use tempfile::NamedTempFile;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpListener;
@@ -144,4 +145,50 @@ async fn rotated_keys_are_used_after_a_rejection() {
     assert_eq!(outcome.unwrap(), "data");
     assert!(heads[0].starts_with("GET /logs/p/a/b "), "{heads:?}");
     assert!(heads[0].contains("Credential=second/"), "{heads:?}");
+}
+
+#[tokio::test]
+async fn a_listing_that_repeats_its_page_fails() {
+    let store = Fixture::open(Provider::S3, KEYS).await.unwrap();
+    let page = "<ListBucketResult><IsTruncated>true</IsTruncated>\
+                <NextContinuationToken>same</NextContinuationToken></ListBucketResult>";
+
+    let (outcome, heads) = store.answer(store.bucket.list("a"), "200 OK", page).await;
+
+    assert!(matches!(outcome, Err(BucketError::Unavailable(_))));
+    assert_eq!(heads.len(), 2);
+}
+
+#[test]
+fn a_batch_response_must_be_small_and_name_only_the_one_deletion() {
+    let is_safe = |header: &str| {
+        let body = format!("--b\r\n{header}\r\n\r\nHTTP/1.1 404 No\r\n\r\n--b--");
+        transport::is_safe_batch_response(body.as_bytes())
+    };
+
+    assert!(is_safe("Content-ID: 0"));
+    assert!(!is_safe("Content-ID: 1"));
+    assert!(!is_safe("Content-ID: 0\ncontent-id:+7"));
+    assert!(!is_safe(&format!("{}: 0", "a".repeat(64 << 10))));
+}
+
+#[test]
+fn the_endpoint_of_a_connection_string_needs_a_scheme() {
+    let keys = NamedTempFile::new().unwrap();
+    let location = CloudLocation {
+        provider: Provider::Azure,
+        name: "logs".to_owned(),
+        prefix: String::new(),
+        credentials: CredentialSource::File(keys.path().to_owned()),
+        endpoint: None,
+        region: None,
+        ca_file: None,
+    };
+
+    for (endpoint, is_valid) in [("http://localhost:1/a", true), ("localhost:1/a", false)] {
+        let text = format!("AccountName=a;AccountKey=a2V5;BlobEndpoint={endpoint}");
+        std::fs::write(keys.path(), text).unwrap();
+
+        assert_eq!(CloudBucket::open(&location).is_ok(), is_valid, "{endpoint}");
+    }
 }

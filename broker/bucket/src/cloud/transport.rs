@@ -3,8 +3,8 @@
 
 use super::failure::Failure;
 use crate::limits::{
-    CONNECT_TIMEOUT, ERROR_BYTES_MAX, IDLE_CONNECTIONS_MAX, IDLE_TIMEOUT, RESPONSE_BYTES_MAX,
-    RETRY_PAUSE, attempt_timeout,
+    BATCH_RESPONSE_BYTES_MAX, CONNECT_TIMEOUT, ERROR_BYTES_MAX, IDLE_CONNECTIONS_MAX, IDLE_TIMEOUT,
+    RESPONSE_BYTES_MAX, RETRY_PAUSE, attempt_timeout,
 };
 use http_body_util::BodyExt;
 use hyper::body::{Body, Incoming};
@@ -159,6 +159,10 @@ impl Connection {
     async fn exchange(&mut self, request: HttpRequest) -> Result<HttpResponse, Failure> {
         let server = &self.server;
         let range = requested_range(&request);
+        let is_batch = request
+            .uri()
+            .query()
+            .is_some_and(|query| query.split('&').any(|pair| pair == "comp=batch"));
 
         self.sender
             .ready()
@@ -185,6 +189,9 @@ impl Connection {
         let body = read_body(server, body, expected_bytes.unwrap_or(RESPONSE_BYTES_MAX)).await?;
         if expected_bytes.is_some_and(|bytes| bytes != body.len()) {
             return Err(server.failure("the download ended early"));
+        }
+        if is_batch && !is_safe_batch_response(&body) {
+            return Err(Failure::Unexpected);
         }
 
         Ok(HttpResponse::from_parts(head, body.into()))
@@ -237,6 +244,16 @@ fn check_range(head: &Parts, range: &Range<usize>) -> Result<(), Failure> {
         Some(_) => Err(Failure::WrongRange),
         None => Err(Failure::Unexpected),
     }
+}
+
+/// Checks Azure's response to a batch of one deletion. `object_store` panics on a part whose id is not in the batch,
+/// and on a header name of 64 KiB.
+pub(super) fn is_safe_batch_response(body: &[u8]) -> bool {
+    body.len() <= BATCH_RESPONSE_BYTES_MAX
+        && String::from_utf8_lossy(body)
+            .lines()
+            .filter_map(|line| line.split_once(':'))
+            .all(|(name, id)| !name.eq_ignore_ascii_case("content-id") || id.trim() == "0")
 }
 
 async fn read_body(
