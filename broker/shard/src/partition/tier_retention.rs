@@ -105,16 +105,28 @@ impl Partition {
         }
 
         let older_than = age_limit(self.settings.retention_ms, context);
-        let kept = tail.start_offset()..tail.high_watermark();
-        let mut bytes_left = extent.bytes + manifest.bytes_within(&(kept.start..extent.from));
+        let start_offset = tail.start_offset();
+
+        // Only whole rows count, because an estimate for a part of one could leave less than `retention.bytes`.
+        let bytes_after = |offset: Offset| -> u64 {
+            let rows = manifest.rows.iter().filter(|row| row.up_to > offset);
+            rows.map(|row| row.batch_bytes).sum()
+        };
+        let local_only_bytes = extent.bytes.saturating_sub(bytes_after(extent.from));
+        let mut uploaded_bytes = bytes_after(start_offset);
         let mut expired = None;
 
         for row in manifest
             .rows
             .iter()
-            .filter(|row| row.up_to > kept.start && row.from < tail.local_start())
+            .filter(|row| row.up_to > start_offset && row.from < tail.local_start())
         {
-            bytes_left = bytes_left.saturating_sub(row.bytes_within(&kept));
+            uploaded_bytes -= row.batch_bytes;
+            let bytes_left = if row.up_to <= extent.from {
+                uploaded_bytes + local_only_bytes
+            } else {
+                uploaded_bytes
+            };
 
             let reason = if Some(row.max_timestamp) < older_than {
                 TrimReason::Age
@@ -153,8 +165,11 @@ impl Partition {
             .max(old_rows.last().map(|row| row.up_to))?;
 
         // A reader of the bucket must find the outcome of every transaction there.
-        let offset = expired_below.min(manifest.stable());
+        // The manifest does not know an open transaction whose records were deleted before their upload.
         let tail = context.tail();
+        let offset = expired_below
+            .min(manifest.stable())
+            .min(self.last_stable_offset(tail));
         let is_covered = manifest.offsets()?.start <= tail.start_offset();
 
         (is_covered && offset > manifest.local_start.max(tail.local_start())).then_some(offset)
