@@ -134,6 +134,7 @@ pub fn replay_command(workload: Workload, seed: u64) -> String {
         Workload::Standard => format!("just sim --seed {seed}"),
         Workload::Counter => format!("just sim --counter --seed {seed}"),
         Workload::Link => format!("just sim --link --seed {seed}"),
+        Workload::Bucket => format!("just sim --bucket --seed {seed}"),
     }
 }
 

@@ -4,6 +4,7 @@
 mod acked;
 mod append_durable;
 mod atomicity;
+mod bucket;
 mod cluster_link;
 mod commit_kept;
 mod compaction;
@@ -109,6 +110,7 @@ impl Default for Checks {
                 Box::<shares::ShareSafety>::default(),
                 Box::<counter::CounterSafety>::default(),
                 Box::<cluster_link::LinkSafety>::default(),
+                Box::<bucket::BucketSafety>::default(),
                 Box::new(isolation::ReadIsolation),
                 Box::<hanging::NothingHangs>::default(),
                 Box::<atomicity::Atomicity>::default(),

@@ -42,6 +42,9 @@ pub struct SimArgs {
     /// Add a topic to every seed that a cluster link copies, and then promote it or fail over.
     #[arg(long, conflicts_with = "counter")]
     link: bool,
+    /// Upload the topics of every seed to a faulty bucket, back them up, and clean the bucket.
+    #[arg(long, conflicts_with_all = ["counter", "link"])]
+    bucket: bool,
     /// Run only seeds that include this fault.
     #[arg(long, value_name = "FAULT")]
     with: Option<Fault>,
@@ -67,6 +70,8 @@ pub fn run(sim: &SimArgs) -> ExitCode {
         Workload::Counter
     } else if sim.link {
         Workload::Link
+    } else if sim.bucket {
+        Workload::Bucket
     } else {
         Workload::Standard
     };

@@ -1,6 +1,7 @@
 //! The observations that the simulator passes to the checkers. Checkers know nothing about shards, disks or networks,
 //! so tests can easily construct invalid histories.
 
+pub mod bucket;
 pub mod counter;
 pub mod shares;
 pub mod transactions;
@@ -18,7 +19,7 @@ use raftline_proto::ids::{
 };
 use raftline_proto::link_state::LinkState;
 use raftline_proto::producers::SEQUENCE_MAX;
-use raftline_proto::time::Monotonic;
+use raftline_proto::time::{Monotonic, Timestamp};
 use raftline_proto::transactions::BatchRole;
 use raftline_raft::types::Message;
 use raftline_shard::image::MetadataImage;
@@ -57,6 +58,8 @@ pub struct Digest {
     pub role: BatchRole,
     /// The number of records present, which is below `header.record_count` if compaction removed some.
     pub records: u32,
+    /// The batch's greatest timestamp.
+    pub newest: Option<Timestamp>,
     /// The last index to compact and the tombstones to remove, if the entry is a compaction command.
     pub rule: Option<Rule>,
     /// The command in the entry, if it deletes records or is a snapshot of the producers' state.
@@ -470,6 +473,8 @@ pub enum Fact<'a> {
     Table(TableFact<'a>),
     /// The counter's replica or client did something.
     Counter(counter::CounterFact<'a>),
+    /// The bucket or a manifest changed.
+    Bucket(bucket::BucketFact<'a>),
     /// A link began to copy into a partition.
     Linked {
         group: GroupId,

@@ -1,7 +1,9 @@
 //! The record of all committed entries, against which the checkers compare everything else.
 
+mod manifests;
 mod transactions;
 
+pub use manifests::PartitionTiers;
 pub use transactions::{Ending, PartitionTransactions};
 
 use std::collections::BTreeMap;
@@ -9,6 +11,7 @@ use std::collections::BTreeMap;
 use raftline_proto::ids::{GroupId, Index, Offset, Term};
 use raftline_proto::link_state::CopyStage;
 
+use super::facts::bucket::BucketFact;
 use super::facts::{CommandFact, Digest, Fact, RecordFact, Rule};
 
 /// Every entry that any replica has committed, by Raft group and index.
@@ -20,6 +23,7 @@ pub struct Ledger {
     /// The last stage of each linked partition's copy.
     stages: BTreeMap<GroupId, CopyStage>,
     transactions: BTreeMap<GroupId, PartitionTransactions>,
+    tiers: BTreeMap<GroupId, PartitionTiers>,
 }
 
 /// A committed entry and the term of the leader that committed it.
@@ -138,6 +142,19 @@ impl Ledger {
             .unwrap_or(PartitionTransactions::NONE)
     }
 
+    /// Returns the state of a partition's tiers, if it is uploaded.
+    #[must_use]
+    pub fn tiers(&self, group: GroupId) -> Option<&PartitionTiers> {
+        self.tiers.get(&group)
+    }
+
+    /// Returns the offset below which a committed command leaves the records to the bucket.
+    #[must_use]
+    pub fn local_start(&self, group: GroupId) -> Offset {
+        self.tiers(group)
+            .map_or(Offset::ZERO, |tiers| tiers.manifest.local_start)
+    }
+
     /// Returns the last stable offset of a replica that holds all committed records from `start` on.
     #[must_use]
     pub fn stable_offset(&self, group: GroupId, start: Offset) -> Offset {
@@ -146,11 +163,27 @@ impl Ledger {
             .map_or_else(|| self.next_offset(group), |(offset, _)| offset)
     }
 
-    /// Records the batches that producers send and the entries that are newly committed. Ignores all other
-    /// observations.
+    /// Records the batches that producers send, the changes of manifests, and the newly committed entries.
     pub fn observe(&mut self, fact: &Fact<'_>) {
         if let Fact::Batch { content, records } = fact {
             self.batches.insert(*content, records.to_vec());
+        }
+
+        if let Fact::Bucket(BucketFact::Tiered { group, .. }) = *fact {
+            self.tiers.entry(group).or_default();
+        }
+
+        if let Fact::Bucket(BucketFact::Proposed {
+            group,
+            entry,
+            change,
+        }) = *fact
+        {
+            self.tiers
+                .entry(group)
+                .or_default()
+                .proposed
+                .insert(entry, change.clone());
         }
 
         if let Fact::FirstCommitted {
@@ -169,6 +202,9 @@ impl Ledger {
             let transactions = self.transactions.entry(*group).or_default();
             for entry in entries.iter() {
                 transactions.add(entry);
+                if let Some(tiers) = self.tiers.get_mut(group) {
+                    tiers.add(entry);
+                }
                 if let Some(CommandFact::Link(state)) = entry.told {
                     self.stages.insert(*group, state.stage);
                 }

@@ -1,8 +1,8 @@
 //! The deterministic simulator, which runs a whole cluster from one seed, on one thread, in virtual time.
 //!
-//! It runs the production shard, executor and storage code, and replaces exactly three things: the clock ([`heap`]),
-//! the disk (`raftline_storage::SimDisk`) and the network ([`network`]). The seed determines everything ([`plan`],
-//! [`random`]), so the same seed produces the same events ([`trace`]).
+//! It runs the production shard, executor and storage code, and replaces exactly four things: the clock ([`heap`]),
+//! the disk (`raftline_storage::SimDisk`), the network ([`network`]) and the bucket ([`object_store`]). The seed
+//! determines everything ([`plan`], [`random`]), so the same seed produces the same events ([`trace`]).
 //!
 //! After every event, the checkers ([`check`]) examine observations ([`facts`]) taken from the bytes of the logs and
 //! from the durable state of the disks. Coverage marks ([`marks`]) record which situations a run reached.
@@ -21,6 +21,7 @@ pub mod ledger;
 pub mod marks;
 pub mod network;
 pub mod node;
+pub mod object_store;
 pub mod plan;
 pub mod random;
 pub mod run;

@@ -259,7 +259,7 @@ pub enum Mark {
     CrashDuringRestore,
     /// A replica of the counter crashed after a restore, before it read the commands that follow the snapshot.
     CrashAfterRewind,
-    /// A linked topic was promoted. The marks from here on need [`Workload::Link`].
+    /// A linked topic was promoted. The link's marks need [`Workload::Link`].
     Promoted,
     /// A failover aborted an open transaction.
     AbortedAtFailover,
@@ -269,13 +269,37 @@ pub enum Mark {
     StaleCopierStopped,
     /// A leader read the link's state from a log whose first copied records were deleted.
     LinkStateReadAfterTrim,
+    /// A fetch was served from the bucket. The marks from here on need [`Workload::Bucket`].
+    ServedFromBucket,
+    /// A partition got a new leader while its uploads were failing.
+    ElectedAfterFailedUpload,
+    /// Two leaders uploaded objects for the same revision number of a manifest.
+    TwoLeadersUploaded,
+    /// Uploads continued after retention or a deletion had emptied the manifest.
+    UploadAfterEmptyManifest,
+    /// A restarted broker served remote records of an aborted transaction whose marker is local.
+    AbortSpansTiers,
+    /// A fetch began in a gap at the end of an object.
+    ObjectEndedInGap,
+    /// A manifest had a page.
+    RowsPaged,
+    /// An object was replaced by new uploads from the replica.
+    ObjectReplaced,
+    /// The bucket returned wrong bytes.
+    DownloadDamaged,
+    /// A backup stored a cut that begins with compacted records.
+    CompactedCutStored,
+    /// A clean-up expired a backup and deleted partitions' objects during the workload.
+    BackupExpired,
 }
 
 impl Mark {
     /// Returns the workload whose campaigns must reach this situation.
     #[must_use]
     pub fn workload(self) -> Workload {
-        if self >= Self::Promoted {
+        if self >= Self::ServedFromBucket {
+            Workload::Bucket
+        } else if self >= Self::Promoted {
             Workload::Link
         } else if self >= Self::CounterOutcomeUnknown {
             Workload::Counter
@@ -286,7 +310,7 @@ impl Mark {
 }
 
 /// Every situation that the simulator must cover, in declaration order. [`Marks`] indexes its counters in this order.
-pub const ALL: [Mark; 129] = [
+pub const ALL: [Mark; 140] = [
     Mark::FollowerTruncates,
     Mark::OldTermPendingAtElection,
     Mark::TornTailCut,
@@ -416,6 +440,17 @@ pub const ALL: [Mark; 129] = [
     Mark::ClosingResumed,
     Mark::StaleCopierStopped,
     Mark::LinkStateReadAfterTrim,
+    Mark::ServedFromBucket,
+    Mark::ElectedAfterFailedUpload,
+    Mark::TwoLeadersUploaded,
+    Mark::UploadAfterEmptyManifest,
+    Mark::AbortSpansTiers,
+    Mark::ObjectEndedInGap,
+    Mark::RowsPaged,
+    Mark::ObjectReplaced,
+    Mark::DownloadDamaged,
+    Mark::CompactedCutStored,
+    Mark::BackupExpired,
 ];
 
 /// How often each situation occurred that the simulator must cover.

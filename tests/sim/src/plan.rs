@@ -3,10 +3,12 @@
 
 mod cluster_link;
 mod machines;
+mod tiering;
 mod topology;
 
 pub use cluster_link::LinkLoad;
 pub use machines::{CounterLoad, Grouping, RedisLoad, ShareLoad, TableLoad, TransactionLoad};
+pub use tiering::BucketLoad;
 
 use std::time::Duration;
 
@@ -74,6 +76,8 @@ pub enum Workload {
     Counter,
     /// The seed's plan also gets a topic that a cluster link copies.
     Link,
+    /// The seed's topics are also uploaded to a faulty bucket, and backed up.
+    Bucket,
 }
 
 impl Workload {
@@ -85,6 +89,7 @@ impl Workload {
             Self::Standard => {}
             Self::Counter => plan.draw_counter(&mut Random::from_seed(seed ^ 0xc047)),
             Self::Link => plan.draw_link(&mut Random::from_seed(seed ^ 0x1174)),
+            Self::Bucket => plan.draw_bucket(&mut Random::from_seed(seed ^ 0xb0c7)),
         }
 
         plan
@@ -216,8 +221,10 @@ pub struct Upkeep {
     pub shares: Option<ShareLoad>,
     /// The settings of the replicated counter, which only [`Workload::Counter`] adds.
     pub counter: Option<CounterLoad>,
-    /// The settings of the cluster link, which only [`Workload::Link`] adds.
+    /// The settings of the cluster link, which [`Workload::Link`] adds, and sometimes [`Workload::Bucket`].
     pub link: Option<LinkLoad>,
+    /// The settings of the bucket, which only [`Workload::Bucket`] adds.
+    pub bucket: Option<BucketLoad>,
 }
 
 /// The settings for creating and altering extra topics that have no producers.

@@ -35,6 +35,8 @@ mod share_relay;
 mod shares;
 mod snapshot_crashes;
 mod tables;
+mod tasks;
+mod tiering;
 mod transaction_coordinators;
 mod transaction_relay;
 mod turn;
@@ -108,6 +110,8 @@ pub struct World {
     final_reads: committed_reads::FinalReads,
     snapshot_crashes: snapshot_crashes::SnapshotCrashes,
     link: Option<cluster_link::ClusterLink>,
+    tasks: tasks::Tasks,
+    tiering: tiering::Tiering,
     /// The time at which the faults stopped, or `None` while they continue.
     faults_ended_at: Option<Monotonic>,
     /// Whether the cluster has recovered. The share group's consumers then stop, so that it can become idle.
@@ -262,6 +266,8 @@ pub(super) enum Step {
     SnapshotCrash(Life, Mark, Option<RequestId>),
     /// The cluster link takes a step.
     Link,
+    /// The woken async tasks run, including the one that waits for this timer.
+    Tasks(Option<tasks::Timer>),
     /// A network partition ends.
     HealPartition(Vec<(NodeId, NodeId)>),
     /// A node verifies the checksums of all its logs, as its background scrubber does.
@@ -335,6 +341,8 @@ impl World {
             final_reads: BTreeMap::new(),
             snapshot_crashes: snapshot_crashes::SnapshotCrashes::default(),
             link: None,
+            tasks: tasks::Tasks::default(),
+            tiering: tiering::Tiering::default(),
             faults_ended_at: None,
             has_recovered: false,
             rng,
@@ -468,6 +476,7 @@ impl World {
             Step::FreeDisk(node) => self.end_disk_full(node),
             Step::Descriptors(node, shortages) => self.lift_descriptor_limit(node, shortages),
             Step::Link => self.step_link(),
+            Step::Tasks(timer) => self.run_tasks(timer),
             Step::Growth => self.check_growth(),
             Step::RestoreDisk(node) => self.restore_disk(node),
             Step::Replace => self.replace(),

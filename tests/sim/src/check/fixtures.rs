@@ -111,6 +111,7 @@ fn digest(term: u64, index: u64, offset: u64, kind: EntryKind, record_count: u32
         producer: None,
         role: BatchRole::Plain,
         records: record_count,
+        newest: None,
         rule: None,
         told: None,
     }

@@ -14,7 +14,7 @@ use raftline_proto::command::TrimReason;
 use raftline_proto::ids::{EntryId, GroupId, Index, Offset};
 
 use super::{Check, Ledger};
-use crate::facts::{CommandFact, Digest, Fact};
+use crate::facts::{CommandFact, Digest, Fact, QueryResult};
 
 #[derive(Debug, Default)]
 pub(super) struct RetentionSafety {
@@ -103,7 +103,8 @@ impl Check for RetentionSafety {
                     .get(*group, start.index)
                     .map(|entry| entry.digest.id());
                 let known = self.groups.entry(*group).or_default();
-                known.check_trim((*start, *start_offset), committed).map_err(|why| {
+                let local_start = ledger.local_start(*group);
+                known.check_trim((*start, *start_offset), committed, local_start).map_err(|why| {
                     format!(
                         "{life} let go of group {group} up to offset {start_offset}, entry {start}: {why}"
                     )
@@ -120,7 +121,13 @@ impl Check for RetentionSafety {
             } => self
                 .check_start(*group, *log_start)
                 .map_err(|why| format!("{life} ends with group {group} {why}")),
-            Fact::BelowStart {
+            Fact::OffsetReturned {
+                life,
+                group,
+                answer: QueryResult::Start(start_offset),
+                ..
+            }
+            | Fact::BelowStart {
                 life,
                 group,
                 start_offset,
@@ -211,11 +218,12 @@ impl RetentionState {
         &mut self,
         (start, start_offset): (EntryId, Offset),
         committed: Option<EntryId>,
+        local_start: Offset,
     ) -> Result<(), String> {
         if committed != Some(start) {
             return Err(format!("committed there is {committed:?}"));
         }
-        if start_offset > self.deleted {
+        if start_offset > self.deleted.max(local_start) {
             return Err(format!("deleted is what is below {}", self.deleted));
         }
 

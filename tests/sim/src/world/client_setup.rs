@@ -157,6 +157,7 @@ impl World {
     pub(super) fn spawn_clients(&mut self) {
         for (group, topic, cleanup) in std::mem::take(&mut self.users.found) {
             self.users.served.push(group);
+            self.start_tiering(group, topic);
             let link = self.plan.upkeep.link.filter(|link| link.topic == topic);
             if let Some(link) = link {
                 self.start_link(link, group);

@@ -557,6 +557,10 @@ impl World {
 
     /// Reports a reply to the checkers as it leaves the node, then routes it to the sender of the request.
     pub(super) fn replied(&mut self, life: Life, request: RequestId, reply: OutReply) {
+        if self.reads_remotely(life, request, &reply) {
+            return;
+        }
+
         let Some(pending) = self.users.pending.remove(&request) else {
             if request.0 <= self.users.next_request {
                 let alarm = format!("request {request:?} is answered twice: {reply:?}");
@@ -654,6 +658,7 @@ impl World {
                     Requester::Relay(_)
                     | Requester::Share(_)
                     | Requester::FinalRead(_)
+                    | Requester::Task(_)
                     | Requester::Link => (0, "a broker".to_owned()),
                 };
 
@@ -774,6 +779,7 @@ impl World {
             Requester::Share(relay) => self.relay_share_reply(*relay, reply),
             Requester::FinalRead(group) => self.on_final_read(life, group, &reply),
             Requester::Link => self.on_copied(life, request, reply),
+            Requester::Task(promise) => self.resume_task(promise, reply),
         }
     }
 

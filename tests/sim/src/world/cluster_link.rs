@@ -10,7 +10,7 @@ use raftline_executor::payload::{OutReply, Payload};
 use raftline_proto::ids::{GroupId, Offset, Term};
 use raftline_proto::link_state::{CopyEnd, CopyStage};
 use raftline_proto::links::{CopyPhase, Cutover, LinkRecord};
-use raftline_proto::time::Timestamp;
+use raftline_proto::time::{Monotonic, Timestamp};
 use raftline_shard::types::{
     ControllerCommand, CopyRequest, CopyStep, Event, LinkAction, LinkCommand, LinkedTopic, Reply,
     RequestId,
@@ -46,6 +46,7 @@ struct Task {
     /// `None` until the partition has reported its position.
     copier: Option<Copier>,
     awaited: Option<RequestId>,
+    paused_until: Monotonic,
     has_ended: bool,
 }
 
@@ -245,12 +246,13 @@ impl World {
             policy,
             copier: None,
             awaited: None,
+            paused_until: Monotonic::ZERO,
             has_ended: false,
         }))
     }
 
     fn step_task(&mut self, link: &mut ClusterLink, life: Life, task: &mut Task) {
-        if task.awaited.is_some() || task.has_ended {
+        if task.awaited.is_some() || task.has_ended || self.heap.now() < task.paused_until {
             return;
         }
         let Some(copier) = &mut task.copier else {
@@ -314,6 +316,7 @@ impl World {
     fn append_copy(&mut self, life: Life, group: GroupId, task: &mut Task, mut steps: Steps) {
         if self.faults_ended_at.is_none() && !steps.is_empty() {
             self.disturb_copy(life, group, task.policy.phase, &mut steps);
+            self.pause_in_gap(task, &mut steps);
         }
 
         for step in &steps {
@@ -339,6 +342,19 @@ impl World {
             deadline: now + self.plan.load.patience,
         };
         self.deliver(life.node, self.shard_of(group), Event::Copy(Box::new(copy)));
+    }
+
+    /// Sometimes stops after a gap until the next upload, so that an object ends in that gap.
+    fn pause_in_gap(&mut self, task: &mut Task, steps: &mut Steps) {
+        if let Some(load) = self.plan.upkeep.bucket
+            && let Some(gap) = steps
+                .iter()
+                .position(|step| matches!(step, CopyStep::GapUpTo(_)))
+            && self.rng.coin()
+        {
+            steps.truncate(gap + 1);
+            task.paused_until = self.heap.now() + load.policy.lag + Duration::from_millis(100);
+        }
     }
 
     /// Sometimes cuts an append short, as a leader without capacity does, and fails a leader that closes the copy.

@@ -118,7 +118,12 @@ impl World {
         };
 
         // A follower rejects a fetch below its log start without naming that offset.
-        let from = from.max(replica.start_offset);
+        let mut from = from.max(replica.start_offset);
+        if replica.leader != Some(life.node) {
+            // Only the leader reads the bucket.
+            from = from.max(self.judge.checks.ledger().local_start(group));
+        }
+
         self.final_reads.insert((life, group), from);
 
         let request = self.next_request();

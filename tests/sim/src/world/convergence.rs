@@ -141,6 +141,7 @@ impl World {
         self.has_recovered = true;
         self.read_every_replica();
         self.check_idle();
+        self.check_final_cleanup();
         self.judge.fact(&Fact::Settled);
         self.final_facts();
         self.report_tables();
@@ -292,6 +293,7 @@ impl World {
         complaint
             .or_else(|| self.undetected_corruption())
             .or_else(|| self.uncompacted())
+            .or_else(|| self.unfinished_upload())
             .or_else(|| self.unsettled_table())
             .or_else(|| self.unsettled_region())
             .or_else(|| self.unsettled_counter())
@@ -437,6 +439,11 @@ impl World {
         if self.plan.upkeep.counter.is_some() {
             // Wait for the trim that follows the last snapshot.
             self.advance(TRIM_DELAY * 4);
+        }
+
+        if self.plan.upkeep.bucket.is_some() {
+            // Wait for local retention, and for the base that follows the last compaction.
+            self.advance(Duration::from_secs(2));
         }
 
         if let Some(ms) = self.plan.upkeep.retention_ms_max() {

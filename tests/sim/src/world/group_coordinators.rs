@@ -132,6 +132,7 @@ impl World {
             Requester::Machine { .. }
             | Requester::Share(_)
             | Requester::FinalRead(_)
+            | Requester::Task(_)
             | Requester::Link => return,
         };
 

@@ -149,7 +149,7 @@ pub fn digests(bytes: &[u8]) -> Result<Vec<Digest>, String> {
 pub fn digest(header: EntryHeader, entry: &[u8]) -> Result<Digest, String> {
     EntryHeader::verify(entry).map_err(|error| error.to_string())?;
     let payload = &entry[HEADER_BYTES..];
-    let (content, producer, role, records) = match header.kind {
+    let (content, producer, role, records, newest) = match header.kind {
         EntryKind::Data => {
             let batch = BatchHeader::decode(payload).map_err(|error| error.to_string())?;
             let role = match (
@@ -168,6 +168,7 @@ pub fn digest(header: EntryHeader, entry: &[u8]) -> Result<Digest, String> {
                 batch.producer,
                 role,
                 batch.record_count,
+                Some(batch.max_timestamp),
             )
         }
         EntryKind::NoOp
@@ -175,7 +176,7 @@ pub fn digest(header: EntryHeader, entry: &[u8]) -> Result<Digest, String> {
         | EntryKind::Metadata
         | EntryKind::Command
         | EntryKind::Gap
-        | EntryKind::Snapshot => (0, None, BatchRole::Plain, 0),
+        | EntryKind::Snapshot => (0, None, BatchRole::Plain, 0, None),
     };
 
     let (rule, told) = match header.kind {
@@ -206,6 +207,7 @@ pub fn digest(header: EntryHeader, entry: &[u8]) -> Result<Digest, String> {
         producer,
         role,
         records,
+        newest,
         rule,
         told,
     })

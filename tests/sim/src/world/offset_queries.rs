@@ -130,6 +130,8 @@ fn queried(query: OffsetQuery) -> Option<QueryKind> {
         OffsetQuery::LastStable
         | OffsetQuery::LatestIn(_)
         | OffsetQuery::AtOrAfter(_)
+        | OffsetQuery::Tiers
+        | OffsetQuery::Local(_)
         | OffsetQuery::MaxTimestamp => None,
     }
 }

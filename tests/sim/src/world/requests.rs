@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use raftline_coordinators::consumer_groups::types::GroupRequest;
-use raftline_executor::payload::FetchedBatches;
+use raftline_executor::payload::{FetchedBatches, OutReply};
 use raftline_machines::runtime::Ticket;
 use raftline_proto::entry::BatchInfo;
 use raftline_proto::ids::{GroupId, NodeId, Offset};
@@ -15,6 +15,7 @@ use raftline_shard::types::{Durability, OffsetQuery, RequestId, ServedBy};
 use super::client_traffic::Direction;
 use super::log_view::{content_of, records, served};
 use super::share_relay::ShareRelay;
+use super::tasks::Promise;
 use super::transaction_relay::Relay;
 use super::{Step, World};
 use crate::clients::Response;
@@ -53,6 +54,8 @@ pub(super) enum Requester {
     FinalRead(GroupId),
     /// A leader's task that copies the linked partition.
     Link,
+    /// An async task.
+    Task(Promise<OutReply>),
 }
 
 /// The details of a request that the checkers need when it is answered.
@@ -221,6 +224,7 @@ impl World {
             Requester::Machine { .. }
             | Requester::Share(_)
             | Requester::FinalRead(_)
+            | Requester::Task(_)
             | Requester::Link => {}
         }
     }

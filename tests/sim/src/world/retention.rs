@@ -9,6 +9,7 @@ use raftline_proto::command::{Command, TrimReason};
 use raftline_proto::entry::{EntryBody, EntryHeader, EntryKind, HEADER_BYTES};
 use raftline_proto::ids::{EntryId, GroupId, Index, Offset};
 use raftline_proto::time::Timestamp;
+use raftline_proto::transactions::BatchRole;
 use raftline_shard::types::Effect;
 use raftline_storage::segment::{HEAD_BYTES_MAX, SEGMENT_HEADER_BYTES};
 use raftline_storage::{Log, SimDisk};
@@ -64,6 +65,7 @@ impl World {
             below,
             reason,
         } = *decision;
+        let tiered = self.tiered_batches(life, shard, group);
         let millis = i64::try_from(self.heap.now().0 / 1000).expect("virtual time is short");
 
         let Some(unit) = self
@@ -82,10 +84,25 @@ impl World {
         let left = held
             .iter()
             .filter(|entry| entry.header.base_offset >= below);
-        let left_bytes =
+        let mut left_bytes =
             header_bytes(log) + left.map(|entry| entry.header.entry_bytes()).sum::<u64>();
         let gone = held.iter().filter(|entry| entry.header.base_offset < below);
-        let newest = gone.filter_map(|entry| entry.newest).max();
+        let mut newest = gone.filter_map(|entry| entry.newest).max();
+
+        if let Some(batches) = tiered {
+            let (gone, left) =
+                batches.split_at(batches.partition_point(|entry| entry.header.base_offset < below));
+            if gone.is_empty() {
+                return;
+            }
+
+            let remote = left
+                .iter()
+                .filter(|entry| entry.header.base_offset < log.start().1);
+            left_bytes += remote.map(|entry| entry.header.entry_bytes()).sum::<u64>();
+            newest = gone.iter().filter_map(|entry| entry.newest).max();
+        }
+
         let newest_age_ms = newest.map(|newest| WALL_START + millis - newest.get());
 
         self.trace(Place::at(life.node, group), "decides", below.0, || {
@@ -106,6 +123,33 @@ impl World {
         } else {
             Mark::Retained
         });
+    }
+
+    /// Returns the committed batches from a replica's log start offset on, if its partition is tiered.
+    fn tiered_batches(
+        &mut self,
+        life: Life,
+        shard: usize,
+        group: GroupId,
+    ) -> Option<Vec<HeldEntry>> {
+        self.judge.checks.ledger().tiers(group)?;
+        let start = self.describe(life, shard, group)?.start_offset;
+
+        let entries = self
+            .judge
+            .checks
+            .ledger()
+            .entries(group)
+            .iter()
+            .map(|entry| entry.digest);
+        let batches = entries
+            .filter(|entry| entry.is_data() && entry.header.next_offset() > start)
+            .map(|entry| HeldEntry {
+                header: entry.header,
+                newest: entry.newest,
+                is_marker: matches!(entry.role, BatchRole::Marker(_)),
+            });
+        Some(batches.collect())
     }
 
     /// Returns the current start of each of these Raft groups' logs.
@@ -191,6 +235,8 @@ impl World {
 
     /// Reports a log's size and remaining offsets at the end of the run.
     pub(super) fn report_final_size(&mut self, life: Life, shard: usize, group: GroupId) {
+        let tiered = self.tiered_batches(life, shard, group).unwrap_or_default();
+
         // Retention deletes whole segments, and a follower's segment boundaries differ from the leader's.
         let unsettled_bytes_max = self.plan.segment_bytes * 3;
         let kept = Duration::from_millis(self.plan.upkeep.retention_ms_max().unwrap_or(0))
@@ -211,14 +257,18 @@ impl World {
         };
 
         let bytes = log.bytes();
-        let left = log.next_offset().since(log.start().1);
+        let first = tiered
+            .first()
+            .map_or(log.next_offset(), |entry| entry.header.base_offset);
+        let left = log.next_offset().since(first.min(log.start().1));
 
         // A marker carries the time of the broker that wrote it. If that clock was ahead, the marker is not old yet, and
         // it keeps its segment and all later ones.
         let is_young = |entry: &HeldEntry| {
             entry.is_marker && entry.newest > Some(Timestamp(WALL_START + expired_ms))
         };
-        let has_young_marker = self.plan.has_markers() && held(log).iter().flatten().any(is_young);
+        let has_young_marker =
+            self.plan.has_markers() && held(log).iter().flatten().chain(&tiered).any(is_young);
 
         self.judge.fact(&Fact::FinalBytes {
             life,

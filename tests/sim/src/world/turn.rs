@@ -32,6 +32,8 @@ const INBOX_BOUND: u64 = 8192;
 impl World {
     /// Queues an event for a shard, if its node is running.
     pub(super) fn deliver(&mut self, to: NodeId, shard: usize, event: Event<Payload>) {
+        self.note_fetch(&event);
+
         let Some(life) = self.nodes.get(&to).and_then(|node| node.life()) else {
             return;
         };
@@ -151,6 +153,7 @@ impl World {
                 return;
             }
 
+            self.report_manifest_change(&effect);
             let decision = TrimProposal::of(&effect);
             self.with_port(life, shard, |unit, port, answers| {
                 unit.executor.perform(&mut vec![effect], port, answers);

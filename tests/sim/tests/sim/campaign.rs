@@ -21,6 +21,10 @@ const COUNTER_SEEDS: u64 = 36;
 /// The number of seeds that reaches all coverage marks of a cluster link.
 const LINK_SEEDS: u64 = 16;
 
+/// Seeds that reach all coverage marks of the bucket. The last two test `retention.bytes` across both tiers, and an
+/// open transaction whose records are deleted before their upload.
+const BUCKET_SEEDS: [u64; 5] = [0, 1, 7, 12, 111];
+
 #[test]
 fn a_short_campaign_upholds_every_property() {
     must_pass(
@@ -37,6 +41,11 @@ fn the_counter_is_exact_with_a_crash_at_every_step_of_a_snapshot() {
 #[test]
 fn a_link_copies_exactly_and_completes_its_cutover() {
     must_pass(Workload::Link, 0..LINK_SEEDS);
+}
+
+#[test]
+fn a_faulty_bucket_loses_and_leaks_no_object() {
+    must_pass(Workload::Bucket, BUCKET_SEEDS.into_iter());
 }
 
 /// Runs a campaign, which must uphold every property and reach every mark of its workload.
