@@ -52,6 +52,8 @@ pub struct Tiering {
     pub(crate) restores: RestoreProgress,
     uploaders: Mutex<BTreeMap<GroupId, Arc<Uploader>>>,
     backups: Mutex<Option<BackupSummary>>,
+    /// The reason why the last clean-up failed, while this broker is the controller.
+    pub(crate) cleanup_failure: Mutex<Option<String>>,
 }
 
 impl Tiering {
@@ -65,6 +67,7 @@ impl Tiering {
             restores: RestoreProgress::default(),
             uploaders: Mutex::default(),
             backups: Mutex::default(),
+            cleanup_failure: Mutex::default(),
         }
     }
 

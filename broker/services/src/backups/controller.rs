@@ -78,6 +78,7 @@ impl Backups {
 
             *self.controller.lock() = None;
             self.tiering.report_backups(None);
+            *self.tiering.cleanup_failure.lock() = None;
             changes.mark_changed();
         }
     }
@@ -244,6 +245,8 @@ impl Controller {
             self.cleanups.start();
             let outcome = Box::pin(self.clean(host)).await;
             *self.running_cleanup.lock() = None;
+            *host.service.tiering.cleanup_failure.lock() =
+                outcome.as_ref().err().map(ToString::to_string);
 
             pause = if outcome.is_ok() {
                 interval

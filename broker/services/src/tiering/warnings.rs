@@ -31,7 +31,8 @@ impl Tiering {
         let warnings = [
             failing_uploads(&statuses)
                 .or_else(|| self.failing_restore())
-                .or_else(|| failing_requests(store)),
+                .or_else(|| failing_requests(store))
+                .or_else(|| self.failing_cleanup()),
             lagging_uploads(&statuses),
             inherited_objects(&statuses),
             backups.and_then(|(summary, interval)| {
@@ -44,6 +45,19 @@ impl Tiering {
     fn failing_restore(&self) -> Option<BucketWarning> {
         let cause = self.restores.first_error()?;
         let message = format!("{cause}. The restore is retried; delete the topic to cancel it");
+        Some(BucketWarning {
+            kind: "failing",
+            message,
+            partitions: 0,
+        })
+    }
+
+    fn failing_cleanup(&self) -> Option<BucketWarning> {
+        let cause = self.cleanup_failure.lock().clone()?;
+        let message = format!(
+            "the last clean-up failed, so deleted records stay in the bucket: {cause}. Fix the cause, and run \
+             `raftline bucket clean`"
+        );
         Some(BucketWarning {
             kind: "failing",
             message,
