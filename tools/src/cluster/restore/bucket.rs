@@ -8,10 +8,11 @@ mod source;
 
 use super::{regions, start_lines, write_failure};
 use crate::cluster::membership::print_outcome;
-use crate::failure::{Code, failure, require};
+use crate::failure::{Code, fail, failure, require};
 use crate::global_options::GlobalOptions;
 use crate::log::disk::ReadOnlyDisk;
 use crate::progress::Progress;
+use crate::signals::StopSignals;
 use anyhow::Context;
 use clap::Args;
 use plan::Plans;
@@ -122,6 +123,7 @@ pub(super) async fn run(
             lines.extend(start_lines(&restore, to, |_| {
                 format!("--bucket {location}{flags}")
             }));
+            lines.push("Add the old brokers' backup flags, such as --backup-all-topics".to_owned());
         }
         None => lines.push("Dry run: nothing was written".to_owned()),
     }
@@ -169,6 +171,9 @@ async fn write(
     progress: &Progress,
 ) -> anyhow::Result<Repairs> {
     restore.check_target(to).map_err(write_failure)?;
+
+    // A signal would otherwise leave the temporary directory behind.
+    let mut signals = StopSignals::new()?;
     let staging = std::fs::create_dir_all(to)
         .and_then(|()| {
             tempfile::Builder::new()
@@ -179,7 +184,10 @@ async fn write(
         .with_context(|| format!("{} could not be written", to.display()))?;
 
     let now = Timestamp(crate::clock::wall_ms());
-    let aborted = download::all(restore, source, plans, staging.path(), now, progress).await?;
+    let aborted = tokio::select! {
+        aborted = download::all(restore, source, plans, staging.path(), now, progress) => aborted?,
+        () = signals.received() => fail!(Code::Cancelled, "nothing was restored, because the download was interrupted"),
+    };
 
     progress.show("Writing the data directories");
     let directories: Vec<_> = restore
