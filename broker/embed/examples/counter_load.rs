@@ -1,5 +1,6 @@
 //! Counters with a load generator, for `benches/library` and `tests/clients/library`. `benches/JRaftCounter.java` is
-//! its counterpart. The arguments are those of `ordered_store`, and each line of input gets one line of JSON.
+//! its counterpart. The arguments are those of `ordered_store`, and optionally `--bucket URL` after the founders.
+//! Each line of input gets one line of JSON.
 //!
 //! | line | effect |
 //! | --- | --- |
@@ -201,13 +202,17 @@ async fn main() -> Result<()> {
     let arguments: Vec<String> = std::env::args().collect();
     let [_, id, directory, addresses @ ..] = arguments.as_slice() else {
         return Err(
-            "usage: counter_load ID DIRECTORY (ADDRESS... | ADDRESS --join ADDRESS)".into(),
+            "usage: counter_load ID DIRECTORY (ADDRESS... [--bucket URL] | ADDRESS --join ADDRESS)"
+                .into(),
         );
     };
 
     let builder = Node::builder(id.parse()?, directory).cluster("counters");
     let builder = match addresses {
         [own, flag, other] if flag == "--join" => builder.listen(own).join(other),
+        [founders @ .., flag, url] if flag == "--bucket" => {
+            builder.peers((1..).zip(founders)).option("bucket", url)
+        }
         founders => builder.peers((1..).zip(founders)),
     };
     let node = builder.machine::<Counter>().start().await?;

@@ -69,7 +69,7 @@ class Site(Cluster):
     def __exit__(self, _kind: object, error: BaseException | None, _trace: object) -> None:
         try:
             if error and self.processes:
-                error.add_note(self.cli("link describe dr --partitions --timeout 5").stdout)
+                error.add_note(self.diagnosis())
 
             for broker in range(1, self.size + 1):
                 assert "panicked" not in self.log(broker).read_text(), self.tail(broker)
@@ -77,6 +77,10 @@ class Site(Cluster):
                 assert process.poll() is None, self.tail(broker)
         finally:
             self.close()
+
+    def diagnosis(self) -> str:
+        """Returns the text that accompanies a failure."""
+        return self.cli("link describe dr --partitions --timeout 5").stdout
 
     def listeners(self, broker: int) -> list[str]:
         tables = [f"--etcd=127.0.0.1:{self.etcd[broker - 1]}", f"--redis=127.0.0.1:{self.redis[broker - 1]}"]
