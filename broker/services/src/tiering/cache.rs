@@ -5,7 +5,7 @@
 use super::budget::{MemoryBudget, ReservedBytes};
 use super::limits::{
     DOWNLOAD_WAIT, ENTRY_BYTES, EVICTION_WAIT, FAILURE_KEPT, LOADS_MAX, LOADS_RESERVED,
-    MEMORY_CHECK_INTERVAL, READER_IDLE_TIME, READERS_MAX,
+    MEMORY_CHECK_INTERVAL, READER_IDLE_TIME, READERS_MAX, SHARED_PERCENT_MAX, SMALL_CHUNK_BYTES,
 };
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -121,6 +121,30 @@ impl ChunkCache {
     pub(super) fn release(&self, key: Key) {
         if let Some(entry) = self.state.lock().entries.get_mut(&key) {
             entry.needed_until = None;
+        }
+    }
+
+    /// Keeps consumers that do not read from holding the whole cache. If a response is small, or responses already hold
+    /// their part, its batches are replaced by a copy of the first [`SMALL_CHUNK_BYTES`], or of one larger batch.
+    pub(super) fn limit_sharing(&self, batches: &mut Vec<Bytes>) {
+        let mut bytes = 0;
+        let small_count = batches
+            .iter()
+            .take_while(|batch| {
+                bytes += batch.len();
+                bytes <= SMALL_CHUNK_BYTES as usize
+            })
+            .count();
+
+        let shared_max = self.memory.bytes_max() * SHARED_PERCENT_MAX / 100;
+        if small_count < batches.len() && self.state.lock().shared_bytes() <= shared_max {
+            return;
+        }
+
+        batches.truncate(small_count.max(1));
+        let mut copy = Bytes::from(batches.concat());
+        for batch in batches {
+            *batch = copy.split_to(batch.len());
         }
     }
 
@@ -246,6 +270,14 @@ impl ChunkCache {
 }
 
 impl State {
+    fn shared_bytes(&self) -> u64 {
+        self.entries
+            .iter()
+            .filter(|(_, entry)| entry.bytes.is_shared())
+            .map(|((_, chunk), _)| u64::from(chunk.bytes))
+            .sum()
+    }
+
     fn touch(&mut self, key: Key, reuse: Reuse) -> Option<&ReservedBytes> {
         let entry = self.entries.get_mut(&key)?;
         self.uses += 1;

@@ -93,7 +93,12 @@ impl Downloads {
             }
             log.fetch(tiers, from, bytes_max, isolation).await
         });
-        self.finish(group, read).await
+
+        let mut fetched = self.finish(group, read).await?;
+        if let Some(store) = &self.for_fetches.store {
+            store.blocks.limit_sharing(&mut fetched.batches);
+        }
+        Ok(fetched)
     }
 
     /// Returns a partition's objects for a search, which the caller passes to [`Downloads::finish`].

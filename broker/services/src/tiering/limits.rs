@@ -14,6 +14,9 @@ pub(super) const LOADS_RESERVED: usize = 16;
 /// The size up to which a chunk goes to the cache for footers and pages.
 pub(super) const SMALL_CHUNK_BYTES: u32 = 64 << 10;
 
+/// The part of the cache that unsent responses may hold.
+pub(super) const SHARED_PERCENT_MAX: u64 = 75;
+
 /// The memory that a cache needs for an entry, besides the chunk.
 pub(super) const ENTRY_BYTES: u64 = 512;
 
