@@ -3,12 +3,11 @@
 use std::io;
 use std::sync::Arc;
 
-use raftline_proto::command::TrimReason;
 use raftline_proto::ids::{GroupId, Index, NodeId, Offset, Term};
 use raftline_raft::types::Role;
 use raftline_shard::image::MetadataImage;
 use raftline_shard::types::{
-    ControllerCommand, CopyCheck, Event, FailureCause, RequestId, ShardAlarm,
+    ControllerCommand, CopyCheck, Event, FailureCause, RemovalReason, RequestId, ShardAlarm,
 };
 use raftline_storage::{Allocation, Disk};
 
@@ -156,7 +155,7 @@ pub trait Environment<D: Disk> {
         _group: GroupId,
         _offsets: (Offset, Offset),
         _bytes: u64,
-        _reason: Option<TrimReason>,
+        _reason: RemovalReason,
     ) {
     }
 

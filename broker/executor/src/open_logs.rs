@@ -7,13 +7,13 @@ use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 
-use raftline_proto::command::TrimReason;
 use raftline_proto::entry::{EntryHeader, EntryInfo, EntryKind};
 use raftline_proto::group_map::GroupMap;
 use raftline_proto::ids::{GroupId, Index};
 use raftline_proto::time::Timestamp;
 use raftline_shard::types::{
-    CompactionFacts, Event, ExpiredPrefix, FailureCause, FetchError, LocalExtent, Trim,
+    CompactionFacts, Event, ExpiredPrefix, FailureCause, FetchError, LocalExtent, RemovalReason,
+    Trim,
 };
 use raftline_storage::{AppendError, Disk, Log, is_out_of_descriptors};
 
@@ -60,7 +60,7 @@ pub(crate) struct OpenLog<D: Disk> {
     /// True if the last write failed.
     pub(crate) full: bool,
     /// The reason for the latest deletion of old records.
-    pub(crate) trim_reason: Option<TrimReason>,
+    pub(crate) trim_reason: RemovalReason,
     /// True while a background job preallocates disk space for future appends, and no entries are waiting for that
     /// space.
     pub(crate) allocating: bool,
@@ -98,7 +98,7 @@ impl<D: Disk> OpenLogs<D> {
             claim: 0,
             refused: false,
             full: false,
-            trim_reason: None,
+            trim_reason: RemovalReason::Snapshot,
             allocating: false,
             allocations: 0,
             is_active: false,

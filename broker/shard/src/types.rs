@@ -38,7 +38,7 @@ pub use replica_rpc::{
 };
 pub use storage::{
     CompactionFacts, CompactionRule, DiskSpace, ExpiredPrefix, LivenessChange, LogConfig,
-    OpenedGroup, ShardAlarm, Trim,
+    OpenedGroup, RemovalReason, ShardAlarm, Trim,
 };
 pub use tiers::{Hold, LocalExtent, TierAction, TierRequest, TierStatus, Tiers};
 pub use transactions::{OpenTransaction, Precondition, ProducerDescription};

@@ -3,7 +3,7 @@
 use super::*;
 use crate::payload::OutReply;
 use raftline_proto::command::TrimReason;
-use raftline_shard::types::{ExpiredPrefix, Trim};
+use raftline_shard::types::{ExpiredPrefix, RemovalReason, Trim};
 
 #[test]
 fn idle_logs_close_their_files() {
@@ -125,7 +125,7 @@ fn appraise(bytes_max: u64) -> Effect<Payload> {
 fn trim(below: Offset, kept_from: Option<Index>) -> Effect<Payload> {
     let trim = Trim {
         below,
-        reason: Some(TrimReason::Size),
+        reason: RemovalReason::Deleted(TrimReason::Size),
         up_to: Index(60),
         kept_from,
     };

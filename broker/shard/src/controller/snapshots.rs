@@ -10,7 +10,7 @@ use crate::image::schemas::SubjectVersion;
 use crate::image::{MetadataImage, Schemas, TopicImage};
 use crate::limits::{FEATURE_LEVEL_MAX, SNAPSHOT_LEVEL, SNAPSHOT_PART_BYTES};
 use crate::types::ApplyError;
-use crate::types::{DiskSpace, Effect, Trim};
+use crate::types::{DiskSpace, Effect, RemovalReason, Trim};
 use alloc::string::ToString;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -156,7 +156,7 @@ impl Controller {
         {
             let trim = Trim {
                 below: Offset::ZERO,
-                reason: None,
+                reason: RemovalReason::Snapshot,
                 up_to,
                 kept_from: None,
             };

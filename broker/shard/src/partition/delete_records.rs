@@ -6,7 +6,7 @@ use crate::group::context::Context;
 use crate::group::parked_requests::Parked;
 use crate::group::tail::Tail;
 use crate::limits::{PARKED_DELETIONS_MAX, PENDING_ENTRIES_MAX};
-use crate::types::{DeleteError, DeleteUpTo, Effect, Reply, RequestId, Trim};
+use crate::types::{DeleteError, DeleteUpTo, Effect, RemovalReason, Reply, RequestId, Trim};
 use alloc::vec::Vec;
 use raftline_proto::command::{Command, TrimReason};
 use raftline_proto::entry::EntryBody;
@@ -148,7 +148,11 @@ impl Partition {
     pub fn trim_files<P>(&self, up_to: Index, context: &mut Context<'_, '_, P>) {
         if let Some(below) = deleted_below(context.tail()) {
             let group = context.id();
-            let reason = Some(self.retention.reason);
+            let reason = if context.tail().has_remote_records() {
+                RemovalReason::Uploaded
+            } else {
+                RemovalReason::Deleted(self.retention.reason)
+            };
             let kept_from = self.kept_from(context.tail());
             context.effect(Effect::Trim {
                 group,

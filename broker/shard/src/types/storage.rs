@@ -63,14 +63,23 @@ pub struct ExpiredPrefix {
 pub struct Trim {
     /// All records below this offset are deleted.
     pub below: Offset,
-    /// The reason why the records were deleted, as far as it is known. `None` for the metadata log, which has no
-    /// records and is trimmed after a snapshot.
-    pub reason: Option<TrimReason>,
+    pub reason: RemovalReason,
     /// Entries at or above this committed index are kept.
     pub up_to: Index,
     /// The index of the last snapshot of the idempotent producers' state. Entries from this index on are kept. `None`
     /// if there is no producer state.
     pub kept_from: Option<Index>,
+}
+
+/// The reason why a log no longer needs its first segments.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RemovalReason {
+    /// Their records were deleted, as far as it is known for this reason.
+    Deleted(TrimReason),
+    /// The bucket has their records.
+    Uploaded,
+    /// A snapshot of the metadata has replaced their entries.
+    Snapshot,
 }
 
 /// The sizes of a log's compacted and uncompacted parts.

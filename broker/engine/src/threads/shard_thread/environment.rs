@@ -5,14 +5,13 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use raftline_proto::command::TrimReason;
 use raftline_proto::ids::{GroupId, Index, NodeId, Offset, Term};
 use raftline_proto::time::Monotonic;
 use raftline_raft::types::{Alarm, Role};
 use raftline_shard::image::MetadataImage;
 use raftline_shard::limits::{JOURNAL_LEVEL, LAZY_WRITES_LEVEL};
 use raftline_shard::types::{
-    ControllerCommand, CopyCheck, Event, FailureCause, RequestId, ShardAlarm,
+    ControllerCommand, CopyCheck, Event, FailureCause, RemovalReason, RequestId, ShardAlarm,
 };
 use raftline_storage::{Allocation, RealDisk};
 
@@ -399,15 +398,19 @@ impl<S: PeerSender> Environment<RealDisk> for ShardEnvironment<S> {
         group: GroupId,
         (from, up_to): (Offset, Offset),
         bytes: u64,
-        reason: Option<TrimReason>,
+        reason: RemovalReason,
     ) {
         let partition = self.links.view.name_of(group);
         match reason {
-            Some(reason) => {
+            RemovalReason::Deleted(reason) => {
                 tracing::info!(partition, %from, %up_to, bytes, %reason,
                     "deleted old records")
             }
-            None => tracing::info!(
+            RemovalReason::Uploaded => {
+                tracing::info!(partition, %from, %up_to, bytes,
+                    "removed the local copy of uploaded records")
+            }
+            RemovalReason::Snapshot => tracing::info!(
                 partition,
                 bytes,
                 "deleted old log entries that a snapshot has replaced"
