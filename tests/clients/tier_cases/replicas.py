@@ -1,0 +1,136 @@
+"""Changes of a tiered partition's leader, replicas and release."""
+
+import signal
+
+from link_cases.releases import MixedSite
+from link_cases.sites import eventually, same
+from object_stores import MinIO
+
+from .sites import (
+    COUNT,
+    LOCAL_COUNT_MAX,
+    TOPIC,
+    proxied_site,
+    record_objects,
+)
+
+
+def two_leaders() -> None:
+    with proxied_site(3) as (site, proxy):
+        site.fill()
+        deposed = site.leader(TOPIC)
+
+        def attempts() -> set[str]:
+            return {path for method, path in proxy.requests if method == "PUT" and path.endswith(".batches")}
+
+        # Both leaders upload the same records, and both uploads succeed.
+        with proxy.faulty("hang"):
+            proxy.requests.clear()
+            site.write(range(COUNT, 2 * COUNT))
+            eventually(lambda: bool(attempts()))
+            site.processes[deposed].send_signal(signal.SIGSTOP)
+            eventually(lambda: len(attempts()) >= 2)
+        site.processes[deposed].send_signal(signal.SIGCONT)
+
+        site.wait_until_healthy()
+        site.wait_for_trim()
+        assert site.json("bucket clean")["deleted_bytes"] > 0
+        same(len(record_objects(proxy.store)), site.json(f"bucket verify --topic {TOPIC}")["objects"])
+
+        site.lead_from(deposed)
+        site.check(range(2 * COUNT))
+
+
+def new_replica_and_witness() -> None:
+    with proxied_site(3) as (site, proxy):
+        site.create_tiered("-r 1")
+        first = site.leader(TOPIC)
+        witness = min(set(site.processes) - {first, site.controller()})
+        [added] = set(site.processes) - {first, witness}
+        site.write(range(COUNT))
+        site.wait_for_trim()
+        eventually(lambda: site.holders(COUNT - LOCAL_COUNT_MAX), set())
+
+        # No disk has the older records, and the move needs no bucket.
+        with proxy.faulty("fail"):
+            site.ok(f"partition move {TOPIC}/0 --replicas {added},{first} --witness {witness}")
+            eventually(lambda: site.holders(COUNT - 1), {first, added})
+            same(site.holders(COUNT - LOCAL_COUNT_MAX), set())
+        site.lead_from(added)
+        site.check(range(COUNT))
+        same(site.metric("raftline_bucket_requests_total", witness), 0)
+
+        # The witness commits the uploads, and the stopped replica falls behind the local start.
+        site.kill(first)
+        site.write(range(COUNT, 2 * COUNT))
+        site.wait_for_trim()
+        site.start(first)
+        site.wait_until_healthy()
+        site.restart_all()
+        site.wait_until_healthy()
+        site.lead_from(first)
+        site.check(range(2 * COUNT))
+
+
+def recovered_partition() -> None:
+    with proxied_site(5) as (site, proxy):
+        site.fill()
+        site.leave_replica_behind(f"{TOPIC}/0")
+        site.write(range(COUNT, 2 * COUNT))
+        site.wait_for_trim()
+        earlier = set(record_objects(proxy.store))
+
+        site.recover_from_stale_replica(f"{TOPIC}/0")
+        site.write(range(2 * COUNT, 3 * COUNT))
+        site.wait_for_trim()
+        for broker in (1, 4):
+            site.lead_from(broker)
+            site.check([*range(COUNT), *range(2 * COUNT, 3 * COUNT)])
+
+        # The bucket has the only copy of the lost records.
+        assert "unsafe recovery" in site.ok("bucket clean", status=10)
+        assert earlier <= set(record_objects(proxy.store))
+
+
+def recreated_topic() -> None:
+    with proxied_site(3) as (site, _):
+        site.fill()
+        for broker in site.processes:
+            site.lead_from(broker)
+            site.check(range(COUNT))
+
+        # Every cache has the old topic's records, and one broker misses the deletion.
+        site.kill(3)
+        site.ok(f"topic delete {TOPIC}")
+        site.create_tiered()
+        site.write(range(COUNT, 2 * COUNT))
+        site.start(3)
+        site.wait_for_trim()
+        site.wait_until_healthy()
+
+        site.ok("bucket clean")
+        for broker in site.processes:
+            site.lead_from(broker)
+            site.check(range(COUNT, 2 * COUNT))
+
+
+def old_release() -> None:
+    with MinIO() as store, MixedSite(3) as site:
+        site.create(TOPIC, segment_bytes=4096)
+        site.produce(TOPIC, "a")
+        enabling = f"topic alter {TOPIC} -c remote.storage.enable=true"
+        site.refuses(enabling, "remote.storage.enable")
+        site.refuses("bucket status", "upgrade")
+
+        site.flags |= store.flags()
+        for broker in (1, 2, 3):
+            site.upgrade(broker)
+            site.refuses(enabling, "remote.storage.enable")
+            site.refuses("backup create", "upgrade")
+        site.refuses(enabling, "upgrade")
+        same(store.objects(), [])
+
+        site.ok("cluster upgrade finalize")
+        site.ok(f"{enabling} -c local.retention.ms=1")
+        eventually(lambda: site.json(f"bucket status --topic {TOPIC}")[0]["partitions"][0]["local_start_offset"], 1)
+        same(site.records(TOPIC), ["0:a"])
