@@ -43,10 +43,10 @@ def build_batch(values: list[bytes], producer_id: int = -1, sequence: int = -1) 
     return struct.pack(">qiibI", 0, len(body) + 9, -1, 2, crc32c(body)) + body
 
 
-def produce_batch(cluster: Cluster, leader: int, topic: str, batch: bytes, partitions: int = 1) -> int:
-    """Appends the batch to each of a topic's first partitions, and returns its base offset in the last one."""
+def produce_batch(cluster: Cluster, leader: int, topic: str, batch: bytes, partitions: int = 1, first: int = 0) -> int:
+    """Appends the batch to consecutive partitions from `first` on, and returns its base offset in the last one."""
     head = struct.pack(">hhii", -1, -1, 10_000, 1) + text(topic) + struct.pack(">i", partitions)
-    parts = [struct.pack(">ii", partition, len(batch)) + batch for partition in range(partitions)]
+    parts = [struct.pack(">ii", partition, len(batch)) + batch for partition in range(first, first + partitions)]
     answer = cluster.ask(leader, PRODUCE, 3, b"".join([head, *parts]))
 
     for _ in range(partition_count(answer)):
