@@ -54,6 +54,8 @@ pub struct Tiering {
     backups: Mutex<Option<BackupSummary>>,
     /// The reason why the last clean-up failed, while this broker is the controller.
     pub(crate) cleanup_failure: Mutex<Option<String>>,
+    /// One unrepaired object of each partition, from its last verification on this broker.
+    damaged: Mutex<BTreeMap<GroupId, String>>,
 }
 
 impl Tiering {
@@ -68,6 +70,7 @@ impl Tiering {
             uploaders: Mutex::default(),
             backups: Mutex::default(),
             cleanup_failure: Mutex::default(),
+            damaged: Mutex::default(),
         }
     }
 

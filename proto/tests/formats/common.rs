@@ -1,5 +1,7 @@
 //! Helpers for the property tests: naive reference implementations, and strategies that generate values.
 
+mod commands;
+
 use proptest::collection::{btree_map, btree_set, vec};
 use proptest::option;
 use proptest::prelude::*;
@@ -204,6 +206,8 @@ pub fn command() -> impl Strategy<Value = Command> {
                 }
             }
         ),
+        commands::link_state().prop_map(|state| Command::LinkState(state.into())),
+        commands::manifest_change().prop_map(|change| Command::Manifest(change.into())),
     ]
 }
 

@@ -43,9 +43,11 @@ def repair_and_cleanup(store: ObjectStore) -> None:
 
         before = record_objects(store)
         same(sorted(found["damage"] for found in site.json("bucket verify", status=10)["damaged"]), ["corrupt", "missing"])
+        assert "is damaged" in str(site.json("cluster health"))
         same(record_objects(store), before)
 
         same([found["repaired"] for found in site.json("bucket verify --repair")["damaged"]], [True, True])
+        assert "is damaged" not in str(site.json("cluster health"))
         site.ok("bucket clean")
         same(set(before) - set(record_objects(store)), {corrupt})
         site.alter(local_retention_bytes=LOCAL_BYTES)

@@ -14,6 +14,7 @@ use raftline_executor::salvage::Salvage;
 use raftline_proto::ids::{ClusterId, NodeId, Offset};
 use raftline_proto::time::Timestamp;
 use raftline_shard::controller::internal_topics::TRANSACTIONS;
+use raftline_shard::topic_configs::tiers::may_leave_disk;
 use regions::MissingSlots;
 use serde_json::{Value, json};
 use std::ops::Range;
@@ -63,6 +64,13 @@ fn restore_copies(
     lines.extend(missing.iter().map(MissingSlots::line));
     if restore.topics().named(TRANSACTIONS.name).is_some() {
         lines.push(TRANSACTIONS_NOTE.to_owned());
+    }
+    if restore
+        .topics()
+        .iter()
+        .any(|topic| may_leave_disk(&topic.configs))
+    {
+        lines.push(TIERED_TOPICS_NOTE.to_owned());
     }
 
     if restore.is_metadata_truncated {
@@ -281,6 +289,11 @@ fn document(
 
 /// The most ranges of offsets that one remark lists.
 const RANGES_SHOWN_MAX: usize = 10;
+
+/// The advice for data directories that refer to records in a bucket.
+const TIERED_TOPICS_NOTE: &str = "The older records of tiered topics are only in the bucket, and are not listed above. \
+    Start the brokers with the old cluster's --bucket flags. Keep that cluster's folder in the bucket until \
+    `raftline cluster health` stops warning about it";
 
 /// The advice for a cluster of one or two brokers.
 const FEW_BROKERS_NOTE: &str = "The restored cluster has fewer than three brokers, so partitions have fewer than \

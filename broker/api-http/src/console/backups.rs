@@ -153,8 +153,7 @@ fn refusal(error: &BackupError) -> HttpError {
         BackupError::Exists(message) | BackupError::Invalid(message) => {
             HttpError::unprocessable(422, message.clone())
         }
-        BackupError::Bucket(message)
-        | BackupError::Unavailable(message) => unavailable(message),
+        BackupError::Bucket(message) | BackupError::Unavailable(message) => unavailable(message),
     }
 }
 

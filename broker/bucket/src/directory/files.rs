@@ -183,7 +183,7 @@ impl Files {
         match error.kind() {
             ErrorKind::NotFound | ErrorKind::NotADirectory if !self.root.is_dir() => {
                 BucketError::Misconfigured(format!(
-                    "{outcome}: the directory does not exist. Mount its share, or create it"
+                    "{outcome}: the directory does not exist. Check the path and its mount, or create it for a new bucket"
                 ))
             }
             ErrorKind::PermissionDenied | ErrorKind::ReadOnlyFilesystem => {

@@ -94,6 +94,7 @@ impl Backups {
         // A verification that followed new uploads might never end.
         if cursor.end_offset == 0 {
             cursor.end_offset = next_offset(&self.tier_status(group).await?).0;
+            self.tiering.report_damage(group, None);
         }
 
         let deadline = self.clock.after(POLL_WAIT);
@@ -126,6 +127,9 @@ impl Backups {
                 };
                 if request.repair {
                     self.replace_object(group, &mut object).await;
+                }
+                if !object.repaired {
+                    self.tiering.report_damage(group, Some(object.key.clone()));
                 }
                 response.damaged.push(object);
             }

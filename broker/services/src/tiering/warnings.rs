@@ -5,6 +5,7 @@ use super::Tiering;
 use super::limits::{BACKUP_AGE_TOLERATED, BACKUP_INTERVALS_MAX, OVERDUE_MAX};
 use super::status::{BackupSummary, UploadStatus};
 use super::store::Store;
+use raftline_proto::ids::GroupId;
 use raftline_shard::topic_configs::tiers::is_tiered;
 use std::time::Duration;
 
@@ -30,6 +31,7 @@ impl Tiering {
         let backups = self.backup_summary().zip(store.options.backup_interval);
         let warnings = [
             failing_uploads(&statuses)
+                .or_else(|| self.damaged_objects(&statuses))
                 .or_else(|| self.failing_restore())
                 .or_else(|| failing_requests(store))
                 .or_else(|| self.failing_cleanup()),
@@ -40,6 +42,29 @@ impl Tiering {
             }),
         ];
         warnings.into_iter().flatten().collect()
+    }
+
+    /// Remembers the key of a partition's unrepaired object, or forgets it when a new verification begins.
+    pub(crate) fn report_damage(&self, group: GroupId, key: Option<String>) {
+        let mut damaged = self.damaged.lock();
+        damaged.remove(&group);
+        damaged.extend(key.map(|key| (group, key)));
+    }
+
+    fn damaged_objects(&self, statuses: &[UploadStatus]) -> Option<BucketWarning> {
+        let mut damaged = self.damaged.lock();
+        damaged.retain(|group, _| statuses.iter().any(|status| status.group == group.0));
+
+        let key = damaged.values().next()?;
+        let message = format!(
+            "the object {key} is damaged, and backups refer to it. Run `raftline bucket verify --repair`, or put \
+             the object back and verify again"
+        );
+        Some(BucketWarning {
+            kind: "failing",
+            message,
+            partitions: damaged.len() as u64,
+        })
     }
 
     fn failing_restore(&self) -> Option<BucketWarning> {

@@ -68,13 +68,17 @@ impl Uploads {
                 .manifest
                 .spliced(splice)
                 .map(|manifest| (last.snapshot, Arc::new(manifest))),
-            (&ManifestChange::LocalStart(local_start), Some(last)) => Some((
-                last.snapshot,
-                Arc::new(Manifest {
+            (&ManifestChange::LocalStart(offset), Some(last)) => {
+                // A salvaged log can lack the splices that covered this offset.
+                let local_start = offset
+                    .min(last.manifest.stable())
+                    .max(last.manifest.local_start);
+                let manifest = Manifest {
                     local_start,
                     ..Manifest::clone(&last.manifest)
-                }),
-            )),
+                };
+                Some((last.snapshot, Arc::new(manifest)))
+            }
             (ManifestChange::Splice(_) | ManifestChange::LocalStart(_), None) => None,
         };
 

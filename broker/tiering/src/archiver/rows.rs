@@ -39,10 +39,21 @@ impl<L: LeaderLog> Archiver<L> {
             return Ok(Activity::Idle);
         };
 
-        let mut row = rows[at];
+        match self.copy_inherited(status, at).await {
+            // The replicas may still have the records of an object that the other cluster has deleted.
+            Err(lost @ UploadError::Bucket(BucketError::Missing { .. })) => {
+                self.repair(rows[at].from).await.or(Err(lost))?
+            }
+            copied => copied?,
+        }
+
+        Ok(Activity::Changed)
+    }
+
+    async fn copy_inherited(&mut self, status: &TierStatus, at: usize) -> Result<(), UploadError> {
+        let mut row = status.tiers.manifest.rows[at];
         if row.is_page() {
-            self.unfold(status, at).await?;
-            return Ok(Activity::Changed);
+            return self.unfold(status, at).await;
         }
 
         let _reservation = self.log.reserve(row.batch_bytes).await;
@@ -57,8 +68,7 @@ impl<L: LeaderLog> Archiver<L> {
             .put(&self.folder.key_of(row.index.object), parts)
             .await?;
 
-        self.replace_rows(status, at..at + 1, vec![row]).await?;
-        Ok(Activity::Changed)
+        self.replace_rows(status, at..at + 1, vec![row]).await
     }
 
     /// Returns the position of the row that holds `offset`, after unfolding its page if that page is intact.

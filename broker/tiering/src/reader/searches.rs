@@ -4,7 +4,7 @@ use super::RemoteLog;
 use crate::bucket::BucketError;
 use crate::folder::ChunkSource;
 use crate::object::NO_TIMESTAMP;
-use raftline_proto::batch;
+use raftline_proto::batch::{self, BatchHeader};
 use raftline_proto::ids::{Offset, Term};
 use raftline_proto::limits::BATCH_DECOMPRESSED_BYTES_MAX;
 use raftline_proto::manifest::Row;
@@ -34,11 +34,7 @@ impl<S: ChunkSource> RemoteLog<'_, S> {
                                 && header.next_offset() > from
                                 && header.base_offset < offsets.end
                         })
-                        .find_map(|(_, batch)| {
-                            records_of(batch, &offsets)
-                                .into_iter()
-                                .find(|record| record.1 >= time)
-                        });
+                        .find_map(|(header, batch)| first_record_at(header, batch, &offsets, time));
                     if found.is_some() {
                         return Ok(found);
                     }
@@ -147,6 +143,22 @@ impl<S: ChunkSource> RemoteLog<'_, S> {
 
         Ok(times.into_iter().max().unwrap_or(NO_TIMESTAMP))
     }
+}
+
+/// Returns a batch's first record at or after `time`. If the header's timestamp is wrong, returns the batch's first
+/// offset, as a local search does. A search thus decompresses at most two batches.
+fn first_record_at(
+    header: &BatchHeader,
+    batch: &[u8],
+    offsets: &Range<Offset>,
+    time: Timestamp,
+) -> Option<(Offset, Timestamp)> {
+    let found = records_of(batch, offsets)
+        .into_iter()
+        .find(|record| record.1 >= time);
+    let is_whole = header.base_offset >= offsets.start && header.record_count > 0;
+
+    found.or(is_whole.then_some((header.base_offset, time)))
 }
 
 /// Returns the offset and timestamp of a batch's readable records within `offsets`.

@@ -658,6 +658,7 @@ impl Node {
                     Answer::Offset(offset.filter(|offset| *offset < up_to)),
                 ));
             }
+            Effect::MeasureLocal { .. } => panic!("these tests have no bucket"),
             Effect::FindExpired {
                 group,
                 older_than,

@@ -78,7 +78,7 @@ pub(super) fn bucket_failure(error: BucketError) -> anyhow::Error {
 }
 
 /// The next step if a backup is damaged.
-pub(super) const OTHER_BACKUP: &str = "Choose another backup with --at or --backup";
+pub(super) const OTHER_BACKUP: &str = "Choose another backup with --at or --backup, or put the object back from the store's own versions";
 
 /// The pause before the first retry. Each later pause is twice as long.
 const FIRST_PAUSE: Duration = Duration::from_millis(100);
