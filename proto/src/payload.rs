@@ -775,8 +775,8 @@ fn at_most(what: &'static str, found: usize, max: usize) -> Result<(), PayloadEr
     }
 }
 
-/// The size of the shortest record: a tag, an empty text and a `u32`.
-const RECORD_BYTES_MIN: usize = 7;
+/// The size of a record's tag. A tighter bound would make a new, shorter kind of record unreadable.
+const RECORD_BYTES_MIN: usize = 1;
 /// The size of a range: its first group, and the group after its last.
 const RANGE_BYTES: usize = 16;
 /// The size of two empty texts.

@@ -386,8 +386,8 @@ fn commands_match_the_layout() {
         Err(PayloadError::Version { found: 2 })
     );
 
-    let unknown = Command::decode(&[1, 0, 7]).unwrap_err();
-    assert_eq!(unknown.to_string(), "a command has the unknown type 7");
+    let unknown = Command::decode(&[1, 0, 9]).unwrap_err();
+    assert_eq!(unknown.to_string(), "a command has the unknown type 9");
 }
 
 #[test]
@@ -511,7 +511,7 @@ fn huge_counts_are_rejected_before_allocating() {
     assert_eq!(
         refused(&[&[1, 0], &count[..]].concat()),
         malformed(CursorError::Truncated {
-            needed: 140_000,
+            needed: 20_000,
             available: 0
         })
     );
