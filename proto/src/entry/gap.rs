@@ -403,6 +403,10 @@ mod tests {
         ));
         assert!(matches!(
             refused(7, &runs(&[(1, i32::MAX)])),
+            PayloadError::Gap { .. }
+        ));
+        assert!(matches!(
+            refused(7, &runs(&[(1, i32::MIN)])),
             PayloadError::Limit { .. }
         ));
         assert!(matches!(

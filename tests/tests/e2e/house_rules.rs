@@ -111,7 +111,7 @@ const MODULE_LAYERS: [ModuleLayers; 4] = [
     },
     ModuleLayers {
         sources: "broker/machines/src",
-        layers: &[("machine", &[]), ("runtime", &["machine"])],
+        layers: &[("machine", &[]), ("runtime", &["machine"]), ("links", &[])],
         shared: &["history", "limits", "progress"],
     },
     ModuleLayers {

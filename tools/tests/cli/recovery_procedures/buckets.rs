@@ -45,9 +45,18 @@ pub fn bucket_backups(page: &Procedure) {
     assert!(!last_directory.exists());
 
     run("cluster restore --from-bucket URL --nodes 1,2,3 --to DIR");
-    let records = broker.text(
-        &["log", "dump", "--records", last_directory.to_str().unwrap()],
-        b"",
+
+    let dump = |node: &str| {
+        let directory = restored.path().join(node);
+        broker.text(
+            &["log", "dump", "--records", directory.to_str().unwrap()],
+            b"",
+        )
+    };
+    let records = ["node-1", "node-2", "node-3"].map(dump).concat();
+    assert_eq!(
+        records.matches("good").count(),
+        2,
+        "NAME and COPY have one replica each: {records}"
     );
-    assert!(records.contains("good"), "{records}");
 }

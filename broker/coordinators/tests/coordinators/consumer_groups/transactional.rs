@@ -230,7 +230,7 @@ fn a_zombie_of_a_consumer_group_is_fenced() {
     crate::consumer_groups::consumer::pair(&mut world);
     assert_eq!(
         send(&mut world, (7, 1), commit("a", 1, 2, 10)),
-        22,
+        113,
         "partition 2 has moved to b"
     );
     assert_eq!(send(&mut world, (7, 1), commit("a", 2, 0, 10)), 0);
