@@ -198,7 +198,7 @@ impl<'a> Input<'a> {
             .ok_or(WireError::Size { found: -1 })
     }
 
-    /// Reads the length of a nullable array, like [`Input::count`].
+    /// Reads the length of a nullable array, like `Input::count`.
     pub fn optional_count(&mut self, element_bytes_min: usize) -> Result<Option<usize>, WireError> {
         let Some(count) = long_size(&mut self.reader, self.encoding)? else {
             return Ok(None);
