@@ -29,12 +29,19 @@ impl Tiering {
 
         let statuses = self.statuses();
         let backups = self.backup_summary().zip(store.options.backup_interval);
+        let failure = failing_uploads(&statuses)
+            .or_else(|| self.failing_restore())
+            .or_else(|| failing_requests(store))
+            .or_else(|| self.failing_cleanup());
+
+        // Damage can last for days, so it must not hide a current failure.
+        let failures = failure.into_iter().chain(self.damaged_objects(&statuses));
+
         let warnings = [
-            failing_uploads(&statuses)
-                .or_else(|| self.damaged_objects(&statuses))
-                .or_else(|| self.failing_restore())
-                .or_else(|| failing_requests(store))
-                .or_else(|| self.failing_cleanup()),
+            failures.reduce(|first, second| BucketWarning {
+                message: format!("{}. Also, {}", first.message, second.message),
+                ..first
+            }),
             lagging_uploads(&statuses),
             inherited_objects(&statuses),
             backups.and_then(|(summary, interval)| {
