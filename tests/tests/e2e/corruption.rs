@@ -439,13 +439,15 @@ async fn assert_reports_new_topics(cluster: &Cluster, client: &Client, closed: N
     // The controller avoids a broker that cannot open partitions once it learns of that. A repair may finish sooner.
     let mut made = 0;
     let later = eventually_async("a topic that is placed elsewhere", async || {
+        // A creation that fails may still take effect, so each attempt needs a new name.
         let name = format!("later-{made}");
+        made += 1;
+
         client
             .admin()
             .create_topic(&topic(&name).partitions(6))
             .await
             .ok()?;
-        made += 1;
 
         let told = client.admin().cluster(vec![name.clone()]).await.ok()?;
         let partitions = &told.topics.first()?.partitions;
