@@ -4,6 +4,7 @@
 mod access;
 mod appends;
 mod backups;
+mod calls;
 mod diagnostics;
 mod groups;
 mod links;

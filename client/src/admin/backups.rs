@@ -1,13 +1,11 @@
 //! The requests of `backups.proto`. They serve the CLI, and are not a stable API, because they expose protobuf messages.
 
-use super::{Admin, Recipient, Reply};
+use super::Admin;
+use super::calls::calls;
 use crate::error::AdminError;
-use crate::session::Session;
-use raftline_proto::api;
 use raftline_proto::backup_api::{self as pb, backups_client::BackupsClient};
-use raftline_proto::limits::MESSAGE_BYTES_MAX;
 use std::time::Duration;
-use tonic::{Code, Response, Status};
+use tonic::{Code, Status};
 
 /// The methods of the service `Backups`, with retries.
 #[derive(Clone, Debug)]
@@ -32,17 +30,6 @@ pub enum BackupCallError {
     Request(#[from] AdminError),
 }
 
-/// A response or an error that ends the retries.
-struct Answer<R, const CHANGES: bool>(Result<R, BackupCallError>);
-
-impl<R, const CHANGES: bool> Reply for Answer<R, CHANGES> {
-    const CHANGES_STATE: bool = CHANGES;
-
-    fn error(&mut self) -> Option<api::Error> {
-        None
-    }
-}
-
 impl Admin {
     /// Returns the requests for backups and the bucket. This serves the CLI, and is not a stable API.
     #[doc(hidden)]
@@ -52,27 +39,9 @@ impl Admin {
     }
 }
 
-/// Defines each method from its messages, its description, whether it changes state, and the time that it may take
-/// beyond the request timeout.
-macro_rules! calls {
-    ($($method:ident($request:ident) -> $response:ident: $question:literal, $changes:literal, $extra:expr;)+) => {
-        impl BackupCalls {$(
-            #[doc = concat!("Sends the request to ", $question, ".")]
-            pub async fn $method(&self, request: &pb::$request) -> Result<pb::$response, BackupCallError> {
-                let timeout = self.0.cluster.config.request_timeout.saturating_add($extra);
-                let call = |session| async move {
-                    let result = stub(session).$method(pb::$request::clone(request)).await;
-                    classify::<_, $changes>(result)
-                };
-
-                let answer = self.0.request_on_session(timeout, $question, Recipient::AnyBroker, call);
-                Box::pin(answer).await?.0
-            }
-        )+}
-    };
-}
-
 calls! {
+    BackupCalls: BackupsClient, classify -> BackupCallError;
+
     create_backup(CreateBackupRequest) -> CreateBackupResponse: "take a backup", true, POLL_WAIT;
     list_backups(ListBackupsRequest) -> ListBackupsResponse: "list the backups", false, BUCKET_WAIT;
     describe_backup(DescribeBackupRequest) -> DescribeBackupResponse: "describe the backup", false, BUCKET_WAIT;
@@ -84,21 +53,8 @@ calls! {
         "describe the topic's restore", false, BUCKET_WAIT;
 }
 
-fn stub(session: Session) -> BackupsClient<Session> {
-    BackupsClient::new(session)
-        .max_decoding_message_size(MESSAGE_BYTES_MAX)
-        .max_encoding_message_size(MESSAGE_BYTES_MAX)
-}
-
-/// Turns the statuses that are specific to backups into answers, which are not retried.
-fn classify<R, const CHANGES: bool>(
-    result: Result<Response<R>, Status>,
-) -> Result<Response<Answer<R, CHANGES>>, Status> {
-    let status = match result {
-        Ok(response) => return Ok(response.map(|message| Answer(Ok(message)))),
-        Err(status) => status,
-    };
-
+/// Turns the statuses that are specific to backups into errors, which are not retried.
+fn classify(status: Status) -> Result<BackupCallError, Status> {
     let message = status.message().to_owned();
     let error = match status.code() {
         Code::NotFound => BackupCallError::NotFound(message),
@@ -112,7 +68,7 @@ fn classify<R, const CHANGES: bool>(
         _ => return Err(status),
     };
 
-    Ok(Response::new(Answer(Err(error))))
+    Ok(error)
 }
 
 /// The time for which a broker waits for a running backup or clean-up before it answers.

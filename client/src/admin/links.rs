@@ -1,13 +1,11 @@
 //! The requests of `links.proto`. They serve the CLI, and are not a stable API, because they expose protobuf messages.
 
-use super::{Admin, Recipient, Reply};
+use super::Admin;
+use super::calls::calls;
 use crate::error::AdminError;
-use crate::session::Session;
-use raftline_proto::api;
-use raftline_proto::limits::MESSAGE_BYTES_MAX;
 use raftline_proto::link_api::{self as pb, links_client::LinksClient};
 use std::time::Duration;
-use tonic::{Code, Response, Status};
+use tonic::{Code, Status};
 
 /// The methods of the service `Links`, with retries.
 #[derive(Clone, Debug)]
@@ -27,17 +25,6 @@ pub enum LinkCallError {
     Request(#[from] AdminError),
 }
 
-/// A response or an error that ends the retries.
-struct Answer<R, const CHANGES: bool>(Result<R, LinkCallError>);
-
-impl<R, const CHANGES: bool> Reply for Answer<R, CHANGES> {
-    const CHANGES_STATE: bool = CHANGES;
-
-    fn error(&mut self) -> Option<api::Error> {
-        None
-    }
-}
-
 impl Admin {
     /// Returns the requests for cluster links. This serves the CLI, and is not a stable API.
     #[doc(hidden)]
@@ -47,27 +34,9 @@ impl Admin {
     }
 }
 
-/// Defines each method from its messages, its description, whether it changes state, and the time that it may take
-/// beyond the request timeout.
-macro_rules! calls {
-    ($($method:ident($request:ident) -> $response:ident: $question:literal, $changes:literal, $extra:expr;)+) => {
-        impl LinkCalls {$(
-            #[doc = concat!("Sends the request to ", $question, ".")]
-            pub async fn $method(&self, request: &pb::$request) -> Result<pb::$response, LinkCallError> {
-                let timeout = self.0.cluster.config.request_timeout.saturating_add($extra);
-                let call = |session| async move {
-                    let result = stub(session).$method(pb::$request::clone(request)).await;
-                    classify::<_, $changes>(result)
-                };
-
-                let answer = self.0.request_on_session(timeout, $question, Recipient::AnyBroker, call);
-                Box::pin(answer).await?.0
-            }
-        )+}
-    };
-}
-
 calls! {
+    LinkCalls: LinksClient, classify -> LinkCallError;
+
     check_link(CheckLinkRequest) -> CheckLinkResponse: "check the source", false, SOURCE_WAIT;
     create_link(CreateLinkRequest) -> CreateLinkResponse: "create the link", true, SOURCE_WAIT;
     update_link(UpdateLinkRequest) -> UpdateLinkResponse: "update the link", true, SOURCE_WAIT;
@@ -82,21 +51,8 @@ calls! {
     delete_link(DeleteLinkRequest) -> DeleteLinkResponse: "delete the link", true, Duration::ZERO;
 }
 
-fn stub(session: Session) -> LinksClient<Session> {
-    LinksClient::new(session)
-        .max_decoding_message_size(MESSAGE_BYTES_MAX)
-        .max_encoding_message_size(MESSAGE_BYTES_MAX)
-}
-
-/// Turns the statuses that are specific to links into answers, which are not retried.
-fn classify<R, const CHANGES: bool>(
-    result: Result<Response<R>, Status>,
-) -> Result<Response<Answer<R, CHANGES>>, Status> {
-    let status = match result {
-        Ok(response) => return Ok(response.map(|message| Answer(Ok(message)))),
-        Err(status) => status,
-    };
-
+/// Turns the statuses that are specific to links into errors, which are not retried.
+fn classify(status: Status) -> Result<LinkCallError, Status> {
     let message = status.message().to_owned();
     let error = match status.code() {
         Code::NotFound => LinkCallError::NotFound(message),
@@ -111,7 +67,7 @@ fn classify<R, const CHANGES: bool>(
         _ => return Err(status),
     };
 
-    Ok(Response::new(Answer(Err(error))))
+    Ok(error)
 }
 
 /// The longest time for which a broker waits for a link's source.
