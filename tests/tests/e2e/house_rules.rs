@@ -10,7 +10,7 @@ use raftline_tests::mutations;
 use toml::Table;
 
 /// Each crate's folder and layer. A crate may depend only on crates of lower layers.
-const LAYERS: [(&str, u8); 37] = [
+const LAYERS: [(&str, u8); 38] = [
     ("tests/wait", 0),
     ("proto/model", 0),
     ("broker/schemas", 0),
@@ -24,6 +24,7 @@ const LAYERS: [(&str, u8); 37] = [
     ("broker/shard", 3),
     ("broker/kafka-client", 3),
     ("client", 3),
+    ("broker/balancer", 4),
     ("broker/machines", 4),
     ("broker/identity", 4),
     ("broker/coordinators", 5),
@@ -52,7 +53,7 @@ const LAYERS: [(&str, u8); 37] = [
 ];
 
 /// Crates that may depend only on the listed workspace crates, although their layer would allow more.
-const RESTRICTED: [(&str, &[&str]); 7] = [
+const RESTRICTED: [(&str, &[&str]); 8] = [
     ("proto/security", &["raftline-proto"]),
     ("broker/lua", &["raftline-proto"]),
     (
@@ -60,6 +61,7 @@ const RESTRICTED: [(&str, &[&str]); 7] = [
         &["raftline-proto", "raftline-security", "raftline-wait"],
     ),
     ("broker/shard", &["raftline-proto", "raftline-raft"]),
+    ("broker/balancer", &["raftline-proto", "raftline-shard"]),
     ("broker/machines", &["raftline-proto", "raftline-shard"]),
     (
         "broker/coordinators",
@@ -131,9 +133,10 @@ const MODULE_LAYERS: [ModuleLayers; 4] = [
 ];
 
 /// Pure crates, with the only outside dependencies that they may have. Neither they nor these use the standard library.
-const PURE: [(&str, &[&str]); 6] = [
+const PURE: [(&str, &[&str]); 7] = [
     ("raft", &[]),
     ("broker/shard", &["rpds", "smallvec"]),
+    ("broker/balancer", &[]),
     ("broker/machines", &["bytes"]),
     ("broker/applications", &["bytes"]),
     (
