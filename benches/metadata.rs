@@ -119,6 +119,7 @@ fn config(shard: u32) -> ShardConfig {
         timings: Timings::default(),
         in_flight_bytes_max: 1 << 20,
         snapshot_after: raftline_shard::limits::SNAPSHOT_AFTER,
+        balances_new_cluster: false,
         defaults: TopicDefaults::default(),
     }
 }

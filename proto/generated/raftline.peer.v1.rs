@@ -1023,6 +1023,20 @@ pub struct Alive {
     /// The Raft groups whose state machine has failed, is blocked or is loading on the sender.
     #[prost(uint64, repeated, tag = "17")]
     pub stopped_machines: ::prost::alloc::vec::Vec<u64>,
+    /// The sender's approximate free disk space. Absent if unknown. Older brokers ignore this field and the next.
+    #[prost(message, optional, tag = "18")]
+    pub disk: ::core::option::Option<Headroom>,
+    /// The sender's approximate free memory for tables. Absent if unknown or unlimited.
+    #[prost(message, optional, tag = "19")]
+    pub table_memory: ::core::option::Option<Headroom>,
+}
+/// The unused part of one of a broker's resources.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Headroom {
+    #[prost(uint64, tag = "1")]
+    pub free_bytes: u64,
+    #[prost(uint32, tag = "2")]
+    pub used_percent: u32,
 }
 /// The leader of a Raft group, as far as the sender knows. The receiver reports this leader to clients if it has no
 /// replica of the group, or if its replica knows no leader.

@@ -1,6 +1,7 @@
 //! The records of the metadata log. Each [`MetadataRecord`] is one committed change to the cluster.
 
 use crate::access::AccessRecord;
+use crate::balancer::{BalancerState, MoveMark};
 use crate::ids::{
     ClusterId, GroupId, Incarnation, NodeId, Offset, PartitionIndex, ProducerId, SchemaId, Term,
     TopicId,
@@ -85,6 +86,13 @@ pub enum MetadataRecord {
     TableBound(TableBinding),
     /// Changes a cluster link, or one of its topics, ACLs or quotas. Since feature level 16.
     Link(LinkChange),
+    /// Replaces the balancer's state. Since feature level 16.
+    Balancer(BalancerState),
+    /// Stores the balancer's last change to some partitions of a topic. Since feature level 16.
+    MovesMarked {
+        id: TopicId,
+        marks: BTreeMap<PartitionIndex, MoveMark>,
+    },
     /// Sets the brokers that should be the voters of the metadata group. Since feature level 6.
     CoordinatorVoters {
         /// At least one voter, in ascending order.
@@ -383,6 +391,12 @@ impl PartitionRecord {
     #[must_use]
     pub fn may_rebuild_on(&self, node: NodeId) -> bool {
         !self.is_moving() && self.awaited().any(|awaited| awaited == node)
+    }
+
+    /// Returns the number of reassignments so far; see [`ReplicaChanges::wish`].
+    #[must_use]
+    pub fn assignment_epoch(&self) -> u64 {
+        self.changes.as_ref().map_or(0, |changes| changes.wish)
     }
 
     /// Returns the group's initial voters.

@@ -40,6 +40,8 @@
 //!  29 TableBound       text user, text `etcd` or `redis`, text table or empty; since level 16
 //!  30 Link             a change to a cluster link, see `payload/links.rs`; since level 16
 //!  31 TopicDefaults    configs; since level 16
+//!  32 Balancer         the balancer's state, see `payload/balancer.rs`; since level 16
+//!  33 MovesMarked      u128 id, marks, see `payload/balancer.rs`; since level 16
 //! partitions  u32 count, each: u64 group, u8 replicas, u32 each               preferred leader first
 //! listeners   u32 count, each: text name, text kafka address                  names ascending
 //! configs     u32 count, each: text name, text value                          names ascending
@@ -51,6 +53,7 @@
 //! feature level that allows it (docs/decisions/0013). Changing an existing layout needs a new tag.
 
 mod access;
+mod balancer;
 mod error;
 mod links;
 mod machines;
@@ -389,6 +392,15 @@ fn put_record(writer: &mut Writer, record: &MetadataRecord) -> Result<(), Payloa
             put_text(writer, "subject name", subject, limits::TEXT_BYTES_MAX)?;
             put_configs(writer, configs)?;
         }
+        MetadataRecord::Balancer(state) => {
+            writer.u8(TAG_BALANCER);
+            balancer::put_state(writer, state)?;
+        }
+        MetadataRecord::MovesMarked { id, marks } => {
+            writer.u8(TAG_MOVES_MARKED);
+            writer.u128(id.0);
+            balancer::put_marks(writer, marks)?;
+        }
         MetadataRecord::Link(change) => {
             writer.u8(TAG_LINK);
             links::put_change(writer, change)?;
@@ -536,6 +548,11 @@ fn get_record(reader: &mut Reader<'_>) -> Result<MetadataRecord, PayloadError> {
         TAG_SUBJECT_CONFIGURED => MetadataRecord::SubjectConfigured {
             subject: reader.text(limits::TEXT_BYTES_MAX)?,
             configs: get_configs(reader)?,
+        },
+        TAG_BALANCER => MetadataRecord::Balancer(balancer::get_state(reader)?),
+        TAG_MOVES_MARKED => MetadataRecord::MovesMarked {
+            id: TopicId(reader.u128()?),
+            marks: balancer::get_marks(reader)?,
         },
         TAG_LINK => MetadataRecord::Link(links::get_change(reader)?),
         TAG_TABLE_BOUND => MetadataRecord::TableBound(access::get_binding(reader)?),

@@ -29,7 +29,9 @@ use raftline_proto::ids::{GroupId, Index, NodeId, Term};
 use raftline_proto::time::Monotonic;
 use raftline_shard::ClockDoubt;
 use raftline_shard::image::{MetadataImage, TopicImage};
-use raftline_shard::types::{Condition, ControllerCommand, CopyCheck, LivenessChange};
+use raftline_shard::types::{
+    Condition, ControllerCommand, CopyCheck, FreeCapacity, LivenessChange,
+};
 use tokio::sync::watch;
 
 /// The broker's state, such as metadata, leaders and peer liveness, as its shards last published it. It may be slightly
@@ -65,6 +67,8 @@ pub struct NodeView {
     conditions: RwLock<BTreeMap<NodeId, Condition>>,
     /// The local replicas whose state machine serves no requests.
     pub(crate) stopped_machines: RwLock<BTreeSet<GroupId>>,
+    /// This broker's free disk space and table memory, as last measured.
+    pub(crate) capacity: RwLock<FreeCapacity>,
     /// The violated invariants that shards have reported.
     alarms: RwLock<Alarms>,
     /// The metrics of the shards.
@@ -131,6 +135,7 @@ impl Default for NodeView {
             leader_changes: LeaderChangeLog::default(),
             conditions: RwLock::default(),
             stopped_machines: RwLock::default(),
+            capacity: RwLock::default(),
             alarms: RwLock::default(),
             counts: EngineMetrics::default(),
             window: Arc::default(),
@@ -398,6 +403,11 @@ impl NodeView {
             .get(&node)
             .cloned()
             .unwrap_or_default()
+    }
+
+    /// Sets the free capacity that heartbeats report, by which the controller places new partitions.
+    pub fn set_capacity(&self, capacity: FreeCapacity) {
+        *self.capacity.write() = capacity;
     }
 
     /// Sets the local replicas whose state machine has failed, is blocked or is loading. From the next heartbeat on,

@@ -16,6 +16,7 @@ use crate::salvage::{LogCopy, Salvage};
 use crate::shard_dirs::current_dir;
 use bytes::Bytes;
 use raftline_identity::{Identity, IdentityError};
+use raftline_proto::balancer::BalancerState;
 use raftline_proto::entry::{EntryBody, EntryInfo};
 use raftline_proto::ids::{
     ClusterId, EntryId, GroupId, HardState, Incarnation, Index, Membership, NodeId, Offset,
@@ -259,6 +260,8 @@ impl Restore {
 
         for mut topic in topics {
             let hosts = eligible_nodes(&old, &topic, &nodes);
+            topic.move_marks.clear();
+
             for (index, record) in topic.partitions.iter_mut().enumerate() {
                 let source = partition_log(backups, record)?;
                 let stamp = HistoryStamp(image.next_group.0);
@@ -761,6 +764,11 @@ fn inherited(old: &MetadataImage, cluster: (ClusterId, String)) -> MetadataImage
         links: old.links.paused(),
         group_configs: old.group_configs.clone(),
         topic_defaults: old.topic_defaults.clone(),
+        // Drains and requests concern the old brokers.
+        balancer: Arc::new(BalancerState {
+            settings: old.balancer.settings,
+            ..BalancerState::default()
+        }),
         applied: new.applied,
         term: new.term,
         topics: new.topics,

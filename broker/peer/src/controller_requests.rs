@@ -88,6 +88,13 @@ pub(crate) fn encode_command(
             })
         }
         ControllerCommand::SnapshotMetadata => Command::SnapshotMetadata(pb::SnapshotMetadata {}),
+        // A deposed balancer must change nothing, so its commands have no encoding. Peers reject the empty request.
+        ControllerCommand::Balancer(_) => {
+            return pb::CoordinateRequest {
+                cluster_name,
+                command: None,
+            };
+        }
         ControllerCommand::Link(command) => Command::ChangeLink(links::request(command)),
         ControllerCommand::BindTable(binding) => {
             let encoded = encode_metadata(&[MetadataRecord::TableBound(binding)]);

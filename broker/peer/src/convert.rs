@@ -17,7 +17,7 @@ use raftline_proto::time::{Monotonic, Timestamp};
 use raftline_raft::types::{AckWanted, AppendResult, LogStart, Message, Round};
 use raftline_shard::heartbeat::{Echo, HeartbeatPayload};
 use raftline_shard::limits::STOPPED_MACHINES_MAX;
-use raftline_shard::types::{Condition, SideMessage};
+use raftline_shard::types::{Condition, FreeCapacity, Headroom, SideMessage};
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -160,6 +160,8 @@ pub(crate) fn encode(message: PeerMessage, boot: BootId) -> pb::GroupMessage {
             full: condition.full,
             slow: condition.slow,
             stopping: condition.stopping,
+            disk: condition.capacity.disk.map(encode_headroom),
+            table_memory: condition.capacity.memory.map(encode_headroom),
             stopped_machines: condition
                 .stopped_machines
                 .iter()
@@ -356,6 +358,10 @@ pub(crate) fn decode(
             let condition = Condition {
                 slow: alive.slow,
                 stopping: alive.stopping,
+                capacity: FreeCapacity {
+                    disk: alive.disk.map(decode_headroom),
+                    memory: alive.table_memory.map(decode_headroom),
+                },
                 stopped_machines: Arc::new(stopped.map(GroupId).collect()),
                 shards,
                 stuck,
@@ -622,6 +628,20 @@ const fn entry_id(id: EntryId) -> pb::EntryId {
 /// The largest accepted index or offset. No real value comes near it, and incrementing a hostile value cannot overflow.
 const INDEX_OR_OFFSET_MAX: u64 = i64::MAX.cast_unsigned() - 1;
 
+const fn encode_headroom(headroom: Headroom) -> pb::Headroom {
+    pb::Headroom {
+        free_bytes: headroom.free_bytes,
+        used_percent: headroom.used_percent,
+    }
+}
+
+const fn decode_headroom(headroom: pb::Headroom) -> Headroom {
+    Headroom {
+        free_bytes: headroom.free_bytes,
+        used_percent: headroom.used_percent,
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -785,6 +805,10 @@ mod tests {
             clock_off: true,
             metadata_closed: true,
             replicas_max: 700,
+            capacity: FreeCapacity {
+                disk: Headroom::new(300, 1000),
+                memory: None,
+            },
             feature_level_max: 2,
             slow: false,
             stopping: true,

@@ -36,6 +36,8 @@ pub struct ShardConfig {
     pub in_flight_bytes_max: u64,
     /// The number of metadata changes between snapshots: see [`SNAPSHOT_AFTER`](crate::limits::SNAPSHOT_AFTER).
     pub snapshot_after: usize,
+    /// Whether a cluster that this broker founds starts with the balancer's automatic mode on.
+    pub balances_new_cluster: bool,
     pub defaults: TopicDefaults,
 }
 
@@ -67,6 +69,7 @@ impl ShardConfig {
             timings: Timings::default(),
             in_flight_bytes_max: crate::limits::IN_FLIGHT_BYTES_MAX,
             snapshot_after: crate::limits::SNAPSHOT_AFTER,
+            balances_new_cluster: false,
             defaults: TopicDefaults::default(),
         }
     }
@@ -118,7 +121,7 @@ pub struct Timings {
     /// With `None`, leadership is not moved back.
     pub preferred_after: Option<Duration>,
     /// How long a voter of the metadata group may be down before another broker replaces it as a voter. With `None`,
-    /// voters are not replaced automatically.
+    /// voters are not replaced automatically. The balancer's automatic mode caps the time at its `replace_after`.
     pub voter_replaced_after: Option<Duration>,
     /// How much faster one broker's monotonic clock may run than another's, in percent. `None` means unknown, and
     /// disables leader leases.

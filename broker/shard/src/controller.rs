@@ -7,6 +7,7 @@
 
 pub mod access;
 pub mod apply;
+pub mod balancer;
 pub mod broker_configs;
 pub mod brokers;
 mod commands;
@@ -50,9 +51,8 @@ pub(crate) struct Controller {
     /// The cluster metadata with uncommitted records applied too. Invariant: `Some` exactly while this replica leads.
     planned: Option<MetadataImage>,
     snapshots: Snapshots,
-    /// For each voter of the metadata group that is down: when to replace it, or `None` if its replacement is already
-    /// due. Used only by the leader.
-    down_voters: BTreeMap<NodeId, Option<Monotonic>>,
+    /// The voters of the metadata group that are down. Used only by the leader.
+    down_voters: BTreeMap<NodeId, DownVoter>,
     /// When the controller next checks for replicas that cannot be rebuilt because a broker is down, with the brokers
     /// that were down at the previous check. Set only on the controller, and only if some brokers were down.
     rebuild_check: Option<(Monotonic, BTreeSet<NodeId>)>,
@@ -66,6 +66,13 @@ pub(crate) struct Controller {
     /// Replies to commands that change no metadata. They wait until a majority confirms that this replica still leads;
     /// see [`at_round`].
     pub unconfirmed: Parking<Result<ControllerReply, ControllerError>>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct DownVoter {
+    since: Monotonic,
+    /// When to replace the voter, or `None` if its replacement is already due.
+    due: Option<Monotonic>,
 }
 
 impl Controller {
@@ -166,7 +173,7 @@ impl Controller {
             .first_deadline()
             .into_iter()
             .chain(self.unconfirmed.first_deadline())
-            .chain(self.down_voters.values().flatten().copied())
+            .chain(self.down_voters.values().filter_map(|voter| voter.due))
             .chain(self.balance_due)
             .chain(self.rebuild_check.as_ref().map(|(due, _)| *due))
             .min()

@@ -8,7 +8,7 @@
 use crate::clock_skew::{self, ClockDoubt, PeerTime, WallClock};
 use crate::config::Timings;
 use crate::limits::{FEATURE_LEVEL_MAX, STOPPED_MACHINES_MAX};
-use crate::types::{Condition, LivenessChange};
+use crate::types::{Condition, FreeCapacity, LivenessChange};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -97,6 +97,7 @@ pub struct HeartbeatMonitor {
     own: NodeId,
     shards: u32,
     replicas_max: u32,
+    capacity: FreeCapacity,
     timings: Timings,
     peers: BTreeMap<NodeId, Peer>,
     /// This broker's health, as last reported.
@@ -154,6 +155,7 @@ impl HeartbeatMonitor {
             own,
             shards,
             replicas_max: 0,
+            capacity: FreeCapacity::default(),
             timings,
             peers: BTreeMap::new(),
             condition: Condition {
@@ -186,6 +188,11 @@ impl HeartbeatMonitor {
         if !listed.clone().eq(self.stopped_machines.iter()) {
             self.stopped_machines = Arc::new(listed.copied().collect());
         }
+    }
+
+    /// Sets [`Condition::capacity`] for the next heartbeats, unless it has hardly changed.
+    pub fn set_capacity(&mut self, measured: FreeCapacity) {
+        self.capacity.follow(measured);
     }
 
     /// Returns this broker's health, as last reported.
@@ -423,6 +430,7 @@ impl HeartbeatMonitor {
             full,
             slow,
             stopping: self.stopping,
+            capacity: self.capacity,
             stopped_machines: Arc::clone(&self.stopped_machines),
             clock_off,
             metadata_closed,

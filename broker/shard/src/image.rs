@@ -15,6 +15,7 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
+use raftline_proto::balancer::{BalancerState, MoveMark};
 use raftline_proto::ids::{
     ClusterId, GroupId, Incarnation, Index, NodeId, PartitionIndex, ProducerId, Term, TopicId,
 };
@@ -58,6 +59,8 @@ pub struct MetadataImage {
     pub access: access::Access,
     /// The links that copy topics from other clusters.
     pub links: links::Links,
+    /// The instructions that operators have given the balancer.
+    pub balancer: Arc<BalancerState>,
 }
 
 /// The brokers that should be the metadata group's voters, once any membership change is complete.
@@ -84,16 +87,10 @@ impl MetadataImage {
     /// know.
     #[must_use]
     pub fn is_deleted(&self, group: GroupId) -> bool {
-        let exists = || {
-            self.topics
-                .iter()
-                .flat_map(|topic| &topic.partitions)
-                .any(|it| it.group == group)
-        };
         // A restore or an unsafe recovery of the metadata can lose topics without deleting them.
         let may_lack_topics = self.recoveries > 0 || self.era_start().is_some();
         self.deleted_groups.contains(group)
-            || (may_lack_topics && group < self.next_group && !exists())
+            || (may_lack_topics && group < self.next_group && !self.topics.has_group(group))
     }
 
     /// Returns the current history stamp, or `None` below the feature level at which stamps may be stored.
@@ -158,6 +155,8 @@ pub struct TopicImage {
     pub inherited: BTreeSet<&'static str>,
     /// The partitions whose preferred leader an operator chose. The controller does not rebalance them.
     pub pinned: BTreeSet<PartitionIndex>,
+    /// The balancer's last change to each partition that it has moved.
+    pub move_marks: BTreeMap<PartitionIndex, MoveMark>,
     /// The topic's part in its current or last link.
     pub link: Option<Arc<TopicLink>>,
 }
@@ -178,8 +177,23 @@ impl TopicImage {
             configs,
             inherited: BTreeSet::new(),
             pinned: BTreeSet::new(),
+            move_marks: BTreeMap::new(),
             link: None,
         }
+    }
+
+    /// Returns the balancer's last change to a partition, even if the partition has been reassigned since.
+    #[must_use]
+    pub fn move_mark(&self, index: PartitionIndex) -> Option<MoveMark> {
+        self.move_marks.get(&index).copied()
+    }
+
+    /// Returns the balancer's last change to a partition, unless the partition has been reassigned since.
+    #[must_use]
+    pub fn current_move_mark(&self, index: PartitionIndex) -> Option<MoveMark> {
+        let mark = self.move_mark(index)?;
+        let partition = self.partitions.get(index.0 as usize)?;
+        (mark.assignment_epoch == partition.assignment_epoch()).then_some(mark)
     }
 
     /// Returns the topic's replication factor, as given by its first partition.

@@ -1,6 +1,7 @@
 //! The feature levels, and the bounds of a shard's queues and tables. A request that would exceed a bound is rejected
 //! as busy, or evicts an item by a rule that is the same on every replica.
 
+use core::ops::RangeInclusive;
 use core::time::Duration;
 
 pub use raftline_proto::limits::{
@@ -150,6 +151,30 @@ pub const LINKS_LEVEL: u32 = 16;
 
 /// The feature level from which topic configs can have cluster-wide defaults.
 pub const TOPIC_DEFAULTS_LEVEL: u32 = 16;
+
+/// The feature level from which the metadata holds the balancer's state and marks its moves.
+pub const BALANCER_LEVEL: u32 = 16;
+
+/// The valid times between load reports.
+pub const BALANCER_REPORT_INTERVAL: RangeInclusive<Duration> =
+    Duration::from_millis(100)..=Duration::from_mins(10);
+
+/// The valid times after which the replicas of a broker that is down are replaced.
+pub const BALANCER_REPLACE_AFTER: RangeInclusive<Duration> =
+    Duration::from_secs(1)..=Duration::from_hours(30 * 24);
+
+/// The valid times for which a moved partition is left alone.
+pub const BALANCER_COOLDOWN: RangeInclusive<Duration> =
+    Duration::ZERO..=Duration::from_hours(30 * 24);
+
+/// The valid limits on the use of a disk or of table memory.
+pub const BALANCER_USAGE_PERCENT: RangeInclusive<u32> = 20..=90;
+
+/// The valid traffic thresholds, in bytes per second.
+pub const BALANCER_TRAFFIC: RangeInclusive<u64> = 0..=1 << 40;
+
+/// The valid numbers of concurrent copies to one broker.
+pub const BALANCER_COPIES: RangeInclusive<u32> = 1..=64;
 
 /// The longest value of a cluster-wide default. Every topic that inherits it holds a copy.
 pub const TOPIC_DEFAULT_BYTES_MAX: usize = 64;

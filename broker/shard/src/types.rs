@@ -3,6 +3,8 @@
 //! `P` is the payload: the bytes of a record batch or of a run of entries. It has no trait bounds, so the shard can
 //! only pass it through.
 
+mod balancer;
+mod capacity;
 mod client;
 mod condition;
 mod controller;
@@ -17,6 +19,8 @@ mod storage;
 mod tiers;
 mod transactions;
 
+pub use balancer::{BalancerCommand, PartitionMove};
+pub use capacity::{FreeCapacity, Headroom};
 pub use client::{
     DeleteError, DeleteUpTo, Durability, EmptyFetch, FetchError, FetchRequest, FindBy,
     FollowerDescription, LogRead, OffsetQuery, OffsetsVersion, ProduceError, ProduceRequest,

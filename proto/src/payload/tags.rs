@@ -31,3 +31,5 @@ pub(super) const TAG_BROKER_WITH_MACHINES: u8 = 28;
 pub(super) const TAG_TABLE_BOUND: u8 = 29;
 pub(super) const TAG_LINK: u8 = 30;
 pub(super) const TAG_TOPIC_DEFAULTS: u8 = 31;
+pub(super) const TAG_BALANCER: u8 = 32;
+pub(super) const TAG_MOVES_MARKED: u8 = 33;

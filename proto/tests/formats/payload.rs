@@ -1,6 +1,7 @@
 //! Tests payloads and entries against bytes spelled out from their layouts, and every reason to reject them.
 
 use bytes::Bytes;
+use raftline_proto::balancer::{BalancerState, MoveMark, MoveReason};
 use raftline_proto::command::{self, Command, TrimReason};
 use raftline_proto::cursor::{CursorError, Reader};
 use raftline_proto::entry::{
@@ -779,4 +780,80 @@ fn a_payload_that_does_not_match_its_header_is_rejected() {
         refused(header(EntryKind::Data, 1, b"hi"), b"hi"),
         EntryError::Batch(_)
     ));
+}
+
+/// Checks the bytes of a single record, and that every shorter input is rejected.
+fn assert_record_layout(record: MetadataRecord, fields: &[&[u8]]) {
+    let bytes = [vec![1, 0, 1, 0, 0, 0], fields.concat()].concat();
+    let records = [record];
+
+    assert_eq!(payload::encode_metadata(&records).unwrap(), bytes);
+    assert_eq!(payload::decode_metadata(&bytes).unwrap(), records);
+    for end in 0..bytes.len() {
+        assert!(payload::decode_metadata(&bytes[..end]).is_err());
+    }
+}
+
+#[test]
+fn balancer_state_has_its_documented_layout() {
+    let state = BalancerState {
+        drained: [NodeId(4)].into(),
+        requested_at: Some(-2),
+        ..BalancerState::default()
+    };
+
+    assert_record_layout(
+        MetadataRecord::Balancer(state),
+        &[
+            &[32, 0],
+            &10_000_u64.to_le_bytes(),
+            &900_000_u64.to_le_bytes(),
+            &3_600_000_u64.to_le_bytes(),
+            &80_u32.to_le_bytes(),
+            &(1_u64 << 20).to_le_bytes(),
+            &2_u32.to_le_bytes(),
+            &[1, 4, 0, 0, 0],
+            &[1],
+            &(-2_i64).to_le_bytes(),
+            &[0],
+        ],
+    );
+}
+
+#[test]
+fn move_marks_have_their_documented_layout() {
+    let reasons = [
+        MoveReason::Operator,
+        MoveReason::LostReplica,
+        MoveReason::Rack,
+        MoveReason::Disk,
+        MoveReason::Memory,
+        MoveReason::Traffic,
+        MoveReason::Fill,
+    ];
+
+    for (code, reason) in (0..).zip(reasons) {
+        let mark = MoveMark {
+            assignment_epoch: 3,
+            at: 9,
+            reason,
+            counted_leader: Some(NodeId(2)),
+        };
+        let record = MetadataRecord::MovesMarked {
+            id: TopicId(7),
+            marks: [(PartitionIndex(5), mark)].into(),
+        };
+
+        assert_record_layout(
+            record,
+            &[
+                &[33],
+                &7_u128.to_le_bytes(),
+                &[1, 0, 0, 0, 5, 0, 0, 0],
+                &3_u64.to_le_bytes(),
+                &9_i64.to_le_bytes(),
+                &[code, 1, 2, 0, 0, 0],
+            ],
+        );
+    }
 }

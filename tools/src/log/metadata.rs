@@ -1,6 +1,8 @@
 //! Describes the records of the metadata log for `log dump`.
 
 use raftline_proto::access::AccessRecord;
+use raftline_proto::balancer::{BalancerState, MoveMark};
+use raftline_proto::ids::PartitionIndex;
 use raftline_proto::links::{CopyPhase, Cutover, LinkChange, LinkPhase, LinkRecord, TopicLink};
 use raftline_proto::metadata::{BrokerRecord, MetadataRecord, PartitionRecord, Schema};
 use serde_json::json;
@@ -60,6 +62,11 @@ pub(super) fn describe(record: &MetadataRecord) -> String {
                 None => format!("{api} table binding of user {} deleted", binding.user),
             }
         }
+        MetadataRecord::Balancer(state) => balancer(state),
+        MetadataRecord::MovesMarked { id, marks } => format!(
+            "topic {id} has the balancer's moves {}",
+            list(marks.iter().map(move_mark))
+        ),
         MetadataRecord::Access(record) => access(record),
         MetadataRecord::Link(change) => link_change(change),
         MetadataRecord::CoordinatorVoters { voters, wanted } => {
@@ -111,6 +118,44 @@ pub(super) fn describe(record: &MetadataRecord) -> String {
             format!("next schema id {next} in context `{context}`")
         }
     }
+}
+
+fn balancer(state: &BalancerState) -> String {
+    let settings = &state.settings;
+    let time = |time: Option<i64>| time.map_or_else(|| "none".to_owned(), |ms| format!("at {ms}"));
+
+    format!(
+        "balancer {}, report interval {:?}, replace after {:?}, cooldown {:?}, usage limit {}%, minimum traffic \
+         {} B/s, {} copies per broker, drained {}, request {}, cancellation {}",
+        if settings.is_automatic {
+            "automatic"
+        } else {
+            "manual"
+        },
+        settings.report_interval,
+        settings.replace_after,
+        settings.cooldown,
+        settings.usage_percent_max,
+        settings.traffic_min,
+        settings.copies_per_broker,
+        list(&state.drained),
+        time(state.requested_at),
+        time(state.cancelled_at)
+    )
+}
+
+fn move_mark((index, mark): (&PartitionIndex, &MoveMark)) -> String {
+    let counted = mark
+        .counted_leader
+        .map(|node| format!(" counted on broker {node}"));
+
+    format!(
+        "partition {index} for {} at {} in assignment epoch {}{}",
+        mark.reason.name(),
+        mark.at,
+        mark.assignment_epoch,
+        counted.unwrap_or_default()
+    )
 }
 
 /// Returns an item of the JSON field `records`, which is kept for existing scripts. `descriptions` supersedes it.

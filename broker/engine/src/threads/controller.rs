@@ -194,6 +194,7 @@ impl From<ControllerError> for Refused {
             | ControllerError::InvalidAccess { .. }
             | ControllerError::InvalidRecovery { .. }
             | ControllerError::DiskRemoved { .. }
+            | ControllerError::BalancerOutdated
             | ControllerError::IncarnationMismatch { .. } => Reason::InvalidRequest,
             ControllerError::SchemasChanged => Reason::SchemasChanged,
             ControllerError::SchemaReferenced { .. } => Reason::SchemaReferenced,

@@ -282,6 +282,7 @@ impl<S: PeerSender> HeartbeatThread<S> {
 
                 self.heartbeat
                     .set_stopped_machines(&self.view.stopped_machines.read());
+                self.heartbeat.set_capacity(*self.view.capacity.read());
                 self.heartbeat.tick(now, vitals, &mut beats);
                 let doubt = self.heartbeat.clock_doubt();
                 self.view.set_clock_doubt(doubt);
@@ -329,10 +330,11 @@ impl<S: PeerSender> HeartbeatThread<S> {
 }
 
 impl<S: PeerSender> HeartbeatThread<S> {
-    /// Returns whether a peer's new condition differs only in its stopped state machines.
+    /// Returns whether a peer's new condition differs only in its stopped state machines or its free capacity.
     fn is_health_unchanged(&self, peer: NodeId, condition: &Condition) -> bool {
         let before = Condition {
             stopped_machines: Arc::clone(&condition.stopped_machines),
+            capacity: condition.capacity,
             ..self.view.condition(peer)
         };
         before == *condition

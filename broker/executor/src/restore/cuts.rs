@@ -69,6 +69,7 @@ impl Restore {
         for mut topic in topics {
             let hosts = hosts_of(old, &topic, nodes);
             topic.pinned.clear();
+            topic.move_marks.clear();
 
             for (index, record) in topic.partitions.iter_mut().enumerate() {
                 let count = record.wanted().chain(record.awaited()).count();

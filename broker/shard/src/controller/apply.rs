@@ -3,14 +3,17 @@
 //! An invalid record, which `plan` never produces, is skipped on every replica and reported. A bad entry therefore
 //! cannot stop the cluster.
 
+use super::broker_configs::is_cordoned;
 use super::rebuilds::{changed, without_lost_replica};
 use crate::image::schemas::SubjectVersion;
 use crate::image::{MetadataImage, MetadataVoters, TopicImage};
 use crate::limits::{FEATURE_LEVEL_MAX, SETBACKS_LEVEL};
 use crate::types::ApplyError;
-use alloc::collections::BTreeSet;
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
+use raftline_proto::balancer::MoveMark;
 use raftline_proto::ids::{GroupId, NodeId, PartitionIndex};
 use raftline_proto::limits::VOTERS_MAX;
 use raftline_proto::links::LinkChange;
@@ -71,17 +74,24 @@ pub fn apply(image: &mut MetadataImage, record: &MetadataRecord) -> Result<(), A
             {
                 Arc::make_mut(&mut image.brokers).remove(node);
                 Arc::make_mut(&mut image.broker_configs).remove(node);
+                Arc::make_mut(&mut image.balancer).drained.remove(node);
+
                 let level = image.feature_level;
                 change_partitions(image, |partition| {
                     without_lost_replica(partition, *node, level)
                 });
             }
         }
-        MetadataRecord::BrokerConfigured { node, configs } if configs.is_empty() => {
-            Arc::make_mut(&mut image.broker_configs).remove(node);
-        }
         MetadataRecord::BrokerConfigured { node, configs } => {
-            Arc::make_mut(&mut image.broker_configs).insert(*node, configs.clone());
+            configure_broker(image, *node, configs)
+        }
+        MetadataRecord::Balancer(state) => image.balancer = Arc::new(state.clone()),
+        MetadataRecord::MovesMarked { id, marks } => {
+            let topic = image
+                .topics
+                .edit(*id)
+                .ok_or("the change marks moves of a topic that does not exist")?;
+            mark_moves(topic, marks)?;
         }
         MetadataRecord::GroupConfigured { group, configs } if configs.is_empty() => {
             Arc::make_mut(&mut image.group_configs).remove(group);
@@ -97,6 +107,9 @@ pub fn apply(image: &mut MetadataImage, record: &MetadataRecord) -> Result<(), A
         }
         MetadataRecord::CoordinatorRecovered { epoch } => {
             image.recoveries = *epoch;
+            // The lost entries may have finished or cancelled the requested rebalance.
+            Arc::make_mut(&mut image.balancer).requested_at = None;
+
             if image.feature_level >= SETBACKS_LEVEL {
                 image.next_group = image.next_era();
             }
@@ -169,9 +182,8 @@ pub fn apply(image: &mut MetadataImage, record: &MetadataRecord) -> Result<(), A
                 .topics
                 .get(*id)
                 .ok_or("the change reassigns a partition of a topic that does not exist")?;
-            let mut placed = TopicImage::clone(topic);
-            place_partition(&mut placed, *index, partition)?;
-            image.topics.insert(Arc::new(placed));
+            check_placement(topic, *index, partition)?;
+            image.topics.set_partition(*id, *index, partition);
 
             if let Some(setback) = partition.setbacks().last() {
                 image.next_group = image.next_group.max(GroupId(setback.stamp.0));
@@ -182,10 +194,10 @@ pub fn apply(image: &mut MetadataImage, record: &MetadataRecord) -> Result<(), A
             partitions,
             is_pinned,
         } => {
-            let mut topic =
-                TopicImage::clone(image.topics.get(*id).ok_or(
-                    "the change sets the preferred leaders of a topic that does not exist",
-                )?);
+            let topic = image
+                .topics
+                .edit(*id)
+                .ok_or("the change sets the preferred leaders of a topic that does not exist")?;
 
             match is_pinned {
                 true => topic.pinned.extend(partitions),
@@ -193,8 +205,6 @@ pub fn apply(image: &mut MetadataImage, record: &MetadataRecord) -> Result<(), A
                     .pinned
                     .retain(|index| partitions.binary_search(index).is_err()),
             }
-
-            image.topics.insert(Arc::new(topic));
         }
         MetadataRecord::FeatureLevel { level } => {
             if *level <= image.feature_level {
@@ -242,6 +252,34 @@ pub fn apply(image: &mut MetadataImage, record: &MetadataRecord) -> Result<(), A
         }
     }
 
+    Ok(())
+}
+
+fn configure_broker(image: &mut MetadataImage, node: NodeId, configs: &BTreeMap<String, String>) {
+    let was_cordoned = is_cordoned(image, node);
+    if configs.is_empty() {
+        Arc::make_mut(&mut image.broker_configs).remove(&node);
+    } else {
+        Arc::make_mut(&mut image.broker_configs).insert(node, configs.clone());
+    }
+
+    if was_cordoned && !is_cordoned(image, node) {
+        Arc::make_mut(&mut image.balancer).drained.remove(&node);
+    }
+}
+
+pub(super) fn mark_moves(
+    topic: &mut TopicImage,
+    marks: &BTreeMap<PartitionIndex, MoveMark>,
+) -> Result<(), &'static str> {
+    if marks
+        .keys()
+        .any(|index| index.0 as usize >= topic.partitions.len())
+    {
+        return Err("the change marks a move of a partition that does not exist");
+    }
+
+    topic.move_marks.extend(marks);
     Ok(())
 }
 
@@ -298,11 +336,21 @@ pub(super) fn place_partition(
     index: PartitionIndex,
     partition: &PartitionRecord,
 ) -> Result<(), &'static str> {
-    let known = usize::try_from(index.0)
-        .ok()
-        .and_then(|index| topic.partitions.get_mut(index));
-    let known = known.filter(|known| known.group == partition.group);
-    let known = known.ok_or("the partition to reassign does not exist")?;
+    check_placement(topic, index, partition)?;
+    topic.partitions[index.0 as usize].clone_from(partition);
+    Ok(())
+}
+
+fn check_placement(
+    topic: &TopicImage,
+    index: PartitionIndex,
+    partition: &PartitionRecord,
+) -> Result<(), &'static str> {
+    let known = topic.partitions.get(index.0 as usize);
+    if known.is_none_or(|known| known.group != partition.group) {
+        return Err("the partition to reassign does not exist");
+    }
+
     let wanted: Vec<NodeId> = partition.wanted().collect();
     if wanted.is_empty() {
         return Err("the change would leave a partition with no replicas");
@@ -315,7 +363,6 @@ pub(super) fn place_partition(
         return Err("the change would put two replicas of a partition on one broker");
     }
 
-    *known = partition.clone();
     Ok(())
 }
 

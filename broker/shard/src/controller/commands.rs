@@ -6,8 +6,8 @@ use super::placement::Fitness;
 use super::plan::plan;
 use super::situation::{Plan, Quorum, Situation};
 use super::{
-    Controller, answer, at_round, feature_levels, internal_replicas, leader_balance, rebuilds,
-    recovery,
+    Controller, DownVoter, answer, at_round, balancer, feature_levels, internal_replicas,
+    leader_balance, rebuilds, recovery,
 };
 use crate::group::context::Context;
 use crate::group::tail::{Tail, TailBody, TailEntry};
@@ -213,22 +213,27 @@ impl Controller {
 
         let situation = situation(image, context);
         let now = context.now().monotonic;
-        if let Some(after) = context.config().timings.voter_replaced_after {
-            let down = target_voters(situation)
-                .iter()
-                .filter(|node| !situation.alive.contains(node));
-            let due = |node| {
-                self.down_voters
-                    .get(node)
-                    .copied()
-                    .unwrap_or(Some(now + after))
-                    .filter(|due| *due > now)
-            };
-
-            self.down_voters = down.map(|node| (*node, due(node))).collect();
+        let settings = &image.balancer.settings;
+        let mut wait = context.config().timings.voter_replaced_after;
+        if settings.is_automatic {
+            wait = wait.map(|wait| wait.min(settings.replace_after));
         }
 
-        let overdue = self.down_voters.iter().find(|(_, due)| due.is_none());
+        let before = core::mem::take(&mut self.down_voters);
+        if let Some(after) = wait {
+            for node in target_voters(situation) {
+                if !situation.alive.contains(node) {
+                    let since = before.get(node).map_or(now, |voter| voter.since);
+                    let due = Some(since + after).filter(|due| *due > now);
+                    self.down_voters.insert(*node, DownVoter { since, due });
+                }
+            }
+        }
+
+        let overdue = self
+            .down_voters
+            .iter()
+            .find(|(_, voter)| voter.due.is_none());
         if let Some(record) =
             more_voters(situation).or_else(|| replace_voter(situation, *overdue?.0))
         {
@@ -313,17 +318,24 @@ impl Controller {
         }
 
         let situation = situation(image, context);
-        let records =
-            leader_balance::rebalance(image, |node| situation.fitness(node) == Fitness::Healthy);
+        let brokers = image.brokers.keys().copied();
+        let (healthy, unhealthy): (BTreeSet<NodeId>, BTreeSet<NodeId>) = brokers
+            .filter(|node| situation.fitness(*node) != Fitness::Cordoned)
+            .partition(|node| situation.fitness(*node) == Fitness::Healthy);
+
+        let leader_balance::Improvement {
+            records,
+            is_blocked,
+        } = leader_balance::improve(
+            image,
+            |node| healthy.contains(&node),
+            |node| unhealthy.contains(&node),
+        );
         if !records.is_empty() {
             self.balance_due = Some(now + after / PREFERRED_CHECKS_PER_WAIT);
             // If the proposal fails as busy, it is retried at the next check.
             let _proposed = self.propose_records(records, context);
-        } else if !leader_balance::rebalance(image, |node| {
-            situation.fitness(node) != Fitness::Cordoned
-        })
-        .is_empty()
-        {
+        } else if is_blocked {
             // An unhealthy broker should gain partitions once it recovers.
             self.balance_due = Some(now + after);
         }
@@ -352,8 +364,13 @@ impl Controller {
                 feature_level,
             };
 
+            let mut records = vec![record];
+            if config.balances_new_cluster {
+                records.extend(balancer::initial_record(feature_level));
+            }
+
             // If the proposal fails as busy, the next command retries it.
-            let _proposed = self.propose_records(vec![record], context);
+            let _proposed = self.propose_records(records, context);
         }
     }
 

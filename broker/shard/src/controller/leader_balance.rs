@@ -19,31 +19,59 @@ use raftline_proto::metadata::{MetadataRecord, PartitionRecord};
 /// `can_lead` gain partitions.
 #[must_use]
 pub fn rebalance(image: &MetadataImage, can_lead: impl Fn(NodeId) -> bool) -> Vec<MetadataRecord> {
-    let mut records = Vec::new();
+    improve(image, can_lead, |_| false).records
+}
+
+/// The result of one pass over the partitions.
+#[derive(Default)]
+pub(super) struct Improvement {
+    pub records: Vec<MetadataRecord>,
+    /// Whether a broker that cannot lead yet would have gained a partition.
+    pub is_blocked: bool,
+}
+
+/// Like [`rebalance`], and also checks whether a broker that satisfies `can_lead_later` has too few partitions.
+pub(super) fn improve(
+    image: &MetadataImage,
+    can_lead: impl Fn(NodeId) -> bool,
+    can_lead_later: impl Fn(NodeId) -> bool,
+) -> Improvement {
+    let mut improvement = Improvement::default();
     if image.feature_level < BALANCING_LEVEL {
-        return records;
+        return improvement;
     }
 
-    let mut of_all = LeaderCounts::count(
-        image,
-        image.topics.iter().flat_map(|topic| &topic.partitions),
-    );
+    let mut of_all = LeaderCounts::default();
+    for topic in image.topics.iter() {
+        of_all.add(image, topic);
+    }
 
     for topic in image.topics.iter() {
-        let mut of_topic = LeaderCounts::count(image, &topic.partitions);
+        let mut of_topic = LeaderCounts::default();
+        of_topic.add(image, topic);
+
         for (index, partition) in balanceable(topic) {
             let Some(from) = preferred_leader(image, partition) else {
                 continue;
             };
 
             let load = |node: NodeId| of_all.on(node) + of_topic.on(node);
-            let others = alternatives(image, partition, from).filter(|node| can_lead(*node));
+            let source_load = load(from);
 
             // A move lowers the source's load by 2 and raises the target's by 2, so a smaller difference gains nothing.
-            let Some(to) = others
+            let targets = || {
+                alternatives(image, partition, from)
+                    .filter(|node| *node != from && source_load > load(*node) + 2)
+            };
+            if targets().next().is_none() {
+                continue;
+            }
+
+            let Some(to) = targets()
+                .filter(|node| can_lead(*node))
                 .min_by_key(|node| load(*node))
-                .filter(|to| load(from) > load(*to) + 2)
             else {
+                improvement.is_blocked |= targets().any(&can_lead_later);
                 continue;
             };
 
@@ -51,19 +79,19 @@ pub fn rebalance(image: &MetadataImage, can_lead: impl Fn(NodeId) -> bool) -> Ve
             of_topic.shift(from, to);
             let mut order: Vec<NodeId> = partition.wanted().collect();
             order.sort_by_key(|node| *node != to);
-            records.push(MetadataRecord::PartitionPlaced {
+            improvement.records.push(MetadataRecord::PartitionPlaced {
                 id: topic.id,
                 index,
                 partition: with_target_replicas(partition, &order),
             });
 
-            if records.len() == PREFERRED_AT_ONCE {
-                return records;
+            if improvement.records.len() == PREFERRED_AT_ONCE {
+                return improvement;
             }
         }
     }
 
-    records
+    improvement
 }
 
 /// Returns the record that pins or unpins these partitions. The controller never changes the preferred leader of a
@@ -95,16 +123,23 @@ pub(super) fn pin(
 }
 
 /// Returns the partitions whose preferred leader the controller may change. It skips a partition if an operator chose
-/// its preferred leader, if it is being reassigned, or if it is waiting for a replica to return.
+/// its preferred leader, if the balancer moved it for its traffic, if it is being reassigned, or if it is waiting for a
+/// replica to return.
 fn balanceable(topic: &TopicImage) -> impl Iterator<Item = (PartitionIndex, &PartitionRecord)> {
     (0..)
         .map(PartitionIndex)
         .zip(&topic.partitions)
         .filter(|(index, partition)| {
             !topic.pinned.contains(index)
+                && counted_leader(topic, *index).is_none()
                 && !partition.is_moving()
                 && partition.awaited().next().is_none()
         })
+}
+
+/// Returns the former preferred leader of a partition that the balancer moved for its traffic.
+fn counted_leader(topic: &TopicImage, index: PartitionIndex) -> Option<NodeId> {
+    topic.current_move_mark(index)?.counted_leader
 }
 
 /// Returns the replicas that could become the preferred leader by being moved to the front of the replica list.
@@ -121,21 +156,22 @@ fn alternatives<'a>(
 }
 
 /// The number of partitions for which each broker is the preferred leader. Partitions with one replica are not counted.
+#[derive(Default)]
 struct LeaderCounts(BTreeMap<NodeId, usize>);
 
 impl LeaderCounts {
-    fn count<'a>(
-        image: &MetadataImage,
-        partitions: impl IntoIterator<Item = &'a PartitionRecord>,
-    ) -> Self {
-        let mut counts = BTreeMap::new();
-        let replicated = partitions
-            .into_iter()
-            .filter(|partition| partition.replicas.len() > 1);
-        for node in replicated.filter_map(|partition| preferred_leader(image, partition)) {
-            *counts.entry(node).or_default() += 1;
+    fn add(&mut self, image: &MetadataImage, topic: &TopicImage) {
+        for (index, partition) in (0..).map(PartitionIndex).zip(&topic.partitions) {
+            let leader = counted_leader(topic, index)
+                .filter(|node| image.brokers.contains_key(node))
+                .or_else(|| preferred_leader(image, partition));
+
+            if let Some(node) = leader
+                && partition.replicas.len() > 1
+            {
+                *self.0.entry(node).or_default() += 1;
+            }
         }
-        Self(counts)
     }
 
     fn on(&self, node: NodeId) -> usize {

@@ -1,11 +1,14 @@
 //! Chooses and validates the brokers for new replicas. Placement is round robin, so that leaders and replicas spread
-//! evenly, and uses as many racks as possible.
+//! evenly, and uses as many racks as possible. Brokers with clearly less free capacity are skipped in some rounds.
+
+mod weights;
 
 use super::broker_configs::is_cordoned;
 use super::internal_topics;
 use super::situation::Situation;
 use crate::image::MetadataImage;
-use crate::types::{Condition, ControllerError};
+use crate::topic_configs::tables::is_table;
+use crate::types::{Condition, ControllerError, FreeCapacity};
 use alloc::borrow::ToOwned;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
@@ -27,6 +30,26 @@ pub(crate) enum Fitness {
 }
 
 impl Situation<'_> {
+    /// Returns a lookup of the free capacity that matters to a topic with these configs. Only tables need memory.
+    pub(super) fn capacities(
+        &self,
+        configs: &BTreeMap<String, String>,
+    ) -> impl Fn(NodeId) -> FreeCapacity {
+        let needs_memory = is_table(configs);
+
+        move |node| {
+            let reported = self
+                .conditions
+                .get(&node)
+                .map(|condition| condition.capacity)
+                .unwrap_or_default();
+            FreeCapacity {
+                memory: reported.memory.filter(|_| needs_memory),
+                ..reported
+            }
+        }
+    }
+
     pub(super) fn fitness(&self, node: NodeId) -> Fitness {
         let is_well = |condition: &Condition| !condition.full && !condition.metadata_closed;
         match (self.alive.contains(&node), self.conditions.get(&node)) {
@@ -47,6 +70,7 @@ impl Situation<'_> {
 pub(crate) fn place(
     image: &MetadataImage,
     fitness: impl Fn(NodeId) -> Fitness,
+    capacity: impl Fn(NodeId) -> FreeCapacity,
     count: u32,
     replication: usize,
 ) -> Vec<PartitionRecord> {
@@ -67,28 +91,91 @@ pub(crate) fn place(
     ]
     .map(of);
     let ranks = ranks.map(|brokers| across_racks(image, brokers));
-    let [takers @ .., cordoned] = &ranks;
+    let [healthy, unhealthy, down, cordoned] = &ranks;
+    let percent_max = image.balancer.settings.usage_percent_max;
+    let weights::Rotation { weighted, crowded } = weights::rotation(healthy, capacity, percent_max);
 
-    (0..u64::from(count))
-        .map(|ordinal| {
-            let group = GroupId(image.next_group.get().max(1) + ordinal);
-            let takers = across_racks(
-                image,
-                takers.iter().flat_map(|brokers| rotated(brokers, group)),
-            );
-            let replicas = takers
-                .into_iter()
-                .chain(rotated(cordoned, group))
-                .take(replication)
-                .collect();
+    let takers = healthy.iter().chain(unhealthy).chain(down).copied();
+    let rounds: Vec<usize> = rack_rounds(image, takers)
+        .into_iter()
+        .map(|(round, _)| round)
+        .take(replication)
+        .collect();
 
-            PartitionRecord {
-                group,
-                replicas,
-                changes: None,
-            }
-        })
-        .collect()
+    let mut partitions: Vec<PartitionRecord> = Vec::new();
+    for ordinal in 0..count {
+        let group = GroupId(image.next_group.get().max(1) + u64::from(ordinal));
+
+        // A broker with much free capacity can come up several times in a row, but must not get the whole topic.
+        let avoided = if ordinal + 1 == count {
+            sole_leader(&partitions)
+        } else {
+            None
+        };
+        let candidates = rotated(&weighted, group)
+            .skip_while(|node| Some(*node) == avoided)
+            .chain(avoided.filter(|node| weighted.contains(node)))
+            .chain(rotated(&crowded, group))
+            .chain(rotated(unhealthy, group))
+            .chain(rotated(down, group));
+
+        let replicas = first_across_racks(image, candidates, &rounds)
+            .chain(rotated(cordoned, group))
+            .take(replication)
+            .collect();
+        partitions.push(PartitionRecord {
+            group,
+            replicas,
+            changes: None,
+        });
+    }
+
+    partitions
+}
+
+/// Returns the first replica of the partitions, if they all have the same one.
+fn sole_leader(partitions: &[PartitionRecord]) -> Option<NodeId> {
+    let leader = partitions.first()?.replicas.first()?;
+    partitions
+        .iter()
+        .all(|partition| partition.replicas.first() == Some(leader))
+        .then_some(*leader)
+}
+
+/// Returns the start of [`across_racks`] for the distinct `candidates`, and reads only as many as it needs. `rounds` is
+/// the same start of [`rack_rounds`], whose numbers do not depend on the candidates' order.
+fn first_across_racks(
+    image: &MetadataImage,
+    candidates: impl Iterator<Item = NodeId>,
+    rounds: &[usize],
+) -> impl Iterator<Item = NodeId> {
+    let mut slots: Vec<Option<(NodeId, Option<&str>)>> = alloc::vec![None; rounds.len()];
+
+    for node in candidates {
+        if !slots.contains(&None) {
+            break;
+        }
+
+        let rack = image.rack(node);
+        if slots.contains(&Some((node, rack))) {
+            continue;
+        }
+
+        let round = 1 + slots
+            .iter()
+            .flatten()
+            .filter(|(_, other)| *other == rack)
+            .count();
+        let vacancy = slots
+            .iter_mut()
+            .zip(rounds)
+            .find(|(slot, wanted)| slot.is_none() && **wanted == round);
+        if let Some((slot, _)) = vacancy {
+            *slot = Some((node, rack));
+        }
+    }
+
+    slots.into_iter().flatten().map(|(node, _)| node)
 }
 
 /// Creates partition records from an explicit replica assignment.
@@ -213,6 +300,17 @@ pub(super) fn check_machine_replication(
 /// Interleaves brokers by rack: the first of each rack, then the second of each, and so on. Brokers without a rack
 /// count as one rack.
 fn across_racks(image: &MetadataImage, brokers: impl IntoIterator<Item = NodeId>) -> Vec<NodeId> {
+    rack_rounds(image, brokers)
+        .into_iter()
+        .map(|(_, node)| node)
+        .collect()
+}
+
+/// Numbers the brokers of each rack from 1, and sorts all brokers by that number.
+fn rack_rounds(
+    image: &MetadataImage,
+    brokers: impl IntoIterator<Item = NodeId>,
+) -> Vec<(usize, NodeId)> {
     let mut seen: BTreeMap<Option<&str>, usize> = BTreeMap::new();
     let with_turn = |node| {
         let turn = seen.entry(image.rack(node)).or_default();
@@ -221,7 +319,7 @@ fn across_racks(image: &MetadataImage, brokers: impl IntoIterator<Item = NodeId>
     };
     let mut brokers: Vec<(usize, NodeId)> = brokers.into_iter().map(with_turn).collect();
     brokers.sort_by_key(|(turn, _)| *turn);
-    brokers.into_iter().map(|(_, node)| node).collect()
+    brokers
 }
 
 /// Returns all `brokers` in cyclic order, starting at a position that depends on the Raft group's id.
@@ -230,12 +328,7 @@ fn rotated(brokers: &[NodeId], group: GroupId) -> impl Iterator<Item = NodeId> +
         0 => 0,
         len => usize::try_from(group.get() % len as u64).unwrap_or(0),
     };
-    brokers
-        .iter()
-        .cycle()
-        .skip(begin)
-        .take(brokers.len())
-        .copied()
+    brokers[begin..].iter().chain(&brokers[..begin]).copied()
 }
 
 /// Checks that the brokers in `more` can take their additional replicas: none may be cordoned (excluded by an operator)
@@ -296,6 +389,22 @@ mod tests {
     use raftline_proto::ids::Incarnation;
     use raftline_proto::metadata::BrokerRecord;
 
+    /// Places partitions on brokers of unknown capacity.
+    fn place(
+        image: &MetadataImage,
+        fitness: impl Fn(NodeId) -> Fitness,
+        count: u32,
+        replication: usize,
+    ) -> Vec<PartitionRecord> {
+        super::place(
+            image,
+            fitness,
+            |_| FreeCapacity::default(),
+            count,
+            replication,
+        )
+    }
+
     fn image(brokers: u32) -> MetadataImage {
         let record = |node| BrokerRecord {
             node: NodeId(node),
@@ -338,6 +447,41 @@ mod tests {
             .map(|partition| partition.group.get())
             .collect();
         assert_eq!(groups, [1, 2, 3, 4, 5, 6, 7, 8]);
+    }
+
+    #[test]
+    fn equal_capacity_gives_the_plain_round_robin_for_all_racks() {
+        for layout in 0..3_u32.pow(5) {
+            let mut image = image(5);
+            for (node, broker) in alloc::sync::Arc::make_mut(&mut image.brokers) {
+                broker.rack = Some(format!("{}", layout / 3_u32.pow(node.0 - 1) % 3));
+            }
+
+            let healthy_count = layout % 7;
+            let fitness = |node: NodeId| {
+                if node.0 <= healthy_count {
+                    Fitness::Healthy
+                } else {
+                    Fitness::Down
+                }
+            };
+            let ranks = [Fitness::Healthy, Fitness::Down].map(|rank| {
+                across_racks(
+                    &image,
+                    (1..=5).map(NodeId).filter(|node| fitness(*node) == rank),
+                )
+            });
+
+            for replication in 1..=5 {
+                for partition in place(&image, fitness, 5, replication) {
+                    let order = ranks.iter().flat_map(|rank| rotated(rank, partition.group));
+                    assert_eq!(
+                        partition.replicas,
+                        across_racks(&image, order)[..replication]
+                    );
+                }
+            }
+        }
     }
 
     #[test]

@@ -10,8 +10,8 @@ pub use super::situation::{Plan, Situation};
 use super::situation::{at_most, find_topic};
 use super::topic_names::check_topic_name;
 use super::{
-    access, brokers, feature_levels, group_configs, internal_topics, leader_balance, links,
-    reassignment, rebuilds, recovery, schemas, splits, topic_defaults,
+    access, balancer, brokers, feature_levels, group_configs, internal_topics, leader_balance,
+    links, reassignment, rebuilds, recovery, schemas, splits, topic_defaults,
 };
 use crate::image::{MetadataImage, TopicImage};
 use crate::limits::{CLUSTER_PARTITIONS_MAX, PRODUCER_IDS_BLOCK};
@@ -108,7 +108,13 @@ pub fn plan(situation: Situation<'_>, command: &ControllerCommand) -> Plan {
                     name,
                     u32::try_from(topic.replication()).unwrap_or(u32::MAX),
                 )?;
-                let partitions = place(image, |node| situation.fitness(node), 1, replication);
+                let partitions = place(
+                    image,
+                    |node| situation.fitness(node),
+                    situation.capacities(&topic.configs),
+                    1,
+                    replication,
+                );
                 check_capacity(situation, &partitions).map(|()| partitions)
             })
         }
@@ -166,6 +172,7 @@ pub fn plan(situation: Situation<'_>, command: &ControllerCommand) -> Plan {
             expected_subjects: judged,
             change,
         } => schemas::plan(image, judged, change),
+        ControllerCommand::Balancer(command) => balancer::plan(situation, command),
         ControllerCommand::Link(command) => links::plan(situation, command),
         ControllerCommand::BindTable(binding) => access::plan_binding(image, binding),
         ControllerCommand::ChangeAccess(changes) => access::plan(image, changes),
@@ -267,7 +274,13 @@ pub(super) fn create_topic(
                 Fitness::Cordoned
             }
         };
-        place(image, fitness, count, replication)
+        place(
+            image,
+            fitness,
+            situation.capacities(&configs),
+            count,
+            replication,
+        )
     } else {
         assigned
     };
@@ -391,6 +404,7 @@ pub(super) fn add_partitions(
         None => place(
             image,
             |node| situation.fitness(node),
+            situation.capacities(&topic.configs),
             total - now,
             replication,
         ),

@@ -31,8 +31,25 @@ pub(super) fn place(
     wanted: &[NodeId],
     witness: Option<NodeId>,
 ) -> Plan {
+    let topic = find_topic(situation.image, name)?;
+    let placed = reassigned(situation, topic, index, wanted, witness)?;
+
+    Ok((
+        placement_records(topic, index, placed),
+        ControllerReply::Done,
+    ))
+}
+
+/// Validates a reassignment as described at [`place`], and returns the partition's new record.
+pub(super) fn reassigned(
+    situation: Situation<'_>,
+    topic: &TopicImage,
+    index: PartitionIndex,
+    wanted: &[NodeId],
+    witness: Option<NodeId>,
+) -> Result<PartitionRecord, ControllerError> {
     let image = situation.image;
-    let topic = find_topic(image, name)?;
+    let name = topic.name.as_str();
     let partition = find_partition(topic, index)?;
     if image.feature_level < MOVES_LEVEL {
         let why = format!(
@@ -110,10 +127,7 @@ pub(super) fn place(
     check_machine(image, machine_of(&topic.configs), &more.replicas).map_err(refused)?;
     check_capacity(situation, &[more])?;
 
-    Ok((
-        placement_records(topic, index, placed),
-        ControllerReply::Done,
-    ))
+    Ok(placed)
 }
 
 /// Returns whether a reassignment is paused because brokers that it adds are missing. Until they return, the partition

@@ -2,7 +2,7 @@
 //! one, how a replica restores one, and how much of the log can then be trimmed.
 
 use super::Controller;
-use super::apply::{apply, place_partition};
+use super::apply::{apply, mark_moves, place_partition};
 use crate::group::context::Context;
 use crate::group::tail::{TailBody, TailEntry};
 use crate::group_ranges::GroupRanges;
@@ -14,6 +14,7 @@ use crate::types::{DiskSpace, Effect, RemovalReason, Trim};
 use alloc::string::ToString;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
+use raftline_proto::balancer::BalancerState;
 use raftline_proto::entry::EntryBody;
 use raftline_proto::ids::{EntryId, Index, Offset, PartitionIndex, SchemaId};
 use raftline_proto::limits::{METADATA_RECORDS_MAX, TEXT_BYTES_MAX};
@@ -186,6 +187,8 @@ fn weight(record: &MetadataRecord) -> usize {
         | MetadataRecord::TopicConfigured { .. }
         | MetadataRecord::PartitionPlaced { .. }
         | MetadataRecord::LeadersPinned { .. }
+        | MetadataRecord::Balancer(_)
+        | MetadataRecord::MovesMarked { .. }
         | MetadataRecord::FeatureLevel { .. }
         | MetadataRecord::Groups { .. }
         | MetadataRecord::ProducerIds { .. }
@@ -271,11 +274,14 @@ pub fn parts(image: &MetadataImage) -> Vec<SnapshotPart> {
     let defaults = (!image.topic_defaults.is_empty()).then(|| MetadataRecord::TopicDefaults {
         configs: (*image.topic_defaults).clone(),
     });
+    let balancer = (*image.balancer != BalancerState::default())
+        .then(|| MetadataRecord::Balancer((*image.balancer).clone()));
     let brokers = brokers
         .chain(configured)
         .chain(defaults)
         .chain(recovered)
-        .chain(share_groups);
+        .chain(share_groups)
+        .chain(balancer);
 
     let topics = image.topics.iter().flat_map(|topic| topic_records(topic));
     let schemas = schema_records(&image.schemas);
@@ -317,8 +323,8 @@ pub fn parts(image: &MetadataImage) -> Vec<SnapshotPart> {
     parts
 }
 
-/// Returns the records that recreate a topic from a snapshot: the topic itself, its reassignments, its link, and the
-/// preferred leaders that an operator chose.
+/// Returns the records that recreate a topic from a snapshot: the topic itself, its reassignments, its link, the
+/// balancer's marks, and the preferred leaders that an operator chose.
 fn topic_records(topic: &TopicImage) -> impl Iterator<Item = MetadataRecord> + '_ {
     let made = |partition: &PartitionRecord| PartitionRecord {
         group: partition.group,
@@ -347,6 +353,10 @@ fn topic_records(topic: &TopicImage) -> impl Iterator<Item = MetadataRecord> + '
         partitions: topic.pinned.iter().copied().collect(),
         is_pinned: true,
     });
+    let marked = (!topic.move_marks.is_empty()).then(|| MetadataRecord::MovesMarked {
+        id: topic.id,
+        marks: topic.move_marks.clone(),
+    });
     let linked = topic
         .link
         .clone()
@@ -355,6 +365,7 @@ fn topic_records(topic: &TopicImage) -> impl Iterator<Item = MetadataRecord> + '
     core::iter::once(created)
         .chain(placed)
         .chain(pinned)
+        .chain(marked)
         .chain(linked)
 }
 
@@ -426,15 +437,15 @@ fn record_bytes(record: &MetadataRecord) -> usize {
         // An access record has at most two long names and some short fields.
         return 3 * TEXT_BYTES_MAX;
     }
-    if let MetadataRecord::Link(_) = record {
+    if let MetadataRecord::Link(_)
+    | MetadataRecord::PartitionPlaced { .. }
+    | MetadataRecord::MovesMarked { .. } = record
+    {
         return encode_metadata(core::slice::from_ref(record)).map_or(0, |bytes| bytes.len());
     }
 
     if let MetadataRecord::LeadersPinned { partitions, .. } = record {
         return 32 + 4 * partitions.len();
-    }
-    if let MetadataRecord::PartitionPlaced { partition, .. } = record {
-        return size_of_val(partition.setbacks());
     }
 
     let MetadataRecord::TopicCreated {
@@ -545,6 +556,13 @@ pub fn restored(
                 .pinned
                 .extend(partitions);
             }
+            MetadataRecord::MovesMarked { id, marks } => {
+                let topic = topics
+                    .last_mut()
+                    .filter(|topic| topic.id == *id)
+                    .ok_or("a metadata snapshot marks moves of an unknown topic")?;
+                mark_moves(Arc::make_mut(topic), marks)?;
+            }
             MetadataRecord::Link(LinkChange::Topic { id, link }) => {
                 let topic = topics
                     .last_mut()
@@ -563,6 +581,7 @@ pub fn restored(
             | MetadataRecord::Access(_)
             | MetadataRecord::TableBound(_)
             | MetadataRecord::Link(_)
+            | MetadataRecord::Balancer(_)
             | MetadataRecord::SubjectConfigured { .. } => apply(&mut image, record)?,
             MetadataRecord::SchemaIds { context, next } => {
                 image.schemas.set_next_id(context, *next)?

@@ -2,11 +2,12 @@
 //! the number of topics. The cost of comparing two versions is proportional to the number of changes between them.
 
 use super::TopicImage;
-use alloc::collections::BTreeSet;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::sync::Arc;
 use core::fmt;
-use raftline_proto::ids::{NodeId, TopicId};
+use raftline_proto::ids::{GroupId, NodeId, PartitionIndex, TopicId};
+use raftline_proto::metadata::PartitionRecord;
 use rpds::RedBlackTreeMapSync;
 
 /// All topics, indexed by id and by name. Clones share their common structure.
@@ -17,6 +18,8 @@ pub struct Topics {
     partitions: usize,
     /// The number of replicas on each broker.
     replicas: RedBlackTreeMapSync<NodeId, u64>,
+    /// The last id of each run of consecutive Raft group ids, by the run's first id and its topic.
+    group_runs: RedBlackTreeMapSync<(GroupId, TopicId), GroupId>,
     /// The number of topic creations, changes and deletions so far.
     change_count: u64,
     /// The topic that each recent change affected, by change number.
@@ -65,10 +68,50 @@ impl Topics {
         self.replicas.get(&node).copied().unwrap_or_default()
     }
 
+    /// Returns whether the Raft group is a partition of any topic.
+    #[must_use]
+    pub fn has_group(&self, group: GroupId) -> bool {
+        let mut runs = self.group_runs.range(..=(group, TopicId(u128::MAX)));
+        runs.next_back().is_some_and(|(_, last)| group <= *last)
+    }
+
+    /// Returns a topic for a change that keeps its id, name and partitions. The topic is copied only if another image
+    /// shares it.
+    pub(crate) fn edit(&mut self, id: TopicId) -> Option<&mut TopicImage> {
+        self.get(id)?;
+        self.note_change(id);
+        self.by_id.get_mut(&id).map(Arc::make_mut)
+    }
+
+    /// Replaces an existing partition by a record with the same Raft group, without counting the whole topic again.
+    pub(crate) fn set_partition(
+        &mut self,
+        id: TopicId,
+        index: PartitionIndex,
+        partition: &PartitionRecord,
+    ) {
+        let known = self
+            .edit(id)
+            .and_then(|topic| topic.partitions.get_mut(index.0 as usize));
+        let Some(known) = known else { return };
+        let before = core::mem::replace(known, partition.clone());
+
+        for node in before.replicas {
+            self.replicas.insert_mut(node, self.replicas_on(node) - 1);
+        }
+        for node in &partition.replicas {
+            self.replicas.insert_mut(*node, self.replicas_on(*node) + 1);
+        }
+    }
+
     /// Inserts a topic, replacing any topic with the same id.
     pub fn insert(&mut self, topic: Arc<TopicImage>) {
         self.take(topic.id);
         self.count(&topic, |count, by| count + by);
+        for (first, last) in group_runs(&topic) {
+            self.group_runs.insert_mut((first, topic.id), last);
+        }
+
         self.ids.insert_mut(topic.name.clone(), topic.id);
         self.note_change(topic.id);
         self.by_id.insert_mut(topic.id, topic);
@@ -139,6 +182,10 @@ impl Topics {
             self.ids.remove_mut(&topic.name);
         }
         self.count(&topic, |count, by| count - by);
+        for (first, _) in group_runs(&topic) {
+            self.group_runs.remove_mut(&(first, id));
+        }
+
         Some(topic)
     }
 
@@ -147,13 +194,18 @@ impl Topics {
         self.partitions =
             usize::try_from(change(self.partitions as u64, partitions)).unwrap_or(usize::MAX);
 
+        let mut replicas: BTreeMap<NodeId, u64> = BTreeMap::new();
         for node in topic
             .partitions
             .iter()
             .flat_map(|partition| &partition.replicas)
         {
+            *replicas.entry(*node).or_default() += 1;
+        }
+
+        for (node, count) in replicas {
             self.replicas
-                .insert_mut(*node, change(self.replicas_on(*node), 1));
+                .insert_mut(node, change(self.replicas_on(node), count));
         }
     }
 
@@ -189,6 +241,14 @@ impl fmt::Debug for Topics {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_set().entries(self.iter()).finish()
     }
+}
+
+/// Returns the first and last id of each run of consecutive Raft group ids in a topic.
+fn group_runs(topic: &TopicImage) -> impl Iterator<Item = (GroupId, GroupId)> {
+    topic
+        .partitions
+        .chunk_by(|left, right| left.group.0.checked_add(1) == Some(right.group.0))
+        .filter_map(|run| Some((run.first()?.group, run.last()?.group)))
 }
 
 /// The number of recent topic changes that are remembered, so that two versions of the metadata can be compared

@@ -1,5 +1,6 @@
 //! The health and capabilities that brokers report to each other in heartbeats.
 
+use super::FreeCapacity;
 use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -26,6 +27,8 @@ pub struct Condition {
     pub metadata_closed: bool,
     /// The maximum number of replicas that the broker can hold, or zero if unknown.
     pub replicas_max: u32,
+    /// The approximate free disk space and table memory.
+    pub capacity: FreeCapacity,
     /// The highest feature level that the broker supports. Zero means an old version that reports no level and supports
     /// level 1.
     pub feature_level_max: u32,

@@ -1,6 +1,6 @@
 //! The controller's commands, replies and errors.
 
-use super::{InvalidTopicName, LinkCommand};
+use super::{BalancerCommand, InvalidTopicName, LinkCommand};
 use crate::config::Joined;
 use crate::image::schemas::SubjectImage;
 use alloc::collections::BTreeMap;
@@ -51,6 +51,8 @@ pub enum ControllerCommand {
     BindTable(TableBinding),
     /// Changes a cluster link or its topics.
     Link(LinkCommand),
+    /// Changes the balancer's state, or moves a partition for it.
+    Balancer(BalancerCommand),
     /// Changes the number of brokers that are voters of the metadata group.
     SetVoterCount {
         /// The new number of voters, which must be odd.
@@ -344,6 +346,8 @@ pub enum ControllerError {
         /// The topic's state machine, if only the brokers that have it were counted.
         machine: Option<String>,
     },
+    /// The condition of a [`BalancerCommand`] no longer holds.
+    BalancerOutdated,
     /// A region cannot be split.
     InvalidSplit { why: String },
     /// A link's command is invalid or outdated, or a link forbids the change.
@@ -585,6 +589,10 @@ impl fmt::Display for ControllerError {
                      broker's startup log says how to raise the limit: search for `can hold at most`"
                 )
             }
+            Self::BalancerOutdated => formatter.write_str(
+                "nothing was done, because another request changed the balancer or the partition at the \
+                 same time: try again",
+            ),
             Self::SchemasChanged => formatter.write_str(
                 "nothing was done, because another request changed the schema registry subject at the same \
                  time: try again",

@@ -2,9 +2,10 @@
 
 use crate::conversations::world::{End, N1, N2, N3, World};
 use core::time::Duration;
+use raftline_proto::balancer::BalancerState;
 use raftline_proto::ids::{GroupId, Incarnation, NodeId, PartitionIndex};
 use raftline_shard::types::{
-    Condition, ControllerCommand, Event, FailureCause, LivenessChange, Pinning,
+    BalancerCommand, Condition, ControllerCommand, Event, FailureCause, LivenessChange, Pinning,
 };
 use std::collections::BTreeMap;
 
@@ -311,4 +312,29 @@ fn a_metadata_voter_that_stays_down_is_replaced() {
             voters
         );
     }
+}
+
+#[test]
+fn the_automatic_mode_shortens_the_wait_for_a_voter_that_is_already_down() {
+    let mut world = World::registered();
+    let spare = NodeId(4);
+    world.add(spare);
+    world.register(spare, Incarnation(4)).expect("registered");
+    world.end(N2, End::Killed);
+    world.run_for(Duration::from_secs(15));
+
+    let expected = BalancerState::default();
+    let mut state = expected.clone();
+    state.settings.is_automatic = true;
+    state.settings.replace_after = Duration::from_secs(10);
+    world
+        .command(ControllerCommand::Balancer(BalancerCommand::Update {
+            expected,
+            state,
+        }))
+        .expect("updated");
+    world.run_for(Duration::from_secs(5));
+
+    let description = world.describe(N1, GroupId::COORDINATOR).expect("there");
+    assert_eq!(description.membership.voters, [N1, N3, spare]);
 }

@@ -169,6 +169,7 @@ impl World {
             timings: Timings::default(),
             in_flight_bytes_max: raftline_shard::limits::IN_FLIGHT_BYTES_MAX,
             snapshot_after: 12,
+            balances_new_cluster: false,
             defaults: TopicDefaults::default(),
         };
 
