@@ -11,6 +11,7 @@
 
 extern crate alloc;
 
+pub mod footprint;
 pub mod history;
 pub mod limits;
 pub mod links;

@@ -1,5 +1,6 @@
 //! The traits that a state machine implements, and the types that it exchanges with the runtime.
 
+use crate::footprint::Footprint;
 use crate::history::LogHistory;
 use crate::progress::Progress;
 use alloc::collections::BTreeMap;
@@ -171,6 +172,16 @@ pub trait Machine: State {
     /// Returns whether the state is close to its size limit. Called after every event, so it must be cheap.
     fn is_nearly_full(&self) -> bool {
         false
+    }
+
+    /// Returns the machine's part of the load report. Called after every event, so it must be cheap.
+    fn footprint(&self) -> Footprint {
+        Footprint::default()
+    }
+
+    /// Returns the client traffic that an answer counts as in the load report.
+    fn served_bytes(_answer: &Self::Answer) -> u64 {
+        0
     }
 
     /// Returns the tracker of the machine's calls into foreign code. By default, it tracks none.

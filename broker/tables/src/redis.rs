@@ -23,6 +23,7 @@ mod leader;
 mod record;
 mod script_cache;
 mod setbacks;
+mod slot_traffic;
 mod sorted_cells;
 mod store;
 mod stream_cells;
@@ -39,7 +40,7 @@ pub use raftline_proto::redis::region_request::Operation;
 pub use record::RegionRecord;
 pub use script_cache::ScriptCache;
 
-use crate::tables::limits::is_nearly_full;
+use crate::tables::limits::{COMMAND_WEIGHT_BYTES, is_nearly_full};
 use crate::tables::memory::MemoryShare;
 use crate::tables::{MemoryBudget, TableError};
 use alloc::boxed::Box;
@@ -53,6 +54,7 @@ use core::ops::Range;
 use database::Database;
 use feeds::Feeds;
 use leader::{Proof, RegionLeader};
+use raftline_machines::footprint::Footprint;
 use raftline_machines::history::LogHistory;
 use raftline_machines::machine::{
     Abort, EncodedRecord, Expiry, Freshness, Integrity, LoadError, Machine, Output, State,
@@ -492,6 +494,26 @@ impl Machine for Region {
             map.split_of(self.partition)
                 .map(|split| split.slots.clone()),
         );
+    }
+
+    fn footprint(&self) -> Footprint {
+        Footprint {
+            memory_bytes: self.memory.content_bytes(),
+            slots: self
+                .leader
+                .as_ref()
+                .and_then(|leader| leader.traffic.spread(&self.db.store.owned())),
+        }
+    }
+
+    fn served_bytes(answer: &RegionAnswer) -> u64 {
+        match answer {
+            Ok(Outcome::Replies(answer)) => {
+                answer.ends.len() as u64 * COMMAND_WEIGHT_BYTES + answer.replies.len() as u64
+            }
+            Ok(events @ Outcome::Events(_)) => events.encoded_len() as u64,
+            Ok(_) | Err(_) => 0,
+        }
     }
 
     fn is_nearly_full(&self) -> bool {

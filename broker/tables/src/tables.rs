@@ -51,6 +51,7 @@ use lineage::Lineage;
 use memory::MemoryShare;
 use pages::PagedAnswers;
 use polls::Polls;
+use raftline_machines::footprint::Footprint;
 use raftline_machines::history::LogHistory;
 use raftline_machines::machine::{
     Abort, EncodedRecord, Expiry, Freshness, Integrity, LoadError, Machine, Output, State,
@@ -375,6 +376,20 @@ impl Machine for Table {
         self.quota_bytes = quota_bytes(configs);
         // This is called after every metadata change, so an idle table makes space for new ones too.
         self.trim_history();
+    }
+
+    fn footprint(&self) -> Footprint {
+        Footprint {
+            memory_bytes: self.memory.content_bytes(),
+            slots: None,
+        }
+    }
+
+    fn served_bytes(answer: &Self::Answer) -> u64 {
+        match answer {
+            Ok(Outcome::Usage(_) | Outcome::NeededBytes(_)) | Err(_) => 0,
+            Ok(outcome) => limits::COMMAND_WEIGHT_BYTES + outcome.encoded_len() as u64,
+        }
     }
 
     fn is_nearly_full(&self) -> bool {

@@ -52,6 +52,12 @@ impl Region {
             return Err(TableError::Unavailable);
         }
 
+        if self.db.is_sharded
+            && let Some(leader) = &mut self.leader
+        {
+            leader.traffic.advance(now.monotonic, self.db.store.owned());
+        }
+
         self.db.now = now.wall.get();
         self.has_denied_write = false;
         let protocol = if request.is_resp3 {
@@ -72,6 +78,7 @@ impl Region {
             && self.work() - work_before < REQUEST_WORK
             && let Some(after) = split_command(rest, &mut arguments)
         {
+            let unread_bytes = rest.len();
             rest = after;
             let position = out.position();
             match invocation(&arguments) {
@@ -97,6 +104,12 @@ impl Region {
                 }
                 out.truncate(position);
                 break;
+            }
+
+            if let Some(leader) = &mut self.leader {
+                leader
+                    .traffic
+                    .charge_step(unread_bytes - rest.len() + out.position() - position);
             }
 
             ends.push(u32::try_from(out.position()).unwrap_or(u32::MAX));
@@ -248,6 +261,7 @@ impl Region {
 
         if let Some(leader) = &mut self.leader {
             leader.note_read(Some(position));
+            leader.traffic.note_key(position);
         }
 
         if self.has_expired_keys() {

@@ -2,6 +2,7 @@
 
 use super::database::{ChangeSet, Database};
 use super::record::{CellChange, RegionRecord, RegionSummary, RegionUpdate};
+use super::slot_traffic::SlotTraffic;
 use super::{RegionAnswer, RegionOutputs};
 use crate::tables::TableError;
 use crate::tables::limits::{HELD_ANSWERS_MAX, PLANNED_BYTES_MAX};
@@ -21,6 +22,7 @@ pub(super) struct RegionLeader {
     pub flush_cursor: u64,
     /// The time of the last page of a split's copy, and the sequence number up to which it had the changes.
     pub exported: Option<(Monotonic, u64)>,
+    pub traffic: SlotTraffic,
     committed: RegionSummary,
     /// The number of the last change set that has committed or was dropped.
     settled: u64,
@@ -60,6 +62,7 @@ impl RegionLeader {
             upkeep_at: None,
             flush_cursor: 0,
             exported: None,
+            traffic: SlotTraffic::default(),
             committed,
             settled: 0,
             planned: VecDeque::new(),

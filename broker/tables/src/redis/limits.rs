@@ -103,3 +103,9 @@ pub const WAITER_KEYS_MAX: usize = 1024;
 
 /// The most pairs of a blocked client and a key in one region.
 pub const WAITS_MAX: usize = 500_000;
+
+/// The time over which a slot's traffic is averaged.
+pub const SLOT_TRAFFIC_DECAY_SECONDS: u64 = 16;
+
+/// The share of a region's traffic that a split by load must leave on each side.
+pub const SPLIT_SIDE_PERCENT_MIN: u64 = 20;

@@ -148,3 +148,6 @@ pub const IMPORT_ITEMS_MAX: usize = 1000;
 
 /// The highest revision or version that an import accepts, so that counting on from it cannot overflow.
 pub const IMPORTED_REVISION_MAX: i64 = 1 << 62;
+
+/// The traffic that each etcd or Redis command counts as, beyond its bytes. Small commands cost mostly CPU time.
+pub const COMMAND_WEIGHT_BYTES: u64 = 512;

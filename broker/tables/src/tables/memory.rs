@@ -90,6 +90,11 @@ impl MemoryShare {
         self.history_bytes = history_bytes;
     }
 
+    /// Returns this replica's part of [`MemoryBudget::content_bytes`].
+    pub const fn content_bytes(&self) -> u64 {
+        self.content_bytes
+    }
+
     /// Returns this replica's equal share of the memory for histories.
     pub fn history_bytes_max(&self) -> u64 {
         self.budget.limit_bytes / 8 / self.budget.replicas.load(Relaxed)
