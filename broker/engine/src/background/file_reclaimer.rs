@@ -10,6 +10,7 @@ use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread::{Builder, JoinHandle};
 use std::time::Duration;
@@ -52,6 +53,9 @@ impl FileReclaimer {
         let mut next_step = Monotonic::ZERO;
         let appended = || self.view.counts.appended_bytes.get();
         loop {
+            let trash_bytes = if queue.is_empty() { 0 } else { queue.bytes };
+            self.view.counts.trash_bytes.store(trash_bytes, Relaxed);
+
             let received = if queue.is_empty() {
                 let received = receiver.recv();
                 queue = TrashQueue {
@@ -65,7 +69,10 @@ impl FileReclaimer {
 
             let now = self.clock.monotonic();
             match received {
-                Ok(Trash::Named(path)) => queue.paths.push_back(TrashPath::new(path, now)),
+                Ok(Trash::Named(path)) => {
+                    queue.bytes += file_bytes(&path);
+                    queue.paths.push_back(TrashPath::new(path, now));
+                }
                 // The file holds a descriptor, so close it at once.
                 Ok(Trash::Nameless(file)) => drop(file),
                 Err(RecvTimeoutError::Disconnected) => return,
@@ -104,6 +111,8 @@ struct TrashQueue {
     /// The bytes of deleted files that this thread must still free before it pauses again, so that disk space is freed
     /// as fast as producers use it.
     owed_bytes: u64,
+    /// The size of the queued files.
+    bytes: u64,
 }
 
 struct TrashPath {
@@ -170,6 +179,7 @@ impl TrashQueue {
 
         match shrinking {
             ShrinkOutcome::Done => {
+                self.bytes = self.bytes.saturating_sub(limits::FREE_STEP_BYTES);
                 self.owed_bytes = self.owed_bytes.saturating_sub(limits::FREE_STEP_BYTES);
                 self.paths.push_front(trash);
             }
@@ -179,6 +189,7 @@ impl TrashQueue {
                 self.in_use.push_back((now + limits::FREE_PAUSE_MAX, trash));
             }
             ShrinkOutcome::InUse | ShrinkOutcome::Refused => {
+                self.bytes = self.bytes.saturating_sub(facts.len());
                 self.owed_bytes = self.owed_bytes.saturating_sub(facts.len());
                 Trash::Named(trash.path).free(disk);
             }
@@ -223,6 +234,18 @@ impl TrashQueue {
         }
 
         (took * limits::FREE_PAUSE_FACTOR).min(limits::FREE_PAUSE_MAX)
+    }
+}
+
+/// Returns the size of a file, or of a directory's files. A file with another hard link frees no space.
+fn file_bytes(path: &Path) -> u64 {
+    match fs::symlink_metadata(path) {
+        Ok(facts) if facts.is_dir() => {
+            let entries = fs::read_dir(path).into_iter().flatten().flatten();
+            entries.map(|entry| file_bytes(&entry.path())).sum()
+        }
+        Ok(facts) if facts.nlink() == 1 => facts.len(),
+        Ok(_) | Err(_) => 0,
     }
 }
 

@@ -8,6 +8,7 @@ use raftline_proto::ids::{GroupId, NodeId};
 use raftline_proto::time::Monotonic;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 /// The activity of all shards since the process started.
@@ -23,6 +24,8 @@ pub struct EngineMetrics {
     pub journaled_appends: Count,
     /// Bytes appended to logs, by leaders and followers.
     pub appended_bytes: Count,
+    /// The size of the deleted files whose disk space is not free yet.
+    pub trash_bytes: AtomicU64,
     /// Bytes read for fetches, including those that did not fit into the response.
     pub fetched_bytes: Count,
     /// The reads and waits that Kafka fetches have submitted to partitions.
