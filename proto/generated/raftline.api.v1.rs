@@ -819,6 +819,22 @@ pub struct NodeHealth {
     /// The warnings about the bucket and backups, which `warnings` does not repeat.
     #[prost(message, repeated, tag = "6")]
     pub bucket_warnings: ::prost::alloc::vec::Vec<BucketWarning>,
+    /// The balancer's warnings about the whole cluster, which `warnings` does not repeat. Only the controller has any.
+    #[prost(message, repeated, tag = "7")]
+    pub balancer_warnings: ::prost::alloc::vec::Vec<BalancerWarning>,
+}
+/// A problem that the balancer cannot solve.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BalancerWarning {
+    /// "paused", "stuck_replicas", "full_disk" or "full_memory".
+    #[prost(string, tag = "1")]
+    pub kind: ::prost::alloc::string::String,
+    /// The cause and the next step.
+    #[prost(string, tag = "2")]
+    pub message: ::prost::alloc::string::String,
+    /// The number of affected partitions, or 0 if the warning is not about particular ones.
+    #[prost(uint64, tag = "3")]
+    pub partitions: u64,
 }
 /// A warning about one broker's use of the bucket.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

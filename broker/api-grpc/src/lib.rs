@@ -4,12 +4,13 @@
 //! In reading order: this file (shared helpers), `middleware` (the checks before every request), `login`,
 //! `permissions`, `errors`, `produce`, `fetch` with `fetch_body`, `metadata`, `admin` (controller commands), `groups`
 //! (consumer groups), `transactions` with `transaction_admin`, `schemas`, `access`, `status`, `health`, `etcd` (etcd's
-//! API, for tables) and `redis` (Redis tables). `queues`, `links` and `backups` serve the proto files of those names.
-//! `service` maps each gRPC method to its handler.
+//! API, for tables) and `redis` (Redis tables). `queues`, `links`, `backups` and `balancer` serve the proto files of
+//! those names. `service` maps each gRPC method to its handler.
 
 mod access;
 mod admin;
 pub mod backups;
+pub mod balancer;
 mod consistency;
 mod deletion;
 mod diagnostics;

@@ -4,7 +4,7 @@
 use super::errors;
 use super::etcd::gateway::JsonRequest;
 use super::message_reader::{MessageReader, PREFIX_BYTES, ReaderExtension, ReceivedMessage};
-use super::{backups, etcd, links, queues, redis, request_lists, response_body};
+use super::{backups, balancer, etcd, links, queues, redis, request_lists, response_body};
 use crate::limits::AUTHORIZED_REQUEST_BYTES_MAX;
 use http_body_util::Full;
 use raftline_config::security::AclMode;
@@ -83,6 +83,14 @@ impl<S> GatedService<S> {
     pub(crate) fn for_backups(service: S, broker: Arc<Broker>) -> Self {
         Self {
             methods: &backups::METHODS,
+            ..Self::for_clients(service, broker)
+        }
+    }
+
+    /// Wraps the service for the balancer.
+    pub(crate) fn for_balancer(service: S, broker: Arc<Broker>) -> Self {
+        Self {
+            methods: &balancer::METHODS,
             ..Self::for_clients(service, broker)
         }
     }

@@ -3,7 +3,7 @@
 
 use prost::encoding::{WireType, decode_key, decode_varint};
 use prost_reflect::{DescriptorPool, Kind, MessageDescriptor};
-use raftline_proto::{api, backup_api, link_api, queues};
+use raftline_proto::{api, backup_api, balancer_api, link_api, queues};
 use raftline_services::admission::list_memory::ListSize;
 use std::sync::LazyLock;
 
@@ -83,6 +83,7 @@ static DESCRIPTORS: LazyLock<DescriptorPool> = LazyLock::new(|| {
         queues::FILE_DESCRIPTOR_SET,
         link_api::FILE_DESCRIPTOR_SET,
         backup_api::FILE_DESCRIPTOR_SET,
+        balancer_api::FILE_DESCRIPTOR_SET,
     ]
     .concat();
     DescriptorPool::decode(&*files).expect("the descriptors are a compiler's")

@@ -5,9 +5,9 @@ use super::{Broker, find_group};
 use crate::limits;
 use crate::transaction_admin::open_transaction;
 use raftline_proto::api::{
-    AdminReply, AlarmStatus, BucketWarning, Condition, Dropped, Error, ErrorCode, FollowerStatus,
-    LinkWarning, NodeHealth, NodeStatusReply, NodeStatusRequest, PeerStatus, ReplicaStatus, Spent,
-    TransferRequest,
+    AdminReply, AlarmStatus, BalancerWarning, BucketWarning, Condition, Dropped, Error, ErrorCode,
+    FollowerStatus, LinkWarning, NodeHealth, NodeStatusReply, NodeStatusRequest, PeerStatus,
+    ReplicaStatus, Spent, TransferRequest,
 };
 use raftline_proto::ids::{GroupId, NodeId};
 use raftline_proto::time::Monotonic;
@@ -124,6 +124,7 @@ pub(crate) async fn node_status(broker: &Broker, request: NodeStatusRequest) -> 
             warnings: broker.health.warnings(),
             link_warnings: link_warnings(broker),
             bucket_warnings: bucket_warnings(broker),
+            balancer_warnings: balancer_warnings(broker),
             not_safe_to_stop,
         }),
         spent: Some(Spent {
@@ -135,6 +136,19 @@ pub(crate) async fn node_status(broker: &Broker, request: NodeStatusRequest) -> 
         }),
         connections_refused: broker.health.has_refused_connections(),
     }
+}
+
+fn balancer_warnings(broker: &Broker) -> Vec<BalancerWarning> {
+    broker
+        .health
+        .balancer_warnings()
+        .into_iter()
+        .map(|warning| BalancerWarning {
+            kind: warning.kind.to_owned(),
+            message: warning.message,
+            partitions: warning.partitions,
+        })
+        .collect()
 }
 
 fn bucket_warnings(broker: &Broker) -> Vec<BucketWarning> {

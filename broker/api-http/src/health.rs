@@ -88,6 +88,7 @@ fn health_response(
         warnings.extend(broker.health.machine_messages());
         warnings.extend(broker.health.link_messages());
         warnings.extend(broker.health.bucket_messages());
+        warnings.extend(broker.health.balancer_messages());
         (reasons, warnings)
     } else {
         Default::default()

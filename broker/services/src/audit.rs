@@ -3,7 +3,7 @@
 //!
 //! `AuditLog::on_behalf` stores a request's client in a task-local variable, and code that makes a change calls
 //! [`recorded`], which reads it. The functions in between need no parameter for the client. Changes that brokers make
-//! by themselves have no client and are not audited.
+//! by themselves have no client and are not audited, except the balancer's.
 
 pub mod changes;
 mod refusal_limit;

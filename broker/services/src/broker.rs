@@ -6,6 +6,7 @@ use super::applications::{ApplicationFactories, Applications};
 use super::audit::AuditLog;
 use super::audit_writer::AuditWriter;
 use super::backups::Backups;
+use super::balancer::BalancerService;
 use super::batches::BatchValidator;
 use super::broker_liveness::BrokerLiveness;
 use super::budgets::Budgets;
@@ -57,6 +58,7 @@ pub struct Broker {
     pub applications: Arc<Applications>,
     pub audit_writer: Arc<AuditWriter>,
     pub backups: Arc<Backups>,
+    pub balancer: Arc<BalancerService>,
     pub batches: Arc<BatchValidator>,
     pub budgets: Arc<Budgets>,
     pub clock_trust: ClockTrust,
@@ -188,14 +190,22 @@ impl Broker {
             &tiering,
             &transactions,
         );
+        let balancer = Arc::new(BalancerService::new(
+            &node,
+            (&admission, &audit),
+            &forwarder,
+            &cluster,
+            &partitions,
+            (&tables, &machines.threads.monitor),
+        ));
         let links = Arc::new(Links::default());
         let replicas = Arc::new(ReplicaQueries::new(&node, &forwarder));
         let liveness = Arc::new(BrokerLiveness::new(&node, options.broker_session));
         let health = Arc::new(Health::new(
             &node,
             (&security, &audit),
-            &liveness,
-            &replicas,
+            (&liveness, &replicas),
+            &balancer,
             (&tables, &machines.threads.monitor, &links, &tiering),
             slots.clone(),
             stopping,
@@ -209,7 +219,7 @@ impl Broker {
             &partitions,
             &liveness,
             &health,
-            (&copy_checks, &recovery),
+            (&copy_checks, &recovery, &balancer),
             (&tables, &links, &tiering, &backups),
         ));
 
@@ -232,6 +242,7 @@ impl Broker {
             admission: Arc::clone(&admission),
             applications: Arc::clone(&applications),
             audit: Arc::clone(&audit),
+            balancer: Arc::clone(&balancer),
             budgets: Arc::clone(&budgets),
             groups: Arc::clone(&groups),
             health: Arc::clone(&health),
@@ -265,6 +276,7 @@ impl Broker {
             admission,
             applications,
             backups,
+            balancer,
             budgets,
             cluster,
             groups,
@@ -301,6 +313,7 @@ impl Broker {
         self.shares.spawn_tasks(tasks);
         self.tables.spawn_tasks(tasks);
         self.tiering.spawn_tasks(tasks);
+        self.balancer.spawn_tasks(tasks);
         tasks.spawn(Arc::clone(&self.backups).run());
         tasks.spawn(Arc::clone(&self.topic_restores).supervise());
         tasks.spawn(self.machines.follow_metadata());

@@ -200,6 +200,18 @@ impl Cluster {
         decided
     }
 
+    /// Executes a command only if this broker is the controller, and retries briefly while it is busy. The caller
+    /// audits the command.
+    pub(crate) async fn execute_locally(
+        &self,
+        command: ControllerCommand,
+    ) -> Result<ControllerReply, Refused> {
+        let attempt = || self.local_controller.execute(command.clone());
+        let is_busy = |refused: &Refused| refused.reason == Reason::Busy;
+
+        self.forwarder.retry_briefly(attempt, is_busy).await
+    }
+
     /// Sends the command to the controller once. Waits up to `at_most` for a controller to be elected.
     pub(crate) async fn attempt(
         &self,

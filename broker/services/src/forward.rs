@@ -5,12 +5,14 @@ use super::local_node::LocalNode;
 use crate::limits;
 use bytes::Bytes;
 use parking_lot::Mutex;
+use raftline_common::clock::Clock;
 use raftline_engine::threads::controller::{Reason, Refused};
 use raftline_engine::view::NodeView;
 use raftline_identity::Identity;
 use raftline_peer::Peers;
 use raftline_peer::forwarding::RemoteBroker;
-use raftline_proto::ids::{GroupId, NodeId};
+use raftline_proto::ids::{GroupId, NodeId, Term};
+use raftline_raft::types::Role;
 use raftline_shard::types::ControllerError;
 use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
@@ -22,6 +24,7 @@ pub(crate) struct Forwarder {
     identity: Arc<Identity>,
     view: Arc<NodeView>,
     peers: Peers,
+    clock: Clock,
     /// The open connection to each broker, with the address that was dialled.
     connected: Mutex<BTreeMap<NodeId, (String, RemoteBroker)>>,
 }
@@ -40,6 +43,7 @@ impl Forwarder {
             identity: Arc::clone(&node.identity),
             view: Arc::clone(&node.view),
             peers: node.peers.clone(),
+            clock: node.clock,
             connected: Mutex::default(),
         }
     }
@@ -160,6 +164,65 @@ impl Forwarder {
         };
 
         decoded(inquiry.timeout(), asked).await
+    }
+
+    /// Sends a service's query to any broker, including this one. The answer is a `Result` in JSON.
+    pub(crate) async fn ask_service<Q, T, E, F>(
+        &self,
+        node: NodeId,
+        query: Q,
+        wrap: fn(Q) -> Inquiry,
+        answer_here: impl FnOnce(Q) -> F,
+    ) -> Result<T, E>
+    where
+        T: DeserializeOwned,
+        E: DeserializeOwned + From<InquiryError>,
+        F: Future<Output = String>,
+    {
+        if node == self.identity.node() {
+            let answer = answer_here(query).await;
+            return serde_json::from_str::<Result<T, E>>(&answer)
+                .map_err(|_| InquiryError::Unsupported)?;
+        }
+
+        let inquiry = wrap(query);
+        let (answer, _) = Box::pin(self.inquire::<Result<T, E>>(node, &inquiry)).await?;
+        answer
+    }
+
+    /// Repeats `attempt` after a transient error, for about as long as an election may take.
+    pub(crate) async fn retry_briefly<T, E, F>(
+        &self,
+        attempt: impl Fn() -> F,
+        is_transient: fn(&E) -> bool,
+    ) -> Result<T, E>
+    where
+        F: Future<Output = Result<T, E>>,
+    {
+        let deadline = self.clock.after(limits::FORWARD_LEADER_WAIT);
+
+        loop {
+            match attempt().await {
+                Err(error) if is_transient(&error) && self.clock.monotonic() < deadline => {}
+                result => return result,
+            }
+
+            self.wait_for_change().await;
+        }
+    }
+
+    /// Returns a Raft group's leader, if that broker is up.
+    pub(crate) fn live_leader(&self, group: GroupId) -> Option<NodeId> {
+        self.view
+            .leader(group)?
+            .leader
+            .filter(|node| *node == self.identity.node() || self.view.is_alive(*node))
+    }
+
+    /// Returns the term in which this broker is the controller.
+    pub(crate) fn controller_term(&self) -> Option<Term> {
+        let known = self.view.leader(GroupId::COORDINATOR)?;
+        (known.role == Role::Leader).then_some(known.term)
     }
 
     /// Drops a failed connection, so that the next call reconnects.

@@ -5,6 +5,7 @@ pub use super::machines::monitor::MachineProblem;
 pub use raftline_engine::view::TROUBLE_KEPT;
 
 use super::audit::AuditLog;
+use super::balancer::{BalancerService, BalancerWarning};
 use super::broker_liveness::BrokerLiveness;
 use super::connection_slots::ListenerSlots;
 use super::links::Links;
@@ -50,6 +51,7 @@ pub struct Health {
     machines: Arc<MachineMonitor>,
     links: Arc<Links>,
     tiering: Arc<Tiering>,
+    balancer: Arc<BalancerService>,
     slots: ListenerSlots,
     /// A token that is cancelled when a graceful shutdown begins. The broker keeps serving while it transfers its
     /// leaderships.
@@ -62,8 +64,8 @@ impl Health {
     pub(crate) fn new(
         node: &LocalNode,
         (security, audit): (&Arc<Security>, &Arc<AuditLog>),
-        liveness: &Arc<BrokerLiveness>,
-        replicas: &Arc<ReplicaQueries>,
+        (liveness, replicas): (&Arc<BrokerLiveness>, &Arc<ReplicaQueries>),
+        balancer: &Arc<BalancerService>,
         (tables, machines, links, tiering): (
             &Arc<Tables>,
             &Arc<MachineMonitor>,
@@ -85,6 +87,7 @@ impl Health {
             machines: Arc::clone(machines),
             links: Arc::clone(links),
             tiering: Arc::clone(tiering),
+            balancer: Arc::clone(balancer),
             slots,
             stopping,
             behind: Mutex::default(),
@@ -201,6 +204,19 @@ impl Health {
     /// Returns [`Health::bucket_warnings`] as sentences.
     pub fn bucket_messages(&self) -> Vec<String> {
         self.bucket_warnings()
+            .into_iter()
+            .map(|warning| warning.message)
+            .collect()
+    }
+
+    /// Returns the balancer's warnings, which [`Health::warnings`] does not include. Only the controller has any.
+    pub fn balancer_warnings(&self) -> Vec<BalancerWarning> {
+        self.balancer.warnings()
+    }
+
+    /// Returns [`Health::balancer_warnings`] as sentences.
+    pub fn balancer_messages(&self) -> Vec<String> {
+        self.balancer_warnings()
             .into_iter()
             .map(|warning| warning.message)
             .collect()

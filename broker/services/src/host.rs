@@ -7,6 +7,7 @@ use std::path::Path;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DiskUsage {
     pub(crate) size_bytes: u64,
+    pub(crate) used_bytes: u64,
     pub free_bytes: u64,
     /// The number of free inodes.
     pub files_free: u64,
@@ -21,6 +22,10 @@ pub fn disk(directory: &Path) -> DiskUsage {
     };
     DiskUsage {
         size_bytes: facts.f_blocks.saturating_mul(facts.f_frsize),
+        used_bytes: facts
+            .f_blocks
+            .saturating_sub(facts.f_bfree)
+            .saturating_mul(facts.f_frsize),
         free_bytes: facts.f_bavail.saturating_mul(facts.f_frsize),
         files_free: facts.f_favail,
         files_max: facts.f_files,

@@ -1,6 +1,7 @@
 //! The JSON queries that one broker sends another about its state, its replicas and its records.
 
 pub mod backups;
+pub mod balancer;
 
 use crate::limits::INQUIRY_WAIT;
 use bytes::Bytes;
@@ -57,6 +58,7 @@ pub enum Inquiry {
     /// Asks which of these Raft groups have a replica on the broker that has not applied `raftline.read.only`.
     Writable(Vec<u64>),
     Backups(backups::BackupInquiry),
+    Balancer(balancer::BalancerInquiry),
     /// Asks a leader to resolve a position in each of these partitions. The answer has, for each, the offsets from that
     /// position to the high watermark (or the last stable offset), or null.
     Offsets {
@@ -130,6 +132,7 @@ impl Inquiry {
             | Self::Recovery { .. }
             | Self::Offsets { .. }
             | Self::Backups(_)
+            | Self::Balancer(_)
             | Self::Append { .. }
             | Self::DeleteRecords { .. } => crate::limits::FORWARD_TIMEOUT,
             // These visit every partition of the broker.

@@ -12,6 +12,7 @@ pub mod usage;
 pub mod writes;
 
 use super::backups::Backups;
+use super::balancer::BalancerService;
 use super::broker_liveness::BrokerLiveness;
 use super::copy_checks::CopyChecks;
 use super::forward::Forwarder;
@@ -75,6 +76,7 @@ pub struct Inspection {
     links: Arc<Links>,
     tiering: Arc<Tiering>,
     backups: Arc<Backups>,
+    balancer: Arc<BalancerService>,
     etcd_url: Option<String>,
     redis_listener: Option<(String, String)>,
     survey: overview::OverviewCache,
@@ -88,7 +90,11 @@ impl Inspection {
         partitions: &Arc<Partitions>,
         liveness: &Arc<BrokerLiveness>,
         health: &Arc<Health>,
-        (copy_checks, recovery): (&Arc<CopyChecks>, &Arc<RecoveryCheck>),
+        (copy_checks, recovery, balancer): (
+            &Arc<CopyChecks>,
+            &Arc<RecoveryCheck>,
+            &Arc<BalancerService>,
+        ),
         (tables, links, tiering, backups): (&Tables, &Arc<Links>, &Arc<Tiering>, &Arc<Backups>),
     ) -> Self {
         Self {
@@ -106,6 +112,7 @@ impl Inspection {
             links: Arc::clone(links),
             tiering: Arc::clone(tiering),
             backups: Arc::clone(backups),
+            balancer: Arc::clone(balancer),
             etcd_url: tables.options.etcd_url.clone(),
             redis_listener: tables
                 .options
@@ -199,6 +206,7 @@ impl Inspection {
                 (json_text(&statuses), Vec::new())
             }
             Inquiry::Backups(inquiry) => (self.backups.answer(inquiry).await, Vec::new()),
+            Inquiry::Balancer(inquiry) => (self.balancer.answer(inquiry).await, Vec::new()),
             Inquiry::Writable(groups) => (json_text(&self.own_writable(groups).await), Vec::new()),
             Inquiry::EtcdUrl => (json_text(&self.etcd_url), Vec::new()),
             Inquiry::RedisListener => (json_text(&self.redis_listener), Vec::new()),

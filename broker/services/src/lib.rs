@@ -13,6 +13,7 @@
 //! | State machines | [`machines`], [`groups`], [`tables`], [`applications`] |
 //! | Checks before data is deleted | `copy_checks`, `disk_loss_check`, `recovery_checks`, `clock_trust` |
 //! | Backups | [`backups`] |
+//! | Balancing | [`balancer`] |
 //! | Cluster links | [`links`] |
 //! | Monitoring | [`health`], [`inspection`], [`metrics`] |
 //! | Restores | [`topic_restores`] |
@@ -24,6 +25,7 @@ pub mod applications;
 pub mod audit;
 pub(crate) mod audit_writer;
 pub mod backups;
+pub mod balancer;
 pub mod batches;
 pub mod broker;
 pub mod broker_liveness;

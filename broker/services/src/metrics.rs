@@ -4,6 +4,7 @@
 //! the values, and `exposition` formats them.
 
 mod applications;
+mod balancer;
 mod collector;
 pub mod exposition;
 pub(crate) mod groups;
@@ -19,6 +20,7 @@ mod transactions;
 use super::admission::Admission;
 use super::applications::Applications;
 use super::audit::AuditLog;
+use super::balancer::BalancerService;
 use super::broker_liveness::BrokerLiveness;
 use super::budgets::Budgets;
 use super::connection_slots::ListenerSlots;
@@ -64,6 +66,7 @@ pub(crate) struct MetricSources {
     pub(crate) admission: Arc<Admission>,
     pub(crate) applications: Arc<Applications>,
     pub(crate) audit: Arc<AuditLog>,
+    pub(crate) balancer: Arc<BalancerService>,
     pub(crate) budgets: Arc<Budgets>,
     pub(crate) groups: Arc<GroupCoordinators>,
     pub(crate) health: Arc<Health>,

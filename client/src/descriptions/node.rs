@@ -76,6 +76,18 @@ received! {
         link_warnings: Vec<LinkWarning>,
         /// The warnings about the bucket and backups, which `warnings` does not repeat.
         bucket_warnings: Vec<BucketWarning>,
+        /// The balancer's warnings, which `warnings` does not repeat. Only the controller has any.
+        balancer_warnings: Vec<BalancerWarning>,
+    }
+
+    /// A problem that the balancer cannot solve.
+    BalancerWarning = BalancerWarning {
+        /// `paused`, `stuck_replicas`, `full_disk` or `full_memory`. Later versions may add kinds.
+        kind: String,
+        /// The cause and the next step.
+        message: String,
+        /// The number of affected partitions, or 0 if the warning is not about particular ones.
+        partitions: u64,
     }
 
     /// A warning about one broker's use of the bucket.

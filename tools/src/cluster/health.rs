@@ -122,6 +122,7 @@ impl Health {
             .chain(slow)
             .chain(status.iter().flat_map(link_warnings))
             .chain(status.iter().flat_map(bucket_warnings))
+            .chain(status.iter().flat_map(balancer_warnings))
         });
 
         Self {
@@ -226,6 +227,31 @@ pub(crate) fn bucket_warnings(status: &NodeStatus) -> Vec<Finding> {
         findings.push(Finding {
             count: Some(warning.partitions).filter(|count| *count > 0),
             ..Finding::new(code, message).broker(status.node)
+        });
+    }
+
+    findings
+}
+
+/// Reports the problems that the controller's balancer cannot solve. They concern the cluster, not that broker.
+fn balancer_warnings(status: &NodeStatus) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    for warning in status
+        .health
+        .iter()
+        .flat_map(|health| &health.balancer_warnings)
+    {
+        let code = match warning.kind.as_str() {
+            "paused" => FindingCode::BalancerPaused,
+            "stuck_replicas" => FindingCode::ReplicaStuck,
+            "full_disk" => FindingCode::DiskUsageHigh,
+            "full_memory" => FindingCode::TableMemoryHigh,
+            _ => FindingCode::BrokerWarning,
+        };
+
+        findings.push(Finding {
+            count: Some(warning.partitions).filter(|count| *count > 0),
+            ..Finding::new(code, output::printable(&warning.message))
         });
     }
 

@@ -5,10 +5,10 @@ use raftline_client::access::{
     ResourcePattern, ResourceType,
 };
 use raftline_client::descriptions::{
-    AclListing, AlarmStatus, BrokerInfo, BucketWarning, ClusterMetadata, Condition,
-    ConsumerGroupInfo, ConsumerGroupMember, Dropped, FollowerStatus, LinkWarning, NodeHealth,
-    NodeStatus, OpenTransaction, PartitionInfo, PeerStatus, Quota, ReplicaStatus, Spent, TopicInfo,
-    TopicPartitions,
+    AclListing, AlarmStatus, BalancerWarning, BrokerInfo, BucketWarning, ClusterMetadata,
+    Condition, ConsumerGroupInfo, ConsumerGroupMember, Dropped, FollowerStatus, LinkWarning,
+    NodeHealth, NodeStatus, OpenTransaction, PartitionInfo, PeerStatus, Quota, ReplicaStatus,
+    Spent, TopicInfo, TopicPartitions,
 };
 use raftline_client::{
     ErrorCode, GroupDescription, GroupPartition, Offset, PartitionIndex, Refusal, TopicPartition,
@@ -119,7 +119,8 @@ objects! {
     Condition { stuck_shards, disk_full, clock_off, disk_slow }
     AlarmStatus { group, topic, partition, text }
     Dropped { to_unknown_groups, to_closed_groups, to_busy_peers, damaged }
-    NodeHealth { not_live, not_ready, not_safe_to_stop, warnings, link_warnings, bucket_warnings }
+    NodeHealth { not_live, not_ready, not_safe_to_stop, warnings, link_warnings, bucket_warnings, balancer_warnings }
+    BalancerWarning { kind, message, partitions }
     BucketWarning { kind, message, partitions }
     LinkWarning { link, kind, message, partitions }
     Spent { boot, cpu_us, sync_rounds, synced_files, appended_bytes }
@@ -174,6 +175,7 @@ mod tests {
         assert_complete::<Dropped>();
         assert_complete::<NodeHealth>();
         assert_complete::<LinkWarning>();
+        assert_complete::<BalancerWarning>();
         assert_complete::<BucketWarning>();
         assert_complete::<Spent>();
         assert_complete::<ConsumerGroupInfo>();

@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod api;
+mod balancer;
 mod broker_removal;
 mod cluster;
 mod common;

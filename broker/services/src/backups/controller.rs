@@ -10,9 +10,7 @@ use crate::inquiry::backups::Purpose;
 use crate::tiering::status::BackupSummary;
 use parking_lot::Mutex;
 use raftline_proto::backup_api as api;
-use raftline_proto::ids::{GroupId, Term};
 use raftline_proto::time::Timestamp;
-use raftline_raft::types::Role;
 use raftline_tiering::backup::catalog::{self, Catalog};
 use raftline_tiering::backup::cut::{self, BackupHost, BackupOrder, Interruption};
 use raftline_tiering::backup::{Backup, BackupId};
@@ -40,18 +38,12 @@ impl Backups {
         }
     }
 
-    /// Returns the term in which this broker is the controller.
-    pub(super) fn controller_term(&self) -> Option<Term> {
-        let known = self.view.leader(GroupId::COORDINATOR)?;
-        (known.role == Role::Leader).then_some(known.term)
-    }
-
     async fn follow_terms(&self) {
         let mut changes = self.view.changes();
         changes.mark_changed();
 
         while changes.changed().await.is_ok() {
-            let Some(term) = self.controller_term() else {
+            let Some(term) = self.forwarder.controller_term() else {
                 continue;
             };
             let Ok(destination) = self.destination() else {
@@ -68,7 +60,9 @@ impl Backups {
             *self.controller.lock() = Some(Arc::clone(&controller));
 
             let deposed = async {
-                while self.controller_term() == Some(term) && changes.changed().await.is_ok() {}
+                while self.forwarder.controller_term() == Some(term)
+                    && changes.changed().await.is_ok()
+                {}
             };
             tokio::select! {
                 () = deposed => {}

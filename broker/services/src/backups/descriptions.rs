@@ -121,7 +121,7 @@ impl Backups {
     ) -> BTreeMap<u64, api::BucketPartition> {
         let mut by_leader: BTreeMap<NodeId, Vec<u64>> = BTreeMap::new();
         for partition in topics.iter().flat_map(|topic| &topic.partitions) {
-            if let Some(node) = self.leader_of(partition.group) {
+            if let Some(node) = self.forwarder.live_leader(partition.group) {
                 by_leader.entry(node).or_default().push(partition.group.0);
             }
         }

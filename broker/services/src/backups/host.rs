@@ -74,14 +74,14 @@ impl BackupHost for Host<'_> {
             .ok()??;
 
         // A successor may have confirmed the metadata, which then ends with an entry of its term.
-        (image.term <= self.term && self.service.controller_term() == Some(self.term))
+        (image.term <= self.term && self.service.forwarder.controller_term() == Some(self.term))
             .then_some(image)
     }
 
     async fn ask(&self, attempt: u64, step: Step, parts: Parts) -> BTreeMap<GroupId, Answer> {
         let mut by_leader: BTreeMap<NodeId, Parts> = BTreeMap::new();
         for (group, part) in parts {
-            if let Some(node) = self.service.leader_of(group) {
+            if let Some(node) = self.service.forwarder.live_leader(group) {
                 by_leader.entry(node).or_default().insert(group, part);
             }
         }
@@ -93,7 +93,7 @@ impl BackupHost for Host<'_> {
     }
 
     fn has_leader(&self, group: GroupId) -> bool {
-        self.service.leader_of(group).is_some()
+        self.service.forwarder.live_leader(group).is_some()
     }
 
     fn new_attempt(&self) -> u64 {

@@ -4,7 +4,6 @@ use super::controller::Controller;
 use super::{BackupError, Backups};
 use crate::inquiry::backups::{BackupInquiry, Packed};
 use crate::inquiry::{Inquiry, InquiryError, json_text};
-use crate::limits::FORWARD_LEADER_WAIT;
 use futures_util::future::BoxFuture;
 use raftline_proto::ids::{GroupId, NodeId};
 use raftline_tiering::backup::cut::{Interruption, Step};
@@ -27,16 +26,11 @@ impl Backups {
         node: NodeId,
         inquiry: BackupInquiry,
     ) -> Result<T, BackupError> {
-        let answer: Result<T, BackupError> = if node == self.node {
-            serde_json::from_str(&self.answer(inquiry).await)
-                .map_err(|_| InquiryError::Unsupported)?
-        } else {
-            Box::pin(self.forwarder.inquire(node, &Inquiry::Backups(inquiry)))
-                .await?
-                .0
-        };
-
-        answer
+        self.forwarder
+            .ask_service(node, inquiry, Inquiry::Backups, |inquiry| {
+                self.answer(inquiry)
+            })
+            .await
     }
 
     /// Sends a query to a Raft group's leader, and repeats it during an election.
@@ -45,23 +39,16 @@ impl Backups {
         group: GroupId,
         inquiry: BackupInquiry,
     ) -> Result<T, BackupError> {
-        let deadline = self.clock.after(FORWARD_LEADER_WAIT);
-
-        loop {
-            let answer = match self.leader_of(group) {
-                Some(node) => self.ask(node, inquiry.clone()).await,
+        let attempt = || async {
+            match self.forwarder.live_leader(group) {
+                Some(node) => self.ask::<T>(node, inquiry.clone()).await,
                 None if group == GroupId::COORDINATOR => Err(Interruption::Deposed.into()),
                 None => Err(self.no_leader(group)),
-            };
-
-            if !matches!(answer, Err(BackupError::Unavailable(_)))
-                || self.clock.monotonic() >= deadline
-            {
-                return answer;
             }
+        };
+        let is_transient = |error: &BackupError| matches!(error, BackupError::Unavailable(_));
 
-            self.forwarder.wait_for_change().await;
-        }
+        self.forwarder.retry_briefly(attempt, is_transient).await
     }
 
     pub(super) async fn ask_controller<T: prost::Message + Default>(
@@ -72,14 +59,6 @@ impl Backups {
 
         let answer: Packed = self.ask_leader(GroupId::COORDINATOR, inquiry).await?;
         Ok(answer.message().ok_or(InquiryError::Unsupported)?)
-    }
-
-    /// Returns a Raft group's leader, if that broker is up.
-    pub(super) fn leader_of(&self, group: GroupId) -> Option<NodeId> {
-        self.view
-            .leader(group)?
-            .leader
-            .filter(|node| *node == self.node || self.view.is_alive(*node))
     }
 
     fn no_leader(&self, group: GroupId) -> BackupError {

@@ -200,6 +200,7 @@ impl Inspection {
         let mut warnings = self.health.warnings();
         warnings.extend(self.health.link_messages());
         warnings.extend(self.health.bucket_messages());
+        warnings.extend(self.health.balancer_messages());
         warnings.extend(
             self.view
                 .slow_sync(now, TROUBLE_KEPT)

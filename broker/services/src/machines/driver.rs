@@ -5,6 +5,7 @@ use super::monitor::MachineStatus;
 use super::{Caller, EngineHandles, MachineKind};
 use crate::limits::{MACHINE_REQUESTS_AT_ONCE, MACHINE_TIME_SLICE};
 use parking_lot::Mutex;
+use raftline_balancer::report::Traffic;
 use raftline_common::log_fields::milliseconds;
 use raftline_engine::threads::handle::ReplySink;
 use raftline_engine::view::GroupLeader;
@@ -65,6 +66,8 @@ pub(crate) struct MachineDriver<M: Machine> {
     call_sender: mpsc::UnboundedSender<(Ticket, bool)>,
     call_results: mpsc::UnboundedReceiver<(Ticket, bool)>,
     status: Arc<Mutex<MachineStatus>>,
+    /// The traffic that is not in `status` yet.
+    traffic: Traffic,
 }
 
 impl<M: Machine> MachineDriver<M> {
@@ -104,6 +107,7 @@ impl<M: Machine> MachineDriver<M> {
             call_sender,
             call_results,
             status,
+            traffic: Traffic::default(),
         }
     }
 
@@ -144,6 +148,9 @@ impl<M: Machine> MachineDriver<M> {
                 status.is_loading = self.runtime.is_loading();
                 status.warning = self.runtime.machine().warning().map(str::to_owned);
                 status.busy_since = Some(now.monotonic);
+                status.footprint = self.runtime.machine().footprint();
+                status.traffic.written += std::mem::take(&mut self.traffic.written);
+                status.traffic.read += std::mem::take(&mut self.traffic.read);
             }
             self.perform_actions();
 
@@ -251,6 +258,7 @@ impl<M: Machine> MachineDriver<M> {
                     }
                     // The client may have disconnected.
                     Action::Respond { request, answer } => {
+                        self.traffic.read += M::served_bytes(&answer);
                         drop(
                             self.waiting
                                 .remove(&request)
@@ -264,6 +272,13 @@ impl<M: Machine> MachineDriver<M> {
     }
 
     fn ask(&mut self, ticket: Ticket, question: LogRequest) {
+        if let LogRequest::Append { records, .. } = &question {
+            for record in records {
+                self.traffic.written +=
+                    (record.key.len() + record.value.as_ref().map_or(0, Vec::len)) as u64;
+            }
+        }
+
         let now = self.links.clock.now();
         let sink = ReplySink::Stream {
             replies: self.reply_sender.clone(),

@@ -2,6 +2,8 @@
 
 use crate::limits::{MACHINE_STALL_TIME, SNAPSHOT_STALL_TIME};
 use parking_lot::Mutex;
+use raftline_balancer::report::Traffic;
+use raftline_machines::footprint::Footprint;
 use raftline_machines::progress::{Activity, Progress};
 use raftline_proto::ids::GroupId;
 use raftline_proto::time::Monotonic;
@@ -28,6 +30,9 @@ pub(crate) struct MachineStatus {
     /// When the machine's current step began. `None` while its task waits.
     pub(crate) busy_since: Option<Monotonic>,
     pub(crate) progress: Arc<Progress>,
+    pub(crate) footprint: Footprint,
+    /// The traffic that the load report has not counted yet.
+    pub(crate) traffic: Traffic,
     /// The number of completed calls at the last check.
     calls_seen: u64,
 }
@@ -64,6 +69,25 @@ impl MachineMonitor {
         statuses
             .iter()
             .filter_map(|(group, status)| Some((*group, status.upgrade()?.lock().warning.clone()?)))
+            .collect()
+    }
+
+    /// Returns each machine's traffic since the last call.
+    pub(crate) fn take_traffic(&self) -> Vec<(GroupId, Traffic)> {
+        self.read_each(|status| std::mem::take(&mut status.traffic))
+    }
+
+    pub(crate) fn footprints(&self) -> BTreeMap<GroupId, Footprint> {
+        self.read_each(|status| status.footprint)
+            .into_iter()
+            .collect()
+    }
+
+    fn read_each<T>(&self, read: impl Fn(&mut MachineStatus) -> T) -> Vec<(GroupId, T)> {
+        let statuses = self.statuses.lock();
+        statuses
+            .iter()
+            .filter_map(|(group, status)| Some((*group, read(&mut status.upgrade()?.lock()))))
             .collect()
     }
 }

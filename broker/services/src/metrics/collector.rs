@@ -82,6 +82,7 @@ impl Metrics {
         self.gather_applications(&mut found);
         self.gather_links(&mut found);
         self.gather_tiering(&mut found);
+        self.gather_balancer(&mut found);
         self.gather_transactions(&mut found).await;
         Box::pin(self.gather_shares(&mut found)).await;
 

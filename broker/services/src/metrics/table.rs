@@ -36,7 +36,7 @@ const fn key(
 }
 
 /// All metrics, in output order.
-pub(crate) const METRICS: [MetricKey; 138] = [
+pub(crate) const METRICS: [MetricKey; 144] = [
     key(
         "raftline_build_info",
         Gauge,
@@ -773,6 +773,42 @@ pub(crate) const METRICS: [MetricKey; 138] = [
         Gauge,
         &[],
         "The interval of periodic backups. Absent if they are disabled.",
+    ),
+    key(
+        "raftline_balancer_moves",
+        Counter,
+        &["reason"],
+        "Moves that the balancer started while this broker was the controller, by reason: lost_replica, rack, disk, memory, traffic or fill.",
+    ),
+    key(
+        "raftline_balancer_move_bytes",
+        Counter,
+        &[],
+        "Bytes that the balancer's moves had to copy, counted at their start.",
+    ),
+    key(
+        "raftline_balancer_cancelled_moves",
+        Counter,
+        &[],
+        "Running moves that the balancer cancelled.",
+    ),
+    key(
+        "raftline_balancer_splits",
+        Counter,
+        &[],
+        "Splits of busy Redis regions that the balancer started.",
+    ),
+    key(
+        "raftline_balancer_moves_running",
+        Gauge,
+        &[],
+        "The balancer's moves in progress. 0 on every broker but the controller.",
+    ),
+    key(
+        "raftline_balancer_paused",
+        Gauge,
+        &[],
+        "1 on the controller while the automatic mode or a requested rebalance is paused, else 0.",
     ),
     key(
         "raftline_redis_commands",

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use foldhash::fast::RandomState;
 use parking_lot::RwLock;
+use raftline_balancer::report;
 use raftline_common::clock::Clock;
 use raftline_engine::telemetry::counters::Count;
 use raftline_engine::telemetry::latency::{PartitionLatency, TopicLatency};
@@ -24,6 +25,8 @@ pub(crate) struct Traffic {
 #[derive(Debug, Default)]
 struct Flow {
     counts: [Count; 4],
+    /// The bytes that share groups have read.
+    shared_bytes: Count,
     /// The partition's latency recorder, created with its first produced batch.
     latency: OnceLock<Arc<PartitionLatency>>,
 }
@@ -84,6 +87,31 @@ impl Traffic {
                 latency.fetched(first..=last);
             }
         });
+    }
+
+    /// Counts batches that a share group has read, for the load report.
+    pub(crate) fn shared(&self, group: GroupId, batches: &[Bytes]) {
+        let bytes: u64 = batches.iter().map(|batch| batch.len() as u64).sum();
+        if bytes > 0 {
+            self.with(group, |flow| flow.shared_bytes.add(bytes));
+        }
+    }
+
+    /// Returns the bytes that each partition has received and sent.
+    pub(crate) fn by_partition(&self) -> Vec<(GroupId, report::Traffic)> {
+        let total = |flow: &Flow| {
+            let [_, received, _, sent] = &flow.counts;
+            report::Traffic {
+                written: received.get(),
+                read: sent.get() + flow.shared_bytes.get(),
+            }
+        };
+
+        self.flows
+            .read()
+            .iter()
+            .map(|(group, flow)| (*group, total(flow)))
+            .collect()
     }
 
     /// Returns the sum over all partitions. It decreases when topics are deleted.

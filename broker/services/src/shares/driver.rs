@@ -249,7 +249,12 @@ impl ShareGroups {
             )
             .await
         {
-            Ok(found) => share_batches::scan(found.batches, read, settings),
+            Ok(found) => {
+                self.partitions
+                    .traffic
+                    .shared(handle.raft_group, &found.batches);
+                share_batches::scan(found.batches, read, settings)
+            }
             Err(FetchError::OffsetOutOfRange {
                 start_offset,
                 high_watermark,

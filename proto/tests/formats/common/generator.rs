@@ -34,6 +34,11 @@ pub fn generate(into: &Path) -> Result<(), Box<dyn Error>> {
         .encode_file_descriptor_set();
     std::fs::write(into.join("raftline.backups.v1.binpb"), backups)?;
 
+    let balancer = protox::Compiler::new([&sources])?
+        .open_file("balancer.proto")?
+        .encode_file_descriptor_set();
+    std::fs::write(into.join("raftline.balancer.v1.binpb"), balancer)?;
+
     let api = protox::Compiler::new([&sources])?
         .open_file("api.proto")?
         .encode_file_descriptor_set();
@@ -46,7 +51,13 @@ pub fn generate(into: &Path) -> Result<(), Box<dyn Error>> {
     std::fs::write(into.join("etcd.binpb"), etcd)?;
 
     let descriptors = protox::compile(
-        ["api.proto", "backups.proto", "links.proto", "peer.proto"],
+        [
+            "api.proto",
+            "backups.proto",
+            "balancer.proto",
+            "links.proto",
+            "peer.proto",
+        ],
         [&sources],
     )?;
     tonic_prost_build::configure()

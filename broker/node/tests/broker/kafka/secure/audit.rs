@@ -379,3 +379,19 @@ async fn requests_that_write_to_the_bucket_are_audited() {
         assert_eq!(matching.count(), 1, "{action}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn requests_to_the_balancer_are_audited() {
+    let secured = SecuredBroker::start("").await;
+    for method in ["Start", "Cancel", "Configure"] {
+        let path = format!("raftline.balancer.v1.Balancer/{method}");
+        call(&secured, Some("root"), &path, &[]).await.unwrap();
+    }
+
+    let recorded = events(&secured).await;
+    for action in ["start-rebalance", "cancel-rebalance", "configure-balancer"] {
+        let matching = recorded.iter().filter(|event| event["action"] == action);
+        let principals: Vec<_> = matching.map(|event| event["principal"].clone()).collect();
+        assert_eq!(principals, ["User:root"], "{action}");
+    }
+}

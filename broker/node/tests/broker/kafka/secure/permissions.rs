@@ -808,6 +808,28 @@ async fn every_backup_method_requires_its_permissions() {
     }
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn every_balancer_method_requires_its_permissions() {
+    let secured = start_with_resources().await;
+    let describe = raftline_proto::balancer_api::DescribeRequest {
+        topic: "t".into(),
+        moves_max: None,
+    };
+
+    for path in methods(include_str!("../../../../../../proto/proto/balancer.proto")) {
+        let (permissions, message) = match path.rsplit('/').next().unwrap() {
+            "Describe" => (
+                "describe cluster, describe topic:t",
+                describe.encode_to_vec(),
+            ),
+            "Plan" => ("describe cluster", Vec::new()),
+            _ => ("alter cluster", Vec::new()),
+        };
+
+        assert_status_requires(&secured, &path, &message, permissions).await;
+    }
+}
+
 /// Checks the permissions of a method that reports a denial as its gRPC status.
 async fn assert_status_requires(
     secured: &SecuredBroker,
