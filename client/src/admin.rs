@@ -4,6 +4,7 @@
 mod access;
 mod appends;
 mod backups;
+mod balancer;
 mod calls;
 mod diagnostics;
 mod groups;
@@ -41,6 +42,7 @@ use std::time::Duration;
 
 pub(crate) use appends::AppendAttempts;
 pub use backups::{BackupCallError, BackupCalls};
+pub use balancer::{BalancerCallError, BalancerCalls};
 pub use groups::{GroupDescription, GroupPartition};
 pub(crate) use groups::{by_topic, flatten_partitions};
 pub use links::{LinkCallError, LinkCalls};

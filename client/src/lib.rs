@@ -86,7 +86,9 @@ pub use admin::{
     SchemaName, TableBinding, TableKind,
 };
 #[doc(hidden)]
-pub use admin::{BackupCallError, BackupCalls, LinkCallError, LinkCalls};
+pub use admin::{
+    BackupCallError, BackupCalls, BalancerCallError, BalancerCalls, LinkCallError, LinkCalls,
+};
 pub use attempt::AttemptKind;
 pub use client::Client;
 pub use config::{

@@ -2,6 +2,7 @@
 //! implement [`health`] checks, [`upgrade`], replica placement and reassignment, broker removal, recovery and restore.
 
 pub mod backlog;
+mod balancer;
 mod broker_health;
 mod diagnostics;
 pub mod finding;
@@ -9,6 +10,7 @@ pub mod health;
 mod health_command;
 mod membership;
 mod placement;
+mod plans;
 pub mod reassign;
 pub mod recovery;
 mod restore;
@@ -62,6 +64,10 @@ pub enum ClusterCommand {
     Clients(diagnostics::ClientsArgs),
     /// Show the brokers' log levels, or change them without a restart.
     LogLevel(diagnostics::LogLevelArgs),
+    /// Even out the brokers' traffic, relieve full disks and restore lost replicas.
+    Rebalance(balancer::RebalanceArgs),
+    /// Show the balancer's state, turn automatic balancing on or off, or change its settings.
+    Balancer(balancer::BalancerArgs),
     /// Move a fair share of the replicas to a newly joined broker.
     Add {
         /// The broker's node id.
@@ -270,6 +276,8 @@ pub async fn run(common: &GlobalOptions, command: ClusterCommand) -> anyhow::Res
             };
             membership::replace(common, node, removal, no_wait).await
         }
+        ClusterCommand::Rebalance(args) => balancer::rebalance(common, args).await,
+        ClusterCommand::Balancer(args) => balancer::configure(common, args).await,
         ClusterCommand::Scale(args) => scale::run(common, &args).await,
         ClusterCommand::Clients(args) => diagnostics::clients(common, args).await,
         ClusterCommand::LogLevel(args) => diagnostics::log_level(common, args).await,

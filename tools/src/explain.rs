@@ -1,6 +1,7 @@
 //! `raftline explain`: diagnoses a problem, and prints its cause in one sentence with the evidence. It changes nothing.
 
 mod bucket;
+mod hot_spots;
 mod lag;
 mod latency;
 mod open_transaction;
@@ -70,9 +71,18 @@ pub async fn run(common: &GlobalOptions, command: ExplainCommand) -> anyhow::Res
             lag::explain(common, &admin, &group, Duration::from_secs(window)).await?
         }
         ExplainCommand::Latency { topic, window } => {
-            latency::explain(common, &admin, &topic, Duration::from_secs(window)).await?
+            let mut found =
+                latency::explain(common, &admin, &topic, Duration::from_secs(window)).await?;
+            hot_spots::add(&admin, &topic, None, &mut found).await;
+            found
         }
-        ExplainCommand::Unhealthy => of_cluster(&take_snapshot(&admin, common.deadline()).await?),
+        ExplainCommand::Unhealthy => {
+            let mut found = of_cluster(&take_snapshot(&admin, common.deadline()).await?);
+            if found.cause == "none" {
+                hot_spots::add(&admin, "", None, &mut found).await;
+            }
+            found
+        }
     };
 
     let evidence: String = found
@@ -115,6 +125,7 @@ async fn of_partition(
     let mut explanation = partition::explain(&sight, topic, found);
     if found.leader_node.is_some() {
         Box::pin(bucket::add_uploads(admin, topic, index, &mut explanation)).await;
+        hot_spots::add(admin, topic, Some(index), &mut explanation).await;
     }
 
     Ok(explanation)

@@ -4,9 +4,9 @@
 //! and [`require!`], which otherwise work like anyhow's `anyhow!`, `bail!` and `ensure!`.
 
 use raftline_client::{
-    AbortCause, AcknowledgeError, AdminError, AppendError, BackupCallError, CommitError,
-    ConnectError, ConsumeError, DeliveryError, ErrorCode, FileError, GroupConsumeError,
-    LinkCallError, QueueError, Refusal, SendError, TableError, TransactionError,
+    AbortCause, AcknowledgeError, AdminError, AppendError, BackupCallError, BalancerCallError,
+    CommitError, ConnectError, ConsumeError, DeliveryError, ErrorCode, FileError,
+    GroupConsumeError, LinkCallError, QueueError, Refusal, SendError, TableError, TransactionError,
 };
 use serde::{Serialize, Serializer};
 use serde_json::{Value, json};
@@ -165,6 +165,7 @@ fn own_code(error: &(dyn Error + 'static)) -> Option<Code> {
         .or_else(|| error.downcast_ref().map(of_table))
         .or_else(|| error.downcast_ref().map(of_link))
         .or_else(|| error.downcast_ref().map(of_backup))
+        .or_else(|| error.downcast_ref().map(of_balancer))
         .or_else(|| error.downcast_ref().map(of_io))
         .or_else(|| error.is::<FileError>().then_some(Code::InvalidInput))
         .or_else(|| {
@@ -331,6 +332,14 @@ fn of_backup(error: &BackupCallError) -> Code {
         BackupCallError::Disabled(_) => Code::InvalidState,
         BackupCallError::Bucket(_) => Code::BucketFailed,
         BackupCallError::Request(error) => of_admin(error),
+    }
+}
+
+fn of_balancer(error: &BalancerCallError) -> Code {
+    match error {
+        BalancerCallError::NotFound(_) => Code::NotFound,
+        BalancerCallError::Disabled(_) => Code::InvalidState,
+        BalancerCallError::Request(error) => of_admin(error),
     }
 }
 

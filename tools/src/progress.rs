@@ -17,6 +17,11 @@ impl Progress {
         Self(line)
     }
 
+    /// Prints a line that stays above the progress.
+    pub(crate) fn note(&self, text: &str) {
+        self.0.suspend(|| output::note(text));
+    }
+
     pub(crate) fn show(&self, text: &str) {
         let text = output::printable(text);
 

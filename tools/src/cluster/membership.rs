@@ -1,5 +1,6 @@
 //! The subcommands that change a broker's membership: cordon, priority, remove, replace and voters.
 
+use super::balancer::unmark_drained;
 use super::ensure_formed;
 use super::reassign::{drain, find_broker};
 use super::recovery::confirm;
@@ -20,12 +21,12 @@ use tokio::time::Instant;
 /// # Errors
 /// The request fails.
 pub async fn set_cordoned(common: &GlobalOptions, node: u32, cordoned: bool) -> anyhow::Result<()> {
-    common
-        .client()
-        .await?
-        .admin()
-        .set_cordoned(NodeId(node), cordoned)
-        .await?;
+    let admin = common.client().await?.admin();
+    admin.set_cordoned(NodeId(node), cordoned).await?;
+    if !cordoned {
+        // The controller clears the mark only if the broker was cordoned.
+        unmark_drained(&admin, node).await;
+    }
 
     let state = if cordoned {
         "cordoned: no new replicas will be placed on it"

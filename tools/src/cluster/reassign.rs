@@ -1,12 +1,15 @@
 //! Reassigns many partitions, a few at a time, for `cluster add`, `drain` and `cancel` and for replication changes.
 
+use super::balancer::{mark_drained, unmark_drained};
 use super::ensure_formed;
-use super::placement::{Assignment, Layout};
+use super::placement::Assignment;
+use super::plans::{MovePlan, is_limited_by_pins};
 use crate::cluster::backlog::{Backlogs, backlog_suffix};
 use crate::failure::{Code, fail, failure, require};
 use crate::global_options::GlobalOptions;
 use crate::output::{self, OutputFormat, print, print_json};
 use crate::partition::{StalledMoves, check_destination, has_arrived};
+use raftline_balancer::plan::Task;
 use raftline_client::ErrorCode;
 use raftline_client::Pinning;
 use raftline_client::descriptions::{BrokerInfo, ClusterMetadata, PartitionInfo, TopicInfo};
@@ -49,6 +52,7 @@ pub async fn run(
         find_broker(&metadata, node)?;
     }
 
+    let mut about = json!({ "node": node });
     let (moves, said) = match shift {
         Reassignment::Add if !find_broker(&metadata, node)?.alive => {
             fail!(
@@ -56,12 +60,25 @@ pub async fn run(
                 "broker {node} does not answer: start it first, with --join if it is new"
             )
         }
+        Reassignment::Add if is_limited_by_pins(&metadata, node) => {
+            about["limited_by_pins"] = Value::from(true);
+            output::note(&format!(
+                "warning: broker {node} gets less than its fair share, because partitions whose replicas were \
+                 assigned by hand are pinned. To unpin one, run `raftline partition move TOPIC/PARTITION \
+                 --unpinned --replicas NODE,...` with its current brokers"
+            ));
+
+            (
+                prepare_add(&admin, &metadata, node).await,
+                format!("broker {node} has all the replicas that it can get"),
+            )
+        }
         Reassignment::Add => (
-            Layout::of(&metadata).plan_add(node),
+            prepare_add(&admin, &metadata, node).await,
             format!("broker {node} has its fair share of the replicas"),
         ),
         Reassignment::Drain => (
-            checked_drain_plan(&metadata, node)?,
+            prepare_drain(&admin, &metadata, node).await?,
             format!("broker {node} has no partition replicas"),
         ),
         Reassignment::Cancel => return cancel(common, &admin, &metadata, node).await,
@@ -75,7 +92,7 @@ pub async fn run(
         }
     }
 
-    print_moves(common, json!({ "node": node }), &moved, no_wait, &said)
+    print_moves(common, about, &moved, no_wait, &said)
 }
 
 /// Returns the broker with this node id.
@@ -103,11 +120,8 @@ pub(super) async fn fill(
     metadata: &ClusterMetadata,
     node: u32,
 ) -> anyhow::Result<usize> {
-    Ok(
-        perform_moves(admin, Layout::of(metadata).plan_add(node), false)
-            .await?
-            .len(),
-    )
+    let moves = prepare_add(admin, metadata, node).await;
+    Ok(perform_moves(admin, moves, false).await?.len())
 }
 
 /// Moves all replicas off a broker, and returns the number of partitions moved.
@@ -115,7 +129,8 @@ pub(super) async fn fill(
 /// # Errors
 /// A request fails, or no other broker can take some partitions.
 pub async fn drain(admin: &Admin, metadata: &ClusterMetadata, node: u32) -> anyhow::Result<usize> {
-    let moved = perform_moves(admin, checked_drain_plan(metadata, node)?, false).await?;
+    let moves = prepare_drain(admin, metadata, node).await?;
+    let moved = perform_moves(admin, moves, false).await?;
     until_empty(admin, node).await?;
     Ok(moved.len() + Assignment::leaving(metadata, node).count())
 }
@@ -131,7 +146,6 @@ async fn until_empty(admin: &Admin, node: u32) -> anyhow::Result<()> {
             topic,
             partition,
             replicas,
-            ..
         }) = leaving.next()
         else {
             let mut partitions = metadata.topics.iter().flat_map(|topic| &topic.partitions);
@@ -158,7 +172,20 @@ async fn until_empty(admin: &Admin, node: u32) -> anyhow::Result<()> {
     }
 }
 
-fn checked_drain_plan(metadata: &ClusterMetadata, node: u32) -> anyhow::Result<Vec<Assignment>> {
+/// Opens a drained broker again, and plans the moves that fill it.
+async fn prepare_add(admin: &Admin, metadata: &ClusterMetadata, node: u32) -> Vec<Assignment> {
+    unmark_drained(admin, node).await;
+
+    let task = Task::Add(NodeId(node));
+    MovePlan::fetch(admin, metadata, &task).await.moves
+}
+
+/// Plans the moves that empty a broker. If all are possible, marks the broker so that the balancer does not refill it.
+async fn prepare_drain(
+    admin: &Admin,
+    metadata: &ClusterMetadata,
+    node: u32,
+) -> anyhow::Result<Vec<Assignment>> {
     let stuck = without_majority(metadata, node);
     require!(
         stuck.is_empty(),
@@ -169,15 +196,18 @@ fn checked_drain_plan(metadata: &ClusterMetadata, node: u32) -> anyhow::Result<V
         abbreviate(&stuck)
     );
 
-    Layout::of(metadata).plan_drain(node).map_err(|stuck| {
-        failure!(
-            Code::NotEnoughBrokers,
-            "broker {node} cannot be drained, because no other reachable, uncordoned broker can take its \
-             replicas of {}. Nothing was moved. Add a broker (raftlined --join), or lower the replication \
-             factor (raftline topic alter TOPIC --replication N)",
-            abbreviate(&stuck)
-        )
-    })
+    let plan = MovePlan::fetch(admin, metadata, &Task::Drain(NodeId(node))).await;
+    require!(
+        plan.stuck.is_empty(),
+        Code::NotEnoughBrokers,
+        "broker {node} cannot be drained, because no other reachable, uncordoned broker can take its \
+         replicas of {}. Nothing was moved. Add a broker (raftlined --join), or lower the replication \
+         factor (raftline topic alter TOPIC --replication N)",
+        abbreviate(&plan.stuck)
+    );
+
+    mark_drained(admin, node).await;
+    Ok(plan.moves)
 }
 
 /// Returns the partitions on this broker that cannot be moved. Such a partition has no leader and cannot elect one,
@@ -240,14 +270,20 @@ pub async fn replicate(
         );
     }
 
-    let mut moves = Layout::of(&metadata).plan_replication(topic, count as usize).map_err(|most| {
-        failure!(
+    let task = Task::Replicate {
+        topic: topic.to_owned(),
+        count: count as usize,
+    };
+    let plan = MovePlan::fetch(admin, &metadata, &task).await;
+    if let Some(most) = plan.possible_replicas {
+        fail!(
             Code::NotEnoughBrokers,
             "a replication factor of {count} needs {count} reachable brokers, but there are only {most}"
-        )
-    })?;
+        );
+    }
 
-    // The layout counts an unfinished move as done. A repeated command has to wait for it.
+    // The plan counts an unfinished move as done. A repeated command has to wait for it.
+    let mut moves = plan.moves;
     let planned: BTreeSet<u32> = moves.iter().map(|placed| placed.partition).collect();
     moves.extend(
         Assignment::unfinished(&metadata, topic)
@@ -294,6 +330,8 @@ async fn cancel(
         }
     }
 
+    unmark_drained(admin, node).await;
+
     match common.output {
         OutputFormat::Json => print_json(&json!({ "node": node, "taken_back": taken_back }))?,
         OutputFormat::Text if taken_back.is_empty() && !refused.is_empty() => {}
@@ -335,7 +373,6 @@ async fn perform_moves(
                 topic,
                 partition,
                 replicas,
-                ..
             } = next;
             let replicas: Vec<NodeId> = replicas.iter().copied().map(NodeId).collect();
             let options = MoveOptions::default()

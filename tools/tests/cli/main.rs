@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod backup_commands;
+mod balancer_commands;
 mod basics;
 mod bucket_restore;
 mod cli_examples;
