@@ -9,6 +9,7 @@
 
 mod access;
 mod backups;
+mod balancer;
 mod brokers;
 mod changes;
 mod event_stream;
@@ -395,6 +396,31 @@ pub(crate) fn routes(paths: Routes) -> Routes {
             "/console/api/moves",
             ("ConsoleCancelMove", Alter, ALTERS),
             delete(brokers::cancel_move),
+        )
+        .serve(
+            "/console/api/balancer",
+            ("ConsoleBalancer", Describe, DESCRIBES),
+            view!(balancer::describe),
+        )
+        .serve(
+            "/console/api/balancer",
+            ("ConsoleSwitchBalancer", Alter, ALTERS),
+            put(balancer::switch),
+        )
+        .serve(
+            "/console/api/rebalance",
+            ("ConsolePreviewRebalance", Describe, DESCRIBES),
+            view!(balancer::preview),
+        )
+        .serve(
+            "/console/api/rebalance",
+            ("ConsoleStartRebalance", Alter, ALTERS),
+            put(balancer::start),
+        )
+        .serve(
+            "/console/api/rebalance",
+            ("ConsoleCancelRebalance", Alter, ALTERS),
+            delete(balancer::cancel),
         )
         .serve(
             "/console/api/transactions",

@@ -69,3 +69,6 @@ pub const LOCK_KEYS_MAX: i64 = 10_000;
 
 /// The maximum displayed bytes of a table's key or value.
 pub const TABLE_VALUE_BYTES_MAX: usize = 4 << 10;
+
+/// The number of unsolved problems that the balancer page of the console lists. The rest are only counted.
+pub(crate) const OBSTACLES_SHOWN_MAX: usize = 10;

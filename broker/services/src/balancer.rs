@@ -6,6 +6,7 @@
 
 mod actions;
 mod descriptions;
+mod drains;
 mod driver;
 mod limits;
 mod load;
@@ -58,6 +59,8 @@ pub struct BalancerService {
     load: LoadMonitor,
     /// `Some` while this broker is the controller.
     driver: Mutex<Option<Arc<Driver>>>,
+    /// The planner for drains while the controller gives no plan. It has no reports, and never ticks.
+    fallback: Driver,
     pub(crate) counts: Mutex<ActionCounts>,
 }
 
@@ -100,6 +103,7 @@ impl BalancerService {
             cluster: Arc::clone(cluster),
             load: LoadMonitor::new(node, partitions, &tables.memory, machines),
             driver: Mutex::default(),
+            fallback: Driver::default(),
             counts: Mutex::default(),
         }
     }

@@ -7,6 +7,7 @@ import { fromText, toBase64 } from "./codec/bytes";
 import { Form, type Values } from "./components/forms";
 import { Heading, href, Input, type PageProps, type Parent, Problem } from "./components/parts";
 import { Backup, Backups, Bucket } from "./pages/backups";
+import { Balancer } from "./pages/balancer";
 import { Brokers, Overview } from "./pages/cluster";
 import { BrokerConfigs } from "./pages/configs";
 import { Group, Groups } from "./pages/groups";
@@ -32,6 +33,7 @@ interface Section {
 const SECTIONS = new Map<string, Section>([
   ["overview", { label: "Overview", All: Overview }],
   ["brokers", { label: "Brokers", All: Brokers }],
+  ["balancer", { label: "Balancer", All: Balancer }],
   ["links", { label: "Links", All: ClusterLinks, One: ClusterLink }],
   ["bucket", { label: "Bucket", All: Bucket }],
   ["backups", { label: "Backups", All: Backups, One: Backup }],

@@ -1,5 +1,6 @@
 //! The brokers' history, their settings, and the reassignments that drain them.
 
+use super::balancer::mark_drained;
 use super::{Action, Done, ViewQuery, ViewResult, Viewer, done, list_view, not_found};
 use crate::json::{HttpError, JsonBody};
 use crate::limits::{DRAIN_STEP_TIME, ROWS_MAX};
@@ -9,12 +10,12 @@ use raftline_proto::metadata::PartitionRecord;
 use raftline_services::inquiry::Inquiry;
 use raftline_services::inspection::ReplicaLogState;
 use raftline_services::inspection::history::HistorySample;
-use raftline_shard::controller::broker_configs::{CORDONED_LOG_DIRS, LEADER_PRIORITY, is_cordoned};
+use raftline_shard::controller::broker_configs::{CORDONED_LOG_DIRS, LEADER_PRIORITY};
 use raftline_shard::image::MetadataImage;
 use raftline_shard::types::{ControllerCommand, Pinning};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 /// The settings of a broker to change. An absent field keeps its value.
 #[derive(Deserialize)]
@@ -28,22 +29,6 @@ pub(super) struct BrokerChange {
 struct BrokerHistory {
     node: u32,
     samples: Vec<HistorySample>,
-}
-
-/// The reassignments that take a broker's replicas to other brokers.
-#[derive(Default)]
-struct DrainPlan {
-    moves: Vec<PlannedMove>,
-    /// The partitions that no other broker can take, as `TOPIC/PARTITION`.
-    blocked: Vec<String>,
-}
-
-struct PlannedMove {
-    topic: String,
-    partition: u32,
-    /// The broker that receives the replica.
-    to: NodeId,
-    replicas: Vec<NodeId>,
 }
 
 /// Returns the samples of the last hour from every broker that answers.
@@ -133,98 +118,54 @@ pub(super) async fn cancel_move(Action(viewer, query): Action) -> Done {
 }
 
 pub(super) async fn preview_drain(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
-    let DrainPlan { moves, blocked } = plan_drain(viewer, find_broker(viewer, query)?);
-    let rows = moves
+    let node = find_broker(viewer, query)?;
+    let plan = viewer.broker.balancer.plan_drain(node).await;
+
+    let rows = plan.moves.iter().take(ROWS_MAX).map(|step| {
+        let target = step.to.iter().find(|node| !step.from.contains(node));
+        json!({ "topic": step.topic, "partition": step.partition, "to": target })
+    });
+    let examples: Vec<String> = plan
+        .obstacles
         .iter()
-        .take(ROWS_MAX)
-        .map(|it| json!({ "topic": it.topic, "partition": it.partition, "to": it.to.0 }));
-    let examples = &blocked[..blocked.len().min(5)];
+        .take(5)
+        .map(|stuck| format!("{}/{}", stuck.topic, stuck.partition()))
+        .collect();
+
     Ok(list_view(
         rows,
-        json!({ "total": moves.len(), "blocked": blocked.len(), "blocked_examples": examples }),
+        json!({ "total": plan.moves_total, "blocked": plan.obstacles_total, "blocked_examples": examples }),
     ))
 }
 
 /// Starts moves off a broker for up to `DRAIN_STEP_TIME`. The caller repeats the request while moves remain.
 pub(super) async fn drain(Action(viewer, query): Action) -> Done {
-    let DrainPlan { moves, blocked } = plan_drain(&viewer, find_broker(&viewer, &query)?);
-    let clock = viewer.broker.clock;
-    let total = moves.len();
-    let mut started = 0;
-    let until = clock.after(DRAIN_STEP_TIME);
+    let node = find_broker(&viewer, &query)?;
+    let plan = viewer.broker.balancer.plan_drain(node).await;
 
-    for PlannedMove {
-        topic,
-        partition,
-        replicas,
-        ..
-    } in moves
-    {
+    let is_impossible = plan.moves.is_empty() && !plan.obstacles.is_empty();
+    if !is_impossible {
+        mark_drained(&viewer, node).await?;
+    }
+
+    let clock = viewer.broker.clock;
+    let until = clock.after(DRAIN_STEP_TIME);
+    let mut started: u64 = 0;
+    for step in plan.moves {
         if clock.monotonic() >= until {
             break;
         }
+
+        let replicas = step.to.into_iter().map(NodeId).collect();
         viewer
-            .execute(placement(topic, partition, replicas))
+            .execute(placement(step.topic, step.partition, replicas))
             .await?;
         started += 1;
     }
 
     Ok(Json(
-        json!({ "started": started, "remaining": total - started, "blocked": blocked.len() }),
+        json!({ "started": started, "remaining": plan.moves_total - started, "blocked": plan.obstacles_total }),
     ))
-}
-
-/// Chooses a broker for each replica as `raftline cluster drain` does: first the rack with the fewest replicas of the
-/// partition, then the broker with the fewest replicas overall.
-fn plan_drain(viewer: &Viewer, drained: NodeId) -> DrainPlan {
-    let image = viewer.broker.view.image();
-    let outlook = viewer.broker.liveness.snapshot();
-    let is_eligible = |node: &NodeId| outlook.is_up(*node) && !is_cordoned(&image, *node);
-    let mut held: BTreeMap<NodeId, usize> = image
-        .brokers
-        .keys()
-        .copied()
-        .filter(is_eligible)
-        .map(|node| (node, 0))
-        .collect();
-
-    for node in partitions(&image).flat_map(|(.., record)| record.destination()) {
-        held.entry(node).and_modify(|count| *count += 1);
-    }
-
-    let mut plan = DrainPlan::default();
-    for (topic, partition, record) in partitions(&image) {
-        let mut replicas = record.destination();
-        let Some(at) = replicas.iter().position(|node| *node == drained) else {
-            continue;
-        };
-
-        let in_rack = |node| {
-            replicas
-                .iter()
-                .filter(|it| **it != drained && image.rack(**it) == image.rack(node))
-                .count()
-        };
-
-        let free = held
-            .iter_mut()
-            .filter(|(node, _)| !replicas.contains(node) && !record.witnesses().contains(node));
-        match free.min_by_key(|(node, count)| (in_rack(**node), **count)) {
-            Some((&to, count)) => {
-                *count += 1;
-                replicas[at] = to;
-                plan.moves.push(PlannedMove {
-                    topic: topic.to_owned(),
-                    partition,
-                    to,
-                    replicas,
-                });
-            }
-            None => plan.blocked.push(format!("{topic}/{partition}")),
-        }
-    }
-
-    plan
 }
 
 /// Builds the command that starts a reassignment. An empty list of replicas cancels one.

@@ -57,6 +57,11 @@ ConsolePreviewDrain GET /console/api/drain describe cluster
 ConsoleDrain PUT /console/api/drain alter cluster
 ConsoleMoves GET /console/api/moves describe cluster
 ConsoleCancelMove DELETE /console/api/moves alter cluster
+ConsoleBalancer GET /console/api/balancer describe cluster
+ConsoleSwitchBalancer PUT /console/api/balancer alter cluster
+ConsolePreviewRebalance GET /console/api/rebalance describe cluster
+ConsoleStartRebalance PUT /console/api/rebalance alter cluster
+ConsoleCancelRebalance DELETE /console/api/rebalance alter cluster
 ConsoleTransactions GET /console/api/transactions describe transactional-id:x
 ConsoleTransaction GET /console/api/transaction?name=x describe transactional-id:x
 ConsoleAbort DELETE /console/api/transaction?name=x write transactional-id:x
