@@ -82,7 +82,8 @@ const ALERTS: &[Alert] = &[
         severity: WARNING,
         summary: "Prometheus cannot reach broker {{ $labels.instance }}.",
         remedy: "Check the broker's log for the cause, then restart the broker. Do not stop other brokers \
-            while it is down. If its disk is lost, run `raftline cluster replace NODE`.",
+            while it is down. If its disk is lost, run `raftline cluster replace NODE`. \
+            `raftline cluster balancer` shows whether and when its replicas are replaced automatically.",
     },
     Alert {
         name: "BrokerUnheard",
@@ -143,7 +144,8 @@ const ALERTS: &[Alert] = &[
         summary: "{{ $labels.instance }} is low on disk space. Less than 10% of the disk remains until the \
             broker rejects produce requests.",
         remedy: "Lower `retention.bytes` or `retention.ms` of large topics with `raftline topic \
-            alter`, enlarge the disk, or add a broker.",
+            alter`, enlarge the disk, or add a broker. \
+            If other brokers have space, run `raftline cluster rebalance`.",
     },
     Alert {
         name: "DiskFull",
