@@ -15,7 +15,7 @@ groups:
         labels: { severity: warning, job: "raftline" }
         annotations:
           summary: "Prometheus cannot reach broker {{ $labels.instance }}."
-          description: "Check the broker's log for the cause, then restart the broker. Do not stop other brokers while it is down. If its disk is lost, run `raftline cluster replace NODE`. `raftline cluster balancer` shows whether and when its replicas are replaced automatically. `raftline cluster balancer` shows whether and when its replicas are replaced automatically."
+          description: "Check the broker's log for the cause, then restart the broker. Do not stop other brokers while it is down. If its disk is lost, run `raftline cluster replace NODE`. `raftline cluster balancer` shows whether and when its replicas are replaced automatically."
       - alert: RaftlineBrokerUnheard
         expr: "raftline_peer_up{job=\"raftline\"} == 0"
         for: 2m
@@ -57,7 +57,7 @@ groups:
         labels: { severity: warning, job: "raftline" }
         annotations:
           summary: "{{ $labels.instance }} is low on disk space. Less than 10% of the disk remains until the broker rejects produce requests."
-          description: "Lower `retention.bytes` or `retention.ms` of large topics with `raftline topic alter`, enlarge the disk, or add a broker. If other brokers have space, run `raftline cluster rebalance`. If other brokers have space, run `raftline cluster rebalance`."
+          description: "Lower `retention.bytes` or `retention.ms` of large topics with `raftline topic alter`, enlarge the disk, or add a broker. If other brokers have space, run `raftline cluster rebalance`."
       - alert: RaftlineDiskFull
         expr: "raftline_disk_free_bytes{job=\"raftline\"} < raftline_disk_reserve_bytes{job=\"raftline\"}"
         for: 1m
