@@ -13,6 +13,7 @@ extern crate alloc;
 
 #[cfg(feature = "grpc")]
 mod access_messages;
+pub mod balancer;
 pub mod batch;
 pub mod command;
 pub mod cursor;
@@ -84,6 +85,17 @@ pub mod backup_api {
 
     /// The Protobuf descriptors of this API, for gRPC reflection.
     pub const FILE_DESCRIPTOR_SET: &[u8] = include_bytes!("../generated/raftline.backups.v1.binpb");
+}
+
+/// The API for the balancer, generated from `proto/balancer.proto`.
+#[cfg(feature = "grpc")]
+#[allow(clippy::pedantic, clippy::all)]
+pub mod balancer_api {
+    include!("../generated/raftline.balancer.v1.rs");
+
+    /// The Protobuf descriptors of this API, for gRPC reflection.
+    pub const FILE_DESCRIPTOR_SET: &[u8] =
+        include_bytes!("../generated/raftline.balancer.v1.binpb");
 }
 
 /// The API for cluster links, generated from `proto/links.proto`.
