@@ -4,6 +4,7 @@
 mod acked;
 mod append_durable;
 mod atomicity;
+mod balancer;
 mod bucket;
 mod cluster_link;
 mod commit_kept;
@@ -111,6 +112,7 @@ impl Default for Checks {
                 Box::<counter::CounterSafety>::default(),
                 Box::<cluster_link::LinkSafety>::default(),
                 Box::<bucket::BucketSafety>::default(),
+                Box::<balancer::BalancerSafety>::default(),
                 Box::new(isolation::ReadIsolation),
                 Box::<hanging::NothingHangs>::default(),
                 Box::<atomicity::Atomicity>::default(),

@@ -45,6 +45,9 @@ pub struct SimArgs {
     /// Upload the topics of every seed to a faulty bucket, back them up, and clean the bucket.
     #[arg(long, conflicts_with_all = ["counter", "link"])]
     bucket: bool,
+    /// Run every seed on four to six brokers, with the balancer in its automatic mode.
+    #[arg(long, conflicts_with_all = ["counter", "link", "bucket"])]
+    balancer: bool,
     /// Run only seeds that include this fault.
     #[arg(long, value_name = "FAULT")]
     with: Option<Fault>,
@@ -72,6 +75,8 @@ pub fn run(sim: &SimArgs) -> ExitCode {
         Workload::Link
     } else if sim.bucket {
         Workload::Bucket
+    } else if sim.balancer {
+        Workload::Balancer
     } else {
         Workload::Standard
     };

@@ -1,6 +1,7 @@
 //! The observations that the simulator passes to the checkers. Checkers know nothing about shards, disks or networks,
 //! so tests can easily construct invalid histories.
 
+pub mod balancer;
 pub mod bucket;
 pub mod counter;
 pub mod shares;
@@ -475,6 +476,8 @@ pub enum Fact<'a> {
     Counter(counter::CounterFact<'a>),
     /// The bucket or a manifest changed.
     Bucket(bucket::BucketFact<'a>),
+    /// The balancer decided on a move, or its environment changed.
+    Balancer(balancer::BalancerFact<'a>),
     /// A link began to copy into a partition.
     Linked {
         group: GroupId,

@@ -291,13 +291,39 @@ pub enum Mark {
     CompactedCutStored,
     /// A clean-up expired a backup and deleted partitions' objects during the workload.
     BackupExpired,
+    /// The balancer replaced a lost broker's replica.
+    MovedForLostReplica,
+    /// The balancer moved a replica to another rack.
+    MovedForRack,
+    /// The balancer moved a replica off a nearly full disk.
+    MovedForDisk,
+    /// The balancer moved a replica off a broker that was short of table memory.
+    MovedForMemory,
+    /// The balancer moved a replica off a busy broker.
+    MovedForTraffic,
+    /// The balancer moved only a leadership off a busy broker.
+    LeaderMovedForTraffic,
+    /// The balancer moved a replica to a broker that had few.
+    MovedToFill,
+    /// The balancer cancelled a running move.
+    MoveCancelled,
+    /// A rebalance that an operator requested came to its end.
+    RebalanceFinished,
+    /// One broker of a balanced cluster restarted repeatedly.
+    BrokerFlapped,
+    /// A balanced cluster went through a rolling restart.
+    RestartedInTurn,
+    /// A broker stayed down until all its replicas were replaced.
+    LostBrokerReplaced,
 }
 
 impl Mark {
     /// Returns the workload whose campaigns must reach this situation.
     #[must_use]
     pub fn workload(self) -> Workload {
-        if self >= Self::ServedFromBucket {
+        if self >= Self::MovedForLostReplica {
+            Workload::Balancer
+        } else if self >= Self::ServedFromBucket {
             Workload::Bucket
         } else if self >= Self::Promoted {
             Workload::Link
@@ -310,7 +336,7 @@ impl Mark {
 }
 
 /// Every situation that the simulator must cover, in declaration order. [`Marks`] indexes its counters in this order.
-pub const ALL: [Mark; 140] = [
+pub const ALL: [Mark; 152] = [
     Mark::FollowerTruncates,
     Mark::OldTermPendingAtElection,
     Mark::TornTailCut,
@@ -451,6 +477,18 @@ pub const ALL: [Mark; 140] = [
     Mark::DownloadDamaged,
     Mark::CompactedCutStored,
     Mark::BackupExpired,
+    Mark::MovedForLostReplica,
+    Mark::MovedForRack,
+    Mark::MovedForDisk,
+    Mark::MovedForMemory,
+    Mark::MovedForTraffic,
+    Mark::LeaderMovedForTraffic,
+    Mark::MovedToFill,
+    Mark::MoveCancelled,
+    Mark::RebalanceFinished,
+    Mark::BrokerFlapped,
+    Mark::RestartedInTurn,
+    Mark::LostBrokerReplaced,
 ];
 
 /// How often each situation occurred that the simulator must cover.

@@ -1,11 +1,13 @@
 //! The configuration that a seed determines before a run: the cluster, its timings, the workload and the faults. Each
 //! kind of fault is randomly enabled, and then given a random intensity.
 
+mod balancer;
 mod cluster_link;
 mod machines;
 mod tiering;
 mod topology;
 
+pub use balancer::{BalancerLoad, Scenario};
 pub use cluster_link::LinkLoad;
 pub use machines::{CounterLoad, Grouping, RedisLoad, ShareLoad, TableLoad, TransactionLoad};
 pub use tiering::BucketLoad;
@@ -78,6 +80,8 @@ pub enum Workload {
     Link,
     /// The seed's topics are also uploaded to a faulty bucket, and backed up.
     Bucket,
+    /// The seed's cluster gets four to six brokers, and balances itself.
+    Balancer,
 }
 
 impl Workload {
@@ -90,6 +94,7 @@ impl Workload {
             Self::Counter => plan.draw_counter(&mut Random::from_seed(seed ^ 0xc047)),
             Self::Link => plan.draw_link(&mut Random::from_seed(seed ^ 0x1174)),
             Self::Bucket => plan.draw_bucket(&mut Random::from_seed(seed ^ 0xb0c7)),
+            Self::Balancer => plan.draw_balancer(&mut Random::from_seed(seed ^ 0xba1a)),
         }
 
         plan
@@ -225,6 +230,8 @@ pub struct Upkeep {
     pub link: Option<LinkLoad>,
     /// The settings of the bucket, which only [`Workload::Bucket`] adds.
     pub bucket: Option<BucketLoad>,
+    /// The settings of the balancer, which only [`Workload::Balancer`] adds.
+    pub balancer: Option<BalancerLoad>,
 }
 
 /// The settings for creating and altering extra topics that have no producers.

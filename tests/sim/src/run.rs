@@ -71,6 +71,7 @@ pub fn run_plan(plan: Plan, story: TraceDetail) -> Outcome {
     };
     let mut world = World::new(plan, trace);
     world.run(safety);
+    world.run_scenario();
 
     let mut recovery = Duration::ZERO;
     if world.judge.violation.is_none() {

@@ -38,6 +38,7 @@ fn smaller(plan: &Plan) -> impl Iterator<Item = Plan> + use<> {
     without(&|plan| plan.upkeep.counter = None);
     without(&|plan| plan.upkeep.link = None);
     without(&|plan| plan.upkeep.bucket = None);
+    without(&|plan| plan.upkeep.balancer = None);
     without(&|plan| plan.upkeep.erasures = None);
     without(&|plan| plan.upkeep.meddling = None);
     without(&|plan| plan.upkeep.registering = None);

@@ -5,6 +5,7 @@
 //! multi-step fault and its repair, observations for the checkers, or the end of the run.
 
 mod backup_restore;
+mod balancer;
 mod broker_removal;
 mod client_setup;
 mod client_traffic;
@@ -112,6 +113,7 @@ pub struct World {
     link: Option<cluster_link::ClusterLink>,
     tasks: tasks::Tasks,
     tiering: tiering::Tiering,
+    balancing: balancer::Balancing,
     /// The time at which the faults stopped, or `None` while they continue.
     faults_ended_at: Option<Monotonic>,
     /// Whether the cluster has recovered. The share group's consumers then stop, so that it can become idle.
@@ -343,6 +345,7 @@ impl World {
             link: None,
             tasks: tasks::Tasks::default(),
             tiering: tiering::Tiering::default(),
+            balancing: balancer::Balancing::default(),
             faults_ended_at: None,
             has_recovered: false,
             rng,
@@ -378,6 +381,7 @@ impl World {
             world.heap.push(at, Step::Fault(fault));
         }
         world.start_users();
+        world.start_balancing();
         world.schedule_growth_check();
         world
     }
@@ -519,7 +523,7 @@ impl World {
 
     /// Starts a process on a node, unless one is running or the node must wait for an operator.
     fn start(&mut self, id: NodeId) {
-        if !self.readmit(id) {
+        if self.balancing.held_down == Some(id) || !self.readmit(id) {
             return;
         }
 

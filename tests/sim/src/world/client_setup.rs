@@ -33,7 +33,7 @@ impl World {
                     node: node.id,
                     incarnation: node.incarnation,
                     grpc_address: format!("10.0.0.{}:9192", node.id),
-                    rack: None,
+                    rack: self.plan.rack(node.id),
                     kafka: [].into(),
                     machines: self.plan.machines(),
                 })
@@ -105,6 +105,7 @@ impl World {
             .chain(self.redis_creation(replication))
             .chain(self.share_creations(replication))
             .chain(self.counter_creation(replication))
+            .chain(self.balancer_setup(replication))
             .collect();
 
         self.add_client(Client::Admin(Admin::new(commands)));

@@ -35,6 +35,7 @@ impl World {
         self.trace(Place::WORLD, "calm", 0, || "no more faults".to_owned());
         self.network.set_rules(self.plan.network.quiet());
         self.network.heal_all();
+        self.end_outage();
 
         for id in self.ids() {
             self.with_node(id, |node| node.is_due_a_wrong_disk = false);
@@ -138,6 +139,12 @@ impl World {
         }
 
         let took = self.heap.now().since(begun);
+
+        if self.plan.upkeep.balancer.is_some() {
+            self.await_balance();
+            self.await_no_complaint(limit, Self::recovery_blocker);
+        }
+
         self.has_recovered = true;
         self.read_every_replica();
         self.check_idle();

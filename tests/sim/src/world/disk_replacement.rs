@@ -146,7 +146,7 @@ impl World {
                         node,
                         incarnation,
                         grpc_address: format!("10.0.1.{node}:9192"),
-                        rack: None,
+                        rack: self.plan.rack(node),
                         kafka: [].into(),
                         machines: self.plan.machines(),
                     }),

@@ -201,6 +201,8 @@ impl World {
                 // Round-trip times are used only for metrics.
                 HeartbeatAction::RoundTrip { .. } => {}
                 HeartbeatAction::Notify { peer, change } => {
+                    self.note_liveness(life, peer, &change);
+
                     if peer == life.node {
                         self.mark(Mark::ShardStuck);
                     }

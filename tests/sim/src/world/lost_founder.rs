@@ -39,6 +39,11 @@ impl World {
             .map_or(&partition.replicas, |changes| &changes.first);
         let founder = first[0];
 
+        // The balancer may have moved the only replica.
+        if !partition.replicas.contains(&founder) {
+            return;
+        }
+
         match partition
             .replicas
             .iter()

@@ -163,6 +163,16 @@ impl Runtime {
         .await
     }
 
+    pub async fn sleep(&self, duration: Duration) {
+        self.wait(move |world, promise| {
+            let timer = Timer { _promise: promise };
+            world
+                .heap
+                .push(world.heap.now() + duration, Step::Tasks(Some(timer)));
+        })
+        .await;
+    }
+
     /// Sleeps for a random time with this mean.
     pub async fn sleep_around(&self, mean: Duration) {
         self.wait(move |world, promise| {

@@ -9,6 +9,7 @@ use raftline_proto::ids::{GroupId, NodeId, PartitionIndex, Position};
 use raftline_proto::metadata::PartitionRecord;
 use raftline_shard::image::TopicImage;
 use raftline_shard::types::ControllerCommand;
+use raftline_storage::Disk;
 
 use super::disk_replacement::POLL_INTERVAL;
 use super::{Step, World};
@@ -152,6 +153,34 @@ impl World {
         })
     }
 
+    /// Returns whether a node has a new replica of a recovered partition, or has deleted one that the balancer replaced.
+    fn has_dropped_old_replica(&self, node: NodeId, partition: &PartitionRecord) -> bool {
+        if partition.destination().contains(&node) {
+            return partition.replicas.contains(&node);
+        }
+
+        let names = self.nodes[&node]
+            .disk
+            .list(&Node::data_dir().join("groups"));
+        names.is_ok_and(|names| !names.contains(&partition.group.to_string()))
+    }
+
+    /// Updates a rejected recovery command, because the balancer may have reassigned the partition.
+    fn with_current_epoch(&self, mut command: ControllerCommand) -> ControllerCommand {
+        if let ControllerCommand::RecoverPartition {
+            name,
+            index,
+            assignment_epoch,
+            ..
+        } = &mut command
+            && let Some(topic) = self.users.image().topics.named(name)
+        {
+            *assignment_epoch = topic.partitions[index.0 as usize].assignment_epoch();
+        }
+
+        command
+    }
+
     /// Checks the recovery's progress, and retries or finishes it.
     pub(super) fn recover(&mut self) {
         let Some(UnsafeRecovery {
@@ -174,7 +203,7 @@ impl World {
             .into_iter()
             .find(|it| it.group == group && epoch_of(it) > epoch);
 
-        match decided.map(|it| !it.is_moving() && it.replicas.contains(&away[0])) {
+        match decided.map(|it| !it.is_moving() && self.has_dropped_old_replica(away[0], it)) {
             Some(true) => {
                 self.recovering = None;
                 self.with_node(away[1], |node| node.is_barred = false);
@@ -187,7 +216,7 @@ impl World {
                 .operator()
                 .is_some_and(|it| it.take_answer().is_some()) =>
             {
-                self.send_operator_command(command, Step::Recover)
+                self.send_operator_command(self.with_current_epoch(command), Step::Recover)
             }
             Some(false) | None => self
                 .heap

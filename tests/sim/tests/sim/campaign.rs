@@ -25,6 +25,9 @@ const LINK_SEEDS: u64 = 16;
 /// open transaction whose records are deleted before their upload.
 const BUCKET_SEEDS: [u64; 5] = [0, 1, 7, 12, 111];
 
+/// Seeds that reach all coverage marks of the balancer. The first three run its scenarios.
+const BALANCER_SEEDS: [u64; 6] = [0, 1, 2, 3, 4, 9];
+
 #[test]
 fn a_short_campaign_upholds_every_property() {
     must_pass(
@@ -46,6 +49,11 @@ fn a_link_copies_exactly_and_completes_its_cutover() {
 #[test]
 fn a_faulty_bucket_loses_and_leaks_no_object() {
     must_pass(Workload::Bucket, BUCKET_SEEDS.into_iter());
+}
+
+#[test]
+fn the_balancer_repairs_the_cluster_and_then_stops() {
+    must_pass(Workload::Balancer, BALANCER_SEEDS.into_iter());
 }
 
 /// Runs a campaign, which must uphold every property and reach every mark of its workload.
