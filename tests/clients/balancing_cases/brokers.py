@@ -1,0 +1,119 @@
+"""The balancer while brokers join, leave, fail, fill up and are upgraded."""
+
+from link_cases.releases import MixedSite
+from link_cases.sites import eventually, same
+from measuring import MIB, judge
+
+from .sites import BalancedSite, SmallDiskSite
+from .traffic import busiest_over_mean, check_records, create_filled, repeating
+
+
+class UpgradedSite(BalancedSite, MixedSite):
+    """A cluster that starts on the last release without a balancer."""
+
+
+def joined_and_drained() -> None:
+    with BalancedSite(3) as site:
+        writer = create_filled(site, "orders", 16, 2)
+        site.shorten_periods()
+        joined = site.join()
+        eventually(lambda: site.replica_count(joined, "orders") >= 11 and not site.is_moving())
+
+        eventually(lambda: len(site.moves("fill")) == site.replica_count(joined))
+        for move in site.moves("fill"):
+            assert move["principal"].startswith("Node:"), move
+            same(set(move["details"]["replicas"]) - set(move["details"]["from"]), {joined})
+
+        site.ok(f"cluster drain {joined}")
+        same(site.balancer()["drained"], [joined])
+        site.wait_until_settled()
+        site.ok("cluster rebalance")
+        same(site.replica_count(joined), 0)
+
+        site.ok(f"cluster uncordon {joined}")
+        eventually(lambda: site.replica_count(joined, "orders") >= 11)
+        check_records(site, writer)
+
+
+def joined_under_load() -> None:
+    site = BalancedSite(4)
+    site.flags["preferred-leader-after-ms"] = 5000
+
+    with site:
+        writer = create_filled(site, "orders", 60, 1)
+        with repeating(writer.send, 60):
+            # With the default cooldown, the balancer cannot correct what the balancing by leader counts does afterwards.
+            site.ok("cluster balancer --report-interval 500ms --traffic-min 32KiB")
+            site.join()
+            site.wait_until_settled()
+            judge("the busiest broker after a join", busiest_over_mean(site, 10), 1.15, "times the mean")
+
+        writer.flush()
+        check_records(site, writer)
+
+
+def too_many_down() -> None:
+    with BalancedSite(5) as site:
+        site.ok("topic create orders -p 10 -r 3")
+        site.shorten_periods()
+        placement = site.placement("orders")
+
+        site.kill(4)
+        site.kill(5)
+        site.wait_for_pause("too_many_down")
+        eventually(lambda: "paused, because too many brokers are down" in site.health())
+
+        eventually(lambda: [found["broker"] for found in site.json("cluster rebalance --dry-run")["brokers"] if found["liveness"] == "lost"], [4, 5])
+        same(site.placement("orders"), placement)
+
+        site.start(4)
+        site.wait_for_pause(None)
+        eventually(lambda: site.replica_count(5), 0)
+        assert "paused" not in site.health()
+
+
+def new_topic_avoids_full_disk() -> None:
+    with SmallDiskSite(4, 256 * MIB) as site:
+        site.shorten_periods()
+        site.fill_disk(2, 84)
+        eventually(lambda: "The disk use of broker 2 is above the balancer's limit" in site.health())
+
+        site.ok("topic create orders -p 12 -r 3")
+        same(site.replica_count(2, "orders"), 0)
+        same({found["change"] for found in site.partitions("orders")}, {0})
+
+        site.ok("topic create everywhere -r 4")
+        same(site.replica_count(2, "everywhere"), 1)
+
+
+def upgraded_cluster() -> None:
+    with UpgradedSite(4) as site:
+        writer = create_filled(site, "orders", 8, 2)
+        site.refuses("cluster rebalance", "upgrade")
+
+        # The controller is old in the first round. In the second it is new, and only broker 4 is old.
+        controller = site.controller()
+        for upgraded in ({1, 2, 3} - {controller}, {controller}):
+            for broker in upgraded:
+                site.upgrade(broker)
+
+            site.ok("cluster drain 4")
+            same(site.replica_count(4), 0)
+            site.ok("cluster add 4")
+            assert site.replica_count(4, "orders") >= 5, site.placement()
+            site.refuses("cluster balancer on", "upgrade")
+
+        site.upgrade(4)
+        site.wait_for_pause("upgrade")
+        site.ok("cluster upgrade finalize")
+        site.wait_for_pause(None)
+        same(site.balancer()["settings"]["automatic"], False)
+
+        joined = site.join()
+        site.ok("cluster balancer --report-interval 200ms")
+        site.wait_until_settled(3)
+        same(site.replica_count(joined), 0)
+
+        site.ok("cluster balancer on")
+        eventually(lambda: site.replica_count(joined, "orders") >= 4)
+        check_records(site, writer)
