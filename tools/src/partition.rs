@@ -31,6 +31,9 @@ pub enum PartitionCommand {
         /// Only partitions of this topic.
         #[arg(long)]
         topic: Option<String>,
+        /// Only pinned partitions, which the balancer does not move.
+        #[arg(long)]
+        pinned: bool,
     },
     /// Show the state of each replica of a partition.
     Describe {
@@ -108,7 +111,7 @@ impl FromStr for PartitionArg {
 pub async fn run(common: &GlobalOptions, command: PartitionCommand) -> anyhow::Result<()> {
     let admin = common.client().await?.admin();
     match command {
-        PartitionCommand::List { topic } => list(common, &admin, topic).await,
+        PartitionCommand::List { topic, pinned } => list(common, &admin, topic, pinned).await,
         PartitionCommand::Describe { partition } => describe(common, &admin, &partition).await,
         PartitionCommand::Transfer(args) => transfer(common, &admin, &args).await,
         PartitionCommand::Change { partition, id } => {
@@ -132,7 +135,12 @@ pub async fn run(common: &GlobalOptions, command: PartitionCommand) -> anyhow::R
     }
 }
 
-async fn list(common: &GlobalOptions, admin: &Admin, topic: Option<String>) -> anyhow::Result<()> {
+async fn list(
+    common: &GlobalOptions,
+    admin: &Admin,
+    topic: Option<String>,
+    only_pinned: bool,
+) -> anyhow::Result<()> {
     let metadata = admin.overview(topic.into_iter().collect()).await?;
     ensure_formed(&metadata)?;
     if let Some(error) = metadata
@@ -149,6 +157,7 @@ async fn list(common: &GlobalOptions, admin: &Admin, topic: Option<String>) -> a
         topic
             .partitions
             .iter()
+            .filter(move |partition| partition.pinned || !only_pinned)
             .map(move |partition| (&topic.name, partition))
     });
 
@@ -161,6 +170,7 @@ async fn list(common: &GlobalOptions, admin: &Admin, topic: Option<String>) -> a
                 "adding": partition.adding, "removing": partition.removing,
                     "change": partition.change,
                     "witnesses": partition.witnesses,
+                    "pinned": partition.pinned,
                     "catching_up": backlogs.of_partitions([partition]).map(Backlog::json),
             })).collect();
             Ok(print_json(&documents)?)

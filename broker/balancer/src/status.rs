@@ -10,9 +10,11 @@ use raftline_proto::ids::NodeId;
 pub struct Status {
     pub pause: Option<Pause>,
     pub delay: Option<Delay>,
+    /// The brokers that count as lost, also during a pause.
+    pub lost: Vec<NodeId>,
     /// The obstacles of the last plan. The balancer also plans while it is off, so that they can be reported.
     pub obstacles: Vec<Obstacle>,
-    /// The brokers of the last plan. `before` is their current load.
+    /// The brokers of the last plan. `before` was their load at that time.
     pub brokers: Vec<BrokerForecast>,
     /// The running or last rebalance. A new controller knows only the moves that were still running.
     pub rebalance: Option<Rebalance>,

@@ -24,7 +24,8 @@ pub(super) async fn rebalance(common: &GlobalOptions, args: RebalanceArgs) -> an
 
     if args.dry_run {
         let plan = calls.plan(&pb::PlanRequest::default()).await?;
-        return common.print(&text::plan(&plan), &documents::plan(&plan));
+        let state = calls.describe(&pb::DescribeRequest::default()).await?;
+        return common.print(&text::plan(&plan, &state), &documents::plan(&plan));
     }
 
     if args.cancel {
@@ -34,8 +35,14 @@ pub(super) async fn rebalance(common: &GlobalOptions, args: RebalanceArgs) -> an
         } else {
             "No rebalance was running.\n"
         };
+
+        // The cancellation has succeeded, even if this request fails.
+        let state = calls
+            .describe(&pb::DescribeRequest::default())
+            .await
+            .unwrap_or_default();
         return common.print(
-            &format!("{outcome}{AFTER_CANCELLATION}"),
+            &format!("{outcome}{}", text::suspension(&state)),
             &json!({ "cancelled": was_running }),
         );
     }
@@ -97,6 +104,24 @@ pub(super) async fn configure(common: &GlobalOptions, args: BalancerArgs) -> any
         &text::settings(&settings, &response.drained),
         &json!({ "settings": documents::settings(&settings), "drained": response.drained }),
     )
+}
+
+/// Warns of each broker that a plan fills beyond the usage limit.
+pub(super) async fn warn_of_overfilling(admin: &Admin, forecasts: &[pb::BrokerForecast]) {
+    if forecasts.is_empty() {
+        return;
+    }
+
+    if let Ok(state) = admin
+        .balancer_calls()
+        .describe(&pb::DescribeRequest::default())
+        .await
+        && let Some(settings) = state.settings
+    {
+        for warning in text::overfilling(forecasts, settings.usage_percent_max) {
+            note(&warning);
+        }
+    }
 }
 
 /// Stops the balancer from moving replicas to a broker.
@@ -224,8 +249,6 @@ fn was_cancelled(state: &pb::DescribeResponse, requested_at: Option<i64>) -> boo
         _ => requested_at.is_some() && state.cancelled_at_ms.is_some(),
     }
 }
-
-const AFTER_CANCELLATION: &str = "For one cooldown, automatic balancing only restores lost replicas, and relieves disks and memory.\n";
 
 const POLL: Duration = Duration::from_millis(500);
 

@@ -846,8 +846,8 @@ fn uneven_leaders(sight: &ClusterSnapshot) -> Option<Finding> {
             .to_owned(),
         pinned => format!(
             "Automatic rebalancing skips {pinned} partition(s) whose replicas were assigned by hand. To allow \
-             rebalancing of such a partition, run `raftline partition move TOPIC/PARTITION --unpinned \
-             --replicas NODE,...`. List its current brokers, so that no data moves"
+             rebalancing of such a partition, run `raftline partition move TOPIC/PARTITION --unpinned`. \
+             `raftline partition list --pinned` lists them"
         ),
     };
 

@@ -22,6 +22,8 @@ pub(super) struct MovePlan {
     pub(super) stuck: Vec<String>,
     /// The possible number of replicas, if a partition cannot have the requested number.
     pub(super) possible_replicas: Option<usize>,
+    /// Empty if the plan was made without the brokers' load.
+    pub(super) forecasts: Vec<pb::BrokerForecast>,
 }
 
 impl MovePlan {
@@ -37,7 +39,10 @@ impl MovePlan {
     }
 
     fn of_response(response: pb::PlanResponse) -> Self {
-        let mut plan = Self::default();
+        let mut plan = Self {
+            forecasts: response.brokers,
+            ..Self::default()
+        };
         for step in response.moves {
             plan.moves.push(Assignment {
                 topic: step.topic,

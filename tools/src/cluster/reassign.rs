@@ -1,6 +1,6 @@
 //! Reassigns many partitions, a few at a time, for `cluster add`, `drain` and `cancel` and for replication changes.
 
-use super::balancer::{mark_drained, unmark_drained};
+use super::balancer::{mark_drained, unmark_drained, warn_of_overfilling};
 use super::ensure_formed;
 use super::placement::Assignment;
 use super::plans::{MovePlan, is_limited_by_pins};
@@ -65,7 +65,7 @@ pub async fn run(
             output::note(&format!(
                 "warning: broker {node} gets less than its fair share, because partitions whose replicas were \
                  assigned by hand are pinned. To unpin one, run `raftline partition move TOPIC/PARTITION \
-                 --unpinned --replicas NODE,...` with its current brokers"
+                 --unpinned`. `raftline partition list --pinned` lists them"
             ));
 
             (
@@ -206,6 +206,7 @@ async fn prepare_drain(
         abbreviate(&plan.stuck)
     );
 
+    warn_of_overfilling(admin, &plan.forecasts).await;
     mark_drained(admin, node).await;
     Ok(plan.moves)
 }

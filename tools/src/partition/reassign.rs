@@ -21,20 +21,26 @@ use tokio::time::Instant;
 pub struct MoveArgs {
     /// TOPIC/PARTITION.
     partition: PartitionArg,
-    /// Target brokers, preferred leader first, for example 4,1,2.
+    /// Target brokers, preferred leader first, for example 4,1,2. This pins the partition: the balancer leaves it
+    /// alone, even on a lost broker.
     #[arg(
         long,
         value_name = "NODE,...",
         value_delimiter = ',',
-        required_unless_present = "cancel"
+        required_unless_present_any = ["cancel", "unpinned"]
     )]
     replicas: Vec<u32>,
     /// Add this broker as a witness, which votes but stores no records and never leads. A broker cannot switch between
     /// being a witness and a normal replica of the same partition.
-    #[arg(long, value_name = "NODE", conflicts_with = "cancel")]
+    #[arg(
+        long,
+        value_name = "NODE",
+        conflicts_with = "cancel",
+        requires = "replicas"
+    )]
     witness: Option<u32>,
-    /// Let the cluster change the preferred leader to spread leaders evenly [default: the first broker in --replicas
-    /// stays the preferred leader].
+    /// Let the cluster move the replicas and change the preferred leader later. Without --replicas, unpin the partition
+    /// where it is.
     #[arg(long, conflicts_with = "cancel")]
     unpinned: bool,
     /// Cancel the move in progress.
@@ -51,6 +57,10 @@ pub(super) async fn run(
     args: &MoveArgs,
 ) -> anyhow::Result<()> {
     let PartitionArg { topic, partition } = &args.partition;
+    if args.unpinned && args.replicas.is_empty() {
+        return unpin(common, admin, &args.partition).await;
+    }
+
     let replicas: Vec<NodeId> = args.replicas.iter().copied().map(NodeId).collect();
     let pinning = if args.unpinned {
         Pinning::Unpinned
@@ -126,7 +136,33 @@ pub(super) async fn run(
         ))?,
     }
 
+    if info.pinned && !args.cancel && matches!(common.output, OutputFormat::Text) {
+        output::note(&format!(
+            "{topic}/{partition} is pinned: the balancer leaves it alone, even on a lost broker. To unpin it, run \
+             `raftline partition move {topic}/{partition} --unpinned`"
+        ));
+    }
+
     Ok(())
+}
+
+/// Unpins a partition without changing its destination.
+async fn unpin(common: &GlobalOptions, admin: &Admin, wanted: &PartitionArg) -> anyhow::Result<()> {
+    let PartitionArg { topic, partition } = wanted;
+    let info = lookup(admin, wanted).await?;
+
+    if info.pinned {
+        let replicas: Vec<NodeId> = destination(&info).into_iter().map(NodeId).collect();
+        let options = MoveOptions::default().pinning(Pinning::Unpinned);
+        admin
+            .move_with(topic, *partition, &replicas, options)
+            .await?;
+    }
+
+    common.print(
+        &format!("{topic}/{partition} is unpinned, so the balancer may move it\n"),
+        &json!({ "topic": topic, "partition": partition.get(), "pinned": false }),
+    )
 }
 
 /// Returns the replicas that the partition should have once any move is complete.

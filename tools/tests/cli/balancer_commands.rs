@@ -87,7 +87,9 @@ fn a_rebalance_fills_a_broker_unless_it_is_drained() {
 
     for undo in ["cluster cancel 2", "cluster uncordon 2", "cluster add 2"] {
         run(&second, "cluster drain 2");
-        assert_eq!(run(&second, "cluster balancer")["drained"], json!([2]));
+        let state = run(&second, "cluster balancer");
+        assert_eq!(state["drained"], json!([2]));
+        assert_eq!(state["brokers"][1]["before"]["replicas"], 0);
         assert_eq!(run(&second, dry_run)["moves_total"], 0);
 
         run(&second, undo);
@@ -113,4 +115,29 @@ fn add_reports_that_pinned_partitions_stay() {
 
     assert_eq!(added["moved"], json!([]));
     assert_eq!(added["limited_by_pins"], true);
+}
+
+#[test]
+fn a_pinned_partition_is_listed_and_unpinned_in_place() {
+    let broker = Broker::start();
+    run(&broker, "topic create t -p 2");
+
+    let moved = broker.run(&words("partition move t/1 --replicas 1"), b"");
+    assert!(String::from_utf8_lossy(&moved.stderr).contains("t/1 --unpinned"));
+    assert_eq!(run(&broker, "partition list --pinned")[0]["partition"], 1);
+
+    run(&broker, "partition move t/1 --unpinned");
+    assert_eq!(run(&broker, "partition list --pinned"), json!([]));
+}
+
+#[test]
+fn turning_the_balancer_on_ends_the_wait_after_a_cancellation() {
+    let broker = Broker::start();
+    run(&broker, "cluster balancer on");
+
+    let text = broker.text(&words("cluster rebalance --cancel"), b"");
+    assert!(text.contains("Until "), "{text}");
+
+    run(&broker, "cluster balancer on");
+    assert!(run(&broker, "cluster balancer")["cancelled_at_ms"].is_null());
 }

@@ -5,17 +5,22 @@ use super::texts;
 use raftline_balancer::layout::{Liveness, PartitionName};
 use raftline_balancer::plan::{BrokerForecast, BrokerLoad, Move, Obstacle, Plan, StuckCause};
 use raftline_balancer::status::{Delay, MoveState, Pause, Rebalance, RebalanceState, Status};
-use raftline_proto::balancer::{BalancerSettings, BalancerState};
+use raftline_proto::balancer::BalancerSettings;
 use raftline_proto::balancer_api as api;
 use raftline_proto::ids::NodeId;
+use raftline_shard::controller::broker_configs::preferred_leader;
+use raftline_shard::image::MetadataImage;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 pub(super) fn description(
     controller: NodeId,
-    state: &BalancerState,
+    image: &MetadataImage,
+    alive: &BTreeSet<NodeId>,
     status: &Status,
     request: &api::DescribeRequest,
 ) -> api::DescribeResponse {
+    let state = &image.balancer;
     let obstacles = status
         .obstacles
         .iter()
@@ -28,7 +33,7 @@ pub(super) fn description(
         cancelled_at_ms: state.cancelled_at,
         pause: status.pause.as_ref().map(pause),
         delay: status.delay.map(delay),
-        brokers: status.brokers.iter().map(forecast).collect(),
+        brokers: current_brokers(image, alive, status),
         obstacles_total: obstacles.clone().count() as u64,
         obstacles: obstacles.take(LISTED_MAX).map(obstacle).collect(),
         rebalance: status
@@ -112,6 +117,53 @@ pub(super) fn ids<'a>(nodes: impl IntoIterator<Item = &'a NodeId>) -> Vec<u32> {
     nodes.into_iter().map(|node| node.0).collect()
 }
 
+/// Returns the brokers with their current liveness and counts. Their traffic and usage come from the last plan.
+fn current_brokers(
+    image: &MetadataImage,
+    alive: &BTreeSet<NodeId>,
+    status: &Status,
+) -> Vec<api::BrokerForecast> {
+    let mut leaders: BTreeMap<NodeId, u64> = image
+        .brokers
+        .keys()
+        .chain(&status.lost)
+        .map(|node| (*node, 0))
+        .collect();
+    for partition in image.topics.iter().flat_map(|topic| &topic.partitions) {
+        if let Some(node) = preferred_leader(image, partition) {
+            *leaders.entry(node).or_default() += 1;
+        }
+    }
+
+    let mut brokers = Vec::new();
+    for (node, leaders) in leaders {
+        let liveness = if alive.contains(&node) && image.brokers.contains_key(&node) {
+            Liveness::Up
+        } else if status.lost.contains(&node) {
+            Liveness::Lost
+        } else {
+            Liveness::Down
+        };
+
+        let planned = status.brokers.iter().find(|broker| broker.node == node);
+        let before = BrokerLoad {
+            replicas: image.topics.replicas_on(node),
+            leaders,
+            ..planned.map(|broker| broker.before).unwrap_or_default()
+        };
+        let after = planned.map_or(before, |broker| broker.after);
+
+        brokers.push(forecast(&BrokerForecast {
+            node,
+            liveness,
+            before,
+            after,
+        }));
+    }
+
+    brokers
+}
+
 fn rebalance(rebalance: &Rebalance, request: &api::DescribeRequest) -> api::Rebalance {
     let in_state = |wanted: MoveState| {
         rebalance
@@ -141,6 +193,14 @@ fn rebalance(rebalance: &Rebalance, request: &api::DescribeRequest) -> api::Reba
         RebalanceState::Cancelled => "cancelled",
     };
 
+    let brokers = match rebalance.state {
+        RebalanceState::Running | RebalanceState::Finished => {
+            rebalance.brokers.iter().map(forecast).collect()
+        }
+        // The forecast will not come true.
+        RebalanceState::Cancelled => Vec::new(),
+    };
+
     api::Rebalance {
         started_at_ms: rebalance.started_at,
         requested: rebalance.is_requested,
@@ -153,7 +213,7 @@ fn rebalance(rebalance: &Rebalance, request: &api::DescribeRequest) -> api::Reba
         bytes_total: bytes(MoveState::Waiting) + bytes(MoveState::Running) + bytes(MoveState::Done),
         bytes_done: bytes(MoveState::Done),
         moves,
-        brokers: rebalance.brokers.iter().map(forecast).collect(),
+        brokers,
     }
 }
 
@@ -372,6 +432,44 @@ mod tests {
             ),
             (4, 30, 10)
         );
+    }
+
+    #[test]
+    fn outdated_forecasts_are_not_described() {
+        let before = BrokerLoad {
+            replicas: 8,
+            ..<_>::default()
+        };
+        let outdated = BrokerForecast {
+            node: NodeId(3),
+            liveness: Liveness::Up,
+            before,
+            after: before,
+        };
+        let status = Status {
+            lost: vec![NodeId(3)],
+            brokers: vec![outdated],
+            rebalance: Some(Rebalance {
+                started_at: 1,
+                is_requested: true,
+                state: RebalanceState::Cancelled,
+                moves: Vec::new(),
+                brokers: vec![outdated],
+            }),
+            ..<_>::default()
+        };
+
+        let described = description(
+            NodeId(1),
+            &MetadataImage::default(),
+            &BTreeSet::new(),
+            &status,
+            &api::DescribeRequest::default(),
+        );
+
+        assert_eq!(described.brokers[0].liveness, "lost");
+        assert_eq!(described.brokers[0].before.unwrap().replicas, 0);
+        assert!(described.rebalance.unwrap().brokers.is_empty());
     }
 
     #[test]

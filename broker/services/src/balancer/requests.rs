@@ -47,7 +47,8 @@ impl BalancerService {
         let image = self.view.image();
         Ok(descriptions::description(
             self.node,
-            &image.balancer,
+            &image,
+            &self.alive(),
             &driver.status(),
             &request,
         ))
@@ -203,6 +204,10 @@ fn configure(state: &mut BalancerState, request: &api::ConfigureRequest, image: 
         traffic_min: request.traffic_min.unwrap_or(old.traffic_min),
         copies_per_broker: request.copies_per_broker.unwrap_or(old.copies_per_broker),
     };
+
+    if request.automatic == Some(true) {
+        state.cancelled_at = None;
+    }
 
     // A broker that was removed with its replicas can still be drained, but needs no mark.
     state.drained.extend(request.mark_drained.map(NodeId));

@@ -31,8 +31,9 @@ pub(super) fn pause(pause: &Pause) -> String {
                 .to_owned()
         }
         Pause::TooManyDown(nodes) => format!(
-            "The balancer is paused, because too many brokers are down. Start {}, or move the replicas with \
-             `raftline cluster drain NODE`.",
+            "The balancer is paused, because too many brokers are down. Start {}. If that is impossible, first \
+             run `raftline partition recover` for any partition that has lost its majority, then `raftline cluster \
+             drain NODE`.",
             brokers(nodes)
         ),
         Pause::StaleReports(nodes) => format!(
@@ -53,7 +54,7 @@ pub(super) fn delay(delay: Delay) -> String {
             format!("The traffic is measured for another {}.", time(remaining))
         }
         Delay::Cancelled { remaining } => format!(
-            "A rebalance was cancelled, so balancing resumes in {}.",
+            "A rebalance was cancelled, so balancing resumes in {}, or when you run `raftline cluster balancer on`.",
             time(remaining)
         ),
     };
@@ -121,7 +122,7 @@ const fn stuck_advice(cause: StuckCause) -> &'static str {
         }
         StuckCause::Pinned => {
             "an operator chose the partition's replicas. Move it with `raftline partition move` or `raftline \
-             cluster drain`."
+             cluster drain`, or unpin it with `raftline partition move TOPIC/PARTITION --unpinned`."
         }
         StuckCause::Reassigning => {
             "the partition is being reassigned. Wait for that move, or cancel it."

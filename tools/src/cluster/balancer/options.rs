@@ -19,7 +19,7 @@ pub struct RebalanceArgs {
     /// Wait for the running rebalance, without starting one.
     #[arg(long)]
     pub(super) follow: bool,
-    /// Cancel the running rebalance. Finished moves stay.
+    /// Cancel the running rebalance. Finished moves stay, and optional moves wait for one cooldown.
     #[arg(long)]
     pub(super) cancel: bool,
 }
@@ -27,7 +27,7 @@ pub struct RebalanceArgs {
 /// The options of `raftline cluster balancer`. An absent setting keeps its value.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Args)]
 pub struct BalancerArgs {
-    /// Turn automatic balancing on or off.
+    /// Turn automatic balancing on or off. `on` also ends the wait after a cancelled rebalance.
     #[arg(value_enum)]
     pub(super) mode: Option<Mode>,
     /// Replace the replicas of a broker that has been down for this long (initially 15m).

@@ -3,11 +3,16 @@
 use crate::output::{brokers, bytes, count, counted, nodes, table};
 use crate::time::format_time;
 use crate::units::format_millis;
+use raftline_balancer::report::Usage;
 use raftline_proto::balancer_api as pb;
 
 /// Describes a dry run.
-pub(super) fn plan(plan: &pb::PlanResponse) -> String {
+pub(super) fn plan(plan: &pb::PlanResponse, state: &pb::DescribeResponse) -> String {
+    let exclusions = down_brokers(state) + &drained_brokers(&state.drained);
     let summary = match (plan.moves_total, plan.obstacles_total) {
+        (0, 0) if !exclusions.is_empty() => {
+            "Nothing to move among the available brokers.".to_owned()
+        }
         (0, 0) => "Nothing to move: no move would improve the balance enough.".to_owned(),
         (0, _) => "Nothing to move, but the problems below remain.".to_owned(),
         (total, _) => format!(
@@ -30,6 +35,7 @@ pub(super) fn plan(plan: &pb::PlanResponse) -> String {
 
     paragraphs(&[
         summary,
+        exclusions,
         moves(&plan.moves, plan.moves_total),
         loads(&plan.brokers),
         caveats,
@@ -67,13 +73,10 @@ pub(super) fn state(state: &pb::DescribeResponse) -> String {
 
 pub(super) fn settings(settings: &pb::Settings, drained: &[u32]) -> String {
     let mode = if settings.automatic { "on" } else { "off" };
-    let mut summary = format!("Automatic balancing is {mode}.\n");
-    if !drained.is_empty() {
-        summary += &format!(
-            "The balancer moves no replica to the drained {}. To undo that, run `raftline cluster add NODE`.",
-            brokers(drained)
-        );
-    }
+    let summary = format!(
+        "Automatic balancing is {mode}.\n{}",
+        drained_brokers(drained)
+    );
 
     let values = [
         ("--replace-after", format_millis(settings.replace_after_ms)),
@@ -111,13 +114,23 @@ pub(super) fn headline(state: &pb::DescribeResponse) -> String {
     } else {
         "automatic"
     };
-    let phase = match rebalance.state.as_str() {
-        "running" if state.pause.is_some() => "paused",
-        phase => phase,
+    let is_idle = rebalance.moves_running == 0 && rebalance.moves_waiting == 0;
+    let down_broker = state.delay.as_ref().and_then(|delay| delay.broker);
+    let phase = match (rebalance.state.as_str(), down_broker) {
+        ("running", _) if state.pause.is_some() => "paused",
+        ("running", Some(broker)) if is_idle => &format!("waiting for broker {broker}"),
+        (phase, _) => phase,
     };
 
     let mut progress = match rebalance.moves_total {
         0 => "no moves".to_owned(),
+        // `bytes_total` leaves out the dropped moves, so it is not the planned amount.
+        total if rebalance.moves_dropped > 0 => format!(
+            "{} of {} done, {} copied",
+            count(rebalance.moves_done),
+            counted(total, "move"),
+            bytes(rebalance.bytes_done)
+        ),
         total => format!(
             "{} of {} done, {} of {} copied",
             count(rebalance.moves_done),
@@ -133,6 +146,97 @@ pub(super) fn headline(state: &pb::DescribeResponse) -> String {
     format!(
         "The {kind} rebalance of {} is {phase}: {progress}.",
         format_time(rebalance.started_at_ms)
+    )
+}
+
+/// Describes the effect of a cancellation on the automatic mode, if that is on.
+pub(super) fn suspension(state: &pb::DescribeResponse) -> String {
+    let settings = state.settings.unwrap_or_default();
+    let Some(start) = state.cancelled_at_ms.filter(|_| settings.automatic) else {
+        return String::new();
+    };
+
+    format!(
+        "Until {}, automatic balancing only restores lost replicas, and relieves disks and memory. To resume it \
+         sooner, run `raftline cluster balancer on` or `raftline cluster rebalance`.\n",
+        format_time(start.saturating_add_unsigned(settings.cooldown_ms))
+    )
+}
+
+/// Returns a warning for each disk or table memory that a plan fills beyond `percent_max`.
+pub(super) fn overfilling(forecasts: &[pb::BrokerForecast], percent_max: u32) -> Vec<String> {
+    let mut warnings = Vec::new();
+    for forecast in forecasts {
+        let before = forecast.before.unwrap_or_default();
+        let after = forecast.after.unwrap_or_default();
+        let resources = [
+            (
+                "disk",
+                before.disk_used_bytes,
+                after.disk_used_bytes,
+                after.disk_limit_bytes,
+            ),
+            (
+                "table memory",
+                before.memory_used_bytes,
+                after.memory_used_bytes,
+                after.memory_limit_bytes,
+            ),
+        ];
+
+        for (name, old, used, limit) in resources {
+            if used > old && (Usage { used, limit }).excess(percent_max) > 0 {
+                warnings.push(format!(
+                    "warning: the moves fill the {name} of broker {} to {}, which exceeds --usage-percent-max \
+                     ({percent_max}). Free some space there, or add a broker",
+                    forecast.broker,
+                    usage(used, limit)
+                ));
+            }
+        }
+    }
+
+    warnings
+}
+
+/// Returns a line for each broker that is down but not lost.
+fn down_brokers(state: &pb::DescribeResponse) -> String {
+    let replace_after = format_millis(state.settings.unwrap_or_default().replace_after_ms);
+
+    let mut lines = String::new();
+    for broker in state
+        .brokers
+        .iter()
+        .filter(|broker| broker.liveness == "down")
+    {
+        let node = broker.broker;
+        let time = match &state.delay {
+            Some(delay) if delay.broker == Some(node) => format!(
+                "in {}",
+                format_millis(delay.remaining_ms.next_multiple_of(1000))
+            ),
+            _ => format!("once it has been down for {replace_after}"),
+        };
+
+        lines += &format!("Broker {node} is down. Its replicas can be replaced {time}.");
+        // A pause names its own next step.
+        if state.pause.is_none() {
+            lines += &format!(" Start it, or move them now with `raftline cluster drain {node}`.");
+        }
+        lines.push('\n');
+    }
+
+    lines
+}
+
+fn drained_brokers(drained: &[u32]) -> String {
+    if drained.is_empty() {
+        return String::new();
+    }
+
+    format!(
+        "The balancer moves no replica to the drained {}. To undo that, run `raftline cluster add NODE`.\n",
+        brokers(drained)
     )
 }
 
@@ -194,8 +298,9 @@ fn loads(forecasts: &[pb::BrokerForecast]) -> String {
 
     let mut rows = Vec::new();
     for forecast in forecasts {
-        let before = load_cells(&forecast.before.unwrap_or_default());
-        let after = load_cells(&forecast.after.unwrap_or_default());
+        let is_up = forecast.liveness == "up";
+        let before = load_cells(&forecast.before.unwrap_or_default(), is_up);
+        let after = load_cells(&forecast.after.unwrap_or_default(), is_up);
 
         let mut row = vec![forecast.broker.to_string(), forecast.liveness.clone()];
         for (old, new) in before.into_iter().zip(after) {
@@ -213,7 +318,7 @@ fn loads(forecasts: &[pb::BrokerForecast]) -> String {
             ">BROKER",
             "STATE",
             "REPLICAS",
-            "LEADERS",
+            "PREFERRED LEADERS",
             "TRAFFIC",
             "DISK",
             "TABLE MEMORY",
@@ -222,13 +327,15 @@ fn loads(forecasts: &[pb::BrokerForecast]) -> String {
     )
 }
 
-fn load_cells(load: &pb::BrokerLoad) -> [String; 5] {
+fn load_cells(load: &pb::BrokerLoad, is_up: bool) -> [String; 5] {
+    let measured = |cell: String| if is_up { cell } else { "unknown".to_owned() };
+
     [
         count(load.replicas),
         count(load.leaders),
-        format!("{}/s", bytes(load.traffic)),
-        usage(load.disk_used_bytes, load.disk_limit_bytes),
-        usage(load.memory_used_bytes, load.memory_limit_bytes),
+        measured(format!("{}/s", bytes(load.traffic))),
+        measured(usage(load.disk_used_bytes, load.disk_limit_bytes)),
+        measured(usage(load.memory_used_bytes, load.memory_limit_bytes)),
     ]
 }
 
@@ -265,3 +372,69 @@ fn paragraphs(parts: &[String]) -> String {
 }
 
 const OBSTACLES_SHOWN_MAX: usize = 10;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_dry_run_names_down_and_drained_brokers() {
+        let broker = pb::BrokerForecast {
+            broker: 3,
+            liveness: "down".to_owned(),
+            ..<_>::default()
+        };
+        let delay = pb::Delay {
+            broker: Some(3),
+            remaining_ms: 29_500,
+            ..<_>::default()
+        };
+        let state = pb::DescribeResponse {
+            brokers: vec![broker],
+            delay: Some(delay),
+            drained: vec![4],
+            ..<_>::default()
+        };
+
+        let text = plan(&pb::PlanResponse::default(), &state);
+        for part in ["replaced in 30s", "cluster drain 3", "drained broker 4"] {
+            assert!(text.contains(part), "{text}");
+        }
+        assert_eq!(loads(&state.brokers).matches("unknown").count(), 3);
+    }
+
+    #[test]
+    fn dropped_moves_do_not_make_the_copying_look_complete() {
+        let rebalance = pb::Rebalance {
+            moves_total: 7,
+            moves_dropped: 5,
+            bytes_total: 9,
+            bytes_done: 9,
+            ..<_>::default()
+        };
+        let state = pb::DescribeResponse {
+            rebalance: Some(rebalance),
+            ..<_>::default()
+        };
+
+        assert!(headline(&state).contains(&format!("done, {} copied", bytes(9))));
+    }
+
+    #[test]
+    fn only_growth_beyond_the_limit_causes_a_warning() {
+        let load = |disk_used_bytes| pb::BrokerLoad {
+            disk_used_bytes,
+            disk_limit_bytes: 100,
+            ..<_>::default()
+        };
+
+        for (before, after, expected) in [(70, 80, 0), (70, 85, 1), (85, 85, 0)] {
+            let forecast = pb::BrokerForecast {
+                before: Some(load(before)),
+                after: Some(load(after)),
+                ..<_>::default()
+            };
+            assert_eq!(overfilling(&[forecast], 80).len(), expected);
+        }
+    }
+}

@@ -109,6 +109,7 @@ function Actions(state: State) {
       {session.may_alter && isActive(state) && (
         <Action label="Cancel rebalance" confirm="Stop the moves" kind="danger" submit={cancel}>
           <p>Finished moves stay, and copies that restore lost replicas continue.</p>
+          <p>Optional moves then wait for one cooldown, or until you start a rebalance or turn automatic balancing on again.</p>
         </Action>
       )}
       <Opener label="Preview rebalance" kind="primary" dialog={(close) => <Preview close={close} />} />
@@ -144,7 +145,10 @@ function Progress(rebalance: Rebalance) {
           State: <Badge kind={rebalance.state === "finished" ? "good" : undefined}>{rebalance.state}</Badge>,
           Started: <ZonedTime ms={rebalance.started_at} />,
           "Moves done": `${count(rebalance.moves_done)} of ${count(rebalance.moves_total)}`,
-          Copied: `${bytes(rebalance.bytes_done)} of ${bytes(rebalance.bytes_total)}`,
+          Copied:
+            rebalance.state === "cancelled"
+              ? bytes(rebalance.bytes_done)
+              : `${bytes(rebalance.bytes_done)} of ${bytes(rebalance.bytes_total)}`,
         }}
       />
       <Moves {...rebalance} />
@@ -170,6 +174,11 @@ function Preview({ close }: Closable) {
             {plan.moves_total ? `${plural(plan.moves_total, "move")} will copy ${bytes(plan.bytes_total)}.` : "Nothing to move."}
           </p>
           <Notes {...plan} />
+          {plan.brokers
+            .filter((it) => it.liveness === "down")
+            .map((it) => (
+              <Note key={it.node}>Broker {it.node} is down, and keeps its replicas until it counts as lost.</Note>
+            ))}
           {plan.unreported.length > 0 && <Note>These brokers sent no fresh load report: {plan.unreported.join(", ")}.</Note>}
           <Moves {...plan} />
         </>
@@ -196,8 +205,12 @@ function Moves({ moves, moves_total, brokers }: Plan) {
   const isTransfer = (move: Move) => move.to.every((node) => move.from.includes(node));
   return (
     <>
-      <h3>Load before and after</h3>
-      <Loads label="Load before and after" brokers={brokers} />
+      {brokers.length > 0 && (
+        <>
+          <h3>Load before and after</h3>
+          <Loads label="Load before and after" brokers={brokers} />
+        </>
+      )}
       <h3>Moves</h3>
       <Table
         label="Moves"
@@ -239,6 +252,11 @@ function Loads({ label, brokers }: { label: string; brokers: Forecast[] }) {
     return column(title, (load) => [load[field] / highest, format(load[field])]);
   }
 
+  const measured = ({ title, cell }: Column<Forecast>): Column<Forecast> => ({
+    title,
+    cell: (it) => (it.liveness === "up" ? cell(it) : "unknown"),
+  });
+
   const usage = ({ used, limit }: Usage): [number, string] =>
     limit ? [used / limit, `${Math.floor((100 * used) / limit)} %`] : [0, bytes(used)];
 
@@ -250,11 +268,11 @@ function Loads({ label, brokers }: { label: string; brokers: Forecast[] }) {
       empty="The brokers have not reported their load yet."
       columns={[
         { title: "Broker", cell: (it) => (it.liveness === "up" ? it.node : `${it.node} (${it.liveness})`) },
-        relative("Traffic", "traffic", (value) => `${bytes(value)}/s`),
-        column("Disk", (load) => usage(load.disk)),
-        column("Table memory", (load) => usage(load.memory)),
+        measured(relative("Traffic", "traffic", (value) => `${bytes(value)}/s`)),
+        measured(column("Disk", (load) => usage(load.disk))),
+        measured(column("Table memory", (load) => usage(load.memory))),
         relative("Replicas", "replicas", count),
-        relative("Leaders", "leaders", count),
+        relative("Preferred leaders", "leaders", count),
       ]}
     />
   );
