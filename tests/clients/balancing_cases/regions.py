@@ -55,8 +55,7 @@ def memory_relief() -> None:
 
 
 def split_at_median() -> None:
-    # The busy keys are in the lowest eighth of the slots, far from the middle of the range. The initial values are
-    # small, because writing them counts as traffic too.
+    # The busy keys are in the lowest eighth of the slots, far from the middle of the range.
     keys = [f"key-{number}".encode() for number in range(400)]
     busy_keys = [key for key in keys if key_slot(key) < 2048]
     schedule = enumerate(itertools.cycle(busy_keys))
@@ -72,6 +71,10 @@ def split_at_median() -> None:
 
         for key in keys:
             client.set(key, expected[key])
+
+        # Those writes count as traffic too, so the busy keys must outweigh them before the balancer acts.
+        for _ in keys:
+            overwrite()
 
         with repeating(overwrite, 40):
             site.shorten_periods()
