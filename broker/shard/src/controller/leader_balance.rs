@@ -55,13 +55,12 @@ pub(super) fn improve(
                 continue;
             };
 
-            let load = |node: NodeId| of_all.on(node) + of_topic.on(node);
+            let load = |node: NodeId| of_all.on(node).plus(of_topic.on(node));
             let source_load = load(from);
 
-            // A move lowers the source's load by 2 and raises the target's by 2, so a smaller difference gains nothing.
             let targets = || {
                 alternatives(image, partition, from)
-                    .filter(|node| *node != from && source_load > load(*node) + 2)
+                    .filter(|node| *node != from && source_load.exceeds(load(*node)))
             };
             if targets().next().is_none() {
                 continue;
@@ -69,7 +68,7 @@ pub(super) fn improve(
 
             let Some(to) = targets()
                 .filter(|node| can_lead(*node))
-                .min_by_key(|node| load(*node))
+                .min_by_key(|node| load(*node).actual)
             else {
                 improvement.is_blocked |= targets().any(&can_lead_later);
                 continue;
@@ -155,31 +154,60 @@ fn alternatives<'a>(
     partition.wanted().filter(suits)
 }
 
-/// The number of partitions for which each broker is the preferred leader. Partitions with one replica are not counted.
+/// The number of partitions for which a broker is the preferred leader. Partitions with one replica are not counted.
+#[derive(Clone, Copy, Default)]
+struct LeaderCount {
+    actual: usize,
+    without_traffic_moves: usize,
+}
+
+impl LeaderCount {
+    const fn plus(self, other: Self) -> Self {
+        Self {
+            actual: self.actual + other.actual,
+            without_traffic_moves: self.without_traffic_moves + other.without_traffic_moves,
+        }
+    }
+
+    /// Returns whether a move to `target` improves both counts. The actual count alone would undo the balancer's
+    /// traffic moves, and the other alone would give a new broker its share a second time.
+    const fn exceeds(self, target: Self) -> bool {
+        // A move lowers the source's load by 2 and raises the target's by 2, so a smaller difference gains nothing.
+        self.actual > target.actual + 2
+            && self.without_traffic_moves > target.without_traffic_moves + 2
+    }
+}
+
 #[derive(Default)]
-struct LeaderCounts(BTreeMap<NodeId, usize>);
+struct LeaderCounts(BTreeMap<NodeId, LeaderCount>);
 
 impl LeaderCounts {
     fn add(&mut self, image: &MetadataImage, topic: &TopicImage) {
         for (index, partition) in (0..).map(PartitionIndex).zip(&topic.partitions) {
-            let leader = counted_leader(topic, index)
-                .filter(|node| image.brokers.contains_key(node))
-                .or_else(|| preferred_leader(image, partition));
-
-            if let Some(node) = leader
+            if let Some(leader) = preferred_leader(image, partition)
                 && partition.replicas.len() > 1
             {
-                *self.0.entry(node).or_default() += 1;
+                let former = counted_leader(topic, index)
+                    .filter(|node| image.brokers.contains_key(node))
+                    .unwrap_or(leader);
+
+                self.0.entry(leader).or_default().actual += 1;
+                self.0.entry(former).or_default().without_traffic_moves += 1;
             }
         }
     }
 
-    fn on(&self, node: NodeId) -> usize {
+    fn on(&self, node: NodeId) -> LeaderCount {
         self.0.get(&node).copied().unwrap_or_default()
     }
 
     fn shift(&mut self, from: NodeId, to: NodeId) {
-        *self.0.entry(from).or_default() -= 1;
-        *self.0.entry(to).or_default() += 1;
+        let source = self.0.entry(from).or_default();
+        source.actual -= 1;
+        source.without_traffic_moves -= 1;
+
+        let target = self.0.entry(to).or_default();
+        target.actual += 1;
+        target.without_traffic_moves += 1;
     }
 }

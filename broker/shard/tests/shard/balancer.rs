@@ -270,6 +270,20 @@ fn leader_counts_do_not_counteract_a_traffic_move() {
 }
 
 #[test]
+fn leader_counts_do_not_repeat_a_traffic_move() {
+    let mut cluster = Cluster::new(3);
+    cluster.create(1, 6, 3);
+    cluster.reassign_first(&[3, 1, 2], Pinning::Unchanged);
+    assert_eq!(rebalance(&cluster.image, |_| true).len(), 1);
+
+    let epoch = cluster.topic(1).partitions[0].assignment_epoch();
+    cluster
+        .move_first(epoch, &[2, 3, 1], MoveReason::Traffic)
+        .unwrap();
+    assert_eq!(rebalance(&cluster.image, |_| true), []);
+}
+
+#[test]
 fn a_deleted_topic_takes_its_marks_and_groups_along() {
     let mut cluster = Cluster::new(3);
     cluster.create(1, 2, 3);
