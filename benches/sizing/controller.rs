@@ -37,6 +37,7 @@ pub struct Stopwatch {
 
 impl Stopwatch {
     pub fn time<T>(&mut self, work: impl FnOnce() -> T) -> T {
+        #[allow(clippy::disallowed_methods, reason = "a bench reads the clock")]
         let start = Instant::now();
         let result = work();
         let elapsed = start.elapsed();

@@ -8,12 +8,12 @@ mod tests;
 mod watch;
 
 use crate::action::Action;
-use crate::layout::Liveness;
+use crate::layout::{Layout, Liveness, Mobility};
 use crate::limits::{BUSY_TICK, IDLE_TICK, PLAN_INTERVALS, PLAN_LIFETIME_INTERVALS};
 use crate::observation::Observation;
 use crate::plan::{Plan, Task};
 use crate::planner;
-use crate::status::{MoveState, Pause, Rebalance, RebalanceState, Status};
+use crate::status::{Delay, MoveState, Pause, Rebalance, RebalanceState, Status};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -33,6 +33,8 @@ pub struct Balancer {
     premises: Option<Premises>,
     /// The brokers that were above the usage limit at the last plan.
     full_brokers: BTreeSet<NodeId>,
+    /// Whether the requested rebalance needs another plan before it may end.
+    is_plan_partial: bool,
     planned: Monotonic,
     last_move_ended: Monotonic,
     /// The metadata version that was last searched for running moves.
@@ -65,6 +67,11 @@ impl Balancer {
         self.watch.update(observation);
         self.status.pause = self.watch.pause(observation);
         self.status.delay = self.watch.delay(observation);
+        self.status.lost = self
+            .watch
+            .nodes()
+            .filter(|node| self.watch.liveness(observation, *node) == Liveness::Lost)
+            .collect();
 
         self.follow_moves(observation);
         self.follow_operator(observation);
@@ -77,6 +84,7 @@ impl Balancer {
 
         if self.status.pause.is_some() {
             self.premises = None;
+            self.status.obstacles.clear();
             return actions;
         }
 
@@ -245,6 +253,9 @@ impl Balancer {
         let period = observation.intervals(PLAN_INTERVALS);
 
         match self.running() {
+            Some(rebalance) if self.is_plan_partial && !rebalance.has(MoveState::Waiting) => {
+                age >= observation.intervals(1)
+            }
             Some(rebalance) if rebalance.is_requested || rebalance.has(MoveState::Waiting) => {
                 let has_new_full_broker = !full_brokers(observation).is_subset(&self.full_brokers);
                 has_new_full_broker || age >= observation.intervals(PLAN_LIFETIME_INTERVALS)
@@ -276,11 +287,25 @@ impl Balancer {
             self.enqueue(&plan, layout.partitions.len());
         }
 
+        self.is_plan_partial =
+            premises.origin != Origin::Automatic && self.awaits_partitions(observation, &layout);
         self.status.obstacles = plan.obstacles;
         self.status.brokers = plan.brokers;
         self.premises = Some(premises);
         self.full_brokers = full_brokers(observation);
         self.planned = observation.now.monotonic;
+    }
+
+    /// Returns whether some partitions cannot move yet, because a broker is down but not lost, or because the reports
+    /// may predate the elections after a restart or a controller failover.
+    fn awaits_partitions(&self, observation: &Observation<'_>, layout: &Layout) -> bool {
+        let lacks_leaders = layout
+            .partitions
+            .iter()
+            .any(|partition| partition.mobility == Mobility::Leaderless);
+
+        matches!(self.status.delay, Some(Delay::BrokerDown { .. }))
+            || (lacks_leaders && self.watch.has_recent_start(observation))
     }
 
     /// Replaces the running rebalance's waiting moves with those of a new plan.
@@ -325,7 +350,8 @@ impl Balancer {
         if rebalance.state == RebalanceState::Running {
             rebalance.start_moves(observation, actions);
 
-            if !rebalance.has(MoveState::Waiting) && !rebalance.has(MoveState::Running) {
+            let has_moves = rebalance.has(MoveState::Waiting) || rebalance.has(MoveState::Running);
+            if !has_moves && !self.is_plan_partial {
                 rebalance.state = RebalanceState::Finished;
             }
         }

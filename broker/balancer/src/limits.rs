@@ -8,6 +8,10 @@ pub const SMOOTHING_INTERVALS: u32 = 12;
 /// The wait after an event that distorts the smoothed traffic. Less than a tenth of the distortion remains.
 pub const MEASURING_INTERVALS: u32 = 30;
 
+/// The wait after a restart, which erases the broker's smoothed traffic. Less than a thousandth of it is then missing.
+/// A missing tenth would equal [`GAIN_PERCENT`], and move replicas in a balanced cluster.
+pub const RESTART_INTERVALS: u32 = 90;
+
 /// The time between plans. It lets every report show the effect of the last moves.
 pub const PLAN_INTERVALS: u32 = 3;
 

@@ -312,6 +312,7 @@ impl Node {
                 timings: plan.timings,
                 in_flight_bytes_max: plan.in_flight_bytes_max,
                 snapshot_after: plan.snapshot_after,
+                balances_new_cluster: false,
                 defaults: TopicDefaults::default(),
             };
 

@@ -55,6 +55,23 @@ fn a_broker_that_flaps_or_that_others_can_reach_keeps_its_replicas() {
 }
 
 #[test]
+fn traffic_is_measured_for_15_minutes_after_a_restart_or_failover() {
+    let mut restarted = Cluster::new(3);
+    restarted.alive.remove(&NodeId(3));
+    restarted.run_minutes(1);
+    restarted.alive.insert(NodeId(3));
+
+    let mut failed_over = Cluster::new(3);
+    failed_over.balancer = Balancer::default();
+
+    for mut cluster in [restarted, failed_over] {
+        cluster.reads = (0..12).step_by(3).map(|index| (index, BUSY)).collect();
+        assert_eq!(cluster.run_minutes(14), []);
+        assert_eq!(cluster.run_minutes(2).len(), 2);
+    }
+}
+
+#[test]
 fn each_pause_holds_even_a_repair() {
     let mut cluster = Cluster::new(5);
     cluster.alive.retain(|node| node.0 <= 3);
@@ -135,6 +152,27 @@ fn a_requested_rebalance_survives_a_controller_failover() {
     cluster.run_minutes(1);
     assert_eq!(cluster.replicas_on(4), 9);
     assert_eq!(cluster.image.balancer.requested_at, None);
+}
+
+#[test]
+fn a_requested_rebalance_waits_until_a_broker_is_back_or_lost() {
+    for (returns, minutes, replicas) in [(true, 1, 9), (false, 15, 12)] {
+        let mut cluster = Cluster::new(3);
+        cluster.update(|state| state.settings.is_automatic = false);
+        cluster.join(4);
+        cluster.alive.remove(&NodeId(1));
+
+        let now = cluster.now.wall.0;
+        cluster.update(|state| state.requested_at = Some(now));
+        assert_eq!(cluster.run_minutes(2), []);
+
+        if returns {
+            cluster.alive.insert(NodeId(1));
+        }
+        cluster.run_minutes(minutes);
+        assert_eq!(cluster.replicas_on(4), replicas);
+        assert_eq!(cluster.image.balancer.requested_at, None);
+    }
 }
 
 #[test]

@@ -2,7 +2,8 @@
 
 use crate::layout::Liveness;
 use crate::limits::{
-    MEASURING_INTERVALS, REPORT_LIFETIME_INTERVALS, REPORT_LIFETIME_MIN, TICK_GAP_MAX,
+    MEASURING_INTERVALS, REPORT_LIFETIME_INTERVALS, REPORT_LIFETIME_MIN, RESTART_INTERVALS,
+    TICK_GAP_MAX,
 };
 use crate::observation::Observation;
 use crate::status::{Delay, Pause};
@@ -21,6 +22,8 @@ pub(super) struct Watch {
     brokers: BTreeMap<NodeId, History>,
     /// The time of the last event after which the traffic must be measured again.
     disturbed: Monotonic,
+    /// The last time at which a broker with replicas may have restarted.
+    restarted: Option<Monotonic>,
     /// The metadata version that the following fields describe.
     scanned: Option<Index>,
     /// The brokers that have replicas or should get them back. They include removed brokers.
@@ -41,6 +44,7 @@ struct History {
 impl Watch {
     pub fn update(&mut self, observation: &Observation<'_>) {
         let now = observation.now.monotonic;
+        let is_first = self.updated.is_none();
         let gap = self
             .updated
             .replace(now)
@@ -49,6 +53,11 @@ impl Watch {
         self.scan(observation);
         if self.has_foreign_moves {
             self.disturbed = now;
+        }
+
+        // The previous controller may have restarted before this one could see it down.
+        if is_first && !self.holders.is_empty() {
+            self.restarted = Some(now);
         }
 
         let mut nodes = self.holders.clone();
@@ -74,6 +83,10 @@ impl Watch {
             if history.up_since.is_none() {
                 history.up_since = Some(now);
                 self.disturbed = now;
+
+                if history.interrupted.is_some() && self.holders.contains(&node) {
+                    self.restarted = Some(now);
+                }
             }
 
             if let Some(report) = observation.report(node)
@@ -81,7 +94,7 @@ impl Watch {
                 && earlier != report.process
             {
                 history.interrupted = Some(now);
-                self.disturbed = now;
+                self.restarted = Some(now);
             }
         }
     }
@@ -138,6 +151,14 @@ impl Watch {
         interrupted.is_some_and(|at| {
             observation.now.monotonic.since(at) < observation.intervals(MEASURING_INTERVALS)
         })
+    }
+
+    /// Returns whether this controller has seen some broker up for less than the lifetime of a report.
+    pub fn has_recent_start(&self, observation: &Observation<'_>) -> bool {
+        self.brokers
+            .values()
+            .filter_map(|history| history.up_since)
+            .any(|at| observation.now.monotonic.since(at) < report_lifetime(observation))
     }
 
     pub fn pause(&self, observation: &Observation<'_>) -> Option<Pause> {
@@ -204,9 +225,14 @@ impl Watch {
             }
         }
 
-        let remaining = observation
+        let mut remaining = observation
             .intervals(MEASURING_INTERVALS)
             .saturating_sub(measured);
+        if let Some(restarted) = self.restarted {
+            let end = restarted + observation.intervals(RESTART_INTERVALS);
+            remaining = remaining.max(end.since(observation.now.monotonic));
+        }
+
         (!remaining.is_zero()).then_some(Delay::Measuring { remaining })
     }
 }

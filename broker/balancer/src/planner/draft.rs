@@ -2,6 +2,7 @@
 //! addressed by their position in the draft.
 
 use crate::layout::{Broker, Layout, Liveness, Mobility, Partition};
+use crate::limits::TRAFFIC_TOLERANCE_PERCENT;
 use crate::plan::{BrokerForecast, BrokerLoad, Move, Obstacle, Plan};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -286,19 +287,22 @@ impl<'a> Draft<'a> {
             && load.memory.has_space(details.memory_bytes, usage_percent)
     }
 
-    /// Returns the best broker for a replica: by rack, then below the usage limit, then the least loaded.
+    /// Returns the best broker for a replica: by rack, then below the usage limit, then not busy, then the least loaded.
     pub fn best_target(
         &self,
         partition: usize,
         source: Option<usize>,
         usage_percent: u32,
     ) -> Option<usize> {
+        let traffic_max = self.tolerated_traffic().max(self.settings.traffic_min);
+
         (0..self.hosts.len())
             .filter(|target| self.accepts(partition, source, *target, usage_percent))
             .min_by_key(|target| {
                 (
                     self.rack_neighbours(partition, source, *target),
                     !self.has_space(partition, *target, self.settings.usage_percent_max),
+                    self.traffic(*target) > traffic_max,
                     self.relative_load(*target),
                 )
             })
@@ -316,6 +320,11 @@ impl<'a> Draft<'a> {
             .unwrap_or(0);
 
         replicas + traffic + disk
+    }
+
+    /// Returns the highest traffic of a balanced broker.
+    pub const fn tolerated_traffic(&self) -> u64 {
+        self.mean_traffic * (100 + TRAFFIC_TOLERANCE_PERCENT) / 100
     }
 
     /// Returns the usage limit, less `margin` percentage points.

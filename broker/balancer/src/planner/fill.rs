@@ -1,8 +1,7 @@
 //! Gives a broker its share of the replicas and of the preferred leaders, topic by topic.
 
 use super::draft::Draft;
-use super::replacement::OPERATOR_USAGE_PERCENT;
-use super::traffic::tolerated_traffic;
+use super::replacement::{OPERATOR_USAGE_PERCENT, most_redundant_replica};
 use crate::layout::Mobility;
 use crate::limits::{GAIN_PERCENT, OPTIONAL_TARGET_MARGIN, UNDERFILLED_PERCENT};
 use core::ops::Range;
@@ -66,12 +65,13 @@ pub(super) fn add(draft: &mut Draft<'_>, node: NodeId) {
         traffic_max: u64::MAX,
     };
 
+    fill.spread_racks(draft);
     fill.run(draft);
 }
 
 pub(super) fn fill_underfilled_brokers(draft: &mut Draft<'_>) {
     let usage_percent = draft.usage_percent(OPTIONAL_TARGET_MARGIN);
-    let traffic_max = tolerated_traffic(draft).max(draft.settings.traffic_min);
+    let traffic_max = draft.tolerated_traffic().max(draft.settings.traffic_min);
 
     for target in 0..draft.hosts.len() {
         let host = &draft.hosts[target];
@@ -98,6 +98,35 @@ pub(super) fn fill_underfilled_brokers(draft: &mut Draft<'_>) {
 }
 
 impl Fill {
+    /// Takes the replicas that are in a more crowded rack than the broker's. The only open broker of a rack takes them
+    /// all, even beyond its share.
+    fn spread_racks(self, draft: &mut Draft<'_>) {
+        let rack = &draft.hosts[self.target].broker.rack;
+        let rack_size = draft
+            .hosts
+            .iter()
+            .filter(|host| host.is_open() && host.broker.rack == *rack)
+            .count();
+
+        for partition in 0..draft.partitions.len() {
+            if rack_size > 1 && self.is_complete(draft) {
+                return;
+            }
+
+            let Some(donor) = most_redundant_replica(draft, partition) else {
+                continue;
+            };
+            let neighbours = |host| draft.rack_neighbours(partition, Some(donor), host);
+
+            if draft.partitions[partition].mobility != Mobility::Pinned
+                && neighbours(self.target) < neighbours(donor)
+                && draft.accepts(partition, Some(donor), self.target, self.usage_percent)
+            {
+                draft.move_replica(partition, donor, self.target, MoveReason::Rack);
+            }
+        }
+    }
+
     fn run(self, draft: &mut Draft<'_>) {
         for pass in PASSES {
             let mut start = 0;

@@ -84,7 +84,7 @@ fn rack_move(draft: &Draft<'_>, partition: usize) -> Option<(usize, usize)> {
 
 /// Returns the follower that the partition can best do without: one that is down, else one in the most crowded rack,
 /// on the broker with the most replicas.
-fn most_redundant_replica(draft: &Draft<'_>, partition: usize) -> Option<usize> {
+pub(super) fn most_redundant_replica(draft: &Draft<'_>, partition: usize) -> Option<usize> {
     let leader = draft.leader(partition);
     let replicas = draft.placement(partition).replicas.iter().copied();
 

@@ -182,6 +182,18 @@ fn moves_spread_racks() {
 }
 
 #[test]
+fn adding_a_broker_in_a_new_rack_leaves_no_rack_move() {
+    let mut layout = racked(&[&[1, 4, 2][..], &[4, 2, 1], &[2, 1, 4]].repeat(4));
+    layout.brokers.pop();
+
+    let plan = run(&layout, Task::Add(NodeId(3)));
+    assert_eq!(plan.moves.len(), 12);
+
+    apply(&mut layout, &plan);
+    assert_eq!(run(&layout, Task::Rebalance).moves, []);
+}
+
+#[test]
 fn a_replication_change_keeps_the_preferred_leaders() {
     let two: &[&[u32]] = &[&[1, 2], &[2, 3]];
 
@@ -225,6 +237,17 @@ fn a_lost_replica_is_replaced_despite_a_cooldown_but_never_by_force() {
             StuckCause::Leaderless
         ]
     );
+}
+
+#[test]
+fn a_lost_replica_avoids_a_busy_broker_with_few_replicas() {
+    let mut layout = layout(&[&[1, 2], &[3], &[4], &[4], &[4], &[4]], 4);
+    layout.brokers[1].liveness = Liveness::Lost;
+    for (partition, megabytes) in layout.partitions.iter_mut().zip([20, 12, 8]) {
+        partition.traffic.read = megabytes * MEGABYTE;
+    }
+
+    assert_eq!(targets(&layout, Task::Repair), [[1, 4]]);
 }
 
 #[test]

@@ -54,11 +54,6 @@ pub(super) fn even_out(draft: &mut Draft<'_>) {
     }
 }
 
-/// Returns the highest traffic of a balanced broker.
-pub(super) const fn tolerated_traffic(draft: &Draft<'_>) -> u64 {
-    draft.mean_traffic * (100 + TRAFFIC_TOLERANCE_PERCENT) / 100
-}
-
 fn pass(draft: &mut Draft<'_>, methods: &[Method]) {
     let mut sources: Vec<usize> = (0..draft.hosts.len()).collect();
     sources.sort_by_key(|host| Reverse(draft.traffic(*host)));
@@ -97,7 +92,7 @@ fn shed_finely(
     partitions: &[usize],
     ceiling: u64,
 ) {
-    let goal = tolerated_traffic(draft).min(ceiling);
+    let goal = draft.tolerated_traffic().min(ceiling);
     let floor = draft.mean_traffic * (100 - TRAFFIC_TOLERANCE_PERCENT) / 100;
 
     let mut candidates = candidates(draft, method, source, partitions);

@@ -119,6 +119,7 @@ impl Admin {
                 | ControllerError::InvalidVoters { .. }
                 | ControllerError::InvalidAccess { .. }
                 | ControllerError::InvalidRecovery { .. }
+                | ControllerError::BalancerOutdated
                 | ControllerError::SchemasChanged
                 | ControllerError::SchemaReferenced { .. }
                 | ControllerError::UnknownReference { .. }

@@ -55,6 +55,7 @@ impl Cluster {
             cluster.join(node);
         }
         cluster.update(|state| state.settings.is_automatic = true);
+        cluster.tick();
 
         cluster
     }
@@ -145,20 +146,23 @@ impl Cluster {
                     .insert(node, (self.now.monotonic, Arc::new(self.report(node))));
             }
 
-            let actions = self.balancer.tick(&Observation {
-                now: self.now,
-                image: &self.image,
-                alive: &self.alive,
-                conditions: &BTreeMap::new(),
-                reports: &self.reports,
-            });
-            for action in actions {
+            for action in self.tick() {
                 self.execute(&action.command(self.now));
                 all.push(action);
             }
         }
 
         all
+    }
+
+    fn tick(&mut self) -> Vec<Action> {
+        self.balancer.tick(&Observation {
+            now: self.now,
+            image: &self.image,
+            alive: &self.alive,
+            conditions: &BTreeMap::new(),
+            reports: &self.reports,
+        })
     }
 
     fn finish_moves(&mut self) {
