@@ -270,7 +270,13 @@ impl Balancer {
             return;
         }
 
-        let layout = survey::layout(observation, &self.watch, premises.origin);
+        let mut layout = survey::layout(observation, &self.watch, premises.origin);
+        for broker in &mut layout.brokers {
+            broker.is_filling = self
+                .running()
+                .is_some_and(|rebalance| rebalance.is_filling(broker.node));
+        }
+
         let plan = planner::plan(&layout, &premises.task, &premises.settings);
         let is_automatic = premises.origin == Origin::Automatic && premises.settings.is_automatic;
 

@@ -30,6 +30,14 @@ impl Rebalance {
         self.moves.iter().any(|(_, other)| *other == state)
     }
 
+    pub(super) fn is_filling(&self, node: NodeId) -> bool {
+        self.moves.iter().any(|(planned, state)| {
+            *state == MoveState::Waiting
+                && planned.reason == MoveReason::Fill
+                && planned.subject == node
+        })
+    }
+
     pub(super) fn forget_waiting_moves(&mut self) {
         self.moves.retain(|(_, state)| *state != MoveState::Waiting);
     }

@@ -149,6 +149,7 @@ fn broker(observation: &Observation<'_>, watch: &Watch, origin: Origin, node: No
         rack: record.and_then(|record| record.rack.clone()),
         liveness: watch.liveness(observation, node),
         is_closed: is_closed(observation, watch, origin, node),
+        is_filling: false,
         leader_priority: leader_priority(image, node),
         replicas_max: condition.map_or(0, |condition| condition.replicas_max),
         machines: record

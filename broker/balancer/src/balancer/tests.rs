@@ -176,6 +176,16 @@ fn a_requested_rebalance_waits_until_a_broker_is_back_or_lost() {
 }
 
 #[test]
+fn a_fill_that_outlasts_its_plan_is_completed() {
+    let mut cluster = Cluster::empty(3);
+    cluster.create_topic(TopicId(1), 360, BTreeMap::new());
+    cluster.join(4);
+
+    cluster.run_minutes(30);
+    assert_eq!(cluster.replicas_on(4), 270);
+}
+
+#[test]
 fn a_new_controller_carries_out_a_cancellation() {
     let mut cluster = filling_cluster();
     let now = cluster.now.wall.0;

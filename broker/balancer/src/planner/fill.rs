@@ -76,7 +76,8 @@ pub(super) fn fill_underfilled_brokers(draft: &mut Draft<'_>) {
     for target in 0..draft.hosts.len() {
         let host = &draft.hosts[target];
         let before = host.load.replicas;
-        let is_underfilled = before * 100 < draft.mean_replicas * UNDERFILLED_PERCENT;
+        let is_filling = host.broker.is_filling;
+        let is_underfilled = is_filling || before * 100 < draft.mean_replicas * UNDERFILLED_PERCENT;
         if !is_underfilled || !host.is_open() || !host.load.disk.has_space(1, usage_percent) {
             continue;
         }
@@ -91,7 +92,7 @@ pub(super) fn fill_underfilled_brokers(draft: &mut Draft<'_>) {
         fill.run(draft);
 
         let gain = draft.hosts[target].load.replicas - before;
-        if gain * 100 < draft.mean_replicas * GAIN_PERCENT {
+        if !is_filling && gain * 100 < draft.mean_replicas * GAIN_PERCENT {
             draft.roll_back(checkpoint);
         }
     }
