@@ -24,7 +24,7 @@ pub struct DescribeResponse {
     pub pause: ::core::option::Option<Pause>,
     #[prost(message, optional, tag = "6")]
     pub delay: ::core::option::Option<Delay>,
-    /// The brokers of the last plan. `before` is their current load.
+    /// `before` has each broker's current replica counts, and its traffic and usage as of the last plan.
     #[prost(message, repeated, tag = "7")]
     pub brokers: ::prost::alloc::vec::Vec<BrokerForecast>,
     /// At most 1,000.
@@ -209,7 +209,7 @@ pub struct Rebalance {
     /// The running moves come first, then the waiting, the done and the dropped ones.
     #[prost(message, repeated, tag = "11")]
     pub moves: ::prost::alloc::vec::Vec<Move>,
-    /// The load at the start, and the predicted load at the end.
+    /// The load at the start, and the predicted load at the end. Empty after a cancellation.
     #[prost(message, repeated, tag = "12")]
     pub brokers: ::prost::alloc::vec::Vec<BrokerForecast>,
 }
@@ -323,6 +323,7 @@ pub struct CancelResponse {
 /// See Settings for the fields' meaning.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ConfigureRequest {
+    /// True also ends the delay that follows a cancellation.
     #[prost(bool, optional, tag = "1")]
     pub automatic: ::core::option::Option<bool>,
     #[prost(uint64, optional, tag = "2")]

@@ -20,9 +20,14 @@ pub const PLAN_LIFETIME_INTERVALS: u32 = 60;
 
 /// The age at which a report is stale, but at least [`REPORT_LIFETIME_MIN`].
 pub const REPORT_LIFETIME_INTERVALS: u32 = 3;
+
+/// The age below which no report is stale.
 pub const REPORT_LIFETIME_MIN: Duration = Duration::from_secs(5);
 
+/// The time between ticks while nothing moves.
 pub const IDLE_TICK: Duration = Duration::from_secs(1);
+
+/// The time between ticks during a rebalance.
 pub const BUSY_TICK: Duration = Duration::from_millis(250);
 
 /// The most that one tick adds to a broker's downtime. A longer gap means that the controller itself was paused.

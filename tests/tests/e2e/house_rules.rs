@@ -114,7 +114,7 @@ const MODULE_LAYERS: [ModuleLayers; 4] = [
     ModuleLayers {
         sources: "broker/machines/src",
         layers: &[("machine", &[]), ("runtime", &["machine"]), ("links", &[])],
-        shared: &["history", "limits", "progress"],
+        shared: &["footprint", "history", "limits", "progress"],
     },
     ModuleLayers {
         sources: "broker/coordinators/src",
