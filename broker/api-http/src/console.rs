@@ -14,14 +14,20 @@ mod brokers;
 mod changes;
 mod event_stream;
 mod groups;
+mod lags;
+mod letters;
 mod links;
 mod offsets;
 mod records;
 mod sessions;
+mod share_configs;
 mod shares;
+mod table_keys;
 mod tables;
 mod topics;
 mod transactions;
+#[cfg(test)]
+mod typescript;
 mod views;
 mod writes;
 
@@ -52,7 +58,6 @@ use raftline_services::request::Work::{Alter, Describe, Fetch, Produce};
 use raftline_shard::image::TopicImage;
 use raftline_shard::types::ControllerCommand;
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 pub(crate) use sessions::BrowserSession;
 use std::collections::{BTreeMap, VecDeque};
 use std::pin::Pin;
@@ -71,6 +76,11 @@ pub(crate) struct Console {
     /// A short-lived cache of replica states, keyed by the Raft groups of the partitions on one page of the console.
     replicas: RecentAnswers<Vec<u64>, ReplicaLogStates>,
     groups: RecentAnswers<(), AllGroups>,
+    lags: RecentAnswers<lags::GroupKind, lags::LagSurvey>,
+    /// A lock that bounds memory by building one page of dead letters at a time.
+    letter_pages: tokio::sync::Mutex<()>,
+    /// A lock that bounds memory by running one redrive at a time.
+    redrives: tokio::sync::Mutex<()>,
     usage: topics::UsageCache,
     bucket: backups::BucketAnswers,
 }
@@ -105,6 +115,8 @@ struct ViewQuery {
     first: usize,
     /// The numbered database of a Redis table.
     database: u8,
+    /// A table's key, in base64.
+    key: String,
     partition: Option<usize>,
     /// Where to start reading: `start`, `end`, `offset` or `time`. The default is the latest records.
     from: String,
@@ -133,7 +145,30 @@ struct Action(Viewer, ViewQuery);
 type Body<T> = Result<JsonBody<T>, HttpError>;
 
 /// The response to an [`Action`].
-type Done = Result<Json<Value>, HttpError>;
+type Done<Outcome = Empty> = Result<Json<Outcome>, HttpError>;
+
+/// The response to an action that has nothing to report.
+#[derive(Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
+struct Empty {}
+
+/// The length of a list that has only the rows that the viewer may see.
+#[derive(Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
+struct VisibleTotal {
+    total: usize,
+    /// Whether missing permissions may hide further rows.
+    may_hide: bool,
+}
+
+/// One page of a list.
+#[derive(Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
+struct Listing<Row> {
+    rows: Vec<Row>,
+    /// The number of rows on all pages.
+    total: usize,
+}
 
 impl<S: Sync> FromRequestParts<S> for Action {
     type Rejection = HttpError;
@@ -155,11 +190,11 @@ type ViewResult = Result<String, HttpError>;
 
 /// A console view that contains a list. Its rows are serialised directly to JSON text.
 #[derive(Serialize)]
-struct ListView<Row> {
+struct ListView<Row, Rest> {
     rows: Vec<Row>,
-    /// A JSON object with the view's other fields.
+    /// A struct with the view's other fields.
     #[serde(flatten)]
-    rest: Value,
+    rest: Rest,
 }
 
 /// A function that renders the JSON for one console page. It may advance the query's cursor, so that the next refresh
@@ -230,7 +265,7 @@ pub(crate) fn routes(paths: Routes) -> Routes {
                 Describe,
                 OnCluster(Operation::DescribeConfigs),
             ),
-            view!(views::broker_configs),
+            view!(brokers::configs),
         )
         .serve(
             "/console/api/groups",
@@ -358,6 +393,11 @@ pub(crate) fn routes(paths: Routes) -> Routes {
             delete(access::delete_acl),
         )
         .serve(
+            "/console/api/acl-batch",
+            ("ConsoleCreateAcls", Alter, ALTERS),
+            put(access::create_acls),
+        )
+        .serve(
             "/console/api/quotas",
             ("ConsoleQuotas", Describe, READS_CONFIGS),
             view!(access::quotas),
@@ -376,6 +416,11 @@ pub(crate) fn routes(paths: Routes) -> Routes {
             "/console/api/broker",
             ("ConsoleAlterBroker", Alter, CONFIGURES),
             put(brokers::alter),
+        )
+        .serve(
+            "/console/api/broker-replicas",
+            ("ConsoleBrokerReplicas", Describe, DESCRIBES),
+            view!(brokers::replicas),
         )
         .serve(
             "/console/api/drain",
@@ -451,6 +496,46 @@ pub(crate) fn routes(paths: Routes) -> Routes {
             "/console/api/share-group",
             ("ConsoleDeleteShareGroup", Alter, ByName),
             delete(shares::delete),
+        )
+        .serve(
+            "/console/api/share-reset",
+            ("ConsolePreviewShareReset", Describe, ByName),
+            view!(shares::preview_reset),
+        )
+        .serve(
+            "/console/api/share-reset",
+            ("ConsoleResetShareGroup", Alter, ByName),
+            put(shares::reset),
+        )
+        .serve(
+            "/console/api/share-configs",
+            ("ConsoleShareConfigs", Describe, ByName),
+            view!(share_configs::list),
+        )
+        .serve(
+            "/console/api/share-configs",
+            ("ConsoleAlterShareGroup", Alter, ByName),
+            put(share_configs::alter),
+        )
+        .serve(
+            "/console/api/letters",
+            ("ConsoleLetters", Fetch, ByName),
+            view!(letters::list),
+        )
+        .serve(
+            "/console/api/redrive",
+            ("ConsoleRedrive", Produce, ByName),
+            put(letters::redrive),
+        )
+        .serve(
+            "/console/api/key",
+            ("ConsoleKey", Fetch, ByName),
+            view!(table_keys::read),
+        )
+        .serve(
+            "/console/api/key",
+            ("ConsoleChangeKey", Produce, ByName),
+            put(table_keys::change),
         )
         .serve(
             "/console/api/links",
@@ -602,6 +687,12 @@ impl Viewer {
             .map(drop)?)
     }
 
+    /// Returns whether to warn that a list omits resources. Only a viewer who may describe the cluster learns whether
+    /// it really does. `hides_some` must ignore the list's filter, with which hidden names could be guessed.
+    fn may_miss_rows(&self, hides_some: impl FnOnce() -> bool) -> bool {
+        !self.may(Operation::Describe, Resource::CLUSTER) || hides_some()
+    }
+
     fn may(&self, operation: Operation, resource: Resource<'_>) -> bool {
         self.broker
             .admission
@@ -630,15 +721,23 @@ impl ViewQuery {
     }
 }
 
-fn list_view(rows: impl IntoIterator<Item: Serialize>, rest: Value) -> String {
+fn list_view(rows: impl IntoIterator<Item: Serialize>, rest: impl Serialize) -> String {
     json_text(&ListView {
         rows: rows.into_iter().collect(),
         rest,
     })
 }
 
-fn done<T>(_: T) -> Json<Value> {
-    Json(serde_json::json!({}))
+/// Renders a [`Listing`].
+fn listing(rows: impl IntoIterator<Item: Serialize>, total: usize) -> String {
+    json_text(&Listing {
+        rows: rows.into_iter().collect(),
+        total,
+    })
+}
+
+fn done<T>(_: T) -> Json<Empty> {
+    Json(Empty {})
 }
 
 fn not_found(why: impl Into<String>) -> HttpError {

@@ -7,6 +7,9 @@ mod json_types;
 mod settings;
 mod subjects;
 
+#[cfg(test)]
+pub(crate) use subjects::{CompatibilityVerdict, SchemaRegistration};
+
 use super::Routes;
 use super::json::{HttpError, RegistryJson};
 use axum::Extension;

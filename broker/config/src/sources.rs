@@ -75,12 +75,10 @@ impl Values {
         format!("{}\n", entries.collect::<serde_json::Value>())
     }
 
-    /// Returns every key with its value, source and help text, for the console.
-    pub fn documented(&self) -> impl Iterator<Item = serde_json::Value> {
-        KEYS.iter().map(|key| {
-            let (value, source) = self.redacted(key).unzip();
-            serde_json::json!({ "name": key.name, "value": value, "source": source, "documentation": key.help })
-        })
+    /// Returns every key's name and help text, with its value and origin if it has a value. Secrets are hidden.
+    pub fn documented(&self) -> impl Iterator<Item = (&str, &str, Option<(String, String)>)> {
+        KEYS.iter()
+            .map(|key| (key.name, key.help, self.redacted(key)))
     }
 
     /// Returns a key's value, with secrets hidden, and its origin.

@@ -214,9 +214,9 @@ impl Broker {
         let copy_checks = Arc::new(CopyChecks::new(&node, &forwarder));
         let recovery = Arc::new(RecoveryCheck::new(&node, &forwarder, &cluster, &replicas));
         let inspection = Arc::new(Inspection::new(
-            &node,
+            (&node, &options.settings),
             &forwarder,
-            &partitions,
+            (&partitions, &transactions),
             &liveness,
             &health,
             (&copy_checks, &recovery, &balancer),

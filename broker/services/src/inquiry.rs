@@ -47,6 +47,10 @@ pub enum Inquiry {
     },
     /// Asks for the broker's measurements of the last hour. The answer is a list of `HistorySample`.
     History,
+    /// Asks for only the last two minutes of `History`.
+    RecentHistory,
+    /// Asks for the broker's startup options, without secrets. The answer is a list of `BrokerConfig`.
+    Configs,
     /// Asks for a `TopicUsage` by topic name, for the partitions that the broker leads.
     Usage,
     /// Asks for the progress of one cluster link, or of all. The answer is a `BrokerLinks`.
@@ -70,6 +74,13 @@ pub enum Inquiry {
         topic: String,
         group: u64,
         batch: String,
+    },
+    /// Does the same as `Append` for a transactional batch, whose partition joins the transaction.
+    AppendInTransaction {
+        topic: String,
+        group: u64,
+        batch: String,
+        transactional_id: String,
     },
     /// Asks a leader to delete the records below an offset in each Raft group. The answer has a `WriteOutcome` for each.
     DeleteRecords {
@@ -134,11 +145,14 @@ impl Inquiry {
             | Self::Backups(_)
             | Self::Balancer(_)
             | Self::Append { .. }
+            | Self::AppendInTransaction { .. }
             | Self::DeleteRecords { .. } => crate::limits::FORWARD_TIMEOUT,
             // These visit every partition of the broker.
             Self::Usage | Self::Links(_) | Self::Uploads(_) => INQUIRY_WAIT.saturating_mul(4),
             Self::Broker
             | Self::History
+            | Self::RecentHistory
+            | Self::Configs
             | Self::EtcdUrl
             | Self::RedisListener
             | Self::Replicas(_)

@@ -5,11 +5,14 @@
 //! pages. [`history`] and [`usage`] measure the broker and its topics, and [`writes`] runs the console's writes.
 
 pub mod answer_cache;
+mod documents;
 pub mod excerpts;
 pub mod history;
 pub(crate) mod overview;
 pub mod usage;
 pub mod writes;
+
+pub use documents::{BrokerConfig, BrokerHistory, HistorySample, ReplicaLogState};
 
 use super::backups::Backups;
 use super::balancer::BalancerService;
@@ -24,9 +27,11 @@ use super::partitions::Partitions;
 use super::recovery_checks::RecoveryCheck;
 use super::tables::Tables;
 use super::tiering::Tiering;
+use super::transactions::TransactionCoordinators;
 use crate::limits::ROWS_MAX;
 use bytes::Bytes;
 use raftline_common::clock::Clock;
+use raftline_config::Values;
 use raftline_engine::threads::handle::Shards;
 use raftline_engine::view::NodeView;
 use raftline_executor::payload::OutReply;
@@ -35,30 +40,9 @@ use raftline_proto::ids::{GroupId, NodeId, PartitionIndex};
 use raftline_proto::transactions::Isolation;
 use raftline_shard::types::{Event, OffsetQuery};
 use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::task::JoinSet;
-
-/// The state of a replica's log. `last`, `commit` and `durable` are entry indexes; `start` and `end` are offsets.
-/// `stable` is the last stable offset, which older brokers omit.
-#[derive(Debug, Serialize, Deserialize)]
-#[serde(untagged)]
-pub enum ReplicaLogState {
-    Open {
-        term: u64,
-        last: u64,
-        commit: u64,
-        durable: u64,
-        start: u64,
-        end: u64,
-        stable: Option<u64>,
-        bytes: u64,
-    },
-    Closed {
-        closed: String,
-    },
-}
 
 /// The service that answers queries about this broker's state, and sends such queries to any broker.
 pub struct Inspection {
@@ -69,6 +53,7 @@ pub struct Inspection {
     reserve_bytes: u64,
     forwarder: Arc<Forwarder>,
     partitions: Arc<Partitions>,
+    transactions: Arc<TransactionCoordinators>,
     liveness: Arc<BrokerLiveness>,
     health: Arc<Health>,
     copy_checks: Arc<CopyChecks>,
@@ -79,15 +64,16 @@ pub struct Inspection {
     balancer: Arc<BalancerService>,
     etcd_url: Option<String>,
     redis_listener: Option<(String, String)>,
+    settings: Values,
     survey: overview::OverviewCache,
     history: parking_lot::Mutex<history::History>,
 }
 
 impl Inspection {
     pub(crate) fn new(
-        node: &LocalNode,
+        (node, settings): (&LocalNode, &Values),
         forwarder: &Arc<Forwarder>,
-        partitions: &Arc<Partitions>,
+        (partitions, transactions): (&Arc<Partitions>, &Arc<TransactionCoordinators>),
         liveness: &Arc<BrokerLiveness>,
         health: &Arc<Health>,
         (copy_checks, recovery, balancer): (
@@ -105,6 +91,7 @@ impl Inspection {
             reserve_bytes: node.reserve_bytes,
             forwarder: Arc::clone(forwarder),
             partitions: Arc::clone(partitions),
+            transactions: Arc::clone(transactions),
             liveness: Arc::clone(liveness),
             health: Arc::clone(health),
             copy_checks: Arc::clone(copy_checks),
@@ -119,6 +106,7 @@ impl Inspection {
                 .redis_address
                 .clone()
                 .zip(Some(tables.options.redis_table.clone())),
+            settings: settings.clone(),
             survey: <_>::default(),
             history: <_>::default(),
         }
@@ -172,6 +160,8 @@ impl Inspection {
         match inquiry {
             Inquiry::Broker => (json_text(&self.own_report()), Vec::new()),
             Inquiry::History => (json_text(&self.history.lock().samples), Vec::new()),
+            Inquiry::RecentHistory => (json_text(&self.history.lock().recent()), Vec::new()),
+            Inquiry::Configs => (json_text(&self.own_configs()), Vec::new()),
             Inquiry::Usage => (json_text(&self.own_usage().await), Vec::new()),
             Inquiry::Offsets {
                 places,
@@ -189,9 +179,19 @@ impl Inspection {
                 group,
                 batch,
             } => (
-                json_text(&Box::pin(self.append_here(&topic, GroupId(group), &batch)).await),
+                json_text(&Box::pin(self.append_here(&topic, GroupId(group), &batch, None)).await),
                 Vec::new(),
             ),
+            Inquiry::AppendInTransaction {
+                topic,
+                group,
+                batch,
+                transactional_id,
+            } => {
+                let id = Some(transactional_id.as_str());
+                let outcome = Box::pin(self.append_here(&topic, GroupId(group), &batch, id)).await;
+                (json_text(&outcome), Vec::new())
+            }
             Inquiry::DeleteRecords { topic, ends } => {
                 (json_text(&self.delete_here(&topic, ends).await), Vec::new())
             }
@@ -249,6 +249,21 @@ impl Inspection {
                 (json_text(&objection), Vec::new())
             }
         }
+    }
+
+    /// Returns this broker's startup options, with secrets hidden.
+    pub fn own_configs(&self) -> Vec<BrokerConfig> {
+        let configs = self.settings.documented().map(|(name, help, setting)| {
+            let (value, source) = setting.unzip();
+            BrokerConfig {
+                name: name.to_owned(),
+                value,
+                source,
+                documentation: help.to_owned(),
+            }
+        });
+
+        configs.collect()
     }
 
     async fn own_writable(&self, groups: Vec<u64>) -> Vec<u64> {

@@ -1,26 +1,13 @@
 // Requests to the broker's /console/api, and a hook that keeps a view up to date.
 
 import { useEffect, useState } from "preact/hooks";
+import type { LoginRequired, SessionDetails } from "./types";
 
 export type Query = Record<string, string | number | undefined>;
 
-export interface Session {
-  needs_login?: boolean;
-  can_log_in?: boolean;
-  cluster?: string;
-  node?: number;
-  principal?: string;
-  csrf_token?: string | null;
-  may_describe?: boolean;
-  may_alter?: boolean;
-  may_alter_configs?: boolean;
-}
+export type Session = Partial<LoginRequired & SessionDetails>;
 
-/** One page of a list. */
-export interface Listing<Row> {
-  rows: Row[];
-  total: number;
-}
+export type { Listing } from "./types";
 
 export interface View<Data> {
   data?: Data;

@@ -33,4 +33,19 @@ export function diff(before: string, after: string): DiffLine[] {
   return [...head, ...tail.reverse()];
 }
 
+/** Replaces each run of lines that are far from any change with its length. */
+export function folded(lines: DiffLine[]): (DiffLine | number)[] {
+  const parts: (DiffLine | number)[] = [];
+  for (const [nth, line] of lines.entries()) {
+    const nearby = lines.slice(Math.max(0, nth - CONTEXT_LINES), nth + CONTEXT_LINES + 1);
+    const last = parts.at(-1);
+
+    if (nearby.some(([mark]) => mark !== " ")) parts.push(line);
+    else if (typeof last === "number") parts[parts.length - 1] = last + 1;
+    else parts.push(1);
+  }
+  return parts;
+}
+
+const CONTEXT_LINES = 3;
 const CELLS_MAX = 9_000_000;

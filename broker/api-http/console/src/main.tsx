@@ -6,15 +6,17 @@ import { loadSession, messageOf, send, session } from "./api";
 import { fromText, toBase64 } from "./codec/bytes";
 import { Form, type Values } from "./components/forms";
 import { Heading, href, Input, type PageProps, type Parent, Problem } from "./components/parts";
+import { Acls } from "./pages/acls";
 import { Backup, Backups, Bucket } from "./pages/backups";
 import { Balancer } from "./pages/balancer";
-import { Brokers, Overview } from "./pages/cluster";
+import { Broker, Brokers } from "./pages/brokers";
+import { Overview } from "./pages/cluster";
 import { BrokerConfigs } from "./pages/configs";
 import { Group, Groups } from "./pages/groups";
 import { ClusterLink, ClusterLinks } from "./pages/links";
 import { Audit } from "./pages/messages";
 import { Subject, Subjects } from "./pages/schemas";
-import { Acls, Quotas, Users } from "./pages/security";
+import { Quotas, Users } from "./pages/security";
 import { ShareGroup, ShareGroups } from "./pages/shares";
 import { KeyValueTable, Tables } from "./pages/tables";
 import { Topic, Topics } from "./pages/topics";
@@ -32,7 +34,7 @@ interface Section {
 
 const SECTIONS = new Map<string, Section>([
   ["overview", { label: "Overview", All: Overview }],
-  ["brokers", { label: "Brokers", All: Brokers }],
+  ["brokers", { label: "Brokers", All: Brokers, One: Broker }],
   ["balancer", { label: "Balancer", All: Balancer }],
   ["links", { label: "Links", All: ClusterLinks, One: ClusterLink }],
   ["bucket", { label: "Bucket", All: Bucket }],
@@ -70,7 +72,7 @@ function Console() {
   const logsIn = session.needs_login || (asked === "login" && session.can_log_in);
   const key = SECTIONS.has(asked) ? asked : session.may_describe ? "overview" : "topics";
   const { label, All, One } = SECTIONS.get(key)!;
-  const title = logsIn ? "Log in" : (One && name) || label;
+  const title = logsIn ? "Log in" : (One && name && (One === Broker ? `Broker ${name}` : name)) || label;
   useLayoutEffect(() => {
     document.title = `${title} · Raftline`;
     document.querySelector("h1")?.focus();

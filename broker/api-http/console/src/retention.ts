@@ -2,7 +2,7 @@
 
 import { get } from "./api";
 import { bytes, duration, plural } from "./format";
-import type { Offsets } from "./scan";
+import type { TopicOffsets } from "./types";
 
 type Configs = Record<string, string | null | undefined>;
 
@@ -37,7 +37,7 @@ function limits(configs: Configs) {
 
 /** Counts the offsets before a position. Returns NaN if a partition has no leader. */
 async function recordsBefore(name: string, position: { from: string; number?: number }): Promise<number> {
-  const starts = await get<Offsets>("offsets", { name, from: "start" });
-  const ends = await get<Offsets>("offsets", { name, ...position });
+  const starts = await get<TopicOffsets>("offsets", { name, from: "start" });
+  const ends = await get<TopicOffsets>("offsets", { name, ...position });
   return starts.rows.reduce((sum, start, index) => sum + (ends.rows[index]?.[0] ?? NaN) - (start?.[0] ?? NaN), 0);
 }

@@ -1,25 +1,27 @@
 //! Changes users, ACLs and quotas, and lists quotas.
 
-use super::{Action, Body, Done, ViewQuery, ViewResult, Viewer, done, list_view, unavailable};
+use super::{Action, Body, Done, ViewQuery, ViewResult, Viewer, done, listing, unavailable};
 use crate::json::{HttpError, JsonBody};
+use crate::limits::ROWS_MAX;
 use raftline_proto::access::{
     AccessRecord, Acl, Operation, PatternType, Permission, QuotaEntity, QuotaRate, ResourceType,
     ScramMechanism,
 };
 use raftline_proto::limits::SCRAM_ITERATIONS;
 use raftline_security::{Secret, random_bytes, scram};
-use serde::Deserialize;
-use serde_json::json;
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
 #[serde(deny_unknown_fields)]
 pub(super) struct NewPassword {
     password: String,
 }
 
-/// An ACL, with the fields of a row of the ACL list.
-#[derive(Deserialize)]
+/// An ACL, as it is listed, created and deleted.
+#[derive(Serialize, Deserialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
 #[serde(deny_unknown_fields)]
 pub(super) struct AclFields {
     principal: String,
@@ -32,6 +34,7 @@ pub(super) struct AclFields {
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
 #[serde(deny_unknown_fields)]
 pub(super) struct QuotaChange {
     /// The entity's names by type. A null name is the default for that type.
@@ -39,6 +42,22 @@ pub(super) struct QuotaChange {
     key: String,
     /// `None` removes the quota.
     rate: Option<f64>,
+}
+
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
+#[serde(deny_unknown_fields)]
+pub(super) struct AclBatch {
+    acls: Vec<AclFields>,
+}
+
+#[derive(Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
+struct QuotaRow {
+    /// The entity's names by type. A null name is the default for that type.
+    entity: BTreeMap<&'static str, Option<String>>,
+    key: &'static str,
+    rate: f64,
 }
 
 /// Creates a user or replaces its password, for both SCRAM mechanisms.
@@ -106,6 +125,25 @@ pub(super) async fn create_acl(
     .await
 }
 
+/// Creates several ACLs. If one is invalid, none is created.
+pub(super) async fn create_acls(
+    Action(viewer, _): Action,
+    JsonBody(batch): JsonBody<AclBatch>,
+) -> Done {
+    if !(1..=ROWS_MAX).contains(&batch.acls.len()) {
+        return Err(invalid(format!(
+            "nothing was created: one request must have 1 to {ROWS_MAX} ACLs"
+        )));
+    }
+
+    let mut changes = Vec::new();
+    for acl in &batch.acls {
+        changes.push(AccessRecord::AclCreated(acl.parse().map_err(invalid)?));
+    }
+
+    apply(&viewer, &changes).await
+}
+
 pub(super) async fn delete_acl(
     Action(viewer, _): Action,
     JsonBody(acl): JsonBody<AclFields>,
@@ -128,12 +166,16 @@ pub(super) async fn quotas(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
     let rows = shown.into_iter().map(|((entity, kind), rate)| {
         let entity: BTreeMap<_, _> = entity
             .parts()
-            .map(|(kind, name)| (kind, name.name()))
+            .map(|(kind, name)| (kind, name.name().map(str::to_owned)))
             .collect();
-        json!({ "entity": entity, "key": kind.name(), "rate": rate.get() })
+        QuotaRow {
+            entity,
+            key: kind.name(),
+            rate: rate.get(),
+        }
     });
 
-    Ok(list_view(rows, json!({ "total": total })))
+    Ok(listing(rows, total))
 }
 
 pub(super) async fn set_quota(
@@ -158,6 +200,18 @@ pub(super) async fn set_quota(
 }
 
 impl AclFields {
+    pub(super) fn new(acl: &Acl) -> Self {
+        Self {
+            principal: acl.principal.to_string(),
+            permission: acl.permission.name().to_owned(),
+            operation: acl.operation.name().to_owned(),
+            hosts: acl.hosts.to_string(),
+            resource: acl.pattern.resource_type.name().to_owned(),
+            pattern: acl.pattern.pattern_type.name().to_owned(),
+            name: acl.pattern.name.to_string(),
+        }
+    }
+
     fn parse(&self) -> Result<Acl, String> {
         let codes = [
             self.resource.parse::<ResourceType>()?.code(),
@@ -184,4 +238,12 @@ async fn apply(viewer: &Viewer, changes: &[AccessRecord]) -> Done {
 
 fn invalid<T: Into<String>>(why: T) -> HttpError {
     HttpError::unprocessable(422, why)
+}
+
+#[cfg(test)]
+pub(super) fn declare(types: &mut super::typescript::Declarations) {
+    types.add::<NewPassword>();
+    types.add::<AclBatch>();
+    types.add::<QuotaChange>();
+    types.add::<QuotaRow>();
 }

@@ -7,7 +7,7 @@ use crate::json::{HttpError, JsonBody};
 use crate::limits::ROWS_MAX;
 use axum::Json;
 use axum::http::StatusCode;
-use documents::{Preview, State};
+use documents::{BalancerState, RebalancePreview};
 use raftline_proto::balancer_api as pb;
 use raftline_proto::ids::NodeId;
 use raftline_services::balancer::BalancerError;
@@ -16,6 +16,7 @@ use serde::{Deserialize, Serialize};
 
 /// A request to turn the automatic mode on or off.
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
 #[serde(deny_unknown_fields)]
 pub(super) struct ModeChange {
     automatic: bool,
@@ -23,6 +24,7 @@ pub(super) struct ModeChange {
 
 /// The response to a cancellation.
 #[derive(Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
 pub(super) struct Cancellation {
     /// False if no rebalance was running.
     cancelled: bool,
@@ -40,7 +42,7 @@ pub(super) async fn describe(viewer: &Viewer, _: &ViewQuery) -> ViewResult {
         .await
         .map_err(refusal)?;
 
-    Ok(json_text(&State::from(state)))
+    Ok(json_text(&BalancerState::from(state)))
 }
 
 pub(super) async fn preview(viewer: &Viewer, _: &ViewQuery) -> ViewResult {
@@ -55,7 +57,7 @@ pub(super) async fn preview(viewer: &Viewer, _: &ViewQuery) -> ViewResult {
         .await
         .map_err(refusal)?;
 
-    Ok(json_text(&Preview::from(plan)))
+    Ok(json_text(&RebalancePreview::from(plan)))
 }
 
 pub(super) async fn start(Action(viewer, _): Action) -> Done {
@@ -105,4 +107,14 @@ fn refusal(error: BalancerError) -> HttpError {
         BalancerError::NotFound(message) => not_found(message),
         BalancerError::Unavailable(message) => unavailable(message),
     }
+}
+
+#[cfg(test)]
+pub(super) fn declare(types: &mut super::typescript::Declarations) {
+    types.add::<ModeChange>();
+    types.add::<Cancellation>();
+    types.add::<BalancerState>();
+    types.add::<RebalancePreview>();
+    types.add::<documents::Plan>();
+    types.add::<documents::Caveats>();
 }

@@ -1,24 +1,25 @@
-//! The brokers' history, their settings, and the reassignments that drain them.
+//! The brokers' history, configs, replicas and settings, and the reassignments that drain them.
 
 use super::balancer::mark_drained;
-use super::{Action, Done, ViewQuery, ViewResult, Viewer, done, list_view, not_found};
+use super::{
+    Action, Done, ViewQuery, ViewResult, Viewer, done, list_view, listing, not_found, unavailable,
+};
 use crate::json::{HttpError, JsonBody};
 use crate::limits::{DRAIN_STEP_TIME, ROWS_MAX};
 use axum::Json;
 use raftline_proto::ids::{NodeId, PartitionIndex};
 use raftline_proto::metadata::PartitionRecord;
 use raftline_services::inquiry::Inquiry;
-use raftline_services::inspection::ReplicaLogState;
-use raftline_services::inspection::history::HistorySample;
+use raftline_services::inspection::{BrokerConfig, ReplicaLogState};
 use raftline_shard::controller::broker_configs::{CORDONED_LOG_DIRS, LEADER_PRIORITY};
 use raftline_shard::image::MetadataImage;
 use raftline_shard::types::{ControllerCommand, Pinning};
 use serde::{Deserialize, Serialize};
-use serde_json::json;
 use std::collections::BTreeSet;
 
 /// The settings of a broker to change. An absent field keeps its value.
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
 #[serde(deny_unknown_fields)]
 pub(super) struct BrokerChange {
     cordoned: Option<bool>,
@@ -26,26 +27,117 @@ pub(super) struct BrokerChange {
 }
 
 #[derive(Serialize)]
-struct BrokerHistory {
-    node: u32,
-    samples: Vec<HistorySample>,
+#[cfg_attr(test, derive(ts_rs::TS))]
+struct BrokerReplicaRow {
+    topic: String,
+    partition: u32,
+    leads: bool,
+    witness: bool,
+    in_sync: bool,
+    bytes: Option<u64>,
+    /// The reason why the replica is offline.
+    closed: Option<String>,
 }
 
-/// Returns the samples of the last hour from every broker that answers.
-pub(super) async fn history(Viewer { broker, .. }: &Viewer, _: &ViewQuery) -> ViewResult {
-    let nodes: Vec<_> = broker.view.image().brokers.keys().copied().collect();
-    let answers = broker
-        .inspection
-        .inquire_all(nodes, &Inquiry::History)
-        .await;
-    let rows = answers.into_iter().filter_map(|(node, samples)| {
-        Some(BrokerHistory {
-            node: node.0,
-            samples: samples.ok()?,
-        })
-    });
+#[derive(Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
+struct ReassignmentRow {
+    topic: String,
+    partition: u32,
+    adding: Vec<u32>,
+    removing: Vec<u32>,
+    bytes: Option<u64>,
+    copied: Option<u64>,
+}
 
-    Ok(list_view(rows, json!({})))
+#[derive(Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
+struct DrainMove {
+    topic: String,
+    partition: u32,
+    to: Option<u32>,
+}
+
+#[derive(Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
+struct DrainPreview {
+    total: u64,
+    blocked: u64,
+    blocked_examples: Vec<String>,
+}
+
+#[derive(Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
+pub(super) struct DrainProgress {
+    started: u64,
+    remaining: u64,
+    blocked: u64,
+}
+
+/// Returns every broker's samples of the last hour.
+pub(super) async fn history(viewer: &Viewer, _: &ViewQuery) -> ViewResult {
+    Ok(whole_list(viewer.broker.inspection.cluster_history().await))
+}
+
+/// Lists the startup options of one broker, by default this one.
+pub(super) async fn configs(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
+    let inspection = &viewer.broker.inspection;
+    if query.number.is_none() {
+        let render = || whole_list(inspection.own_configs());
+        return Ok(viewer.console.broker_configs.get_or_init(render).clone());
+    }
+
+    let node = find_broker(viewer, query)?;
+    let answer = inspection
+        .inquire::<Vec<BrokerConfig>>(node, Inquiry::Configs)
+        .await;
+    let (rows, _) = answer.map_err(|error| {
+        unavailable(format!(
+            "the configs of broker {node} cannot be shown: {error}"
+        ))
+    })?;
+
+    Ok(whole_list(rows))
+}
+
+/// Lists a broker's replicas. The list comes from the metadata, so only the sizes need the broker to be up.
+pub(super) async fn replicas(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
+    let broker = &viewer.broker;
+    let node = find_broker(viewer, query)?;
+    let image = broker.view.image();
+    let (total, shown) = query.window(partitions(&image).filter(|(topic, _, record)| {
+        record.replicas.contains(&node) && topic.contains(&query.filter)
+    }));
+
+    let inquiry = Inquiry::Replicas(shown.iter().map(|(.., record)| record.group.0).collect());
+    let answer = broker
+        .inspection
+        .inquire::<Vec<Option<ReplicaLogState>>>(node, inquiry)
+        .await;
+    let mut logs = answer.unwrap_or_default().0.into_iter();
+
+    let outlook = broker.liveness.snapshot();
+    let mut rows = Vec::new();
+    for (topic, partition, record) in shown {
+        let (leader, in_sync) = broker.liveness.leader_and_in_sync(&outlook, record);
+        let (bytes, closed) = match logs.next().flatten() {
+            Some(ReplicaLogState::Open { bytes, .. }) => (Some(bytes), None),
+            Some(ReplicaLogState::Closed { closed }) => (None, Some(closed)),
+            None => (None, None),
+        };
+
+        rows.push(BrokerReplicaRow {
+            topic: topic.to_owned(),
+            partition,
+            leads: leader == Some(node),
+            witness: record.witnesses().contains(&node),
+            in_sync: in_sync.contains(&node),
+            bytes,
+            closed,
+        });
+    }
+
+    Ok(listing(rows, total))
 }
 
 pub(super) async fn alter(
@@ -95,16 +187,26 @@ pub(super) async fn moves(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
                 Some(ReplicaLogState::Closed { .. }) | None => None,
             };
 
-            json!({
-                "topic": topic, "partition": partition,
-                "adding": record.reported_adding().map(NodeId::get).collect::<Vec<_>>(),
-                "removing": record.reported_removing().map(NodeId::get).collect::<Vec<_>>(),
-                "bytes": broker.view.leader(record.group).and_then(|known| bytes(known.leader?)),
-                "copied": record.adding().map(bytes).min().flatten(),
-            })
+            ReassignmentRow {
+                topic: (*topic).to_owned(),
+                partition: *partition,
+                adding: record
+                    .reported_adding()
+                    .map(NodeId::get)
+                    .collect::<Vec<_>>(),
+                removing: record
+                    .reported_removing()
+                    .map(NodeId::get)
+                    .collect::<Vec<_>>(),
+                bytes: broker
+                    .view
+                    .leader(record.group)
+                    .and_then(|known| bytes(known.leader?)),
+                copied: record.adding().map(bytes).min().flatten(),
+            }
         });
 
-    Ok(list_view(rows, json!({ "total": total })))
+    Ok(listing(rows, total))
 }
 
 pub(super) async fn cancel_move(Action(viewer, query): Action) -> Done {
@@ -123,7 +225,11 @@ pub(super) async fn preview_drain(viewer: &Viewer, query: &ViewQuery) -> ViewRes
 
     let rows = plan.moves.iter().take(ROWS_MAX).map(|step| {
         let target = step.to.iter().find(|node| !step.from.contains(node));
-        json!({ "topic": step.topic, "partition": step.partition, "to": target })
+        DrainMove {
+            topic: step.topic.clone(),
+            partition: step.partition,
+            to: target.copied(),
+        }
     });
     let examples: Vec<String> = plan
         .obstacles
@@ -134,12 +240,16 @@ pub(super) async fn preview_drain(viewer: &Viewer, query: &ViewQuery) -> ViewRes
 
     Ok(list_view(
         rows,
-        json!({ "total": plan.moves_total, "blocked": plan.obstacles_total, "blocked_examples": examples }),
+        DrainPreview {
+            total: plan.moves_total,
+            blocked: plan.obstacles_total,
+            blocked_examples: examples,
+        },
     ))
 }
 
 /// Starts moves off a broker for up to `DRAIN_STEP_TIME`. The caller repeats the request while moves remain.
-pub(super) async fn drain(Action(viewer, query): Action) -> Done {
+pub(super) async fn drain(Action(viewer, query): Action) -> Done<DrainProgress> {
     let node = find_broker(&viewer, &query)?;
     let plan = viewer.broker.balancer.plan_drain(node).await;
 
@@ -163,9 +273,16 @@ pub(super) async fn drain(Action(viewer, query): Action) -> Done {
         started += 1;
     }
 
-    Ok(Json(
-        json!({ "started": started, "remaining": plan.moves_total - started, "blocked": plan.obstacles_total }),
-    ))
+    Ok(Json(DrainProgress {
+        started,
+        remaining: plan.moves_total - started,
+        blocked: plan.obstacles_total,
+    }))
+}
+
+fn whole_list(rows: Vec<impl Serialize>) -> String {
+    let total = rows.len();
+    listing(rows, total)
 }
 
 /// Builds the command that starts a reassignment. An empty list of replicas cancels one.
@@ -202,4 +319,14 @@ fn find_broker(viewer: &Viewer, query: &ViewQuery) -> Result<NodeId, HttpError> 
                     .to_owned(),
             })
         })
+}
+
+#[cfg(test)]
+pub(super) fn declare(types: &mut super::typescript::Declarations) {
+    types.add::<BrokerChange>();
+    types.add::<BrokerReplicaRow>();
+    types.add::<ReassignmentRow>();
+    types.add::<DrainMove>();
+    types.add::<DrainPreview>();
+    types.add::<DrainProgress>();
 }

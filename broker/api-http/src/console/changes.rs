@@ -1,6 +1,6 @@
 //! Changes a topic's configs, and transfers a partition's leadership.
 
-use super::{ViewQuery, Viewer, not_found, unavailable};
+use super::{Done, Empty, ViewQuery, Viewer, not_found, unavailable};
 use crate::json::{HttpError, JsonBody, QueryParams};
 use axum::{Extension, Json};
 use raftline_proto::access::Operation;
@@ -8,15 +8,22 @@ use raftline_services::cluster::TopicError;
 use raftline_services::cluster::configs::{ConfigChange, ConfigOwner};
 use raftline_services::leadership::TransferFailure;
 use raftline_shard::controller::broker_configs::preferred_leader;
-use serde_json::{Value, json};
+use serde::Serialize;
 use std::collections::BTreeMap;
+
+#[derive(Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
+pub(super) struct LeaderTransfer {
+    leader: u32,
+    preferred: u32,
+}
 
 /// Changes a topic's configs. A null value resets a config to its default.
 pub(super) async fn alter_topic(
     Extension(viewer): Extension<Viewer>,
     QueryParams(query): QueryParams<ViewQuery>,
     JsonBody(configs): JsonBody<BTreeMap<String, Option<String>>>,
-) -> Result<Json<Value>, HttpError> {
+) -> Done {
     let topic = viewer.topic(Operation::AlterConfigs, &query.name)?;
     let changes = configs
         .into_iter()
@@ -29,7 +36,7 @@ pub(super) async fn alter_topic(
         .alter_configs(ConfigOwner::Topic(&topic.name), changes, false)
         .await
     {
-        Ok(()) => Ok(Json(json!({}))),
+        Ok(()) => Ok(Json(Empty {})),
         Err(TopicError::Refused(refused)) => Err(HttpError::unprocessable(422, refused.text)),
         Err(_) => Err(not_found("the topic no longer exists")),
     }
@@ -40,7 +47,7 @@ pub(super) async fn alter_topic(
 pub(super) async fn transfer(
     Extension(viewer): Extension<Viewer>,
     QueryParams(query): QueryParams<ViewQuery>,
-) -> Result<Json<Value>, HttpError> {
+) -> Done<LeaderTransfer> {
     let topic = viewer.broker.cluster.topic(&query.name);
     let partition = topic
         .as_ref()
@@ -56,9 +63,10 @@ pub(super) async fn transfer(
         Ok(Some(leader)) => {
             let preferred =
                 preferred_leader(&viewer.broker.view.image(), partition).unwrap_or(leader);
-            Ok(Json(
-                json!({ "leader": leader.0, "preferred": preferred.0 }),
-            ))
+            Ok(Json(LeaderTransfer {
+                leader: leader.0,
+                preferred: preferred.0,
+            }))
         }
         Ok(None) => Err(unavailable(
             "the leadership transfer started, but no other replica has taken over yet: if the leader does not \
@@ -73,4 +81,9 @@ pub(super) async fn transfer(
             "the partition's leader is unavailable: try again",
         )),
     }
+}
+
+#[cfg(test)]
+pub(super) fn declare(types: &mut super::typescript::Declarations) {
+    types.add::<LeaderTransfer>();
 }

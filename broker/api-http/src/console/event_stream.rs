@@ -9,8 +9,8 @@ use axum::body::Body;
 use axum::http::{HeaderMap, header};
 use axum::response::{IntoResponse, Response};
 use raftline_proto::access::{Operation, Resource};
+use raftline_services::inquiry::json_text;
 use raftline_services::request::ANONYMOUS;
-use serde_json::json;
 use std::convert::Infallible;
 use std::sync::{Arc, Weak};
 use tokio::sync::mpsc;
@@ -99,7 +99,7 @@ async fn send_updates(
                     events
                         .send(Ok(format!(
                             "event: refused\ndata: {}\n\n",
-                            json!(refusal.message)
+                            json_text(&refusal.message)
                         )))
                         .await,
                 );

@@ -1,10 +1,58 @@
 //! Lists and describes cluster links. The routes require `describe` on the cluster.
 
-use super::{ViewQuery, ViewResult, Viewer, list_view, not_found, unavailable};
+use super::{ViewQuery, ViewResult, Viewer, list_view, listing, not_found, unavailable};
 use crate::json::HttpError;
 use raftline_proto::link_api::{self as pb, PartitionState};
 use raftline_services::links::LinkError;
-use serde_json::{Value, json};
+use serde::Serialize;
+
+#[derive(Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
+struct LinkRow {
+    name: String,
+    source: Vec<String>,
+    rate: Option<u64>,
+    state: String,
+    topics: u32,
+    partitions: u32,
+    stopped: u32,
+    retrying: u32,
+    unknown: u32,
+    problems: u32,
+    lag: u64,
+    lag_ms: Option<u64>,
+}
+
+#[derive(Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
+struct LinkDetails {
+    total: usize,
+    link: Option<LinkRow>,
+    problems: Vec<LinkProblem>,
+    offsets_copied_at: Option<i64>,
+    groups: u32,
+}
+
+#[derive(Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
+struct LinkedPartition {
+    topic: String,
+    partition: u32,
+    state: String,
+    copied_end: Option<u64>,
+    lag: Option<u64>,
+    lag_ms: Option<u64>,
+    problem: Option<LinkProblem>,
+}
+
+#[derive(Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
+struct LinkProblem {
+    severity: String,
+    resource: String,
+    message: String,
+    next_step: String,
+}
 
 pub(super) async fn list(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
     let listed = viewer
@@ -15,10 +63,7 @@ pub(super) async fn list(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
         .map_err(refusal)?;
     let (total, shown) = query.window(&listed.links);
 
-    Ok(list_view(
-        shown.into_iter().map(overview),
-        json!({ "total": total }),
-    ))
+    Ok(listing(shown.into_iter().map(overview), total))
 }
 
 /// Lists a link's partitions, with the stopped ones first and the retrying ones next.
@@ -57,61 +102,64 @@ pub(super) async fn describe(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
     let rows = shown
         .into_iter()
         .map(|(topic, partition)| row(topic, partition));
-    let rest = json!({
-        "total": total,
-        "link": described.link.as_ref().map(overview),
-        "problems": described.problems.iter().map(problem).collect::<Value>(),
-        "offsets_copied_at": described.offsets_copied_at_ms,
-        "groups": described.groups,
-    });
+    let rest = LinkDetails {
+        total,
+        link: described.link.as_ref().map(overview),
+        problems: described.problems.iter().map(problem).collect(),
+        offsets_copied_at: described.offsets_copied_at_ms,
+        groups: described.groups,
+    };
 
     Ok(list_view(rows, rest))
 }
 
-fn overview(link: &pb::LinkOverview) -> Value {
+fn overview(link: &pb::LinkOverview) -> LinkRow {
     let spec = link.spec.clone().unwrap_or_default();
 
-    json!({
-        "name": spec.name,
-        "source": spec.source,
-        "rate": spec.bytes_per_second,
-        "state": words(link.state().as_str_name(), "LINK_STATE_"),
-        "topics": link.topics,
-        "partitions": link.partitions,
-        "stopped": link.stopped_partitions,
-        "retrying": link.retrying_partitions,
-        "unknown": link.unknown_partitions,
-        "problems": link.problems,
-        "lag": link.lag,
-        "lag_ms": link.lag_ms,
-    })
+    LinkRow {
+        name: spec.name,
+        source: spec.source,
+        rate: spec.bytes_per_second,
+        state: words(link.state().as_str_name(), "LINK_STATE_"),
+        topics: link.topics,
+        partitions: link.partitions,
+        stopped: link.stopped_partitions,
+        retrying: link.retrying_partitions,
+        unknown: link.unknown_partitions,
+        problems: link.problems,
+        lag: link.lag,
+        lag_ms: link.lag_ms,
+    }
 }
 
-fn row(topic: &pb::LinkedTopic, partition: &pb::LinkedPartition) -> Value {
+fn row(topic: &pb::LinkedTopic, partition: &pb::LinkedPartition) -> LinkedPartition {
     let state = if topic.phase() == pb::TopicPhase::Copying {
         words(partition.state().as_str_name(), "PARTITION_STATE_")
     } else {
         words(topic.phase().as_str_name(), "TOPIC_PHASE_")
     };
 
-    json!({
-        "topic": topic.name,
-        "partition": partition.partition,
-        "state": state,
-        "copied_end": (partition.state() != PartitionState::Unspecified).then_some(partition.copied_end),
-        "lag": partition.source_end.map(|end| end.saturating_sub(partition.copied_end)),
-        "lag_ms": partition.lag_ms,
-        "problem": partition.problem.as_ref().map(problem),
-    })
+    LinkedPartition {
+        topic: topic.name.clone(),
+        partition: partition.partition,
+        state,
+        copied_end: (partition.state() != PartitionState::Unspecified)
+            .then_some(partition.copied_end),
+        lag: partition
+            .source_end
+            .map(|end| end.saturating_sub(partition.copied_end)),
+        lag_ms: partition.lag_ms,
+        problem: partition.problem.as_ref().map(problem),
+    }
 }
 
-fn problem(problem: &pb::Problem) -> Value {
-    json!({
-        "severity": words(problem.severity().as_str_name(), "SEVERITY_"),
-        "resource": problem.resource,
-        "message": problem.message,
-        "next_step": problem.next_step,
-    })
+fn problem(problem: &pb::Problem) -> LinkProblem {
+    LinkProblem {
+        severity: words(problem.severity().as_str_name(), "SEVERITY_"),
+        resource: problem.resource.clone(),
+        message: problem.message.clone(),
+        next_step: problem.next_step.clone(),
+    }
 }
 
 /// Converts the name of a protobuf enum's value, such as `TOPIC_PHASE_FAILED_OVER`, to `failed over`.
@@ -133,4 +181,10 @@ fn refusal(error: LinkError) -> HttpError {
             HttpError::unprocessable(422, message)
         }
     }
+}
+
+#[cfg(test)]
+pub(super) fn declare(types: &mut super::typescript::Declarations) {
+    types.add::<LinkDetails>();
+    types.add::<LinkedPartition>();
 }

@@ -1,7 +1,7 @@
 //! Console sessions: a user logs in once, and the browser then sends a cookie. Sessions exist only in this broker
 //! process.
 
-use super::{Console, Viewer};
+use super::{Console, Empty, Viewer};
 use crate::header_text;
 use crate::json::HttpError;
 use crate::limits::{SESSION_LIFETIME, SESSIONS_MAX, SESSIONS_PER_USER_MAX};
@@ -16,7 +16,7 @@ use raftline_security::{Secret, random_bytes};
 use raftline_services::admission::logins::Login;
 use raftline_services::broker::Broker;
 use raftline_services::request::ANONYMOUS;
-use serde_json::{Value, json};
+use serde::Serialize;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -27,6 +27,26 @@ pub(crate) struct BrowserSession {
     /// A token against cross-site request forgery. Only the console's own page can read it, and every request that
     /// changes something must carry it.
     csrf_token: Secret,
+}
+
+#[derive(Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
+struct LoginRequired {
+    needs_login: bool,
+}
+
+/// The viewer's identity, and its permissions on the cluster.
+#[derive(Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
+struct SessionDetails {
+    cluster: String,
+    node: u32,
+    principal: String,
+    can_log_in: bool,
+    csrf_token: Option<String>,
+    may_describe: bool,
+    may_alter: bool,
+    may_alter_configs: bool,
 }
 
 impl Console {
@@ -117,12 +137,12 @@ impl Viewer {
             "{name}={value}; Path=/console; Max-Age={seconds}; HttpOnly; SameSite=Strict{secure}"
         );
 
-        ([(header::SET_COOKIE, cookie)], Json(json!({}))).into_response()
+        ([(header::SET_COOKIE, cookie)], Json(Empty {})).into_response()
     }
 }
 
 /// Describes the viewer's session. A viewer that has not logged in learns only that a login is required.
-pub(super) async fn describe(Extension(viewer): Extension<Viewer>) -> Json<Value> {
+pub(super) async fn describe(Extension(viewer): Extension<Viewer>) -> Response {
     let Viewer {
         broker,
         context,
@@ -131,17 +151,22 @@ pub(super) async fn describe(Extension(viewer): Extension<Viewer>) -> Json<Value
         ..
     } = &viewer;
     if visitor.needs_login() && session.is_none() && viewer.login.is_none() {
-        return Json(json!({ "needs_login": true }));
+        return Json(LoginRequired { needs_login: true }).into_response();
     }
 
-    Json(json!({
-        "cluster": broker.identity.cluster_name(), "node": broker.identity.node().0, "principal": *context.principal,
-        "can_log_in": visitor.policy.sasl && &*context.principal == ANONYMOUS,
-        "csrf_token": session.as_ref().map(|session| session.csrf_token.expose()),
-        "may_describe": viewer.may(Operation::Describe, Resource::CLUSTER),
-        "may_alter": viewer.may(Operation::Alter, Resource::CLUSTER),
-        "may_alter_configs": viewer.may(Operation::AlterConfigs, Resource::CLUSTER),
-    }))
+    Json(SessionDetails {
+        cluster: broker.identity.cluster_name(),
+        node: broker.identity.node().0,
+        principal: context.principal.to_string(),
+        can_log_in: visitor.policy.sasl && &*context.principal == ANONYMOUS,
+        csrf_token: session
+            .as_ref()
+            .map(|session| session.csrf_token.expose().to_owned()),
+        may_describe: viewer.may(Operation::Describe, Resource::CLUSTER),
+        may_alter: viewer.may(Operation::Alter, Resource::CLUSTER),
+        may_alter_configs: viewer.may(Operation::AlterConfigs, Resource::CLUSTER),
+    })
+    .into_response()
 }
 
 /// Starts a session for a user whose password or token the middleware has already verified. An existing session cookie
@@ -180,4 +205,10 @@ pub(super) async fn log_out(Extension(viewer): Extension<Viewer>) -> Response {
 /// Returns the cookie's name. It includes the node id, because cookies ignore ports and brokers may share a host.
 fn cookie_name(broker: &Broker) -> String {
     format!("raftline-{}", broker.identity.node())
+}
+
+#[cfg(test)]
+pub(super) fn declare(types: &mut super::typescript::Declarations) {
+    types.add::<LoginRequired>();
+    types.add::<SessionDetails>();
 }

@@ -1,6 +1,6 @@
 //! The console's topic list, and the creation, growth and deletion of topics.
 
-use super::{Action, Body, Done, ViewQuery, ViewResult, Viewer, done, list_view};
+use super::{Action, Body, Done, ViewQuery, ViewResult, Viewer, VisibleTotal, done, list_view};
 use crate::json::{HttpError, JsonBody};
 use crate::limits::USAGE_AGE_MAX;
 use raftline_proto::access::{Operation, Resource};
@@ -13,8 +13,7 @@ use raftline_shard::topic_configs::machines::machine_of;
 use raftline_shard::topic_configs::tables::is_table;
 use raftline_shard::topic_configs::{ConfigKey, effective};
 use raftline_shard::types::ControllerCommand;
-use serde::Deserialize;
-use serde_json::json;
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -23,6 +22,7 @@ pub(super) type UsageCache =
     tokio::sync::Mutex<Option<(Monotonic, Arc<BTreeMap<String, TopicUsage>>)>>;
 
 #[derive(Default, Deserialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
 #[serde(default, deny_unknown_fields)]
 pub(super) struct NewTopic {
     /// 0 selects the broker's default.
@@ -33,9 +33,45 @@ pub(super) struct NewTopic {
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
 #[serde(deny_unknown_fields)]
 pub(super) struct PartitionTotal {
     total: u32,
+}
+
+#[derive(Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
+struct TopicRow {
+    name: String,
+    partitions: usize,
+    replication: usize,
+    records: Option<u64>,
+    size: Option<u64>,
+    rate: Option<f64>,
+    /// Null only if the viewer may not describe the configs.
+    cleanup: Option<String>,
+    leaderless: usize,
+    under_replicated: usize,
+}
+
+#[derive(Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
+struct TopicSummary {
+    id: String,
+    partitions: usize,
+    replication: usize,
+    records: Option<u64>,
+    size: Option<u64>,
+    rate: Option<f64>,
+    /// Null only if the viewer may not describe the configs.
+    cleanup: Option<String>,
+    retention_ms: Option<String>,
+    remote_size: Option<u64>,
+    may_read: bool,
+    may_write: bool,
+    may_add_partitions: bool,
+    may_delete_records: bool,
+    may_delete: bool,
 }
 
 /// Lists the visible topics. As in Kafka, sizes and rates need permission to describe the cluster. The sort uses only
@@ -90,15 +126,27 @@ pub(super) async fn list(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
             .count_partitions(&[topic], &mut seen)
             .await;
 
-        rows.push(json!({
-            "name": topic.name, "partitions": topic.partitions.len(), "replication": topic.replication(),
-            "leaderless": counts.leaderless, "under_replicated": counts.under_replicated,
-            "records": records(topic), "size": measured(topic).map(|it| it.bytes), "rate": measured(topic).map(|it| it.rate),
-            "cleanup": config(viewer, topic, "cleanup.policy"),
-        }));
+        rows.push(TopicRow {
+            name: topic.name.clone(),
+            partitions: topic.partitions.len(),
+            replication: topic.replication(),
+            leaderless: counts.leaderless,
+            under_replicated: counts.under_replicated,
+            records: records(topic),
+            size: measured(topic).map(|it| it.bytes),
+            rate: measured(topic).map(|it| it.rate),
+            cleanup: config(viewer, topic, "cleanup.policy"),
+        });
     }
 
-    Ok(list_view(rows, json!({ "total": total })))
+    let may_hide = viewer.may_miss_rows(|| {
+        image
+            .topics
+            .iter()
+            .any(|topic| !broker.admission.may_see_topic(context, &topic.name))
+    });
+
+    Ok(list_view(rows, VisibleTotal { total, may_hide }))
 }
 
 /// Summarises one topic, with the actions that the viewer may take on it.
@@ -111,15 +159,23 @@ pub(super) async fn describe(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
     let is_writable = Writable::of(&topic).is_ok();
     let may_delete = may(Operation::Delete) || viewer.may(Operation::Delete, Resource::CLUSTER);
 
-    Ok(json_text(&json!({
-        "id": topic.id.to_string(), "partitions": topic.partitions.len(), "replication": topic.replication(),
-        "records": usage.map(|it| it.records), "size": measured.map(|it| it.bytes), "rate": measured.map(|it| it.rate),
-        "cleanup": config(viewer, &topic, "cleanup.policy"), "retention_ms": config(viewer, &topic, "retention.ms"),
-        "remote_size": measured.map(|it| it.remote_bytes),
-        "may_read": may(Operation::Read), "may_write": is_writable && may(Operation::Write), "may_add_partitions": is_writable && may(Operation::Alter),
-        "may_delete_records": is_writable && may(Operation::Delete),
-        "may_delete": may_delete && (is_writable || is_table(&topic.configs) || machine_of(&topic.configs).is_some()),
-    })))
+    Ok(json_text(&TopicSummary {
+        id: topic.id.to_string(),
+        partitions: topic.partitions.len(),
+        replication: topic.replication(),
+        records: usage.map(|it| it.records),
+        size: measured.map(|it| it.bytes),
+        rate: measured.map(|it| it.rate),
+        cleanup: config(viewer, &topic, "cleanup.policy"),
+        retention_ms: config(viewer, &topic, "retention.ms"),
+        remote_size: measured.map(|it| it.remote_bytes),
+        may_read: may(Operation::Read),
+        may_write: is_writable && may(Operation::Write),
+        may_add_partitions: is_writable && may(Operation::Alter),
+        may_delete_records: is_writable && may(Operation::Delete),
+        may_delete: may_delete
+            && (is_writable || is_table(&topic.configs) || machine_of(&topic.configs).is_some()),
+    }))
 }
 
 pub(super) async fn create(Action(viewer, query): Action, body: Body<NewTopic>) -> Done {
@@ -213,4 +269,12 @@ async fn usage(
     }
 
     Arc::clone(&cache.insert((broker.clock.monotonic(), Arc::new(totals))).1)
+}
+
+#[cfg(test)]
+pub(super) fn declare(types: &mut super::typescript::Declarations) {
+    types.add::<NewTopic>();
+    types.add::<PartitionTotal>();
+    types.add::<TopicRow>();
+    types.add::<TopicSummary>();
 }

@@ -1,7 +1,8 @@
 //! The console's views of brokers, partitions, configs, schemas, users and ACLs. Each shows only resources that the viewer
 //! may describe.
 
-use super::{ViewQuery, ViewResult, Viewer, list_view, not_found};
+use super::access::AclFields;
+use super::{ViewQuery, ViewResult, Viewer, VisibleTotal, list_view, listing, not_found};
 use raftline_config::security::AclMode;
 use raftline_proto::access::{Operation, Resource};
 use raftline_proto::ids::{NodeId, SchemaId};
@@ -12,10 +13,10 @@ use raftline_services::schemas::settings::compatibility;
 use raftline_services::schemas::{self, Deleted, WhichVersion};
 use raftline_shard::topic_configs::{CONFIG_KEYS, ValidValues, effective};
 use serde::Serialize;
-use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
 struct PartitionRow<'a> {
     partition: usize,
     leader: Option<u32>,
@@ -28,12 +29,82 @@ struct PartitionRow<'a> {
 }
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
 struct ReplicaCell<'a> {
     node: u32,
     up: bool,
     in_sync: bool,
     witness: bool,
+    #[cfg_attr(test, ts(type = "ReplicaLogState | null"))]
     log: Option<&'a ReplicaLogState>,
+}
+
+/// A list's length, and whether the viewer may change its rows.
+#[derive(Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
+struct AlterableList {
+    total: usize,
+    may_alter: bool,
+}
+
+#[derive(Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
+struct TopicConfig {
+    name: &'static str,
+    value: String,
+    documentation: &'static str,
+    source: &'static str,
+    default: String,
+    /// False if the documentation says that the config is only accepted for compatibility.
+    has_effect: bool,
+    choices: Vec<&'static str>,
+}
+
+#[derive(Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
+struct SubjectRow {
+    name: String,
+    version: u32,
+    id: u32,
+    language: String,
+}
+
+#[derive(Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
+struct SubjectVersion {
+    version: u32,
+    id: u32,
+    language: String,
+    text: String,
+    versions: Vec<u32>,
+    /// Null only if the viewer may not describe the configs.
+    compatibility: Option<&'static str>,
+    references: Vec<SubjectReference>,
+    may_write: bool,
+    may_delete: bool,
+    may_configure: bool,
+}
+
+#[derive(Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
+struct SubjectReference {
+    name: String,
+    subject: String,
+    version: u32,
+}
+
+#[derive(Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
+struct UserRow {
+    name: String,
+    mechanisms: Vec<&'static str>,
+}
+
+#[derive(Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
+struct AclSummary {
+    total: usize,
+    enforced: bool,
 }
 
 pub(super) async fn overview(viewer: &Viewer, _: &ViewQuery) -> ViewResult {
@@ -102,40 +173,46 @@ pub(super) async fn partitions(viewer: &Viewer, query: &ViewQuery) -> ViewResult
 
     Ok(list_view(
         rows,
-        json!({ "total": total, "may_alter": viewer.may(Operation::Alter, Resource::CLUSTER) }),
+        AlterableList {
+            total,
+            may_alter: viewer.may(Operation::Alter, Resource::CLUSTER),
+        },
     ))
 }
 
 pub(super) async fn topic_configs(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
     let topic = viewer.topic(Operation::DescribeConfigs, &query.name)?;
     let image = viewer.broker.view.image();
-    let rows = CONFIG_KEYS.iter().map(|key| json!({
-        "name": key.name, "value": effective(key, &topic.configs, topic.replication()), "documentation": key.documentation,
-        "source": if topic.has_own_config(key.name) { "set for the topic" } else { "default" },
-        "default": topic.default_value(&image.topic_defaults, key),
-        "choices": match key.values {
-            ValidValues::Words(words) => words,
-            _ => &[],
+    let rows = CONFIG_KEYS.iter().map(|key| TopicConfig {
+        name: key.name,
+        value: effective(key, &topic.configs, topic.replication()),
+        documentation: key.documentation,
+        source: if topic.has_own_config(key.name) {
+            "set for the topic"
+        } else {
+            "default"
         },
-    }));
+        default: topic.default_value(&image.topic_defaults, key),
+        has_effect: !key.documentation.contains("no effect"),
+        choices: match key.values {
+            ValidValues::Words(words) => words.to_vec(),
+            _ => Vec::new(),
+        },
+    });
 
     Ok(list_view(
         rows,
-        json!({ "may_alter": viewer.may(Operation::AlterConfigs, Resource::topic(&topic.name)) }),
+        AlterableList {
+            total: CONFIG_KEYS.len(),
+            may_alter: viewer.may(Operation::AlterConfigs, Resource::topic(&topic.name)),
+        },
     ))
 }
 
-pub(super) async fn broker_configs(viewer: &Viewer, _: &ViewQuery) -> ViewResult {
-    let make = || list_view(viewer.broker.settings.documented(), json!({}));
-    Ok(viewer.console.broker_configs.get_or_init(make).clone())
-}
-
-pub(super) async fn subjects(
-    Viewer {
+pub(super) async fn subjects(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
+    let Viewer {
         broker, context, ..
-    }: &Viewer,
-    query: &ViewQuery,
-) -> ViewResult {
+    } = viewer;
     let known = &broker.view.image().schemas;
     let live = known
         .subjects("")
@@ -146,9 +223,20 @@ pub(super) async fn subjects(
     let rows = shown
         .into_iter()
         .flat_map(|(name, _)| schemas::find(known, name, WhichVersion::Latest, Deleted::Excluded));
-    let rows = rows.map(|it| json!({ "name": it.subject, "version": it.version, "id": it.id.0, "language": it.schema.language }));
+    let rows = rows.map(|it| SubjectRow {
+        name: it.subject,
+        version: it.version,
+        id: it.id.0,
+        language: it.schema.language.clone(),
+    });
 
-    Ok(list_view(rows, json!({ "total": total })))
+    let may_hide = viewer.may_miss_rows(|| {
+        known
+            .subjects("")
+            .any(|(name, _)| !broker.admission.may_see_subject(context, name))
+    });
+
+    Ok(list_view(rows, VisibleTotal { total, may_hide }))
 }
 
 pub(super) async fn subject(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
@@ -165,15 +253,31 @@ pub(super) async fn subject(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
     });
     let found = schemas::find(known, name, version, Deleted::Excluded)?;
 
-    Ok(json_text(&json!({
-        "version": found.version, "id": found.id.0, "language": found.schema.language, "text": found.schema.text,
-        "versions": schemas::versions(known, name, Deleted::Excluded)?.into_keys().collect::<Value>(),
-        "compatibility": viewer.may(Operation::DescribeConfigs, subject_resource(name)).then(|| compatibility(known, name).name()),
-        "references": found.schema.references.iter().map(|it| json!({ "name": it.name, "subject": it.subject, "version": it.version })).collect::<Value>(),
-        "may_write": viewer.may(Operation::Write, subject_resource(name)),
-        "may_delete": viewer.may(Operation::Delete, subject_resource(name)),
-        "may_configure": viewer.may(Operation::AlterConfigs, subject_resource(name)),
-    })))
+    Ok(json_text(&SubjectVersion {
+        version: found.version,
+        id: found.id.0,
+        language: found.schema.language.clone(),
+        text: found.schema.text.clone(),
+        versions: schemas::versions(known, name, Deleted::Excluded)?
+            .into_keys()
+            .collect(),
+        compatibility: viewer
+            .may(Operation::DescribeConfigs, subject_resource(name))
+            .then(|| compatibility(known, name).name()),
+        references: found
+            .schema
+            .references
+            .iter()
+            .map(|it| SubjectReference {
+                name: it.name.clone(),
+                subject: it.subject.clone(),
+                version: it.version,
+            })
+            .collect(),
+        may_write: viewer.may(Operation::Write, subject_resource(name)),
+        may_delete: viewer.may(Operation::Delete, subject_resource(name)),
+        may_configure: viewer.may(Operation::AlterConfigs, subject_resource(name)),
+    }))
 }
 
 pub(super) async fn schema(
@@ -207,10 +311,11 @@ pub(super) async fn users(Viewer { broker, .. }: &Viewer, query: &ViewQuery) -> 
     }
 
     let (total, shown) = query.window(users);
-    let rows = shown
-        .into_iter()
-        .map(|(name, mechanisms)| json!({ "name": name, "mechanisms": mechanisms }));
-    Ok(list_view(rows, json!({ "total": total })))
+    let rows = shown.into_iter().map(|(name, mechanisms)| UserRow {
+        name: name.to_owned(),
+        mechanisms,
+    });
+    Ok(listing(rows, total))
 }
 
 pub(super) async fn acls(Viewer { broker, .. }: &Viewer, query: &ViewQuery) -> ViewResult {
@@ -218,13 +323,24 @@ pub(super) async fn acls(Viewer { broker, .. }: &Viewer, query: &ViewQuery) -> V
     let (total, shown) = query.window(image.access.acls.iter().filter(|it| {
         it.principal.contains(&query.filter) || it.pattern.name.contains(&query.filter)
     }));
-    let rows = shown.into_iter().map(|acl| json!({
-        "principal": acl.principal, "permission": acl.permission.name(), "operation": acl.operation.name(), "hosts": acl.hosts.to_string(),
-        "resource": acl.pattern.resource_type.name(), "pattern": acl.pattern.pattern_type.name(), "name": acl.pattern.name,
-    }));
+    let rows = shown.into_iter().map(AclFields::new);
 
     Ok(list_view(
         rows,
-        json!({ "total": total, "enforced": broker.security.config.acls == AclMode::Enforce }),
+        AclSummary {
+            total,
+            enforced: broker.security.config.acls == AclMode::Enforce,
+        },
     ))
+}
+
+#[cfg(test)]
+pub(super) fn declare(types: &mut super::typescript::Declarations) {
+    types.add::<PartitionRow<'static>>();
+    types.add::<AlterableList>();
+    types.add::<TopicConfig>();
+    types.add::<SubjectRow>();
+    types.add::<SubjectVersion>();
+    types.add::<UserRow>();
+    types.add::<AclSummary>();
 }

@@ -13,9 +13,27 @@ use raftline_services::schemas::{
     find_anywhere, normal_name, subject_name, versions as versions_of,
 };
 use raftline_shard::image::schemas::{SubjectImage, context_of};
-use serde::Deserialize;
-use serde_json::{Value, json};
+use serde::{Deserialize, Serialize};
 use std::sync::Arc;
+
+/// The response to a registration.
+#[derive(Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
+pub(crate) struct SchemaRegistration {
+    guid: String,
+    id: u32,
+    version: u32,
+}
+
+/// The response to a compatibility check. Only a verbose one has messages.
+#[derive(Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
+pub(crate) struct CompatibilityVerdict {
+    is_compatible: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, ts(optional))]
+    messages: Option<Vec<String>>,
+}
 
 /// The query parameters of the routes that change a subject or return a schema.
 #[derive(Debug, Default, Deserialize)]
@@ -287,7 +305,7 @@ pub(super) async fn register(
     PathParams(subject): PathParams<String>,
     QueryParams(options): QueryParams<VersionOptions>,
     JsonBody(sent): JsonBody<SchemaRequest>,
-) -> JsonResult<Value> {
+) -> JsonResult<SchemaRegistration> {
     let subject = subject_name(&subject)?;
     let registered = broker
         .schemas
@@ -300,9 +318,11 @@ pub(super) async fn register(
         .await?;
     let guid = Guid::from(&*registered.schema).to_string();
 
-    Ok(RegistryJson(
-        json!({ "id": registered.id.0, "version": registered.version, "guid": guid }),
-    ))
+    Ok(RegistryJson(SchemaRegistration {
+        guid,
+        id: registered.id.0,
+        version: registered.version,
+    }))
 }
 
 pub(super) async fn look_up(
@@ -370,7 +390,7 @@ pub(super) async fn check(
     PathParams((subject, version)): PathParams<(String, String)>,
     QueryParams(options): QueryParams<VersionOptions>,
     JsonBody(sent): JsonBody<SchemaRequest>,
-) -> JsonResult<Value> {
+) -> JsonResult<CompatibilityVerdict> {
     let which = parse_version(&version)?;
     compare(broker, context, (&subject, Some(which)), &options, sent).await
 }
@@ -381,7 +401,7 @@ pub(super) async fn check_all(
     PathParams(subject): PathParams<String>,
     QueryParams(options): QueryParams<VersionOptions>,
     JsonBody(sent): JsonBody<SchemaRequest>,
-) -> JsonResult<Value> {
+) -> JsonResult<CompatibilityVerdict> {
     compare(broker, context, (&subject, None), &options, sent).await
 }
 
@@ -391,7 +411,7 @@ async fn compare(
     (subject, which): (&str, Option<WhichVersion>),
     options: &VersionOptions,
     sent: SchemaRequest,
-) -> JsonResult<Value> {
+) -> JsonResult<CompatibilityVerdict> {
     let subject = normal_name(subject);
     let found = match broker
         .schemas
@@ -408,9 +428,8 @@ async fn compare(
         found => found?,
     };
 
-    let mut answer = json!({ "is_compatible": found.is_empty() });
-    if options.verbose {
-        answer["messages"] = found.into();
-    }
-    Ok(RegistryJson(answer))
+    Ok(RegistryJson(CompatibilityVerdict {
+        is_compatible: found.is_empty(),
+        messages: options.verbose.then_some(found),
+    }))
 }

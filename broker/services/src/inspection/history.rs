@@ -1,35 +1,20 @@
 //! Keeps the last hour of this broker's throughput, latency, lag and disk usage in memory, for the console's charts.
+//! It also keeps copies of the other brokers' samples, so that a broker's history outlives that broker.
 
 use super::Inspection;
+use super::documents::{BrokerHistory, HistorySample};
 use crate::groups::GroupCoordinators;
+use crate::inquiry::Inquiry;
 use crate::metrics::groups::lags;
 use crate::partitions::traffic::Volume;
 use crate::replicas::ReplicaQueries;
 use raftline_coordinators::consumer_groups::types::ListGroups;
 use raftline_engine::telemetry::counters::DistributionSnapshot;
-use raftline_proto::ids::TopicId;
+use raftline_proto::ids::{NodeId, TopicId};
 use raftline_proto::time::Monotonic;
-use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
-
-/// One broker's measurements of one interval. The field names are part of the protocol between brokers.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct HistorySample {
-    /// The end of the interval in seconds since 1970. It is a multiple of the interval, so all brokers' samples align.
-    pub time: i64,
-    /// Bytes per second.
-    pub produced: u64,
-    /// Bytes per second.
-    pub consumed: u64,
-    /// The 99th percentile of the commit latency, or `None` if nothing was produced.
-    pub latency_ms: Option<f64>,
-    /// The total lag, in records, of the consumer groups that this broker coordinates.
-    pub lag: u64,
-    /// The size of all logs on this broker.
-    pub disk_bytes: u64,
-}
 
 #[derive(Default)]
 pub(super) struct History {
@@ -37,6 +22,8 @@ pub(super) struct History {
     pub(super) samples: VecDeque<HistorySample>,
     /// Each topic's traffic per second in the last interval.
     pub(super) rates: BTreeMap<TopicId, [f64; 4]>,
+    /// Up to `SAMPLES_MAX` samples of each broker, by time.
+    copies: BTreeMap<NodeId, BTreeMap<i64, HistorySample>>,
 }
 
 /// The values of the cumulative counters at one moment.
@@ -47,6 +34,20 @@ struct CounterReading {
 }
 
 impl Inspection {
+    /// Returns the last hour of every broker, in the order of their ids. It includes brokers that no longer answer.
+    pub async fn cluster_history(self: &Arc<Self>) -> Vec<BrokerHistory> {
+        let answering = self.copy_histories(&Inquiry::History).await;
+
+        let history = self.history.lock();
+        let brokers = history.copies.iter().map(|(node, samples)| BrokerHistory {
+            node: node.0,
+            answers: answering.contains(node),
+            samples: samples.values().cloned().collect(),
+        });
+
+        brokers.collect()
+    }
+
     /// Takes a sample at the end of every interval, until the task is aborted.
     pub(crate) async fn record_history(
         self: Arc<Self>,
@@ -96,14 +97,31 @@ impl Inspection {
                     .sum(),
             };
 
-            let mut history = self.history.lock();
-            if history.samples.len() >= SAMPLES_MAX {
-                history.samples.pop_front();
-            }
-            history.samples.push_back(sample);
-            history.rates = rates;
+            let is_copy_due = sample.time % COPY_INTERVAL_SECONDS == 0;
+            self.history.lock().record(sample, rates);
             before = now;
+
+            if is_copy_due {
+                self.copy_histories(&Inquiry::RecentHistory).await;
+            }
         }
+    }
+
+    /// Updates the copies of all brokers' samples, and returns the brokers that answered.
+    async fn copy_histories(self: &Arc<Self>, inquiry: &Inquiry) -> Vec<NodeId> {
+        let nodes: Vec<_> = self.view.image().brokers.keys().copied().collect();
+        let answers = self.inquire_all::<Vec<HistorySample>>(nodes, inquiry).await;
+
+        let mut history = self.history.lock();
+        history.expire_copies(self.clock.now().wall.0 / 1000);
+
+        let mut answering = Vec::new();
+        for (node, answer) in answers {
+            answering.extend(answer.is_ok().then_some(node));
+            history.copy(node, answer.unwrap_or_default());
+        }
+
+        answering
     }
 
     fn read_counters(&self) -> CounterReading {
@@ -122,6 +140,40 @@ impl Inspection {
             traffic,
             latency,
         }
+    }
+}
+
+impl History {
+    /// Returns the newest samples, oldest first.
+    pub(super) fn recent(&self) -> Vec<HistorySample> {
+        let first = self.samples.len().saturating_sub(RECENT_SAMPLES_MAX);
+        self.samples.range(first..).cloned().collect()
+    }
+
+    fn record(&mut self, sample: HistorySample, rates: BTreeMap<TopicId, [f64; 4]>) {
+        if self.samples.len() >= SAMPLES_MAX {
+            self.samples.pop_front();
+        }
+
+        self.samples.push_back(sample);
+        self.rates = rates;
+    }
+
+    fn copy(&mut self, node: NodeId, samples: Vec<HistorySample>) {
+        let known = self.copies.entry(node).or_default();
+        known.extend(samples.into_iter().map(|sample| (sample.time, sample)));
+
+        while known.len() > SAMPLES_MAX {
+            known.pop_first();
+        }
+    }
+
+    /// Forgets old samples, and those that a wrong clock put far into the future.
+    fn expire_copies(&mut self, now_seconds: i64) {
+        self.copies.retain(|_, samples| {
+            samples.retain(|time, _| time.abs_diff(now_seconds) <= COPY_AGE_SECONDS_MAX);
+            !samples.is_empty()
+        });
     }
 }
 
@@ -172,3 +224,48 @@ const INTERVAL_MS: i64 = 10_000;
 const SAMPLES_MAX: usize = 360;
 /// The most consumer groups whose lag one broker adds up.
 const GROUPS_MAX: usize = 500;
+const COPY_INTERVAL_SECONDS: i64 = 60;
+const COPY_AGE_SECONDS_MAX: u64 = 3600;
+/// The samples of two copy intervals, so that one failed inquiry leaves no gap.
+const RECENT_SAMPLES_MAX: usize = 12;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn sample(time: i64) -> HistorySample {
+        HistorySample {
+            time,
+            produced: 1,
+            consumed: 0,
+            latency_ms: None,
+            lag: 0,
+            disk_bytes: 0,
+        }
+    }
+
+    #[test]
+    fn copies_outlive_a_silence_and_a_restart_for_an_hour() {
+        let node = NodeId(2);
+        let mut history = History::default();
+
+        history.copy(node, vec![sample(10), sample(20)]);
+        history.copy(node, Vec::new());
+        history.copy(node, vec![sample(90)]);
+        assert!(history.copies[&node].keys().eq(&[10, 20, 90]));
+
+        history.expire_copies(3650);
+        assert!(history.copies[&node].keys().eq(&[90]));
+
+        history.expire_copies(3700);
+        assert!(history.copies.is_empty());
+    }
+
+    #[test]
+    fn copies_keep_only_the_newest_samples() {
+        let mut history = History::default();
+        history.copy(NodeId(2), (0..1000).map(sample).collect());
+
+        assert!(history.copies[&NodeId(2)].keys().copied().eq(640..1000));
+    }
+}

@@ -2,6 +2,7 @@
 
 use super::Inspection;
 use super::answer_cache::RecentAnswers;
+use super::documents::{BrokerOverview, BrokerReport, ClusterOverview};
 use crate::broker_liveness::PARTITIONS_AT_ONCE;
 use crate::host;
 use crate::inquiry::InquiryError;
@@ -12,7 +13,6 @@ use raftline_proto::ids::{GroupId, NodeId};
 use raftline_proto::time::Monotonic;
 use raftline_shard::controller::broker_configs::{is_cordoned, leader_priority};
 use raftline_shard::image::TopicImage;
-use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -78,10 +78,12 @@ impl Inspection {
         counts
     }
 
-    async fn build_overview(self: &Arc<Self>) -> Value {
+    async fn build_overview(self: &Arc<Self>) -> ClusterOverview {
         let image = self.view.image();
         let nodes: Vec<NodeId> = image.brokers.keys().copied().collect();
-        let reports = self.inquire_all::<Value>(nodes, &Inquiry::Broker).await;
+        let reports = self
+            .inquire_all::<BrokerReport>(nodes, &Inquiry::Broker)
+            .await;
         let counts = self
             .count_partitions(&image.topics.iter().collect::<Vec<_>>(), &mut 0)
             .await;
@@ -108,19 +110,24 @@ impl Inspection {
                     ));
                 }
                 Ok(report) => {
-                    for (list, field) in [(&mut problems, "problems"), (&mut warnings, "warnings")] {
-                        let lines = report[field].as_array().into_iter().flatten().filter_map(Value::as_str);
-                        list.extend(lines.map(|line| format!("broker {node}: {line}")));
-                    }
+                    let named = |line: &String| format!("broker {node}: {line}");
+                    problems.extend(report.problems.iter().map(named));
+                    warnings.extend(report.warnings.iter().map(named));
                 }
             }
 
-            brokers.push(json!({
-                "node": node.0, "address": image.brokers[&node].grpc_address, "up": outlook.is_up(node), "report": report.ok(),
-                "leads": counts.led.get(&node).unwrap_or(&0), "replicas": image.topics.replicas_on(node),
-                "kafka": image.brokers[&node].kafka, "rack": image.rack(node), "cordoned": is_cordoned(&image, node),
-                "leader_priority": leader_priority(&image, node),
-            }));
+            brokers.push(BrokerOverview {
+                node: node.0,
+                address: image.brokers[&node].grpc_address.clone(),
+                up: outlook.is_up(node),
+                report: report.ok(),
+                leads: counts.led.get(&node).copied().unwrap_or(0),
+                replicas: image.topics.replicas_on(node),
+                kafka: image.brokers[&node].kafka.clone(),
+                rack: image.rack(node).map(str::to_owned),
+                cordoned: is_cordoned(&image, node),
+                leader_priority: leader_priority(&image, node),
+            });
         }
 
         let partitions = image.topics.partition_count();
@@ -143,13 +150,19 @@ impl Inspection {
             .and_then(|known| known.leader)
             .map(NodeId::get);
 
-        json!({
-            "healthy": problems.is_empty(), "sentence": sentence, "problems": problems, "warnings": warnings, "brokers": brokers,
-            "coordinator": coordinator, "topics": image.topics.len(), "partitions": partitions,
-        })
+        ClusterOverview {
+            healthy: problems.is_empty(),
+            sentence,
+            problems,
+            warnings,
+            brokers,
+            coordinator,
+            topics: image.topics.len(),
+            partitions,
+        }
     }
 
-    pub(super) fn own_report(self: &Arc<Self>) -> Value {
+    pub(super) fn own_report(self: &Arc<Self>) -> BrokerReport {
         let now = self.clock.monotonic();
         let disk = host::disk(self.identity.directory());
         let troubles = [
@@ -208,11 +221,16 @@ impl Inspection {
         );
 
         let [_, received_bytes, _, sent_bytes] = self.partitions.traffic.total();
-        json!({
-            "version": env!("CARGO_PKG_VERSION"), "uptime_ms": now.0 / 1000, "disk_free_bytes": disk.free_bytes,
-            "received_bytes": received_bytes, "sent_bytes": sent_bytes,
-            "problems": problems, "warnings": warnings, "not_safe_to_stop": self.stop_verdict(now),
-        })
+        BrokerReport {
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            uptime_ms: now.0 / 1000,
+            disk_free_bytes: disk.free_bytes,
+            received_bytes,
+            sent_bytes,
+            problems,
+            warnings,
+            not_safe_to_stop: self.stop_verdict(now),
+        }
     }
 
     /// Returns the cached reasons why this broker is not safe to stop, and refreshes them in the background. Returns

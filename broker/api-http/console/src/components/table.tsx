@@ -115,7 +115,8 @@ export function Pager({
   );
 }
 
-interface ListProps<Row, Extra> extends Pick<TableProps<Row>, "label" | "rowKey" | "empty" | "sort"> {
+interface ListProps<Row, Extra> extends Pick<TableProps<Row>, "label" | "rowKey" | "sort"> {
+  empty?: string | ((data: Extra) => string);
   view: string;
   query?: Query;
   pollMs?: number;
@@ -156,7 +157,7 @@ export function List<Row, Extra = unknown>({
             {...table}
             rows={data.rows}
             columns={Array.isArray(columns) ? columns : columns(data)}
-            empty={filter ? "Nothing matches the filter." : empty}
+            empty={filter ? "Nothing matches the filter." : typeof empty === "function" ? empty(data) : empty}
             sort={sort}
             onSort={(next) => setChoice({ page: 0, filter, sort: next })}
           />

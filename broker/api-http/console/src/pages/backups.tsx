@@ -2,47 +2,14 @@
 
 import { Badge, Facts, Heading, LinkTo, type PageProps, Problem, ZonedTime } from "../components/parts";
 import { List } from "../components/table";
-import { bytes, count, duration } from "../format";
-
-interface ListedBackup {
-  id: string;
-  time: number;
-  consistent: boolean;
-}
-
-interface Details {
-  time: number;
-  consistent: boolean;
-  inconsistencies: string[];
-  commit_delay_us: number;
-}
-
-interface BackupTopic {
-  name: string;
-  partitions: number;
-  offsets: number | null;
-  left_out: string;
-}
-
-interface Upload {
-  name: string;
-  not_uploaded: string;
-  size: number | null;
-  waiting: number | null;
-  lag_ms: number | null;
-  error: string | null;
-}
-
-interface Availability {
-  /** The reason why the cluster cannot use a bucket. */
-  disabled?: string;
-}
+import { bytes, count, duration, plural } from "../format";
+import type { BackupDetails, BackupRow, BackupTopicRow, MissingBucket, UploadRow } from "../types";
 
 export function Backups() {
   return (
     <>
       <Heading title="Backups" />
-      <List<ListedBackup, Availability>
+      <List<BackupRow, Partial<MissingBucket>>
         label="Backups"
         view="backups"
         pollMs={5000}
@@ -53,6 +20,7 @@ export function Backups() {
           { title: "Backup", cell: (it) => <LinkTo section="backups" name={it.id} /> },
           { title: "Time", kind: "wide", cell: (it) => <ZonedTime ms={it.time} /> },
           { title: "State", cell: (it) => <Consistency consistent={it.consistent} /> },
+          { title: "Left out", kind: "wide", cell: (it) => <Omissions {...it} /> },
         ]}
       />
     </>
@@ -63,7 +31,7 @@ export function Backup({ name }: PageProps) {
   return (
     <>
       <Heading title={name} parent={["Backups", "backups"]} />
-      <List<BackupTopic, Details>
+      <List<BackupTopicRow, BackupDetails>
         label="Topics"
         view="backup"
         query={{ name }}
@@ -91,7 +59,7 @@ export function Bucket() {
   return (
     <>
       <Heading title="Bucket" />
-      <List<Upload, Availability>
+      <List<UploadRow, Partial<MissingBucket>>
         label="Topics"
         view="uploads"
         pollMs={5000}
@@ -112,7 +80,7 @@ export function Bucket() {
   );
 }
 
-function Summary({ time, consistent, inconsistencies, commit_delay_us }: Details) {
+function Summary({ time, consistent, inconsistencies, commit_delay_us }: BackupDetails) {
   return (
     <>
       <Facts
@@ -129,7 +97,20 @@ function Summary({ time, consistent, inconsistencies, commit_delay_us }: Details
   );
 }
 
-function UploadState({ error, not_uploaded }: Upload) {
+function Omissions({ left_out }: BackupRow) {
+  if (!left_out) return <Badge>not read yet</Badge>;
+  if (!left_out.topics) return <>nothing</>;
+
+  const { topics, examples } = left_out;
+  return (
+    <>
+      <Badge kind="warn">{plural(topics, "topic")}</Badge> {examples.join(", ")}
+      {topics > examples.length && ", …"}
+    </>
+  );
+}
+
+function UploadState({ error, not_uploaded }: UploadRow) {
   if (error) return <Badge kind="bad">failing</Badge>;
   return not_uploaded ? <Badge>not uploaded</Badge> : <Badge kind="good">uploading</Badge>;
 }
@@ -137,4 +118,5 @@ function UploadState({ error, not_uploaded }: Upload) {
 const Consistency = ({ consistent }: { consistent: boolean }) =>
   consistent ? <Badge kind="good">consistent</Badge> : <Badge kind="warn">not consistent</Badge>;
 
-const Disabled = ({ disabled }: Availability) => (disabled ? <p class="note">Not available, because {disabled}</p> : null);
+const Disabled = ({ disabled }: Partial<MissingBucket>) =>
+  disabled ? <p class="note">Not available, because {disabled}</p> : null;

@@ -3,73 +3,25 @@
 import { send, session, useView } from "../api";
 import { Action, type Closable, Dialog, Opener } from "../components/forms";
 import { Badge, Facts, Heading, Note, Status, ZonedTime } from "../components/parts";
+import { Hidden } from "../components/permission";
 import { type Column, Table } from "../components/table";
 import { bytes, count, plural } from "../format";
-
-interface Usage {
-  used: number;
-  /** Zero if unknown or unlimited. */
-  limit: number;
-}
-
-interface Load {
-  replicas: number;
-  leaders: number;
-  traffic: number;
-  disk: Usage;
-  memory: Usage;
-}
-
-interface Forecast {
-  node: number;
-  liveness: string;
-  before: Load;
-  after: Load;
-}
-
-interface Move {
-  /** Empty if the user may not describe the topic. */
-  topic: string;
-  partition: number;
-  from: number[];
-  to: number[];
-  bytes: number;
-  reason: string;
-  state: string;
-}
-
-interface Plan {
-  moves: Move[];
-  moves_total: number;
-  bytes_total: number;
-  brokers: Forecast[];
-}
-
-interface Rebalance extends Plan {
-  started_at: number;
-  requested: boolean;
-  state: string;
-  moves_done: number;
-  bytes_done: number;
-}
-
-interface Caveats {
-  pause: string | null;
-  obstacles: string[];
-  obstacles_total: number;
-}
-
-interface State extends Caveats {
-  automatic: boolean;
-  requested: boolean;
-  delay: string | null;
-  drained: number[];
-  brokers: Forecast[];
-  rebalance: Rebalance | null;
-}
+import type {
+  BalancerState,
+  Cancellation,
+  Caveats,
+  Forecast,
+  Load,
+  ModeChange,
+  Move,
+  Plan,
+  Rebalance,
+  RebalancePreview,
+  Usage,
+} from "../types";
 
 export function Balancer() {
-  const view = useView<State>("balancer", {}, 2000);
+  const view = useView<BalancerState>("balancer", {}, 2000);
   const state = view.data;
   return (
     <>
@@ -81,18 +33,18 @@ export function Balancer() {
   );
 }
 
-const isActive = (state: State): boolean => state.requested || state.rebalance?.state === "running";
+const isActive = (state: BalancerState): boolean => state.requested || state.rebalance?.state === "running";
 
-function Actions(state: State) {
+function Actions(state: BalancerState) {
   const nextMode = state.automatic ? "off" : "on";
 
   async function switchMode() {
-    await send("PUT", "balancer", {}, { automatic: !state.automatic });
+    await send("PUT", "balancer", {}, { automatic: !state.automatic } satisfies ModeChange);
     return `Automatic balancing is ${nextMode}.`;
   }
 
   async function cancel() {
-    const { cancelled } = await send<{ cancelled: boolean }>("DELETE", "rebalance");
+    const { cancelled } = await send<Cancellation>("DELETE", "rebalance");
     return cancelled ? "Cancelled the rebalance." : "The rebalance had already ended.";
   }
 
@@ -117,7 +69,7 @@ function Actions(state: State) {
   );
 }
 
-function Summary(state: State) {
+function Summary(state: BalancerState) {
   const activity = isActive(state) ? "rebalancing" : "idle";
   return (
     <>
@@ -157,7 +109,7 @@ function Progress(rebalance: Rebalance) {
 }
 
 function Preview({ close }: Closable) {
-  const view = useView<Plan & Caveats & { unreported: number[] }>("rebalance", {}, 10_000);
+  const view = useView<RebalancePreview>("rebalance", {}, 10_000);
   const plan = view.data;
 
   async function start() {
@@ -217,7 +169,11 @@ function Moves({ moves, moves_total, brokers }: Plan) {
         rows={moves}
         rowKey={(it) => moves.indexOf(it)}
         columns={[
-          { title: "Partition", kind: "wide", cell: (it) => (it.topic ? `${it.topic}/${it.partition}` : "(hidden)") },
+          {
+            title: "Partition",
+            kind: "wide",
+            cell: (it) => (it.topic ? `${it.topic}/${it.partition}` : <Hidden needs="describe on the topic" />),
+          },
           { title: "From", cell: (it) => it.from.join(", ") },
           { title: "To", cell: (it) => it.to.join(", ") },
           { title: "Copy", kind: "number", cell: (it) => (isTransfer(it) ? "leader only" : bytes(it.bytes)) },

@@ -1,4 +1,4 @@
-// The configs of a topic, which can be edited in their rows, and the startup options of this broker.
+// The configs of a topic, which can be edited in their rows, and the startup options of a broker.
 
 import type { ComponentChildren } from "preact";
 import { useLayoutEffect, useRef, useState } from "preact/hooks";
@@ -8,21 +8,18 @@ import { Badge, Heading, Input, Note, Select, Status } from "../components/parts
 import { Filter, Table } from "../components/table";
 import { configValue, editableValue, NONE, parseConfig, unitHint } from "../format";
 import { deletionWarning } from "../retention";
+import type { AlterableList, BrokerConfig, Listing, TopicConfig } from "../types";
 
-interface Config {
-  name: string;
-  value: string | null;
-  source: string | null;
-  documentation: string;
-  default?: string;
-  choices?: string[];
-}
+type Config = BrokerConfig | TopicConfig;
 
 const isChanged = (it: Config) => it.source != null && it.source !== "default";
 
+/** Changed configs come first, and those without effect last. */
+const rank = (it: Config) => ("has_effect" in it && !it.has_effect ? 2 : 0) + (isChanged(it) ? 0 : 1);
+
 export function TopicConfigs({ name }: { name: string }) {
-  const view = useView<{ rows: Config[]; may_alter: boolean }>("topic-configs", { name });
-  const value = (it: Config) =>
+  const view = useView<Listing<TopicConfig> & AlterableList>("topic-configs", { name });
+  const value = (it: TopicConfig) =>
     view.data?.may_alter ? <Editor topic={name} config={it} all={view.data.rows} /> : <Value config={it} />;
   return (
     <>
@@ -33,18 +30,29 @@ export function TopicConfigs({ name }: { name: string }) {
 }
 
 export function BrokerConfigs() {
-  const view = useView<{ rows: Config[] }>("broker-configs");
   return (
     <>
       <Heading title="Broker configs" />
-      <Note>These are the startup options of broker {session.node}. Topic configs are on each topic's page.</Note>
+      <Note>
+        These are the startup options of broker {session.node}. Other brokers and topics have their configs on their own pages.
+      </Note>
+      <StartupOptions />
+    </>
+  );
+}
+
+/** The options of one broker, by default the one that serves the console. Another broker is asked only now and then. */
+export function StartupOptions({ node }: { node?: number }) {
+  const view = useView<Listing<BrokerConfig>>("broker-configs", { number: node }, node == null ? undefined : 10_000);
+  return (
+    <>
       <Status view={view} />
       {view.data && <Configs rows={view.data.rows} value={(it) => <Value config={it} />} />}
     </>
   );
 }
 
-function Configs({ rows, value }: { rows: Config[]; value: (config: Config) => ComponentChildren }) {
+function Configs<Row extends Config>({ rows, value }: { rows: Row[]; value: (config: Row) => ComponentChildren }) {
   const [filter, setFilter] = useState("");
   const matching = rows.filter((it) => it.name.includes(filter.trim().toLowerCase()));
   const name = (it: Config) => (
@@ -56,9 +64,9 @@ function Configs({ rows, value }: { rows: Config[]; value: (config: Config) => C
   return (
     <div class="configs">
       <Filter label="Name contains" onChange={setFilter} />
-      <Table
+      <Table<Row>
         label="Configs"
-        rows={[...matching.filter(isChanged), ...matching.filter((it) => !isChanged(it))]}
+        rows={matching.toSorted((one, other) => rank(one) - rank(other))}
         rowKey={(it) => it.name}
         empty="Nothing matches the filter."
         columns={[
@@ -80,7 +88,7 @@ function Value({ config: { name, value } }: { config: Config }) {
   );
 }
 
-function Editor({ topic, config, all }: { topic: string; config: Config; all: Config[] }) {
+function Editor({ topic, config, all }: { topic: string; config: TopicConfig; all: TopicConfig[] }) {
   const { name, value, choices } = config;
   const [isEditing, setEditing] = useState<boolean>();
   const [unconfirmed, setUnconfirmed] = useState<{ wanted: string | null; warning: string }>();

@@ -3,51 +3,13 @@
 import { Badge, Facts, Heading, LinkTo, type PageProps, ZonedTime } from "../components/parts";
 import { type Column, List, Table } from "../components/table";
 import { bytes, count, duration, plural } from "../format";
-
-interface Overview {
-  name: string;
-  source: string[];
-  rate: number | null;
-  state: string;
-  topics: number;
-  partitions: number;
-  stopped: number;
-  retrying: number;
-  unknown: number;
-  problems: number;
-  lag: number;
-  lag_ms: number | null;
-}
-
-interface Finding {
-  severity: string;
-  resource: string;
-  message: string;
-  next_step: string;
-}
-
-interface LinkedPartition {
-  topic: string;
-  partition: number;
-  state: string;
-  copied_end: number | null;
-  lag: number | null;
-  lag_ms: number | null;
-  problem: Finding | null;
-}
-
-interface Details {
-  link: Overview;
-  problems: Finding[];
-  offsets_copied_at: number | null;
-  groups: number;
-}
+import type { LinkDetails, LinkProblem, LinkRow, LinkedPartition } from "../types";
 
 export function ClusterLinks() {
   return (
     <>
       <Heading title="Links" />
-      <List<Overview>
+      <List<LinkRow>
         label="Links"
         view="links"
         pollMs={2000}
@@ -71,7 +33,7 @@ export function ClusterLink({ name }: PageProps) {
   return (
     <>
       <Heading title={name} parent={["Links", "links"]} />
-      <List<LinkedPartition, Details>
+      <List<LinkedPartition, LinkDetails>
         label="Partitions"
         view="link"
         query={{ name }}
@@ -86,7 +48,9 @@ export function ClusterLink({ name }: PageProps) {
   );
 }
 
-function Summary({ link, problems, offsets_copied_at, groups }: Details) {
+function Summary({ link, problems, offsets_copied_at, groups }: LinkDetails) {
+  if (!link) return null;
+
   return (
     <>
       <Facts
@@ -106,7 +70,7 @@ function Summary({ link, problems, offsets_copied_at, groups }: Details) {
 }
 
 /** A link's state, and everything that needs attention. */
-function Condition({ link }: { link: Overview }) {
+function Condition({ link }: { link: LinkRow }) {
   return (
     <>
       <State state={link.state} /> {link.stopped > 0 && <Badge kind="bad">{count(link.stopped)} stopped</Badge>}{" "}
@@ -140,7 +104,7 @@ const PARTITION_COLUMNS: Column<LinkedPartition>[] = [
   { title: "Next step", kind: "wide", cell: (it) => it.problem?.next_step },
 ];
 
-const PROBLEM_COLUMNS: Column<Finding>[] = [
+const PROBLEM_COLUMNS: Column<LinkProblem>[] = [
   { title: "Severity", cell: (it) => <State state={it.severity} /> },
   { title: "Resource", cell: (it) => it.resource || null },
   { title: "Problem", kind: "wide", cell: (it) => it.message },

@@ -3,41 +3,27 @@
 import { send } from "../api";
 import { Action } from "../components/forms";
 import { Badge, Note } from "../components/parts";
+import { clusterFigure } from "../components/permission";
 import { List } from "../components/table";
 import { bytes, count } from "../format";
+import type { AlterableList, LeaderTransfer, PartitionRow, ReplicaCell } from "../types";
 
-interface Replica {
-  node: number;
-  up: boolean;
-  in_sync: boolean;
-  witness: boolean;
-  log: { commit?: number; durable?: number; bytes?: number; closed?: string } | null;
-}
+const openLog = (replica?: ReplicaCell) => (replica?.log && "bytes" in replica.log ? replica.log : undefined);
+const leaderLog = (it: PartitionRow) => openLog(it.replicas.find((replica) => replica.node === it.leader));
+const leader = (it: PartitionRow) => it.leader ?? <Badge kind="bad">none</Badge>;
 
-interface Partition {
-  partition: number;
-  leader: number | null;
-  term: number | null;
-  start: number | null;
-  end: number | null;
-  stable: number | null;
-  replicas: Replica[];
-}
-
-const leaderLog = (it: Partition) => it.replicas.find((replica) => replica.node === it.leader)?.log;
-const leader = (it: Partition) => it.leader ?? <Badge kind="bad">none</Badge>;
-
-function ReplicaBadge({ replica: { node, up, in_sync, witness, log }, detail }: { replica: Replica; detail?: string }) {
+function ReplicaBadge({ replica: { node, up, in_sync, witness, log }, detail }: { replica: ReplicaCell; detail?: string }) {
   const who = `${witness ? "witness " : detail ? "broker " : ""}${node}`;
-  if (!up || log?.closed) return <Badge kind="bad">{`${who}: ${up ? `offline, ${log?.closed}` : "down"}`}</Badge>;
+  const closed = log && "closed" in log && log.closed;
+  if (!up || closed) return <Badge kind="bad">{`${who}: ${up ? `offline, ${closed}` : "down"}`}</Badge>;
   const facts = [detail, !in_sync && "out of sync"].filter(Boolean).join(", ");
   return <Badge kind={in_sync ? "good" : "warn"}>{facts ? `${who}: ${facts}` : who}</Badge>;
 }
 
 export function Partitions({ name }: { name: string }) {
-  function transfer({ partition, leader, replicas }: Partition) {
+  function transfer({ partition, leader, replicas }: PartitionRow) {
     async function submit() {
-      const moved = await send<{ leader: number; preferred: number }>("PUT", "leader", { name, partition });
+      const moved = await send<LeaderTransfer>("PUT", "leader", { name, partition });
       const hint =
         moved.leader === moved.preferred ? "" : ` Broker ${moved.preferred} is the preferred leader, and may take over again.`;
       return `Broker ${moved.leader} now leads partition ${partition}.${hint}`;
@@ -56,7 +42,7 @@ export function Partitions({ name }: { name: string }) {
     );
   }
   return (
-    <List<Partition, { may_alter: boolean }>
+    <List<PartitionRow, AlterableList>
       label="Partitions"
       view="partitions"
       query={{ name }}
@@ -68,7 +54,7 @@ export function Partitions({ name }: { name: string }) {
         { title: "Start offset", kind: "number", cell: (it) => count(it.start) },
         { title: "End offset", kind: "number", cell: (it) => count(it.end) },
         { title: "Last stable offset", kind: "number", cell: (it) => count(it.stable) },
-        { title: "Size", kind: "number", cell: (it) => bytes(leaderLog(it)?.bytes) },
+        { title: "Size", kind: "number", cell: (it) => clusterFigure(bytes(leaderLog(it)?.bytes)) },
         data.may_alter && { title: "Actions", kind: "buttons", cell: transfer },
       ]}
     />
@@ -76,16 +62,16 @@ export function Partitions({ name }: { name: string }) {
 }
 
 export function RaftState({ name }: { name: string }) {
-  const replicas = (it: Partition) =>
+  const replicas = (it: PartitionRow) =>
     it.replicas.map((replica) => (
-      <ReplicaBadge key={replica.node} replica={replica} detail={replica.log?.durable?.toLocaleString("en")} />
+      <ReplicaBadge key={replica.node} replica={replica} detail={openLog(replica)?.durable.toLocaleString("en")} />
     ));
   return (
     <>
       <Note>
         Each partition is a Raft group. An index counts log entries, such as batches and elections. It is not an offset or a lag.
       </Note>
-      <List<Partition>
+      <List<PartitionRow>
         label="Partitions"
         view="partitions"
         query={{ name }}
@@ -94,8 +80,8 @@ export function RaftState({ name }: { name: string }) {
           { title: "Partition", cell: (it) => it.partition },
           { title: "Leader", cell: leader },
           { title: "Term", kind: "number", cell: (it) => it.term },
-          { title: "Commit index", kind: "number", cell: (it) => count(leaderLog(it)?.commit) },
-          { title: "Last fsynced index", kind: "wide", cell: replicas },
+          { title: "Commit index", kind: "number", cell: (it) => clusterFigure(count(leaderLog(it)?.commit)) },
+          { title: "Last fsynced index", kind: "wide", cell: (it) => [replicas(it), clusterFigure("")] },
         ]}
       />
     </>

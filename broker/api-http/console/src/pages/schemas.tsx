@@ -5,6 +5,7 @@ import { ApiError, send, useView } from "../api";
 import { indented } from "../codec/bytes";
 import { Action, type Closable, Dialog, Opener, pairs, type Values } from "../components/forms";
 import {
+  Checkbox,
   Facts,
   Heading,
   href,
@@ -17,28 +18,11 @@ import {
   Tabs,
   TextArea,
 } from "../components/parts";
+import { Hidden, HiddenNote } from "../components/permission";
 import { List } from "../components/table";
-import { diff } from "../diff";
-
-interface SubjectRow {
-  name: string;
-  language: string;
-  version: number;
-  id: number;
-}
-
-interface Version {
-  version: number;
-  id: number;
-  language: string;
-  text: string;
-  versions: number[];
-  references: { name: string; subject: string; version: number }[];
-  compatibility: string | null;
-  may_write: boolean;
-  may_delete: boolean;
-  may_configure: boolean;
-}
+import { diff, folded } from "../diff";
+import { plural } from "../format";
+import type { CompatibilityVerdict, SchemaRegistration, SubjectRow, SubjectVersion, VisibleTotal } from "../types";
 
 const path = (subject: string, more = "") => `subjects/${encodeURIComponent(subject)}${more}`;
 
@@ -48,11 +32,12 @@ export function Subjects() {
       <Heading title="Schemas">
         <Opener label="Register schema" kind="primary" dialog={(close) => <Register close={close} />} />
       </Heading>
-      <List<SubjectRow>
+      <List<SubjectRow, VisibleTotal>
         label="Subjects"
         view="subjects"
         filter="Name contains"
-        empty="There are no schemas yet."
+        empty={(it) => (it.may_hide ? "There are no schemas that you may see." : "There are no schemas yet.")}
+        above={(it) => it?.may_hide && <HiddenNote what="subjects" needs="describe on its topic" />}
         rowKey={(it) => it.name}
         columns={[
           { title: "Subject", kind: "wide", cell: (it) => <LinkTo section="schemas" name={it.name} /> },
@@ -66,7 +51,7 @@ export function Subjects() {
 }
 
 export function Subject({ name, tab }: PageProps) {
-  const view = useView<Version>("subject", { name, number: tab });
+  const view = useView<SubjectVersion>("subject", { name, number: tab });
   const shown = view.data;
   async function remove(version?: number) {
     await send("DELETE", path(name, version ? `/${version}` : ""));
@@ -118,7 +103,7 @@ export function Subject({ name, tab }: PageProps) {
             facts={{
               Type: shown.language,
               "Schema id": shown.id,
-              Compatibility: shown.compatibility,
+              Compatibility: shown.compatibility ?? <Hidden needs="describe-configs on the subject's topic" />,
               References: references?.length ? references : "none",
             }}
           />
@@ -134,7 +119,7 @@ export function Subject({ name, tab }: PageProps) {
   );
 }
 
-function SchemaText({ name, shown }: { name: string; shown: Version }) {
+function SchemaText({ name, shown }: { name: string; shown: SubjectVersion }) {
   const [other, setOther] = useState("");
   const others = shown.versions.filter((it) => it !== shown.version).map((it) => `${it}`);
   return (
@@ -157,18 +142,23 @@ function SchemaText({ name, shown }: { name: string; shown: Version }) {
   );
 }
 
-function Comparison({ name, shown, other }: { name: string; shown: Version; other: string }) {
-  const view = useView<Version>("subject", { name, number: other }, 60_000);
+function Comparison({ name, shown, other }: { name: string; shown: SubjectVersion; other: string }) {
+  const view = useView<SubjectVersion>("subject", { name, number: other }, 60_000);
   const [older = shown, newer = shown] = [shown, view.data ?? shown].sort((one, two) => one.version - two.version);
   const lines = useMemo(() => diff(indented(older.text), indented(newer.text)), [older.text, newer.text]);
+  const [showsAll, setShowsAll] = useState(false);
   if (!view.data) return <Status view={view} />;
   return (
     <>
       <h2>
         Changes from version {older.version} to {newer.version}
       </h2>
+      <Checkbox label="Show unchanged lines" onChange={(event) => setShowsAll(event.currentTarget.checked)} />
       <pre class="card">
-        {lines.map(([mark, text]) => {
+        {(showsAll ? lines : folded(lines)).map((line) => {
+          if (typeof line === "number") return <span class="quiet">{`… ${plural(line, "unchanged line")}\n`}</span>;
+
+          const [mark, text] = line;
           const Line = mark === "+" ? "ins" : mark === "-" ? "del" : "span";
           return <Line>{`${mark} ${text}\n`}</Line>;
         })}
@@ -177,9 +167,9 @@ function Comparison({ name, shown, other }: { name: string; shown: Version; othe
   );
 }
 
-function Register({ name, base: current, close }: Closable & { name?: string; base?: Version }) {
+function Register({ name, base: current, close }: Closable & { name?: string; base?: SubjectVersion }) {
   const [base] = useState(current);
-  const [verdict, setVerdict] = useState<{ is_compatible: boolean; messages: string[] }>();
+  const [verdict, setVerdict] = useState<CompatibilityVerdict>();
   async function submit(values: Values) {
     const subject = name ?? values("subject").trim();
     const references = pairs(values("references")).map(([reference, target]) => {
@@ -191,7 +181,7 @@ function Register({ name, base: current, close }: Closable & { name?: string; ba
     setVerdict(undefined);
     const check = async () => setVerdict(await send("PUT", path(subject, "/check"), { verbose: "true" }, body));
     if (values("check")) return check();
-    const { id } = await send<{ id: number }>("PUT", path(subject), {}, body).catch(async (error: unknown) => {
+    const { id } = await send<SchemaRegistration>("PUT", path(subject), {}, body).catch(async (error: unknown) => {
       if (error instanceof ApiError && error.status === 422) {
         throw new Error(`${error.message.replace(/\.$/, "")}. Check that Type matches the schema's language.`);
       }
@@ -237,7 +227,7 @@ function Register({ name, base: current, close }: Closable & { name?: string; ba
         {verdict && (
           <div class={`note ${verdict.is_compatible ? "good" : "bad"}`}>
             <b>{verdict.is_compatible ? "The schema is compatible." : "The schema is not compatible."}</b>
-            {reasons(verdict.messages).map((line) => (
+            {reasons(verdict.messages ?? []).map((line) => (
               <p>{line}</p>
             ))}
           </div>

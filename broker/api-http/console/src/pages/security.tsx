@@ -1,29 +1,15 @@
-// Users, ACLs and quotas.
+// Users and quotas.
 
-import { useState } from "preact/hooks";
 import { send, session } from "../api";
-import { Action, type Closable, Dialog, Opener, type Values } from "../components/forms";
-import { Badge, Heading, Input, Note, Select } from "../components/parts";
+import { Action, type Values } from "../components/forms";
+import { Heading, Input, Note, Select } from "../components/parts";
 import { List } from "../components/table";
 import { bytes, count, editableValue, parseConfig } from "../format";
-
-interface User {
-  name: string;
-  mechanisms: string[];
-}
-
-type Acl = Record<"principal" | "permission" | "operation" | "resource" | "name" | "pattern" | "hosts", string>;
-
-interface Quota {
-  /** The names by entity type. Null is the default for that type. */
-  entity: Record<string, string | null>;
-  key: string;
-  rate: number;
-}
+import type { NewPassword, QuotaChange, QuotaRow, UserRow } from "../types";
 
 export function Users() {
   async function setPassword(name: string, values: Values) {
-    await send("PUT", "users", { name }, { password: values("password") });
+    await send("PUT", "users", { name }, { password: values("password") } satisfies NewPassword);
     return `Set the password of ${name}.`;
   }
   const password = (
@@ -32,7 +18,7 @@ export function Users() {
       {!isSecureContext && <Note>This connection does not use TLS, so the password is sent in plain text.</Note>}
     </>
   );
-  const actions = ({ name }: User) => (
+  const actions = ({ name }: UserRow) => (
     <>
       <Action
         label="Set password"
@@ -63,7 +49,7 @@ export function Users() {
           </Action>
         )}
       </Heading>
-      <List<User>
+      <List<UserRow>
         label="Users"
         view="users"
         filter="Name contains"
@@ -79,96 +65,6 @@ export function Users() {
   );
 }
 
-const describeAcl = (it: Acl) =>
-  `${it.permission} ${it.principal} ${it.operation} on ${it.resource} ${it.name}${it.pattern === "prefixed" ? "*" : ""}`;
-
-export function Acls() {
-  const remove = (it: Acl) => (
-    <Action
-      label="Delete"
-      of={`ACL ${describeAcl(it)}`}
-      title="Delete this ACL?"
-      kind="danger"
-      submit={() => send("DELETE", "acls", {}, it).then(() => "Deleted the ACL.")}
-    >
-      <p>
-        <code>{describeAcl(it)}</code>
-      </p>
-    </Action>
-  );
-  return (
-    <>
-      <Heading title="ACLs">
-        {session.may_alter && <Opener label="Create ACL" kind="primary" dialog={(close) => <CreateAcl close={close} />} />}
-      </Heading>
-      <List<Acl, { enforced: boolean }>
-        label="ACLs"
-        view="acls"
-        filter="Principal or resource contains"
-        empty="There are no ACLs yet."
-        rowKey={(it) => JSON.stringify(it)}
-        above={(data) =>
-          data?.enforced === false && <p class="note warn">ACLs are not enforced until the brokers run with --acls enforce.</p>
-        }
-        columns={[
-          { title: "Principal", kind: "wide", cell: (it) => <b>{it.principal}</b> },
-          { title: "Permission", cell: (it) => <Badge kind={it.permission === "allow" ? "good" : "bad"}>{it.permission}</Badge> },
-          { title: "Operation", cell: (it) => it.operation },
-          { title: "Resource", cell: (it) => it.resource },
-          { title: "Name", cell: (it) => it.name },
-          { title: "Pattern", cell: (it) => it.pattern },
-          { title: "Hosts", cell: (it) => it.hosts },
-          session.may_alter && { title: "Actions", kind: "buttons", cell: remove },
-        ]}
-      />
-    </>
-  );
-}
-
-const OPERATIONS: Record<string, string[]> = {
-  topic: ["read", "write", "create", "delete", "alter", "describe", "describe-configs", "alter-configs", "all"],
-  group: ["read", "describe", "delete", "all"],
-  cluster: ["describe", "alter", "create", "delete", "describe-configs", "alter-configs", "idempotent-write", "all"],
-  "transactional-id": ["write", "describe", "all"],
-};
-
-function CreateAcl({ close }: Closable) {
-  const [resource, setResource] = useState("topic");
-  async function submit(values: Values) {
-    const principal = values("principal").trim();
-    const acl: Acl = {
-      principal: principal.includes(":") ? principal : `User:${principal}`,
-      permission: values("permission"),
-      operation: values("operation"),
-      resource,
-      name: values("name") || "kafka-cluster",
-      pattern: values("pattern") || "literal",
-      hosts: values("hosts").trim() || "*",
-    };
-    await send("PUT", "acls", {}, acl);
-    return `Created the ACL: ${describeAcl(acl)}.`;
-  }
-  return (
-    <Dialog title="Create ACL" confirm="Create ACL" submit={submit} close={close}>
-      <Input label="Principal" name="principal" required hint="A user name, User:NAME, or User:* for everyone." />
-      <div class="row">
-        <Select label="Resource type" options={Object.keys(OPERATIONS)} onChange={setResource} />
-        {resource !== "cluster" && (
-          <>
-            <Input label="Resource name" name="name" required hint="* matches all names." />
-            <Select label="Pattern" name="pattern" options={["literal", "prefixed"]} />
-          </>
-        )}
-      </div>
-      <div class="row">
-        <Select label="Permission" name="permission" options={["allow", "deny"]} />
-        <Select key={resource} label="Operation" name="operation" options={OPERATIONS[resource]!} />
-        <Input label="Hosts" name="hosts" placeholder="*" hint="An IP address or range." />
-      </div>
-    </Dialog>
-  );
-}
-
 const QUOTAS: Record<string, string> = {
   producer_byte_rate: "Produce rate",
   consumer_byte_rate: "Consume rate",
@@ -178,17 +74,17 @@ const QUOTAS: Record<string, string> = {
 const ENTITY_TYPES = { user: "User", "client-id": "Client id", ip: "IP address" };
 const LIMIT_HINT = "Bytes per second such as 10MiB, percent of a thread, or connections per second. It applies on each broker.";
 
-const describeEntity = ({ entity }: Quota) =>
+const describeEntity = ({ entity }: QuotaRow) =>
   Object.entries(entity)
     .map(([type, name]) => (name == null ? `default ${type}` : `${type} ${name}`))
     .join(", ");
 
 export function Quotas() {
-  async function set(entity: Quota["entity"], key: string, limit: string) {
+  async function set(entity: QuotaRow["entity"], key: string, limit: string) {
     const rate = Number(parseConfig(key, limit));
     if (!(rate > 0 && Number.isFinite(rate)))
       throw new Error("The limit must be a number above 0. A byte rate may have a unit, such as 10MiB.");
-    await send("PUT", "quotas", {}, { entity, key, rate });
+    await send("PUT", "quotas", {}, { entity, key, rate } satisfies QuotaChange);
     return "Saved the quota.";
   }
   function create(values: Values) {
@@ -200,9 +96,9 @@ export function Quotas() {
       values("limit"),
     );
   }
-  const limit = ({ key, rate }: Quota) =>
+  const limit = ({ key, rate }: QuotaRow) =>
     key.endsWith("byte_rate") ? `${bytes(rate)}/s` : `${count(rate)}${key === "request_percentage" ? " %" : "/s"}`;
-  function actions(it: Quota) {
+  function actions(it: QuotaRow) {
     const name = `${it.key} of ${describeEntity(it)}`;
     return (
       <>
@@ -220,7 +116,7 @@ export function Quotas() {
           of={name}
           title="Delete this quota?"
           kind="danger"
-          submit={() => send("PUT", "quotas", {}, { ...it, rate: null }).then(() => "Deleted the quota.")}
+          submit={() => send("PUT", "quotas", {}, { ...it, rate: null } satisfies QuotaChange).then(() => "Deleted the quota.")}
         >
           <p>
             <code>{name}</code>
@@ -245,7 +141,7 @@ export function Quotas() {
           </Action>
         )}
       </Heading>
-      <List<Quota>
+      <List<QuotaRow>
         label="Quotas"
         view="quotas"
         filter="Entity contains"

@@ -17,48 +17,24 @@ import {
   Tabs,
   TextArea,
 } from "../components/parts";
+import { clusterFigure, Hidden, HiddenNote } from "../components/permission";
 import { List, PAGE_ROWS, Table } from "../components/table";
 import { bytes, configValue, count, parseConfig, perSecond, plural } from "../format";
-import type { Offsets } from "../scan";
+import type {
+  NewTopic,
+  PartitionTotal,
+  ReaderFacts,
+  ReaderRow,
+  TopicOffsets,
+  TopicRow,
+  TopicSummary,
+  VisibleTotal,
+} from "../types";
 import { TopicConfigs } from "./configs";
 import { GroupState } from "./groups";
 import { Messages } from "./messages";
 import { Partitions, RaftState } from "./partitions";
 import { ProduceDialog } from "./produce";
-
-interface TopicFacts {
-  partitions: number;
-  replication: number;
-  records: number | null;
-  size: number | null;
-  rate: number | null;
-  cleanup: string | null;
-}
-
-interface TopicRow extends TopicFacts {
-  name: string;
-  leaderless: number;
-  under_replicated: number;
-}
-
-interface TopicSummary extends TopicFacts {
-  id: string;
-  remote_size: number | null;
-  retention_ms: string | null;
-  may_read: boolean;
-  may_write: boolean;
-  may_add_partitions: boolean;
-  may_delete_records: boolean;
-  may_delete: boolean;
-}
-
-interface Reader {
-  name: string;
-  state: string;
-  members: number;
-  lag: number | null;
-  is_share?: boolean;
-}
 
 export function Topics() {
   function state(it: TopicRow) {
@@ -74,27 +50,30 @@ export function Topics() {
       <Heading title="Topics">
         <CreateTopic />
       </Heading>
-      <List<TopicRow>
+      <List<TopicRow, VisibleTotal>
         label="Topics"
         view="topics"
         filter="Name contains"
         sort="name"
-        empty="There are no topics yet."
+        empty={(it) => (it.may_hide ? "There are no topics that you may see." : "There are no topics yet.")}
+        above={(it) => it?.may_hide && <HiddenNote what="topics" needs="describe on that topic" />}
         rowKey={(it) => it.name}
         columns={[
           { title: "Topic", sort: "name", kind: "wide", cell: (it) => <LinkTo section="topics" name={it.name} /> },
           { title: "Partitions", sort: "partitions", kind: "number", cell: (it) => count(it.partitions) },
           { title: "Replicas", sort: "replication", kind: "number", cell: (it) => it.replication },
           { title: "Records", sort: "records", kind: "number", cell: (it) => count(it.records) },
-          { title: "Size", sort: "size", kind: "number", cell: (it) => bytes(it.size) },
-          { title: "Rate", sort: "rate", kind: "number", cell: (it) => perSecond(it.rate) },
-          { title: "Cleanup", sort: "cleanup", cell: (it) => it.cleanup },
+          { title: "Size", sort: "size", kind: "number", cell: (it) => clusterFigure(bytes(it.size)) },
+          { title: "Rate", sort: "rate", kind: "number", cell: (it) => clusterFigure(perSecond(it.rate)) },
+          { title: "Cleanup", sort: "cleanup", cell: (it) => it.cleanup ?? <HiddenConfig /> },
           { title: "State", cell: state },
         ]}
       />
     </>
   );
 }
+
+const HiddenConfig = () => <Hidden needs="describe-configs on the topic" />;
 
 function CreateTopic() {
   async function submit(values: Values) {
@@ -103,12 +82,11 @@ function CreateTopic() {
     if (/^\d+$/.test(retention)) throw new Error(`The retention needs a unit, such as ${retention}d or ${retention}ms.`);
     const given = [...["cleanup.policy", "retention.ms"].map((key) => [key, values(key)] as const), ...pairs(values("configs"))];
     const configs = Object.fromEntries(given.filter(([, value]) => value).map(([key, value]) => [key, parseConfig(key, value)]));
-    await send(
-      "PUT",
-      "topic",
-      { name },
-      { partitions: Number(values("partitions")), replication: Number(values("replication")), configs },
-    );
+    await send("PUT", "topic", { name }, {
+      partitions: Number(values("partitions")),
+      replication: Number(values("replication")),
+      configs,
+    } satisfies NewTopic);
     navigate("topics", name);
     return `Created topic ${name}.`;
   }
@@ -169,8 +147,10 @@ export function Topic({ name, tab }: PageProps) {
 }
 
 function TopicDetails({ name, topic, tab }: { name: string; topic: TopicSummary; tab: string }) {
-  const readers = useView<Listing<Reader> & { is_whole: boolean }>("readers", { name }, 10_000);
+  const readers = useView<Listing<ReaderRow> & ReaderFacts>("readers", { name }, 10_000);
   const groups = readers.data?.rows;
+  const mayHideGroups = readers.data?.sees_all === false;
+  const noGroup = mayHideGroups ? "no group that you may see" : "no group";
   const links = groups
     ?.slice(0, 3)
     .map((it, nth) => [nth > 0 && ", ", <LinkTo section={it.is_share ? "shares" : "groups"} name={it.name} />]);
@@ -179,14 +159,19 @@ function TopicDetails({ name, topic, tab }: { name: string; topic: TopicSummary;
       <Facts
         facts={{
           Records: count(topic.records),
-          Size: bytes(topic.size),
+          Size: clusterFigure(bytes(topic.size)),
           ...(!!topic.remote_size && { "Remote size": bytes(topic.remote_size) }),
-          Rate: perSecond(topic.rate),
+          Rate: clusterFigure(perSecond(topic.rate)),
           Partitions: count(topic.partitions),
           Replicas: topic.replication,
-          Cleanup: topic.cleanup,
-          Retention: topic.cleanup === "compact" ? null : topic.retention_ms && configValue("retention.ms", topic.retention_ms),
-          "Read by": groups && (groups.length ? [links, groups.length > 3 && ` and ${groups.length - 3} more`] : "no group"),
+          Cleanup: topic.cleanup ?? <HiddenConfig />,
+          Retention:
+            topic.cleanup === "compact" ? null : topic.retention_ms ? (
+              configValue("retention.ms", topic.retention_ms)
+            ) : (
+              <HiddenConfig />
+            ),
+          "Read by": groups && (groups.length ? [links, groups.length > 3 && ` and ${groups.length - 3} more`] : noGroup),
         }}
       />
       <Tabs base={["topics", name]} tabs={TABS} current={tab} />
@@ -197,13 +182,14 @@ function TopicDetails({ name, topic, tab }: { name: string; topic: TopicSummary;
       {tab === "consumers" && (
         <>
           <Status view={readers} />
+          {mayHideGroups && <HiddenNote what="groups" needs="describe on that group" />}
           {readers.data?.is_whole === false && <Note>Some groups were not examined, so the list may be incomplete.</Note>}
           {groups && (
             <Table
               label="Consumer groups"
               rows={groups}
               rowKey={(it) => it.name}
-              empty="No group reads this topic."
+              empty={mayHideGroups ? undefined : "No group reads this topic."}
               columns={[
                 {
                   title: "Group",
@@ -226,7 +212,7 @@ function TopicDetails({ name, topic, tab }: { name: string; topic: TopicSummary;
 function AddPartitions({ name, partitions }: { name: string; partitions: number }) {
   async function submit(values: Values) {
     const total = Number(values("total"));
-    await send("PUT", "partitions", { name }, { total });
+    await send("PUT", "partitions", { name }, { total } satisfies PartitionTotal);
     return `${name} now has ${plural(total, "partition")}.`;
   }
   return (
@@ -270,7 +256,7 @@ function DeleteRecords({ name, id: current, close }: Target) {
   async function submit(values: Values) {
     checkName(values, name);
     const number = from === "time" ? Math.max(0, Date.parse(values("time"))) : values("offset");
-    const [{ rows }, only] = [await get<Offsets>("offsets", { name, from, number }), values("partition")];
+    const [{ rows }, only] = [await get<TopicOffsets>("offsets", { name, from, number }), values("partition")];
     const ends = [...rows.entries()]
       .filter(([partition]) => !only || partition === Number(only))
       .map(([partition, range]) => {

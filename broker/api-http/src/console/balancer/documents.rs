@@ -1,4 +1,4 @@
-//! The JSON of the console's balancer page. `pages/balancer.tsx` declares the same types.
+//! The JSON of the console's balancer page.
 
 use crate::limits::OBSTACLES_SHOWN_MAX;
 use raftline_proto::balancer_api as pb;
@@ -6,7 +6,8 @@ use serde::Serialize;
 
 /// The balancer's mode and activity.
 #[derive(Serialize)]
-pub(super) struct State {
+#[cfg_attr(test, derive(ts_rs::TS))]
+pub(super) struct BalancerState {
     automatic: bool,
     /// Whether an operator's rebalance is unfinished. It may not be planned yet.
     requested: bool,
@@ -20,7 +21,8 @@ pub(super) struct State {
 
 /// The result of a dry run.
 #[derive(Serialize)]
-pub(super) struct Preview {
+#[cfg_attr(test, derive(ts_rs::TS))]
+pub(super) struct RebalancePreview {
     unreported: Vec<u32>,
     #[serde(flatten)]
     plan: Plan,
@@ -29,6 +31,7 @@ pub(super) struct Preview {
 }
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
 struct Rebalance {
     started_at: i64,
     requested: bool,
@@ -40,7 +43,8 @@ struct Rebalance {
 }
 
 #[derive(Serialize)]
-struct Plan {
+#[cfg_attr(test, derive(ts_rs::TS))]
+pub(super) struct Plan {
     moves: Vec<Move>,
     moves_total: u64,
     bytes_total: u64,
@@ -48,14 +52,17 @@ struct Plan {
 }
 
 #[derive(Serialize)]
-struct Caveats {
+#[cfg_attr(test, derive(ts_rs::TS))]
+pub(super) struct Caveats {
     pause: Option<String>,
     obstacles: Vec<String>,
     obstacles_total: u64,
 }
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
 struct Move {
+    /// Empty if the user may not describe the topic.
     topic: String,
     partition: u32,
     from: Vec<u32>,
@@ -66,6 +73,7 @@ struct Move {
 }
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
 struct Forecast {
     node: u32,
     liveness: String,
@@ -74,6 +82,7 @@ struct Forecast {
 }
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
 struct Load {
     replicas: u64,
     leaders: u64,
@@ -83,12 +92,14 @@ struct Load {
 }
 
 #[derive(Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
 struct Usage {
     used: u64,
+    /// Zero if unknown or unlimited.
     limit: u64,
 }
 
-impl From<pb::DescribeResponse> for State {
+impl From<pb::DescribeResponse> for BalancerState {
     fn from(state: pb::DescribeResponse) -> Self {
         Self {
             automatic: state.settings.is_some_and(|settings| settings.automatic),
@@ -102,7 +113,7 @@ impl From<pb::DescribeResponse> for State {
     }
 }
 
-impl From<pb::PlanResponse> for Preview {
+impl From<pb::PlanResponse> for RebalancePreview {
     fn from(plan: pb::PlanResponse) -> Self {
         Self {
             unreported: plan.unreported,

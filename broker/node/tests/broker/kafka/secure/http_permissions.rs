@@ -51,6 +51,8 @@ ConsoleCreateAcl PUT /console/api/acls alter cluster
 ConsoleDeleteAcl DELETE /console/api/acls alter cluster
 ConsoleQuotas GET /console/api/quotas describe-configs cluster
 ConsoleSetQuota PUT /console/api/quotas alter-configs cluster
+ConsoleCreateAcls PUT /console/api/acl-batch alter cluster
+ConsoleBrokerReplicas GET /console/api/broker-replicas describe cluster
 ConsoleHistory GET /console/api/history describe cluster
 ConsoleAlterBroker PUT /console/api/broker alter-configs cluster
 ConsolePreviewDrain GET /console/api/drain describe cluster
@@ -68,6 +70,14 @@ ConsoleAbort DELETE /console/api/transaction?name=x write transactional-id:x
 ConsoleShareGroups GET /console/api/share-groups?filter=workers describe group:workers | describe cluster
 ConsoleShareGroup GET /console/api/share-group?name=missing describe group:missing
 ConsoleDeleteShareGroup DELETE /console/api/share-group?name=gone delete group:gone
+ConsolePreviewShareReset GET /console/api/share-reset?name=missing describe group:missing
+ConsoleResetShareGroup PUT /console/api/share-reset?name=gone read group:gone
+ConsoleShareConfigs GET /console/api/share-configs?name=workers describe-configs group:workers
+ConsoleAlterShareGroup PUT /console/api/share-configs?name=gone alter-configs group:gone
+ConsoleLetters GET /console/api/letters?name=t read topic:t
+ConsoleRedrive PUT /console/api/redrive?name=t read topic:t, read topic:raftline-redrives, write topic:raftline-redrives, write transactional-id:raftline-redrive-t
+ConsoleKey GET /console/api/key?name=t read topic:t
+ConsoleChangeKey PUT /console/api/key?name=table read topic:table, write topic:table
 ConsoleLinks GET /console/api/links describe cluster
 ConsoleLink GET /console/api/link?name=missing describe cluster
 ConsoleBackups GET /console/api/backups describe cluster

@@ -1,0 +1,105 @@
+//! Generates `console/src/types.ts` from the structs of the console's requests and responses.
+
+// A dependency is compiled without `cfg(test)`, so the services' own copies of these types cannot be declared.
+#[allow(dead_code, reason = "only the types' shapes are used")]
+#[path = "../../../services/src/inspection/documents.rs"]
+mod inspection;
+
+use std::any::{TypeId, type_name};
+use std::collections::{BTreeMap, BTreeSet};
+use ts_rs::{Config, TS, TypeVisitor};
+
+/// The TypeScript declarations of some types, and of every type that they contain.
+#[derive(Default)]
+pub(super) struct Declarations {
+    visited: BTreeSet<TypeId>,
+    by_name: BTreeMap<String, String>,
+}
+
+impl Declarations {
+    /// Declares a type and its dependencies. Panics if a different type has the same name.
+    pub(super) fn add<T: TS + 'static + ?Sized>(&mut self) {
+        if !self.visited.insert(TypeId::of::<T>()) {
+            return;
+        }
+
+        // Primitives and containers have no path, and need no declaration.
+        if T::output_path().is_some() {
+            let config = Config::new().with_large_int("number");
+            let text = format!(
+                "{}export {}",
+                T::docs().unwrap_or_default(),
+                T::decl(&config)
+            );
+            let known = self
+                .by_name
+                .entry(T::ident(&config))
+                .or_insert_with(|| text.clone());
+
+            assert_eq!(*known, text, "{} needs a unique name", type_name::<T>());
+        }
+
+        T::visit_dependencies(self);
+        T::visit_generics(self);
+    }
+
+    fn source(&self) -> String {
+        let mut source = HEADER.to_owned();
+
+        for declaration in self.by_name.values() {
+            source.push('\n');
+            for line in declaration.lines() {
+                source.push_str(line.trim_end());
+                source.push('\n');
+            }
+        }
+
+        source
+    }
+}
+
+impl TypeVisitor for Declarations {
+    fn visit<T: TS + 'static + ?Sized>(&mut self) {
+        self.add::<T>();
+    }
+}
+
+const HEADER: &str = "// Generated from Rust. To update it, run: UPDATE_EXPECT=1 cargo test --workspace --lib console::typescript\n";
+
+#[test]
+fn the_pages_have_the_current_types() {
+    let mut types = Declarations::default();
+    types.add::<super::Empty>();
+    types.add::<super::Listing<super::Empty>>();
+    types.add::<super::VisibleTotal>();
+    types.add::<inspection::BrokerConfig>();
+    types.add::<inspection::BrokerHistory>();
+    types.add::<inspection::ClusterOverview>();
+    types.add::<inspection::ReplicaLogState>();
+    types.add::<crate::schemas::CompatibilityVerdict>();
+    types.add::<crate::schemas::SchemaRegistration>();
+
+    for declare in [
+        super::access::declare,
+        super::backups::declare,
+        super::balancer::declare,
+        super::brokers::declare,
+        super::changes::declare,
+        super::groups::declare,
+        super::links::declare,
+        super::offsets::declare,
+        super::records::declare,
+        super::sessions::declare,
+        super::shares::declare,
+        super::tables::declare,
+        super::topics::declare,
+        super::transactions::declare,
+        super::views::declare,
+        super::writes::declare,
+    ] {
+        declare(&mut types);
+    }
+
+    expect_test::expect_file![concat!(env!("CARGO_MANIFEST_DIR"), "/console/src/types.ts")]
+        .assert_eq(&types.source());
+}
