@@ -24,6 +24,16 @@ config:
   # Raise this together with the CPU request. Without it, a broker starts one shard per core of its Kubernetes node.
   shards: 1
 
+# More variables for the brokers, in the format of a container's `env` and `envFrom`. `extraEnv` overrides `config`.
+extraEnv: []
+extraEnvFrom: []
+
+# Listeners for etcd clients (port 2379) and Redis clients (port 9492), with the same TLS and SASL as the others.
+etcd:
+  enabled: false
+redis:
+  enabled: false
+
 storage:
   size: 20Gi
   # Default: the cluster's default storage class.
@@ -76,6 +86,19 @@ external:
   # Annotations of each Service. {id} in a value is replaced by the broker's id.
   annotations: {}
   # Allows external access although sasl.enabled is false.
+  allowUnauthenticated: false
+
+# An Ingress for the HTTP listener, which serves the console and the schema registry.
+ingress:
+  enabled: false
+  # Required, such as console.example.com.
+  host: ""
+  className: ""
+  # With tls.secretName, add the annotation that makes your controller connect with HTTPS.
+  annotations: {}
+  # A Secret with the certificate that the Ingress presents.
+  tlsSecretName: ""
+  # Allows the Ingress although sasl.enabled is false.
   allowUnauthenticated: false
 
 # Both resources need the Prometheus Operator.

@@ -88,6 +88,16 @@ terminationMessagePolicy: FallbackToLogsOnError
 {{- end }}
 {{- end }}
 
+{{/* The ports of the enabled etcd and Redis listeners. `--reuse-values` from an older chart leaves both values unset. */}}
+{{- define "raftline.tablePorts" -}}
+{{- if (.Values.etcd).enabled }}
+etcd: 2379
+{{- end }}
+{{- if (.Values.redis).enabled }}
+redis: 9492
+{{- end }}
+{{- end }}
+
 {{/* The options of every broker. They must not depend on `replicas`, or scaling would restart all brokers. */}}
 {{- define "raftline.config" -}}
 {{- $name := include "raftline.name" . }}
@@ -112,6 +122,10 @@ grpc: "{{ $listen }}:9192"
 advertise-grpc: "{{ $host }}:9192"
 http: "{{ $listen }}:9292"
 advertise-http: "{{ $host }}:9292"
+{{- range $api, $port := include "raftline.tablePorts" . | fromYaml }}
+{{ $api }}: "{{ $listen }}:{{ $port }}"
+advertise-{{ $api }}: "{{ $host }}:{{ $port }}"
+{{- end }}
 kafka:
   - "INTERNAL={{ $listen }}:9092"
   {{- if .Values.external.enabled }}
@@ -156,6 +170,9 @@ http-allowed-hosts:
   - "{{ $name }}.{{ .Release.Namespace }}.svc"
   - "{{ $name }}.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}"
   - "*.{{ $domain }}"
+  {{- if (.Values.ingress).enabled }}
+  - {{ quote .Values.ingress.host }}
+  {{- end }}
 {{- end }}
 {{- if .Values.sasl.enabled }}
 acls: {{ quote .Values.sasl.acls }}
@@ -201,6 +218,15 @@ insecure-listen: true
 {{- end }}
 {{- if and .enabled (eq .type "LoadBalancer") (not (contains "{id" .host)) }}
 {{- fail "external.type=LoadBalancer needs a different host for each broker: set external.host to a name such as kafka-{id}.example.com" }}
+{{- end }}
+{{- end }}
+{{- if and (.Values.ingress).enabled (not .Values.sasl.enabled) (not .Values.ingress.allowUnauthenticated) }}
+{{- fail "ingress.enabled would let anyone who can reach the Ingress read and delete topics: set sasl.enabled, or ingress.allowUnauthenticated" }}
+{{- end }}
+{{- $options := .Files.Lines "files/options.txt" }}
+{{- range $key, $_ := .Values.config }}
+{{- if not (has $key $options) }}
+{{- fail (printf "config.%s is not a broker option: see docs/configuration.md. For an option of a newer image, use extraEnv" $key) }}
 {{- end }}
 {{- end }}
 {{- if and .Values.monitoring.serviceMonitor .Values.sasl.enabled (not .Values.monitoring.basicAuthSecretName) }}

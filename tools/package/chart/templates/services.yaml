@@ -16,6 +16,9 @@ spec:
     - {name: kafka, port: 9092, targetPort: kafka}
     - {name: grpc, port: 9192, targetPort: grpc}
     - {name: http, port: 9292, targetPort: http}
+    {{- range $api, $port := include "raftline.tablePorts" . | fromYaml }}
+    - {name: {{ $api }}, port: {{ $port }}, targetPort: {{ $api }}}
+    {{- end }}
 ---
 apiVersion: v1
 kind: Service
@@ -31,6 +34,9 @@ spec:
     - {name: kafka, port: 9092, targetPort: kafka}
     - {name: grpc, port: 9192, targetPort: grpc}
     - {name: http, port: 9292, targetPort: http}
+    {{- range $api, $port := include "raftline.tablePorts" . | fromYaml }}
+    - {name: {{ $api }}, port: {{ $port }}, targetPort: {{ $api }}}
+    {{- end }}
 {{- if .Values.external.enabled }}
 {{- $external := .Values.external }}
 {{- range $ordinal := until (int .Values.replicas) }}

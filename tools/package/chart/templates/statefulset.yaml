@@ -55,7 +55,15 @@ spec:
             - name: HOST_IP
               valueFrom: {fieldRef: {fieldPath: status.hostIP}}
             {{- include "raftline.cliEnv" . | nindent 12 }}
-            {{- range $key, $value := mergeOverwrite (include "raftline.config" . | fromYaml) .Values.config }}
+            {{- $options := mergeOverwrite (include "raftline.config" . | fromYaml) .Values.config }}
+            {{- /* These come first, so that an option can refer to them as $(NAME). */}}
+            {{- range .Values.extraEnv }}
+            - {{ toJson . }}
+            {{- if hasPrefix "RAFTLINE_" .name }}
+            {{- $_ := unset $options (trimPrefix "RAFTLINE_" .name | lower | replace "_" "-") }}
+            {{- end }}
+            {{- end }}
+            {{- range $key, $value := $options }}
             - name: RAFTLINE_{{ upper $key | replace "-" "_" }}
               {{- if kindIs "slice" $value }}
               value: {{ join (eq $key "super-users" | ternary ";" ",") $value | quote }}
@@ -66,10 +74,16 @@ spec:
               value: {{ quote $value }}
               {{- end }}
             {{- end }}
+          {{- with .Values.extraEnvFrom }}
+          envFrom: {{- toYaml . | nindent 12 }}
+          {{- end }}
           ports:
             - {name: kafka, containerPort: 9092}
             - {name: grpc, containerPort: 9192}
             - {name: http, containerPort: 9292}
+            {{- range $api, $port := include "raftline.tablePorts" . | fromYaml }}
+            - {name: {{ $api }}, containerPort: {{ $port }}}
+            {{- end }}
             {{- if .Values.external.enabled }}
             - {name: external, containerPort: 9094}
             {{- end }}
