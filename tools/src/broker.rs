@@ -4,6 +4,7 @@ use clap::Args;
 use rustix::process::{Signal, getpid, kill_process};
 use std::ffi::OsString;
 use std::io;
+use std::path::Path;
 use std::process::ExitCode;
 
 /// The arguments after `broker`, which are passed on to `raftlined`.
@@ -22,8 +23,23 @@ pub struct BrokerArgs {
     args: Vec<OsString>,
 }
 
-/// Runs until the broker is stopped.
+impl BrokerArgs {
+    /// Returns all of this process's arguments if it was started through a link named `raftlined`.
+    pub fn from_link() -> Option<Self> {
+        let mut args = std::env::args_os();
+        let program = args.next()?;
+
+        Path::new(&program).ends_with("raftlined").then(|| Self {
+            exit_with_stdin: false,
+            args: args.collect(),
+        })
+    }
+}
+
+/// Runs until the broker is stopped. Call this before starting a second thread.
 pub fn run(args: BrokerArgs) -> ExitCode {
+    raftline_broker::allocator::keep_large_buffers();
+
     if args.exit_with_stdin {
         let watch = || {
             _ = io::copy(&mut io::stdin(), &mut io::sink());

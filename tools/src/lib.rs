@@ -74,6 +74,10 @@ pub const NOT_HEALTHY: u8 = 10;
 /// Runs the command that the process was started with.
 #[must_use]
 pub fn run() -> ExitCode {
+    if let Some(args) = broker::BrokerArgs::from_link() {
+        return broker::run(args);
+    }
+
     let matches = Cli::command()
         .try_get_matches()
         .unwrap_or_else(|error| cli::with_kafka_hint(error).exit());

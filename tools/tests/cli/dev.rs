@@ -82,3 +82,46 @@ fn dev_broker_prints_a_banner_whose_commands_work() {
     assert_eq!(read, 1000, "{greeting:?}");
     assert_eq!(cluster.log(NodeId(1)), "", "nothing was wrong");
 }
+
+#[test]
+fn a_link_named_raftlined_is_the_broker() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let link = folder.path().join("raftlined");
+    std::os::unix::fs::symlink(RAFTLINE, &link).expect("linked");
+
+    for (args, code) in [
+        ("--help", 0),
+        ("--dev --print-config", 0),
+        ("topic list", 2),
+    ] {
+        let linked = Command::new(&link)
+            .args(args.split(' '))
+            .output()
+            .expect("it runs");
+        let direct = Command::new(RAFTLINE)
+            .arg("broker")
+            .args(args.split(' '))
+            .output()
+            .expect("it runs");
+
+        assert_eq!(linked.status.code(), Some(code), "{linked:?}");
+        assert_eq!(linked, direct);
+    }
+}
+
+/// The chart rejects any other key under `config`.
+#[test]
+fn the_helm_chart_lists_every_broker_option() {
+    let output = Command::new(RAFTLINE)
+        .args(["broker", "--dev", "--print-config"])
+        .output()
+        .expect("it runs");
+    let listing = String::from_utf8_lossy(&output.stdout);
+
+    let mut names = vec!["config"];
+    names.extend(listing.lines().filter_map(|line| line.split(' ').next()));
+    names.sort_unstable();
+
+    let expected = expect_test::expect_file!["../../package/chart/files/options.txt"];
+    expected.assert_eq(&(names.join("\n") + "\n"));
+}
