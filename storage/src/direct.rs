@@ -1,12 +1,10 @@
 //! Direct I/O, which writes to the disk without allocating, filling and writing back pages of the page cache.
 
-use memmap2::{Advice, MmapMut};
-use rustix::fs::{Mode, OFlags};
+use memmap2::MmapMut;
 use rustix::io::Errno;
 use std::cell::RefCell;
 use std::fs::File;
 use std::io::{self, IoSlice};
-use std::os::fd::AsRawFd;
 use std::os::unix::fs::FileExt;
 
 /// The alignment of a direct write's buffer, offset and length. It is a multiple of every common sector size.
@@ -29,14 +27,7 @@ pub(crate) enum DirectWrite {
 pub(crate) fn write(file: &File, parts: &[IoSlice<'_>], mut at: u64) -> io::Result<DirectWrite> {
     thread_local!(static BUFFER: Option<RefCell<MmapMut>> = map_buffer().ok().map(RefCell::new));
 
-    // `O_DIRECT` on the existing descriptor would also apply to concurrent reads. The file's own path may name another
-    // file by now.
-    let path = format!("/proc/self/fd/{}", file.as_raw_fd());
-    let direct = match rustix::fs::open(
-        path,
-        OFlags::WRONLY | OFlags::DIRECT | OFlags::CLOEXEC,
-        Mode::empty(),
-    ) {
+    let direct = match raftline_platform::open_direct(file) {
         Ok(direct) => File::from(direct),
         Err(Errno::MFILE | Errno::NFILE | Errno::INTR) => return Ok(DirectWrite::NotNow),
         Err(_) => return Ok(DirectWrite::Unsupported),
@@ -80,7 +71,6 @@ pub(crate) fn write(file: &File, parts: &[IoSlice<'_>], mut at: u64) -> io::Resu
 /// one piece per page, which halved the throughput of a virtual disk.
 fn map_buffer() -> io::Result<MmapMut> {
     let map = MmapMut::map_anon(2 * BUFFER_BYTES)?;
-    // A kernel without transparent huge pages rejects the advice.
-    let _ = map.advise(Advice::HugePage);
+    raftline_platform::advise_huge_pages(&map);
     Ok(map)
 }

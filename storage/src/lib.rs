@@ -70,7 +70,7 @@ pub use journal::{
 };
 pub use listing::SegmentListing;
 pub use log::{Log, LogOptions};
-pub use map::{lease_file, pages_lost};
+pub use map::pages_lost;
 pub use mounts::copy_on_write_filesystem;
 pub use read::{BatchesRead, EntriesRead, Receiver};
 pub use read_view::{BegunRead, ReadView};

@@ -1,5 +1,5 @@
 //! Read-only memory maps of segment files, and the SIGBUS handling for their lost pages. This is the only `unsafe`
-//! module in storage, so it also holds two calls that have no safe wrapper: [`begin_write_back`] and [`lease_file`].
+//! module in storage.
 //!
 //! Touching a mapped page that is not resident blocks on the disk, and a failed read cannot return an error. The map
 //! therefore serves bytes only if the kernel reports all their pages as resident, and other reads use `pread`. A page
@@ -16,38 +16,9 @@ use rustix::mm::{MapFlags, ProtFlags, mmap_anonymous};
 use std::ffi::c_int;
 use std::fs::File;
 use std::io;
-use std::os::fd::AsRawFd;
 use std::ptr::null_mut;
 use std::sync::atomic::{AtomicPtr, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
-
-/// Starts write-back of the file's dirty pages. Does not wait, so it never consumes an error that a later fsync must
-/// see.
-pub(crate) fn begin_write_back(file: &File) -> io::Result<()> {
-    // SAFETY: the descriptor is open while `file` is borrowed, and no memory is passed.
-    match unsafe { libc::sync_file_range(file.as_raw_fd(), 0, 0, libc::SYNC_FILE_RANGE_WRITE) } {
-        0 => Ok(()),
-        _ => Err(io::Error::last_os_error()),
-    }
-}
-
-/// Takes a write lease, which proves that no other descriptor or map of the file exists in any process. Later opens
-/// block until `file` is closed.
-///
-/// # Errors
-/// `WouldBlock` if the file is in use, or another kind if the file system does not support leases.
-pub fn lease_file(file: &File) -> io::Result<()> {
-    /// The Linux constant, which `libc` lacks.
-    const F_SETSIG: c_int = 10;
-    // The kernel signals a lease break. The default, SIGIO, would end the process, whereas SIGURG is ignored.
-    for (command, argument) in [(F_SETSIG, libc::SIGURG), (libc::F_SETLEASE, libc::F_WRLCK)] {
-        // SAFETY: the descriptor is open while `file` is borrowed, and both commands take a number.
-        if unsafe { libc::fcntl(file.as_raw_fd(), command, argument) } != 0 {
-            return Err(io::Error::last_os_error());
-        }
-    }
-    Ok(())
-}
 
 /// A shared map of a file's first `len` bytes, which also sees later writes to that range.
 pub(crate) struct Map {
@@ -98,7 +69,7 @@ impl Map {
             libc::mincore(
                 self.raw.as_mut_ptr().add(first).cast(),
                 up_to - first,
-                states.as_mut_ptr(),
+                states.as_mut_ptr().cast(),
             )
         };
         let is_resident = status == 0 && states.iter().all(|state| state & 1 == 1);

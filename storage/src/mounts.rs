@@ -3,13 +3,12 @@
 //! The latter needs a file system on which `syncfs` really writes and flushes: on FUSE it usually does nothing. The data directory must also
 //! have that file system to itself, because on a bind mount, such as a Docker volume, `syncfs` flushes all of the host's writes.
 
-use std::fs::File;
+use raftline_platform::{mount_id, mount_table};
 use std::io;
-use std::os::fd::AsRawFd;
 use std::path::Path;
 
 /// Returns true if `dir` or its parent is the mount point of a whole ext4, XFS or btrfs file system that holds all of `dir`.
-/// Returns false if `/proc` cannot be read.
+/// Returns false if the mount table cannot be read.
 pub(crate) fn is_dedicated(dir: &Path) -> bool {
     let inspect = || -> io::Result<bool> {
         let dir = dir.canonicalize()?;
@@ -22,7 +21,7 @@ pub(crate) fn is_dedicated(dir: &Path) -> bool {
             }
         }
 
-        let table = std::fs::read("/proc/self/mountinfo")?;
+        let table = mount_table()?;
         Ok(is_dedicated_in(&String::from_utf8_lossy(&table), &id, &dir))
     };
 
@@ -30,11 +29,11 @@ pub(crate) fn is_dedicated(dir: &Path) -> bool {
 }
 
 /// Returns the name of the file system that holds `dir`, if it is copy-on-write. Preallocation reserves nothing there,
-/// so any write can fail on a full disk. Returns `None` if `/proc` cannot be read.
+/// so any write can fail on a full disk. Returns `None` if the mount table cannot be read.
 #[must_use]
 pub fn copy_on_write_filesystem(dir: &Path) -> Option<&'static str> {
     let id = mount_id(dir).ok()?;
-    let table = std::fs::read("/proc/self/mountinfo").ok()?;
+    let table = mount_table().ok()?;
     copy_on_write_in(&String::from_utf8_lossy(&table), &id)
 }
 
@@ -46,13 +45,6 @@ fn copy_on_write_in(table: &str, id: &str) -> Option<&'static str> {
     COPY_ON_WRITE
         .into_iter()
         .find(|name| *name == mount.filesystem)
-}
-
-fn mount_id(dir: &Path) -> io::Result<String> {
-    let directory = File::open(dir)?;
-    let info = std::fs::read_to_string(format!("/proc/self/fdinfo/{}", directory.as_raw_fd()))?;
-    let id = info.lines().find_map(|line| line.strip_prefix("mnt_id:"));
-    Ok(id.ok_or(io::ErrorKind::Unsupported)?.trim().to_owned())
 }
 
 fn is_dedicated_in(table: &str, id: &str, dir: &Path) -> bool {

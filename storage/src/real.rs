@@ -3,13 +3,12 @@
 use crate::bytes_in_memory::BytesInMemory;
 use crate::direct::{self, DirectWrite};
 use crate::disk::{BadSector, DirHold, Disk, DiskFile, OUT_OF_DESCRIPTORS, is_bad_sector};
-use crate::map::{Map, begin_write_back};
+use crate::map::Map;
 use crate::mounts;
 use crate::segment::SEGMENT_HEADER_BYTES;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use rustix::buffer::spare_capacity;
-use rustix::fs::{Advice, FallocateFlags};
 use smallvec::SmallVec;
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -173,9 +172,8 @@ impl Disk for RealDisk {
 
         // Without a journal, ext4 writes inodes and extents after the flush in `syncfs`. The directory fsync flushes
         // again.
-        let result = rustix::fs::syncfs(directory)
-            .map_err(io::Error::from)
-            .and_then(|()| directory.sync_all());
+        let result =
+            raftline_platform::sync_filesystem(directory).and_then(|()| directory.sync_all());
         if result.is_err() {
             *failed = true;
         }
@@ -270,7 +268,7 @@ impl RealFile {
             return Ok(Reservation::Taken);
         }
         self.assert_not_sliced(from, up_to);
-        match rustix::fs::fallocate(&self.file, FallocateFlags::empty(), from, up_to - from) {
+        match raftline_platform::reserve(&self.file, from, up_to - from) {
             Ok(()) => Ok(Reservation::Taken),
             Err(rustix::io::Errno::OPNOTSUPP) => Ok(Reservation::NotSupported),
             Err(error) => Err(self.named(&error.into())),
@@ -394,7 +392,7 @@ impl DiskFile for RealFile {
             return;
         };
 
-        if begin_write_back(&self.file).is_err_and(is_write_failure) {
+        if raftline_platform::begin_write_back(&self.file).is_err_and(is_write_failure) {
             self.sync_failed.store(true, Ordering::Release);
         }
     }
@@ -402,7 +400,7 @@ impl DiskFile for RealFile {
     fn evict_from_cache(&self, up_to: u64) {
         // A length of zero would apply the advice to the whole file.
         if let Some(bytes) = NonZeroU64::new(up_to) {
-            let _ = rustix::fs::fadvise(&self.file, 0, Some(bytes), Advice::DontNeed);
+            raftline_platform::evict_from_cache(&self.file, bytes);
         }
     }
 

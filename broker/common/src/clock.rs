@@ -1,6 +1,5 @@
 //! The only module that reads the system clocks. All other code receives the time as an argument.
 
-use rustix::time::{ClockId, clock_gettime};
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -115,7 +114,7 @@ fn micros(time: Monotonic) -> i64 {
 /// Returns the time since boot, including time spent suspended. It must be cheap, because every request calls it
 /// several times.
 fn micros_since_boot() -> u64 {
-    let time = clock_gettime(ClockId::Boottime);
+    let time = raftline_platform::time_since_boot();
     let seconds = u64::try_from(time.tv_sec).unwrap_or(0);
     let nanos = u32::try_from(time.tv_nsec).unwrap_or(0);
     seconds

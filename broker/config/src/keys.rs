@@ -48,7 +48,8 @@ impl Key {
 }
 
 /// The `RAFTLINE_*` environment variables that `raftlined` or `raftline` reads, but that are not configuration keys.
-const OTHER_VARIABLES: [&str; 14] = [
+const OTHER_VARIABLES: [&str; 15] = [
+    raftline_platform::PORTABLE_VARIABLE,
     "RAFTLINE_CONTEXT",
     "RAFTLINE_CONFIG",
     "RAFTLINE_BROKERS",

@@ -52,8 +52,7 @@ impl fmt::Display for Bound {
 /// Fails if the size of the disk cannot be read.
 pub fn of_this_process(data_dir: &Path) -> io::Result<Capacity> {
     let descriptors = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
-    let maps = std::fs::read_to_string("/proc/sys/vm/max_map_count");
-    let maps = maps.ok().and_then(|text| text.trim().parse().ok());
+    let maps = raftline_platform::memory_maps_max();
     let disk = rustix::fs::statvfs(data_dir)?;
     Ok(capacity_for(
         descriptors,

@@ -357,7 +357,7 @@ impl Restore {
             };
             let written = RealDisk::new(&partial).and_then(|disk| {
                 self.write_groups(&disk, &partial, *node, copy)?;
-                rustix::fs::syncfs(File::open(to)?)?;
+                raftline_platform::sync_tree(&partial)?;
                 std::fs::rename(&partial, &directory)?;
                 File::open(to)?.sync_all()
             });

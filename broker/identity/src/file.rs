@@ -37,7 +37,6 @@
 use super::{IdentityError, StartStamp, io_error};
 use raftline_proto::ids::{BootId, ClusterId, Incarnation, Index, NodeId, Term};
 use raftline_shard::config::Joined;
-use rustix::fs::{CWD, RenameFlags, renameat_with};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{File, OpenOptions};
@@ -225,7 +224,7 @@ pub(crate) fn write(directory: &Path, facts: &IdentityRecord) -> Result<(), Iden
     written.map_err(|error| io_error("write", &other, error))?;
 
     // The first write has no file to exchange with, and some file systems cannot exchange.
-    renameat_with(CWD, &other, CWD, &path, RenameFlags::EXCHANGE)
+    raftline_platform::exchange_files(&other, &path)
         .or_else(|_| std::fs::rename(&other, &path))
         .map_err(|error| io_error("rename", &other, error))?;
 

@@ -136,6 +136,12 @@ fn run_broker(config: Config, unread: &[String]) -> ExitCode {
             tracing::warn!("{line}");
         }
         raise_descriptor_limit();
+        if raftline_platform::is_portable() && !config.dev {
+            tracing::warn!(
+                "the broker uses portable substitutes for Linux's system calls, which are meant for \
+                 development. In production, run it on Linux without RAFTLINE_PORTABLE"
+            );
+        }
 
         let asked = Stop::on_signals().map_err(server::ServeError::Signals)?;
         // SIGHUP must not kill a broker that has nothing to reload. A development broker does exit with its terminal.
@@ -191,11 +197,15 @@ fn run_broker(config: Config, unread: &[String]) -> ExitCode {
 fn raise_descriptor_limit() {
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
+    /// macOS reports no hard limit, but may reject a soft limit above its `OPEN_MAX`.
+    const OPEN_MAX: u64 = 10_240;
+
     let limit = getrlimit(Resource::Nofile);
+    let without_hard_limit = limit.current.map(|soft| soft.max(OPEN_MAX));
     if let Err(error) = setrlimit(
         Resource::Nofile,
         Rlimit {
-            current: limit.maximum,
+            current: limit.maximum.or(without_hard_limit),
             ..limit
         },
     ) {

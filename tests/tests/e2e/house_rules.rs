@@ -10,10 +10,12 @@ use raftline_tests::mutations;
 use toml::Table;
 
 /// Each crate's folder and layer. A crate may depend only on crates of lower layers.
-const LAYERS: [(&str, u8); 38] = [
+const LAYERS: [(&str, u8); 41] = [
+    ("platform", 0),
     ("tests/wait", 0),
     ("proto/model", 0),
     ("broker/schemas", 0),
+    ("broker/codec", 1),
     ("proto", 1),
     ("proto/security", 2),
     ("raft", 2),
@@ -25,6 +27,7 @@ const LAYERS: [(&str, u8); 38] = [
     ("broker/kafka-client", 3),
     ("client", 3),
     ("broker/balancer", 4),
+    ("broker/redrive", 4),
     ("broker/machines", 4),
     ("broker/identity", 4),
     ("broker/coordinators", 5),
@@ -147,7 +150,11 @@ const PURE: [(&str, &[&str]); 7] = [
 ];
 
 /// The only files that may hold unsafe code.
-const UNSAFE_FILES: [&str; 2] = ["storage/src/map.rs", "broker/common/src/allocator.rs"];
+const UNSAFE_FILES: [&str; 3] = [
+    "platform/src/ffi.rs",
+    "storage/src/map.rs",
+    "broker/common/src/allocator.rs",
+];
 
 fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR"))
@@ -574,6 +581,38 @@ fn unsafe_code_stays_in_its_file() {
         found.is_empty(),
         "unsafe code outside {UNSAFE_FILES:?}: {found:#?}"
     );
+}
+
+/// Tests and benchmarks are exempt, because they run only on Linux.
+#[test]
+fn linux_only_calls_stay_in_the_platform_layer() {
+    // The last two exist on macOS, but do not flush the drive's cache there.
+    const WORDS: &str = "\"/proc \"/sys/ target_os os::linux Boottime MonotonicCoarse OFlags::DIRECT \
+        O_DIRECT HugePage FallocateFlags RenameFlags F_SETLEASE fadvise( syncfs( sync_file_range \
+        sysinfo( timerfd_ eventfd epoll pidfd prctl( prlimit subreaper sched_setaffinity ::nice( \
+        ::fsync ::fdatasync";
+
+    let mut found = Vec::new();
+    for path in sources() {
+        let name = path
+            .strip_prefix(root())
+            .expect("below the root")
+            .display()
+            .to_string();
+        if name.starts_with("platform/") || name.starts_with("benches/") || name.contains("tests") {
+            continue;
+        }
+
+        let text = fs::read_to_string(&path).expect("a readable source");
+        for line in text.lines().take_while(|line| *line != "mod tests {") {
+            let code = line.split("//").next().unwrap_or_default();
+            if WORDS.split(' ').any(|word| code.contains(word)) {
+                found.push(format!("{name}: {}", line.trim()));
+            }
+        }
+    }
+
+    assert!(found.is_empty(), "move these to `platform`: {found:#?}");
 }
 
 #[test]

@@ -2,13 +2,13 @@
 //!
 //! The command stays in this process's group, so it can use the terminal, and job control applies to both. To find its
 //! descendants, this process becomes a subreaper: the kernel then makes it the parent of any that are orphaned.
+//! Only Linux has subreapers, so elsewhere an orphan is not found.
 
-use rustix::process::{
-    Pid, Signal, WaitOptions, WaitStatus, getpid, kill_process, set_child_subreaper, wait,
-};
+use raftline_platform::{adopt_orphans, processes};
+use rustix::process::{Pid, Signal, WaitOptions, WaitStatus, getpid, kill_process, wait};
+use std::io;
 use std::process::Command;
 use std::time::Duration;
-use std::{fs, io};
 use tokio::signal::unix::{self, SignalKind};
 use tokio::time::timeout;
 
@@ -23,7 +23,7 @@ pub(super) struct ProcessTree {
 
 impl ProcessTree {
     pub(super) fn new() -> io::Result<Self> {
-        set_child_subreaper(Some(getpid()))?;
+        adopt_orphans()?;
         let children = processes()
             .into_iter()
             .filter(|process| process.parent == getpid());
@@ -113,39 +113,6 @@ impl ProcessTree {
         }
         found
     }
-}
-
-struct ProcessLink {
-    id: Pid,
-    parent: Pid,
-}
-
-/// Lists the visible processes that have a parent.
-fn processes() -> Vec<ProcessLink> {
-    let parse = |text: &str| Pid::from_raw(text.parse().ok()?);
-    let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
-    let links = entries.filter_map(|entry| {
-        let name = entry.file_name().into_string().ok()?;
-        Some(ProcessLink {
-            id: parse(&name)?,
-            parent: parse(stat_fields(&name)?.get(1)?)?,
-        })
-    });
-    links.collect()
-}
-
-/// Returns the fields of `/proc/PROCESS/stat` that follow the program's name, starting with the state and the parent.
-pub(super) fn stat_fields(process: &str) -> Option<Vec<String>> {
-    let stat = fs::read(format!("/proc/{process}/stat")).ok()?;
-    // The name may contain any bytes, including spaces and parentheses.
-    Some(
-        String::from_utf8_lossy(&stat)
-            .rsplit_once(')')?
-            .1
-            .split_whitespace()
-            .map(str::to_owned)
-            .collect(),
-    )
 }
 
 /// How long to wait for killed processes. One that belongs to another user, or is stuck in the kernel, may never exit.

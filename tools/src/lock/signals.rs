@@ -1,8 +1,8 @@
 //! The signals that `raftline lock` passes on to its command.
 
 use rustix::process::Signal;
+use std::io;
 use std::task::Poll;
-use std::{fs, io};
 use tokio::signal::unix::{self, SignalKind};
 
 /// A listener for the forwarded signals. Once one is created, these signals no longer terminate the process.
@@ -11,14 +11,9 @@ pub(super) struct ForwardedSignals(Vec<(Signal, unix::Signal)>);
 impl ForwardedSignals {
     /// Starts listening, except for signals that this process ignores. A handler for those would undo `nohup`.
     pub(super) fn new() -> io::Result<Self> {
-        let status = fs::read_to_string("/proc/self/status")?;
-        let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-        let ignored = ignored
-            .and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok())
-            .unwrap_or(0);
         let handled = FORWARDED
             .into_iter()
-            .filter(|signal| ignored & (1 << (signal.as_raw() - 1)) == 0);
+            .filter(|signal| !raftline_platform::is_signal_ignored(*signal));
         let listeners = handled
             .map(|signal| Ok((signal, unix::signal(SignalKind::from_raw(signal.as_raw()))?)));
 
@@ -54,12 +49,7 @@ pub(super) fn requests_stop(signal: Signal) -> bool {
 /// Returns true if the signal is one that a key produces, and this process is in its terminal's foreground. The terminal
 /// has then sent it to the command too, and many programs treat a second Ctrl-C as an order to skip their cleanup.
 pub(super) fn came_from_terminal(signal: Signal) -> bool {
-    let is_foreground = || {
-        let fields = super::process_tree::stat_fields("self")?;
-        // These are the process group, and the terminal's foreground process group.
-        Some(fields.get(2)? == fields.get(5)?)
-    };
-    [Signal::INT, Signal::QUIT].contains(&signal) && is_foreground() == Some(true)
+    [Signal::INT, Signal::QUIT].contains(&signal) && raftline_platform::is_in_foreground()
 }
 
 const FORWARDED: [Signal; 6] = [

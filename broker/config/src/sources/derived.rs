@@ -30,7 +30,7 @@ pub(super) fn derive(values: &mut Values) -> Result<(), ConfigError> {
         }
     }
 
-    let hostname = text(values, "hostname").or_else(|| read_line(KERNEL_HOSTNAME).ok());
+    let hostname = text(values, "hostname").or_else(raftline_platform::hostname);
     match_hostname(values, hostname.as_deref())?;
 
     // Without a valid id, leave the placeholders. Validation then reports the id, which is the cause.
@@ -160,8 +160,6 @@ fn invalid(values: &Values, key: &'static str, expected: String) -> ConfigError 
         expected,
     }
 }
-
-const KERNEL_HOSTNAME: &str = "/proc/sys/kernel/hostname";
 
 /// The keys whose values may contain placeholders.
 const TEMPLATE_KEYS: [&str; 15] = [

@@ -71,10 +71,7 @@ impl ClockVerdict {
 impl ClockFile {
     /// Reads the clock file in `data_dir`. A missing or unreadable file counts as empty.
     pub fn read(data_dir: &Path) -> Self {
-        let machine_start = std::fs::read_to_string(BOOT_ID_PATH)
-            .unwrap_or_default()
-            .trim()
-            .to_owned();
+        let machine_start = raftline_platform::boot_id().unwrap_or_default();
         let file = data_dir.join(NAME);
         let text = std::fs::read_to_string(&file).unwrap_or_default();
         let noted = ClockVerdict::decode(&text, &machine_start).unwrap_or_default();
@@ -159,9 +156,6 @@ fn replace(file: &Path, text: &str) -> io::Result<()> {
 const NAME: &str = "clock";
 
 const DOUBTED: &str = "doubted";
-
-/// The file with the kernel's boot id, which changes at every boot.
-const BOOT_ID_PATH: &str = "/proc/sys/kernel/random/boot_id";
 
 /// The smallest change of the wall clock's offset from the time since boot for which the broker saves that offset
 /// again. Smaller changes are ignored, because time synchronisation adjusts the clock slightly all the time.

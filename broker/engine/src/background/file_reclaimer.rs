@@ -15,8 +15,9 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread::{Builder, JoinHandle};
 use std::time::Duration;
 
+use raftline_platform::lease_file;
 use raftline_proto::time::Monotonic;
-use raftline_storage::{Disk, RealDisk, lease_file};
+use raftline_storage::{Disk, RealDisk};
 
 use crate::limits;
 use crate::panic_guard::AbortOnPanic;

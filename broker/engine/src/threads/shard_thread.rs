@@ -139,7 +139,7 @@ impl<S: PeerSender> ShardThread<S> {
 
         // Lower the priority of the final checkpoint. Clients are waiting for the new leaders, which may run on the
         // same machine.
-        let _ = rustix::process::nice(limits::STOP_NICENESS);
+        raftline_platform::lower_thread_priority(limits::STOP_NICENESS);
         let result = ended.executor.shutdown(&mut ended.environment);
         ended.environment.flush(Monotonic(u64::MAX));
         result
