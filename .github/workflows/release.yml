@@ -45,6 +45,12 @@ jobs:
           docker run --detach --name broker "raftline:$ARCH" broker --dev
           docker exec broker raftline cluster health --wait --timeout 60
           docker save "raftline:$ARCH" | gzip >"target/package/release/raftline-image-$ARCH.tar.gz"
+      - name: Build the development image, and check that its broker starts
+        run: |
+          sudo apt-get update -q && sudo apt-get install -y -q busybox-static
+          docker build --tag "raftline-dev:$ARCH" "$(tools/package/dev-image target/package/image/bin/raftline)"
+          docker run --detach --name dev "raftline-dev:$ARCH"
+          docker exec dev raftline cluster health --wait --timeout 60
       - uses: actions/upload-artifact@v4
         with:
           name: release-${{ matrix.arch }}

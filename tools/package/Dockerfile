@@ -1,6 +1,6 @@
 # docker build -t raftline "$(tools/package/static)"
 FROM scratch
-COPY raftline /usr/bin/raftline
+COPY bin /usr/bin
 COPY ca-certificates.crt /etc/ssl/certs/ca-certificates.crt
 COPY --chown=10001:10001 empty /var/lib/raftline
 USER 10001:10001
