@@ -1,9 +1,11 @@
 //! `raftline consume`: reads records and prints them. `group` and `share` read as a member of a group, `range` finds
-//! the start and end offsets, `topics` selects the partitions, and `decoder` turns bytes into text.
+//! the start and end offsets, `topics` selects the partitions, `selector` the records, and `decoder` turns bytes into
+//! text.
 
 mod decoder;
 mod group;
 mod range;
+mod selector;
 mod share;
 mod topics;
 
@@ -12,7 +14,6 @@ use crate::global_options::GlobalOptions;
 
 use crate::format::{self, Format, record_json};
 use crate::output::OutputFormat;
-use crate::schema::codec::SchemaReader;
 use crate::time;
 use crate::timeouts::{self, Source};
 use anyhow::Context as _;
@@ -21,9 +22,11 @@ use decoder::Decoder;
 use raftline_client::{
     ConsumeError, ConsumedRecord, Consumer, ConsumerConfig, Isolation, OutOfRange, StartAt,
 };
+use raftline_codec::{Filter, Search};
 use raftline_proto::ids::Offset;
 use raftline_proto::time::Timestamp;
 use range::{EndOffsets, starts};
+use selector::{Selection, Selector};
 use std::io::{self, Write};
 use tokio::time::Instant;
 
@@ -70,6 +73,16 @@ pub struct ConsumeArgs {
     /// With --schema: skip records that cannot be decoded, and report them on stderr.
     #[arg(long, requires = "schema")]
     skip_unreadable: bool,
+    /// Print only records that meet this condition, such as 'value.status == "REFUNDED" && value.total > 100'. It may
+    /// use key, value, headers, topic, partition, offset and timestamp. --group commits the other records too.
+    #[arg(long, value_name = "CONDITION", value_parser = Filter::parse)]
+    filter: Option<Filter>,
+    /// Print only records whose decoded key, value or headers contain this text, ignoring case.
+    #[arg(long, value_name = "TEXT", value_parser = Search::new, allow_hyphen_values = true)]
+    search: Option<Search>,
+    /// Print JSON Lines with both the exact bytes and the decoded form. `produce --json` restores the bytes.
+    #[arg(long, conflicts_with_all = ["schema", "format"])]
+    export: bool,
     /// How to decode keys.
     #[arg(long, value_enum, value_name = "DECODER")]
     key_decoder: Option<Decoder>,
@@ -157,9 +170,7 @@ pub async fn run(common: &GlobalOptions, mut args: ConsumeArgs) -> anyhow::Resul
         }
     }
 
-    let mut schemas = args
-        .schema
-        .then(|| SchemaReader::new(client.admin(), args.skip_unreadable));
+    let mut selector = Selector::new(admin.clone(), &args);
     let first = if let StartAt::Offset(first) = args.from {
         first
     } else {
@@ -206,15 +217,12 @@ pub async fn run(common: &GlobalOptions, mut args: ConsumeArgs) -> anyhow::Resul
         }
 
         // Skip records below `--from`: a partition that was shorter than that offset may still be growing towards it.
-        if wanted && record.offset >= first {
-            let record = match &mut schemas {
-                Some(schemas) => schemas.read(record).await?,
-                None => Some(record),
-            };
-            if let Some(record) = record {
-                printer.print(record)?;
-                printed += 1;
-            }
+        if wanted
+            && record.offset >= first
+            && let Selection::Printed(record) = selector.select(record).await?
+        {
+            printer.print(record)?;
+            printed += 1;
         }
 
         if args.number == Some(printed) || ends.as_ref().is_some_and(EndOffsets::reached) {
@@ -263,13 +271,14 @@ struct Printer {
 impl Printer {
     fn new(common: &GlobalOptions, args: &mut ConsumeArgs) -> Self {
         let format = std::mem::take(&mut args.format);
-        let json = common.output == OutputFormat::Json;
+        let json = common.output == OutputFormat::Json && !args.export;
         Self {
             format,
             json,
             is_terminal: io::IsTerminal::is_terminal(&io::stdout()),
             has_schemas: args.schema,
-            decoders: [args.key_decoder, args.value_decoder],
+            decoders: [args.key_decoder, args.value_decoder]
+                .map(|decoder| decoder.filter(|_| !args.export)),
             out: Vec::new(),
         }
     }

@@ -1,8 +1,6 @@
 //! `raftline schema`: manages the schema registry's subjects and versions. `codec` encodes and decodes records for
 //! `produce --schema` and `consume --schema`.
 
-mod avro_json;
-mod avro_limits;
 pub mod codec;
 mod incompatibility;
 

@@ -1,6 +1,8 @@
 //! Loads a registered Avro schema into the Avro library. The library is stricter than schema registries, so this module
 //! works around the checks that would reject a registered schema.
 
+use crate::CodecError;
+use apache_avro::schema::Name;
 use apache_avro::validator::{
     EnumSymbolNameValidator, RecordFieldNameValidator, SchemaNameValidator,
     SchemaNamespaceValidator, set_enum_symbol_name_validator, set_record_field_name_validator,
@@ -10,44 +12,102 @@ use apache_avro::{AvroResult, Schema};
 use raftline_schemas::Reference;
 use raftline_schemas::avro::inline_references;
 use serde_json::Value;
+use std::collections::HashMap;
 
-/// Returns the schema and the schemas that it refers to.
-pub(super) fn parse(
-    text: &str,
-    references: &[Reference<'_>],
-) -> anyhow::Result<(Schema, Vec<Schema>)> {
-    // Each of these fails only if it was called before.
-    drop(set_schema_name_validator(Box::new(AnyName)));
-    drop(set_schema_namespace_validator(Box::new(AnyName)));
-    drop(set_enum_symbol_name_validator(Box::new(AnyName)));
-    drop(set_record_field_name_validator(Box::new(AnyName)));
-
-    if let Ok(parsed) =
-        Schema::parse_str_with_list(text, references.iter().map(|reference| reference.text))
-    {
-        return Ok(parsed);
-    }
-
-    let plain: Value = serde_json::from_str(&inline_references(text, references)?)?;
-    let schema = Schema::parse(&plain).or_else(|_| Schema::parse(&without_defaults(plain)))?;
-    Ok((schema, Vec::new()))
+/// An Avro schema with the named types that it and its references define.
+pub(crate) struct AvroSchema {
+    pub(crate) root: Schema,
+    types: HashMap<Name, Schema>,
 }
 
-/// Removes attributes such as default values from an Avro schema. They do not affect the encoding, and the Avro library
-/// may reject them in a schema imported from another registry.
-fn without_defaults(schema: Value) -> Value {
-    match schema {
-        Value::Array(items) => items.into_iter().map(without_defaults).collect(),
-        Value::Object(attributes) => {
-            let kept = attributes
-                .into_iter()
-                .filter(|(name, _)| !["default", "order", "aliases"].contains(&name.as_str()));
-            kept.map(|(name, value)| (name, without_defaults(value)))
-                .collect()
+impl AvroSchema {
+    pub(crate) fn parse(text: &str, references: &[Reference<'_>]) -> anyhow::Result<Self> {
+        // Each of these fails only if it was called before.
+        drop(set_schema_name_validator(Box::new(AnyName)));
+        drop(set_schema_namespace_validator(Box::new(AnyName)));
+        drop(set_enum_symbol_name_validator(Box::new(AnyName)));
+        drop(set_record_field_name_validator(Box::new(AnyName)));
+
+        let prepare =
+            |text: &str| serde_json::from_str(text).map(|schema| hide_defaults(schema).to_string());
+        let as_written = || {
+            let others = references
+                .iter()
+                .map(|reference| prepare(reference.text))
+                .collect::<Result<Vec<_>, _>>()?;
+            anyhow::Ok(Schema::parse_str_with_list(&prepare(text)?, others)?)
+        };
+        let (root, others) = match as_written() {
+            Ok(parsed) => parsed,
+            Err(_) => (
+                Schema::parse_str(&prepare(&inline_references(text, references)?)?)?,
+                Vec::new(),
+            ),
+        };
+
+        let mut types = HashMap::new();
+        for schema in others.iter().chain([&root]) {
+            collect_types(schema, &mut types);
         }
+        Ok(Self { root, types })
+    }
+
+    pub(crate) fn resolve<'s>(&'s self, schema: &'s Schema) -> Result<&'s Schema, CodecError> {
+        let Schema::Ref { name } = schema else {
+            return Ok(schema);
+        };
+        self.types.get(name).ok_or_else(|| {
+            CodecError::Schema(format!(
+                "it refers to the undefined type `{}`",
+                name.fullname(None)
+            ))
+        })
+    }
+}
+
+fn collect_types(schema: &Schema, types: &mut HashMap<Name, Schema>) {
+    if let Some(name) = schema.name() {
+        if matches!(schema, Schema::Ref { .. }) {
+            return;
+        }
+        types.insert(name.clone(), schema.clone());
+    }
+
+    match schema {
+        Schema::Array(array) => collect_types(&array.items, types),
+        Schema::Map(map) => collect_types(&map.types, types),
+        Schema::Union(union) => union
+            .variants()
+            .iter()
+            .for_each(|variant| collect_types(variant, types)),
+        Schema::Record(record) => record
+            .fields
+            .iter()
+            .for_each(|field| collect_types(&field.schema, types)),
+        _ => {}
+    }
+}
+
+/// Renames `default`, and removes attributes that do not affect the encoding. The Avro library would check them without
+/// a limit on its work, and may reject them in a schema imported from another registry.
+fn hide_defaults(schema: Value) -> Value {
+    match schema {
+        Value::Array(items) => items.into_iter().map(hide_defaults).collect(),
+        Value::Object(attributes) => attributes
+            .into_iter()
+            .filter_map(|(name, value)| match name.as_str() {
+                "default" => Some((DEFAULT.to_owned(), Value::String(value.to_string()))),
+                "order" | "aliases" | "doc" => None,
+                _ => Some((name, hide_defaults(value))),
+            })
+            .collect(),
         other => other,
     }
 }
+
+/// The attribute that holds a field's default value, as JSON text.
+pub(crate) const DEFAULT: &str = "raftline.default";
+pub(crate) const DURATION_FIELDS: [&str; 3] = ["months", "days", "milliseconds"];
 
 /// A name validator for the Avro library that accepts every name, because the registry has already validated the names.
 struct AnyName;
@@ -78,7 +138,7 @@ impl RecordFieldNameValidator for AnyName {
 
 #[cfg(test)]
 mod tests {
-    use super::super::{Codec, Kind};
+    use crate::{Codec, Language};
 
     #[test]
     fn round_trips_records_of_schemas_that_the_avro_library_rejects() {
@@ -100,15 +160,8 @@ mod tests {
             let text = format!(
                 r#"{{"type":"record","name":"R","namespace":"my-db","fields":[{fields}]}}"#
             );
-            let (schema, others) = super::parse(&text, &[]).unwrap();
-            let codec = Codec {
-                id: 1,
-                kind: Kind::Avro {
-                    schema: Box::new(schema),
-                    others,
-                },
-            };
-            let written = codec.encode(record.as_bytes()).unwrap();
+            let codec = Codec::new(1, Language::Avro, &text, &[]).unwrap();
+            let written = codec.encode(record.as_bytes(), None).unwrap();
 
             assert_eq!(codec.decode(&written[5..]).unwrap(), record.as_bytes());
         }

@@ -1,173 +1,144 @@
 //! Converts record values between JSON and the wire format of Confluent's serializers: a schema id followed by the
 //! encoded data.
 
-mod avro_schema;
-
-use super::avro_json;
-use super::avro_limits::LimitCheck;
-use crate::failure::{Code, OrCode as _, fail, failure};
-use crate::input::ONE_OBJECT_PER_LINE;
-use anyhow::{Context as _, anyhow};
-use apache_avro::reader::datum::GenericDatumReader;
-use apache_avro::writer::datum::GenericDatumWriter;
-use bytes::Bytes;
+use crate::avro_schema::AvroSchema;
+use crate::limits::with_stack;
+use crate::template::Template;
+use crate::{CodecError, Decoded, Format, avro_reader, avro_writer, json};
+use anyhow::Context as _;
 use prost_reflect::prost::Message as _;
 use prost_reflect::{DynamicMessage, FileDescriptor, MessageDescriptor};
-use raftline_client::descriptions::{RegisteredSchema, SchemaReference};
-use raftline_client::{Admin, AdminError, ConsumedRecord, SchemaName};
-use raftline_proto::ids::SchemaId;
-use raftline_schemas::{Language, Reference, SchemaError, framing, json, protobuf};
+use raftline_schemas::limits::STACK_BYTES;
+use raftline_schemas::{Language, Reference, framing, protobuf};
+use serde::Serialize as _;
 use serde_json::Value;
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
+use std::fmt::Display;
+use std::sync::Arc;
 
-/// An encoder and decoder for one registered schema.
+/// An encoder and decoder for one registered schema. Build it once, and use it for many records.
 pub struct Codec {
     id: u32,
     kind: Kind,
 }
 
+/// Codecs by schema id.
+pub type Codecs = HashMap<u32, Arc<Codec>>;
+
 enum Kind {
-    Avro {
-        schema: Box<apache_avro::Schema>,
-        others: Vec<apache_avro::Schema>,
-    },
-    /// A JSON Schema's validator, or the error from building it. The error is reported only when encoding. Records can
-    /// therefore still be read if their schema was imported from another registry and is not supported.
-    Json(Box<Result<json::Validator, SchemaError>>),
-    Protobuf {
-        file: FileDescriptor,
-        message: Option<MessageDescriptor>,
-    },
+    Avro(Box<AvroSchema>),
+    Json(Box<JsonSchema>),
+    Protobuf(FileDescriptor),
+}
+
+/// The validator is built when it is first needed, so records can be read even if their schema is not supported.
+#[cfg_attr(not(feature = "parsers"), allow(dead_code))]
+struct JsonSchema {
+    text: String,
+    references: Vec<(String, String)>,
+    #[cfg(feature = "parsers")]
+    validator: std::sync::OnceLock<
+        Result<raftline_schemas::json::Validator, raftline_schemas::SchemaError>,
+    >,
+}
+
+/// Returns the schema id that the bytes start with. Zero does not count, because small binary integers start so.
+#[must_use]
+pub fn schema_id(bytes: &[u8]) -> Option<u32> {
+    framing::split(bytes)
+        .map(|(id, _)| id)
+        .filter(|id| *id != 0)
 }
 
 impl Codec {
-    /// Creates an encoder from a subject's latest schema. For Protobuf, `message` names the message type, and may be
-    /// omitted if the file has only one.
+    /// Loads a schema. `references` includes indirect references, each before the schemas that use it.
     ///
     /// # Errors
-    /// The subject or the message does not exist.
-    pub async fn of_subject(
-        admin: &Admin,
-        subject: &str,
-        message: Option<&str>,
-    ) -> anyhow::Result<Self> {
-        if subject.starts_with(":.") && !subject.starts_with(":.:") {
-            fail!(
-                Code::InvalidArgument,
-                "--schema cannot use subject {subject}, because it is in a non-default schema context (a \
-                 separate namespace of schema ids), and consumers would get the wrong schema. Use a subject \
-                 without a `:.CONTEXT:` prefix"
-            );
-        }
-
-        let found = admin
-            .schema(&SchemaName::Latest(subject.to_owned()))
-            .await?;
-        let mut codec = Self::new(admin, found).await?;
-
-        match (&mut codec.kind, message) {
-            (Kind::Protobuf { file, message }, wanted) => {
-                *message = Some(select_message(file, wanted)?)
-            }
-            (_, Some(_)) => {
-                fail!(
-                    Code::InvalidArgument,
-                    "--schema-message requires Protobuf, but {subject} has another schema type"
-                )
-            }
-            (_, None) => {}
-        }
-
-        Ok(codec)
-    }
-
-    async fn new(admin: &Admin, found: RegisteredSchema) -> anyhow::Result<Self> {
-        let schema = found.schema.unwrap_or_default();
-        let others = referenced(admin, &schema.references).await?;
-        let others: Vec<Reference<'_>> = others
-            .iter()
-            .map(|(name, text)| Reference { name, text })
-            .collect();
-
-        let language = Language::named(&schema.language);
-        let language = language.ok_or_else(|| {
-            failure!(
-                Code::SchemaRefused,
-                "schema {} is written in {}, which this CLI does not support. It supports Avro, JSON \
-                 Schema and Protobuf; omit --schema to use raw bytes",
-                found.id,
-                schema.language
-            )
-        })?;
-
+    /// The schema is invalid or unsupported.
+    pub fn new(
+        id: u32,
+        language: Language,
+        text: &str,
+        references: &[Reference<'_>],
+    ) -> Result<Self, CodecError> {
         let kind = match language {
-            Language::Avro => {
-                let (schema, others) = avro_schema::parse(&schema.text, &others)?;
-                Kind::Avro {
-                    schema: Box::new(schema),
-                    others,
-                }
+            Language::Avro => Kind::Avro(
+                stacker::grow(STACK_BYTES, || AvroSchema::parse(text, references))
+                    .map_err(invalid)?
+                    .into(),
+            ),
+            Language::Json => Kind::Json(Box::new(JsonSchema {
+                text: text.to_owned(),
+                references: references
+                    .iter()
+                    .map(|it| (it.name.to_owned(), it.text.to_owned()))
+                    .collect(),
+                #[cfg(feature = "parsers")]
+                validator: std::sync::OnceLock::new(),
+            })),
+            Language::Protobuf => {
+                Kind::Protobuf(protobuf::file(text, references).map_err(invalid)?)
             }
-            Language::Json => Kind::Json(Box::new(json::validator(&schema.text, &others))),
-            Language::Protobuf => Kind::Protobuf {
-                file: protobuf::file(&schema.text, &others)?,
-                message: None,
-            },
         };
 
-        Ok(Self { id: found.id, kind })
+        Ok(Self { id, kind })
     }
 
-    /// Encodes a JSON value with this schema, in the wire format of Confluent's serializers.
+    /// Returns the schema's id in the registry.
+    #[must_use]
+    pub const fn id(&self) -> u32 {
+        self.id
+    }
+
+    /// Returns the language that the schema is written in.
+    #[must_use]
+    pub const fn language(&self) -> Language {
+        match self.kind {
+            Kind::Avro(_) => Language::Avro,
+            Kind::Json(_) => Language::Json,
+            Kind::Protobuf(_) => Language::Protobuf,
+        }
+    }
+
+    /// Returns the full names of a Protobuf schema's message types, the top-level ones first.
+    #[must_use]
+    pub fn messages(&self) -> Vec<String> {
+        let Kind::Protobuf(file) = &self.kind else {
+            return Vec::new();
+        };
+        messages(file)
+            .iter()
+            .map(|message| message.full_name().to_owned())
+            .collect()
+    }
+
+    /// Encodes JSON, after the schema id. `message` names the Protobuf type, unless the schema has only one.
     ///
     /// # Errors
-    /// The text is not JSON, or does not match the schema.
-    pub fn encode(&self, text: &[u8]) -> anyhow::Result<Vec<u8>> {
+    /// The text is not JSON or does not match the schema, or the message type is unknown.
+    pub fn encode(&self, text: &[u8], message: Option<&str>) -> Result<Vec<u8>, CodecError> {
         let mut bytes = framing::head(self.id).to_vec();
         match &self.kind {
-            Kind::Avro { schema, others } => {
-                let value = parse_json(text)?;
-                let all: Vec<&apache_avro::Schema> =
-                    [&**schema].into_iter().chain(others).collect();
-                let mut types = avro_json::Types::new();
-                for schema in all.iter() {
-                    avro_json::collect_types(schema, &mut types);
-                }
-
-                let written = avro_json::from_json(&value, schema, &types).map_err(mismatch)?;
-                GenericDatumWriter::builder(schema)
-                    .schemata(all)?
-                    .build()?
-                    .write_value(&mut bytes, written)
-                    .map_err(mismatch)?;
+            Kind::Avro(schema) => {
+                let value = json::checked(text).map_err(CodecError::NotJson)?;
+                bytes.extend(
+                    avro_writer::write(schema, value)
+                        .map_err(|error| error.downcast().unwrap_or_else(mismatch))?,
+                );
             }
-            Kind::Json(validator) => {
-                let value = parse_json(text)?;
-                let validator = (**validator).as_ref().map_err(|error| {
-                    failure!(
-                        Code::SchemaRefused,
-                        "schema {} is invalid or unsupported, so records cannot be validated against it. \
-                         Register a corrected schema.\nThe JSON Schema validator reports this fault in the \
-                         schema itself: {error}",
-                        self.id
-                    )
-                })?;
-                if let Err(error) = validator.validate(&value) {
-                    return Err(mismatch(anyhow!("at `{}`: {error}", error.instance_path())));
-                }
-
+            Kind::Json(schema) => {
+                schema.validate(&serde_json::from_slice(text).map_err(CodecError::NotJson)?)?;
                 bytes.extend_from_slice(text);
             }
-            Kind::Protobuf { message, .. } => {
-                let kind = message
-                    .clone()
-                    .context("no Protobuf message type was chosen: name one with --schema-message")
-                    .or_code(Code::InvalidArgument)?;
+            Kind::Protobuf(file) => {
+                let kind = select_message(file, message)?;
                 bytes.extend(framing::message_head(&message_path(&kind)));
+
                 let mut reader = serde_json::Deserializer::from_slice(text);
-                let value = DynamicMessage::deserialize(kind, &mut reader).map_err(mismatch)?;
+                let value = with_stack(|| DynamicMessage::deserialize(kind, &mut reader))
+                    .map_err(mismatch)?;
                 reader.end().map_err(mismatch)?;
-                value.encode(&mut bytes)?;
+                value.encode(&mut bytes).map_err(mismatch)?;
             }
         }
 
@@ -175,29 +146,60 @@ impl Codec {
     }
 
     /// Decodes the data that follows the schema id into JSON.
-    fn decode(&self, mut data: &[u8]) -> anyhow::Result<Vec<u8>> {
-        Ok(match &self.kind {
-            Kind::Avro { schema, others } => {
-                let all: Vec<&apache_avro::Schema> =
-                    [&**schema].into_iter().chain(others).collect();
-                let mut types = avro_json::Types::new();
-                for schema in all.iter() {
-                    avro_json::collect_types(schema, &mut types);
-                }
+    ///
+    /// # Errors
+    /// The data does not match the schema, or exceeds a limit.
+    pub fn decode(&self, data: &[u8]) -> Result<Vec<u8>, CodecError> {
+        self.read(data).map(|(text, _)| text).map_err(undecodable)
+    }
 
-                LimitCheck::check(data, schema, &types)?;
-                let reader = GenericDatumReader::builder(schema)
-                    .writer_schemata(all)?
-                    .build()?;
+    /// Returns an example value as indented JSON, for a user to edit.
+    ///
+    /// # Errors
+    /// The Protobuf message type is unknown, or must be chosen.
+    pub fn template(&self, message: Option<&str>) -> Result<String, CodecError> {
+        let value = match &self.kind {
+            Kind::Avro(schema) => Template::new().avro(schema, &schema.root, 0),
+            Kind::Json(schema) => serde_json::from_str(&schema.text)
+                .ok()
+                .and_then(|root| Template::new().json(&root, &root, 0)),
+            Kind::Protobuf(file) => Template::new().protobuf(&select_message(file, message)?, 0),
+        };
 
-                serde_json::to_vec(&avro_json::to_json(
-                    reader.read_value(&mut data)?,
-                    schema,
-                    &types,
-                )?)?
-            }
-            Kind::Json(_) => data.to_vec(),
-            Kind::Protobuf { file, .. } => {
+        Ok(format!("{:#}", value.unwrap_or_default()))
+    }
+
+    /// Decodes bytes that start with this schema's id, like [`crate::decode`] but whatever their size.
+    ///
+    /// # Errors
+    /// The data does not match the schema, or exceeds a limit.
+    pub fn display<'a>(&self, bytes: &'a [u8]) -> Result<Decoded<'a>, CodecError> {
+        let (_, data) = framing::split(bytes).unwrap_or_default();
+        let (text, message) = if let Kind::Json(_) = self.kind {
+            (
+                json::compact(json::checked(data).map_err(undecodable)?),
+                None,
+            )
+        } else {
+            let (text, message) = self.read(data).map_err(undecodable)?;
+            (
+                String::from_utf8(text).map_err(undecodable)?.into(),
+                message,
+            )
+        };
+
+        Ok(Decoded {
+            schema_id: Some(self.id),
+            message,
+            ..Decoded::new(bytes, text, Format::Schema)
+        })
+    }
+
+    fn read(&self, data: &[u8]) -> anyhow::Result<(Vec<u8>, Option<String>)> {
+        match &self.kind {
+            Kind::Avro(schema) => Ok((avro_reader::read(schema, data)?, None)),
+            Kind::Json(_) => Ok((data.to_vec(), None)),
+            Kind::Protobuf(file) => {
                 let (place, data) = framing::message(data).context(
                     "the record does not say which Protobuf message type it holds (its message index is \
                      missing or invalid)",
@@ -205,182 +207,89 @@ impl Codec {
                 let kind = framing::message_at(file, &place).context(
                     "the record refers to a Protobuf message type that the schema does not have",
                 )?;
-                serde_json::to_vec(&DynamicMessage::decode(kind, data)?)?
+
+                let name = kind.full_name().to_owned();
+                let mut writer = serde_json::Serializer::with_formatter(
+                    json::Output::for_record(data),
+                    json::DepthLimit::default(),
+                );
+                with_stack(|| {
+                    anyhow::Ok(DynamicMessage::decode(kind, data)?.serialize(&mut writer)?)
+                })?;
+                Ok((writer.into_inner().bytes, Some(name)))
             }
+        }
+    }
+}
+
+impl JsonSchema {
+    #[cfg(feature = "parsers")]
+    fn validate(&self, value: &Value) -> Result<(), CodecError> {
+        // References can nest a schema far more deeply than its text.
+        stacker::grow(STACK_BYTES, || {
+            let validator = self.validator.get_or_init(|| {
+                let references: Vec<_> = self
+                    .references
+                    .iter()
+                    .map(|(name, text)| Reference { name, text })
+                    .collect();
+                raftline_schemas::json::validator(&self.text, &references)
+            });
+
+            let outcome = validator.as_ref().map_err(invalid)?.validate(value);
+            outcome.map_err(|error| mismatch(format!("at `{}`: {error}", error.instance_path())))
         })
     }
-}
 
-fn parse_json(text: &[u8]) -> anyhow::Result<Value> {
-    serde_json::from_slice(text).map_err(|error| {
-        if error.is_eof() && matches!(text.trim_ascii(), [b'[', ..] | b"{") {
-            return failure!(Code::InvalidInput, "{ONE_OBJECT_PER_LINE}");
-        }
-
-        failure!(
-            Code::InvalidInput,
-            "--schema needs JSON, but the value is not valid JSON ({error})"
-        )
-    })
-}
-
-/// Blames an encoding error on the record, unless the schema itself is at fault.
-fn mismatch(error: impl Into<anyhow::Error>) -> anyhow::Error {
-    let error = error.into();
-    match error.downcast_ref::<avro_json::InvalidSchema>() {
-        Some(invalid) => failure!(
-            Code::SchemaRefused,
-            "{invalid}. Register a corrected schema"
-        ),
-        None => failure!(
-            Code::SchemaMismatch,
-            "the record's value does not match the schema: {error:#}"
-        ),
+    #[cfg(not(feature = "parsers"))]
+    fn validate(&self, _: &Value) -> Result<(), CodecError> {
+        Err(invalid(raftline_schemas::SchemaError::NoParser))
     }
 }
 
-/// Decodes records with the schemas that their ids name, and caches those schemas.
-pub struct SchemaReader {
-    admin: Admin,
-    known: HashMap<u32, Codec>,
-    /// Whether to skip records that cannot be decoded.
-    skips: bool,
+fn invalid(error: impl Display) -> CodecError {
+    CodecError::Schema(format!("{error:#}"))
 }
 
-impl SchemaReader {
-    #[must_use]
-    pub fn new(admin: Admin, skips: bool) -> Self {
-        Self {
-            admin,
-            known: HashMap::new(),
-            skips,
-        }
-    }
-
-    /// Returns the record with its value decoded to JSON, or `None` if it is undecodable and should be skipped. A
-    /// tombstone is returned unchanged.
-    ///
-    /// # Errors
-    /// The value has no valid schema id, its schema was deleted, or no broker returns the schema.
-    pub async fn read(
-        &mut self,
-        mut record: ConsumedRecord,
-    ) -> anyhow::Result<Option<ConsumedRecord>> {
-        let Some(value) = &record.value else {
-            return Ok(Some(record));
-        };
-
-        let offset = record.offset;
-        let partition = record.partition;
-        match self.decode(value).await {
-            Ok(read) => record.value = Some(read),
-            Err(error) => {
-                // A failure to reach the registry is not the record's fault, and is never skipped.
-                let is_its_own = error
-                    .downcast_ref()
-                    .is_none_or(|error| matches!(error, AdminError::Refused(_)));
-                let told = error.context(format!(
-                    "the value at offset {offset} of partition {partition} cannot be decoded with a schema"
-                ));
-                if !is_its_own {
-                    return Err(told);
-                }
-
-                if !self.skips {
-                    fail!(
-                        Code::SchemaMismatch,
-                        "{told:#}\nAdd --skip-unreadable to skip such records, or omit --schema to print them undecoded"
-                    );
-                }
-
-                crate::output::note(&format!("skipped: {told:#}"));
-                return Ok(None);
-            }
-        }
-
-        Ok(Some(record))
-    }
-
-    async fn decode(&mut self, value: &[u8]) -> anyhow::Result<Bytes> {
-        let (id, data) =
-            framing::split(value).context("the value does not begin with a schema id")?;
-        if !self.known.contains_key(&id) {
-            let found = self.admin.schema(&SchemaName::Id(SchemaId(id))).await?;
-            self.known.insert(id, Codec::new(&self.admin, found).await?);
-        }
-        Ok(self.known[&id].decode(data)?.into())
-    }
+fn mismatch(error: impl Display) -> CodecError {
+    CodecError::Mismatch(format!("{error:#}"))
 }
 
-/// Fetches all schemas that a schema refers to, directly or indirectly, as (name, text) pairs. Each comes before the
-/// schemas that refer to it.
-async fn referenced(
-    admin: &Admin,
-    references: &[SchemaReference],
-) -> anyhow::Result<Vec<(String, String)>> {
-    let mut found = Vec::new();
-    let mut seen = HashSet::new();
+fn undecodable(error: impl Display) -> CodecError {
+    CodecError::Undecodable(format!("{error:#}"))
+}
 
-    // A reference is pushed again with its text, and emitted after its own references.
-    let mut waiting: Vec<(SchemaReference, Option<String>)> = references
-        .iter()
-        .rev()
-        .map(|one| (one.clone(), None))
-        .collect();
-
-    while let Some((reference, text)) = waiting.pop() {
-        if let Some(text) = text {
-            found.push((reference.name, text));
-        } else if seen.insert(reference.name.clone()) {
-            let name = SchemaName::Version(reference.subject.clone(), reference.version);
-            let schema = admin.schema(&name).await?.schema.unwrap_or_default();
-            waiting.push((reference, Some(schema.text)));
-            waiting.extend(schema.references.into_iter().rev().map(|one| (one, None)));
-        }
+fn messages(file: &FileDescriptor) -> Vec<MessageDescriptor> {
+    let mut all: Vec<_> = file.messages().collect();
+    let mut next = 0;
+    while let Some(outer) = all.get(next).cloned() {
+        all.extend(outer.child_messages().filter(|inner| !inner.is_map_entry()));
+        next += 1;
     }
-
-    Ok(found)
+    all
 }
 
 fn select_message(
     file: &FileDescriptor,
     wanted: Option<&str>,
-) -> anyhow::Result<MessageDescriptor> {
-    let mut names = Vec::new();
-    let mut waiting: Vec<MessageDescriptor> = file.messages().collect();
-    let mut found = None;
-    let is_alone = waiting.len() == 1;
+) -> Result<MessageDescriptor, CodecError> {
+    let all = messages(file);
+    let found = match wanted {
+        Some(wanted) => all
+            .iter()
+            .find(|it| wanted == it.full_name() || wanted == it.name()),
+        None => all.first().filter(|_| file.messages().len() == 1),
+    };
 
-    while let Some(message) = waiting.pop() {
-        let is_first = is_alone && names.is_empty();
-        if wanted.map_or(is_first, |wanted| {
-            wanted == message.full_name() || wanted == message.name()
-        }) {
-            found = Some(message.clone());
-        }
+    found.cloned().ok_or_else(|| {
+        let mut names: Vec<_> = all.iter().map(MessageDescriptor::full_name).collect();
+        names.sort_unstable();
+        let names = names.join(", ");
 
-        names.push(message.full_name().to_owned());
-        waiting.extend(
-            message
-                .child_messages()
-                .filter(|message| !message.is_map_entry()),
-        );
-    }
-
-    names.sort();
-    found.ok_or_else(|| match wanted {
-        Some(wanted) => failure!(
-            Code::InvalidArgument,
-            "the schema has no message `{wanted}`: choose one of {}",
-            names.join(", ")
-        ),
-        None => {
-            failure!(
-                Code::InvalidArgument,
-                "the schema has several messages ({}): choose one with --schema-message",
-                names.join(", ")
-            )
-        }
+        CodecError::Message(match wanted {
+            Some(wanted) => format!("the schema has no message `{wanted}`: choose one of {names}"),
+            None => format!("the schema has several messages ({names}): choose one"),
+        })
     })
 }
 
@@ -409,34 +318,32 @@ fn message_path(message: &MessageDescriptor) -> Vec<usize> {
     places
 }
 
-#[cfg(test)]
+#[cfg(all(test, feature = "parsers"))]
 mod tests {
     use super::*;
 
-    fn codec(language: Language, text: &str, message: Option<&str>) -> Codec {
-        let kind = match language {
-            Language::Avro => Kind::Avro {
-                schema: Box::new(avro_schema::parse(text, &[]).expect("Avro").0),
-                others: Vec::new(),
-            },
-            Language::Json => Kind::Json(Box::new(json::validator(text, &[]))),
-            Language::Protobuf => {
-                let file = protobuf::file(text, &[]).expect("Protobuf");
-                let message = Some(select_message(&file, message).expect("a message"));
-                Kind::Protobuf { file, message }
-            }
-        };
+    struct Encoder(Codec, Option<&'static str>);
 
-        Codec { id: 7, kind }
+    impl Encoder {
+        fn encode(&self, json: &[u8]) -> Result<Vec<u8>, CodecError> {
+            self.0.encode(json, self.1)
+        }
     }
 
-    fn round_trip(codec: &Codec, json: &str) -> String {
+    fn codec(language: Language, text: &str, message: Option<&'static str>) -> Encoder {
+        Encoder(
+            Codec::new(7, language, text, &[]).expect("a schema"),
+            message,
+        )
+    }
+
+    fn round_trip(codec: &Encoder, json: &str) -> String {
         let written = codec
             .encode(json.as_bytes())
             .unwrap_or_else(|error| panic!("{json}: {error:#}"));
         let (id, data) = framing::split(&written).expect("a schema's id");
         assert_eq!(id, 7);
-        String::from_utf8(codec.decode(data).expect("what was written")).expect("JSON")
+        String::from_utf8(codec.0.decode(data).expect("what was written")).expect("JSON")
     }
 
     /// A crafted record must not be able to crash the consumers that decode it.
@@ -459,7 +366,7 @@ mod tests {
             (r#""string""#, &many),
         ] {
             assert!(
-                codec(Language::Avro, schema, None).decode(data).is_err(),
+                codec(Language::Avro, schema, None).0.decode(data).is_err(),
                 "{schema}"
             );
         }

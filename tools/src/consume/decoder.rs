@@ -1,6 +1,6 @@
 //! Decoders for binary keys and values. Numbers are big-endian, and the names follow Kafka's serializers.
 
-use base64::prelude::{BASE64_STANDARD, Engine as _};
+use raftline_codec::Format;
 
 #[derive(Clone, Copy, Debug, clap::ValueEnum)]
 pub(super) enum Decoder {
@@ -34,15 +34,21 @@ impl Decoder {
 
     /// Decodes the bytes as text. Returns `None` if their length is wrong for this decoder.
     pub(super) fn decode(self, bytes: &[u8]) -> Option<String> {
-        Some(match self {
-            Self::Hex => bytes.iter().map(|byte| format!("{byte:02x}")).collect(),
-            Self::Base64 => BASE64_STANDARD.encode(bytes),
-            Self::Short => i16::from_be_bytes(bytes.try_into().ok()?).to_string(),
-            Self::Integer => i32::from_be_bytes(bytes.try_into().ok()?).to_string(),
-            Self::Long => i64::from_be_bytes(bytes.try_into().ok()?).to_string(),
-            Self::Float => f32::from_be_bytes(bytes.try_into().ok()?).to_string(),
-            Self::Double => f64::from_be_bytes(bytes.try_into().ok()?).to_string(),
-            Self::Uuid => uuid::Uuid::from_slice(bytes).ok()?.to_string(),
-        })
+        Format::from(self).text(bytes).map(String::from)
+    }
+}
+
+impl From<Decoder> for Format {
+    fn from(decoder: Decoder) -> Self {
+        match decoder {
+            Decoder::Hex => Self::Hex,
+            Decoder::Base64 => Self::Base64,
+            Decoder::Short => Self::Short,
+            Decoder::Integer => Self::Integer,
+            Decoder::Long => Self::Long,
+            Decoder::Float => Self::Float,
+            Decoder::Double => Self::Double,
+            Decoder::Uuid => Self::Uuid,
+        }
     }
 }

@@ -1,11 +1,11 @@
 //! `raftline consume --group`: reads as a member of a consumer group, and commits its progress.
 
 use super::range::{EndOffsets, starts};
+use super::selector::{Selection, Selector};
 use super::{ConsumeArgs, END_CHECK_INTERVAL, Printer};
 use crate::clock;
 use crate::failure::{Code, failure};
 use crate::global_options::GlobalOptions;
-use crate::schema::codec::SchemaReader;
 use crate::timeouts::{self, Source};
 use raftline_client::descriptions::CommittedOffset;
 use raftline_client::{
@@ -68,9 +68,7 @@ pub(super) async fn run(
         .join_timeout(common.time_left());
     let mut consumer = client.group_consumer(group, topics, config);
     let mut printer = Printer::new(common, &mut args);
-    let mut schemas = args
-        .schema
-        .then(|| SchemaReader::new(client.admin(), args.skip_unreadable));
+    let mut selector = Selector::new(admin.clone(), &args);
     let mut stops = StopSignals::new()?;
     let own = OwnedPartitions::new(common, group, &args.topics.to_string());
     let source = || Source::Group(group.to_owned(), own.partitions.borrow().clone());
@@ -103,16 +101,13 @@ pub(super) async fn run(
             Err(error @ GroupConsumeError::NotJoined { .. }) => return Err(error.into()),
             Err(error) => break Err(error),
         };
-        let record = match &mut schemas {
-            Some(schemas) => match schemas.read(record).await {
-                Ok(Some(record)) => record,
-                Ok(None) => continue,
-                Err(error) => {
-                    let _ = consumer.close_without_last().await;
-                    return Err(error);
-                }
-            },
-            None => record,
+        let record = match selector.select(record).await {
+            Ok(Selection::Printed(record)) => record,
+            Ok(Selection::Unmatched | Selection::Unreadable) => continue,
+            Err(error) => {
+                let _ = consumer.close_without_last().await;
+                return Err(error);
+            }
         };
 
         // Flush every record. If the process were killed, a buffered record could be committed but never printed.

@@ -1,10 +1,10 @@
 //! `raftline consume --share`: reads as a member of a share group, and acknowledges each record after printing it.
 
+use super::selector::{Selection, Selector};
 use super::{ConsumeArgs, END_CHECK_INTERVAL, Printer};
 use crate::failure::{Code, OrCode as _, failure};
 use crate::global_options::GlobalOptions;
 use crate::output::note;
-use crate::schema::codec::SchemaReader;
 use crate::signals::StopSignals;
 use crate::timeouts::{self, Source};
 use anyhow::Context as _;
@@ -32,6 +32,20 @@ pub(super) struct ShareArgs {
     /// none.
     #[arg(long, requires = "share", conflicts_with = "release")]
     reject: bool,
+    /// With --share: what to do with records that --filter or --search does not match.
+    #[arg(long, value_enum, value_name = "ACTION", requires = "share")]
+    unmatched: Option<Unmatched>,
+}
+
+/// The values of `--unmatched`. There is no default, because each of them can take a record from the other members.
+#[derive(Clone, Copy, Debug, clap::ValueEnum)]
+enum Unmatched {
+    /// Finish the record, so that no member receives it.
+    Accept,
+    /// Return the record to the group. This uses one of its delivery attempts.
+    Release,
+    /// Send the record to the dead-letter topic, or skip it if there is none.
+    Reject,
 }
 
 /// Prints records until a stop condition or signal. Then returns the prefetched records and leaves the group.
@@ -44,6 +58,14 @@ pub(super) async fn run(
     group: &str,
     args: ConsumeArgs,
 ) -> anyhow::Result<()> {
+    if (args.filter.is_some() || args.search.is_some()) && args.share.unmatched.is_none() {
+        return Err(failure!(
+            Code::InvalidArgument,
+            "a share group must acknowledge the records that do not match: add --unmatched with accept, release or \
+             reject. To search without changing the group, omit --share"
+        ));
+    }
+
     let admin = client.admin();
     let stops = StopSignals::new()?;
     let joining = async {
@@ -109,9 +131,7 @@ async fn print_all(
     mut stops: StopSignals,
 ) -> anyhow::Result<()> {
     let mut printer = Printer::new(common, &mut args);
-    let mut schemas = args
-        .schema
-        .then(|| SchemaReader::new(admin.clone(), args.skip_unreadable));
+    let mut selector = Selector::new(admin.clone(), &args);
     let mut printed = 0;
     let mut since = common.began;
     let mut unconfirmed = FuturesUnordered::new();
@@ -142,13 +162,21 @@ async fn print_all(
         };
 
         since = Instant::now();
-        let record = match &mut schemas {
-            Some(schemas) => schemas.read(delivery.record().clone()).await?,
-            None => Some(delivery.record().clone()),
-        };
-        let Some(record) = record else {
-            unconfirmed.push(delivery.reject());
-            continue;
+        let selection = selector.select(delivery.record().clone()).await?;
+        let record = match selection {
+            Selection::Printed(record) => record,
+            Selection::Unreadable => {
+                unconfirmed.push(delivery.reject());
+                continue;
+            }
+            Selection::Unmatched => {
+                unconfirmed.push(match args.share.unmatched {
+                    Some(Unmatched::Accept) => delivery.ack(),
+                    Some(Unmatched::Reject) => delivery.reject(),
+                    Some(Unmatched::Release) | None => delivery.nack(None),
+                });
+                continue;
+            }
         };
 
         // Flush every record. If the process were killed, a buffered record could be accepted but never printed.

@@ -217,3 +217,47 @@ fn floats_are_printed_even_if_a_later_record_is_undecodable() {
         (Some(1), floats)
     );
 }
+
+#[test]
+fn records_are_filtered_by_field_and_exported_unchanged() {
+    let broker = Broker::start();
+    let run = |command: &str, input: &str| {
+        broker.text(&command.split(' ').collect::<Vec<_>>(), input.as_bytes())
+    };
+    run("topic create t --partitions 1", "");
+    run("topic create copy --partitions 1", "");
+    run(
+        "schema register t-value",
+        r#"{"type":"bytes","logicalType":"decimal","precision":9,"scale":2}"#,
+    );
+    run("produce t --schema t-value", "19.99\n\"1999\"\n5\n");
+
+    for options in [
+        "--filter value>100",
+        "--search 99.0",
+        "--filter value>100 --group g",
+    ] {
+        assert_eq!(
+            run(&format!("consume t --schema -n 1 {options}"), ""),
+            "\"1999.00\"\n"
+        );
+    }
+    assert_eq!(run("consume t --schema -n 1 --group g", ""), "\"5.00\"\n");
+    broker.failure(
+        &["consume", "t", "--share", "s", "--search", "5"],
+        b"",
+        "invalid_argument",
+    );
+
+    run(
+        "produce copy --json",
+        &run("consume t --until-end --export", ""),
+    );
+    let stored = |topic| {
+        run(
+            &format!("consume {topic} --until-end --value-decoder hex"),
+            "",
+        )
+    };
+    assert_eq!(stored("copy"), stored("t"));
+}

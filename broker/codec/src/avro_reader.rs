@@ -1,0 +1,203 @@
+//! Converts Avro data to JSON text in one pass. Bytes become a string with one character per byte, a decimal becomes a
+//! number in quotes, and a union value has no type name. Dates and times stay numbers.
+
+use crate::avro_schema::{AvroSchema, DURATION_FIELDS};
+use crate::decimal;
+use crate::json::Output;
+use crate::limits::{AVRO_DEPTH_MAX, with_stack};
+use anyhow::{Context as _, bail, ensure};
+use apache_avro::Schema;
+use apache_avro::schema::{InnerDecimalSchema, UuidSchema};
+use std::io::Write as _;
+
+struct Reader<'a> {
+    schema: &'a AvroSchema,
+    rest: &'a [u8],
+    output: Output,
+}
+
+pub(crate) fn read(schema: &AvroSchema, data: &[u8]) -> anyhow::Result<Vec<u8>> {
+    let mut reader = Reader {
+        schema,
+        rest: data,
+        output: Output::for_record(data),
+    };
+    reader.value(&schema.root, 0)?;
+    Ok(reader.output.bytes)
+}
+
+impl<'a> Reader<'a> {
+    fn value(&mut self, schema: &'a Schema, depth: usize) -> anyhow::Result<()> {
+        ensure!(
+            depth <= AVRO_DEPTH_MAX,
+            "the record's values are nested more than {AVRO_DEPTH_MAX} levels deep"
+        );
+
+        with_stack(|| match self.schema.resolve(schema)? {
+            Schema::Array(array) => {
+                self.put("[")?;
+                self.blocks(|reader| reader.value(&array.items, depth + 1))?;
+                self.close("]")
+            }
+            Schema::Map(map) => {
+                self.put("{")?;
+                self.blocks(|reader| {
+                    reader.scalar(&Schema::String)?;
+                    reader.put(":")?;
+                    reader.value(&map.types, depth + 1)
+                })?;
+                self.close("}")
+            }
+            Schema::Record(record) => {
+                self.put("{")?;
+                for field in &record.fields {
+                    self.json(&field.name)?;
+                    self.put(":")?;
+                    self.value(&field.schema, depth + 1)?;
+                    self.put(",")?;
+                }
+                self.close("}")
+            }
+            Schema::Union(union) => self
+                .choice(union.variants())
+                .and_then(|variant| self.value(variant, depth + 1)),
+            scalar => self.scalar(scalar),
+        })
+    }
+
+    fn scalar(&mut self, schema: &Schema) -> anyhow::Result<()> {
+        let bytes = match schema {
+            Schema::Null => return self.put("null"),
+            Schema::Enum(kind) => {
+                return self
+                    .choice(&kind.symbols)
+                    .and_then(|symbol| self.json(symbol));
+            }
+            Schema::Boolean => self.take(1)?,
+            Schema::Float => self.take(4)?,
+            Schema::Double => self.take(8)?,
+            Schema::Fixed(fixed)
+            | Schema::Duration(fixed)
+            | Schema::Uuid(UuidSchema::Fixed(fixed)) => self.take(fixed.size)?,
+            Schema::Decimal(kind) => match &kind.inner {
+                InnerDecimalSchema::Fixed(fixed) => self.take(fixed.size)?,
+                InnerDecimalSchema::Bytes => self.sized()?,
+            },
+            Schema::Bytes | Schema::String | Schema::Uuid(_) | Schema::BigDecimal => {
+                self.sized()?
+            }
+            // All other types are encoded as integers.
+            _ => return self.number().and_then(|number| self.json(number)),
+        };
+
+        match schema {
+            Schema::Boolean if bytes[0] > 1 => bail!("a boolean is neither 0 nor 1"),
+            Schema::Boolean => self.json(bytes == [1]),
+            Schema::Float => self.float(f32::from_le_bytes(bytes.try_into()?).into()),
+            Schema::Double => self.float(f64::from_le_bytes(bytes.try_into()?)),
+            Schema::String | Schema::Uuid(UuidSchema::String) => self.json(str::from_utf8(bytes)?),
+            Schema::Uuid(_) => self.json(uuid::Uuid::from_bytes(bytes.try_into()?).to_string()),
+            Schema::Decimal(kind) => self.decimal(bytes, kind.scale.try_into()?),
+            Schema::BigDecimal => {
+                let after = std::mem::replace(&mut self.rest, bytes);
+                let unscaled = self.sized()?;
+                let scale = self.number()?;
+                self.rest = after;
+                self.decimal(unscaled, scale)
+            }
+            Schema::Duration(_) => {
+                let numbers = bytes.as_chunks().0.iter().copied().map(u32::from_le_bytes);
+                self.json(
+                    DURATION_FIELDS
+                        .into_iter()
+                        .zip(numbers)
+                        .collect::<serde_json::Value>(),
+                )
+            }
+            _ => self.json(bytes.iter().copied().map(char::from).collect::<String>()),
+        }
+    }
+
+    fn decimal(&mut self, unscaled: &[u8], scale: i64) -> anyhow::Result<()> {
+        let text = decimal::format(unscaled, scale).context("a decimal has too many digits")?;
+        self.output.budget.spend(text.len() * unscaled.len())?;
+        self.json(text)
+    }
+
+    /// Writes NaN and the infinities as Avro's Java library does.
+    fn float(&mut self, number: f64) -> anyhow::Result<()> {
+        if number.is_finite() {
+            self.json(number)
+        } else {
+            self.json(number.to_string().replace("inf", "Infinity"))
+        }
+    }
+
+    fn json(&mut self, value: impl serde::Serialize) -> anyhow::Result<()> {
+        Ok(serde_json::to_writer(&mut self.output, &value)?)
+    }
+
+    fn put(&mut self, text: &str) -> anyhow::Result<()> {
+        Ok(self.output.write_all(text.as_bytes())?)
+    }
+
+    fn close(&mut self, bracket: &str) -> anyhow::Result<()> {
+        self.output.bytes.pop_if(|last| *last == b',');
+        self.put(bracket)
+    }
+
+    fn choice<'c, T>(&mut self, choices: &'c [T]) -> anyhow::Result<&'c T> {
+        let choice = usize::try_from(self.number()?)
+            .ok()
+            .and_then(|index| choices.get(index));
+        choice.context("the data is corrupt or was written with another schema")
+    }
+
+    /// Reads an Avro array or map, and calls `item` to read each element. The elements come in blocks, and an empty
+    /// block ends the list. A negative count means that the block's size in bytes follows.
+    fn blocks(
+        &mut self,
+        mut item: impl FnMut(&mut Self) -> anyhow::Result<()>,
+    ) -> anyhow::Result<()> {
+        loop {
+            let count = self.number()?;
+            if count < 0 {
+                self.number()?;
+            }
+            match count.unsigned_abs() {
+                0 => return Ok(()),
+                count => (0..count).try_for_each(|_| item(self).and_then(|()| self.put(",")))?,
+            }
+        }
+    }
+
+    fn sized(&mut self) -> anyhow::Result<&'a [u8]> {
+        let size = usize::try_from(self.number()?)
+            .ok()
+            .context("the Avro data has a negative length")?;
+        self.take(size)
+    }
+
+    fn take(&mut self, size: usize) -> anyhow::Result<&'a [u8]> {
+        self.rest
+            .split_off(..size)
+            .context("the Avro data ends too early")
+    }
+
+    fn number(&mut self) -> anyhow::Result<i64> {
+        let mut number = 0_u64;
+        for shift in (0..64).step_by(7) {
+            let (byte, rest) = self
+                .rest
+                .split_first()
+                .context("the Avro data ends too early")?;
+            self.rest = rest;
+            number |= u64::from(byte & 0x7f) << shift;
+            if byte & 0x80 == 0 {
+                return Ok((number >> 1).cast_signed() ^ -(number & 1).cast_signed());
+            }
+        }
+
+        bail!("the Avro data contains an integer of more than 64 bits")
+    }
+}

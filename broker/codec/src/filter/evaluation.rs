@@ -1,0 +1,276 @@
+//! Evaluates a filter on one record. Every step is paid for from a budget, by the size of its result.
+
+use super::{Node, Operator};
+use crate::decimal::Decimal;
+use crate::format::guess;
+use crate::limits::Budget;
+use crate::{CodecError, Decoded, DecodedRecord, Format, json};
+use std::borrow::Cow;
+
+#[derive(Clone)]
+enum Value<'a> {
+    Null,
+    Bool(bool),
+    Integer(i128),
+    Number(&'a str),
+    Text(Cow<'a, str>),
+    /// An object or a list that is not parsed yet, or the hex digits of binary data.
+    Raw(&'a str),
+    List(&'a [Node]),
+    Headers,
+}
+
+/// Its methods return `None` for a missing field, a wrong type or an exhausted budget.
+struct Evaluation<'a> {
+    headers: &'a [(&'a str, Option<&'a [u8]>)],
+    header_bytes: usize,
+    variables: Vec<Value<'a>>,
+    budget: Budget,
+}
+
+pub(super) fn matches(node: &Node, decoded: &DecodedRecord<'_>) -> Result<bool, CodecError> {
+    let record = &decoded.record;
+    let header_bytes = record
+        .headers
+        .iter()
+        .map(|(name, value)| 1 + name.len() + value.map_or(0, <[u8]>::len))
+        .sum();
+    let bytes: usize = record
+        .key
+        .iter()
+        .chain(&record.value)
+        .map(|part| part.len())
+        .sum();
+
+    // In the order of `VARIABLES`.
+    let variables = vec![
+        decoded.key.as_ref().map_or(Value::Null, Value::of_part),
+        decoded.value.as_ref().map_or(Value::Null, Value::of_part),
+        Value::Headers,
+        Value::Text(record.topic.into()),
+        Value::Integer(record.partition.into()),
+        Value::Integer(record.offset.into()),
+        Value::Integer(record.timestamp.into()),
+    ];
+    let mut evaluation = Evaluation {
+        headers: &record.headers,
+        header_bytes,
+        variables,
+        budget: Budget::for_bytes(bytes + header_bytes),
+    };
+
+    let outcome = evaluation.test(node);
+    evaluation.budget.spend(0)?;
+    Ok(outcome == Some(true))
+}
+
+impl<'a> Evaluation<'a> {
+    fn test(&mut self, node: &'a Node) -> Option<bool> {
+        let Value::Bool(outcome) = self.value(node)? else {
+            return None;
+        };
+        Some(outcome)
+    }
+
+    fn value(&mut self, node: &'a Node) -> Option<Value<'a>> {
+        self.budget.spend(0).ok()?;
+
+        let value = match node {
+            Node::Null => Value::Null,
+            Node::Bool(value) => Value::Bool(*value),
+            Node::Number(text) => Value::Number(text),
+            Node::Text(text) => Value::Text(text.into()),
+            Node::List(items) => Value::List(items),
+            Node::Variable(index) => self.variables.get(*index)?.clone(),
+            Node::Not(operand) => Value::Bool(!self.test(operand)?),
+            Node::Has(field) => Value::Bool(self.value(field).is_some()),
+            Node::Size(operand) => Value::Integer(match self.value(operand)? {
+                Value::Text(text) => text.chars().count() as i128,
+                other => self.items(&other)?.len() as i128,
+            }),
+            Node::Binary(operator, operands) => self.binary(*operator, operands)?,
+        };
+
+        self.pay(&value)?;
+        Some(value)
+    }
+
+    fn binary(&mut self, operator: Operator, operands: &'a [Node; 2]) -> Option<Value<'a>> {
+        let [left, right] = operands;
+        let outcome = match operator {
+            Operator::And => all(operands.iter().map(|operand| self.test(operand))),
+            Operator::Or => any(operands.iter().map(|operand| self.test(operand))),
+            Operator::All | Operator::Exists => {
+                let list = self.value(left)?;
+                let outcomes = self.items(&list)?.into_iter().map(|item| {
+                    self.variables.push(item);
+                    let outcome = self.test(right);
+                    self.variables.pop();
+                    outcome
+                });
+                if matches!(operator, Operator::All) {
+                    all(outcomes)
+                } else {
+                    any(outcomes)
+                }
+            }
+            Operator::Index => return self.index(left, right),
+            Operator::In => {
+                let wanted = self.value(left)?;
+                let list = self.value(right)?;
+                any(self
+                    .items(&list)?
+                    .iter()
+                    .map(|item| self.pay(&wanted).and_then(|()| wanted.equals(item))))
+            }
+            Operator::Equal => self.value(left)?.equals(&self.value(right)?),
+            Operator::Order(holds) => {
+                let left = self.value(left)?;
+                let right = self.value(right)?;
+                Some(holds(match (left.number(), right.number()) {
+                    (Some(left), Some(right)) => left.compare(&right),
+                    _ => left.text()?.cmp(right.text()?),
+                }))
+            }
+            Operator::Text(holds) => {
+                Some(holds(self.value(left)?.text()?, self.value(right)?.text()?))
+            }
+        };
+
+        outcome.map(Value::Bool)
+    }
+
+    fn index(&mut self, container: &'a Node, index: &'a Node) -> Option<Value<'a>> {
+        match (self.value(container)?, self.value(index)?) {
+            (Value::Raw(object), Value::Text(name)) => {
+                json::member(object, &name).map(Value::of_json)
+            }
+            (Value::Raw(list), Value::Number(index)) => json::items(list)?
+                .into_iter()
+                .nth(index.parse().ok()?)
+                .map(Value::of_json),
+            (Value::Headers, Value::Text(wanted)) => {
+                let (_, value) = self.headers.iter().rfind(|(name, _)| *name == wanted)?;
+                Some(value.map_or(Value::Null, |bytes| Value::Text(guess(bytes).text)))
+            }
+            _ => None,
+        }
+    }
+
+    /// Returns the items of a list, or the names in an object.
+    fn items(&mut self, container: &Value<'a>) -> Option<Vec<Value<'a>>> {
+        let items: Vec<_> = match *container {
+            Value::List(nodes) => nodes
+                .iter()
+                .map(|node| self.value(node))
+                .collect::<Option<_>>()?,
+            Value::Raw(list) if list.starts_with('[') => {
+                json::items(list)?.into_iter().map(Value::of_json).collect()
+            }
+            Value::Raw(object) => json::members(object)?
+                .into_keys()
+                .map(|name| Value::Text(name.into()))
+                .collect(),
+            Value::Headers => self
+                .headers
+                .iter()
+                .map(|&(name, _)| Value::Text(name.into()))
+                .collect(),
+            Value::Null
+            | Value::Bool(_)
+            | Value::Integer(_)
+            | Value::Number(_)
+            | Value::Text(_) => return None,
+        };
+
+        self.budget.spend(size_of_val(&items[..])).ok()?;
+        Some(items)
+    }
+
+    fn pay(&mut self, value: &Value<'_>) -> Option<()> {
+        let bytes = match value {
+            Value::Number(text) | Value::Raw(text) => text.len(),
+            Value::Text(text) => text.len(),
+            Value::Headers => self.header_bytes,
+            Value::Null | Value::Bool(_) | Value::Integer(_) | Value::List(_) => 0,
+        };
+        self.budget.spend(bytes).ok()
+    }
+}
+
+impl<'a> Value<'a> {
+    fn of_part(part: &'a Decoded<'_>) -> Self {
+        // Binary data that is shown as the hex digits 0010 is not the number ten.
+        if part.format == Format::Hex {
+            return Self::Raw(&part.text);
+        }
+
+        if part.is_json() {
+            Self::of_json(&part.text)
+        } else {
+            Self::Text(Cow::Borrowed(&part.text))
+        }
+    }
+
+    fn of_json(text: &'a str) -> Self {
+        match text {
+            "null" => Self::Null,
+            "true" | "false" => Self::Bool(text == "true"),
+            _ if text.starts_with(['{', '[']) => Self::Raw(text),
+            _ => json::string(text).map_or(Self::Number(text), Self::Text),
+        }
+    }
+
+    /// Text can be a number too: Avro's decimals and Protobuf's 64-bit integers are displayed in quotes.
+    fn number(&self) -> Option<Decimal> {
+        match self {
+            Self::Integer(number) => Decimal::parse(&number.to_string()),
+            Self::Number(text) => Decimal::parse(text),
+            Self::Text(text) => Decimal::parse(text),
+            Self::Null | Self::Bool(_) | Self::Raw(_) | Self::List(_) | Self::Headers => None,
+        }
+    }
+
+    fn text(&self) -> Option<&str> {
+        match self {
+            Self::Text(text) => Some(text),
+            Self::Raw(text) => Some(text),
+            Self::Null
+            | Self::Bool(_)
+            | Self::Integer(_)
+            | Self::Number(_)
+            | Self::List(_)
+            | Self::Headers => None,
+        }
+    }
+
+    fn equals(&self, other: &Self) -> Option<bool> {
+        Some(match (self, other) {
+            (Self::Null, Self::Null) => true,
+            (Self::Bool(left), Self::Bool(right)) => left == right,
+            (Self::Text(_) | Self::Raw(_), Self::Text(_) | Self::Raw(_)) => {
+                self.text() == other.text()
+            }
+            (Self::List(_), _) | (_, Self::List(_)) => return None,
+            _ => self
+                .number()
+                .is_some_and(|number| Some(number) == other.number()),
+        })
+    }
+}
+
+/// As in CEL, one true outcome decides, even if others are unknown.
+fn any(outcomes: impl Iterator<Item = Option<bool>>) -> Option<bool> {
+    let mut result = Some(false);
+    for outcome in outcomes {
+        if outcome == Some(true) {
+            return outcome;
+        }
+        result = result.and(outcome);
+    }
+    result
+}
+
+fn all(outcomes: impl Iterator<Item = Option<bool>>) -> Option<bool> {
+    any(outcomes.map(|outcome| outcome.map(|holds| !holds))).map(|fails| !fails)
+}

@@ -1,0 +1,148 @@
+//! Reads JSON one level at a time, as text. Numbers keep all their digits, and deep nesting uses no stack.
+
+use crate::limits::{Budget, DECODED_BYTES_MAX, PROTOBUF_DEPTH_MAX};
+use serde::de::{Deserializer as _, MapAccess, Visitor};
+use serde_json::value::RawValue;
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+use std::io;
+
+pub(crate) type Members<'a> = BTreeMap<String, &'a RawValue>;
+
+/// Checks the syntax, and returns the text without the space around it.
+pub(crate) fn checked(bytes: &[u8]) -> serde_json::Result<&str> {
+    serde_json::from_slice(bytes).map(RawValue::get)
+}
+
+pub(crate) fn string(json: &str) -> Option<Cow<'_, str>> {
+    let content = json.strip_prefix('"')?.strip_suffix('"')?;
+    if content.contains('\\') {
+        serde_json::from_str(json).ok()
+    } else {
+        Some(content.into())
+    }
+}
+
+pub(crate) fn items(json: &str) -> Option<Vec<&str>> {
+    let items: Vec<&RawValue> = serde_json::from_str(json).ok()?;
+    Some(items.into_iter().map(RawValue::get).collect())
+}
+
+pub(crate) fn members(json: &str) -> Option<Members<'_>> {
+    serde_json::from_str(json).ok()
+}
+
+/// Finds one member of an object without allocating.
+pub(crate) fn member<'a>(json: &'a str, name: &str) -> Option<&'a str> {
+    serde_json::Deserializer::from_str(json)
+        .deserialize_map(MemberName(name))
+        .ok()?
+}
+
+/// Removes the space between tokens, and the escapes that JSON does not require. Accepts a fragment too.
+pub(crate) fn compact(json: &str) -> Cow<'_, str> {
+    if !json.bytes().any(|byte| byte <= b' ' || byte == b'\\') {
+        return json.into();
+    }
+
+    let mut text = String::with_capacity(json.len());
+    let mut rest = json;
+    while let Some(start) = rest.find('"') {
+        text.extend(rest[..start].split_ascii_whitespace());
+
+        let mut is_escaped = false;
+        let length = rest[start + 1..].bytes().position(|byte| {
+            let is_end = byte == b'"' && !is_escaped;
+            is_escaped = byte == b'\\' && !is_escaped;
+            is_end
+        });
+        let end = length.map_or(rest.len(), |length| start + length + 2);
+
+        match string(&rest[start..end]) {
+            Some(Cow::Owned(content)) => {
+                text.push_str(&serde_json::Value::String(content).to_string())
+            }
+            _ => text.push_str(&rest[start..end]),
+        }
+        rest = &rest[end..];
+    }
+
+    text.extend(rest.split_ascii_whitespace());
+    text.into()
+}
+
+/// A buffer for decoded text. It is bounded, because one byte of a record can stand for a long name in its schema.
+pub(crate) struct Output {
+    pub(crate) bytes: Vec<u8>,
+    pub(crate) budget: Budget,
+}
+
+impl Output {
+    pub(crate) fn for_record(data: &[u8]) -> Self {
+        Self {
+            bytes: Vec::with_capacity(256),
+            budget: Budget::for_bytes(data.len().saturating_mul(4)),
+        }
+    }
+}
+
+impl io::Write for Output {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if self.budget.spend(bytes.len()).is_err()
+            || self.bytes.len() + bytes.len() > DECODED_BYTES_MAX
+        {
+            return Err(io::Error::other("the decoded record would be too large"));
+        }
+
+        self.bytes.extend_from_slice(bytes);
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// A formatter that refuses deep nesting. The Protobuf library's own limit starts again inside each `Any`.
+#[derive(Default)]
+pub(crate) struct DepthLimit(usize);
+
+impl serde_json::ser::Formatter for DepthLimit {
+    fn begin_object<W: ?Sized + io::Write>(&mut self, writer: &mut W) -> io::Result<()> {
+        self.0 += 1;
+        if self.0 > PROTOBUF_DEPTH_MAX {
+            return Err(io::Error::other(
+                "the record's messages are nested too deeply",
+            ));
+        }
+        writer.write_all(b"{")
+    }
+
+    fn end_object<W: ?Sized + io::Write>(&mut self, writer: &mut W) -> io::Result<()> {
+        self.0 -= 1;
+        writer.write_all(b"}")
+    }
+}
+
+struct MemberName<'n>(&'n str);
+
+#[derive(serde::Deserialize)]
+struct Key<'a>(#[serde(borrow)] Cow<'a, str>);
+
+impl<'a> Visitor<'a> for MemberName<'_> {
+    type Value = Option<&'a str>;
+
+    fn expecting(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.write_str("an object")
+    }
+
+    fn visit_map<A: MapAccess<'a>>(self, mut map: A) -> Result<Self::Value, A::Error> {
+        let mut found = None;
+        while let Some((Key(name), value)) = map.next_entry::<Key<'a>, &RawValue>()? {
+            if name == self.0 {
+                found = Some(value.get());
+            }
+        }
+        Ok(found)
+    }
+}

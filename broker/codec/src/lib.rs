@@ -1,0 +1,57 @@
+//! Decodes, encodes, exports and filters records for the CLI and the console. It does no I/O: the caller fetches the
+//! schemas. Records, schemas and filters are untrusted, so the work, memory and stack for each are bounded.
+//!
+//! Suggested reading order: [`Record`], [`decode`], [`Codec`], [`Line`], [`Search`], [`Filter`].
+#![forbid(unsafe_code)]
+
+mod avro_reader;
+mod avro_schema;
+mod avro_writer;
+mod codec;
+mod decimal;
+mod filter;
+mod format;
+mod internal;
+mod json;
+mod limits;
+mod line;
+mod record;
+mod search;
+mod template;
+#[cfg(test)]
+mod tests;
+
+pub use codec::{Codec, Codecs, schema_id};
+pub use filter::Filter;
+pub use format::{Decoded, Format, decode};
+pub use line::Line;
+pub use raftline_schemas::{Language, Reference};
+pub use record::{DecodedRecord, Record};
+pub use search::Search;
+
+/// The reason why something cannot be decoded, encoded or matched.
+#[derive(Debug, thiserror::Error)]
+pub enum CodecError {
+    #[error("the value is not valid JSON ({0})")]
+    NotJson(serde_json::Error),
+    /// A fault in the schema itself, which no record can avoid.
+    #[error("the schema is invalid or unsupported: {0}")]
+    Schema(String),
+    /// The input does not fit the schema or format.
+    #[error("{0}")]
+    Mismatch(String),
+    /// The stored bytes do not fit the schema or format.
+    #[error("{0}")]
+    Undecodable(String),
+    /// The Protobuf message type is unknown, or must be chosen.
+    #[error("{0}")]
+    Message(String),
+    /// A line of JSON does not describe a record.
+    #[error("{0}")]
+    Line(String),
+    /// A filter or a search text is invalid.
+    #[error("{0}")]
+    Filter(String),
+    #[error("the record needs more work than the limit allows")]
+    OverBudget,
+}

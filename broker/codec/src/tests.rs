@@ -1,0 +1,193 @@
+use super::*;
+
+const MONEY: &str = r#"{"type":"bytes","logicalType":"decimal","precision":50,"scale":2}"#;
+
+fn avro(schema: &str) -> Codec {
+    Codec::new(1, Language::Avro, schema, &[]).unwrap()
+}
+
+fn record(value: &[u8]) -> Record<'_> {
+    Record {
+        offset: 7,
+        key: Some(b""),
+        value: Some(value),
+        headers: vec![
+            ("h", None),
+            ("h", Some(&b"\xff"[..])),
+            ("h", Some(&b"last"[..])),
+        ],
+        ..Record::default()
+    }
+}
+
+fn shown(value: &str) -> DecodedRecord<'_> {
+    record(value.as_bytes()).decode(Format::Auto, Format::Auto, &Codecs::new())
+}
+
+#[test]
+fn logical_types_are_exact() {
+    let fixed =
+        r#"{"type":"fixed","name":"F","size":4,"logicalType":"decimal","precision":9,"scale":2}"#;
+    let duration = r#"{"days":2,"milliseconds":3,"months":1}"#;
+    for (schema, input, output) in [
+        (MONEY, "19.99", r#""19.99""#),
+        (MONEY, r#""1999""#, r#""1999.00""#),
+        (
+            MONEY,
+            "12345678901234567890.01",
+            r#""12345678901234567890.01""#,
+        ),
+        (fixed, "-128e-2", r#""-1.28""#),
+        (r#""long""#, "-9223372036854775807", "-9223372036854775807"),
+        (
+            r#"{"type":"bytes","logicalType":"big-decimal"}"#,
+            "1.50",
+            r#""1.50""#,
+        ),
+        (
+            r#"{"type":"fixed","name":"D","size":12,"logicalType":"duration"}"#,
+            duration,
+            duration,
+        ),
+    ] {
+        let codec = avro(schema);
+        let bytes = codec.encode(input.as_bytes(), None).unwrap();
+        assert_eq!(codec.display(&bytes).unwrap().text, output);
+        codec
+            .encode(codec.template(None).unwrap().as_bytes(), None)
+            .unwrap();
+    }
+
+    for input in ["19.999", "19.990000000000000001", "1e2000000000", r#""""#] {
+        assert!(
+            avro(MONEY).encode(input.as_bytes(), None).is_err(),
+            "{input}"
+        );
+    }
+}
+
+#[test]
+fn a_default_that_contains_itself_is_refused() {
+    let codec =
+        avro(r#"{"type":"record","name":"R","fields":[{"name":"a","type":"R","default":{}}]}"#);
+    assert!(codec.encode(b"{}", None).is_err());
+}
+
+#[test]
+fn exports_restore_the_stored_bytes() {
+    let codecs = Codecs::from([(1, avro(MONEY).into())]);
+    for value in [
+        &b""[..],
+        b"null",
+        b"{ \"a\": 1.0 }",
+        b"\xff",
+        b"\0\0\0\0\x01\x06\0\0\x05",
+    ] {
+        let text = record(value)
+            .decode(Format::Auto, Format::Auto, &codecs)
+            .to_line();
+        let line = Line::parse(text.as_bytes()).unwrap();
+        let headers: Vec<_> = line
+            .headers
+            .iter()
+            .map(|(name, value)| (name.as_str(), value.as_deref()))
+            .collect();
+
+        assert_eq!(headers, record(value).headers);
+        assert_eq!(
+            (line.key, line.value),
+            (Some(Vec::new()), Some(value.to_vec()))
+        );
+    }
+
+    let released = r#"{"key":null,"value":"v","headers":[["a","b"]],"truncated":false}"#;
+    assert_eq!(
+        Line::parse(released.as_bytes()).unwrap().headers,
+        [("a".into(), Some("b".into()))]
+    );
+    assert!(Line::parse(released.replace("false", "true").as_bytes()).is_err());
+}
+
+#[test]
+fn searches_and_filters_see_the_displayed_record() {
+    let order = shown(
+        r#"{"city": "Z\u00fcrich", "status": 500, "total": "100.10", "ids": [9007199254740993]}"#,
+    );
+    for text in ["zürich", r#""status":500"#, r#""city": "Zü"#, "LAST"] {
+        assert!(Search::new(text).unwrap().matches(&order), "{text}");
+    }
+    assert!(!Search::new("5 00").unwrap().matches(&order));
+
+    for (text, expected) in [
+        ("value.city == 'Zürich' && value.total > 99", true),
+        (
+            "value.total == 100.1 && value.total > -1.5 && offset > -1",
+            true,
+        ),
+        ("value.ids[0] == 9007199254740992", false),
+        ("value.ids.exists(id, id == 9007199254740993)", true),
+        ("value.absent != 1", false),
+        ("value.absent == 1 || !has(value.absent)", true),
+        (
+            "headers.h.startsWith('la') && offset in [7] && size(key) == 0",
+            true,
+        ),
+    ] {
+        assert_eq!(
+            Filter::parse(text).unwrap().matches(&order).unwrap(),
+            expected,
+            "{text}"
+        );
+    }
+}
+
+#[test]
+fn filters_are_bounded() {
+    for piece in ["(", "[", "-", ".a", "+1", "ü", "?1:", "[0]", "&&", ".all("] {
+        assert!(
+            Filter::parse(&format!("value{}", piece.repeat(2000 / piece.len()))).is_err(),
+            "{piece}"
+        );
+    }
+
+    assert!(Filter::parse("[[[1].all(y, size(y) > 0)]].all(x, size(x) > 0)").is_err());
+
+    let loops = format!("{}true{}", "value.all(x, ".repeat(12), ")".repeat(12));
+    let outcome = Filter::parse(&loops)
+        .unwrap()
+        .matches(&shown("[1,2,3,4,5,6,7,8]"));
+    assert!(matches!(outcome, Err(CodecError::OverBudget)));
+}
+
+#[test]
+fn malformed_filters_do_not_panic() {
+    let pieces: Vec<_> = r#"key . ( ) [ { ' ''' ` \ ü r b 0x 1e u - ? , has( .all( """#
+        .split(' ')
+        .collect();
+    for first in &pieces {
+        for second in &pieces {
+            for third in &pieces {
+                let text = format!("unknown == {first}{second}{third}");
+                assert!(Filter::parse(&text).is_err(), "{text}");
+            }
+        }
+    }
+}
+
+#[test]
+fn offset_commits_are_not_mistaken_for_schema_records() {
+    let value = b"\0\x03\0\0\0\0\0\0\0\x2a\xff\xff\xff\xff\0\0\0\0\0\0\0\0\0\x01";
+    let commit = Record {
+        topic: "__consumer_offsets",
+        key: Some(b"\0\x01\0\x01g\0\x01t\0\0\0\x02"),
+        ..record(value)
+    };
+    assert_eq!(commit.schema_ids().count(), 0);
+
+    let filter = Filter::parse("key.group == 'g' && value.offset == 42").unwrap();
+    assert!(
+        filter
+            .matches(&commit.decode(Format::Auto, Format::Auto, &Codecs::new()))
+            .unwrap()
+    );
+}
