@@ -11,7 +11,7 @@ use toml::Table;
 
 /// Each crate's folder and layer. A crate may depend only on crates of lower layers.
 const LAYERS: [(&str, u8); 41] = [
-    ("platform", 0),
+    ("storage/platform", 0),
     ("tests/wait", 0),
     ("proto/model", 0),
     ("broker/schemas", 0),
@@ -151,7 +151,7 @@ const PURE: [(&str, &[&str]); 7] = [
 
 /// The only files that may hold unsafe code.
 const UNSAFE_FILES: [&str; 3] = [
-    "platform/src/ffi.rs",
+    "storage/platform/src/ffi.rs",
     "storage/src/map.rs",
     "broker/common/src/allocator.rs",
 ];
@@ -599,7 +599,7 @@ fn linux_only_calls_stay_in_the_platform_layer() {
             .expect("below the root")
             .display()
             .to_string();
-        if name.starts_with("platform/") || name.starts_with("benches/") || name.contains("tests") {
+        if name.starts_with("storage/platform/") || name.starts_with("benches/") || name.contains("tests") {
             continue;
         }
 
@@ -612,7 +612,7 @@ fn linux_only_calls_stay_in_the_platform_layer() {
         }
     }
 
-    assert!(found.is_empty(), "move these to `platform`: {found:#?}");
+    assert!(found.is_empty(), "move these to `storage/platform`: {found:#?}");
 }
 
 #[test]
