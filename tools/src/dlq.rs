@@ -1,9 +1,7 @@
-//! `raftline dlq`: lists the dead letters of share groups, and sends their records back. `letter` parses a dead letter,
-//! `reader` reads a range of a partition, `progress` remembers the redriven letters, `destinations` guards against
-//! forged ones, and `redrive` copies the records.
+//! `raftline dlq`: lists the dead letters of share groups, and sends their records back. The logic of a redrive is in
+//! the crate `raftline-redrive`, which the console shares.
 
-mod destinations;
-mod letter;
+mod cluster;
 mod progress;
 mod reader;
 mod redrive;
@@ -13,9 +11,8 @@ use crate::global_options::GlobalOptions;
 use crate::output::{self, note, table};
 use crate::time::format_time;
 use clap::{Args, Subcommand};
-use letter::Origin;
-use progress::RedriveProgress;
 use raftline_client::{Client, ConsumedRecord, Isolation};
+use raftline_redrive::letter::{self, Origin};
 use raftline_shard::controller::group_configs::DEAD_LETTER_PREFIX;
 use reader::RangeReader;
 use serde_json::{Value, json};
@@ -62,7 +59,7 @@ pub async fn run(common: &GlobalOptions, command: DlqCommand) -> anyhow::Result<
 }
 
 async fn list_topics(common: &GlobalOptions, client: &Client) -> anyhow::Result<()> {
-    let progress = RedriveProgress::read(common, client).await?;
+    let progress = progress::read(common, client).await?;
     let mut topics = client.admin().cluster(Vec::new()).await?.topics;
     topics.retain(|topic| topic.name.starts_with(DEAD_LETTER_PREFIX));
     topics.sort_by(|one, other| one.name.cmp(&other.name));
@@ -70,9 +67,9 @@ async fn list_topics(common: &GlobalOptions, client: &Client) -> anyhow::Result<
     let mut rows = Vec::new();
     let mut documents = Vec::new();
     for topic in topics {
-        let partitions = progress.partitions(client, &topic.name).await?;
+        let partitions = progress::partitions(&progress, client, &topic.name).await?;
         let letters: u64 = partitions.iter().map(|it| it.end.since(it.start)).sum();
-        let waiting: u64 = partitions.iter().map(|it| it.end.since(it.next)).sum();
+        let waiting: u64 = partitions.iter().map(|it| it.waiting()).sum();
         documents.push(json!({ "topic": topic.name, "letters": letters, "not_redriven": waiting }));
         rows.push(vec![topic.name, letters.to_string(), waiting.to_string()]);
     }
@@ -91,11 +88,9 @@ async fn list_letters(
 ) -> anyhow::Result<()> {
     let mut rows = Vec::new();
     let mut documents = Vec::new();
-    'partitions: for found in RedriveProgress::read(common, client)
-        .await?
-        .partitions(client, topic)
-        .await?
-    {
+    let progress = progress::read(common, client).await?;
+
+    'partitions: for found in progress::partitions(&progress, client, topic).await? {
         let offsets = if args.all { found.start } else { found.next }..found.end;
         let mut reader = RangeReader::new(
             common,
@@ -106,6 +101,11 @@ async fn list_letters(
         );
 
         while let Some(letter) = reader.next().await? {
+            let is_redriven = found.is_handled(&letter);
+            if is_redriven && !args.all {
+                continue;
+            }
+
             if args.group.is_some() && letter::header(&letter, "group") != args.group.as_deref() {
                 continue;
             }
@@ -118,7 +118,6 @@ async fn list_letters(
                 break 'partitions;
             }
 
-            let is_redriven = letter.offset < found.next;
             rows.push(letter_row(&letter, is_redriven));
             documents.push(letter_json(&letter, is_redriven));
         }

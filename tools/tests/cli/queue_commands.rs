@@ -307,6 +307,34 @@ fn concurrent_redrives_do_not_repeat_each_other() {
 }
 
 #[test]
+fn a_chosen_letter_is_redriven_once() {
+    let broker = start();
+    run(&broker, "produce t", "a\nb\nc");
+    reject_all(&broker, "g", false);
+    reject_all(&broker, "h", true);
+
+    let letters = json(&broker, "dlq list dlq.t");
+    let letters = letters.as_array().unwrap();
+    let letter = letters.iter().find(|it| it["value"] == "b").unwrap();
+    let place = format!("{}@{}", letter["partition"], letter["offset"]);
+    let chosen = format!("dlq redrive dlq.t --letter {place}");
+
+    let mistyped = format!("{chosen},0@99");
+    assert_refused(&broker, &mistyped, "not_found");
+    assert_eq!(json(&broker, &chosen)["records"], 1);
+    assert_eq!(json(&broker, &chosen)["records"], 0);
+    assert_eq!(json(&broker, "dlq list")[0]["not_redriven"], 5);
+
+    // The other group's letter for `b` must not repeat that record either.
+    let rest = json(&broker, "dlq redrive dlq.t");
+    assert_eq!([&rest["records"], &rest["duplicates"]], [2, 3]);
+    assert_eq!(json(&broker, &chosen)["records"], 0);
+
+    let redriven = run(&broker, "consume t --from 3 --until-end", "");
+    assert_eq!(redriven, "b\na\nc\n");
+}
+
+#[test]
 fn redrive_stops_at_a_missing_record_unless_told_to_skip_it() {
     let broker = start();
     run(&broker, "produce t", "a\nb");

@@ -1,9 +1,9 @@
-//! Decides where `dlq redrive` may append records. Any writer of the dead-letter topic can forge a letter's headers, so
+//! Decides where a redrive may append records. Any writer of the dead-letter topic can forge a letter's headers, so
 //! they must not steer the operator's permissions to a topic that this writer cannot reach.
 
-use raftline_client::access::{Acl, EVERYBODY, Operation, Permission, Resource, ResourceType};
-use raftline_client::{Admin, AdminError, ErrorCode};
-use raftline_shard::controller::group_configs::{DEAD_LETTER_PREFIX, DEAD_LETTER_TOPIC};
+use crate::{AclListing, Cluster};
+use raftline_client::access::{Acl, EVERYBODY, Operation, Permission, ResourceType};
+use raftline_shard::controller::group_configs::DEAD_LETTER_PREFIX;
 use std::collections::BTreeSet;
 
 /// The records that may be appended to the topic that a letter names. A restriction holds its reason.
@@ -25,25 +25,25 @@ pub(super) struct Route {
 
 impl Route {
     /// Judges the letters of `dead_letter_topic` that claim this route. `chosen` holds the values of `--to`.
-    pub async fn trust(
+    pub async fn trust<C: Cluster>(
         &self,
-        admin: &Admin,
+        cluster: &C,
         dead_letter_topic: &str,
         chosen: &[String],
-    ) -> Result<Trust, AdminError> {
+    ) -> Result<Trust, C::Error> {
         if chosen.contains(&self.source) {
             return Ok(Trust::Copies);
         } else if !chosen.is_empty() {
             return Ok(Trust::Nothing("--to does not name that topic".into()));
         }
 
-        let listing = unless_denied(admin.acls().await)?;
-        let is_open = listing.as_ref().is_some_and(|listing| !listing.enforced);
+        let listing = cluster.acls().await?;
+        let is_open = matches!(listing, AclListing::NotEnforced);
         let is_namesake =
             dead_letter_topic.strip_prefix(DEAD_LETTER_PREFIX) == Some(self.source.as_str());
         if !is_namesake
             && !self
-                .is_configured(admin, dead_letter_topic)
+                .is_configured(cluster, dead_letter_topic)
                 .await?
                 .unwrap_or(is_open)
         {
@@ -53,12 +53,12 @@ impl Route {
         }
 
         match listing {
-            _ if is_open => Ok(Trust::Copies),
-            Some(listing) => {
-                self.trust_in_writers(admin, dead_letter_topic, &listing.acls)
+            AclListing::NotEnforced => Ok(Trust::Copies),
+            AclListing::Enforced(acls) => {
+                self.trust_in_writers(cluster, dead_letter_topic, &acls)
                     .await
             }
-            None => Ok(Trust::Originals(format!(
+            AclListing::Denied => Ok(Trust::Originals(format!(
                 "you may not list who can write to {dead_letter_topic}"
             ))),
         }
@@ -66,39 +66,26 @@ impl Route {
 
     /// Returns whether the group reads the source and has this dead-letter topic. Returns `None` for a deleted group that
     /// had this dead-letter topic.
-    async fn is_configured(
+    async fn is_configured<C: Cluster>(
         &self,
-        admin: &Admin,
+        cluster: &C,
         dead_letter_topic: &str,
-    ) -> Result<Option<bool>, AdminError> {
-        let configs = unless_denied(admin.group_configs(&self.group).await)?.unwrap_or_default();
-        if !configs
-            .iter()
-            .any(|it| it.name == DEAD_LETTER_TOPIC.name && it.value.trim() == dead_letter_topic)
-        {
+    ) -> Result<Option<bool>, C::Error> {
+        let configured = cluster.dead_letter_topic(&self.group).await?;
+        if configured.as_deref().map(str::trim) != Some(dead_letter_topic) {
             return Ok(Some(false));
         }
 
-        match admin.describe_share_group(&self.group).await {
-            Err(error) if error.code() == Some(ErrorCode::GroupNotFound) => Ok(None),
-            described => {
-                let partitions = unless_denied(described)?.unwrap_or_default().partitions;
-                Ok(Some(
-                    partitions
-                        .iter()
-                        .any(|it| *it.partition.topic == *self.source),
-                ))
-            }
-        }
+        cluster.reads(&self.group, &self.source).await
     }
 
     /// Returns the trust that the least privileged writer of the dead-letter topic deserves.
-    async fn trust_in_writers(
+    async fn trust_in_writers<C: Cluster>(
         &self,
-        admin: &Admin,
+        cluster: &C,
         dead_letter_topic: &str,
         acls: &[Acl],
-    ) -> Result<Trust, AdminError> {
+    ) -> Result<Trust, C::Error> {
         // `EVERYBODY` stands for the users whom no ACL names. A denial on the source can single out one of the writers.
         let mut clients = BTreeSet::from([(EVERYBODY, None)]);
         for acl in acls {
@@ -115,31 +102,27 @@ impl Route {
         }
 
         let mut trust = Trust::Copies;
-        let source = Resource::topic(&self.source);
-        for (principal, host) in clients {
-            let test = |operation, topic| admin.test_acl(principal, host, operation, topic);
-            if !test(Operation::Write, Resource::topic(dead_letter_topic))
+        for client @ (principal, _) in clients {
+            if !cluster
+                .allows(client, Operation::Write, dead_letter_topic)
                 .await?
-                .allowed
-                || test(Operation::Write, source).await?.allowed
+                || cluster
+                    .allows(client, Operation::Write, &self.source)
+                    .await?
             {
                 continue;
             }
 
             let why = format!("{principal} may write to {dead_letter_topic} but not to that topic");
-            if !test(Operation::Read, source).await?.allowed {
+            if !cluster
+                .allows(client, Operation::Read, &self.source)
+                .await?
+            {
                 return Ok(Trust::Nothing(why));
             }
             trust = Trust::Originals(why);
         }
 
         Ok(trust)
-    }
-}
-
-fn unless_denied<T>(result: Result<T, AdminError>) -> Result<Option<T>, AdminError> {
-    match result {
-        Err(error) if error.code() == Some(ErrorCode::NotAuthorized) => Ok(None),
-        result => result.map(Some),
     }
 }

@@ -5,7 +5,7 @@ use std::fmt;
 
 /// The position of the record that a group has given up. Displays as `topic/partition@offset`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(super) struct Origin {
+pub struct Origin {
     pub partition: TopicPartition,
     pub offset: Offset,
 }
@@ -59,7 +59,7 @@ impl fmt::Display for Origin {
 }
 
 /// Returns the text of the last header that is named `__dlq.errors.` and `name`.
-pub(super) fn header<'a>(letter: &'a ConsumedRecord, name: &str) -> Option<&'a str> {
+pub fn header<'a>(letter: &'a ConsumedRecord, name: &str) -> Option<&'a str> {
     let found = letter
         .headers
         .iter()
@@ -68,7 +68,7 @@ pub(super) fn header<'a>(letter: &'a ConsumedRecord, name: &str) -> Option<&'a s
 }
 
 /// Returns whether a letter has anything of its record. A copy of an entirely empty record looks like no copy.
-pub(super) fn has_copy(letter: &ConsumedRecord) -> bool {
+pub fn has_copy(letter: &ConsumedRecord) -> bool {
     letter.key.is_some()
         || letter.value.is_some()
         || letter
