@@ -61,8 +61,47 @@ pub const USAGE_AGE_MAX: Duration = Duration::from_secs(3);
 /// How long one request to drain a broker keeps starting reassignments.
 pub const DRAIN_STEP_TIME: Duration = Duration::from_secs(3);
 
-/// The maximum consumer groups that are examined to find the readers of a topic.
-pub const READERS_MAX: usize = 500;
+/// The number of groups whose lag is measured concurrently. A list of at most this many is measured for each request.
+pub const LAG_GROUPS_AT_ONCE: usize = 32;
+
+/// The maximum groups in one survey of lag.
+pub const LAG_GROUPS_MAX: usize = 5000;
+
+/// A survey of lag ends once it has seen this many offsets.
+pub const LAG_OFFSETS_MAX: usize = 200_000;
+
+/// The maximum partitions whose end offsets are looked up for one survey or group.
+pub const LAG_PARTITIONS_MAX: usize = 20_000;
+
+/// The timeout of a survey of lag.
+pub const LAG_SURVEY_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How long all viewers share a survey of lag, from its start.
+pub const LAG_AGE_MAX: Duration = Duration::from_secs(10);
+
+/// The maximum bytes of decoded records for one redrive, or one page of dead letters.
+pub const REDRIVE_READ_BYTES_MAX: usize = 128 << 20;
+
+/// A page of dead letters ends once this many bytes were read for it.
+pub const LETTER_PAGE_READ_BYTES: usize = 16 << 20;
+
+/// The maximum size of a redriven batch that has several records.
+pub const REDRIVE_BATCH_BYTES: usize = 16 << 10;
+
+/// The timeout of a redrive's transaction, which ends it if the browser disconnects.
+pub const REDRIVE_TIMEOUT_MS: i32 = 30_000;
+
+/// How often a redrive repeats a request while it waits for a leader or an earlier transaction.
+pub const REDRIVE_RETRIES_MAX: usize = 100;
+
+/// The pause before a redrive repeats a request.
+pub const REDRIVE_RETRY_PAUSE: Duration = Duration::from_millis(50);
+
+/// The maximum displayed fields of an entry in a Redis stream.
+pub const STREAM_FIELDS_MAX: usize = 16;
+
+/// The largest value of a table that the console opens for editing.
+pub const EDITED_VALUE_BYTES_MAX: usize = 256 << 10;
 
 /// The maximum keys of a table that are examined to find its locks.
 pub const LOCK_KEYS_MAX: i64 = 10_000;

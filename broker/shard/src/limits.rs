@@ -136,6 +136,9 @@ pub const SHARES_LEVEL: u32 = 15;
 /// store which of them they have handled.
 pub const SETBACKS_LEVEL: u32 = 16;
 
+/// The feature level at which every leader accepts the transactional appends of a redrive in the console.
+pub const CONSOLE_REDRIVE_LEVEL: u32 = 16;
+
 /// The feature level that adds applications' state machines. An older broker cannot read their names in a registration,
 /// and would let clients produce to their topics.
 pub const MACHINES_LEVEL: u32 = 16;

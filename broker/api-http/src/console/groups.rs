@@ -1,9 +1,10 @@
 //! The console's consumer group pages: members, lag, the readers of a topic, and deletion.
 
+use super::lags::{self, GroupKind, Lag, LagGap, LagSurvey, SurveyedGroup, TopicLags};
 use super::{Action, Done, ViewQuery, ViewResult, Viewer, done, list_view, not_found, unavailable};
 use crate::json::HttpError;
-use crate::limits::ENDS_MAX;
-use crate::limits::{INQUIRY_WAIT, READERS_MAX, ROWS_MAX};
+use crate::limits::{ENDS_MAX, INQUIRY_WAIT, LAG_PARTITIONS_MAX};
+use futures_util::future::join_all;
 use raftline_coordinators::consumer_groups::assignment_of;
 use raftline_coordinators::consumer_groups::limits::NAME_BYTES_MAX;
 use raftline_coordinators::consumer_groups::record::Assignment;
@@ -14,13 +15,9 @@ use raftline_proto::access::{Operation, Resource};
 use raftline_proto::ids::GroupId;
 use raftline_services::audit::{self, AuditedChange, changes};
 use raftline_services::groups::router::{AllGroups, CoordinatorAnswer};
-use serde_json::json;
-use std::collections::{BTreeMap, BTreeSet};
+use serde::Serialize;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
-
-/// The most consumer groups for which the console's group list shows lag. A longer list shows none, because reading
-/// each group's offsets takes a round trip to a majority of replicas.
-const LAGS_MAX: usize = 20;
 
 /// A consumer group's progress on each partition, keyed by topic and partition.
 type GroupProgress = BTreeMap<(String, i32), PartitionProgress>;
@@ -32,9 +29,96 @@ pub(super) struct PartitionProgress {
     member: Option<String>,
 }
 
+/// The end offsets that were looked up, with `None` for a partition that did not answer.
+type EndOffsets = HashMap<GroupId, Option<u64>>;
+
+#[derive(Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
+struct GroupRow {
+    name: String,
+    state: String,
+    r#type: String,
+    members: u32,
+    coordinator: u32,
+    lag: Option<u64>,
+    lag_gap: Option<LagGap>,
+}
+
+#[derive(Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
+struct GroupListFacts {
+    total: usize,
+    /// Whether every coordinator answered.
+    is_whole: bool,
+    /// Whether every group's lag was measured.
+    has_lags: bool,
+    /// Whether the viewer may list every group.
+    sees_all: bool,
+}
+
+#[derive(Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
+struct GroupSummary {
+    state: String,
+    members: Vec<GroupMember>,
+    lag: Option<u64>,
+    lag_gap: Option<LagGap>,
+    total: usize,
+    topics: BTreeSet<String>,
+    may_reset: bool,
+    may_delete: bool,
+}
+
+#[derive(Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
+struct GroupMember {
+    id: String,
+    client: String,
+    host: String,
+    partitions: usize,
+}
+
+#[derive(Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
+struct GroupPartition {
+    topic: String,
+    partition: i32,
+    committed: Option<u64>,
+    end: Option<u64>,
+    lag: Option<u64>,
+    member: Option<String>,
+}
+
+/// A group that reads a topic, with its lag in that topic.
+#[derive(Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
+struct ReaderRow {
+    name: String,
+    state: String,
+    members: u32,
+    lag: Option<u64>,
+    lag_gap: Option<LagGap>,
+    is_share: bool,
+}
+
+#[derive(Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
+struct ReaderFacts {
+    /// Whether every group that the viewer may describe was examined.
+    is_whole: bool,
+    /// Whether the viewer may describe every group.
+    sees_all: bool,
+}
+
 impl PartitionProgress {
-    fn lag(&self) -> Option<u64> {
-        Some(self.end?.saturating_sub(self.committed?))
+    fn lag(&self) -> Lag {
+        match (self.committed, self.end) {
+            (_, None) => Lag::unknown(LagGap::Unmeasured),
+            (Some(committed), Some(end)) => Lag::measured(Some(end.saturating_sub(committed))),
+            (None, Some(0)) => Lag::measured(Some(0)),
+            // The member may have started anywhere in the partition.
+            (None, Some(_)) => Lag::unknown(LagGap::Uncommitted),
+        }
     }
 }
 
@@ -43,123 +127,171 @@ pub(super) async fn groups(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
         broker, context, ..
     } = viewer;
     let all = all_groups(viewer).await;
-    let (total, shown) = query.window(all.groups.values().filter(|(it, _)| {
-        it.group.contains(&query.filter) && broker.admission.may_see_group(context, &it.group)
-    }));
+    let survey = lags::survey(viewer, GroupKind::Consumer, surveyed(&all), &query.filter).await;
 
-    let mut rows = Vec::new();
-    for (listed, coordinator) in shown {
-        let mut lag = None;
-        if total <= LAGS_MAX
-            && viewer.may(Operation::Describe, Resource::group(&listed.group))
-            && let Ok(mut progress) = committed(viewer, &listed.group).await
-        {
-            find_ends(viewer, &mut progress, 0).await;
-            lag = total_lag(&progress);
+    let mut matching = Vec::new();
+    for (name, (listed, coordinator)) in &all.groups {
+        if name.contains(&query.filter) && broker.admission.may_see_group(context, name) {
+            matching.push((
+                listed,
+                coordinator,
+                lags::total(viewer, name, survey.get(name)),
+            ));
         }
-
-        rows.push(json!({
-            "name": listed.group, "state": listed.state, "type": listed.group_type.name(), "members": listed.members,
-            "coordinator": coordinator.0, "lag": lag,
-        }));
     }
+    lags::sort(&mut matching, query, |(listed, _, lag)| {
+        (listed.members, lag.records)
+    })?;
 
-    Ok(list_view(
-        rows,
-        json!({ "total": total, "is_whole": all.missing == 0, "has_lags": total <= LAGS_MAX }),
-    ))
+    let has_lags = matching
+        .iter()
+        .all(|(.., lag)| lag.gap != Some(LagGap::Unmeasured));
+    let (total, shown) = query.window(matching);
+    let rows = shown
+        .into_iter()
+        .map(|(listed, coordinator, lag)| GroupRow {
+            name: listed.group.clone(),
+            state: listed.state.clone(),
+            r#type: listed.group_type.name().to_owned(),
+            members: listed.members,
+            coordinator: coordinator.0,
+            lag: lag.records,
+            lag_gap: lag.gap,
+        });
+
+    let facts = GroupListFacts {
+        total,
+        is_whole: all.missing == 0,
+        has_lags,
+        sees_all: viewer.may(Operation::Describe, Resource::CLUSTER),
+    };
+    Ok(list_view(rows, facts))
 }
 
 pub(super) async fn group(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
-    viewer.broker.admission.require(
-        &viewer.context,
-        Operation::Describe,
-        Resource::group(&query.name),
-    )?;
+    let group = Resource::group(&query.name);
+    viewer.require(Operation::Describe, group)?;
 
     let (state, described) = members(viewer, &query.name).await?;
     let mut progress = committed(viewer, &query.name).await?;
-    let mut members = Vec::new();
-    for ([id, client, host], mut assignment) in described {
-        assignment.retain(|topic, _| {
-            viewer
-                .broker
-                .admission
-                .may_see_topic(&viewer.context, topic)
-        });
-
-        let owned: Vec<_> = assignment
-            .iter()
-            .flat_map(|(topic, partitions)| partitions.iter().map(|it| (topic.clone(), *it)))
-            .collect();
-        members
-            .push(json!({ "id": id, "client": client, "host": host, "partitions": owned.len() }));
-
-        for partition in owned {
-            progress.entry(partition).or_default().member = Some(id.clone());
-        }
-    }
-
+    assign(&mut progress, &described);
     find_ends(
         viewer,
-        &mut progress,
-        query.first.saturating_sub(ENDS_MAX - ROWS_MAX),
+        std::slice::from_mut(&mut progress),
+        &mut EndOffsets::new(),
     )
     .await;
 
-    let (total, shown) = query.window(&progress);
-    let topics: BTreeSet<_> = progress.keys().map(|(topic, _)| topic).collect();
-    let rows = shown.into_iter().map(|((topic, partition), it)| json!({
-        "topic": topic, "partition": partition, "committed": it.committed, "end": it.end, "lag": it.lag(), "member": it.member,
-    }));
+    let lag = lags::total(viewer, &query.name, Some(&by_topic(&progress)));
+    let is_visible = |topic: &str| viewer.may(Operation::Describe, Resource::topic(topic));
+    progress.retain(|(topic, _), _| is_visible(topic));
 
-    Ok(list_view(
-        rows,
-        json!({
-            "state": state, "members": members, "lag": total_lag(&progress), "total": total, "topics": topics,
-            "may_reset": viewer.may(Operation::Read, Resource::group(&query.name)),
-            "may_delete": viewer.may(Operation::Delete, Resource::group(&query.name)),
-        }),
-    ))
+    let members = described
+        .into_iter()
+        .map(|([id, client, host], assignment)| {
+            let visible = assignment.iter().filter(|(topic, _)| is_visible(topic));
+            GroupMember {
+                id,
+                client,
+                host,
+                partitions: visible.map(|(_, partitions)| partitions.len()).sum(),
+            }
+        });
+
+    let (total, shown) = query.window(&progress);
+    let rows = shown
+        .into_iter()
+        .map(|((topic, partition), it)| GroupPartition {
+            topic: topic.clone(),
+            partition: *partition,
+            committed: it.committed,
+            end: it.end,
+            lag: it.lag().records,
+            member: it.member.clone(),
+        });
+
+    let summary = GroupSummary {
+        state,
+        members: members.collect(),
+        lag: lag.records,
+        lag_gap: lag.gap,
+        total,
+        topics: progress.keys().map(|(topic, _)| topic.clone()).collect(),
+        may_reset: viewer.may(Operation::Read, group),
+        may_delete: viewer.may(Operation::Delete, group),
+    };
+    Ok(list_view(rows, summary))
 }
 
-/// Lists the groups that have committed offsets or assigned partitions in a topic, with their lag in that topic.
+/// Lists the groups that have offsets or assigned partitions in a topic, with their lag in that topic.
 pub(super) async fn readers(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
-    let topic = viewer.topic(Operation::Describe, &query.name)?;
-    let all = all_groups(viewer).await;
-    let mut visible: Vec<_> = all.groups.values().map(|(listed, _)| listed).collect();
-    visible.retain(|it| viewer.may(Operation::Describe, Resource::group(&it.group)));
-    visible.sort_by_key(|it| it.members == 0);
+    viewer.topic(Operation::Describe, &query.name)?;
+    let consumers = all_groups(viewer).await;
+    let shares = super::shares::all_groups(viewer).await;
 
     let mut rows = Vec::new();
-    let mut is_whole = all.missing == 0 && visible.len() <= READERS_MAX;
-    for listed in visible.into_iter().take(READERS_MAX) {
-        let Ok(mut progress) = committed(viewer, &listed.group).await else {
-            is_whole = false;
-            continue;
-        };
+    let mut facts = ReaderFacts {
+        is_whole: consumers.missing == 0 && shares.is_ok(),
+        sees_all: true,
+    };
 
-        progress.retain(|(topic, _), _| *topic == query.name);
-        let is_assigned = async || {
-            let described = members(viewer, &listed.group).await;
-            described.is_ok_and(|(_, all)| {
-                all.iter()
-                    .any(|(_, assigned)| assigned.contains_key(&query.name))
-            })
-        };
+    for (kind, all) in [
+        (GroupKind::Consumer, surveyed(&consumers)),
+        (GroupKind::Share, shares.unwrap_or_default()),
+    ] {
+        let survey = lags::survey(viewer, kind, all.clone(), "").await;
 
-        if !progress.is_empty() || (listed.members > 0 && is_assigned().await) {
-            find_ends(viewer, &mut progress, 0).await;
-            rows.push(json!({ "name": listed.group, "state": listed.state, "members": listed.members, "lag": total_lag(&progress) }));
+        for SurveyedGroup { name, members } in all {
+            if !viewer.may(Operation::Describe, Resource::group(&name)) {
+                facts.sees_all = false;
+                continue;
+            }
+
+            facts.is_whole &= survey.contains_key(&name);
+            let Some(lag) = survey.get(&name).and_then(|topics| topics.get(&query.name)) else {
+                continue;
+            };
+
+            let state = match kind {
+                GroupKind::Consumer => consumers.groups[&name].0.state.clone(),
+                GroupKind::Share if members == 0 => "Empty".to_owned(),
+                GroupKind::Share => "Stable".to_owned(),
+            };
+            rows.push(ReaderRow {
+                name,
+                state,
+                members,
+                lag: lag.records,
+                lag_gap: lag.gap,
+                is_share: kind == GroupKind::Share,
+            });
         }
     }
 
-    let shares = super::shares::readers(viewer, topic.id).await;
-    is_whole &= shares.is_some();
-    Ok(list_view(
-        rows.into_iter().chain(shares.into_iter().flatten()),
-        json!({ "is_whole": is_whole }),
-    ))
+    Ok(list_view(rows, facts))
+}
+
+/// Adds some groups to a survey, and returns the number of their offsets.
+pub(super) async fn measure(
+    viewer: &Viewer,
+    groups: &[SurveyedGroup],
+    ends: &mut EndOffsets,
+    survey: &mut LagSurvey,
+) -> usize {
+    let requests: Vec<_> = groups
+        .iter()
+        .map(|group| progress_of(viewer, group))
+        .collect();
+    let answers = join_all(requests).await;
+    let (names, mut all): (Vec<String>, Vec<GroupProgress>) = groups
+        .iter()
+        .zip(answers)
+        .filter_map(|(group, progress)| Some((group.name.clone(), progress.ok()?)))
+        .unzip();
+
+    find_ends(viewer, &mut all, ends).await;
+    survey.extend(names.into_iter().zip(all.iter().map(by_topic)));
+    all.iter().map(BTreeMap::len).sum()
 }
 
 pub(super) async fn delete(Action(viewer, query): Action) -> Done {
@@ -278,6 +410,7 @@ async fn members(
     }
 }
 
+/// Reads the offsets of all topics, including those that the viewer may not see.
 pub(super) async fn committed(viewer: &Viewer, group: &str) -> Result<GroupProgress, HttpError> {
     let fetch = OffsetFetch {
         group: group.to_owned(),
@@ -302,19 +435,13 @@ pub(super) async fn committed(viewer: &Viewer, group: &str) -> Result<GroupProgr
         }
     };
 
-    let shown = offsets.into_iter().filter(|it| {
-        viewer
-            .broker
-            .admission
-            .may_see_topic(&viewer.context, &it.topic_partition.topic)
-    });
-
     let progress = |offset: i64| PartitionProgress {
         committed: offset.try_into().ok(),
         ..PartitionProgress::default()
     };
 
-    Ok(shown
+    Ok(offsets
+        .into_iter()
         .map(|it| {
             (
                 (it.topic_partition.topic, it.topic_partition.partition),
@@ -324,8 +451,41 @@ pub(super) async fn committed(viewer: &Viewer, group: &str) -> Result<GroupProgr
         .collect())
 }
 
-/// Fills in the end offsets of up to `ENDS_MAX` partitions, starting at index `first`.
-async fn find_ends(viewer: &Viewer, progress: &mut GroupProgress, first: usize) {
+fn surveyed(all: &AllGroups) -> Vec<SurveyedGroup> {
+    all.groups
+        .values()
+        .map(|(it, _)| SurveyedGroup {
+            name: it.group.clone(),
+            members: it.members,
+        })
+        .collect()
+}
+
+async fn progress_of(viewer: &Viewer, group: &SurveyedGroup) -> Result<GroupProgress, HttpError> {
+    let mut progress = committed(viewer, &group.name).await?;
+    if group.members > 0 {
+        let (_, described) = members(viewer, &group.name).await?;
+        assign(&mut progress, &described);
+    }
+
+    Ok(progress)
+}
+
+fn assign(progress: &mut GroupProgress, members: &[([String; 3], Assignment)]) {
+    for ([id, ..], assignment) in members {
+        for (topic, partitions) in assignment {
+            for partition in partitions {
+                progress
+                    .entry((topic.clone(), *partition))
+                    .or_default()
+                    .member = Some(id.clone());
+            }
+        }
+    }
+}
+
+/// Fills in the end offsets. Looks up those that `ends` lacks, in batches.
+async fn find_ends(viewer: &Viewer, groups: &mut [GroupProgress], ends: &mut EndOffsets) {
     let image = viewer.broker.view.image();
     let group_of = |(topic, partition): &(String, i32)| -> Option<GroupId> {
         Some(
@@ -338,30 +498,33 @@ async fn find_ends(viewer: &Viewer, progress: &mut GroupProgress, first: usize) 
         )
     };
 
-    let asked = progress
-        .keys()
-        .skip(first)
-        .take(ENDS_MAX)
-        .filter_map(group_of)
-        .collect();
-    let ends = viewer.broker.replicas.ends(asked).await;
+    let mut missing = Vec::new();
+    for group in groups.iter().flat_map(BTreeMap::keys).filter_map(group_of) {
+        if ends.len() < LAG_PARTITIONS_MAX && !ends.contains_key(&group) {
+            ends.insert(group, None);
+            missing.push(group);
+        }
+    }
 
-    for (partition, it) in progress {
-        it.end = group_of(partition)
-            .and_then(|group| ends.get(&group))
-            .map(|end| end.0);
+    for some in missing.chunks(ENDS_MAX) {
+        let asked = some.iter().copied().collect();
+        for (group, end) in viewer.broker.replicas.ends(asked).await {
+            ends.insert(group, Some(end.0));
+        }
+    }
+
+    for (partition, it) in groups.iter_mut().flatten() {
+        it.end = group_of(partition).and_then(|group| *ends.get(&group)?);
     }
 }
 
-/// Returns the consumer group's total lag, or `None` if any partition's lag is unknown. An assigned partition without a
-/// committed offset has unknown lag.
-fn total_lag(progress: &GroupProgress) -> Option<u64> {
-    let counted = progress
-        .values()
-        .filter(|it| it.committed.is_some() || it.member.is_some());
-    counted
-        .map(PartitionProgress::lag)
-        .reduce(|sum, lag| Some(sum? + lag?))?
+fn by_topic(progress: &GroupProgress) -> TopicLags {
+    let mut lags = TopicLags::new();
+    for ((topic, _), it) in progress {
+        lags.entry(topic.clone()).or_default().include(it.lag());
+    }
+
+    lags
 }
 
 async fn ask(Viewer { broker, .. }: &Viewer, request: GroupRequest) -> Result<Answer, HttpError> {
@@ -374,4 +537,40 @@ async fn ask(Viewer { broker, .. }: &Viewer, request: GroupRequest) -> Result<An
         .await
         .map_err(|refused| unavailable(refused.text))?
         .answer)
+}
+
+#[cfg(test)]
+pub(super) fn declare(types: &mut super::typescript::Declarations) {
+    types.add::<GroupRow>();
+    types.add::<GroupListFacts>();
+    types.add::<GroupSummary>();
+    types.add::<GroupPartition>();
+    types.add::<ReaderRow>();
+    types.add::<ReaderFacts>();
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_lag_keeps_its_known_part_and_names_the_gap() {
+        for (committed, end, records, gap) in [
+            (Some(5), Some(8), 10, None),
+            (Some(9), Some(8), 7, None),
+            (None, Some(0), 7, None),
+            (None, Some(8), 7, Some(LagGap::Uncommitted)),
+            (Some(5), None, 7, Some(LagGap::Unmeasured)),
+        ] {
+            let mut lag = Lag::measured(Some(7));
+            let partition = PartitionProgress {
+                committed,
+                end,
+                member: None,
+            };
+            lag.include(partition.lag());
+
+            assert_eq!((lag.records, lag.gap), (Some(records), gap));
+        }
+    }
 }

@@ -1,8 +1,7 @@
 //! Looks up offsets at the partitions' leaders, and previews and commits a consumer group's offset reset.
 
 use super::{
-    Action, Body, Done, ViewQuery, ViewResult, Viewer, done, groups, list_view, not_found,
-    unavailable,
+    Action, Body, Done, ViewQuery, ViewResult, Viewer, done, groups, not_found, unavailable,
 };
 use crate::json::HttpError;
 use raftline_coordinators::consumer_groups::limits::REQUEST_PARTITIONS_MAX;
@@ -12,18 +11,56 @@ use raftline_coordinators::consumer_groups::types::{
 use raftline_proto::access::{Operation, Resource};
 use raftline_proto::ids::NodeId;
 use raftline_proto::metadata::PartitionRecord;
+use raftline_proto::transactions::Isolation;
 use raftline_services::audit::changes;
-use raftline_services::inquiry::{BrowseFrom, Inquiry};
-use serde::Deserialize;
-use serde_json::json;
+use raftline_services::inquiry::{BrowseFrom, Inquiry, json_text};
+use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-#[derive(Deserialize)]
+#[derive(Serialize, Deserialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
 #[serde(deny_unknown_fields)]
 pub(super) struct NewOffsets {
     /// Triples of topic, partition and offset.
-    offsets: Vec<(String, i32, u64)>,
+    pub offsets: Vec<(String, i32, u64)>,
+}
+
+#[derive(Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
+struct TopicOffsets {
+    rows: Vec<Option<(u64, u64)>>,
+    /// The topic's id.
+    id: String,
+}
+
+#[derive(Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
+struct ResetPlan {
+    rows: Vec<PlannedOffset>,
+}
+
+#[derive(Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
+struct PlannedOffset {
+    topic: String,
+    partition: i32,
+    current: Option<u64>,
+    new: u64,
+    end: u64,
+}
+
+impl NewOffsets {
+    pub(super) fn check_count(&self) -> Result<(), HttpError> {
+        if !(1..=REQUEST_PARTITIONS_MAX).contains(&self.offsets.len()) {
+            let text = format!(
+                "nothing was reset: one reset must cover 1 to {REQUEST_PARTITIONS_MAX} partitions"
+            );
+            return Err(HttpError::unprocessable(422, text));
+        }
+
+        Ok(())
+    }
 }
 
 /// Lists, for each partition of a topic, the offset at the requested position and the high watermark. The row of a
@@ -44,14 +81,32 @@ pub(super) async fn list(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
 
     let rows = found
         .into_iter()
-        .map(|offsets| offsets.map(|it| [it.start, it.end]));
-    Ok(list_view(rows, json!({ "id": topic.id.to_string() })))
+        .map(|offsets| offsets.map(|it| (it.start, it.end)));
+    Ok(json_text(&TopicOffsets {
+        rows: rows.collect(),
+        id: topic.id.to_string(),
+    }))
 }
 
 /// Computes the offsets that a reset would commit, for one topic or for all topics of the group.
 pub(super) async fn preview_reset(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
     viewer.require(Operation::Describe, Resource::group(&query.name))?;
     let progress = groups::committed(viewer, &query.name).await?;
+    let current = progress
+        .into_iter()
+        .filter_map(|(partition, it)| Some((partition, it.committed?)))
+        .collect();
+
+    plan_reset(viewer, query, current).await
+}
+
+/// Computes the new offsets of a consumer group or share group, given its current ones by topic and partition.
+pub(super) async fn plan_reset(
+    viewer: &Viewer,
+    query: &ViewQuery,
+    mut progress: BTreeMap<(String, i32), u64>,
+) -> ViewResult {
+    progress.retain(|(topic, _), _| viewer.may(Operation::Describe, Resource::topic(topic)));
     let names: BTreeSet<&str> = match &*query.topic {
         "" => progress.keys().map(|(topic, _)| &**topic).collect(),
         topic => [topic].into(),
@@ -72,9 +127,7 @@ pub(super) async fn preview_reset(viewer: &Viewer, query: &ViewQuery) -> ViewRes
                 continue;
             }
 
-            let current = progress
-                .get(&(topic.name.clone(), partition))
-                .and_then(|it| it.committed);
+            let current = progress.get(&(topic.name.clone(), partition)).copied();
             let from = match (query.shift, current) {
                 (Some(shift), Some(current)) => {
                     BrowseFrom::Offset(current.saturating_add_signed(shift))
@@ -99,37 +152,40 @@ pub(super) async fn preview_reset(viewer: &Viewer, query: &ViewQuery) -> ViewRes
         }));
     }
 
-    let rows = rows.into_iter().zip(resolve(viewer, places, query).await?).map(|((topic, partition, current), offsets)| {
-        let Range { start, end } =
-            offsets.ok_or_else(|| unavailable(format!("the leader of {topic}/{partition} did not answer: try again")))?;
-        Ok(json!({ "topic": topic, "partition": partition, "current": current, "new": start, "end": end }))
-    });
+    let found = resolve(viewer, places, query).await?;
+    let mut planned = Vec::new();
+    for ((topic, partition, current), offsets) in rows.into_iter().zip(found) {
+        let Range { start, end } = offsets.ok_or_else(|| {
+            unavailable(format!(
+                "the leader of {topic}/{partition} did not answer: try again"
+            ))
+        })?;
+        planned.push(PlannedOffset {
+            topic: topic.clone(),
+            partition,
+            current,
+            new: start,
+            end,
+        });
+    }
 
-    Ok(list_view(
-        rows.collect::<Result<Vec<_>, HttpError>>()?,
-        json!({}),
-    ))
+    Ok(json_text(&ResetPlan { rows: planned }))
 }
 
 /// Commits offsets for a group that has no members.
 pub(super) async fn commit(Action(viewer, query): Action, body: Body<NewOffsets>) -> Done {
     viewer.require(Operation::Read, Resource::group(&query.name))?;
-    let wanted = body?.0.offsets;
+    let wanted = body?.0;
+    wanted.check_count()?;
     let mut offsets = Vec::new();
-    if !(1..=REQUEST_PARTITIONS_MAX).contains(&wanted.len()) {
-        let text = format!(
-            "nothing was reset: one reset must cover 1 to {REQUEST_PARTITIONS_MAX} partitions"
-        );
-        return Err(HttpError::unprocessable(422, text));
-    }
 
     let change = changes::one(
         "reset-offsets",
         format!("group:{}", query.name),
-        json!({ "offsets": wanted }),
+        serde_json::to_value(&wanted).unwrap_or_default(),
     );
 
-    for (topic, partition, offset) in wanted {
+    for (topic, partition, offset) in wanted.offsets {
         viewer.topic(Operation::Read, &topic)?;
         offsets.push(CommitOffset {
             topic_partition: TopicPartition { topic, partition },
@@ -198,7 +254,34 @@ async fn resolve(
     places: Vec<(&PartitionRecord, BrowseFrom)>,
     query: &ViewQuery,
 ) -> Result<Vec<Option<Range<u64>>>, HttpError> {
-    let only_committed = super::records::only_committed(query)?;
+    let isolation = if super::records::only_committed(query)? {
+        Isolation::ReadCommitted
+    } else {
+        Isolation::ReadUncommitted
+    };
+
+    Ok(ask_leaders(viewer, places, isolation).await)
+}
+
+/// Returns the offsets that each partition holds, or `None` if its leader does not answer.
+pub(super) async fn bounds(
+    viewer: &Viewer,
+    records: Vec<&PartitionRecord>,
+    isolation: Isolation,
+) -> Vec<Option<Range<u64>>> {
+    let places = records
+        .into_iter()
+        .map(|record| (record, BrowseFrom::Offset(0)))
+        .collect();
+    ask_leaders(viewer, places, isolation).await
+}
+
+async fn ask_leaders(
+    viewer: &Viewer,
+    places: Vec<(&PartitionRecord, BrowseFrom)>,
+    isolation: Isolation,
+) -> Vec<Option<Range<u64>>> {
+    let only_committed = isolation == Isolation::ReadCommitted;
     let mut found = vec![None; places.len()];
     let led = by_leader(viewer, places.iter().map(|it| it.0));
     for (leader, indexes) in led {
@@ -223,7 +306,7 @@ async fn resolve(
         }
     }
 
-    Ok(found)
+    found
 }
 
 fn position(query: &ViewQuery) -> Result<BrowseFrom, HttpError> {
@@ -237,4 +320,11 @@ fn position(query: &ViewQuery) -> Result<BrowseFrom, HttpError> {
              from=time&number=UNIX_MILLISECONDS",
         )),
     }
+}
+
+#[cfg(test)]
+pub(super) fn declare(types: &mut super::typescript::Declarations) {
+    types.add::<NewOffsets>();
+    types.add::<TopicOffsets>();
+    types.add::<ResetPlan>();
 }

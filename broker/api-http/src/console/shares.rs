@@ -1,25 +1,112 @@
-//! Lists, describes and deletes share groups.
+//! Lists, describes, resets and deletes share groups.
 
-use super::{Action, Done, ViewQuery, ViewResult, Viewer, done, list_view, not_found, unavailable};
+use super::lags::{self, GroupKind, Lag, LagGap, LagSurvey, SurveyedGroup, TopicLags};
+use super::offsets::{self, NewOffsets};
+use super::{
+    Action, Body, Done, ViewQuery, ViewResult, Viewer, done, list_view, not_found, unavailable,
+};
 use crate::json::HttpError;
-use crate::limits::READERS_MAX;
+use crate::limits::LAG_PARTITIONS_MAX;
+use futures_util::future::join_all;
 use raftline_proto::access::{Operation, Resource};
-use raftline_proto::ids::TopicId;
-use raftline_proto::shares::{Code, Failure};
+use raftline_proto::ids::GroupId;
+use raftline_proto::metadata::PartitionRecord;
+use raftline_proto::shares::{Code, Description, Failure, LogPosition, Partition};
+use raftline_proto::transactions::Isolation;
+use raftline_services::inquiry::json_text;
 use raftline_services::shares::PartitionStatus;
-use serde_json::{Value, json};
+use raftline_shard::image::MetadataImage;
+use serde::Serialize;
+use std::collections::{BTreeSet, HashMap};
+
+#[derive(Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
+struct ShareRow {
+    name: String,
+    members: u32,
+    backlog: Option<u64>,
+    backlog_gap: Option<LagGap>,
+    dead_letter_topic: Option<String>,
+    sees_configs: bool,
+}
+
+#[derive(Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
+struct ShareListFacts {
+    total: usize,
+    /// Whether the viewer may list every group.
+    sees_all: bool,
+}
+
+#[derive(Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
+struct ShareSummary {
+    rows: Vec<SharePartition>,
+    total: usize,
+    members: Vec<ShareMember>,
+    topics: BTreeSet<String>,
+    backlog: Option<u64>,
+    backlog_gap: Option<LagGap>,
+    dead_letter_topic: Option<String>,
+    sees_configs: bool,
+    may_reset: bool,
+    may_delete: bool,
+}
+
+#[derive(Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
+struct ShareMember {
+    id: String,
+    client: String,
+    host: String,
+    topics: Vec<String>,
+}
+
+#[derive(Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
+struct SharePartition {
+    topic: String,
+    partition: i32,
+    start: u64,
+    backlog: Option<u64>,
+    in_flight: u32,
+    delayed: u32,
+    pending_dead_letters: u32,
+    oldest_ms: Option<u64>,
+}
 
 pub(super) async fn list(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
     let Viewer {
         broker, context, ..
     } = viewer;
-    let mut all = Box::pin(broker.shares.list()).await.map_err(refusal)?;
-    all.retain(|it| {
-        it.group.contains(&query.filter) && broker.admission.may_see_group(context, &it.group)
+    let all = all_groups(viewer).await?;
+    let survey = lags::survey(viewer, GroupKind::Share, all.clone(), &query.filter).await;
+
+    let mut matching = Vec::new();
+    for group in all {
+        if group.name.contains(&query.filter)
+            && broker.admission.may_see_group(context, &group.name)
+        {
+            let backlog = lags::total(viewer, &group.name, survey.get(&group.name));
+            matching.push((group, backlog));
+        }
+    }
+    lags::sort(&mut matching, query, |(group, backlog)| {
+        (group.members, backlog.records)
+    })?;
+
+    let (total, shown) = query.window(matching);
+    let rows = shown.into_iter().map(|(group, backlog)| ShareRow {
+        members: group.members,
+        backlog: backlog.records.or(backlog.gap.is_none().then_some(0)),
+        backlog_gap: backlog.gap,
+        dead_letter_topic: dead_letter_topic(viewer, &group.name),
+        sees_configs: viewer.may(Operation::DescribeConfigs, Resource::group(&group.name)),
+        name: group.name,
     });
-    let (total, shown) = query.window(all);
-    let rows = shown.into_iter().map(|it| json!({ "name": it.group, "members": it.members, "dead_letter_topic": dead_letter_topic(viewer, &it.group) }));
-    Ok(list_view(rows, json!({ "total": total })))
+
+    let sees_all = viewer.may(Operation::Describe, Resource::CLUSTER);
+    Ok(list_view(rows, ShareListFacts { total, sees_all }))
 }
 
 /// Returns a group's members, and its progress in the visible topics.
@@ -35,71 +122,163 @@ pub(super) async fn describe(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
         .map_err(refusal)?;
     let is_visible = |topic: &str| broker.admission.may_see_topic(context, topic);
     let mut statuses = Box::pin(broker.shares.statuses(&description)).await;
+    let backlog = lags::total(viewer, &query.name, Some(&by_topic(&statuses)));
     statuses.retain(|it| is_visible(&it.topic));
 
     let members = description
         .members
         .iter()
         .filter_map(|it| Some((&it.id, it.member.as_ref()?)))
-        .map(|(id, it)| {
-            let topics: Vec<_> = it.topics.iter().filter(|topic| is_visible(topic)).collect();
-            json!({ "id": id, "client": it.client_id, "host": it.client_host, "topics": topics })
+        .map(|(id, it)| ShareMember {
+            id: id.clone(),
+            client: it.client_id.clone(),
+            host: it.client_host.clone(),
+            topics: it
+                .topics
+                .iter()
+                .filter(|topic| is_visible(topic))
+                .cloned()
+                .collect(),
         });
 
     let (total, shown) = query.window(&statuses);
     let now = broker.clock.now().wall;
-    let rows = shown.into_iter().map(|it| json!({
-        "topic": it.topic, "partition": it.partition.index, "start": it.start_offset(), "backlog": it.backlog(),
-        "in_flight": it.head.acquired, "delayed": it.head.delayed, "pending_dead_letters": it.head.archiving,
-        "oldest_ms": it.oldest_age(now).and_then(|age| u64::try_from(age.as_millis()).ok()),
-    }));
+    let rows = shown.into_iter().map(|it| SharePartition {
+        topic: it.topic.clone(),
+        partition: it.partition.index,
+        start: it.start_offset(),
+        backlog: it.backlog(),
+        in_flight: it.head.acquired,
+        delayed: it.head.delayed,
+        pending_dead_letters: it.head.archiving,
+        oldest_ms: it
+            .oldest_age(now)
+            .and_then(|age| u64::try_from(age.as_millis()).ok()),
+    });
 
-    Ok(list_view(
-        rows,
-        json!({
-            "total": total, "members": members.collect::<Value>(),
-            "backlog": statuses.iter().map(PartitionStatus::backlog).sum::<Option<u64>>(),
-            "dead_letter_topic": dead_letter_topic(viewer, &query.name), "may_delete": viewer.may(Operation::Delete, group),
-        }),
-    ))
+    Ok(json_text(&ShareSummary {
+        rows: rows.collect(),
+        total,
+        members: members.collect(),
+        topics: statuses.iter().map(|it| it.topic.clone()).collect(),
+        backlog: backlog.records.or(backlog.gap.is_none().then_some(0)),
+        backlog_gap: backlog.gap,
+        dead_letter_topic: dead_letter_topic(viewer, &query.name),
+        sees_configs: viewer.may(Operation::DescribeConfigs, group),
+        may_reset: viewer.may(Operation::Read, group),
+        may_delete: viewer.may(Operation::Delete, group),
+    }))
 }
 
-/// Returns the share groups that have progress in a topic, with their backlog as the lag. Returns `None` if a
-/// coordinator does not answer, or if there are too many groups to examine.
-pub(super) async fn readers(viewer: &Viewer, topic: TopicId) -> Option<Vec<Value>> {
+/// Computes the start offsets that a reset would set.
+pub(super) async fn preview_reset(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
+    viewer.require(Operation::Describe, Resource::group(&query.name))?;
+
     let shares = &viewer.broker.shares;
-    let mut rows = Vec::new();
-    let mut all = Box::pin(shares.list()).await.ok()?;
-    all.retain(|it| viewer.may(Operation::Describe, Resource::group(&it.group)));
+    let description = Box::pin(shares.describe(&query.name))
+        .await
+        .map_err(refusal)?;
+    let statuses = Box::pin(shares.statuses(&description)).await;
+    let current = statuses
+        .iter()
+        .map(|it| ((it.topic.clone(), it.partition.index), it.start_offset()))
+        .collect();
 
-    if all.len() > READERS_MAX {
-        return None;
-    }
+    offsets::plan_reset(viewer, query, current).await
+}
 
-    for listed in all {
-        let mut description = Box::pin(shares.describe(&listed.group)).await.ok()?;
-        description.partitions.retain(|it| {
-            it.partition
-                .is_some_and(|partition| partition.topic() == topic)
-        });
+/// Sets the start offsets of a group that has no members.
+pub(super) async fn reset(Action(viewer, query): Action, body: Body<NewOffsets>) -> Done {
+    viewer.require(Operation::Read, Resource::group(&query.name))?;
+    let wanted = body?.0;
+    wanted.check_count()?;
 
-        if !description.partitions.is_empty() {
-            let lag: Option<u64> = Box::pin(shares.statuses(&description))
-                .await
-                .iter()
-                .map(PartitionStatus::backlog)
-                .sum();
-            let state = if listed.members == 0 {
-                "Empty"
-            } else {
-                "Stable"
-            };
-
-            rows.push(json!({ "name": listed.group, "state": state, "members": listed.members, "lag": lag, "is_share": true }));
+    let mut starts = Vec::new();
+    for (name, index, offset) in wanted.offsets {
+        let topic = viewer.topic(Operation::Read, &name)?;
+        if !usize::try_from(index).is_ok_and(|index| index < topic.partitions.len()) {
+            return Err(not_found(format!("there is no partition {name}/{index}")));
+        } else if i64::try_from(offset).is_err() {
+            return Err(HttpError::malformed("an offset must be less than 2^63"));
         }
+
+        starts.push((Partition::new(topic.id, index), offset));
     }
 
-    Some(rows)
+    Box::pin(viewer.broker.shares.reset(&query.name, &starts))
+        .await
+        .map(done)
+        .map_err(refusal)
+}
+
+/// Lists all groups by name, including those that the viewer may not see.
+pub(super) async fn all_groups(viewer: &Viewer) -> Result<Vec<SurveyedGroup>, HttpError> {
+    let all = Box::pin(viewer.broker.shares.list())
+        .await
+        .map_err(refusal)?;
+    Ok(all
+        .into_iter()
+        .map(|it| SurveyedGroup {
+            name: it.group,
+            members: it.members,
+        })
+        .collect())
+}
+
+/// Adds some groups to a survey, and returns the number of their offsets. Looks up the logs that `logs` lacks.
+pub(super) async fn measure(
+    viewer: &Viewer,
+    groups: &[SurveyedGroup],
+    logs: &mut HashMap<GroupId, Option<LogPosition>>,
+    survey: &mut LagSurvey,
+) -> usize {
+    let requests: Vec<_> = groups
+        .iter()
+        .map(|it| Box::pin(viewer.broker.shares.describe(&it.name)))
+        .collect();
+    let answers = join_all(requests).await;
+
+    let image = viewer.broker.view.image();
+    let mut described = Vec::new();
+    let mut missing = Vec::new();
+    for (group, answer) in groups.iter().zip(answers) {
+        let Ok(description) = answer else { continue };
+        let partitions = locate(&image, &description);
+
+        for &(record, _) in &partitions {
+            if logs.len() < LAG_PARTITIONS_MAX && !logs.contains_key(&record.group) {
+                logs.insert(record.group, None);
+                missing.push(record);
+            }
+        }
+        described.push((group, partitions));
+    }
+
+    let found = offsets::bounds(viewer, missing.clone(), Isolation::ReadUncommitted).await;
+    for (record, range) in missing.into_iter().zip(found) {
+        let log = range.map(|it| LogPosition {
+            log_start: it.start,
+            high_watermark: it.end,
+            timestamp: None,
+        });
+        logs.insert(record.group, log);
+    }
+
+    let mut offsets = 0;
+    for (group, partitions) in described {
+        let statuses: Vec<_> = partitions
+            .into_iter()
+            .map(|(record, status)| PartitionStatus {
+                log: logs.get(&record.group).copied().flatten(),
+                ..status
+            })
+            .collect();
+
+        offsets += statuses.len();
+        survey.insert(group.name.clone(), by_topic(&statuses));
+    }
+
+    offsets
 }
 
 pub(super) async fn delete(Action(viewer, query): Action) -> Done {
@@ -111,15 +290,60 @@ pub(super) async fn delete(Action(viewer, query): Action) -> Done {
 }
 
 /// Returns the name of a group's dead-letter topic, if it has one and the viewer may see its configs.
-fn dead_letter_topic(viewer: &Viewer, group: &str) -> Option<String> {
+pub(super) fn dead_letter_topic(viewer: &Viewer, group: &str) -> Option<String> {
     let topic = viewer.broker.shares.group_settings(group).dead_letter_topic;
     topic.filter(|_| viewer.may(Operation::DescribeConfigs, Resource::group(group)))
 }
 
-fn refusal(failure: Failure) -> HttpError {
+pub(super) fn refusal(failure: Failure) -> HttpError {
     match failure.code() {
         Code::GroupIdNotFound => not_found(failure.message),
         _ if failure.is_retriable() => unavailable(failure.message),
         _ => HttpError::unprocessable(422, failure.message),
     }
+}
+
+/// Returns a group's progress in the partitions that still exist, without the state of their logs.
+fn locate<'a>(
+    image: &'a MetadataImage,
+    description: &Description,
+) -> Vec<(&'a PartitionRecord, PartitionStatus)> {
+    let located = description.partitions.iter().filter_map(|it| {
+        let partition = it.partition?;
+        let topic = image.topics.get(partition.topic())?;
+        let record = topic
+            .partitions
+            .get(usize::try_from(partition.index).ok()?)?;
+        let status = PartitionStatus {
+            topic: topic.name.clone(),
+            partition,
+            head: it.head?,
+            log: None,
+        };
+
+        Some((record, status))
+    });
+
+    located.collect()
+}
+
+fn by_topic(statuses: &[PartitionStatus]) -> TopicLags {
+    let mut backlogs = TopicLags::new();
+    for status in statuses {
+        backlogs
+            .entry(status.topic.clone())
+            .or_default()
+            .include(Lag::measured(status.backlog()));
+    }
+
+    backlogs
+}
+
+#[cfg(test)]
+pub(super) fn declare(types: &mut super::typescript::Declarations) {
+    types.add::<ShareRow>();
+    types.add::<ShareListFacts>();
+    types.add::<ShareSummary>();
+    super::letters::declare(types);
+    super::share_configs::declare(types);
 }

@@ -1,26 +1,106 @@
 //! Read-only views of tables: their keys, and an etcd table's leases and locks. Keys and values are sent in base64.
 
-use super::records::encoded;
-use super::{ViewQuery, ViewResult, Viewer, list_view, not_found, unavailable};
+use super::{ViewQuery, ViewResult, Viewer, list_view, listing, not_found, unavailable};
 use crate::json::HttpError;
 use crate::limits::{INQUIRY_WAIT, LOCK_KEYS_MAX, ROWS_MAX, TABLE_VALUE_BYTES_MAX};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use raftline_proto::access::{Operation, QuotaKind};
+use raftline_proto::access::{Operation, QuotaKind, Resource};
 use raftline_proto::etcdserverpb::{
     LeaseLeasesRequest, LeaseTimeToLiveRequest, RangeRequest, RangeResponse,
 };
 use raftline_proto::resp::reply::{RedisReply, decode_replies};
 use raftline_proto::resp::request::encode_command;
 use raftline_proto::table::UsageRequest;
+use raftline_services::inquiry::json_text;
 use raftline_services::tables::OpenError;
 use raftline_services::tables::pipeline::Pipeline;
 use raftline_shard::image::TopicImage;
 use raftline_shard::topic_configs::tables::{TableKind, quota_bytes};
 use raftline_tables::redis::commands;
+use raftline_tables::redis::limits::DATABASES;
 use raftline_tables::tables::{Operation as TableOperation, Outcome, TableError};
-use serde_json::{Value, json};
+use serde::Serialize;
 use std::collections::BTreeMap;
+
+#[derive(Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
+struct TableRow {
+    name: String,
+    api: &'static str,
+    regions: usize,
+    keys: Option<u64>,
+    bytes: Option<u64>,
+    quota_bytes: u64,
+}
+
+#[derive(Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
+struct TableListFacts {
+    total: usize,
+    /// Whether the viewer may describe every table. It ignores the filter, which could otherwise probe names.
+    sees_all: bool,
+}
+
+#[derive(Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
+struct KeyPage {
+    rows: Vec<KeyRow>,
+    api: &'static str,
+    cursor: Option<String>,
+    /// The id of the table's topic.
+    id: String,
+    /// The database of these keys.
+    database: u8,
+    /// The number of databases in the table.
+    databases: u8,
+    may_write: bool,
+}
+
+/// A key. The fields of the other API are null.
+#[derive(Default, Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
+struct KeyRow {
+    key: String,
+    /// If this is false, `key` is truncated, and could name another key.
+    is_key_whole: bool,
+    value: Option<String>,
+    size: Option<u64>,
+    revision: Option<i64>,
+    lease: Option<String>,
+    r#type: Option<String>,
+    ttl_ms: Option<u64>,
+    /// The number of items in a Redis collection.
+    items: Option<u64>,
+}
+
+#[derive(Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
+struct LeaseRow {
+    id: String,
+    ttl: i64,
+    granted: i64,
+    keys: usize,
+    first_key: Option<String>,
+}
+
+#[derive(Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
+struct LockRow {
+    name: String,
+    lease: String,
+    revision: i64,
+    waiting: usize,
+    /// The value of the holder's key, in which a holder can name itself.
+    holder: Option<String>,
+}
+
+#[derive(Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
+struct LockListFacts {
+    total: usize,
+    is_whole: bool,
+}
 
 /// Lists the visible tables. The sizes are null if a table does not answer in time.
 pub(super) async fn list(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
@@ -33,33 +113,53 @@ pub(super) async fn list(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
         .iter()
         .filter_map(|it| Some((it, TableKind::of(&it.configs)?)))
         .collect();
-    all.retain(|(it, _)| {
-        it.name.contains(&query.filter) && broker.admission.may_see_topic(context, &it.name)
-    });
+
+    let count = all.len();
+    all.retain(|(it, _)| broker.admission.may_see_topic(context, &it.name));
+    let sees_all = all.len() == count;
+
+    all.retain(|(it, _)| it.name.contains(&query.filter));
     all.sort_unstable_by_key(|(it, _)| &it.name);
 
     let (total, shown) = query.window(all);
     let mut rows = Vec::new();
     for (topic, kind) in shown {
         let usage = usage(viewer, topic, kind).await;
-        rows.push(json!({
-            "name": topic.name, "api": if kind.is_redis() { "Redis" } else { "etcd" }, "regions": topic.partitions.len(),
-            "keys": usage.map(|it| it.0), "bytes": usage.map(|it| it.1),
-            "quota_bytes": quota_bytes(&topic.configs).saturating_mul(topic.partitions.len() as u64),
-        }));
+        rows.push(TableRow {
+            name: topic.name.clone(),
+            api: if kind.is_redis() { "Redis" } else { "etcd" },
+            regions: topic.partitions.len(),
+            keys: usage.map(|it| it.0),
+            bytes: usage.map(|it| it.1),
+            quota_bytes: quota_bytes(&topic.configs).saturating_mul(topic.partitions.len() as u64),
+        });
     }
 
-    Ok(list_view(rows, json!({ "total": total })))
+    Ok(list_view(rows, TableListFacts { total, sees_all }))
 }
 
 /// Returns one page of the keys that start with `filter`, and the cursor of the next page if there is one.
 pub(super) async fn keys(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
     let topic = viewer.topic(Operation::Read, &query.name)?;
-    let page = match TableKind::of(&topic.configs) {
-        Some(kind) if kind.is_redis() => Box::pin(redis_keys(viewer, query)).await?,
-        _ => etcd_keys(viewer, query).await?,
+    let kind = TableKind::of(&topic.configs);
+    let (api, (rows, cursor)) = if kind.is_some_and(TableKind::is_redis) {
+        ("Redis", Box::pin(redis_keys(viewer, query)).await?)
+    } else {
+        ("etcd", etcd_keys(viewer, query).await?)
     };
-    Ok(charged(viewer, page).await)
+
+    let has_databases =
+        kind == Some(TableKind::Redis) && viewer.broker.tables.check_redis_extensions().is_ok();
+    let page = KeyPage {
+        rows,
+        api,
+        cursor,
+        id: topic.id.to_string(),
+        database: query.database,
+        databases: if has_databases { DATABASES } else { 1 },
+        may_write: viewer.may(Operation::Write, Resource::topic(&topic.name)),
+    };
+    Ok(charged(viewer, json_text(&page)).await)
 }
 
 pub(super) async fn leases(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
@@ -71,13 +171,16 @@ pub(super) async fn leases(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
         let Outcome::TimeToLive(it) = ask(viewer, query, request).await? else {
             return Err(unexpected());
         };
-        rows.push(json!({
-            "id": format!("{id:x}"), "ttl": it.ttl.max(0), "granted": it.granted_ttl, "keys": it.keys.len(),
-            "first_key": it.keys.first().map(|key| shortened(key)),
-        }));
+        rows.push(LeaseRow {
+            id: format!("{id:x}"),
+            ttl: it.ttl.max(0),
+            granted: it.granted_ttl,
+            keys: it.keys.len(),
+            first_key: it.keys.first().map(|key| shortened(key)),
+        });
     }
 
-    Ok(charged(viewer, list_view(rows, json!({ "total": total }))).await)
+    Ok(charged(viewer, listing(rows, total)).await)
 }
 
 /// Lists locks and elections. Each contender has the key `NAME/LEASE`, and the oldest key is the holder's.
@@ -102,22 +205,45 @@ pub(super) async fn locks(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
         if let Some(at) = memchr::memrchr(b'/', &it.key)
             && let Some(lease) = live.get(&it.key[at + 1..])
         {
-            locks
-                .entry(&it.key[..at])
-                .or_default()
-                .push((it.create_revision, *lease));
+            locks.entry(&it.key[..at]).or_default().push((
+                it.create_revision,
+                *lease,
+                it.key.clone(),
+            ));
         }
     }
 
     let (total, shown) = query.window(locks);
-    let rows = shown.into_iter().filter_map(|(name, contenders)| {
-        let (revision, lease) = contenders.iter().min()?;
-        Some(json!({ "name": shortened(name), "lease": format!("{lease:x}"), "revision": revision, "waiting": contenders.len() - 1 }))
-    });
+    let mut rows = Vec::new();
+    for (name, contenders) in shown {
+        let waiting = contenders.len() - 1;
+        let Some((revision, lease, key)) = contenders.into_iter().min() else {
+            continue;
+        };
+
+        let request = RangeRequest {
+            key,
+            ..RangeRequest::default()
+        };
+        let held = range(viewer, query, request).await?;
+        rows.push(LockRow {
+            name: shortened(name),
+            lease: format!("{lease:x}"),
+            revision,
+            waiting,
+            holder: held.kvs.first().map(|it| shortened(&it.value)),
+        });
+    }
 
     Ok(charged(
         viewer,
-        list_view(rows, json!({ "total": total, "is_whole": !found.more })),
+        list_view(
+            rows,
+            LockListFacts {
+                total,
+                is_whole: !found.more,
+            },
+        ),
     )
     .await)
 }
@@ -170,7 +296,10 @@ async fn usage(
     Some((keys, bytes))
 }
 
-async fn etcd_keys(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
+async fn etcd_keys(
+    viewer: &Viewer,
+    query: &ViewQuery,
+) -> Result<(Vec<KeyRow>, Option<String>), HttpError> {
     let mut request = RangeRequest {
         limit: 50,
         ..with_prefix(&query.filter)
@@ -190,14 +319,20 @@ async fn etcd_keys(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
         .filter(|_| found.more)
         .map(|last| STANDARD.encode([&last.key[..], b"\0"].concat()));
 
-    let rows = found.kvs.iter().map(|it| json!({
-        "key": shortened(&it.key), "value": shortened(&it.value), "size": it.value.len(), "revision": it.mod_revision,
-        "lease": (it.lease != 0).then(|| format!("{:x}", it.lease)),
-    }));
-    Ok(list_view(rows, json!({ "api": "etcd", "cursor": cursor })))
+    let rows = found.kvs.iter().map(|it| KeyRow {
+        value: Some(shortened(&it.value)),
+        size: Some(it.value.len() as u64),
+        revision: Some(it.mod_revision),
+        lease: (it.lease != 0).then(|| format!("{:x}", it.lease)),
+        ..key_row(&it.key)
+    });
+    Ok((rows.collect(), cursor))
 }
 
-async fn redis_keys(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
+async fn redis_keys(
+    viewer: &Viewer,
+    query: &ViewQuery,
+) -> Result<(Vec<KeyRow>, Option<String>), HttpError> {
     let escaped = query.filter.bytes().flat_map(|byte| {
         [b'\\', byte]
             .into_iter()
@@ -251,30 +386,72 @@ async fn redis_keys(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
         ]);
     }
 
-    // The string commands fail for other types, whose value and size are then null.
-    let field = |reply: &RedisReply| match reply {
-        RedisReply::Status(text) => json!(text),
-        RedisReply::Integer(number @ 0..) => json!(number),
-        RedisReply::Bytes(bytes) => json!(shortened(bytes)),
-        _ => Value::Null,
-    };
-
     let replies = run(viewer, query, &reads).await?;
-    let rows = keys.iter().zip(replies.as_chunks::<4>().0).map(|(key, it)| json!({
-        "key": shortened(key), "type": field(&it[0]), "ttl_ms": field(&it[1]), "size": field(&it[2]), "value": field(&it[3]),
-    }));
+    let mut rows = Vec::new();
+    let mut counts = Vec::new();
+    let mut collections = Vec::new();
+    for (&key, [kind, ttl, size, value]) in keys.iter().zip(replies.as_chunks::<4>().0) {
+        // The string commands fail for other types, whose value and size are then null.
+        let mut row = KeyRow {
+            ttl_ms: number(ttl),
+            size: number(size),
+            ..key_row(key)
+        };
+        if let RedisReply::Bytes(value) = value {
+            row.value = Some(shortened(value));
+        }
 
-    Ok(list_view(
-        rows,
-        json!({ "api": "Redis", "cursor": (cursor != b"0").then(|| String::from_utf8_lossy(cursor)) }),
-    ))
+        if let RedisReply::Status(kind) = kind {
+            row.r#type = Some(kind.clone());
+            if let Some(command) = count_command(kind) {
+                counts.push(vec![command.as_bytes(), key]);
+                collections.push(rows.len());
+            }
+        }
+        rows.push(row);
+    }
+
+    let counted = run(viewer, query, &counts).await?;
+    for (index, count) in collections.into_iter().zip(&counted) {
+        rows[index].items = number(count);
+    }
+
+    let next = (cursor != b"0").then(|| String::from_utf8_lossy(cursor).into_owned());
+    Ok((rows, next))
+}
+
+fn key_row(key: &[u8]) -> KeyRow {
+    KeyRow {
+        key: shortened(key),
+        is_key_whole: key.len() <= TABLE_VALUE_BYTES_MAX,
+        ..KeyRow::default()
+    }
+}
+
+fn number(reply: &RedisReply) -> Option<u64> {
+    let RedisReply::Integer(number) = reply else {
+        return None;
+    };
+    u64::try_from(*number).ok()
+}
+
+/// Returns the command that counts the items in a Redis collection of this type.
+fn count_command(kind: &str) -> Option<&'static str> {
+    match kind {
+        "list" => Some("LLEN"),
+        "hash" => Some("HLEN"),
+        "set" => Some("SCARD"),
+        "zset" => Some("ZCARD"),
+        "stream" => Some("XLEN"),
+        _ => None,
+    }
 }
 
 /// Runs Redis commands, and returns one reply for each.
-async fn run(
+pub(super) async fn run(
     viewer: &Viewer,
     query: &ViewQuery,
-    reads: &[Vec<&[u8]>],
+    steps: &[Vec<&[u8]>],
 ) -> Result<Vec<RedisReply>, HttpError> {
     let tables = &viewer.broker.tables;
     let budgets = &viewer.broker.budgets;
@@ -291,7 +468,7 @@ async fn run(
             .map_err(|_| not_found("the table has no database with this number"))?;
     }
 
-    for arguments in reads {
+    for arguments in steps {
         let route =
             commands::find(arguments[0]).and_then(|command| table.route(command, arguments));
         pipeline.push(route.ok_or_else(unexpected)?, &[&encode_command(arguments)]);
@@ -323,7 +500,7 @@ fn with_prefix(prefix: &str) -> RangeRequest {
     }
 }
 
-async fn range(
+pub(super) async fn range(
     viewer: &Viewer,
     query: &ViewQuery,
     request: RangeRequest,
@@ -367,7 +544,7 @@ async fn ask(
 }
 
 /// Counts a response against the viewer's fetch quota, as the tables' own APIs do.
-async fn charged(
+pub(super) async fn charged(
     Viewer {
         broker, context, ..
     }: &Viewer,
@@ -384,11 +561,12 @@ async fn charged(
     response
 }
 
-fn shortened(bytes: &[u8]) -> Option<String> {
-    encoded(Some(bytes), TABLE_VALUE_BYTES_MAX)
+/// Encodes the displayed start of a key or value in base64.
+pub(super) fn shortened(bytes: &[u8]) -> String {
+    STANDARD.encode(&bytes[..bytes.len().min(TABLE_VALUE_BYTES_MAX)])
 }
 
-fn unexpected() -> HttpError {
+pub(super) fn unexpected() -> HttpError {
     unavailable(
         "internal error: the table could not be read. Reload the page. If this repeats, please report it \
          with `raftline debug bundle`",
@@ -396,9 +574,20 @@ fn unexpected() -> HttpError {
 }
 
 /// Explains why a table cannot be shown. `missing` is the message for a table that does not exist.
-fn cannot_open(error: OpenError, missing: String) -> HttpError {
+pub(super) fn cannot_open(error: OpenError, missing: String) -> HttpError {
     match error {
         OpenError::ReadOnly(fence) => unavailable(format!("the table serves no requests: {fence}")),
         OpenError::NotATable | OpenError::Topic(_) => not_found(missing),
     }
+}
+
+#[cfg(test)]
+pub(super) fn declare(types: &mut super::typescript::Declarations) {
+    types.add::<TableRow>();
+    types.add::<TableListFacts>();
+    types.add::<KeyPage>();
+    types.add::<LeaseRow>();
+    types.add::<LockRow>();
+    types.add::<LockListFacts>();
+    super::table_keys::declare(types);
 }

@@ -7,7 +7,46 @@ use raftline_coordinators::transactions::types::TransactionError;
 use raftline_proto::access::{Operation, Resource};
 use raftline_proto::time::Timestamp;
 use raftline_services::transactions::Reach;
-use serde_json::json;
+use serde::Serialize;
+
+#[derive(Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
+struct TransactionRow {
+    name: String,
+    state: String,
+    producer: String,
+    epoch: u16,
+    started: Option<i64>,
+}
+
+#[derive(Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
+struct TransactionListFacts {
+    total: usize,
+    /// Whether the viewer may describe every transactional id. It ignores the filter, which could otherwise probe names.
+    sees_all: bool,
+}
+
+#[derive(Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
+struct TransactionSummary {
+    total: usize,
+    state: String,
+    producer: String,
+    epoch: u16,
+    started: Option<i64>,
+    timeout_ms: Option<u64>,
+    may_abort: bool,
+    /// Whether the viewer may describe every topic of the transaction.
+    sees_all: bool,
+}
+
+#[derive(Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
+struct TransactionPartition {
+    topic: String,
+    partition: i32,
+}
 
 /// Lists the visible transactional ids, with open transactions first.
 pub(super) async fn list(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
@@ -19,18 +58,22 @@ pub(super) async fn list(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
     let mut all =
         listed.map_err(|_| unavailable("a transaction coordinator did not answer: try again"))?;
 
-    all.retain(|it| {
-        it.id.contains(&query.filter)
-            && viewer.may(Operation::Describe, Resource::transactional_id(&it.id))
-    });
+    let count = all.len();
+    all.retain(|it| viewer.may(Operation::Describe, Resource::transactional_id(&it.id)));
+    let sees_all = all.len() == count;
+
+    all.retain(|it| it.id.contains(&query.filter));
     all.sort_by_key(|it| !it.state.is_open());
 
     let (total, shown) = query.window(all);
-    let rows = shown.into_iter().map(|it| json!({
-        "name": it.id, "state": it.state.name(), "producer": it.producer.id.0.to_string(), "epoch": it.producer.epoch,
-        "started": it.started.map(Timestamp::get),
-    }));
-    Ok(list_view(rows, json!({ "total": total })))
+    let rows = shown.into_iter().map(|it| TransactionRow {
+        name: it.id,
+        state: it.state.name().to_owned(),
+        producer: it.producer.id.0.to_string(),
+        epoch: it.producer.epoch,
+        started: it.started.map(Timestamp::get),
+    });
+    Ok(list_view(rows, TransactionListFacts { total, sees_all }))
 }
 
 pub(super) async fn describe(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
@@ -52,16 +95,22 @@ pub(super) async fn describe(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
             .filter(|it| broker.admission.may_see_topic(context, &it.topic)),
     );
 
-    let rows = shown
-        .into_iter()
-        .map(|it| json!({ "topic": it.topic, "partition": it.partition }));
+    let rows = shown.into_iter().map(|it| TransactionPartition {
+        topic: it.topic.clone(),
+        partition: it.partition,
+    });
     Ok(list_view(
         rows,
-        json!({
-            "total": total, "state": found.state.name(), "producer": found.producer.id.0.to_string(), "epoch": found.producer.epoch,
-            "started": found.started.map(Timestamp::get), "timeout_ms": u64::try_from(found.timeout.as_millis()).ok(),
-            "may_abort": found.state == TransactionState::Ongoing && viewer.may(Operation::Write, id),
-        }),
+        TransactionSummary {
+            total,
+            state: found.state.name().to_owned(),
+            producer: found.producer.id.0.to_string(),
+            epoch: found.producer.epoch,
+            started: found.started.map(Timestamp::get),
+            timeout_ms: u64::try_from(found.timeout.as_millis()).ok(),
+            sees_all: total == found.participants.len(),
+            may_abort: found.state == TransactionState::Ongoing && viewer.may(Operation::Write, id),
+        },
     ))
 }
 
@@ -84,4 +133,12 @@ fn refusal(error: TransactionError) -> HttpError {
         error if error.is_retriable() => unavailable(error.message()),
         error => HttpError::unprocessable(422, error.message()),
     }
+}
+
+#[cfg(test)]
+pub(super) fn declare(types: &mut super::typescript::Declarations) {
+    types.add::<TransactionRow>();
+    types.add::<TransactionListFacts>();
+    types.add::<TransactionSummary>();
+    types.add::<TransactionPartition>();
 }

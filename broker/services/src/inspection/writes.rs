@@ -5,11 +5,15 @@ use super::Inspection;
 use crate::limits::FORWARD_TIMEOUT;
 use crate::partitions::{Append, ReplySink, Writable, produced};
 use crate::request::Arrival;
+use crate::transactions::{Refusal, TransactionVersion, TransactionalSender};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+use raftline_coordinators::transactions::record::Participant;
 use raftline_proto::batch;
+use raftline_proto::entry::BatchInfo;
 use raftline_proto::ids::{GroupId, Offset};
+use raftline_proto::transactions::Producer;
 use raftline_shard::image::TopicImage;
 use raftline_shard::types::{DeleteError, DeleteUpTo, Durability, Precondition, ProduceError};
 use serde::{Deserialize, Serialize};
@@ -35,15 +39,22 @@ impl Inspection {
         topic: &str,
         group: GroupId,
         batch: &str,
+        transactional_id: Option<&str>,
     ) -> WriteOutcome {
         let topic = self.topic_with(topic, group)?;
         let writable = Writable::of(&topic).map_err(rejected)?;
         let bytes = Bytes::from(STANDARD.decode(batch).map_err(rejected)?);
+        let info = batch::validate(&bytes).map_err(rejected)?;
+        let precondition = match transactional_id {
+            Some(id) => self.join_transaction(id, &topic, group, &info).await?,
+            None => Precondition::None,
+        };
+
         let append = Append {
             group,
-            info: batch::validate(&bytes).map_err(rejected)?,
+            info,
             bytes,
-            precondition: Precondition::None,
+            precondition,
             durability: Durability::Quorum,
             arrival: Arrival {
                 at: self.clock.monotonic(),
@@ -121,6 +132,49 @@ impl Inspection {
             DeleteError::Busy | DeleteError::Stopping => rejected(BUSY),
             DeleteError::LeadershipLost { .. } | DeleteError::TimedOut => WriteFailure::Unknown,
         })
+    }
+
+    /// Adds a partition to the transaction of a batch's producer, and returns the precondition for the append.
+    async fn join_transaction(
+        &self,
+        id: &str,
+        topic: &TopicImage,
+        group: GroupId,
+        info: &BatchInfo,
+    ) -> Result<Precondition, WriteFailure> {
+        let stamp = info
+            .producer
+            .ok_or_else(|| rejected("the batch has no producer id"))?;
+        let sender = TransactionalSender {
+            id,
+            producer: Producer {
+                id: stamp.id,
+                epoch: stamp.epoch,
+            },
+            version: TransactionVersion::Two,
+        };
+
+        let (partition, _) = (0..)
+            .zip(&topic.partitions)
+            .find(|(_, it)| it.group == group)
+            .ok_or_else(|| rejected(MOVED))?;
+        let participant = Participant {
+            topic: topic.name.clone(),
+            partition,
+            group,
+        };
+
+        let mut admitted = self
+            .transactions
+            .admit_batches(sender, &[participant])
+            .await;
+        match admitted.pop() {
+            Some(Ok(precondition)) => Ok(precondition),
+            Some(Err(Refusal::Coordinator(error))) => Err(rejected(error)),
+            Some(Err(Refusal::Participant(_))) | None => Err(rejected(
+                "the partition could not join the transaction. Try again",
+            )),
+        }
     }
 
     /// Looks up a topic, and checks that it was not recreated since the sender chose the Raft group.

@@ -1,46 +1,14 @@
 // Consumer groups: their members and lag, offset resets and deletion.
 
 import { useRef, useState } from "preact/hooks";
-import { get, send } from "../api";
+import { get, send, session } from "../api";
 import { Action, type Closable, Dialog, Opener, type Values } from "../components/forms";
+import { Lag, LagNote } from "../components/lag";
 import { Badge, Facts, Heading, Input, LinkTo, navigate, Note, type PageProps, Select } from "../components/parts";
+import { HiddenNote } from "../components/permission";
 import { List, PAGE_ROWS, Pager, Table } from "../components/table";
 import { count, plural } from "../format";
-
-interface GroupRow {
-  name: string;
-  state: string;
-  type: string;
-  members: number;
-  coordinator: number;
-  lag: number | null;
-}
-
-interface GroupSummary {
-  state: string;
-  lag: number | null;
-  topics: string[];
-  members: { id: string; client: string; host: string; partitions: number }[];
-  may_reset: boolean;
-  may_delete: boolean;
-}
-
-interface Progress {
-  topic: string;
-  partition: number;
-  committed: number | null;
-  end: number | null;
-  lag: number | null;
-  member: string | null;
-}
-
-interface PlannedOffset {
-  topic: string;
-  partition: number;
-  current: number | null;
-  new: number;
-  end: number;
-}
+import type { GroupListFacts, GroupPartition, GroupRow, GroupSummary, NewOffsets, PlannedOffset, ResetPlan } from "../types";
 
 export const GroupState = ({ state }: { state: string }) => (
   <Badge kind={state === "Stable" ? "good" : state === "Empty" ? undefined : "warn"}>{state}</Badge>
@@ -50,24 +18,26 @@ export function Groups() {
   return (
     <>
       <Heading title="Consumer groups" />
-      <List<GroupRow, { is_whole: boolean; has_lags: boolean }>
+      <List<GroupRow, GroupListFacts>
         label="Groups"
         view="groups"
         filter="Name contains"
-        empty="There are no consumer groups yet."
+        sort="name"
+        empty={session.may_describe ? "There are no consumer groups yet." : "There are no groups that you may see."}
         rowKey={(it) => it.name}
         above={(data) => (
           <>
             {data?.is_whole === false && <Note>Groups without an available coordinator are not listed.</Note>}
-            {data?.has_lags === false && <Note>To see lag, narrow the filter to 20 groups or open a group.</Note>}
+            {data?.has_lags === false && <Note>Some groups were not fully measured. Narrow the filter or open a group.</Note>}
+            {data?.sees_all === false && <HiddenNote what="groups" needs="describe on the group" />}
           </>
         )}
         columns={[
-          { title: "Group", kind: "wide", cell: (it) => <LinkTo section="groups" name={it.name} /> },
+          { title: "Group", sort: "name", kind: "wide", cell: (it) => <LinkTo section="groups" name={it.name} /> },
           { title: "State", cell: (it) => <GroupState state={it.state} /> },
           { title: "Protocol", cell: (it) => it.type },
-          { title: "Members", kind: "number", cell: (it) => it.members },
-          { title: "Lag", kind: "number", cell: (it) => count(it.lag) },
+          { title: "Members", sort: "members", kind: "number", cell: (it) => it.members },
+          { title: "Lag", kind: "number", sort: "lag", cell: (it) => <Lag records={it.lag} gap={it.lag_gap} /> },
           { title: "Coordinator", kind: "number", cell: (it) => it.coordinator },
         ]}
       />
@@ -85,7 +55,11 @@ export function Group({ name }: PageProps) {
     <>
       <Heading title={name} parent={["Consumer groups", "groups"]}>
         {group?.may_reset && (
-          <Opener label="Reset offsets" kind="primary" dialog={(close) => <Reset name={name} group={group} close={close} />} />
+          <Opener
+            label="Reset offsets"
+            kind="primary"
+            dialog={(close) => <Reset path="reset" name={name} group={group} close={close} />}
+          />
         )}
         {group?.may_delete && (
           <Action label="Delete group" title={`Delete group ${name}?`} kind="danger" submit={remove}>
@@ -100,9 +74,10 @@ export function Group({ name }: PageProps) {
               State: <GroupState state={group.state} />,
               Members: group.members.length,
               Topics: group.topics.length,
-              Lag: count(group.lag),
+              Lag: <Lag records={group.lag} gap={group.lag_gap} />,
             }}
           />
+          <LagNote gap={group.lag_gap} />
           {group.members.length > 0 && <h2>Members</h2>}
           <Table
             label="Members"
@@ -121,11 +96,11 @@ export function Group({ name }: PageProps) {
     </>
   );
   return (
-    <List<Progress, GroupSummary>
+    <List<GroupPartition, GroupSummary>
       label="Partitions"
       view="group"
       query={{ name }}
-      empty="The group has no committed offsets."
+      empty="There are no offsets to show."
       rowKey={(it) => `${it.topic}/${it.partition}`}
       above={summary}
       columns={[
@@ -140,20 +115,26 @@ export function Group({ name }: PageProps) {
   );
 }
 
+interface ResetProps extends Closable {
+  path: "reset" | "share-reset";
+  name: string;
+  group: { topics: string[]; members: unknown[] };
+}
+
 /** A dialog that commits exactly the offsets that it has shown. Any edit discards the preview. */
-function Reset({ name, group, close }: Closable & { name: string; group: GroupSummary }) {
+export function Reset({ path, name, group, close }: ResetProps) {
   const [to, setTo] = useState("start");
   const [plan, setPlan] = useState<PlannedOffset[]>();
   const [page, setPage] = useState(0);
   const edits = useRef(0);
   async function submit(values: Values) {
     if (plan) {
-      await send("PUT", "reset", { name }, { offsets: plan.map((it) => [it.topic, it.partition, it.new]) });
+      await send("PUT", path, { name }, { offsets: plan.map((it) => [it.topic, it.partition, it.new]) } satisfies NewOffsets);
       return `Reset the offsets of ${name} in ${plural(plan.length, "partition")}.`;
     }
     const number = to === "time" ? Math.max(0, Date.parse(values("time"))) : values("offset");
     const [target, editsBefore] = [to === "shift" ? { shift: values("shift") } : { from: to, number }, edits.current];
-    const { rows } = await get<{ rows: PlannedOffset[] }>("reset", {
+    const { rows } = await get<ResetPlan>(path, {
       name,
       topic: values("topic"),
       partition: values("partition"),
@@ -176,6 +157,7 @@ function Reset({ name, group, close }: Closable & { name: string; group: GroupSu
       close={close}
     >
       {group.members.length > 0 && <Note>The group has members. Stop its consumers before you reset it.</Note>}
+      {path === "share-reset" && <p>The group forgets its delivery counts, and receives every record from the new offsets on.</p>}
       <div class="row" onInput={discard}>
         <Select label="Topic" name="topic" options={topics} />
         <Input label="Partition" name="partition" type="number" min={0} placeholder="All" />

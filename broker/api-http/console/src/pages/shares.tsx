@@ -1,50 +1,66 @@
 // Share groups: their members, their backlog and their dead letters.
 
 import { useState } from "preact/hooks";
-import { type Listing, send, useView } from "../api";
-import { readableBase64 } from "../codec/bytes";
-import { Action } from "../components/forms";
-import { Facts, Heading, href, LinkTo, navigate, type PageProps, Status, Tabs, Time } from "../components/parts";
+import { send, session, useView } from "../api";
+import { Action, Opener, type Values } from "../components/forms";
+import { Lag, LagNote } from "../components/lag";
+import {
+  Badge,
+  Checkbox,
+  Facts,
+  Heading,
+  href,
+  Input,
+  LinkTo,
+  navigate,
+  Note,
+  type PageProps,
+  Select,
+  Status,
+  Tabs,
+} from "../components/parts";
+import { Hidden, HiddenNote } from "../components/permission";
 import { type Column, List, Pager, PAGE_ROWS, Table } from "../components/table";
-import { count, duration } from "../format";
-import type { Message } from "../scan";
-import { Browser, Key, Value } from "./messages";
+import { configValue, count, duration, editableValue, parseConfig, unitHint } from "../format";
+import type {
+  ShareConfig,
+  ShareConfigChange,
+  ShareConfigList,
+  ShareListFacts,
+  SharePartition,
+  ShareRow,
+  ShareSummary,
+} from "../types";
+import { Reset } from "./groups";
+import { DeadLetters } from "./letters";
 
-interface Progress {
-  topic: string;
-  partition: number;
-  start: number;
-  backlog: number | null;
-  in_flight: number;
-  delayed: number;
-  pending_dead_letters: number;
-  oldest_ms: number | null;
-}
-
-interface ShareGroupState extends Listing<Progress> {
-  members: { id: string; client: string; host: string; topics: string[] }[];
-  backlog: number | null;
-  dead_letter_topic: string | null;
-  may_delete: boolean;
-}
+const HiddenConfig = () => <Hidden needs="describe-configs on the group" />;
 
 export function ShareGroups() {
   return (
     <>
       <Heading title="Share groups" />
-      <List<{ name: string; members: number; dead_letter_topic: string | null }>
+      <List<ShareRow, ShareListFacts>
         label="Share groups"
         view="share-groups"
         pollMs={2000}
         filter="Name contains"
-        empty="There are no share groups yet."
+        sort="name"
+        empty={session.may_describe ? "There are no share groups yet." : "There are no groups that you may see."}
+        above={(data) => data?.sees_all === false && <HiddenNote what="groups" needs="describe on the group" />}
         rowKey={(it) => it.name}
         columns={[
-          { title: "Group", kind: "wide", cell: (it) => <LinkTo section="shares" name={it.name} /> },
-          { title: "Members", kind: "number", cell: (it) => it.members },
+          { title: "Group", sort: "name", kind: "wide", cell: (it) => <LinkTo section="shares" name={it.name} /> },
+          { title: "Members", kind: "number", sort: "members", cell: (it) => it.members },
+          { title: "Backlog", kind: "number", sort: "lag", cell: (it) => <Lag records={it.backlog} gap={it.backlog_gap} /> },
           {
             title: "Dead letters",
-            cell: (it) => it.dead_letter_topic && <a href={href("shares", it.name, "dead-letters")}>{it.dead_letter_topic}</a>,
+            cell: (it) =>
+              !it.sees_configs ? (
+                <HiddenConfig />
+              ) : (
+                it.dead_letter_topic && <a href={href("shares", it.name, "dead-letters")}>{it.dead_letter_topic}</a>
+              ),
           },
         ]}
       />
@@ -52,11 +68,11 @@ export function ShareGroups() {
   );
 }
 
-const TABS = { partitions: "Partitions", members: "Members", "dead-letters": "Dead letters" };
+const TABS = { partitions: "Partitions", members: "Members", "dead-letters": "Dead letters", configs: "Configs" };
 
 export function ShareGroup({ name, tab = "partitions" }: PageProps) {
   const [page, setPage] = useState(0);
-  const view = useView<ShareGroupState>("share-group", { name, first: page * PAGE_ROWS }, 2000);
+  const view = useView<ShareSummary>("share-group", { name, first: page * PAGE_ROWS }, 2000);
   const group = view.data;
   const letters = group?.dead_letter_topic;
   async function remove() {
@@ -67,6 +83,12 @@ export function ShareGroup({ name, tab = "partitions" }: PageProps) {
   return (
     <>
       <Heading title={name} parent={["Share groups", "shares"]}>
+        {group?.may_reset && (
+          <Opener
+            label="Reset offsets"
+            dialog={(close) => <Reset path="share-reset" name={name} group={group} close={close} />}
+          />
+        )}
         {group?.may_delete && (
           <Action label="Delete group" title={`Delete share group ${name}?`} kind="danger" submit={remove}>
             <p>
@@ -81,10 +103,11 @@ export function ShareGroup({ name, tab = "partitions" }: PageProps) {
           <Facts
             facts={{
               Members: group.members.length,
-              Backlog: count(group.backlog),
-              "Dead-letter topic": letters && <LinkTo section="topics" name={letters} />,
+              Backlog: <Lag records={group.backlog} gap={group.backlog_gap} />,
+              "Dead-letter topic": !group.sees_configs ? <HiddenConfig /> : letters && <LinkTo section="topics" name={letters} />,
             }}
           />
+          <LagNote gap={group.backlog_gap} />
           <Tabs base={["shares", name]} tabs={TABS} current={tab} />
           {tab === "partitions" && (
             <>
@@ -92,12 +115,13 @@ export function ShareGroup({ name, tab = "partitions" }: PageProps) {
                 label="Partitions"
                 rows={group.rows}
                 rowKey={(it) => `${it.topic}/${it.partition}`}
-                empty="The group has not read any partition yet."
+                empty={group.backlog_gap ? undefined : "The group has not read any partition yet."}
                 columns={PROGRESS_COLUMNS}
               />
               <Pager label="Partitions" total={group.total} page={page} onPage={setPage} />
             </>
           )}
+          {tab === "configs" && <Configs group={name} />}
           {tab === "members" && (
             <Table
               label="Members"
@@ -114,10 +138,12 @@ export function ShareGroup({ name, tab = "partitions" }: PageProps) {
           )}
           {tab === "dead-letters" &&
             (letters ? (
-              <Browser key={letters} name={letters} columns={letterColumns} />
+              <DeadLetters key={letters} topic={letters} />
             ) : (
               <p class="empty">
-                The group has no dead-letter topic (errors.deadletterqueue.topic.name), or you may not see its configs.
+                {group.sees_configs
+                  ? "The group has no dead-letter topic. Set errors.deadletterqueue.topic.name under Configs."
+                  : "To find the dead-letter topic, you need describe-configs on the group."}
               </p>
             ))}
         </>
@@ -126,7 +152,7 @@ export function ShareGroup({ name, tab = "partitions" }: PageProps) {
   );
 }
 
-const PROGRESS_COLUMNS: Column<Progress>[] = [
+const PROGRESS_COLUMNS: Column<SharePartition>[] = [
   { title: "Topic", cell: (it) => <LinkTo section="topics" name={it.topic} /> },
   { title: "Partition", kind: "number", cell: (it) => it.partition },
   { title: "Start offset", kind: "number", cell: (it) => count(it.start) },
@@ -137,19 +163,63 @@ const PROGRESS_COLUMNS: Column<Progress>[] = [
   { title: "Oldest", kind: "number", cell: (it) => duration(it.oldest_ms) },
 ];
 
-/** Several groups may share a dead-letter topic, so each row names its group. */
-function letterColumns(format: string): Column<Message>[] {
-  const header = (it: Message, name: string) =>
-    readableBase64(it.headers.findLast(([key]) => atob(key) === `__dlq.errors.${name}`)?.[1] ?? null);
-  const origin = (it: Message) =>
-    header(it, "topic") && `${header(it, "topic")}/${header(it, "partition")} at ${header(it, "offset")}`;
-  return [
-    { title: "Time", kind: "wide", cell: (it) => <Time ms={it.time} /> },
-    { title: "Group", cell: (it) => header(it, "group") },
-    { title: "Origin", cell: origin },
-    { title: "Deliveries", kind: "number", cell: (it) => header(it, "delivery.count") },
-    { title: "Cause", kind: "wide", cell: (it) => header(it, "message") },
-    { title: "Key", cell: (it) => it.key && <Key encoded={it.key} /> },
-    { title: "Value", kind: "wide", cell: (it) => it.value && <Value message={it} format={format} /> },
-  ];
+function Configs({ group }: { group: string }) {
+  const view = useView<ShareConfigList>("share-configs", { name: group }, 3000);
+  return (
+    <div class="configs">
+      <Status view={view} />
+      <Table
+        label="Configs"
+        rows={view.data?.rows ?? []}
+        rowKey={(it) => it.name}
+        columns={[
+          {
+            title: "Config",
+            kind: "wide",
+            cell: (it) => (
+              <>
+                <b>{it.name}</b>
+                <small>{it.documentation}</small>
+              </>
+            ),
+          },
+          { title: "Value", kind: "wide", cell: (it) => configValue(it.name, it.value) || null },
+          { title: "Source", cell: (it) => (it.is_set ? <Badge kind="warn">group</Badge> : "default") },
+          view.data?.may_alter && { title: "Actions", kind: "buttons", cell: (it) => <ConfigEditor group={group} config={it} /> },
+        ]}
+      />
+    </div>
+  );
 }
+
+function ConfigEditor({ group, config }: { group: string; config: ShareConfig }) {
+  const { name, choices } = config;
+
+  async function submit(values: Values) {
+    const typed = values("value").trim();
+    const value = values("reset") ? null : parseConfig(name, typed);
+    if (value != null && name.endsWith(".ms") && typed !== config.value && /^0*[1-9]\d*$/.test(typed))
+      throw new Error(`The duration needs a unit, such as ${typed}s or ${typed}ms.`);
+
+    await send("PUT", "share-configs", { name: group }, { name, value } satisfies ShareConfigChange);
+    return value == null ? `Reset ${name} to its default.` : `Set ${name} to ${configValue(name, value) || "none"}.`;
+  }
+
+  const hint = `${unitHint(name) ?? ""} Default: ${configValue(name, config.default) || "none"}.`;
+  return (
+    <Action label="Edit" of={name} title={`Change ${name}`} confirm="Save" submit={submit}>
+      {WARNINGS[name] && <Note>{WARNINGS[name]}</Note>}
+      {choices.length ? (
+        <Select label="New value" name="value" options={choices} initial={config.value} hint={hint} />
+      ) : (
+        <Input label="New value" name="value" defaultValue={editableValue(name, config.value)} hint={hint} />
+      )}
+      {config.is_set && <Checkbox label="Use the default instead" name="reset" />}
+    </Action>
+  );
+}
+
+const WARNINGS: Record<string, string> = {
+  "raftline.record.age.max.ms": "The group gives up on all older records, including those that are waiting now.",
+  "share.auto.offset.reset": "This does not affect the topics that the group already reads. For those, use Reset offsets.",
+};

@@ -3,29 +3,13 @@
 import { useState } from "preact/hooks";
 import { useView } from "../api";
 import { readableBase64 } from "../codec/bytes";
-import { Heading, href, LinkTo, Note, type PageProps, Status, Tabs } from "../components/parts";
+import { Heading, href, LinkTo, Note, type PageProps, Select, Status, Tabs } from "../components/parts";
+import { HiddenNote } from "../components/permission";
+import { Stored } from "../components/stored";
 import { Filter, List, Table } from "../components/table";
-import { bytes, count, duration } from "../format";
-import { Expandable } from "./messages";
-
-interface TableRow {
-  name: string;
-  api: string;
-  regions: number;
-  keys: number | null;
-  bytes: number | null;
-  quota_bytes: number;
-}
-
-interface Entry {
-  key: string;
-  value: string | null;
-  size: number | null;
-  revision?: number;
-  lease?: string | null;
-  type?: string;
-  ttl_ms?: number | null;
-}
+import { bytes, count, duration, plural } from "../format";
+import type { KeyPage, KeyRow, LeaseRow, LockListFacts, LockRow, TableListFacts, TableRow } from "../types";
+import { Collection, CreateKey, KeyActions } from "./keys";
 
 const code = (encoded: string | null) => encoded && <code>{readableBase64(encoded)}</code>;
 
@@ -33,12 +17,17 @@ export function Tables() {
   return (
     <>
       <Heading title="Tables" />
-      <List<TableRow>
+      <List<TableRow, TableListFacts>
         label="Tables"
         view="tables"
         pollMs={3000}
         filter="Name contains"
-        empty="There are no tables yet. Create one with: raftline table create NAME"
+        empty={(data) =>
+          data.sees_all
+            ? "There are no tables yet. Create one with: raftline table create NAME"
+            : "There are no tables that you may see."
+        }
+        above={(data) => data?.sees_all === false && <HiddenNote what="tables" needs="describe on its topic" />}
         rowKey={(it) => it.name}
         columns={[
           { title: "Table", kind: "wide", cell: (it) => <LinkTo section="tables" name={it.name} /> },
@@ -67,7 +56,7 @@ export function KeyValueTable({ name, tab = "keys" }: PageProps) {
       />
       {tab === "keys" && <Keys name={name} />}
       {tab === "leases" && (
-        <List<{ id: string; ttl: number; granted: number; keys: number; first_key: string | null }>
+        <List<LeaseRow>
           label="Leases"
           view="leases"
           query={{ name }}
@@ -84,7 +73,7 @@ export function KeyValueTable({ name, tab = "keys" }: PageProps) {
         />
       )}
       {tab === "locks" && (
-        <List<{ name: string; lease: string; revision: number; waiting: number }, { is_whole: boolean }>
+        <List<LockRow, LockListFacts>
           label="Locks"
           view="locks"
           query={{ name }}
@@ -97,6 +86,11 @@ export function KeyValueTable({ name, tab = "keys" }: PageProps) {
           }
           columns={[
             { title: "Lock or election", kind: "wide", cell: (it) => code(it.name) },
+            {
+              title: "Holder",
+              kind: "wide",
+              cell: (it) => (it.holder ? <Stored encoded={it.holder} /> : <span class="quiet">unnamed</span>),
+            },
             { title: "Holder's lease", kind: "wide", cell: (it) => <code>{it.lease}</code> },
             { title: "Fencing token", kind: "number", cell: (it) => it.revision },
             { title: "Waiting", kind: "number", cell: (it) => count(it.waiting) },
@@ -110,18 +104,37 @@ export function KeyValueTable({ name, tab = "keys" }: PageProps) {
 function Keys({ name }: { name: string }) {
   // `cursors` holds the start of every page up to the current one.
   const [{ filter, cursors }, setPlace] = useState({ filter: "", cursors: [] as string[] });
-  const view = useView<{ rows: Entry[]; api: string; cursor: string | null }>(
-    "keys",
-    { name, filter, cursor: cursors.at(-1) },
-    3000,
-  );
-  const [page, isEtcd] = [view.data, view.data?.api === "etcd"];
-  const value = (it: Entry) =>
-    it.value == null ? null : (
-      <Expandable text={readableBase64(it.value)!} remark={(it.size ?? 0) > 4096 ? "truncated" : undefined} />
-    );
+  const [database, setDatabase] = useState("0");
+  const view = useView<KeyPage>("keys", { name, database, filter, cursor: cursors.at(-1) }, 3000);
+  const page = view.data;
+  const isEtcd = page?.api === "etcd";
+
+  // An action applies to the database of the displayed keys, even while another one is loading.
+  const table = { name, id: page?.id, database: page?.database };
+
+  function value(it: KeyRow) {
+    if (it.items != null) return it.is_key_whole ? <Collection table={table} row={it} /> : plural(it.items, "item");
+    return it.value == null ? null : <Stored encoded={it.value} isTruncated={(it.size ?? 0) > 4096} />;
+  }
+
+  function selectDatabase(number: string) {
+    setDatabase(number);
+    setPlace({ filter, cursors: [] });
+  }
+
   return (
     <>
+      <div class="toolbar">
+        {page && page.databases > 1 && (
+          <Select
+            label="Database"
+            options={Array.from({ length: page.databases }, (_, nth) => `${nth}`)}
+            initial={database}
+            onChange={selectDatabase}
+          />
+        )}
+        {page?.may_write && <CreateKey table={table} />}
+      </div>
       <Filter
         label="Key starts with"
         onChange={(text) => setPlace((old) => (old.filter === text ? old : { filter: text, cursors: [] }))}
@@ -132,7 +145,7 @@ function Keys({ name }: { name: string }) {
           <Table
             label="Keys"
             rows={page.rows}
-            rowKey={(it) => it.key}
+            rowKey={(it) => `${page.database}/${it.key}`}
             empty={page.cursor ? "No key matches in this part of the table. Go to the next page." : "No keys to show."}
             columns={[
               { title: "Key", kind: "wide", cell: (it) => code(it.key) },
@@ -142,6 +155,11 @@ function Keys({ name }: { name: string }) {
                 ? { title: "Revision", kind: "number", cell: (it) => it.revision }
                 : { title: "Type", cell: (it) => it.type },
               isEtcd ? { title: "Lease", cell: (it) => it.lease } : { title: "Expires in", cell: (it) => duration(it.ttl_ms) },
+              page.may_write && {
+                title: "Actions",
+                kind: "buttons",
+                cell: (it) => it.is_key_whole && <KeyActions table={table} row={it} />,
+              },
             ]}
           />
           {(page.cursor != null || cursors.length > 0) && (

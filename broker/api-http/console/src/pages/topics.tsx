@@ -3,6 +3,7 @@
 import { useState } from "preact/hooks";
 import { get, type Listing, send, useView } from "../api";
 import { Action, type Closable, Dialog, Opener, pairs, type Values } from "../components/forms";
+import { Lag } from "../components/lag";
 import {
   Badge,
   Facts,
@@ -199,7 +200,7 @@ function TopicDetails({ name, topic, tab }: { name: string; topic: TopicSummary;
                 { title: "Type", cell: (it) => (it.is_share ? "share" : "consumer") },
                 { title: "State", cell: (it) => <GroupState state={it.state} /> },
                 { title: "Members", kind: "number", cell: (it) => it.members },
-                { title: "Lag in this topic", kind: "number", cell: (it) => count(it.lag) },
+                { title: "Lag in this topic", kind: "number", cell: (it) => <Lag records={it.lag} gap={it.lag_gap} /> },
               ]}
             />
           )}

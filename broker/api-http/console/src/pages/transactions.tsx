@@ -3,15 +3,10 @@
 import { send } from "../api";
 import { Action } from "../components/forms";
 import { Badge, Facts, Heading, LinkTo, type PageProps, Time } from "../components/parts";
+import { HiddenNote } from "../components/permission";
 import { List } from "../components/table";
 import { duration } from "../format";
-
-interface TransactionFacts {
-  state: string;
-  producer: string;
-  epoch: number;
-  started: number | null;
-}
+import type { TransactionListFacts, TransactionPartition, TransactionRow, TransactionSummary } from "../types";
 
 const State = ({ state }: { state: string }) => (
   <Badge kind={state === "CompleteCommit" ? "good" : /Ongoing|Prepare/.test(state) ? "warn" : undefined}>{state}</Badge>
@@ -21,12 +16,13 @@ export function Transactions() {
   return (
     <>
       <Heading title="Transactions" />
-      <List<TransactionFacts & { name: string }>
+      <List<TransactionRow, TransactionListFacts>
         label="Transactional ids"
         view="transactions"
         pollMs={3000}
         filter="Id contains"
-        empty="No producer uses transactions."
+        empty={(data) => (data.sees_all ? "No producer uses transactions." : "There are no transactional ids that you may see.")}
+        above={(data) => data?.sees_all === false && <HiddenNote what="transactional ids" needs="describe on the id" />}
         rowKey={(it) => it.name}
         columns={[
           { title: "Transactional id", kind: "wide", cell: (it) => <LinkTo section="transactions" name={it.name} /> },
@@ -43,11 +39,11 @@ export function Transactions() {
 export function Transaction({ name }: PageProps) {
   const abort = () => send("DELETE", "transaction", { name }).then(() => `Aborted the transaction of ${name}.`);
   return (
-    <List<{ topic: string; partition: number }, TransactionFacts & { timeout_ms: number; may_abort: boolean }>
+    <List<TransactionPartition, TransactionSummary>
       label="Partitions"
       view="transaction"
       query={{ name }}
-      empty="No transaction is open."
+      empty={(data) => (data.sees_all ? "No transaction is open." : "There are no partitions that you may see.")}
       rowKey={(it) => `${it.topic}/${it.partition}`}
       above={(it) => (
         <>
@@ -61,6 +57,7 @@ export function Transaction({ name }: PageProps) {
               </Action>
             )}
           </Heading>
+          {it?.sees_all === false && <HiddenNote what="partitions" needs="describe on its topic" />}
           {it && (
             <Facts
               facts={{
