@@ -25,16 +25,19 @@ pub(crate) fn name(file: &Path) -> String {
 
 /// Blocks until the input ends, and decodes it with [`text::decode`].
 pub(crate) fn read_text(file: &Path) -> anyhow::Result<String> {
-    let read = || {
-        let mut bytes = Vec::new();
-        if file.as_os_str() == STDIN {
-            io::stdin().read_to_end(&mut bytes)?;
-        } else {
-            bytes = std::fs::read(file)?;
-        }
-        anyhow::Ok(text::decode(&bytes)?)
-    };
+    let read = || anyhow::Ok(text::decode(&read_bytes(file)?)?);
     read().with_context(|| format!("cannot read {}", name(file)))
+}
+
+/// Blocks until the input ends.
+pub(crate) fn read_bytes(file: &Path) -> io::Result<Vec<u8>> {
+    if file.as_os_str() != STDIN {
+        return std::fs::read(file);
+    }
+
+    let mut bytes = Vec::new();
+    io::stdin().read_to_end(&mut bytes)?;
+    Ok(bytes)
 }
 
 /// Reads the first line of stdin, without its line ending. Does not wait for the input to end.

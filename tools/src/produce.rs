@@ -1,6 +1,8 @@
 //! `raftline produce`: sends each line of stdin or of files as a record. `input` reads the lines, `template` generates
-//! them, and `record_options`, `json` and `kcat` turn a line into a record.
+//! them, and `record_options`, `json` and `kcat` turn a line into a record. `csv` converts whole files.
 
+mod csv;
+mod destination;
 mod input;
 mod json;
 mod kcat;
@@ -8,6 +10,7 @@ mod record_options;
 mod template;
 mod text_lines;
 
+use self::csv::{CsvArgs, CsvRecord};
 use crate::clock;
 use crate::failure::{Code, OrCode as _};
 use crate::global_options::GlobalOptions;
@@ -18,17 +21,17 @@ use crate::timeouts;
 
 use anyhow::Context as _;
 use clap::{Args, ValueEnum};
+use destination::Destination;
 
 use raftline_client::{
-    Compression, Delivery, DeliveryError, Durability, Idempotence, MissingTopic, Outcome, Producer,
-    ProducerConfig, Ticket,
+    Compression, Delivery, DeliveryError, Durability, Idempotence, MissingTopic, Outcome,
+    ProducerConfig, Ticket, TransactionConfig,
 };
 use serde_json::json;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 use text_lines::LineContent;
-use tokio::sync::mpsc;
 
 /// The options of `raftline produce`.
 #[derive(Debug, Args)]
@@ -39,6 +42,15 @@ pub struct ProduceArgs {
     input: input::InputArgs,
     #[command(flatten)]
     shape: record_options::RecordArgs,
+    #[command(flatten)]
+    rows: CsvArgs,
+    /// Write all records in one transaction, which commits when the input ends. This stops any other producer that uses
+    /// the same id.
+    #[arg(long, value_name = "ID", conflicts_with_all = ["no_idempotence", "acks", "report"])]
+    transactional_id: Option<String>,
+    /// Time after which the broker aborts the transaction.
+    #[arg(long, value_name = "SECONDS", default_value_t = 60, requires = "transactional_id", value_parser = crate::units::whole_seconds(1..=86_400))]
+    transaction_timeout: u64,
     /// When the broker acknowledges a record.
     #[arg(long, value_enum, default_value_t)]
     acks: Acks,
@@ -141,19 +153,17 @@ impl From<CompressionArg> for Compression {
 /// A line cannot be read, sent or stored. The message gives its number.
 pub async fn run(common: &GlobalOptions, args: ProduceArgs) -> anyhow::Result<()> {
     let client = common.client().await?;
-    let producer = client.producer(
-        ProducerConfig::default()
-            .durability(args.acks.into())
-            .compression(args.compression.into())
-            .linger(Duration::from_millis(args.linger_ms))
-            .idempotence(if args.no_idempotence {
-                Idempotence::Off
-            } else {
-                Idempotence::On
-            })
-            .missing_topic(MissingTopic::Create)
-            .delivery_timeout(common.time_left()),
-    );
+    let config = ProducerConfig::default()
+        .durability(args.acks.into())
+        .compression(args.compression.into())
+        .linger(Duration::from_millis(args.linger_ms))
+        .idempotence(if args.no_idempotence {
+            Idempotence::Off
+        } else {
+            Idempotence::On
+        })
+        .missing_topic(MissingTopic::Create)
+        .delivery_timeout(common.time_left());
 
     let codec = async {
         let Some(subject) = &args.schema else {
@@ -165,36 +175,58 @@ pub async fn run(common: &GlobalOptions, args: ProduceArgs) -> anyhow::Result<()
     };
     let codec = timeouts::bounded(common, codec).await?;
     let began = clock::monotonic();
-    let content = if args.shape.json || codec.is_some() {
-        LineContent::Json
+    let rows = read_csv(&args, codec.as_ref())
+        .await
+        .or_code(Code::InvalidInput)?;
+
+    let mut transactional;
+    let producer = if let Some(id) = &args.transactional_id {
+        let config = TransactionConfig {
+            producer: config,
+            timeout: Duration::from_secs(args.transaction_timeout),
+        };
+        transactional = Box::pin(client.transactional_producer(id, config)).await?;
+        Destination::Transaction(Box::pin(transactional.begin()).await?)
     } else {
-        LineContent::Record
+        Destination::Plain(client.producer(config))
     };
-    let mut lines = args.input.read_in_background(content)?;
-    let report = (args.report || args.input.is_typed()).then_some(common.output);
+
+    let is_interactive = args.input.is_typed() && args.transactional_id.is_none();
+    let report = (args.report || is_interactive).then_some(common.output);
     let mut settled = DeliveryTotals {
         report,
         ..DeliveryTotals::default()
     };
 
     let mut tickets = VecDeque::new();
-    let result = send_all(
-        (&args, codec.as_ref()),
-        &producer,
-        &mut lines,
-        &mut tickets,
-        &mut settled,
-    )
-    .await;
+    let result = match rows {
+        Some(rows) => send_rows(&args, rows, &producer, &mut tickets, &mut settled).await,
+        None => {
+            send_lines(
+                (&args, codec.as_ref()),
+                &producer,
+                &mut tickets,
+                &mut settled,
+            )
+            .await
+        }
+    };
 
     // Even after a failure, wait for the records already queued and count them.
     while let Some((line, ticket)) = tickets.pop_front() {
         settled.note(line, ticket.await);
     }
-    result?;
-    settled.check()?;
+    Box::pin(producer.finish(result.and_then(|()| settled.check()))).await?;
 
-    let seconds = began.elapsed().as_secs_f64();
+    print_summary(common, &args, &settled, began.elapsed().as_secs_f64())
+}
+
+fn print_summary(
+    common: &GlobalOptions,
+    args: &ProduceArgs,
+    settled: &DeliveryTotals,
+    seconds: f64,
+) -> anyhow::Result<()> {
     match common.output {
         OutputFormat::Json => {
             let partitions: Vec<_> = settled.partitions.iter().map(|(partition, range)| json!({
@@ -231,13 +263,73 @@ pub async fn run(common: &GlobalOptions, args: ProduceArgs) -> anyhow::Result<()
     Ok(())
 }
 
-async fn send_all(
-    (args, codec): (&ProduceArgs, Option<&Codec>),
-    producer: &Producer,
-    lines: &mut mpsc::Receiver<input::InputLine>,
+/// Converts all files before any row is sent. Returns `None` without `--csv`.
+async fn read_csv(
+    args: &ProduceArgs,
+    codec: Option<&Codec>,
+) -> anyhow::Result<Option<Vec<CsvRecord>>> {
+    if !args.rows.csv {
+        return Ok(None);
+    }
+
+    let mut rows = Vec::new();
+    for file in &args.input.files {
+        let not_sent = || format!("nothing was sent: {}", crate::input::name(file));
+        let path = file.clone();
+        let bytes = tokio::task::spawn_blocking(move || crate::input::read_bytes(&path))
+            .await?
+            .with_context(not_sent)?;
+        rows.extend(args.rows.convert(&bytes, codec).with_context(not_sent)?);
+    }
+
+    Ok(Some(rows))
+}
+
+async fn send_rows(
+    args: &ProduceArgs,
+    rows: Vec<CsvRecord>,
+    producer: &Destination<'_>,
     tickets: &mut VecDeque<(u64, Ticket)>,
     settled: &mut DeliveryTotals,
 ) -> anyhow::Result<()> {
+    let topic: Arc<str> = Arc::from(args.topic.as_str());
+
+    for (index, row) in rows.into_iter().enumerate() {
+        let line = row.line;
+        settled.bytes += row.value.len() as u64;
+        let ticket = producer
+            .send(args.shape.csv_record(&topic, row))
+            .await
+            .with_context(|| {
+                format!(
+                    "line {line} was not sent ({} sent)",
+                    output::counted(index, "earlier row")
+                )
+            })?;
+        tickets.push_back((line, ticket));
+
+        settled.note_finished(tickets);
+        if settled.failure.is_some() {
+            break;
+        }
+    }
+
+    Ok(())
+}
+
+async fn send_lines(
+    (args, codec): (&ProduceArgs, Option<&Codec>),
+    producer: &Destination<'_>,
+    tickets: &mut VecDeque<(u64, Ticket)>,
+    settled: &mut DeliveryTotals,
+) -> anyhow::Result<()> {
+    let content = if args.shape.json || codec.is_some() {
+        LineContent::Json
+    } else {
+        LineContent::Record
+    };
+    let mut lines = args.input.read_in_background(content)?;
+
     let topic: Arc<str> = Arc::from(args.topic.as_str());
     let mut number = 0;
     let mut has_warned_of_time = false;
@@ -302,12 +394,7 @@ async fn send_all(
             .with_context(|| format!("{} was not sent", place()))?;
         tickets.push_back((number, ticket));
 
-        while let Some(outcome) = tickets.front().and_then(|(_, ticket)| ticket.outcome_now()) {
-            let Some((line, _)) = tickets.pop_front() else {
-                break;
-            };
-            settled.note(line, outcome);
-        }
+        settled.note_finished(tickets);
     }
 
     Ok(())
@@ -343,6 +430,16 @@ struct Range {
 }
 
 impl DeliveryTotals {
+    /// Counts and removes the oldest records, as far as they have a result.
+    fn note_finished(&mut self, tickets: &mut VecDeque<(u64, Ticket)>) {
+        while let Some(outcome) = tickets.front().and_then(|(_, ticket)| ticket.outcome_now()) {
+            let Some((line, _)) = tickets.pop_front() else {
+                break;
+            };
+            self.note(line, outcome);
+        }
+    }
+
     fn note(&mut self, line: u64, outcome: Result<Delivery, DeliveryError>) {
         match outcome {
             Ok(delivery) => {

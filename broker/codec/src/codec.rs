@@ -2,6 +2,7 @@
 //! encoded data.
 
 use crate::avro_schema::AvroSchema;
+use crate::fields::{self, Field};
 use crate::limits::with_stack;
 use crate::template::Template;
 use crate::{CodecError, Decoded, Format, avro_reader, avro_writer, json};
@@ -151,6 +152,20 @@ impl Codec {
     /// The data does not match the schema, or exceeds a limit.
     pub fn decode(&self, data: &[u8]) -> Result<Vec<u8>, CodecError> {
         self.read(data).map(|(text, _)| text).map_err(undecodable)
+    }
+
+    /// Returns the top-level fields. The list is empty if the schema does not describe a record.
+    ///
+    /// # Errors
+    /// The Protobuf message type is unknown, or must be chosen.
+    pub fn fields(&self, message: Option<&str>) -> Result<Vec<Field>, CodecError> {
+        Ok(match &self.kind {
+            Kind::Avro(schema) => fields::avro(schema),
+            Kind::Json(schema) => {
+                fields::json(&serde_json::from_str(&schema.text).map_err(invalid)?)
+            }
+            Kind::Protobuf(file) => fields::protobuf(&select_message(file, message)?),
+        })
     }
 
     /// Returns an example value as indented JSON, for a user to edit.

@@ -9,6 +9,7 @@ mod avro_schema;
 mod avro_writer;
 mod codec;
 mod decimal;
+mod fields;
 mod filter;
 mod format;
 mod internal;
@@ -22,6 +23,7 @@ mod template;
 mod tests;
 
 pub use codec::{Codec, Codecs, schema_id};
+pub use fields::{Field, FieldKind};
 pub use filter::Filter;
 pub use format::{Decoded, Format, decode};
 pub use line::Line;

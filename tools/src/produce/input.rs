@@ -17,7 +17,7 @@ use tokio::sync::mpsc;
 pub(super) struct InputArgs {
     /// Files to read; `-` is stdin.
     #[arg(default_value = STDIN)]
-    files: Vec<PathBuf>,
+    pub(super) files: Vec<PathBuf>,
     /// Record delimiter: any text, with \n \r \t \0 \\ and \xHH as in C.
     #[arg(long, short = 'D', value_name = "TEXT", default_value = r"\n", value_parser = parse_delimiter, allow_hyphen_values = true)]
     delimiter: Bytes,

@@ -1,5 +1,6 @@
 //! Builds a record from an input line. Flags supply the fields that the line lacks.
 
+use super::csv::CsvRecord;
 use super::input::InputArgs;
 use super::json::JsonRecord;
 use super::kcat::KcatRecord;
@@ -115,13 +116,8 @@ impl RecordArgs {
         input: &InputArgs,
         codec: Option<&Codec>,
     ) -> anyhow::Result<Record> {
-        let blank = self
-            .headers
-            .iter()
-            .fold(Record::to(topic.clone()), |record, (name, value)| {
-                record.header(name, value.clone())
-            });
-        let mut record = match (self.json, codec) {
+        let blank = self.blank(topic);
+        let record = match (self.json, codec) {
             (true, Some(_)) => JsonRecord::parse(&line)?.fill_for_schema(blank)?,
             (true, None) => match KcatRecord::parse_binary(&line) {
                 Some(binary) => binary.fill(blank)?,
@@ -130,16 +126,7 @@ impl RecordArgs {
             (false, _) => self.split(line, blank),
         };
 
-        record.partition = self
-            .partition
-            .map(PartitionIndex)
-            .or(record.partition.filter(|_| !self.repartition));
-        record.key = record.key.or_else(|| self.key.clone().map(Bytes::from));
-        record.timestamp = record.timestamp.or(self.timestamp.map(Timestamp));
-
-        if let Some(seconds) = self.delay {
-            record = record.delay(Duration::from_secs_f64(seconds));
-        }
+        let mut record = self.with_flags(record);
 
         let is_only_cr =
             |value: &Bytes| value == "\r" && !self.json && input.leaves_carriage_returns();
@@ -151,6 +138,34 @@ impl RecordArgs {
             *value = codec.encode(value)?.into();
         }
         Ok(record)
+    }
+
+    pub(super) fn csv_record(&self, topic: &Arc<str>, row: CsvRecord) -> Record {
+        let mut record = self.blank(topic).value(row.value);
+        record.key = row.key;
+        self.with_flags(record)
+    }
+
+    fn blank(&self, topic: &Arc<str>) -> Record {
+        self.headers
+            .iter()
+            .fold(Record::to(topic.clone()), |record, (name, value)| {
+                record.header(name, value.clone())
+            })
+    }
+
+    fn with_flags(&self, mut record: Record) -> Record {
+        record.partition = self
+            .partition
+            .map(PartitionIndex)
+            .or(record.partition.filter(|_| !self.repartition));
+        record.key = record.key.or_else(|| self.key.clone().map(Bytes::from));
+        record.timestamp = record.timestamp.or(self.timestamp.map(Timestamp));
+
+        if let Some(seconds) = self.delay {
+            record = record.delay(Duration::from_secs_f64(seconds));
+        }
+        record
     }
 
     fn split(&self, line: Bytes, record: Record) -> Record {

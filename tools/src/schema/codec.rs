@@ -66,6 +66,10 @@ impl Codec {
         })
     }
 
+    pub(crate) fn fields(&self) -> Result<Vec<raftline_codec::Field>, CodecError> {
+        self.schema.fields(self.message.as_deref())
+    }
+
     /// Encodes a JSON value with this schema, in the wire format of Confluent's serializers.
     ///
     /// # Errors

@@ -1,0 +1,146 @@
+//! `raftline produce --csv`: converts each row of a file to a record's key and value. `sheet` splits the file into
+//! cells, `column` gives them their types, and `number` reads regional number formats.
+
+mod column;
+mod number;
+mod sheet;
+#[cfg(test)]
+mod tests;
+
+use crate::schema::codec::Codec;
+use anyhow::{Context as _, ensure};
+use bytes::Bytes;
+use clap::Args;
+use column::Column;
+use encoding_rs::Encoding;
+use number::DecimalMark;
+use serde_json::json;
+use sheet::{Row, Sheet};
+
+#[derive(Clone, Debug, Default, Args)]
+pub(super) struct CsvArgs {
+    /// Read CSV with a header, and send each row as a JSON object, or encoded with --schema. If a row is invalid,
+    /// nothing is sent.
+    #[arg(long, conflicts_with_all = ["json", "binary", "template", "delimiter", "key_separator", "tombstone"])]
+    pub(super) csv: bool,
+    /// With --csv: the column that holds the record's key.
+    #[arg(long, value_name = "NAME", requires = "csv", conflicts_with = "key")]
+    key_column: Option<String>,
+    /// With --csv: keep this column as text, even if it looks like numbers. May be repeated.
+    #[arg(long, value_name = "NAME", requires = "csv")]
+    text_column: Vec<String>,
+    /// With --csv: leave this column out of the value. May be repeated.
+    #[arg(long, value_name = "NAME", requires = "csv")]
+    skip_column: Vec<String>,
+    /// With --csv: the line with the column names. Earlier lines are skipped [default: the first].
+    #[arg(long, value_name = "LINE", requires = "csv")]
+    header_line: Option<u64>,
+    /// With --csv: the character between cells, such as ';' or '\t' [default: detected].
+    #[arg(long, value_name = "CHARACTER", requires = "csv", value_parser = parse_separator)]
+    separator: Option<u8>,
+    /// With --csv: the character before a number's fraction [default: detected in each column].
+    #[arg(long, value_enum, value_name = "MARK", requires = "csv")]
+    decimal_mark: Option<DecimalMark>,
+    /// With --csv: the encoding, such as windows-1251 or shift_jis [default: UTF-8, UTF-16 or windows-1252].
+    #[arg(long, value_name = "NAME", requires = "csv", value_parser = parse_encoding)]
+    encoding: Option<&'static Encoding>,
+    /// With --csv: the format of the cells of Avro date fields, such as %d.%m.%Y [default: %Y-%m-%d].
+    #[arg(long, value_name = "FORMAT", requires_all = ["csv", "schema"])]
+    date_format: Option<String>,
+}
+
+/// A converted row.
+#[derive(Debug)]
+pub(super) struct CsvRecord {
+    /// The line on which the row starts.
+    pub(super) line: u64,
+    pub(super) key: Option<Bytes>,
+    pub(super) value: Bytes,
+}
+
+impl CsvArgs {
+    /// Converts a whole file, because the type of a column depends on all its cells.
+    pub(super) fn convert(
+        &self,
+        bytes: &[u8],
+        codec: Option<&Codec>,
+    ) -> anyhow::Result<Vec<CsvRecord>> {
+        let sheet = Sheet::read(bytes, self)?;
+        let key_index = self
+            .key_column
+            .as_ref()
+            .map(|name| sheet.find(name))
+            .transpose()?;
+        let fields = codec.map(Codec::fields).transpose()?;
+        let columns = Column::all(&sheet, fields.as_deref(), self)?;
+
+        let records = sheet.rows.iter().map(|row| -> anyhow::Result<CsvRecord> {
+            let key = key_index.map(|index| &row.cells[index]);
+            ensure!(
+                key.is_none_or(|key| !key.trim().is_empty()),
+                "line {}, column `{}`: the key is empty",
+                row.line,
+                self.key_column.as_deref().unwrap_or_default()
+            );
+
+            Ok(CsvRecord {
+                line: row.line,
+                key: key.map(|key| Bytes::from(key.to_owned())),
+                value: self.value(row, &columns, codec)?,
+            })
+        });
+        records.collect()
+    }
+
+    fn value(&self, row: &Row, columns: &[Column], codec: Option<&Codec>) -> anyhow::Result<Bytes> {
+        let place = |column: &Column| format!("line {}, column `{}`", row.line, column.heading);
+        let mut members = Vec::new();
+        let mut sources = Vec::new();
+        for column in columns {
+            if let Some(value) = column.json(row, self).with_context(|| place(column))? {
+                members.push(format!("{}:{value}", json!(column.name)));
+                sources.push(column);
+            }
+        }
+
+        let object = format!("{{{}}}", members.join(","));
+        let Some(codec) = codec else {
+            return Ok(object.into());
+        };
+
+        codec
+            .encode(object.as_bytes())
+            .map(Bytes::from)
+            .with_context(|| {
+                // Protobuf's errors name no field. Its fields are optional, so each can be tried alone.
+                let fits = |member: &str| codec.encode(format!("{{{member}}}").as_bytes()).is_ok();
+                match members.iter().position(|member| !fits(member)) {
+                    Some(index) if fits("") => place(sources[index]),
+                    _ => format!("line {}", row.line),
+                }
+            })
+    }
+}
+
+/// Finds a name exactly, or else the only one that differs just in case, spaces, hyphens and underscores.
+fn find_name(names: &[&str], wanted: &str) -> Option<usize> {
+    let folded = |name: &str| name.to_lowercase().replace([' ', '-', '_'], "");
+
+    names.iter().position(|name| *name == wanted).or_else(|| {
+        let mut similar = (0..names.len()).filter(|index| folded(names[*index]) == folded(wanted));
+        similar.next().filter(|_| similar.next().is_none())
+    })
+}
+
+fn parse_separator(text: &str) -> Result<u8, &'static str> {
+    match text.as_bytes() {
+        br"\t" => Ok(b'\t'),
+        [byte] if !b"\"\r\n".contains(byte) => Ok(*byte),
+        _ => Err(r"expected one ASCII character, such as ';' or '\t'"),
+    }
+}
+
+fn parse_encoding(name: &str) -> Result<&'static Encoding, &'static str> {
+    Encoding::for_label_no_replacement(name.as_bytes())
+        .ok_or("expected an encoding such as utf-8, windows-1250, macintosh, gbk or shift_jis")
+}

@@ -1,0 +1,106 @@
+//! Tests of CSV without a schema, in the forms that spreadsheets save.
+
+use super::{CsvArgs, DecimalMark};
+
+fn values(args: &CsvArgs, bytes: &[u8]) -> Vec<String> {
+    let records = args.convert(bytes, None).unwrap();
+    records
+        .iter()
+        .map(|record| String::from_utf8(record.value.to_vec()).unwrap())
+        .collect()
+}
+
+#[test]
+fn every_saved_form_gives_the_same_record() {
+    let plain = "id,name,total,paid\n007,\"Zoë\nLee\",1234.5,true\n";
+    let semicolons = plain.replace(',', ";");
+    let marked = format!("\u{feff}{plain}");
+    let texts = [
+        plain.trim_end().to_owned(),
+        marked.clone(),
+        plain.replace('\n', "\r\n"),
+        plain.replace('\n', "\r"),
+        plain.replace(',', "\t"),
+        plain
+            .replace("true", "TRUE,,\n \n,,,")
+            .replace("paid", "paid,,"),
+        plain.replace("1234.5", "\"1,234.5\""),
+        format!("sep=;\n{semicolons}"),
+        semicolons.replace("1234.5", "1234,5"),
+        semicolons.replace("1234.5", "1.234,5"),
+        semicolons.replace("1234.5", "1\u{a0}234,5"),
+    ];
+
+    let mut files = texts.map(String::into_bytes).to_vec();
+    files.push(marked.encode_utf16().flat_map(u16::to_le_bytes).collect());
+    files.push(marked.encode_utf16().flat_map(u16::to_be_bytes).collect());
+    files.push(encoding_rs::WINDOWS_1252.encode(plain).0.into_owned());
+
+    for file in files {
+        assert_eq!(
+            values(&CsvArgs::default(), &file),
+            [r#"{"id":"007","name":"Zoë\nLee","total":1234.5,"paid":true}"#],
+            "{}",
+            file.escape_ascii()
+        );
+    }
+}
+
+#[test]
+fn codes_stay_text() {
+    for code in [
+        "+4930123",
+        "12E3",
+        "4111111111111111",
+        "192.168.100.200",
+        "555 123 456",
+        "01.02.2024",
+        "NaN",
+    ] {
+        assert_eq!(
+            values(
+                &CsvArgs::default(),
+                format!("a,b,c\n{code},,0.10").as_bytes()
+            ),
+            [format!(r#"{{"a":"{code}","b":null,"c":0.10}}"#)]
+        );
+    }
+}
+
+#[test]
+fn an_invalid_or_ambiguous_row_is_located() {
+    let cases: [(&[u8], &str); 10] = [
+        (b"a;b\nx;1.234", "line 2, column `b`"),
+        (b"a;b\nx;1.5\ny;2,5", "line 3, column `b`"),
+        (b"a,b\r\"x\ry\",1\r\rz", "line 5, column `b`"),
+        (b"a,b\nx,1,5", "line 2, column 3"),
+        (b"a,b\nx,\"open\ny,z\n", "line 2, column 2"),
+        (b"a,b\nx,\"open\ny,\"z\"\n", "line 2, column 2"),
+        (b"Title\n\na;b\n1;2", "line 3, column 2"),
+        (b"a,a\n1,2", "line 1 names"),
+        (b"a\n\xcd\xe5\xec\xe5", "line 2 is not valid"),
+        (b"", "the input is empty"),
+    ];
+
+    for (file, start) in cases {
+        let error = CsvArgs::default().convert(file, None).unwrap_err();
+        assert!(error.to_string().starts_with(start), "{start}: {error:#}");
+    }
+}
+
+#[test]
+fn flags_settle_what_cannot_be_detected() {
+    let args = CsvArgs {
+        header_line: Some(2),
+        decimal_mark: Some(DecimalMark::Comma),
+        encoding: Some(encoding_rs::WINDOWS_1251),
+        text_column: vec!["c".to_owned()],
+        skip_column: vec!["D".to_owned()],
+        ..CsvArgs::default()
+    };
+
+    assert_eq!(
+        values(&args, b"Title, 2026\na;b;c;d\n\xe4\xe0;1.234;5;x"),
+        [r#"{"a":"да","b":1234,"c":"5"}"#]
+    );
+}
