@@ -1,6 +1,7 @@
 //! `raftline share`: lists, describes, resets and deletes share groups. `configs` shows and changes their configs.
 
 mod configs;
+mod creation;
 
 use crate::cluster::ensure_formed;
 use crate::failure::{Code, require};
@@ -20,6 +21,8 @@ use std::time::Duration;
 /// The subcommands of `raftline share`.
 #[derive(Debug, Subcommand)]
 pub enum ShareCommand {
+    /// Set up a share group with its retries, back-off and dead-letter topic.
+    Create(creation::ShareCreateArgs),
     /// List share groups with their members and backlog.
     #[command(visible_alias = "ls")]
     List,
@@ -112,6 +115,7 @@ struct ShareBacklog {
 pub async fn run(common: &GlobalOptions, command: ShareCommand) -> anyhow::Result<()> {
     let admin = &bounded(common, common.client()).await?.admin();
     match command {
+        ShareCommand::Create(args) => creation::create(common, admin, args).await,
         ShareCommand::List => list(common, admin).await,
         ShareCommand::Describe { group } => bounded(common, describe(common, admin, &group)).await,
         ShareCommand::Reset(args) => bounded(common, reset(common, admin, args)).await,

@@ -3,7 +3,7 @@
 use crate::failure::{Code, fail, failure, require};
 use crate::global_options::GlobalOptions;
 use crate::output::note;
-use crate::timeouts::bounded;
+use crate::timeouts::{bounded, within};
 use crate::topic::{config_json, configs_text, parse_config};
 use crate::{input, units};
 use clap::Args;
@@ -18,16 +18,16 @@ use std::io::{self, IsTerminal as _};
 #[derive(Debug, Args)]
 pub struct ShareAlterArgs {
     /// The share group id.
-    group: String,
+    pub(super) group: String,
     /// Set a config; durations accept units, such as 30s. May be repeated. See `raftline share configs`.
     #[arg(long = "config", short, value_name = "NAME=VALUE", value_parser = parse_config)]
-    configs: Vec<(String, String)>,
+    pub(super) configs: Vec<(String, String)>,
     /// Reset a config to its default. May be repeated.
     #[arg(long, value_name = "NAME")]
-    reset: Vec<String>,
+    pub(super) reset: Vec<String>,
     /// Create the group's dead-letter topic if it is missing, without asking.
     #[arg(long)]
-    create_dlq: bool,
+    pub(super) create_dlq: bool,
 }
 
 pub(super) async fn show(common: &GlobalOptions, admin: &Admin, group: &str) -> anyhow::Result<()> {
@@ -43,6 +43,47 @@ pub(super) async fn alter(
     admin: &Admin,
     args: ShareAlterArgs,
 ) -> anyhow::Result<()> {
+    let group = args.group.clone();
+    let is_configured = !args.configs.is_empty() || !args.reset.is_empty();
+    let sets_start = args.configs.iter().any(|(name, _)| name == START);
+    let is_for_consumers = args
+        .configs
+        .iter()
+        .map(|(name, _)| name)
+        .chain(&args.reset)
+        .any(|name| name.starts_with("consumer."));
+    let created = apply(common, admin, args).await?;
+
+    match within(common, admin.describe_share_group(&group)).await {
+        Some(Err(error)) if error.code() == Some(ErrorCode::GroupNotFound) && !is_for_consumers => {
+            note(&format!(
+                "note: share group {group} does not exist yet. The configs apply when its first worker joins"
+            ));
+        }
+        Some(Ok(found)) if sets_start && !found.partitions.is_empty() => {
+            note(&format!(
+                "warning: {START} does not affect the topics that the group already reads. To move it in those, \
+                 use `raftline share reset`"
+            ));
+        }
+        _ => {}
+    }
+
+    common.print(
+        &format!(
+            "Updated share group {group}\n{}",
+            created_text(created.as_deref())
+        ),
+        &json!({ "group": group, "altered": is_configured, "created_topic": created }),
+    )
+}
+
+/// Changes the configs. Returns the name of the dead-letter topic if it was created.
+pub(super) async fn apply(
+    common: &GlobalOptions,
+    admin: &Admin,
+    args: ShareAlterArgs,
+) -> anyhow::Result<Option<String>> {
     let ShareAlterArgs {
         group,
         configs,
@@ -104,7 +145,6 @@ pub(super) async fn alter(
             .then_some(topic))
     };
 
-    let mut text = format!("Updated share group {group}\n");
     let mut created = None;
     if let Some(topic) = bounded(common, altering).await? {
         if create_dlq || wants_topic(&topic).await? {
@@ -119,7 +159,6 @@ pub(super) async fn alter(
                 )
             })?;
 
-            text += &format!("Created dead-letter topic {topic}\n");
             created = Some(topic);
         } else {
             note(&format!(
@@ -130,10 +169,13 @@ pub(super) async fn alter(
         }
     }
 
-    common.print(
-        &text,
-        &json!({ "group": group, "altered": is_configured, "created_topic": created }),
-    )
+    Ok(created)
+}
+
+pub(super) fn created_text(topic: Option<&str>) -> String {
+    topic
+        .map(|topic| format!("Created dead-letter topic {topic}\n"))
+        .unwrap_or_default()
 }
 
 /// Explains why a group cannot write its dead-letter records. Returns `None` if the topic's settings are not the cause, or
@@ -204,4 +246,5 @@ fn in_milliseconds((name, value): (String, String)) -> anyhow::Result<(String, S
     Ok((name, millis.to_string()))
 }
 
+pub(super) const START: &str = "share.auto.offset.reset";
 const ACCEPTS_DEAD_LETTERS: &str = "errors.deadletterqueue.group.enable";
