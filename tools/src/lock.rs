@@ -1,5 +1,6 @@
 //! `raftline lock`: runs a command while holding a lock, and stops the command if the lock is lost.
 
+mod listing;
 mod process_tree;
 mod signals;
 
@@ -21,8 +22,11 @@ use std::time::Duration;
 #[derive(Debug, Args)]
 pub struct LockArgs {
     /// Lock name. The lock uses the keys that start with `NAME/`.
-    #[arg(value_parser = NonEmptyStringValueParser::new())]
-    name: String,
+    #[arg(value_parser = NonEmptyStringValueParser::new(), required_unless_present = "list")]
+    name: Option<String>,
+    /// List the locks that are held, and run no command.
+    #[arg(long, conflicts_with_all = ["name", "command", "wait", "no_wait"])]
+    list: bool,
     /// Name of the key-value table that stores the lock. The default table is created automatically; any other must
     /// exist.
     #[arg(long, default_value = DEFAULT_TABLE)]
@@ -33,11 +37,14 @@ pub struct LockArgs {
     /// Exit with code 10 if the lock is taken. By default the wait has no limit, whatever --timeout is.
     #[arg(long)]
     no_wait: bool,
+    /// Exit with code 10 if the lock is still taken after this time, such as 30s.
+    #[arg(long, value_name = "SECONDS", conflicts_with = "no_wait", value_parser = crate::units::seconds)]
+    wait: Option<f64>,
     /// Seconds between SIGTERM and SIGKILL when raftline stops the command, for example because the lock was lost.
     #[arg(long, value_name = "SECONDS", default_value_t = 2, value_parser = crate::units::whole_seconds(0..=86_400))]
     kill_after: u64,
     /// The command to run, and its arguments.
-    #[arg(last = true, required = true)]
+    #[arg(last = true, required_unless_present = "list")]
     command: Vec<OsString>,
 }
 
@@ -49,7 +56,12 @@ const DEFAULT_TABLE: &str = "etcd";
 /// The lock cannot be taken, or the command's processes cannot be tracked.
 pub async fn run(common: &GlobalOptions, args: LockArgs) -> anyhow::Result<ExitCode> {
     let client = common.client().await?;
-    let name = printable(&args.name);
+    let Some(lock_name) = args.name.as_deref().filter(|_| !args.list) else {
+        listing::list(common, &client, &args.table).await?;
+        return Ok(ExitCode::SUCCESS);
+    };
+
+    let name = printable(lock_name);
     let ttl = Duration::from_secs(args.ttl);
 
     // Creating a table with a misspelt name would give the command a different lock than its competitors.
@@ -63,21 +75,35 @@ pub async fn run(common: &GlobalOptions, args: LockArgs) -> anyhow::Result<ExitC
     // This future is first polled once the lock has turned out to be taken.
     let give_up = async {
         if !args.no_wait {
+            let advice = if args.wait.is_none() {
+                ". To limit the wait, add --wait"
+            } else {
+                ""
+            };
             note(&format!(
-                "Waiting for lock `{name}`, which another process holds"
+                "Waiting for lock `{name}`, which another process holds{advice}"
             ));
-            interruption = Some(signals.stop_requested().await);
+
+            let limit = args.wait.map_or(Duration::MAX, Duration::from_secs_f64);
+            interruption = tokio::time::timeout(limit, signals.stop_requested())
+                .await
+                .ok();
         }
     };
 
     let table = client.table(&args.table);
-    let Some(lock) = Box::pin(table.lock_until(&args.name, ttl, give_up)).await? else {
+    let Some(lock) = Box::pin(table.lock_until(lock_name, ttl, give_up)).await? else {
         if let Some(signal) = interruption {
             return Ok(ExitCode::from(signal_exit_code(signal.as_raw())));
         }
+
+        let advice = if args.no_wait {
+            "Omit --no-wait to wait for it"
+        } else {
+            "Increase --wait to wait longer"
+        };
         note(&format!(
-            "The command was not run: another process holds the lock `{name}`. Omit --no-wait to wait for \
-             it."
+            "The command was not run: another process holds the lock `{name}`. {advice}."
         ));
         return Ok(ExitCode::from(LOCK_TAKEN));
     };
@@ -160,7 +186,7 @@ async fn supervise(
                     "error: the command was stopped, because the lock `{}` was lost. Either the lock could \
                      not be renewed within --ttl, or someone deleted it. If this repeats, check `raftline \
                      cluster health` and increase --ttl",
-                    printable(&args.name)
+                    printable(args.name.as_deref().unwrap_or_default())
                 ));
                 return Ok(LOCK_LOST);
             }
@@ -187,7 +213,7 @@ fn signal_exit_code(signal: i32) -> u8 {
     u8::try_from(128 + signal).unwrap_or(u8::MAX)
 }
 
-/// The exit code if `--no-wait` finds the lock taken.
+/// The exit code if `--no-wait` or `--wait` finds the lock taken.
 const LOCK_TAKEN: u8 = 10;
 
 /// The exit code if the lock is lost while the command runs.
