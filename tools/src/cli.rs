@@ -51,6 +51,7 @@ pub enum Command {
     #[command(after_help = "Examples:\n  \
         seq 1000 | raftline produce events\n  \
         echo 'ann:tea' | raftline produce orders -K :\n  \
+        raftline produce orders --csv orders.csv --key-column id\n  \
         raftline produce events --template 'event {{count}}' --count 100")]
     Produce(produce::ProduceArgs),
     /// Read records from topics and print them.
@@ -88,6 +89,7 @@ pub enum Command {
     #[command(
         subcommand,
         after_help = "Examples:\n  \
+        raftline share create workers --retries 3 --backoff 30s --dlq dlq.jobs\n  \
         raftline share describe workers\n  \
         raftline share alter workers --config raftline.retry.backoff.ms=30s\n  \
         raftline share reset workers --topic jobs --to-earliest --dry-run"
@@ -133,7 +135,7 @@ pub enum Command {
         raftline lock backup -- ./backup.sh\n  \
         raftline lock backup --no-wait --ttl 30 -- sh -c 'echo token $LOCK_FENCING_TOKEN'\n\n\
         The command gets the variables LOCK_TABLE, LOCK_KEY and LOCK_FENCING_TOKEN. The exit code is the\n\
-        command's, or 10 if --no-wait finds the lock taken, or 11 if the lock is lost.")]
+        command's, or 10 if --no-wait or --wait finds the lock taken, or 11 if the lock is lost.")]
     Lock(lock::LockArgs),
     /// Copy topics from Kafka or Raftline with their offsets, to migrate or to fail over.
     #[command(
@@ -242,6 +244,9 @@ fn kafka_hint(flag: &str) -> Option<&'static str> {
         }
         "--execute" => {
             "leave out --execute: commands take effect at once. To preview a reset, add --dry-run"
+        }
+        "--topic" => {
+            "give the name without --topic, as in `raftline topic create orders`. See --help"
         }
         "--from-beginning" => "use --from start",
         _ => return None,

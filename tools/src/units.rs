@@ -1,9 +1,10 @@
 //! Parses durations such as `7d` and sizes such as `1GB`, in flags and in topic configs. A number without a unit is in
 //! the unit that the flag or config names.
 
-use crate::failure::{Code, failure};
+use crate::failure::{Code, failure, require};
 use raftline_broker::config::units;
-use raftline_shard::topic_configs::ConfigKey;
+use raftline_client::ErrorCode;
+use raftline_shard::topic_configs::{CONFIG_KEYS, ConfigKey};
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -69,10 +70,14 @@ pub(crate) fn bytes<T: TryFrom<u64>>(text: &str) -> Result<T, String> {
 /// Converts the values of the topic configs that hold a duration or a size to the plain numbers that brokers expect.
 ///
 /// # Errors
-/// Such a value is neither an integer nor has a valid unit.
+/// Such a value is neither an integer nor has a valid unit, or a name is misspelt.
 pub(crate) fn topic_configs(
     configs: Vec<(String, String)>,
 ) -> anyhow::Result<BTreeMap<String, String>> {
+    for (name, _) in &configs {
+        check_spelling(name)?;
+    }
+
     let convert = |(name, value): (String, String)| {
         let is_plain = value.trim().parse::<i64>().is_ok() || ConfigKey::find(&name).is_none();
         let number = match name.rsplit('.').next() {
@@ -129,6 +134,24 @@ pub(crate) fn format_millis(mut ms: u64) -> String {
     } else {
         text
     }
+}
+
+/// Rejects a name that is nearly that of a topic config. Other unknown names pass, because a newer broker may know them.
+fn check_spelling(name: &str) -> anyhow::Result<()> {
+    let prefix = format!("{name}.");
+    let similar: Vec<&str> = CONFIG_KEYS
+        .iter()
+        .map(|key| key.name)
+        .filter(|known| known.starts_with(&prefix) || strsim::osa_distance(known, name) <= 2)
+        .collect();
+
+    require!(
+        similar.is_empty() || similar.contains(&name),
+        Code::from(ErrorCode::InvalidConfig),
+        "unknown topic config `{name}`: did you mean {}?",
+        similar.join(" or ")
+    );
+    Ok(())
 }
 
 const DURATION: &str = "a duration such as 500ms, 30s, 15m, 1h30m or 7d";

@@ -68,7 +68,7 @@ struct ResetTarget {
     /// Reset to the end of the log.
     #[arg(long)]
     to_latest: bool,
-    /// Reset to this offset.
+    /// Reset to this offset, or to the nearest one in partitions that lack it. At least one partition must have it.
     #[arg(long, value_name = "OFFSET")]
     to_offset: Option<u64>,
     /// Reset to the first record at or after this time: 2026-11-22T08:30+01:00, -15m, '2 hours ago', or seconds or
@@ -117,6 +117,9 @@ pub(super) async fn reset(
         );
     }
 
+    if let Some(offset) = to.to_offset {
+        clamp(admin, &mut resets, Offset(offset)).await?;
+    }
     if let Some(count) = to.shift_by {
         resets = shifted(admin, resets, count).await?;
     }
@@ -250,14 +253,42 @@ impl OffsetChange {
 }
 
 impl ResetTarget {
+    /// Returns the target to plan with. `--to-offset` and `--shift-by` adjust that plan afterwards.
     fn start_at(&self) -> StartAt {
-        match (self.to_offset, self.to_time) {
-            (Some(offset), _) => StartAt::Offset(Offset(offset)),
-            (None, Some(ms)) => StartAt::Timestamp(Timestamp(ms)),
-            (None, None) if self.to_earliest => StartAt::Start,
-            (None, None) => StartAt::End,
+        match self.to_time {
+            Some(ms) => StartAt::Timestamp(Timestamp(ms)),
+            None if self.to_earliest => StartAt::Start,
+            None => StartAt::End,
         }
     }
+}
+
+/// Moves each target as near to `offset` as its log allows. An offset that no partition has is probably mistyped.
+async fn clamp(admin: &Admin, resets: &mut [OffsetReset], offset: Offset) -> anyhow::Result<()> {
+    let partitions: Vec<_> = resets.iter().map(|reset| reset.partition.clone()).collect();
+    let ranges = offset_ranges(admin, &partitions).await?;
+    let exists = ranges
+        .iter()
+        .any(|(first, end)| (*first..=*end).contains(&offset));
+
+    for (reset, (first, end)) in resets.iter_mut().zip(ranges) {
+        let partition = &reset.partition;
+        require!(
+            exists,
+            Code::OffsetOutOfRange,
+            "{partition} has no offset {offset}: choose one from {first} through {end}"
+        );
+
+        reset.to = offset.max(first).min(end);
+        if reset.to != offset {
+            crate::output::note(&format!(
+                "warning: {partition} has no offset {offset}, so {} is used",
+                reset.to
+            ));
+        }
+    }
+
+    Ok(())
 }
 
 async fn shifted(

@@ -17,6 +17,7 @@ mod deployment;
 mod dev;
 mod diagnostics;
 mod error_advice;
+mod first_steps;
 mod flipped_bits;
 mod groups;
 mod health;
