@@ -248,6 +248,32 @@ const ALERTS: &[Alert] = &[
             topic, query `raftline_topic_oldest_transaction_age_seconds`.",
     },
     Alert {
+        name: "TableFilling",
+        query: "max by (job, table) (raftline_table_bytes{JOB} / raftline_table_quota_bytes{JOB}) > 0.9",
+        minutes: 5,
+        severity: WARNING,
+        summary: "Table {{ $labels.table }} has used over 90% of its quota.",
+        remedy: "At the quota, the table rejects new keys, leases and locks. Delete keys, or raise \
+                 `raftline.table.quota.bytes` with `raftline topic alter`.",
+    },
+    Alert {
+        name: "TableMemoryFilling",
+        query: "raftline_tables_memory_used_bytes{JOB} > 0.675 * raftline_tables_memory_max_bytes{JOB}",
+        minutes: 5,
+        severity: WARNING,
+        summary: "The tables on {{ $labels.instance }} use over 67.5% of `--table-memory`.",
+        remedy: "At 75%, the broker rejects writes that grow a table. Delete keys, raise `--table-memory`, or move a \
+                 replica to another broker with `raftline partition move`.",
+    },
+    Alert {
+        name: "BalancerPaused",
+        query: "max by (job) (raftline_balancer_paused{JOB}) == 1",
+        minutes: 60,
+        severity: WARNING,
+        summary: "The balancer has been paused for an hour.",
+        remedy: "Run `raftline cluster balancer`, which shows the cause. Balancing resumes when the cause is fixed.",
+    },
+    Alert {
         name: "LinkStopped",
         query: "sum by (job, link) (raftline_link_partitions{JOB, state=\"stopped\"}) > 0",
         minutes: 1,
