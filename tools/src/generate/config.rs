@@ -31,29 +31,73 @@ pub(super) fn reference() -> String {
         A repeated option is a list in the file, and comma-separated in a variable. Options are read at startup. See also [topic configs](topic-configs.md).\n\n\
         - `raftline generate config` prints a sample file.\n\
         - `raftlined --check` validates the options and certificates without opening any port or the data directory.\n\
-        - `raftlined --print-config`, or `--print-config=json`, shows each value and its source.\n\n\
-        | key | value | default | with `--dev` | meaning |\n| --- | --- | --- | --- | --- |\n";
+        - `raftlined --print-config`, or `--print-config=json`, shows each value and its source.\n";
 
-    let rows = KEYS.iter().map(|key| {
-        let code = |text: Option<&str>| text.map(|text| format!("`{text}`")).unwrap_or_default();
-        let value = match key.arity {
-            Arity::Switch => "a switch".to_owned(),
-            Arity::One => code(Some(key.value)),
-            Arity::Many => code(Some(key.value)) + ", repeated",
-        };
-        let cells = [
-            code(Some(key.name)),
-            value,
-            code(key.default),
-            code(key.dev_default),
-            key.help.to_owned(),
-        ];
-
-        format!(
-            "| {} |\n",
-            cells.map(|cell| cell.replace('|', r"\|")).join(" | ")
-        )
-    });
-
-    head.to_owned() + &rows.collect::<String>()
+    let mut page = head.to_owned();
+    for (title, _) in SUBJECTS {
+        page += &format!("\n## {title}\n\n{TABLE_HEAD}");
+        page.extend(KEYS.iter().filter(|key| subject(key) == *title).map(row));
+    }
+    page
 }
+
+/// Returns the subject with the longest prefix of the key's name.
+fn subject(key: &Key) -> &'static str {
+    SUBJECTS
+        .iter()
+        .flat_map(|(title, prefixes)| prefixes.split(' ').map(move |prefix| (*title, prefix)))
+        .filter(|(_, prefix)| key.name.starts_with(prefix))
+        .max_by_key(|(_, prefix)| prefix.len())
+        .map_or(SUBJECTS[0].0, |(title, _)| title)
+}
+
+fn row(key: &Key) -> String {
+    let code = |text: Option<&str>| text.map(|text| format!("`{text}`")).unwrap_or_default();
+    let value = match key.arity {
+        Arity::Switch => "a switch".to_owned(),
+        Arity::One => code(Some(key.value)),
+        Arity::Many => code(Some(key.value)) + ", repeated",
+    };
+    let cells = [
+        code(Some(key.name)),
+        value,
+        code(key.default),
+        code(key.dev_default),
+        key.help.to_owned(),
+    ];
+
+    format!(
+        "| {} |\n",
+        cells.map(|cell| cell.replace('|', r"\|")).join(" | ")
+    )
+}
+
+const TABLE_HEAD: &str =
+    "| key | value | default | with `--dev` | meaning |\n| --- | --- | --- | --- | --- |\n";
+
+/// The sections of the reference, with the prefixes of their keys. The first also takes the keys that match none.
+const SUBJECTS: &[(&str, &str)] = &[
+    ("Broker and cluster", "node cluster"),
+    (
+        "Listeners",
+        "grpc kafka http etcd redis advertise insecure max-connection",
+    ),
+    (
+        "Threads and storage",
+        "shards workers data-dir disk direct-io cleanup",
+    ),
+    ("Topic defaults", "auto-create default"),
+    ("Tables", "table etcd-table redis-table"),
+    ("Groups and transactions", "group offset transaction"),
+    (
+        "Replication and failover",
+        "alive broker-session election resend preferred lease replace drain",
+    ),
+    ("TLS", "tls peer-tls"),
+    (
+        "Logins and permissions",
+        "sasl login oauth acls super-users allow audit link-secrets",
+    ),
+    ("Bucket and backups", "bucket backup"),
+    ("Logs, metrics and traces", "log- metrics trace otlp"),
+];

@@ -46,10 +46,14 @@ fn the_docs_page_matches_the_config_table() {
         expected.push([vec![format!("`{}`", key.name)], cells.to_vec()].concat());
     }
 
-    let found: Vec<_> = rows()
+    let mut found: Vec<_> = rows()
         .into_iter()
         .filter(|cells| cells.len() == 6)
         .collect();
+
+    // The page groups the configs by subject.
+    found.sort();
+    expected.sort();
 
     for (found, expected) in found.iter().zip(&expected) {
         assert_eq!(
