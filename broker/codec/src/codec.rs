@@ -1,0 +1,493 @@
+//! Converts record values between JSON and the wire format of Confluent's serializers: a schema id followed by the
+//! encoded data.
+
+use crate::avro_schema::AvroSchema;
+use crate::fields::{self, Field};
+use crate::limits::with_stack;
+use crate::template::Template;
+use crate::{CodecError, Decoded, Format, avro_reader, avro_writer, json};
+use anyhow::Context as _;
+use prost_reflect::prost::Message as _;
+use prost_reflect::{DynamicMessage, FileDescriptor, MessageDescriptor};
+use raftline_schemas::limits::STACK_BYTES;
+use raftline_schemas::{Language, Reference, framing, protobuf};
+use serde::Serialize as _;
+use serde_json::Value;
+use std::collections::HashMap;
+use std::fmt::Display;
+use std::sync::Arc;
+
+/// An encoder and decoder for one registered schema. Build it once, and use it for many records.
+pub struct Codec {
+    id: u32,
+    kind: Kind,
+}
+
+/// Codecs by schema id.
+pub type Codecs = HashMap<u32, Arc<Codec>>;
+
+enum Kind {
+    Avro(Box<AvroSchema>),
+    Json(Box<JsonSchema>),
+    Protobuf(FileDescriptor),
+}
+
+/// The validator is built when it is first needed, so records can be read even if their schema is not supported.
+#[cfg_attr(not(feature = "parsers"), allow(dead_code))]
+struct JsonSchema {
+    text: String,
+    references: Vec<(String, String)>,
+    #[cfg(feature = "parsers")]
+    validator: std::sync::OnceLock<
+        Result<raftline_schemas::json::Validator, raftline_schemas::SchemaError>,
+    >,
+}
+
+/// Returns the schema id that the bytes start with. Zero does not count, because small binary integers start so.
+#[must_use]
+pub fn schema_id(bytes: &[u8]) -> Option<u32> {
+    framing::split(bytes)
+        .map(|(id, _)| id)
+        .filter(|id| *id != 0)
+}
+
+impl Codec {
+    /// Loads a schema. `references` includes indirect references, each before the schemas that use it.
+    ///
+    /// # Errors
+    /// The schema is invalid or unsupported.
+    pub fn new(
+        id: u32,
+        language: Language,
+        text: &str,
+        references: &[Reference<'_>],
+    ) -> Result<Self, CodecError> {
+        let kind = match language {
+            Language::Avro => Kind::Avro(
+                stacker::grow(STACK_BYTES, || AvroSchema::parse(text, references))
+                    .map_err(invalid)?
+                    .into(),
+            ),
+            Language::Json => Kind::Json(Box::new(JsonSchema {
+                text: text.to_owned(),
+                references: references
+                    .iter()
+                    .map(|it| (it.name.to_owned(), it.text.to_owned()))
+                    .collect(),
+                #[cfg(feature = "parsers")]
+                validator: std::sync::OnceLock::new(),
+            })),
+            Language::Protobuf => {
+                Kind::Protobuf(protobuf::file(text, references).map_err(invalid)?)
+            }
+        };
+
+        Ok(Self { id, kind })
+    }
+
+    /// Returns the schema's id in the registry.
+    #[must_use]
+    pub const fn id(&self) -> u32 {
+        self.id
+    }
+
+    /// Returns the language that the schema is written in.
+    #[must_use]
+    pub const fn language(&self) -> Language {
+        match self.kind {
+            Kind::Avro(_) => Language::Avro,
+            Kind::Json(_) => Language::Json,
+            Kind::Protobuf(_) => Language::Protobuf,
+        }
+    }
+
+    /// Returns the full names of a Protobuf schema's message types, the top-level ones first.
+    #[must_use]
+    pub fn messages(&self) -> Vec<String> {
+        let Kind::Protobuf(file) = &self.kind else {
+            return Vec::new();
+        };
+        messages(file)
+            .iter()
+            .map(|message| message.full_name().to_owned())
+            .collect()
+    }
+
+    /// Encodes JSON, after the schema id. `message` names the Protobuf type, unless the schema has only one.
+    ///
+    /// # Errors
+    /// The text is not JSON or does not match the schema, or the message type is unknown.
+    pub fn encode(&self, text: &[u8], message: Option<&str>) -> Result<Vec<u8>, CodecError> {
+        let mut bytes = framing::head(self.id).to_vec();
+        match &self.kind {
+            Kind::Avro(schema) => {
+                let value = json::checked(text).map_err(CodecError::NotJson)?;
+                bytes.extend(
+                    avro_writer::write(schema, value)
+                        .map_err(|error| error.downcast().unwrap_or_else(mismatch))?,
+                );
+            }
+            Kind::Json(schema) => {
+                schema.validate(&serde_json::from_slice(text).map_err(CodecError::NotJson)?)?;
+                bytes.extend_from_slice(text);
+            }
+            Kind::Protobuf(file) => {
+                let kind = select_message(file, message)?;
+                bytes.extend(framing::message_head(&message_path(&kind)));
+
+                let mut reader = serde_json::Deserializer::from_slice(text);
+                let value = with_stack(|| DynamicMessage::deserialize(kind, &mut reader))
+                    .map_err(mismatch)?;
+                reader.end().map_err(mismatch)?;
+                value.encode(&mut bytes).map_err(mismatch)?;
+            }
+        }
+
+        Ok(bytes)
+    }
+
+    /// Decodes the data that follows the schema id into JSON.
+    ///
+    /// # Errors
+    /// The data does not match the schema, or exceeds a limit.
+    pub fn decode(&self, data: &[u8]) -> Result<Vec<u8>, CodecError> {
+        self.read(data).map(|(text, _)| text).map_err(undecodable)
+    }
+
+    /// Returns the top-level fields. The list is empty if the schema does not describe a record.
+    ///
+    /// # Errors
+    /// The Protobuf message type is unknown, or must be chosen.
+    pub fn fields(&self, message: Option<&str>) -> Result<Vec<Field>, CodecError> {
+        Ok(match &self.kind {
+            Kind::Avro(schema) => fields::avro(schema),
+            Kind::Json(schema) => {
+                fields::json(&serde_json::from_str(&schema.text).map_err(invalid)?)
+            }
+            Kind::Protobuf(file) => fields::protobuf(&select_message(file, message)?),
+        })
+    }
+
+    /// Returns an example value as indented JSON, for a user to edit.
+    ///
+    /// # Errors
+    /// The Protobuf message type is unknown, or must be chosen.
+    pub fn template(&self, message: Option<&str>) -> Result<String, CodecError> {
+        let value = match &self.kind {
+            Kind::Avro(schema) => Template::new().avro(schema, &schema.root, 0),
+            Kind::Json(schema) => serde_json::from_str(&schema.text)
+                .ok()
+                .and_then(|root| Template::new().json(&root, &root, 0)),
+            Kind::Protobuf(file) => Template::new().protobuf(&select_message(file, message)?, 0),
+        };
+
+        Ok(format!("{:#}", value.unwrap_or_default()))
+    }
+
+    /// Decodes bytes that start with this schema's id, like [`crate::decode`] but whatever their size.
+    ///
+    /// # Errors
+    /// The data does not match the schema, or exceeds a limit.
+    pub fn display<'a>(&self, bytes: &'a [u8]) -> Result<Decoded<'a>, CodecError> {
+        let (_, data) = framing::split(bytes).unwrap_or_default();
+        let (text, message) = if let Kind::Json(_) = self.kind {
+            (
+                json::compact(json::checked(data).map_err(undecodable)?),
+                None,
+            )
+        } else {
+            let (text, message) = self.read(data).map_err(undecodable)?;
+            (
+                String::from_utf8(text).map_err(undecodable)?.into(),
+                message,
+            )
+        };
+
+        Ok(Decoded {
+            schema_id: Some(self.id),
+            message,
+            ..Decoded::new(bytes, text, Format::Schema)
+        })
+    }
+
+    fn read(&self, data: &[u8]) -> anyhow::Result<(Vec<u8>, Option<String>)> {
+        match &self.kind {
+            Kind::Avro(schema) => Ok((avro_reader::read(schema, data)?, None)),
+            Kind::Json(_) => Ok((data.to_vec(), None)),
+            Kind::Protobuf(file) => {
+                let (place, data) = framing::message(data).context(
+                    "the record does not say which Protobuf message type it holds (its message index is \
+                     missing or invalid)",
+                )?;
+                let kind = framing::message_at(file, &place).context(
+                    "the record refers to a Protobuf message type that the schema does not have",
+                )?;
+
+                let name = kind.full_name().to_owned();
+                let mut writer = serde_json::Serializer::with_formatter(
+                    json::Output::for_record(data),
+                    json::DepthLimit::default(),
+                );
+                with_stack(|| {
+                    anyhow::Ok(DynamicMessage::decode(kind, data)?.serialize(&mut writer)?)
+                })?;
+                Ok((writer.into_inner().bytes, Some(name)))
+            }
+        }
+    }
+}
+
+impl JsonSchema {
+    #[cfg(feature = "parsers")]
+    fn validate(&self, value: &Value) -> Result<(), CodecError> {
+        // References can nest a schema far more deeply than its text.
+        stacker::grow(STACK_BYTES, || {
+            let validator = self.validator.get_or_init(|| {
+                let references: Vec<_> = self
+                    .references
+                    .iter()
+                    .map(|(name, text)| Reference { name, text })
+                    .collect();
+                raftline_schemas::json::validator(&self.text, &references)
+            });
+
+            let outcome = validator.as_ref().map_err(invalid)?.validate(value);
+            outcome.map_err(|error| mismatch(format!("at `{}`: {error}", error.instance_path())))
+        })
+    }
+
+    #[cfg(not(feature = "parsers"))]
+    fn validate(&self, _: &Value) -> Result<(), CodecError> {
+        Err(invalid(raftline_schemas::SchemaError::NoParser))
+    }
+}
+
+fn invalid(error: impl Display) -> CodecError {
+    CodecError::Schema(format!("{error:#}"))
+}
+
+fn mismatch(error: impl Display) -> CodecError {
+    CodecError::Mismatch(format!("{error:#}"))
+}
+
+fn undecodable(error: impl Display) -> CodecError {
+    CodecError::Undecodable(format!("{error:#}"))
+}
+
+fn messages(file: &FileDescriptor) -> Vec<MessageDescriptor> {
+    let mut all: Vec<_> = file.messages().collect();
+    let mut next = 0;
+    while let Some(outer) = all.get(next).cloned() {
+        all.extend(outer.child_messages().filter(|inner| !inner.is_map_entry()));
+        next += 1;
+    }
+    all
+}
+
+fn select_message(
+    file: &FileDescriptor,
+    wanted: Option<&str>,
+) -> Result<MessageDescriptor, CodecError> {
+    let all = messages(file);
+    let found = match wanted {
+        Some(wanted) => all
+            .iter()
+            .find(|it| wanted == it.full_name() || wanted == it.name()),
+        None => all.first().filter(|_| file.messages().len() == 1),
+    };
+
+    found.cloned().ok_or_else(|| {
+        let mut names: Vec<_> = all.iter().map(MessageDescriptor::full_name).collect();
+        names.sort_unstable();
+        let names = names.join(", ");
+
+        CodecError::Message(match wanted {
+            Some(wanted) => format!("the schema has no message `{wanted}`: choose one of {names}"),
+            None => format!("the schema has several messages ({names}): choose one"),
+        })
+    })
+}
+
+/// Returns the indexes that locate a Protobuf message type in its file, from the top-level message down to the nested
+/// one.
+fn message_path(message: &MessageDescriptor) -> Vec<usize> {
+    let mut places = Vec::new();
+    let mut at = Some(message.clone());
+    while let Some(message) = at {
+        let outer = message.parent_message();
+        let siblings: Vec<MessageDescriptor> = match &outer {
+            Some(outer) => outer.child_messages().collect(),
+            None => message.parent_file().messages().collect(),
+        };
+        places.push(
+            siblings
+                .iter()
+                .position(|sibling| *sibling == message)
+                .unwrap_or_default(),
+        );
+
+        at = outer;
+    }
+
+    places.reverse();
+    places
+}
+
+#[cfg(all(test, feature = "parsers"))]
+mod tests {
+    use super::*;
+
+    struct Encoder(Codec, Option<&'static str>);
+
+    impl Encoder {
+        fn encode(&self, json: &[u8]) -> Result<Vec<u8>, CodecError> {
+            self.0.encode(json, self.1)
+        }
+    }
+
+    fn codec(language: Language, text: &str, message: Option<&'static str>) -> Encoder {
+        Encoder(
+            Codec::new(7, language, text, &[]).expect("a schema"),
+            message,
+        )
+    }
+
+    fn round_trip(codec: &Encoder, json: &str) -> String {
+        let written = codec
+            .encode(json.as_bytes())
+            .unwrap_or_else(|error| panic!("{json}: {error:#}"));
+        let (id, data) = framing::split(&written).expect("a schema's id");
+        assert_eq!(id, 7);
+        String::from_utf8(codec.0.decode(data).expect("what was written")).expect("JSON")
+    }
+
+    /// A crafted record must not be able to crash the consumers that decode it.
+    #[test]
+    fn rejects_records_that_would_exhaust_memory_or_stack() {
+        let list = r#"{"type":"record","name":"L","fields":[{"name":"next","type":["null","L"],"default":null}]}"#;
+        let endless = r#"{"type":"record","name":"R","fields":[{"name":"a","type":"R"}]}"#;
+        let huge = r#"{"type":"fixed","name":"F","size":1000000000000}"#;
+        let nothings = r#"{"type":"array","items":"null"}"#;
+        let many = [0xfe, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x01];
+        let nine_million = [0x80, 0xd1, 0xca, 0x08, 0];
+        let long = [2; 200_000];
+
+        for (schema, data) in [
+            (list, long.as_slice()),
+            (endless, &[0]),
+            (huge, &[0]),
+            (nothings, &many),
+            (nothings, &nine_million),
+            (r#""string""#, &many),
+        ] {
+            assert!(
+                codec(Language::Avro, schema, None).0.decode(data).is_err(),
+                "{schema}"
+            );
+        }
+    }
+
+    #[test]
+    fn json_round_trips_through_each_schema_language() {
+        let avro = codec(
+            Language::Avro,
+            r#"{"type":"record","name":"R","fields":[{"name":"id","type":"long"},
+               {"name":"note","type":["null","string"],"default":null},{"name":"tags","type":{"type":"array","items":"string"},"default":[]}]}"#,
+            None,
+        );
+        assert_eq!(
+            round_trip(&avro, r#"{"id":1,"note":"hot","tags":["a"]}"#),
+            r#"{"id":1,"note":"hot","tags":["a"]}"#
+        );
+        assert_eq!(
+            round_trip(&avro, r#"{"id":5000000000}"#),
+            r#"{"id":5000000000,"note":null,"tags":[]}"#
+        );
+
+        let wrong = avro
+            .encode(br#"{"id":1,"nota":"x"}"#)
+            .expect_err("a misspelt field");
+        assert!(wrong.to_string().contains("`nota`"), "{wrong}");
+        assert!(avro.encode(br#"{"note":"x"}"#).is_err() && avro.encode(b"{").is_err());
+
+        let odd = codec(
+            Language::Avro,
+            r#"{"type":"record","name":"O","fields":[{"name":"b","type":"bytes"},{"name":"f","type":{"type":"fixed","name":"F","size":2}},
+               {"name":"d","type":{"type":"bytes","logicalType":"decimal","precision":9,"scale":2}},
+               {"name":"u","type":[{"type":"record","name":"A","fields":[{"name":"x","type":"int"}]},
+                                   {"type":"record","name":"B","fields":[{"name":"x","type":"int"},{"name":"y","type":"F"}]},"string"]}]}"#,
+            None,
+        );
+
+        let line = |decimal: &str, union: &str| {
+            format!(r#"{{"b":"\u0000ÿ","f":"ab","d":"{decimal}","u":{union}}}"#)
+        };
+        let union = r#"{"x":1,"y":"cd"}"#;
+        let same = |found: String, expected: String| {
+            let read = |text: &str| serde_json::from_str::<Value>(text).expect("JSON");
+            assert_eq!(read(&found), read(&expected));
+        };
+
+        for decimal in ["12.34", "-0.05", "0.00", "-9999999.99", "1.28"] {
+            same(
+                round_trip(&odd, &line(decimal, union)),
+                line(decimal, union),
+            );
+        }
+
+        same(
+            round_trip(&odd, &line("1.00", r#"{"B":{"x":1,"y":"cd"}}"#)),
+            line("1.00", union),
+        );
+        same(
+            round_trip(&odd, &line("1.00", r#""text""#)),
+            line("1.00", r#""text""#),
+        );
+
+        for wrong in ["1.234", "12345678.00", "x"] {
+            assert!(
+                odd.encode(line(wrong, union).as_bytes()).is_err(),
+                "{wrong}"
+            );
+        }
+
+        // The unscaled value 1,234 in two bytes, after their length.
+        let written = odd
+            .encode(line("12.34", union).as_bytes())
+            .expect("a value");
+        assert!(
+            written.windows(3).any(|bytes| bytes == [4, 0x04, 0xd2]),
+            "{written:?}"
+        );
+
+        let defaults = codec(
+            Language::Avro,
+            r#"{"type":"record","name":"D","fields":[{"name":"price","type":{"type":"bytes","logicalType":"decimal","precision":10,"scale":2},
+               "default":"\u0001\u0000"},{"name":"note","type":["string","null"],"default":"-"}]}"#,
+            None,
+        );
+        same(
+            round_trip(&defaults, "{}"),
+            r#"{"price":"2.56","note":"-"}"#.to_owned(),
+        );
+
+        let json = codec(
+            Language::Json,
+            r#"{"type":"object","properties":{"id":{"type":"integer"}}}"#,
+            None,
+        );
+        assert_eq!(round_trip(&json, r#"{"id": 1}"#), r#"{"id": 1}"#);
+
+        let wrong = json.encode(br#"{"id":"x"}"#).expect_err("no integer");
+        assert!(wrong.to_string().contains("/id"), "{wrong}");
+
+        let text = r#"syntax = "proto3"; package p; message A { int32 a = 1; } message B { message C { string c = 1; } }"#;
+        let nested = codec(Language::Protobuf, text, Some("p.B.C"));
+        assert_eq!(round_trip(&nested, r#"{"c":"x"}"#), r#"{"c":"x"}"#);
+        assert!(nested.encode(br#"{"d":"x"}"#).is_err());
+
+        let file = protobuf::file(text, &[]).expect("Protobuf");
+        let several = select_message(&file, None).expect_err("there are two");
+        assert!(several.to_string().contains("p.A, p.B, p.B.C"), "{several}");
+    }
+}
