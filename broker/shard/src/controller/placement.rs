@@ -92,18 +92,17 @@ pub(crate) fn place(
     .map(of);
     let ranks = ranks.map(|brokers| across_racks(image, brokers));
     let [healthy, unhealthy, down, cordoned] = &ranks;
+    let percent_max = image.balancer.settings.usage_percent_max;
+    let weights::Rotation {
+        mut weighted,
+        crowded,
+    } = weights::rotation(healthy, capacity, percent_max);
 
     // If every broker gets a replica anyway, weights would only make the leaders uneven.
-    let has_choice = healthy.len() > replication;
-    let capacity = |node| {
-        if has_choice {
-            capacity(node)
-        } else {
-            FreeCapacity::default()
-        }
-    };
-    let percent_max = image.balancer.settings.usage_percent_max;
-    let weights::Rotation { weighted, crowded } = weights::rotation(healthy, capacity, percent_max);
+    if healthy.len() <= replication {
+        weighted.clone_from(healthy);
+        weighted.retain(|node| !crowded.contains(node));
+    }
 
     let takers = healthy.iter().chain(unhealthy).chain(down).copied();
     let rounds: Vec<usize> = rack_rounds(image, takers)
