@@ -12,11 +12,14 @@ mod backups;
 mod balancer;
 mod brokers;
 mod changes;
+mod codecs;
+mod encoding;
 mod event_stream;
 mod groups;
 mod lags;
 mod letters;
 mod links;
+mod messages;
 mod offsets;
 mod records;
 mod sessions;
@@ -41,6 +44,7 @@ use axum::response::{IntoResponse, Redirect, Response};
 use axum::routing::{MethodRouter, delete, get, put};
 use axum::{Extension, Json};
 use parking_lot::Mutex;
+use raftline_codec::Format;
 use raftline_listener::client_identity::ClientIdentity;
 use raftline_proto::access::{Operation, Resource};
 use raftline_proto::ids::{NodeId, TopicId};
@@ -69,8 +73,9 @@ pub(crate) struct Console {
     sessions: Mutex<VecDeque<Arc<BrowserSession>>>,
     /// The principal of each open server-sent event stream. The weak reference expires when its stream ends.
     streams: Mutex<Vec<Weak<Arc<str>>>>,
-    /// A lock that allows only one batch to be decompressed at a time, because a batch can expand a thousandfold.
+    /// A lock that allows only one job to decompress, decode or encode at a time, because data can expand a thousandfold.
     decompression_lock: Arc<tokio::sync::Mutex<()>>,
+    codecs: codecs::CodecCache,
     /// The cached JSON of the console's page of broker configs, which do not change while the broker runs.
     broker_configs: OnceLock<String>,
     /// A short-lived cache of replica states, keyed by the Raft groups of the partitions on one page of the console.
@@ -104,7 +109,7 @@ pub(crate) struct Viewer {
 
 /// The query parameters of all console views (the JSON documents behind the pages). Each view reads only the parameters
 /// that apply to it.
-#[derive(Default, Deserialize)]
+#[derive(Clone, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 struct ViewQuery {
     /// The name of the topic, group or subject.
@@ -132,6 +137,14 @@ struct ViewQuery {
     id: String,
     /// The offsets to scan, as a comma-separated list of `PARTITION:FROM:UP_TO`.
     ranges: String,
+    /// A field filter that messages must match.
+    condition: String,
+    key_format: Format,
+    value_format: Format,
+    /// Whether to return long messages untruncated.
+    whole: bool,
+    /// A Protobuf message type.
+    message: Option<String>,
     /// The topic whose offsets a reset changes. The default is every topic with committed offsets.
     topic: String,
     /// The number of records by which a reset moves the committed offsets.
@@ -335,7 +348,27 @@ pub(crate) fn routes(paths: Routes) -> Routes {
         .serve(
             "/console/api/messages",
             ("ConsoleMessages", Fetch, ByName),
-            view!(records::messages),
+            view!(messages::search),
+        )
+        .serve(
+            "/console/api/template",
+            ("ConsoleTemplate", Describe, ByName),
+            view!(encoding::template),
+        )
+        .serve(
+            "/console/api/encoding",
+            ("ConsoleEncode", Produce, ByName),
+            put(encoding::encode),
+        )
+        .serve(
+            "/console/api/lines",
+            ("ConsoleParseLines", Produce, ByName),
+            put(encoding::parse_lines),
+        )
+        .serve(
+            "/console/api/batch",
+            ("ConsoleProduceBatch", Produce, ByName),
+            put(writes::produce_batch),
         )
         .serve(
             "/console/api/records",

@@ -31,13 +31,36 @@ pub const BROWSED_PARTITIONS_MAX: usize = 32;
 /// switch would cost more than the scan.
 pub const SCANNED_IN_PLACE_BYTES_MAX: usize = 16 << 10;
 
-/// How long the message browser pauses for each non-empty partition that it reads. This is about ten times the longest
-/// read, so that a search cannot occupy a whole core.
+/// How long the message browser pauses after each read, so that a search leaves the leader time for clients.
 pub const BROWSING_PAUSE: Duration = Duration::from_millis(5);
 
 /// The maximum bytes of a record's value that the console displays. The limit for a key, and for each header, is 1/64
 /// of this.
 pub const VALUE_BYTES_MAX: usize = 64 << 10;
+
+/// A search request starts no further read after this time, and reports its progress.
+pub const SEARCH_SLICE_TIME: Duration = Duration::from_millis(500);
+
+/// How long one search decodes records before other requests get their turn.
+pub const SEARCH_TURN_TIME: Duration = Duration::from_millis(200);
+
+/// The maximum bytes of a key, value or header that are decoded, and of a record that is returned whole.
+pub const DECODED_PART_BYTES_MAX: usize = 4 << 20;
+
+/// The maximum headers of a record that are decoded.
+pub const DECODED_HEADERS_MAX: usize = 10_000;
+
+/// The maximum cached codecs.
+pub const CODECS_MAX: usize = 128;
+
+/// The maximum bytes of schema text behind all cached codecs.
+pub const CODEC_SOURCE_BYTES_MAX: usize = 4 << 20;
+
+/// A scan releases its codecs once it holds more than this many.
+pub const CODECS_PER_SCAN_MAX: usize = 8;
+
+/// The maximum records that one request parses or produces.
+pub const IMPORTED_RECORDS_MAX: usize = 1000;
 
 /// The maximum displayed headers of a record.
 pub const HEADERS_MAX: usize = 32;

@@ -254,7 +254,7 @@ impl SchemaRegistry {
         self.run_blocking(describe).await?
     }
 
-    /// Returns the definition with which the web console decodes records. For Protobuf, that is a JSON summary of the
+    /// Returns the definition that `/console/api/schema` serves. For Protobuf, that is a JSON summary of the
     /// schema. Otherwise it is the texts of the referenced schemas, followed by the schema's own text. Also returns all
     /// references used, so that the caller can check permissions on them.
     pub async fn decoder_definition(
@@ -449,7 +449,10 @@ pub fn versions(
 }
 
 /// Resolves references transitively. Returns each schema with its reference name, dependencies first.
-fn referenced(
+///
+/// # Errors
+/// Fails if a referenced version does not exist, or there are too many.
+pub fn referenced(
     schemas: &Schemas,
     context: &str,
     references: &[SchemaReference],
@@ -508,7 +511,8 @@ fn parse(
     raftline_schemas::parse_with(language, text, &as_references(others), validation)
 }
 
-fn as_references(others: &[(String, Arc<Schema>)]) -> Vec<Reference<'_>> {
+/// Converts the result of [`referenced`] for a parser.
+pub fn as_references(others: &[(String, Arc<Schema>)]) -> Vec<Reference<'_>> {
     others
         .iter()
         .map(|(name, schema)| Reference {

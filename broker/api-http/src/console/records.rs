@@ -1,39 +1,32 @@
-//! The record browser. Values are sent unparsed, in base64, and decoded in the browser, so that decoding a record
-//! cannot harm the broker.
+//! Lists a topic's stored records in base64, by cursor. `messages` decodes and searches records for the pages.
 
+use super::codecs::in_turn;
 use super::{ViewQuery, ViewResult, Viewer, list_view, not_found};
 use crate::json::HttpError;
 use crate::limits::{
     BROWSED_PARTITIONS_MAX, BROWSING_PAUSE, HEADERS_MAX, PAGE_BYTES_MAX, ROWS_MAX,
     SCANNED_IN_PLACE_BYTES_MAX, VALUE_BYTES_MAX,
 };
-use axum::http::StatusCode;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use raftline_proto::access::{Operation, QuotaKind};
-use raftline_proto::batch::{BatchError, BatchHeader, BatchView, Codec};
+use raftline_proto::batch::{BatchError, BatchHeader, BatchView, Codec, Record};
 use raftline_proto::ids::NodeId;
 use raftline_services::inquiry::{BrowseFrom, Inquiry};
 use raftline_services::inspection::excerpts::Excerpt;
 use serde::Serialize;
-use serde_json::json;
 use serde_json::value::{RawValue, to_raw_value};
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
-use std::sync::Arc;
 
 /// The state of the record browser's scan of one partition, while one response is built.
 struct PartitionScan {
     partition: usize,
     group: u64,
     from: BrowseFrom,
-    /// The offset at which the scan stops.
-    up_to: u64,
     /// A text that a record's key must contain.
     filter: String,
-    /// A text in lower case that a record's key, value or headers must contain, ignoring ASCII case.
-    search: String,
     only_committed: bool,
     records_max: usize,
     bytes_left: usize,
@@ -41,8 +34,6 @@ struct PartitionScan {
     next: u64,
     /// True if the scan reached the current end of the partition.
     is_at_end: bool,
-    /// The timestamps of the first and the last scanned record, whether or not they matched.
-    times: Option<(i64, i64)>,
     /// The matching records, each a serialised [`RecordRow`].
     found: Vec<Box<RawValue>>,
 }
@@ -51,15 +42,24 @@ struct PartitionScan {
 type ScanOutcomes = BTreeMap<usize, Result<PartitionScan, String>>;
 
 #[derive(Serialize)]
-struct RecordRow {
+#[cfg_attr(test, derive(ts_rs::TS))]
+pub(super) struct RecordRow {
     partition: usize,
-    offset: u64,
+    pub(super) offset: u64,
     time: i64,
     key: Option<String>,
     value: Option<String>,
     /// Size of the whole value in bytes. `value` may be truncated.
     size: Option<usize>,
     headers: Vec<[Option<String>; 2]>,
+}
+
+#[derive(Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
+struct RecordCursor {
+    cursor: String,
+    is_at_end: bool,
+    remarks: Vec<String>,
 }
 
 pub(super) async fn records(viewer: &Viewer, query: &mut ViewQuery) -> ViewResult {
@@ -136,10 +136,7 @@ pub(super) async fn records(viewer: &Viewer, query: &mut ViewQuery) -> ViewResul
                 partition,
                 group: record.group.0,
                 from,
-                up_to: u64::MAX,
                 filter: query.filter.clone(),
-                search: String::new(),
-                times: None,
                 only_committed,
                 records_max,
                 bytes_left,
@@ -167,87 +164,12 @@ pub(super) async fn records(viewer: &Viewer, query: &mut ViewQuery) -> ViewResul
     query.cursor = write_cursor(&cursor);
     Ok(list_view(
         rows,
-        json!({ "cursor": query.cursor, "is_at_end": is_at_end, "remarks": remarks }),
+        RecordCursor {
+            cursor: query.cursor.clone(),
+            is_at_end,
+            remarks,
+        },
     ))
-}
-
-/// Scans the offset ranges in the parameter `ranges` forwards, and reports how far each scan got. The browser chooses
-/// the ranges, which lets it read backwards and merge any number of partitions by time.
-pub(super) async fn messages(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
-    let topic = viewer.topic(Operation::Read, &query.name)?;
-    let only_committed = only_committed(query)?;
-    let ranges = query.ranges.split(',').map(|range| {
-        let numbers: Vec<u64> = range
-            .split(':')
-            .map(|number| number.parse().ok())
-            .collect::<Option<_>>()?;
-        let [partition, from, up_to] = numbers[..] else {
-            return None;
-        };
-        Some((usize::try_from(partition).ok()?, from..up_to))
-    });
-
-    let ranges = ranges
-        .collect::<Option<BTreeMap<_, _>>>()
-        .filter(|all| all.len() <= BROWSED_PARTITIONS_MAX);
-    let ranges = ranges.ok_or_else(|| {
-        HttpError::malformed(format!(
-            "the parameter `ranges` must list 1 to {BROWSED_PARTITIONS_MAX} offset ranges, separated by \
-             commas. Write each as PARTITION:FIRST_OFFSET:END_OFFSET (end excluded), for example 0:100:200"
-        ))
-    })?;
-
-    if query.topic_id()?.is_some_and(|id| id != topic.id) {
-        return Err(HttpError::new(
-            StatusCode::CONFLICT,
-            409,
-            "reading stopped, because the topic was deleted and recreated. Reload the page to read the new \
-             topic",
-        ));
-    }
-
-    let outlook = viewer.broker.liveness.snapshot();
-    let mut by_leader = BTreeMap::<_, VecDeque<_>>::new();
-    for (&partition, range) in &ranges {
-        let record = topic
-            .partitions
-            .get(partition)
-            .ok_or_else(|| not_found("the topic has no such partition"))?;
-        let (leader, _) = viewer.broker.liveness.leader_and_in_sync(&outlook, record);
-
-        by_leader
-            .entry(leader)
-            .or_default()
-            .push_back(PartitionScan {
-                partition,
-                group: record.group.0,
-                from: BrowseFrom::Offset(range.start),
-                up_to: range.end,
-                filter: String::new(),
-                search: query.filter.to_ascii_lowercase(),
-                only_committed,
-                records_max: ROWS_MAX,
-                bytes_left: PAGE_BYTES_MAX / ranges.len(),
-                next: range.start,
-                is_at_end: true,
-                times: None,
-                found: Vec::new(),
-            });
-    }
-
-    let mut rows = Vec::new();
-    let mut scans = Vec::new();
-    for (partition, outcome) in scan_all(viewer, by_leader).await {
-        scans.push(match outcome {
-            Ok(scan) => {
-                rows.extend(scan.found);
-                json!({ "partition": partition, "next": scan.next, "is_at_end": scan.is_at_end, "times": scan.times })
-            }
-            Err(why) => json!({ "partition": partition, "error": why }),
-        });
-    }
-
-    Ok(list_view(rows, json!({ "scans": scans })))
 }
 
 pub(super) fn only_committed(query: &ViewQuery) -> Result<bool, HttpError> {
@@ -341,23 +263,8 @@ async fn scan_first(
         only_committed: scans[0].only_committed,
     };
 
-    let leader = leader.ok_or(
-        "the partition has no leader. Try again shortly. If this persists, run `raftline cluster health`",
-    )?;
-    let (excerpts, batches): (Vec<Result<Excerpt, String>>, _) = viewer
-        .broker
-        .inspection
-        .inquire(leader, inquiry)
-        .await
-        .map_err(|error| super::writes::explain(&error, leader))?;
-
-    if !(1..=scans.len()).contains(&excerpts.len()) {
-        return Err(
-            "internal error. Reload the page. If this repeats, please report it with `raftline debug \
-             bundle`"
-                .to_owned(),
-        );
-    }
+    let (mut excerpts, batches) = excerpts(viewer, leader, inquiry).await?;
+    excerpts.truncate(scans.len());
 
     let mut batches = batches.into_iter();
     let mut outcomes = ScanOutcomes::new();
@@ -381,15 +288,89 @@ async fn scan_first(
     Ok(outcomes)
 }
 
+/// Sends an `Inquiry::Excerpts` to a leader. The answer covers at least one partition.
+pub(super) async fn excerpts(
+    viewer: &Viewer,
+    leader: Option<NodeId>,
+    inquiry: Inquiry,
+) -> Result<(Vec<Result<Excerpt, String>>, Vec<Bytes>), String> {
+    let leader = leader.ok_or(
+        "the partition has no leader. Try again shortly. If this persists, run `raftline cluster health`",
+    )?;
+    let (excerpts, batches): (Vec<Result<Excerpt, String>>, _) = viewer
+        .broker
+        .inspection
+        .inquire(leader, inquiry)
+        .await
+        .map_err(|error| super::writes::explain(&error, leader))?;
+
+    if excerpts.is_empty() {
+        return Err(
+            "internal error. Reload the page. If this repeats, please report it with `raftline debug \
+             bundle`"
+                .to_owned(),
+        );
+    }
+
+    Ok((excerpts, batches))
+}
+
+/// Pauses after a read, and charges it to the viewer's fetch quota.
+pub(super) async fn pace(viewer: &Viewer, batches: &[Bytes]) {
+    let admission = &viewer.broker.admission;
+    let bytes = batches.iter().map(Bytes::len).sum();
+
+    tokio::time::sleep(BROWSING_PAUSE).await;
+    admission
+        .throttle(admission.charge(&viewer.context, QuotaKind::Fetch, bytes))
+        .await;
+}
+
+impl RecordRow {
+    /// Builds a row. `other_bytes_max` limits the key, and each header's name and value.
+    pub(super) fn new(
+        partition: usize,
+        record: &Record<'_>,
+        value_bytes_max: usize,
+        other_bytes_max: usize,
+        headers_max: usize,
+    ) -> Self {
+        let other = |bytes| encoded(bytes, other_bytes_max);
+
+        Self {
+            partition,
+            offset: record.offset.0,
+            time: record.timestamp.0,
+            key: other(record.key),
+            value: encoded(record.value, value_bytes_max),
+            size: record.value.map(<[u8]>::len),
+            headers: record
+                .headers
+                .take(headers_max)
+                .map(|header| [other(Some(header.name)), other(header.value)])
+                .collect(),
+        }
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.headers
+            .iter()
+            .flatten()
+            .chain([&self.key, &self.value])
+            .flatten()
+            .map(String::len)
+            .sum()
+    }
+}
+
 impl PartitionScan {
     /// Returns the number of records to read, which for a search is more than the number to return.
-    fn records_needed(&self) -> u64 {
-        let wanted = if self.filter.is_empty() && self.search.is_empty() {
+    const fn records_needed(&self) -> u64 {
+        if self.filter.is_empty() {
             self.records_max as u64
         } else {
             u64::MAX
-        };
-        wanted.min(self.up_to.saturating_sub(self.next))
+        }
     }
 
     async fn run(
@@ -398,56 +379,34 @@ impl PartitionScan {
         offsets: Range<u64>,
         batches: Vec<Bytes>,
     ) -> Result<Self, String> {
-        let broker = &viewer.broker;
         self.next = self.next.max(offsets.start);
         if batches.is_empty() {
             return Ok(self);
         }
 
-        tokio::time::sleep(BROWSING_PAUSE).await;
-        let bytes = batches.iter().map(Bytes::len).sum();
-        broker
-            .admission
-            .throttle(
-                broker
-                    .admission
-                    .charge(&viewer.context, QuotaKind::Fetch, bytes),
-            )
-            .await;
+        pace(viewer, &batches).await;
 
+        let bytes: usize = batches.iter().map(Bytes::len).sum();
         let is_light =
             bytes <= SCANNED_IN_PLACE_BYTES_MAX && batches.iter().all(|it| is_uncompressed(it));
         let scan = move || {
             self.take(&batches)
                 .map_err(|error| format!("at offset {}: {error:#}", self.next))?;
-            self.is_at_end = self.next >= offsets.end.min(self.up_to);
+            self.is_at_end = self.next >= offsets.end;
             Ok(self)
         };
         if is_light {
             return scan();
         }
 
-        let turn = Arc::clone(&viewer.console.decompression_lock)
-            .lock_owned()
-            .await;
-        let scanned = tokio::task::spawn_blocking(move || {
-            let _turn = turn;
-            scan()
-        });
-        scanned.await.map_err(|error| error.to_string())?
+        in_turn(viewer, move |_| scan())
+            .await
+            .map_err(|error| error.message)?
     }
 
     fn take(&mut self, batches: &[Bytes]) -> Result<(), BatchError> {
         let filter = memchr::memmem::Finder::new(&self.filter);
         let mut unpacked = 0;
-        let search = memchr::memmem::Finder::new(&self.search);
-        let mut lowered = Vec::new();
-        let mut contains = |bytes: Option<&[u8]>| {
-            lowered.clear();
-            lowered.extend_from_slice(bytes.unwrap_or_default());
-            lowered.make_ascii_lowercase();
-            search.find(&lowered).is_some()
-        };
 
         for batch in batches {
             let view = BatchView::open(batch)?;
@@ -457,56 +416,20 @@ impl PartitionScan {
                     return Ok(());
                 }
 
-                if record.offset.0 >= self.up_to {
-                    self.next = self.next.max(self.up_to);
-                    return Ok(());
-                } else if record.offset.0 < self.next {
+                if record.offset.0 < self.next {
                     continue;
                 }
 
-                self.times = Some((
-                    self.times.map_or(record.timestamp.0, |(first, _)| first),
-                    record.timestamp.0,
-                ));
+                if filter.find(record.key.unwrap_or_default()).is_some() {
+                    let row = RecordRow::new(
+                        self.partition,
+                        &record,
+                        VALUE_BYTES_MAX,
+                        VALUE_BYTES_MAX / 64,
+                        HEADERS_MAX,
+                    );
 
-                let is_found = self.search.is_empty()
-                    || contains(record.key)
-                    || contains(record.value)
-                    || { record.headers }
-                        .any(|header| contains(Some(header.name)) || contains(header.value));
-
-                if is_found && filter.find(record.key.unwrap_or_default()).is_some() {
-                    let size = record.value.map(<[u8]>::len);
-                    let small = |bytes| encoded(bytes, VALUE_BYTES_MAX / 64);
-                    let headers: Vec<_> = record
-                        .headers
-                        .take(HEADERS_MAX)
-                        .map(|header| [small(Some(header.name)), small(header.value)])
-                        .collect();
-
-                    let key = small(record.key);
-                    let value = encoded(record.value, VALUE_BYTES_MAX);
-                    let shown = headers
-                        .iter()
-                        .flatten()
-                        .chain([&key, &value])
-                        .flatten()
-                        .map(String::len)
-                        .sum();
-                    self.bytes_left = self.bytes_left.saturating_sub(shown);
-
-                    let offset = record.offset.0;
-                    let time = record.timestamp.0;
-                    let row = RecordRow {
-                        partition: self.partition,
-                        offset,
-                        time,
-                        key,
-                        value,
-                        size,
-                        headers,
-                    };
-
+                    self.bytes_left = self.bytes_left.saturating_sub(row.bytes());
                     self.found.push(to_raw_value(&row).expect("it has no map"));
                 }
 
@@ -529,6 +452,12 @@ fn is_uncompressed(batch: &[u8]) -> bool {
         .is_ok_and(|header| matches!(header.attributes.codec(), Ok(Codec::None)))
 }
 
-pub(super) fn encoded(bytes: Option<&[u8]>, bytes_max: usize) -> Option<String> {
+fn encoded(bytes: Option<&[u8]>, bytes_max: usize) -> Option<String> {
     bytes.map(|bytes| STANDARD.encode(&bytes[..bytes.len().min(bytes_max)]))
+}
+
+#[cfg(test)]
+pub(super) fn declare(types: &mut super::typescript::Declarations) {
+    types.add::<RecordRow>();
+    types.add::<RecordCursor>();
 }

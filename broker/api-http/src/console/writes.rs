@@ -1,16 +1,19 @@
 //! Produces and deletes records. This broker authorises, validates and audits a request, and the leader executes it.
 
+use super::codecs::in_turn;
 use super::offsets::by_leader;
-use super::{Action, Body, Done, Viewer, not_found, unavailable};
+use super::{Action, Body, Done, Viewer, done, not_found, unavailable};
 use crate::json::{HttpError, JsonBody};
-use crate::limits::ROWS_MAX;
+use crate::limits::{IMPORTED_RECORDS_MAX, ROWS_MAX};
 use axum::Json;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
 use raftline_proto::access::{Operation, QuotaKind};
 use raftline_proto::batch::{Builder, Codec, Header};
 use raftline_proto::ids::NodeId;
 use raftline_proto::metadata::PartitionRecord;
+use raftline_proto::time::Timestamp;
 use raftline_services::audit::{self, Outcome, changes};
 use raftline_services::batches::scan::ScanBudget;
 use raftline_services::batches::{BatchRefusal, OVER_BUDGET, SCHEMAS_UNDECIDED};
@@ -18,12 +21,13 @@ use raftline_services::inquiry::{Inquiry, InquiryError};
 use raftline_services::inspection::writes::{WriteFailure, WriteOutcome};
 use raftline_services::partitions::Writable;
 use raftline_shard::image::TopicImage;
-use serde::Deserialize;
 use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 /// A record to produce. Its key, value and header values are in base64.
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
 #[serde(deny_unknown_fields)]
 pub(super) struct NewRecord {
     partition: usize,
@@ -34,48 +38,74 @@ pub(super) struct NewRecord {
 }
 
 #[derive(Deserialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
 #[serde(deny_unknown_fields)]
 pub(super) struct RecordDeletion {
     /// Pairs of a partition and the first offset to keep in it.
     up_to: Vec<(usize, u64)>,
 }
 
-pub(super) async fn produce(Action(viewer, query): Action, body: Body<NewRecord>) -> Done {
+/// Records to produce to one partition, all or none.
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
+#[serde(deny_unknown_fields)]
+pub(super) struct NewBatch {
+    partition: usize,
+    records: Vec<RecordContent>,
+}
+
+/// A record of a batch. Its key, value and header values are in base64.
+#[derive(Serialize, Deserialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
+#[serde(deny_unknown_fields)]
+pub(super) struct RecordContent {
+    /// The default is the broker's time.
+    pub(super) timestamp: Option<i64>,
+    pub(super) key: Option<String>,
+    pub(super) value: Option<String>,
+    pub(super) headers: Vec<(String, Option<String>)>,
+}
+
+#[derive(Serialize)]
+#[cfg_attr(test, derive(ts_rs::TS))]
+pub(super) struct ProducedAt {
+    partition: usize,
+    offset: u64,
+}
+
+pub(super) async fn produce(action: Action, body: Body<NewRecord>) -> Done<ProducedAt> {
+    let batch = body.map(|JsonBody(record)| {
+        JsonBody(NewBatch {
+            partition: record.partition,
+            records: vec![RecordContent {
+                timestamp: None,
+                key: record.key,
+                value: record.value,
+                headers: record.headers,
+            }],
+        })
+    });
+
+    produce_batch(action, batch).await
+}
+
+pub(super) async fn produce_batch(
+    Action(viewer, query): Action,
+    body: Body<NewBatch>,
+) -> Done<ProducedAt> {
     let Viewer {
         broker, context, ..
     } = &viewer;
     let topic = viewer.topic(Operation::Write, &query.name)?;
-    let JsonBody(record) = body?;
+    let NewBatch {
+        partition: index,
+        records,
+    } = body?.0;
     let writable = Writable::of(&topic).map_err(|error| invalid(error.to_string()))?;
-    let partition = find_partition(&topic, record.partition)?;
-    let key = decode(record.key.as_ref())?;
-    let value = decode(record.value.as_ref())?;
-    let values = record
-        .headers
-        .iter()
-        .map(|(_, value)| decode(value.as_ref()))
-        .collect::<Result<Vec<_>, _>>()?;
-    let headers = record.headers.iter().zip(&values);
-    let headers: Vec<_> = headers
-        .map(|((name, _), value)| Header {
-            name: name.as_bytes(),
-            value: value.as_deref(),
-        })
-        .collect();
+    let partition = find_partition(&topic, index)?;
 
-    let rejected =
-        |why: &dyn std::fmt::Display| invalid(format!("the record was not produced: {why}"));
-    let mut builder = Builder::new(Codec::None);
-    builder
-        .push(
-            broker.clock.now().wall,
-            key.as_deref(),
-            value.as_deref(),
-            &headers,
-        )
-        .map_err(|why| rejected(&why))?;
-
-    let batch = builder.build();
+    let now = broker.clock.now().wall;
+    let batch = in_turn(&viewer, move |_| build_batch(&records, now)).await??;
     broker
         .admission
         .throttle(
@@ -113,9 +143,10 @@ pub(super) async fn produce(Action(viewer, query): Action, body: Body<NewRecord>
         .await
         .flatten()
     {
-        Ok(offset) => Ok(Json(
-            json!({ "partition": record.partition, "offset": offset }),
-        )),
+        Ok(offset) => Ok(Json(ProducedAt {
+            partition: index,
+            offset,
+        })),
         Err(WriteFailure::Rejected(why)) => Err(rejected(&why)),
         Err(WriteFailure::Unknown) => Err(unavailable(
             "the record may or may not have been produced, because its commit was not confirmed: look for it before you \
@@ -194,7 +225,7 @@ pub(super) async fn delete_records(
         }
     }
 
-    Ok(Json(json!({})))
+    Ok(done(()))
 }
 
 /// Returns one outcome for the deletions of one leader, which is unknown if only some of them succeeded.
@@ -255,11 +286,62 @@ fn find_partition(topic: &TopicImage, index: usize) -> Result<&PartitionRecord, 
     })
 }
 
+fn build_batch(records: &[RecordContent], now: Timestamp) -> Result<Bytes, HttpError> {
+    if !(1..=IMPORTED_RECORDS_MAX).contains(&records.len()) {
+        return Err(invalid(format!(
+            "nothing was produced: one request must have 1 to {IMPORTED_RECORDS_MAX} records"
+        )));
+    }
+
+    let mut builder = Builder::new(Codec::None);
+    for record in records {
+        let key = decode(record.key.as_ref())?;
+        let value = decode(record.value.as_ref())?;
+        let values = record
+            .headers
+            .iter()
+            .map(|(_, value)| decode(value.as_ref()))
+            .collect::<Result<Vec<_>, _>>()?;
+        let headers: Vec<_> = record
+            .headers
+            .iter()
+            .zip(&values)
+            .map(|((name, _), value)| Header {
+                name: name.as_bytes(),
+                value: value.as_deref(),
+            })
+            .collect();
+
+        builder
+            .push(
+                record.timestamp.map_or(now, Timestamp),
+                key.as_deref(),
+                value.as_deref(),
+                &headers,
+            )
+            .map_err(|why| rejected(&why))?;
+    }
+
+    Ok(builder.build())
+}
+
+fn rejected(why: &dyn std::fmt::Display) -> HttpError {
+    invalid(format!("the record was not produced: {why}"))
+}
+
 fn decode(text: Option<&String>) -> Result<Option<Vec<u8>>, HttpError> {
     let decoded = text.map(|text| STANDARD.decode(text)).transpose();
     decoded.map_err(|_| HttpError::malformed("keys, values and header values must be in base64"))
 }
 
-fn invalid(why: impl Into<String>) -> HttpError {
+pub(super) fn invalid(why: impl Into<String>) -> HttpError {
     HttpError::unprocessable(422, why)
+}
+
+#[cfg(test)]
+pub(super) fn declare(types: &mut super::typescript::Declarations) {
+    types.add::<NewRecord>();
+    types.add::<NewBatch>();
+    types.add::<ProducedAt>();
+    types.add::<RecordDeletion>();
 }

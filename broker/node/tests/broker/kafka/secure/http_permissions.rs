@@ -38,6 +38,10 @@ ConsoleCreateTopic PUT /console/api/topic?name=t create topic:t | create cluster
 ConsoleDeleteTopic DELETE /console/api/topic?name=gone delete topic:gone | delete cluster
 ConsoleAddPartitions PUT /console/api/partitions?name=t alter topic:t
 ConsoleMessages GET /console/api/messages?name=t&ranges=0:0:1 read topic:t
+ConsoleTemplate GET /console/api/template?number=1 describe topic:t
+ConsoleEncode PUT /console/api/encoding?name=t write topic:t
+ConsoleParseLines PUT /console/api/lines?name=t write topic:t
+ConsoleProduceBatch PUT /console/api/batch?name=t write topic:t
 ConsoleProduce PUT /console/api/records?name=t write topic:t
 ConsoleDeleteRecords DELETE /console/api/records?name=t delete topic:t
 ConsoleOffsets GET /console/api/offsets?name=t describe topic:t
