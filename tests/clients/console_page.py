@@ -19,8 +19,8 @@ PROTOBUF = """syntax = "proto3"; message First {} message Outer { enum Kind { OL
   message Order { int32 id = 1; repeated sint64 steps = 2; Kind kind = 3; Order next = 4; string note = 5; double price = 6; } }"""
 # By file extension: a schema, the CLI's flags for it, and a value.
 WRITTEN = {
-    "avsc": (AVRO, "", '{"id":-7,"price":1.5,"tags":{"a":["é"]},"next":{"id":1,"price":0,"tags":{},"next":null}}'),
-    "proto": (PROTOBUF, "--schema-message Order", '{"id":-7,"steps":[1,-2],"kind":"NEW","next":{"note":"é"},"price":1.5}'),
+    "avsc": (AVRO, "", '{"id":-7,"price":1.5,"tags":{"a":["é"]},"next":{"id":1,"price":0.5,"tags":{},"next":null}}'),
+    "proto": (PROTOBUF, "--schema-message Order", '{"id":-7,"steps":["1","-2"],"kind":"NEW","next":{"note":"é"},"price":1.5}'),
     "json": ('{"type": "object"}', "", '{"id":7}'),
 }
 

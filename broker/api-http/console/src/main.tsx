@@ -3,7 +3,7 @@
 import { type ComponentType, render } from "preact";
 import { useEffect, useErrorBoundary, useLayoutEffect, useState } from "preact/hooks";
 import { loadSession, messageOf, send, session } from "./api";
-import { fromText, toBase64 } from "./codec/bytes";
+import { fromText, toBase64 } from "./bytes";
 import { Form, type Values } from "./components/forms";
 import { Heading, href, Input, type PageProps, type Parent, Problem } from "./components/parts";
 import { Acls } from "./pages/acls";
@@ -68,7 +68,7 @@ function Console() {
     void reload();
   }, []);
 
-  const [asked = "", name, tab] = hash.split("/").slice(1).map(unescaped);
+  const [asked = "", name, tab] = hash.replace(/\?.*/, "").split("/").slice(1).map(unescaped);
   const logsIn = session.needs_login || (asked === "login" && session.can_log_in);
   const key = SECTIONS.has(asked) ? asked : session.may_describe ? "overview" : "topics";
   const { label, All, One } = SECTIONS.get(key)!;

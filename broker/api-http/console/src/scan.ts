@@ -2,17 +2,7 @@
 // so reading backwards takes one window of offsets after another from the end.
 
 import { get } from "./api";
-
-/** A record. Its key, value and headers are in base64, and may be truncated. */
-export interface Message {
-  partition: number;
-  offset: number;
-  time: number;
-  key: string | null;
-  value: string | null;
-  size: number | null;
-  headers: [string, string | null][];
-}
+import type { MessageRow, MessageSlice, ScanProgress, TopicOffsets } from "./types";
 
 export interface ScanOptions {
   name: string;
@@ -20,14 +10,11 @@ export interface ScanOptions {
   /** The offset or the time to start at. */
   number?: number;
   partition?: number;
-  search: string;
-  transactions: string;
-}
-
-/** For each partition, the offset at the requested position and the end offset. Null if it has no leader. */
-export interface Offsets {
-  id: string;
-  rows: ([number, number] | null)[];
+  search?: string;
+  /** A field filter. */
+  condition?: string;
+  transactions?: string;
+  formats: { key_format?: string; value_format?: string };
 }
 
 /** A range of one partition that has not been read completely. */
@@ -42,19 +29,13 @@ interface Lane {
   window?: { from: number; next: number; upTo: number; requests: number; matches: number; rank?: number };
 }
 
-interface Scanned {
-  partition: number;
-  next: number;
-  is_at_end: boolean;
-  times: [first: number, last: number] | null;
-  error?: string;
-}
-
 export class Scan {
   /** The matching records, in the order in which they are shown. */
-  found: Message[] = [];
+  found: MessageRow[] = [];
   /** The reasons why partitions could not be read. */
   readonly failures = new Map<number, string>();
+  /** The reason why some record was not fully searched. */
+  warning: string | null = null;
   offsetsRead = 0;
   offsetsTotal = 0;
   /** The partitions whose failure is that their leader did not report its offsets. */
@@ -72,11 +53,26 @@ export class Scan {
     return this.lanes.length === 0;
   }
 
+  get isSearch(): boolean {
+    return !!(this.options.search || this.options.condition);
+  }
+
+  /** Reads one record without truncating it. */
+  async whole(partition: number, offset: number): Promise<MessageRow> {
+    const { name, formats } = this.options;
+    const query = { name, id: this.topicId, ...formats, whole: "true", ranges: `${partition}:${offset}:${offset + 1}` };
+    const { rows, scans } = await get<MessageSlice>("messages", query);
+
+    if (!rows[0])
+      throw new Error(scans[0]?.error ?? `Partition ${partition} has no record at offset ${offset}. It may have been deleted.`);
+    return rows[0];
+  }
+
   /** Adds the offsets that were written since the last call, or all offsets if the topic is new to this scan. */
   async discover(signal: AbortSignal): Promise<void> {
     const { name, from, number, partition: only, transactions } = this.options;
     const query = { name, from: this.isBackwards ? "start" : from, number, transactions };
-    const { id, rows } = await get<Offsets>("offsets", query, signal);
+    const { id, rows } = await get<TopicOffsets>("offsets", query, signal);
     signal.throwIfAborted();
     if (only != null && only >= rows.length) throw new Error(`The topic has no partition ${only}.`);
     if (id !== this.topicId) {
@@ -98,7 +94,7 @@ export class Scan {
       if (start < upTo) added.push({ partition, from: start, upTo, span: 0, frontier: -Infinity });
     });
     for (const lane of added) {
-      lane.span = this.options.search ? 512 : Math.ceil(100 / added.length) + 1;
+      lane.span = this.isSearch ? 512 : Math.ceil(100 / added.length) + 1;
       this.offsetsTotal += lane.upTo - lane.from;
     }
     this.lanes = [...this.lanes, ...added];
@@ -123,14 +119,15 @@ export class Scan {
       lane.window ??= { from, next: from, upTo: Math.min(lane.upTo, from + lane.span), requests: 0, matches: 0 };
       return `${lane.partition}:${lane.window.next}:${lane.window.upTo}`;
     });
-    const { name, search: filter, transactions } = this.options;
-    const query = { name, id: this.topicId, filter, transactions, ranges: ranges.join() };
-    const { rows, scans } = await get<{ rows: Message[]; scans: Scanned[] }>("messages", query, signal);
+    const { name, search: filter, condition, transactions, formats } = this.options;
+    const query = { name, id: this.topicId, filter, condition, transactions, ...formats, ranges: ranges.join() };
+    const { rows, scans } = await get<MessageSlice>("messages", query, signal);
     signal.throwIfAborted();
     for (const row of rows) chosen.get(row.partition)!.window!.matches++;
+    this.found = [...this.found, ...rows];
     for (const scanned of scans) this.advance(chosen.get(scanned.partition)!, scanned);
     this.lanes = this.lanes.filter((lane) => lane.from < lane.upTo);
-    this.found = [...this.found, ...rows].sort(
+    this.found.sort(
       (one, other) => this.rank(one.time - other.time) || one.partition - other.partition || this.rank(one.offset - other.offset),
     );
   }
@@ -148,7 +145,9 @@ export class Scan {
     return this.isBackwards ? -value : value;
   }
 
-  private advance(lane: Lane, { next, is_at_end, times, error }: Scanned): void {
+  private advance(lane: Lane, { next, is_at_end, times, error, warning }: ScanProgress): void {
+    this.warning ??= warning;
+
     const window = lane.window!;
     if (error) {
       this.failures.set(lane.partition, error);
@@ -158,9 +157,26 @@ export class Scan {
     }
     const reached = is_at_end ? window.upTo : Math.min(next, window.upTo);
     this.offsetsRead += reached - window.next;
+    if (reached > window.next) window.requests++;
     window.next = reached;
-    window.requests++;
     if (times) window.rank = this.isBackwards ? (window.rank ?? -times[0]) : times[1];
+
+    // A large window has run into many matches. Reading it to its end would collect far more than a page.
+    if (window.matches > WINDOW_MATCHES_MAX && window.upTo - reached > WINDOW_MATCHES_MAX) {
+      lane.span = Math.ceil((window.upTo - reached) / 8);
+      lane.window = undefined;
+
+      if (this.isBackwards) {
+        this.offsetsRead -= reached - window.from;
+        this.found = this.found.filter(
+          (it) => it.partition !== lane.partition || it.offset < window.from || it.offset >= reached,
+        );
+      } else {
+        lane.from = reached;
+        lane.frontier = window.rank ?? lane.frontier;
+      }
+    }
+
     if (reached < window.upTo) return;
     if (this.isBackwards) lane.upTo = window.from;
     else lane.from = window.upTo;
@@ -174,4 +190,5 @@ export class Scan {
 
 /** The broker scans at most this many partitions in one request. */
 const PARTITIONS_MAX = 32;
-const SPAN_MAX = 16_384;
+const SPAN_MAX = 131_072;
+const WINDOW_MATCHES_MAX = 200;

@@ -1,6 +1,6 @@
 // Stored bytes in a table cell.
 
-import { readableBase64 } from "../codec/bytes";
+import { readableBase64 } from "../bytes";
 import { Badge } from "./parts";
 
 /** Shows base64 data as text or hex. Long data takes one line until it is expanded. */

@@ -2,7 +2,7 @@
 
 import { useEffect, useState } from "preact/hooks";
 import { get, messageOf, type Query, send, type View } from "../api";
-import { fromBase64, fromHex, fromText, readableBase64, toBase64, toHex, toText } from "../codec/bytes";
+import { fromBase64, fromHex, fromText, readableBase64, toBase64, toHex, toText } from "../bytes";
 import { Action, type Closable, Dialog, Opener, type Values } from "../components/forms";
 import { Input, Note, Select, Status, TextArea } from "../components/parts";
 import { Stored } from "../components/stored";

@@ -1,26 +1,20 @@
 // A topic's messages: browsing, search, live tail and export. The audit log uses the same browser.
 
-import { useEffect, useMemo, useState } from "preact/hooks";
+import { useEffect, useLayoutEffect, useMemo, useState } from "preact/hooks";
+import { type Choices, useAddress } from "../address";
 import { ApiError, type Listing, messageOf, pause, useView } from "../api";
-import { fromBase64, hexDump, indented, readableBase64, toText } from "../codec/bytes";
-import { decode, type Decoded } from "../codec/registry";
-import { Action, Form, type Values } from "../components/forms";
+import { indented } from "../bytes";
+import { Form, Opener, type Values } from "../components/forms";
+import { matchPattern, Snippet } from "../components/marked";
 import { Badge, Heading, Input, Note, Problem, Select, Status, Time } from "../components/parts";
 import { type Column, Table } from "../components/table";
-import { bytes, count, plural } from "../format";
-import { type Message, Scan, type ScanOptions } from "../scan";
-
-export function Messages({ name }: { name: string }) {
-  const columns = (format: string): Column<Message>[] => [
-    { title: "Time", cell: (it) => <Time ms={it.time} />, kind: "wide" },
-    { title: "Partition", cell: (it) => it.partition, kind: "number" },
-    { title: "Offset", cell: (it) => it.offset, kind: "number" },
-    { title: "Key", cell: (it) => it.key && <Key encoded={it.key} /> },
-    { title: "Value", cell: (it) => <Value message={it} format={format} />, kind: "wide" },
-    { title: "Headers", cell: (it) => (it.headers.length ? <Headers message={it} /> : null), kind: "wide" },
-  ];
-  return <Browser name={name} columns={columns} hasRecordOptions />;
-}
+import { fieldOf } from "../fields";
+import { count, localTime, plural } from "../format";
+import { Scan } from "../scan";
+import type { MessageRow, ShownPart, TopicSummary } from "../types";
+import { Export, ImportDialog } from "./files";
+import { headerLines, MessagePane, Outcome } from "./message";
+import { FORMATS } from "./produce";
 
 interface AuditEvent {
   principal?: string;
@@ -33,15 +27,15 @@ interface AuditEvent {
 
 export function Audit() {
   const topics = useView<Listing<{ name: string }>>("topics", { filter: "__audit" }, 10_000);
-  const text = (it: Message) => toText(fromBase64(it.value ?? ""));
-  const event = (it: Message) => JSON.parse(text(it)) as AuditEvent;
-  const details = (it: Message) => (
+  const text = (it: MessageRow) => it.shown_value?.text ?? "{}";
+  const event = (it: MessageRow) => JSON.parse(text(it)) as AuditEvent;
+  const details = (it: MessageRow) => (
     <details>
       <summary>{event(it).api || "event"}</summary>
       <pre>{indented(text(it))}</pre>
     </details>
   );
-  const columns = (): Column<Message>[] => [
+  const columns: Column<MessageRow>[] = [
     { title: "Time", cell: (it) => <Time ms={it.time} />, kind: "wide" },
     { title: "Principal", kind: "wide", cell: (it) => event(it).principal },
     { title: "Action", cell: (it) => event(it).action },
@@ -54,7 +48,7 @@ export function Audit() {
       <Heading title="Audit log" />
       <Status view={topics} />
       {topics.data?.rows.some((it) => it.name === "__audit") ? (
-        <Browser name="__audit" columns={columns} />
+        <Messages name="__audit" columns={columns} />
       ) : (
         topics.data && (
           <Note>The audit log does not exist, or you lack permission. Brokers with --audit write it to __audit.</Note>
@@ -64,106 +58,103 @@ export function Audit() {
   );
 }
 
-interface BrowserProps {
+interface Props {
   name: string;
-  columns: (format: string) => Column<Message>[];
-  hasRecordOptions?: boolean;
+  /** Without it, the list has no record options and no detail pane. */
+  topic?: TopicSummary;
+  columns?: Column<MessageRow>[];
 }
 
-export function Browser({ name, columns, hasRecordOptions }: BrowserProps) {
-  const [scan, setScan] = useState(() => new Scan({ name, from: "newest", search: "", transactions: "all" }));
-  const [from, setFrom] = useState("newest");
-  const [format, setFormat] = useState("auto");
+export function Messages({ name, topic, columns }: Props) {
+  const { choices, visits, choose } = useAddress();
+  const [restarts, setRestarts] = useState(0);
+  const scan = useMemo(() => scanOf(name, choices), [visits, restarts]);
+
   // A new goal object restarts the reading.
-  const [goal, setGoal] = useState<Goal>({ wanted: PAGE_MESSAGES });
+  const firstGoal = useMemo<Goal>(
+    () => ({ wanted: PAGE_MESSAGES, follows: !!choices.follow && scan.options.from === "newest" }),
+    [scan],
+  );
+  const [later, setLater] = useState<{ scan: Scan; goal: Goal }>();
+  const goal = later?.scan === scan ? later.goal : firstGoal;
+  const setGoal = (next: Goal) => setLater({ scan, goal: next });
   const { isReading, error } = useScan(scan, goal);
 
-  function restart(options: ScanOptions, follows = goal.follows && options.from === "newest") {
-    setScan(new Scan(options));
-    setGoal({ wanted: PAGE_MESSAGES, follows });
-  }
+  const reload = () => setRestarts((old) => old + 1);
   useEffect(() => {
-    const reload = () => restart(scan.options);
     addEventListener("records-changed", reload);
     return () => removeEventListener("records-changed", reload);
-  });
-  function submit(values: Values) {
-    const number =
-      from === "time" ? Math.max(0, Date.parse(values("time"))) : from === "offset" ? Number(values("offset")) : undefined;
-    const partition = values("partition") ? Number(values("partition")) : undefined;
-    restart({
-      name,
-      from: from as ScanOptions["from"],
-      number,
-      partition,
-      search: values("search"),
-      transactions: values("transactions"),
-    });
+  }, []);
+
+  function restart(changes: Choices) {
+    choose({ ...changes, open: "" }, "pushState");
+    reload();
   }
 
+  const fields = fieldList(choices.columns);
+  const pattern = matchPattern(choices.search, choices.filter);
   const rows = useMemo(() => scan.found.slice(0, goal.wanted), [scan.found, goal.wanted]);
-  const table = useMemo(
-    () => <Table label="Messages" columns={columns(format)} rows={rows} rowKey={(it) => `${it.partition}/${it.offset}`} />,
-    [rows, format],
-  );
+  const table = useMemo(() => {
+    const shown = columns ?? recordColumns(choices, rows, (open) => choose({ open }));
+    return <Table label="Messages" columns={shown} rows={rows} rowKey={placeOf} />;
+  }, [rows, choices]);
+
+  const undecoded = rows.map((it) => it.shown_value?.error).find(Boolean);
   const hasMore = !scan.isComplete || scan.found.length > rows.length;
   const progress = `${count(scan.offsetsRead)} of ${plural(scan.offsetsTotal, "offset")}`;
   const failure = [...scan.failures][0];
-  let status = `${plural(rows.length, "message")}${scan.options.search ? ` found in ${progress}` : ""}.`;
+  let status = `${plural(rows.length, "message")}${scan.isSearch ? ` found in ${progress}` : ""}.`;
   if (goal.follows) status = "Following new messages.";
   else if (isReading) status = `Reading… ${scan.offsetsRead ? progress : ""}`;
   else if (!scan.has(goal.wanted)) status = `Paused after ${progress}.`;
 
   return (
     <>
-      <Form class="toolbar" submit={submit}>
-        <Input label="Search keys, values and headers" name="search" type="search" />
-        <Select
-          label="From"
-          options={{ newest: "Newest", start: "Oldest", offset: "An offset", time: "A time" }}
-          onChange={setFrom}
-        />
-        {from === "offset" && <Input label="Offset" name="offset" type="number" min={0} required />}
-        {from === "time" && <Input label="Local time" name="time" type="datetime-local" step={1} required />}
-        {hasRecordOptions && (
-          <>
-            <Input label="Partition" name="partition" type="number" min={0} placeholder="All" />
-            <Select label="Transactions" name="transactions" options={{ all: "All", committed: "Committed" }} />
-            <Select label="Format" options={{ auto: "Automatic", text: "Text", json: "JSON", hex: "Hex" }} onChange={setFormat} />
-          </>
-        )}
-        <button class="primary">Search</button>
-      </Form>
+      <SearchForm key={visits} choices={choices} hasRecordOptions={!!topic} onSearch={restart} />
       <div class="pager">
         <span role="status">{status}</span>
         <div class="actions">
+          {isReading && !goal.follows && (
+            <progress aria-label="Offsets read" value={scan.offsetsRead} max={scan.offsetsTotal || 1} />
+          )}
           {isReading && !goal.follows && <button onClick={() => setGoal({ ...goal, isStopped: true })}>Stop</button>}
           {scan.options.from === "newest" && (
-            <button aria-pressed={!!goal.follows} onClick={() => restart(scan.options, !goal.follows)}>
+            <button aria-pressed={!!goal.follows} onClick={() => restart({ follow: goal.follows ? "" : "1" })}>
               Follow
             </button>
           )}
-          <Action
-            label="Export"
-            title={`Export ${plural(rows.length, "message")}`}
-            submit={(values) => download(name, rows, values("format"))}
-          >
-            <p>The file holds the messages that are shown, decoded with their schemas. Long keys and values are truncated.</p>
-            <Select label="File format" name="format" options={{ jsonl: "JSON Lines", csv: "CSV" }} />
-          </Action>
+          <Export scan={scan} rows={rows} />
+          {topic?.may_write && (
+            <Opener label="Import" dialog={(close) => <ImportDialog name={name} partitions={topic.partitions} close={close} />} />
+          )}
         </div>
       </div>
       <Problem text={error} />
       <Problem
         text={failure && `${plural(scan.failures.size, "partition")} could not be read. Partition ${failure[0]}: ${failure[1]}.`}
       />
-      {table}
+      {scan.warning ? (
+        <Note>Some messages were not fully searched: {scan.warning}.</Note>
+      ) : (
+        undecoded && <Note>Some values are not decoded: {undecoded}.</Note>
+      )}
+      <div class={topic && "messages"}>
+        <div>{table}</div>
+        {topic && choices.open && (
+          <MessagePane
+            key={`${visits}/${choices.open}`}
+            scan={scan}
+            topic={topic}
+            place={choices.open}
+            pattern={pattern}
+            fields={fields}
+            onFields={(chosen) => choose({ columns: chosen.join() })}
+            close={() => choose({ open: "" })}
+          />
+        )}
+      </div>
       {!rows.length && !isReading && !error && !hasMore && (
-        <p class="empty">
-          {scan.options.search
-            ? "No messages match. In Avro and Protobuf, the search finds only strings."
-            : "No messages to show."}
-        </p>
+        <p class="empty">{scan.isSearch ? "No messages match." : "No messages to show."}</p>
       )}
       {hasMore && !goal.follows && (
         <div class="pager">
@@ -179,6 +170,152 @@ export function Browser({ name, columns, hasRecordOptions }: BrowserProps) {
     </>
   );
 }
+
+function SearchForm({
+  choices,
+  hasRecordOptions,
+  onSearch,
+}: {
+  choices: Choices;
+  hasRecordOptions: boolean;
+  onSearch: (choices: Choices) => void;
+}) {
+  const [from, setFrom] = useState(choices.from);
+  const formats = { auto: "Automatic", ...FORMATS };
+
+  function submit(values: Values) {
+    const unknown = fieldList(values("columns")).find((path) => !/^(key|value|headers)($|[.[])/.test(path));
+    if (unknown) throw new Error(`A column must start with key, value or headers, such as value.${unknown}.`);
+
+    const entries = Object.entries(DEFAULTS).map(([name, usual]) => [name, values(name) === usual ? "" : values(name)] as const);
+    onSearch({ ...Object.fromEntries(entries), time: values("time") && `${Math.max(0, Date.parse(values("time")))}` });
+  }
+
+  return (
+    <Form class="search" submit={submit}>
+      <div class="toolbar">
+        <Input label="Search keys, values and headers" name="search" type="search" defaultValue={choices.search} />
+        <Input
+          label="Filter by field"
+          name="filter"
+          type="search"
+          defaultValue={choices.filter}
+          placeholder={'value.status == "REFUNDED" && value.total > 100'}
+        />
+        <button class="primary">Search</button>
+      </div>
+      <div class="toolbar">
+        <Select
+          label="From"
+          name="from"
+          options={{ newest: "Newest", start: "Oldest", offset: "An offset", time: "A time" }}
+          initial={choices.from}
+          onChange={setFrom}
+        />
+        {from === "offset" && <Input label="Offset" name="offset" type="number" min={0} defaultValue={choices.offset} required />}
+        {from === "time" && (
+          <Input
+            label="Local time"
+            name="time"
+            type="datetime-local"
+            step={1}
+            defaultValue={choices.time && localTime(Number(choices.time)).slice(0, 19)}
+            required
+          />
+        )}
+        {hasRecordOptions && (
+          <>
+            <Input label="Partition" name="partition" type="number" min={0} placeholder="All" defaultValue={choices.partition} />
+            <Select
+              label="Transactions"
+              name="transactions"
+              options={{ all: "All", committed: "Committed" }}
+              initial={choices.transactions}
+            />
+            <Select label="Key format" name="key" options={formats} initial={choices.key} />
+            <Select label="Value format" name="value" options={formats} initial={choices.value} />
+            <ColumnsInput chosen={choices.columns ?? ""} />
+          </>
+        )}
+      </div>
+    </Form>
+  );
+}
+
+/** The list of columns, which the detail pane changes too. */
+function ColumnsInput({ chosen }: { chosen: string }) {
+  const [text, setText] = useState(chosen);
+  useLayoutEffect(() => setText(chosen), [chosen]);
+
+  return (
+    <Input
+      label="Columns"
+      name="columns"
+      type="search"
+      placeholder="value.status, headers.trace"
+      value={text}
+      onInput={(event) => setText(event.currentTarget.value)}
+    />
+  );
+}
+
+function recordColumns(choices: Choices, rows: MessageRow[], open: (place: string) => void): Column<MessageRow>[] {
+  const pattern = matchPattern(choices.search, choices.filter);
+  const line = (text?: string | null) => (text == null ? null : <Snippet text={text} pattern={pattern} />);
+  const part = (shown: ShownPart | null) =>
+    shown && (
+      <>
+        {shown.error && <Badge kind="warn">not decoded</Badge>}
+        {line(shown.text)}
+      </>
+    );
+  const opener = (row: MessageRow) => (
+    <>
+      <Outcome row={row} />
+      <button
+        id={`message-${placeOf(row)}`}
+        aria-label={`Open offset ${row.offset} of partition ${row.partition}`}
+        aria-expanded={choices.open === placeOf(row)}
+        onClick={() => open(placeOf(row))}
+      >
+        {row.offset}
+      </button>
+    </>
+  );
+
+  const columns: Column<MessageRow>[] = [
+    { title: "Time", cell: (it) => <Time ms={it.time} />, kind: "wide" },
+    { title: "Partition", cell: (it) => it.partition, kind: "number" },
+    { title: "Offset", cell: opener, kind: "number" },
+    { title: "Key", cell: (it) => part(it.shown_key) },
+    ...fieldList(choices.columns).map((path) => ({ title: path, cell: (it: MessageRow) => line(fieldOf(it, path)) })),
+    { title: "Value", cell: (it) => part(it.shown_value) ?? <Badge>tombstone</Badge>, kind: "wide" },
+  ];
+  if (rows.some((it) => it.headers.length))
+    columns.push({ title: "Headers", cell: (it) => line(headerLines(it).join(", ") || null), kind: "wide" });
+
+  return columns;
+}
+
+function scanOf(name: string, choices: Choices): Scan {
+  const from = (["start", "offset", "time"] as const).find((it) => it === choices.from) ?? "newest";
+  const number = (text?: string) => (text ? Number(text) : undefined);
+
+  return new Scan({
+    name,
+    from,
+    number: number(choices[from]),
+    partition: number(choices.partition),
+    search: choices.search,
+    condition: choices.filter,
+    transactions: choices.transactions,
+    formats: { key_format: choices.key, value_format: choices.value },
+  });
+}
+
+const placeOf = (row: MessageRow) => `${row.partition}-${row.offset}`;
+
+const fieldList = (text = "") => [...new Set(text.split(",").map((path) => path.trim()))].filter(Boolean);
 
 interface Goal {
   wanted: number;
@@ -220,74 +357,18 @@ function useScan(scan: Scan, goal: Goal) {
   return state;
 }
 
-function useDecoded(encoded: string | null, format: string): Decoded | undefined {
-  const [decoded, setDecoded] = useState<Decoded>();
-  useEffect(() => {
-    let isCurrent = true;
-    const data = fromBase64(encoded ?? "");
-    if (format === "auto") void decode(data).then((it) => isCurrent && setDecoded(it));
-    else setDecoded({ text: format === "hex" ? hexDump(data) : toText(data) });
-    return () => void (isCurrent = false);
-  }, [encoded, format]);
-  return decoded;
-}
-
-export const Key = ({ encoded }: { encoded: string }) => <code>{useDecoded(encoded, "auto")?.text}</code>;
-
-const Headers = ({ message }: { message: Message }) => (
-  <code class="lines">{message.headers.map((pair) => pair.map(readableBase64).join(": ")).join("\n")}</code>
-);
-
-export function Value({ message, format }: { message: Message; format: string }) {
-  const decoded = useDecoded(message.value, format);
-  if (message.value == null) return <Badge>tombstone</Badge>;
-  const remark = isTruncated(message) ? `the start of ${bytes(message.size)}` : decoded?.remark;
-  return decoded ? <Expandable text={decoded.text} remark={remark} format={format} /> : null;
-}
-
-/** One line of a text, which expands to the whole text. */
-export function Expandable({ text, remark, format }: Decoded & { format?: string }) {
-  const [isOpen, setOpen] = useState(false);
-  useEffect(() => setOpen(format === "json"), [format]);
-  return (
-    <details open={isOpen} onToggle={(event) => setOpen(event.currentTarget.open)}>
-      <summary>
-        {remark && <Badge>{remark}</Badge>} <code>{text.slice(0, 200).trim() || "(blank)"}</code>
-      </summary>
-      {isOpen && <pre>{format === "text" ? text : indented(text)}</pre>}
-    </details>
-  );
-}
-
-const isTruncated = ({ value, size }: Message) => value != null && Math.ceil((size ?? 0) / 3) * 4 > value.length;
-
-async function download(name: string, messages: Message[], format: string): Promise<string> {
-  const text = async (encoded: string | null) => (encoded == null ? null : (await decode(fromBase64(encoded))).text);
-  const rows = await Promise.all(
-    messages.map(async (it) => ({
-      partition: it.partition,
-      offset: it.offset,
-      timestamp: it.time,
-      key: await text(it.key),
-      value: await text(it.value),
-      headers: it.headers.map((pair) => pair.map(readableBase64)),
-      truncated: isTruncated(it),
-    })),
-  );
-  // A spreadsheet would run a cell that starts like a formula.
-  const cell = (value: unknown) => {
-    const plain = value == null ? "" : typeof value === "string" ? value : JSON.stringify(value);
-    return `"${plain.replace(/^[=+\-@\t\r]/, "'$&").replaceAll('"', '""')}"`;
-  };
-  const lines =
-    format === "csv"
-      ? ["partition,offset,timestamp,key,value,headers,truncated", ...rows.map((row) => Object.values(row).map(cell).join())]
-      : rows.map((row) => JSON.stringify(row));
-  const url = URL.createObjectURL(new Blob(lines.map((line) => `${line}\n`)));
-  Object.assign(document.createElement("a"), { href: url, download: `${name}.${format}` }).click();
-  setTimeout(() => URL.revokeObjectURL(url), 60_000);
-  return `Exported ${plural(rows.length, "message")}.`;
-}
+/** The search form's fields. The address omits those that have these values. */
+const DEFAULTS = {
+  search: "",
+  filter: "",
+  from: "newest",
+  offset: "",
+  partition: "",
+  transactions: "all",
+  key: "auto",
+  value: "auto",
+  columns: "",
+};
 
 const PAGE_MESSAGES = 100;
 const MESSAGES_MAX = 2000;

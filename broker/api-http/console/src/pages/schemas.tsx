@@ -2,7 +2,7 @@
 
 import { useMemo, useState } from "preact/hooks";
 import { ApiError, send, useView } from "../api";
-import { indented } from "../codec/bytes";
+import { indented } from "../bytes";
 import { Action, type Closable, Dialog, Opener, pairs, type Values } from "../components/forms";
 import {
   Checkbox,

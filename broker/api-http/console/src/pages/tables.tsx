@@ -2,7 +2,7 @@
 
 import { useState } from "preact/hooks";
 import { useView } from "../api";
-import { readableBase64 } from "../codec/bytes";
+import { readableBase64 } from "../bytes";
 import { Heading, href, LinkTo, Note, type PageProps, Select, Status, Tabs } from "../components/parts";
 import { HiddenNote } from "../components/permission";
 import { Stored } from "../components/stored";

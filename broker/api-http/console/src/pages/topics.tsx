@@ -176,7 +176,7 @@ function TopicDetails({ name, topic, tab }: { name: string; topic: TopicSummary;
         }}
       />
       <Tabs base={["topics", name]} tabs={TABS} current={tab} />
-      {tab === "messages" && <Messages name={name} />}
+      {tab === "messages" && <Messages name={name} topic={topic} />}
       {tab === "partitions" && <Partitions name={name} />}
       {tab === "configs" && <TopicConfigs name={name} />}
       {tab === "raft" && <RaftState name={name} />}

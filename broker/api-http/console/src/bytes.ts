@@ -1,4 +1,4 @@
-// Conversions between bytes and text, and the primitives that Avro and Protobuf share.
+// Conversions between bytes and text. The broker decodes and encodes records.
 
 export const fromBase64 = (text: string): Uint8Array => Uint8Array.from(atob(text), (it) => it.charCodeAt(0));
 
@@ -55,69 +55,4 @@ export function partitionOf(key: Uint8Array, partitions: number): number {
   if (whole < key.length) hash = mix(key.subarray(whole).reduce((sum, byte, nth) => sum ^ (byte << (8 * nth)), hash));
   hash = mix(hash ^ (hash >>> 13));
   return ((hash ^ (hash >>> 15)) & 0x7fffffff) % partitions;
-}
-
-export class Reader {
-  constructor(public rest: Uint8Array) {}
-
-  take(size: number | bigint): Uint8Array {
-    if (size < 0 || size > this.rest.length) throw new RangeError("the value is truncated");
-    const taken = this.rest.subarray(0, Number(size));
-    this.rest = this.rest.subarray(taken.length);
-    return taken;
-  }
-
-  varint(): bigint {
-    for (let value = 0n, shift = 0n; shift < 70n; shift += 7n) {
-      const byte = this.take(1)[0]!;
-      value |= BigInt(byte & 127) << shift;
-      if (byte < 128) return value;
-    }
-    throw new RangeError("a varint is too long");
-  }
-
-  zigzag(): bigint {
-    const value = this.varint();
-    return (value >> 1n) ^ -(value & 1n);
-  }
-
-  /** Reads a little-endian unsigned integer. */
-  fixed(size: 4 | 8): bigint {
-    return this.take(size).reduceRight((sum, byte) => (sum << 8n) | BigInt(byte), 0n);
-  }
-
-  float(size: 4 | 8): number {
-    const view = new DataView(this.take(size).slice().buffer);
-    return size === 4 ? view.getFloat32(0, true) : view.getFloat64(0, true);
-  }
-}
-
-export class Writer {
-  readonly bytes: number[] = [];
-
-  raw(data: Iterable<number>): void {
-    for (const byte of data) this.bytes.push(byte);
-  }
-
-  /** Writes a varint. A negative number takes 64 bits, as in Protobuf. */
-  varint(value: number | bigint): void {
-    let rest = BigInt.asUintN(64, BigInt(value));
-    for (; rest > 127n; rest >>= 7n) this.bytes.push(Number(rest & 127n) | 128);
-    this.bytes.push(Number(rest));
-  }
-
-  zigzag(value: number | bigint): void {
-    this.varint((BigInt(value) << 1n) ^ (BigInt(value) >> 63n));
-  }
-
-  fixed(size: 4 | 8, value: bigint): void {
-    for (let nth = 0n; nth < size; nth++) this.bytes.push(Number((value >> (8n * nth)) & 255n));
-  }
-
-  float(size: 4 | 8, value: number): void {
-    const view = new DataView(new ArrayBuffer(size));
-    if (size === 4) view.setFloat32(0, value, true);
-    else view.setFloat64(0, value, true);
-    this.raw(new Uint8Array(view.buffer));
-  }
 }

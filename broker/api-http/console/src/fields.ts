@@ -1,0 +1,40 @@
+// Picks fields out of a message's JSON. It works on tokens, because parsing would round large integers and decimals.
+
+import type { MessageRow, ShownPart } from "./types";
+
+export const isJson = (part: ShownPart): boolean => ["json", "schema", "internal"].includes(part.format);
+
+/** Returns the text of a field such as `value.items[0].price`, `key.id` or `headers.trace`. */
+export function fieldOf(row: MessageRow, path: string): string | null | undefined {
+  const [root, ...names] = path.split(/[.[\]]+/).filter(Boolean);
+  if (root === "headers") return row.shown_headers.findLast(([name]) => name === names.join("."))?.[1];
+
+  const part = root === "key" ? row.shown_key : row.shown_value;
+  if (!part || !names.length) return part?.text;
+  if (!isJson(part)) return undefined;
+
+  const json = names.reduce<string | undefined>((outer, name) => outer && members(outer).get(name), part.text);
+  return json?.startsWith('"') ? (JSON.parse(json) as string) : json;
+}
+
+/** Splits a compact object or array into its members' JSON. It omits a member that is cut off. */
+export function members(json: string): Map<string, string> {
+  const found = new Map<string, string>();
+  let depth = 0;
+  let from = 1;
+  let name: string | undefined;
+
+  for (const { 0: token, index } of json.matchAll(/"(?:[^"\\]|\\.)*"?|[{}[\],:]/g)) {
+    if (depth === 1 && ":,]}".includes(token)) {
+      const text = json.slice(from, index);
+      if (token === ":") name = JSON.parse(text) as string;
+      else if (text) found.set(name ?? `${found.size}`, text);
+      from = index + 1;
+    }
+
+    if ("{[".includes(token)) depth++;
+    else if ("]}".includes(token)) depth--;
+  }
+
+  return found;
+}
