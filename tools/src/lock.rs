@@ -91,8 +91,11 @@ pub async fn run(common: &GlobalOptions, args: LockArgs) -> anyhow::Result<ExitC
         }
     };
 
+    let host = raftline_platform::hostname().unwrap_or_else(|| "unknown host".to_owned());
+    let holder = format!("{host} (pid {})", std::process::id());
+
     let table = client.table(&args.table);
-    let Some(lock) = Box::pin(table.lock_until(lock_name, ttl, give_up)).await? else {
+    let Some(lock) = Box::pin(table.lock_as(lock_name, &holder, ttl, give_up)).await? else {
         if let Some(signal) = interruption {
             return Ok(ExitCode::from(signal_exit_code(signal.as_raw())));
         }

@@ -65,7 +65,23 @@ impl Table {
         ttl: Duration,
         give_up: impl Future<Output = ()>,
     ) -> Result<Option<Lock>, TableError> {
-        let contender = self.enqueue(TAKE_LOCK, name, Bytes::new(), ttl).await?;
+        self.lock_as(name, "", ttl, give_up).await
+    }
+
+    /// Waits for the lock as [`Table::lock_until`] does, and stores `holder` as the value of the caller's key.
+    /// `raftline lock --list` and the console show that text.
+    ///
+    /// # Errors
+    /// As [`Table::lock`].
+    pub async fn lock_as(
+        &self,
+        name: &str,
+        holder: &str,
+        ttl: Duration,
+        give_up: impl Future<Output = ()>,
+    ) -> Result<Option<Lock>, TableError> {
+        let value = Bytes::copy_from_slice(holder.as_bytes());
+        let contender = self.enqueue(TAKE_LOCK, name, value, ttl).await?;
         if contender.predecessor().await?.is_none() {
             return Ok(Some(contender));
         }

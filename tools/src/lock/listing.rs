@@ -7,8 +7,8 @@ use raftline_client::{Client, KeyRange, ScanOptions, TableError};
 use serde_json::json;
 use std::collections::BTreeMap;
 
-/// The lease ids of a lock's holder and waiters, by their fencing tokens. The first holds the lock.
-type Contenders = BTreeMap<u64, String>;
+/// The lease ids and values of a lock's holder and waiters, by their fencing tokens. The first holds the lock.
+type Contenders = BTreeMap<u64, (String, String)>;
 
 pub(super) async fn list(
     common: &GlobalOptions,
@@ -23,16 +23,22 @@ pub(super) async fn list(
     let mut rows = Vec::new();
     let mut documents = Vec::new();
     for (name, mut contenders) in locks {
-        if let Some((token, lease)) = contenders.pop_first() {
+        if let Some((token, (lease, holder))) = contenders.pop_first() {
             let waiting = contenders.len();
             documents
-                .push(json!({ "name": name, "lease": lease, "token": token, "waiting": waiting }));
-            rows.push(vec![name, lease, token.to_string(), waiting.to_string()]);
+                .push(json!({ "name": name, "lease": lease, "token": token, "waiting": waiting, "holder": holder }));
+            rows.push(vec![
+                name,
+                lease,
+                token.to_string(),
+                waiting.to_string(),
+                holder,
+            ]);
         }
     }
 
     common.print(
-        &output::table(&["LOCK", "LEASE", ">TOKEN", ">WAITING"], &rows),
+        &output::table(&["LOCK", "LEASE", ">TOKEN", ">WAITING", "HOLDER"], &rows),
         &documents.into(),
     )
 }
@@ -49,10 +55,11 @@ async fn find(client: &Client, table: &str) -> Result<BTreeMap<String, Contender
         if let Some((name, suffix)) = key.rsplit_once('/')
             && entry.lease.is_some_and(|lease| lease.to_string() == suffix)
         {
+            let holder = String::from_utf8_lossy(&entry.value).into_owned();
             locks
                 .entry(name.to_owned())
                 .or_default()
-                .insert(entry.create_revision.0, suffix.to_owned());
+                .insert(entry.create_revision.0, (suffix.to_owned(), holder));
         }
     }
 

@@ -115,6 +115,7 @@ fn a_held_lock_is_listed_and_the_wait_for_it_can_end() {
     let locks: Value = serde_json::from_slice(&while_held("lock --list -o json").stdout).unwrap();
     assert_eq!(locks[0]["name"], "a");
     assert_eq!(locks[0]["waiting"], 0);
+    assert!(locks[0]["holder"].as_str().unwrap().contains(" (pid "));
     assert_eq!(
         while_held("lock a --wait 10ms -- true").status.code(),
         Some(10)
