@@ -10,16 +10,26 @@ use apache_avro::Schema;
 use apache_avro::schema::{InnerDecimalSchema, UuidSchema};
 use std::io::Write as _;
 
+/// How to write a `duration` or a `big-decimal`.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Style {
+    Readable,
+    /// The encoded bytes as a list of numbers, which scripts expect from `consume --schema`.
+    ByteLists,
+}
+
 struct Reader<'a> {
+    style: Style,
     schema: &'a AvroSchema,
     rest: &'a [u8],
     output: Output,
 }
 
-pub(crate) fn read(schema: &AvroSchema, data: &[u8]) -> anyhow::Result<Vec<u8>> {
+pub(crate) fn read(schema: &AvroSchema, data: &[u8], style: Style) -> anyhow::Result<Vec<u8>> {
     let mut reader = Reader {
         schema,
         rest: data,
+        style,
         output: Output::for_record(data),
     };
     reader.value(&schema.root, 0)?;
@@ -66,6 +76,7 @@ impl<'a> Reader<'a> {
     }
 
     fn scalar(&mut self, schema: &Schema) -> anyhow::Result<()> {
+        let start = self.rest;
         let bytes = match schema {
             Schema::Null => return self.put("null"),
             Schema::Enum(kind) => {
@@ -95,7 +106,16 @@ impl<'a> Reader<'a> {
             Schema::Boolean => self.json(bytes == [1]),
             Schema::Float => self.float(f32::from_le_bytes(bytes.try_into()?).into()),
             Schema::Double => self.float(f64::from_le_bytes(bytes.try_into()?)),
-            Schema::String | Schema::Uuid(UuidSchema::String) => self.json(str::from_utf8(bytes)?),
+            Schema::Duration(_) | Schema::BigDecimal if self.style == Style::ByteLists => {
+                self.json(&start[..start.len() - self.rest.len()])
+            }
+            Schema::Uuid(UuidSchema::String) => self.json(
+                uuid::Uuid::try_parse_ascii(bytes)
+                    .ok()
+                    .context("a UUID is malformed")?
+                    .to_string(),
+            ),
+            Schema::String => self.json(str::from_utf8(bytes)?),
             Schema::Uuid(_) => self.json(uuid::Uuid::from_bytes(bytes.try_into()?).to_string()),
             Schema::Decimal(kind) => self.decimal(bytes, kind.scale.try_into()?),
             Schema::BigDecimal => {

@@ -2,6 +2,8 @@
 //! works around the checks that would reject a registered schema.
 
 use crate::CodecError;
+use crate::avro_cost::AvroCost;
+use crate::limits::AVRO_REFERENCE_DEPTH_MAX;
 use apache_avro::schema::Name;
 use apache_avro::validator::{
     EnumSymbolNameValidator, RecordFieldNameValidator, SchemaNameValidator,
@@ -28,21 +30,31 @@ impl AvroSchema {
         drop(set_enum_symbol_name_validator(Box::new(AnyName)));
         drop(set_record_field_name_validator(Box::new(AnyName)));
 
-        let prepare =
-            |text: &str| serde_json::from_str(text).map(|schema| hide_defaults(schema).to_string());
-        let as_written = || {
-            let others = references
-                .iter()
-                .map(|reference| prepare(reference.text))
-                .collect::<Result<Vec<_>, _>>()?;
-            anyhow::Ok(Schema::parse_str_with_list(&prepare(text)?, others)?)
-        };
-        let (root, others) = match as_written() {
-            Ok(parsed) => parsed,
-            Err(_) => (
-                Schema::parse_str(&prepare(&inline_references(text, references)?)?)?,
-                Vec::new(),
-            ),
+        let mut cost = AvroCost::default();
+        let schema = prepare(text)?;
+        cost.add(&schema)?;
+
+        let mut others = Vec::new();
+        let mut depth = 0;
+        for reference in references {
+            let other = prepare(reference.text)?;
+            depth += cost.add(&other)?;
+            others.push(other);
+        }
+
+        // The library panics on a reference that wraps a type with another name.
+        let is_safe =
+            depth <= AVRO_REFERENCE_DEPTH_MAX && !others.iter().any(|it| it["type"].is_object());
+        let as_written = is_safe.then(|| {
+            Schema::parse_str_with_list(&schema.to_string(), others.iter().map(Value::to_string))
+        });
+        let (root, others) = if let Some(Ok(parsed)) = as_written {
+            parsed
+        } else {
+            let inlined =
+                hide_defaults(serde_json::from_str(&inline_references(text, references)?)?);
+            AvroCost::default().add(&inlined)?;
+            (Schema::parse(&inlined)?, Vec::new())
         };
 
         let mut types = HashMap::new();
@@ -63,6 +75,10 @@ impl AvroSchema {
             ))
         })
     }
+}
+
+fn prepare(text: &str) -> anyhow::Result<Value> {
+    Ok(hide_defaults(raftline_schemas::read_json(text)?))
 }
 
 fn collect_types(schema: &Schema, types: &mut HashMap<Name, Schema>) {

@@ -1,17 +1,17 @@
 //! Converts record values between JSON and the wire format of Confluent's serializers: a schema id followed by the
 //! encoded data.
 
+use crate::avro_reader::Style;
 use crate::avro_schema::AvroSchema;
 use crate::fields::{self, Field};
-use crate::limits::with_stack;
+use crate::limits::{PROTOBUF_DEPTH_MAX, PROTOBUF_FIELD_VISITS_MAX, with_stack};
+use crate::protobuf_reader::{self, Message};
 use crate::template::Template;
 use crate::{CodecError, Decoded, Format, avro_reader, avro_writer, json};
-use anyhow::Context as _;
 use prost_reflect::prost::Message as _;
 use prost_reflect::{DynamicMessage, FileDescriptor, MessageDescriptor};
 use raftline_schemas::limits::STACK_BYTES;
 use raftline_schemas::{Language, Reference, framing, protobuf};
-use serde::Serialize as _;
 use serde_json::Value;
 use std::collections::HashMap;
 use std::fmt::Display;
@@ -29,7 +29,8 @@ pub type Codecs = HashMap<u32, Arc<Codec>>;
 enum Kind {
     Avro(Box<AvroSchema>),
     Json(Box<JsonSchema>),
-    Protobuf(FileDescriptor),
+    /// A file, and the number of fields in its widest message type.
+    Protobuf(FileDescriptor, usize),
 }
 
 /// The validator is built when it is first needed, so records can be read even if their schema is not supported.
@@ -78,7 +79,9 @@ impl Codec {
                 validator: std::sync::OnceLock::new(),
             })),
             Language::Protobuf => {
-                Kind::Protobuf(protobuf::file(text, references).map_err(invalid)?)
+                let file = protobuf::file(text, references).map_err(invalid)?;
+                let width = protobuf_reader::check(&file).map_err(invalid)?;
+                Kind::Protobuf(file, width)
             }
         };
 
@@ -97,14 +100,14 @@ impl Codec {
         match self.kind {
             Kind::Avro(_) => Language::Avro,
             Kind::Json(_) => Language::Json,
-            Kind::Protobuf(_) => Language::Protobuf,
+            Kind::Protobuf(..) => Language::Protobuf,
         }
     }
 
     /// Returns the full names of a Protobuf schema's message types, the top-level ones first.
     #[must_use]
     pub fn messages(&self) -> Vec<String> {
-        let Kind::Protobuf(file) = &self.kind else {
+        let Kind::Protobuf(file, _) = &self.kind else {
             return Vec::new();
         };
         messages(file)
@@ -131,7 +134,7 @@ impl Codec {
                 schema.validate(&serde_json::from_slice(text).map_err(CodecError::NotJson)?)?;
                 bytes.extend_from_slice(text);
             }
-            Kind::Protobuf(file) => {
+            Kind::Protobuf(file, _) => {
                 let kind = select_message(file, message)?;
                 bytes.extend(framing::message_head(&message_path(&kind)));
 
@@ -146,12 +149,53 @@ impl Codec {
         Ok(bytes)
     }
 
+    /// Encodes like [`Self::encode`], but refuses what could take too much work. A broker must use this method.
+    ///
+    /// # Errors
+    /// The same as [`Self::encode`], or a limit is exceeded.
+    pub fn encode_bounded(
+        &self,
+        text: &[u8],
+        message: Option<&str>,
+    ) -> Result<Vec<u8>, CodecError> {
+        #[cfg(feature = "parsers")]
+        if let Kind::Json(schema) = &self.kind {
+            let value = serde_json::from_slice(text).map_err(CodecError::NotJson)?;
+            return match raftline_schemas::json::find_mismatch(
+                &schema.text,
+                &schema.references(),
+                &value,
+            ) {
+                Ok(None) => Ok([&framing::head(self.id)[..], text].concat()),
+                Ok(Some(reason)) => Err(mismatch(reason)),
+                Err(error) => Err(invalid(format!("{error}. Try `raftline produce --schema`"))),
+            };
+        }
+
+        if let Kind::Protobuf(_, width) = &self.kind {
+            // The library measures each message again for every message that encloses it.
+            let objects = text.split(|byte| *byte == b'{').count();
+            if objects > PROTOBUF_FIELD_VISITS_MAX / PROTOBUF_DEPTH_MAX / width {
+                return Err(CodecError::OverBudget);
+            }
+        }
+
+        stacker::grow(STACK_BYTES, || self.encode(text, message))
+    }
+
     /// Decodes the data that follows the schema id into JSON.
     ///
     /// # Errors
     /// The data does not match the schema, or exceeds a limit.
     pub fn decode(&self, data: &[u8]) -> Result<Vec<u8>, CodecError> {
-        self.read(data).map(|(text, _)| text).map_err(undecodable)
+        let text = match &self.kind {
+            Kind::Avro(schema) => avro_reader::read(schema, data, Style::ByteLists),
+            Kind::Json(_) => Ok(data.to_vec()),
+            Kind::Protobuf(file, _) => Message::new(file, data)
+                .and_then(|it| it.text())
+                .map(String::into_bytes),
+        };
+        text.map_err(undecodable)
     }
 
     /// Returns the top-level fields. The list is empty if the schema does not describe a record.
@@ -164,7 +208,7 @@ impl Codec {
             Kind::Json(schema) => {
                 fields::json(&serde_json::from_str(&schema.text).map_err(invalid)?)
             }
-            Kind::Protobuf(file) => fields::protobuf(&select_message(file, message)?),
+            Kind::Protobuf(file, _) => fields::protobuf(&select_message(file, message)?),
         })
     }
 
@@ -178,7 +222,7 @@ impl Codec {
             Kind::Json(schema) => serde_json::from_str(&schema.text)
                 .ok()
                 .and_then(|root| Template::new().json(&root, &root, 0)),
-            Kind::Protobuf(file) => Template::new().protobuf(&select_message(file, message)?, 0),
+            Kind::Protobuf(file, _) => Template::new().protobuf(&select_message(file, message)?, 0),
         };
 
         Ok(format!("{:#}", value.unwrap_or_default()))
@@ -189,67 +233,48 @@ impl Codec {
     /// # Errors
     /// The data does not match the schema, or exceeds a limit.
     pub fn display<'a>(&self, bytes: &'a [u8]) -> Result<Decoded<'a>, CodecError> {
+        self.read(bytes).map_err(undecodable)
+    }
+
+    fn read<'a>(&self, bytes: &'a [u8]) -> anyhow::Result<Decoded<'a>> {
         let (_, data) = framing::split(bytes).unwrap_or_default();
-        let (text, message) = if let Kind::Json(_) = self.kind {
-            (
-                json::compact(json::checked(data).map_err(undecodable)?),
-                None,
-            )
-        } else {
-            let (text, message) = self.read(data).map_err(undecodable)?;
-            (
-                String::from_utf8(text).map_err(undecodable)?.into(),
-                message,
-            )
+        let (text, protobuf) = match &self.kind {
+            Kind::Json(_) => (json::compact(json::checked(data)?), None),
+            Kind::Avro(schema) => {
+                let text = avro_reader::read(schema, data, Style::Readable)?;
+                (String::from_utf8(text)?.into(), None)
+            }
+            Kind::Protobuf(file, width) => {
+                let message = Message::new(file, data)?.bounded(*width);
+                (message.text()?.into(), Some(message))
+            }
         };
 
         Ok(Decoded {
             schema_id: Some(self.id),
-            message,
+            message: protobuf.as_ref().map(|it| it.kind.full_name().to_owned()),
+            protobuf,
             ..Decoded::new(bytes, text, Format::Schema)
         })
-    }
-
-    fn read(&self, data: &[u8]) -> anyhow::Result<(Vec<u8>, Option<String>)> {
-        match &self.kind {
-            Kind::Avro(schema) => Ok((avro_reader::read(schema, data)?, None)),
-            Kind::Json(_) => Ok((data.to_vec(), None)),
-            Kind::Protobuf(file) => {
-                let (place, data) = framing::message(data).context(
-                    "the record does not say which Protobuf message type it holds (its message index is \
-                     missing or invalid)",
-                )?;
-                let kind = framing::message_at(file, &place).context(
-                    "the record refers to a Protobuf message type that the schema does not have",
-                )?;
-
-                let name = kind.full_name().to_owned();
-                let mut writer = serde_json::Serializer::with_formatter(
-                    json::Output::for_record(data),
-                    json::DepthLimit::default(),
-                );
-                with_stack(|| {
-                    anyhow::Ok(DynamicMessage::decode(kind, data)?.serialize(&mut writer)?)
-                })?;
-                Ok((writer.into_inner().bytes, Some(name)))
-            }
-        }
     }
 }
 
 impl JsonSchema {
     #[cfg(feature = "parsers")]
+    fn references(&self) -> Vec<Reference<'_>> {
+        self.references
+            .iter()
+            .map(|(name, text)| Reference { name, text })
+            .collect()
+    }
+
+    #[cfg(feature = "parsers")]
     fn validate(&self, value: &Value) -> Result<(), CodecError> {
         // References can nest a schema far more deeply than its text.
         stacker::grow(STACK_BYTES, || {
-            let validator = self.validator.get_or_init(|| {
-                let references: Vec<_> = self
-                    .references
-                    .iter()
-                    .map(|(name, text)| Reference { name, text })
-                    .collect();
-                raftline_schemas::json::validator(&self.text, &references)
-            });
+            let validator = self
+                .validator
+                .get_or_init(|| raftline_schemas::json::validator(&self.text, &self.references()));
 
             let outcome = validator.as_ref().map_err(invalid)?.validate(value);
             outcome.map_err(|error| mismatch(format!("at `{}`: {error}", error.instance_path())))
@@ -292,7 +317,9 @@ fn select_message(
     let found = match wanted {
         Some(wanted) => all
             .iter()
-            .find(|it| wanted == it.full_name() || wanted == it.name()),
+            .filter(|it| wanted == it.full_name() || wanted == it.name())
+            // A full name wins. Of equal short names, the definition that ends first wins.
+            .min_by_key(|it| (wanted != it.full_name(), [it.path(), &[i32::MAX]].concat())),
         None => all.first().filter(|_| file.messages().len() == 1),
     };
 

@@ -1,6 +1,7 @@
 //! Converts a key, value or header between bytes and displayed text.
 
 use crate::limits::DISPLAY_BYTES_MAX;
+use crate::protobuf_reader::Message;
 use crate::{CodecError, Codecs, json, schema_id};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use std::borrow::Cow;
@@ -41,6 +42,7 @@ pub struct Decoded<'a> {
     pub message: Option<String>,
     /// The reason why the chosen format or the schema was not used.
     pub error: Option<CodecError>,
+    pub(crate) protobuf: Option<Message<'a>>,
 }
 
 /// Decodes bytes for display. If they do not fit the format, the result is text or hex, with an error.
@@ -84,6 +86,7 @@ impl<'a> Decoded<'a> {
             schema_id: None,
             message: None,
             error: None,
+            protobuf: None,
         }
     }
 

@@ -1,6 +1,6 @@
 //! Reads JSON one level at a time, as text. Numbers keep all their digits, and deep nesting uses no stack.
 
-use crate::limits::{Budget, DECODED_BYTES_MAX, PROTOBUF_DEPTH_MAX};
+use crate::limits::{Budget, DECODED_BYTES_MAX};
 use serde::de::{Deserializer as _, MapAccess, Visitor};
 use serde_json::value::RawValue;
 use std::borrow::Cow;
@@ -103,23 +103,31 @@ impl io::Write for Output {
     }
 }
 
-/// A formatter that refuses deep nesting. The Protobuf library's own limit starts again inside each `Any`.
-#[derive(Default)]
-pub(crate) struct DepthLimit(usize);
+/// A formatter with the levels and objects that remain. The Protobuf library's own limit starts again in each `Any`.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ObjectLimit {
+    pub(crate) depth: usize,
+    pub(crate) count: usize,
+}
 
-impl serde_json::ser::Formatter for DepthLimit {
+impl serde_json::ser::Formatter for ObjectLimit {
     fn begin_object<W: ?Sized + io::Write>(&mut self, writer: &mut W) -> io::Result<()> {
-        self.0 += 1;
-        if self.0 > PROTOBUF_DEPTH_MAX {
+        if self.depth == 0 {
             return Err(io::Error::other(
                 "the record's messages are nested too deeply",
             ));
         }
+        if self.count == 0 {
+            return Err(io::Error::other("the record has too many messages"));
+        }
+
+        self.depth -= 1;
+        self.count -= 1;
         writer.write_all(b"{")
     }
 
     fn end_object<W: ?Sized + io::Write>(&mut self, writer: &mut W) -> io::Result<()> {
-        self.0 -= 1;
+        self.depth += 1;
         writer.write_all(b"}")
     }
 }

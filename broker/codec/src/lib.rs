@@ -4,6 +4,7 @@
 //! Suggested reading order: [`Record`], [`decode`], [`Codec`], [`Line`], [`Search`], [`Filter`].
 #![forbid(unsafe_code)]
 
+mod avro_cost;
 mod avro_reader;
 mod avro_schema;
 mod avro_writer;
@@ -16,6 +17,7 @@ mod internal;
 mod json;
 mod limits;
 mod line;
+mod protobuf_reader;
 mod record;
 mod search;
 mod template;

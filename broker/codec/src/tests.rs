@@ -191,3 +191,108 @@ fn offset_commits_are_not_mistaken_for_schema_records() {
             .unwrap()
     );
 }
+
+#[test]
+fn scripts_get_the_released_form_of_logical_types() {
+    let duration = avro(r#"{"type":"fixed","name":"D","size":12,"logicalType":"duration"}"#);
+    assert_eq!(
+        duration.decode(&[1; 12]).unwrap(),
+        b"[1,1,1,1,1,1,1,1,1,1,1,1]"
+    );
+
+    let decimal = avro(r#"{"type":"bytes","logicalType":"big-decimal"}"#);
+    assert_eq!(decimal.decode(&[6, 2, 15, 2]).unwrap(), b"[6,2,15,2]");
+
+    let id = avro(r#"{"type":"string","logicalType":"uuid"}"#);
+    let capitals = [&[64][..], &[b'A'; 32]].concat();
+    assert_eq!(
+        id.decode(&capitals).unwrap(),
+        br#""aaaaaaaa-aaaa-aaaa-aaaa-aaaaaaaaaaaa""#
+    );
+}
+
+#[test]
+fn loading_an_avro_schema_is_bounded() {
+    let copy = r#"[{"type":"record","name":"record","fields":[]},{"type":"array","items":{"type":"record"}}]"#;
+    let wide = serde_json::json!({"type": "int", "padding": vec![0; 100_000]});
+    let deep = (0..30).fold(wide.to_string(), |inner, level| {
+        format!(r#"{{"type":"record","name":"R{level}","fields":[{{"name":"a","type":{inner}}}]}}"#)
+    });
+    for schema in [copy, &deep] {
+        assert!(Codec::new(1, Language::Avro, schema, &[]).is_err());
+    }
+
+    let text = r#"{"name":"A","type":{"type":"fixed","name":"B","size":1}}"#;
+    assert!(
+        Codec::new(
+            1,
+            Language::Avro,
+            r#""int""#,
+            &[Reference { name: "A", text }]
+        )
+        .is_ok()
+    );
+}
+
+#[cfg(feature = "parsers")]
+#[test]
+fn json_validation_is_bounded() {
+    let encode = |schema: &str, value: &str| {
+        let codec = Codec::new(1, Language::Json, schema, &[]).unwrap();
+        codec.encode_bounded(value.as_bytes(), None)
+    };
+    let nested = format!("{}{}", "[".repeat(60), "]".repeat(60));
+    let letters = format!(r#""{}!""#, "a".repeat(100));
+    assert!(encode(r##"{"items":{"$ref":"#"}}"##, &nested).is_ok());
+    assert!(matches!(
+        encode(r#"{"pattern":"^(a+)+$"}"#, &letters),
+        Err(CodecError::Mismatch(_))
+    ));
+
+    let server = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    server.set_nonblocking(true).unwrap();
+    let remote = format!(r#"{{"$ref":"http://{}/a"}}"#, server.local_addr().unwrap());
+
+    for schema in [
+        r##"{"items":{"anyOf":[{"$ref":"#"},{"$ref":"#"}]}}"##,
+        r##"{"allOf":[{"$ref":"#"}]}"##,
+        r#"{"pattern":"^(a+)+(?=b)"}"#,
+        &remote,
+    ] {
+        assert!(
+            matches!(encode(schema, &nested), Err(CodecError::Schema(_))),
+            "{schema}"
+        );
+    }
+    assert!(server.accept().is_err());
+}
+
+#[cfg(feature = "parsers")]
+#[test]
+fn malformed_protobuf_maps_are_not_read_as_maps() {
+    for fields in ["", "float key = 1; int32 value = 2;"] {
+        let schema = format!(
+            "syntax = 'proto3'; message M {{ message E {{ option map_entry = true; {fields} }} repeated E e = 1; }}"
+        );
+        let codec = Codec::new(1, Language::Protobuf, &schema, &[]);
+        match codec.and_then(|codec| codec.decode(&[0, 10, 0])) {
+            Ok(text) => assert_eq!(text, br#"{"e":[{}]}"#),
+            Err(error) => assert!(matches!(error, CodecError::Schema(_))),
+        }
+    }
+}
+
+#[cfg(feature = "parsers")]
+#[test]
+fn filters_see_implicit_protobuf_defaults() {
+    let schema =
+        "syntax = 'proto3'; message M { int64 n = 1; bool b = 2; optional int32 o = 3; M m = 4; }";
+    let codec = Codec::new(1, Language::Protobuf, schema, &[]).unwrap();
+    let bytes = codec.encode(br#"{"m":{}}"#, None).unwrap();
+    let codecs = Codecs::from([(1, codec.into())]);
+    let decoded = record(&bytes).decode(Format::Auto, Format::Auto, &codecs);
+
+    let filter = Filter::parse("value.n == 0 && !value.m.b && !has(value.o)").unwrap();
+    assert!(filter.matches(&decoded).unwrap());
+    assert_eq!(decoded.value.unwrap().text, r#"{"m":{}}"#);
+}

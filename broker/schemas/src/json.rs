@@ -4,6 +4,7 @@
 //! `objects` and `arrays` (compatibility of those types).
 
 mod arrays;
+mod cost;
 mod difference;
 pub mod graph;
 mod objects;
@@ -12,9 +13,10 @@ mod repair;
 
 pub(crate) use difference::incompatibilities;
 
-use crate::limits::BASE_URI_BYTES_MAX;
+use crate::limits::{BASE_URI_BYTES_MAX, STACK_BYTES};
 use crate::{Language, ParsedSchema, Reference, SchemaError, Validation, json_text};
 use graph::JsonGraph;
+use jsonschema::PatternOptions;
 pub use jsonschema::Validator;
 use referencing::{Draft, Registry, Retrieve, Uri, uri};
 use serde_json::Value;
@@ -148,6 +150,49 @@ fn base_uri_bytes(value: &Value) -> usize {
 /// # Errors
 /// Fails if the schema or a reference is invalid or missing.
 pub fn validator(text: &str, references: &[Reference<'_>]) -> Result<Validator, SchemaError> {
+    build_validator(text, references, PatternOptions::fancy_regex())
+}
+
+/// Validates one value with bounded work, and describes the mismatch if there is one. Patterns cannot backtrack.
+///
+/// # Errors
+/// Fails if the schema is invalid, or if validating could take too much work.
+pub fn find_mismatch(
+    text: &str,
+    references: &[Reference<'_>],
+    value: &Value,
+) -> Result<Option<String>, SchemaError> {
+    let mut schema = json_text::read(text)?;
+    let draft = draft_of(&schema);
+    repair::repair(&mut schema, draft);
+
+    // The validator is not kept, because dropping it needs a large stack too.
+    stacker::grow(4 * STACK_BYTES, || {
+        let (base, others) = resources(&schema, references, draft)?;
+        let mut registry = Registry::new().draft(draft);
+        for (at, other) in &others {
+            registry = registry.add(at.as_str(), draft_of(other).create_resource_ref(other))?;
+        }
+
+        let registry = registry
+            .add(base.as_str(), draft.create_resource_ref(&schema))?
+            .prepare()?;
+        cost::check(&schema, registry.resolver(base.clone()), draft, value)?;
+
+        let patterns = PatternOptions::regex()
+            .size_limit(cost::PATTERN_BYTES_MAX)
+            .dfa_size_limit(cost::PATTERN_BYTES_MAX);
+        let validator = build_validator(text, references, patterns)?;
+        let mismatch = validator.validate(value).err();
+        Ok(mismatch.map(|error| format!("at `{}`: {error}", error.instance_path())))
+    })
+}
+
+fn build_validator<E>(
+    text: &str,
+    references: &[Reference<'_>],
+    patterns: PatternOptions<E>,
+) -> Result<Validator, SchemaError> {
     let mut schema = json_text::read(text)?;
     let draft = draft_of(&schema);
     repair::repair(&mut schema, draft);
@@ -159,6 +204,8 @@ pub fn validator(text: &str, references: &[Reference<'_>]) -> Result<Validator, 
 
     let registry = registry.prepare()?;
     let built = jsonschema::options()
+        .offline()
+        .with_pattern_options(patterns)
         .with_draft(draft)
         .with_registry(&registry)
         .build(&schema);

@@ -5,7 +5,10 @@ use crate::{SchemaError, without_byte_order_mark};
 use serde_json::Value;
 
 /// Parses JSON that may contain comments. `serde_json` limits the nesting to 128 levels.
-pub(crate) fn read(text: &str) -> Result<Value, SchemaError> {
+///
+/// # Errors
+/// The text is too long, or is not JSON.
+pub fn read(text: &str) -> Result<Value, SchemaError> {
     if text.len() > SCHEMA_BYTES_MAX {
         return Err(SchemaError::TooLong { bytes: text.len() });
     }

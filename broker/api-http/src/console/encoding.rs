@@ -103,7 +103,9 @@ pub(super) async fn parse_lines(
 impl TypedPart {
     fn encode(&self, viewer: &Viewer) -> Result<EncodedPart, HttpError> {
         let bytes = match self.schema_id {
-            Some(id) => load(viewer, id)?.encode(self.text.as_bytes(), self.message.as_deref()),
+            Some(id) => {
+                load(viewer, id)?.encode_bounded(self.text.as_bytes(), self.message.as_deref())
+            }
             None => self.format.encode(&self.text),
         };
         let bytes = bytes.map_err(|error| invalid(error.to_string()))?;

@@ -42,10 +42,18 @@ pub(super) fn matches(node: &Node, decoded: &DecodedRecord<'_>) -> Result<bool, 
         .map(|part| part.len())
         .sum();
 
+    let key = with_defaults(decoded.key.as_ref())?;
+    let value = with_defaults(decoded.value.as_ref())?;
+
     // In the order of `VARIABLES`.
     let variables = vec![
-        decoded.key.as_ref().map_or(Value::Null, Value::of_part),
-        decoded.value.as_ref().map_or(Value::Null, Value::of_part),
+        key.as_ref()
+            .or(decoded.key.as_ref())
+            .map_or(Value::Null, Value::of_part),
+        value
+            .as_ref()
+            .or(decoded.value.as_ref())
+            .map_or(Value::Null, Value::of_part),
         Value::Headers,
         Value::Text(record.topic.into()),
         Value::Integer(record.partition.into()),
@@ -62,6 +70,23 @@ pub(super) fn matches(node: &Node, decoded: &DecodedRecord<'_>) -> Result<bool, 
     let outcome = evaluation.test(node);
     evaluation.budget.spend(0)?;
     Ok(outcome == Some(true))
+}
+
+/// Decodes a Protobuf message again, with the fields that are not displayed because they hold their implicit default.
+fn with_defaults<'a>(part: Option<&Decoded<'a>>) -> Result<Option<Decoded<'a>>, CodecError> {
+    let Some(Decoded {
+        bytes,
+        protobuf: Some(message),
+        ..
+    }) = part
+    else {
+        return Ok(None);
+    };
+
+    let text = message
+        .text_with_defaults()
+        .map_err(|_| CodecError::OverBudget)?;
+    Ok(Some(Decoded::new(bytes, text.into(), Format::Schema)))
 }
 
 impl<'a> Evaluation<'a> {

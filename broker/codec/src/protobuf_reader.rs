@@ -1,0 +1,90 @@
+//! Converts Protobuf data to JSON text, within limits that the Protobuf library does not have.
+
+use crate::json::{ObjectLimit, Output};
+use crate::limits::{DECODED_BYTES_MAX, PROTOBUF_DEPTH_MAX, PROTOBUF_FIELD_VISITS_MAX, with_stack};
+use anyhow::{Context as _, ensure};
+use prost_reflect::{
+    Cardinality, DynamicMessage, FileDescriptor, Kind, MessageDescriptor, SerializeOptions,
+};
+use raftline_schemas::framing;
+
+/// An encoded message with its type.
+#[derive(Debug)]
+pub(crate) struct Message<'a> {
+    pub(crate) kind: MessageDescriptor,
+    data: &'a [u8],
+    limit: ObjectLimit,
+}
+
+/// Refuses maps on which the library would panic, and returns the most fields of any message type, or at least 1.
+pub(crate) fn check(file: &FileDescriptor) -> anyhow::Result<usize> {
+    let mut width = 1;
+    for message in file.parent_pool().all_messages() {
+        width = width.max(message.fields().len());
+
+        let single = |number| {
+            message
+                .get_field(number)
+                .filter(|it| it.cardinality() != Cardinality::Repeated)
+        };
+        let has_key = single(1).is_some_and(|key| {
+            !matches!(
+                key.kind(),
+                Kind::Float | Kind::Double | Kind::Bytes | Kind::Enum(_) | Kind::Message(_)
+            )
+        });
+        ensure!(
+            !message.is_map_entry() || (has_key && single(2).is_some()),
+            "`{}` is not a valid map entry",
+            message.full_name()
+        );
+    }
+
+    Ok(width)
+}
+
+impl<'a> Message<'a> {
+    /// Finds the type of the data that follows a schema id.
+    pub(crate) fn new(file: &FileDescriptor, data: &'a [u8]) -> anyhow::Result<Self> {
+        let (place, data) = framing::message(data).context(
+            "the record does not say which Protobuf message type it holds (its message index is \
+             missing or invalid)",
+        )?;
+        let kind = framing::message_at(file, &place).context(
+            "the record refers to a Protobuf message type that the schema does not have",
+        )?;
+
+        let limit = ObjectLimit {
+            depth: PROTOBUF_DEPTH_MAX,
+            count: usize::MAX,
+        };
+        Ok(Self { kind, data, limit })
+    }
+
+    /// Tightens the limits. The library visits every declared field of each message, and copies the data of each `Any`.
+    pub(crate) fn bounded(mut self, width: usize) -> Self {
+        self.limit.count = PROTOBUF_FIELD_VISITS_MAX / width;
+        self.limit.depth =
+            (DECODED_BYTES_MAX / self.data.len().max(1)).clamp(16, PROTOBUF_DEPTH_MAX);
+        self
+    }
+
+    pub(crate) fn text(&self) -> anyhow::Result<String> {
+        self.write(&SerializeOptions::new())
+    }
+
+    pub(crate) fn text_with_defaults(&self) -> anyhow::Result<String> {
+        self.write(&SerializeOptions::new().skip_default_fields(false))
+    }
+
+    fn write(&self, options: &SerializeOptions) -> anyhow::Result<String> {
+        let mut writer =
+            serde_json::Serializer::with_formatter(Output::for_record(self.data), self.limit);
+        with_stack(|| {
+            let message = DynamicMessage::decode(self.kind.clone(), self.data)?;
+            anyhow::Ok(message.serialize_with_options(&mut writer, options)?)
+        })?;
+
+        Ok(String::from_utf8(writer.into_inner().bytes)?)
+    }
+}
