@@ -121,6 +121,27 @@ groups:
         annotations:
           summary: "A transaction on {{ $labels.instance }} has been open for longer than the maximum transaction timeout, so `read_committed` consumers cannot read past it."
           description: "Check with `raftline cluster health` that every partition of `__transaction_state` has a leader; transactions cannot end without one. Then run `raftline transaction find-hanging`, and the abort commands that it prints. If it prints none, find the transaction with `raftline transaction list --state Ongoing`, and run `raftline transaction abort ID`. To find the affected topic, query `raftline_topic_oldest_transaction_age_seconds`."
+      - alert: RaftlineTableFilling
+        expr: "max by (job, table) (raftline_table_bytes{job=\"raftline\"} / raftline_table_quota_bytes{job=\"raftline\"}) > 0.9"
+        for: 5m
+        labels: { severity: warning, job: "raftline" }
+        annotations:
+          summary: "Table {{ $labels.table }} has used over 90% of its quota."
+          description: "At the quota, the table rejects new keys, leases and locks. Delete keys, or raise `raftline.table.quota.bytes` with `raftline topic alter`."
+      - alert: RaftlineTableMemoryFilling
+        expr: "raftline_tables_memory_used_bytes{job=\"raftline\"} > 0.675 * raftline_tables_memory_max_bytes{job=\"raftline\"}"
+        for: 5m
+        labels: { severity: warning, job: "raftline" }
+        annotations:
+          summary: "The tables on {{ $labels.instance }} use over 67.5% of `--table-memory`."
+          description: "At 75%, the broker rejects writes that grow a table. Delete keys, raise `--table-memory`, or move a replica to another broker with `raftline partition move`."
+      - alert: RaftlineBalancerPaused
+        expr: "max by (job) (raftline_balancer_paused{job=\"raftline\"}) == 1"
+        for: 60m
+        labels: { severity: warning, job: "raftline" }
+        annotations:
+          summary: "The balancer has been paused for an hour."
+          description: "Run `raftline cluster balancer`, which shows the cause. Balancing resumes when the cause is fixed."
       - alert: RaftlineLinkStopped
         expr: "sum by (job, link) (raftline_link_partitions{job=\"raftline\", state=\"stopped\"}) > 0"
         for: 1m
