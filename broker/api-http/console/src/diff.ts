@@ -6,13 +6,16 @@ export type DiffLine = [mark: " " | "+" | "-", text: string];
 export function diff(before: string, after: string): DiffLine[] {
   const [old, now] = [before.split("\n"), after.split("\n")];
   const [head, tail]: [DiffLine[], DiffLine[]] = [[], []];
+
+  // The common start is removed before the common end. Otherwise a new field's type would appear added to the previous field.
+  const start = old.findIndex((line, nth) => line !== now[nth]);
+  for (const line of old.splice(0, start < 0 ? old.length : start)) head.push([" ", line]);
+  now.splice(0, head.length);
+
   while (old.length && old.at(-1) === now.at(-1)) {
     old.pop();
     tail.push([" ", now.pop()!]);
   }
-  const start = old.findIndex((line, nth) => line !== now[nth]);
-  for (const line of old.splice(0, start < 0 ? old.length : start)) head.push([" ", line]);
-  now.splice(0, head.length);
 
   // common(i, j) is the number of lines that old[i..] and now[j..] share.
   const [width, isSmall] = [now.length + 1, old.length * now.length <= CELLS_MAX];

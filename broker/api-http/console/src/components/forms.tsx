@@ -133,7 +133,7 @@ export function Action({
   title,
   confirm,
   ...rest
-}: OpenerProps & Parent & { title?: string; confirm?: string; submit: Submit }) {
+}: OpenerProps & Parent & { title?: string; confirm?: string; isDisabled?: boolean; submit: Submit }) {
   const dialog = (close: () => void) => (
     <Dialog title={title ?? label} confirm={confirm ?? label} isDestructive={kind === "danger"} close={close} {...rest} />
   );

@@ -75,7 +75,7 @@ export function Broker({ name, tab = "load" }: PageProps) {
               Replicas: count(broker.replicas),
               "Disk free": bytes(broker.report?.disk_free_bytes),
               Rack: broker.rack,
-              Stopping: stopping(broker),
+              Maintenance: stopping(broker),
               gRPC: broker.address,
               ...Object.fromEntries(Object.entries(broker.kafka).map(([listener, address]) => [`Kafka (${listener})`, address])),
             }}

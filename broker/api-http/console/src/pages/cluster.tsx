@@ -105,7 +105,12 @@ export function History({ only }: { only?: number }) {
             isBinary
           />
           <Chart title="Produce latency (p99)" times={times} series={each("latency_ms")} format={duration} />
-          <Chart title="Consumer lag" times={times} series={{ Records: sum("lag") }} format={compact} />
+          <Chart
+            title={only == null ? "Consumer lag" : "Lag of the groups that this broker coordinates"}
+            times={times}
+            series={{ Records: sum("lag") }}
+            format={compact}
+          />
           <Chart title="Disk used by logs" times={times} series={each("disk_bytes")} format={bytes} isBinary />
         </div>
       )}

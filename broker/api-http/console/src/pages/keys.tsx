@@ -31,12 +31,12 @@ export function CreateKey({ table }: { table: Query }) {
 
 export function KeyActions(props: KeyProps) {
   return (
-    <div class="actions">
+    <>
       {props.row.value != null && (
         <Opener label="Edit" of={nameOf(props.row)} dialog={(close) => <Editor {...props} close={close} />} />
       )}
       <Opener label="Delete" kind="danger" of={nameOf(props.row)} dialog={(close) => <Deletion {...props} close={close} />} />
-    </div>
+    </>
   );
 }
 

@@ -41,7 +41,7 @@ export function DeadLetters({ topic }: { topic: string }) {
   );
 
   return (
-    <>
+    <div class="letters">
       <Status view={view} />
       {!page.may_redrive && (
         <Note>
@@ -52,7 +52,13 @@ export function DeadLetters({ topic }: { topic: string }) {
       <div class="toolbar">
         {page.may_redrive && (
           <>
-            <Action label="Redrive" kind="primary" title={`Redrive ${plural(chosen.length, "dead letter")}?`} submit={redrive}>
+            <Action
+              label="Redrive"
+              kind="primary"
+              title={`Redrive ${plural(chosen.length, "dead letter")}?`}
+              isDisabled={!chosen.length}
+              submit={redrive}
+            >
               <p>
                 {chosen.length
                   ? "Each record is appended to its source partition again. Every group of that topic receives it, not only this one."
@@ -83,6 +89,8 @@ export function DeadLetters({ topic }: { topic: string }) {
           page.may_redrive && { title: "Choose", cell: checkbox },
           { title: "Letter", cell: (it) => <a href={recordLink({ ...it, topic })}>{nameOf(it)}</a> },
           ...COLUMNS,
+          page.rows.some((it) => it.has_copy) && { title: "Key", cell: key },
+          { title: "Value", kind: "wide", cell: value },
         ]}
       />
       <div class="pager">
@@ -104,7 +112,7 @@ export function DeadLetters({ topic }: { topic: string }) {
           </div>
         )}
       </div>
-    </>
+    </div>
   );
 }
 
@@ -115,6 +123,11 @@ const recordLink = (it: LetterOrigin) => `${href("topics", it.topic)}?partition=
 function state({ is_redriven }: LetterRow) {
   if (is_redriven == null) return <Hidden needs="read on the topic raftline-redrives" />;
   return is_redriven ? <Badge kind="good">redriven</Badge> : <Badge kind="warn">waiting</Badge>;
+}
+
+function key(it: LetterRow) {
+  if (!it.has_copy) return <span class="quiet">not copied</span>;
+  return it.key && <Stored encoded={it.key} />;
 }
 
 function value(it: LetterRow) {
@@ -133,6 +146,4 @@ const COLUMNS: Column<LetterRow>[] = [
   },
   { title: "Deliveries", kind: "number", cell: (it) => it.deliveries },
   { title: "Cause", kind: "wide", cell: (it) => it.cause },
-  { title: "Key", cell: (it) => it.key && <Stored encoded={it.key} /> },
-  { title: "Value", kind: "wide", cell: value },
 ];

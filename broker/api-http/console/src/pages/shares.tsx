@@ -54,7 +54,7 @@ export function ShareGroups() {
           { title: "Members", kind: "number", sort: "members", cell: (it) => it.members },
           { title: "Backlog", kind: "number", sort: "lag", cell: (it) => <Lag records={it.backlog} gap={it.backlog_gap} /> },
           {
-            title: "Dead letters",
+            title: "Dead-letter topic",
             cell: (it) =>
               !it.sees_configs ? (
                 <HiddenConfig />

@@ -125,6 +125,10 @@ function Keys({ name }: { name: string }) {
   return (
     <>
       <div class="toolbar">
+        <Filter
+          label="Key starts with"
+          onChange={(text) => setPlace((old) => (old.filter === text ? old : { filter: text, cursors: [] }))}
+        />
         {page && page.databases > 1 && (
           <Select
             label="Database"
@@ -135,10 +139,6 @@ function Keys({ name }: { name: string }) {
         )}
         {page?.may_write && <CreateKey table={table} />}
       </div>
-      <Filter
-        label="Key starts with"
-        onChange={(text) => setPlace((old) => (old.filter === text ? old : { filter: text, cursors: [] }))}
-      />
       <Status view={view} />
       {page && (
         <>
