@@ -177,7 +177,19 @@ async fn describe(common: &GlobalOptions, admin: &Admin, group: &str) -> anyhow:
         members,
         partitions,
         ..
-    } = admin.describe_share_group(group).await?;
+    } = match admin.describe_share_group(group).await {
+        Err(error) if error.code() == Some(ErrorCode::GroupNotFound) => {
+            let configs = admin.group_configs(group).await.unwrap_or_default();
+            require!(
+                configs.iter().all(|config| config.is_default),
+                Code::of(&error),
+                "share group {group} has configs, but exists only once a worker joins: see \
+                 `raftline share configs {group}`"
+            );
+            return Err(error.into());
+        }
+        described => described?,
+    };
     let total = ShareBacklog::of(&partitions);
 
     if total.pending_dead_letters > 0

@@ -63,7 +63,7 @@ pub(super) async fn create(
 
     common.print(
         &format!(
-            "Set up share group {group}. It starts when its first worker joins\n{}",
+            "Set up share group {group}. It is listed once its first worker joins\n{}",
             configs::created_text(created.as_deref())
         ),
         &json!({ "group": group, "created_topic": created }),
@@ -103,6 +103,12 @@ impl ShareCreateArgs {
 }
 
 async fn ensure_new(admin: &Admin, group: &str) -> anyhow::Result<()> {
+    require!(
+        admin.describe_group(group).await.is_err(),
+        Code::from(ErrorCode::GroupTypeMismatch),
+        "`{group}` is a consumer group: choose another id for the share group"
+    );
+
     match admin.describe_share_group(group).await {
         Ok(_) => fail!(
             Code::AlreadyExists,

@@ -87,6 +87,12 @@ fn share_create_sets_up_a_queue() {
     let configs = broker.text(&words("share configs workers"), b"");
     assert!(line_with(&configs, "share.delivery.count.limit").contains("77"));
 
+    let message = broker.failure(&words("share describe workers"), b"", "group_not_found");
+    assert!(message.contains("once a worker joins"), "{message}");
+
+    broker.ok(&words("consume jobs --group readers -n 1"), b"");
+    broker.failure(&words("share create readers"), b"", "group_type_mismatch");
+
     broker.ok(&words("consume jobs --share workers -n 1 --reject"), b"");
     assert_eq!(
         broker.text(&words("consume dlq.jobs -n 1"), b""),
