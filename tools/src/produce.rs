@@ -351,7 +351,7 @@ async fn send_lines(
 
         number += 1;
         let place = || args.input.describe(position);
-        let earlier = if number > 1 {
+        let earlier = if number > 1 && args.transactional_id.is_none() {
             " (earlier lines were sent)"
         } else {
             ""

@@ -72,12 +72,11 @@ impl Filter {
                 .max_recursion_depth(FILTER_DEPTH_MAX)
                 .parse(&text);
             let parsed = parsed.map_err(|found| {
-                invalid(
-                    found
-                        .errors
-                        .first()
-                        .map_or("syntax error", |error| &error.msg),
-                )
+                let first = found.errors.first();
+                let reason = first.map_or("syntax error", |error| &error.msg);
+                invalid(&format!(
+                    "{reason}. Write a condition such as value.status == \"PAID\" && value.total > 100"
+                ))
             })?;
 
             match compile(&parsed.expr, &VARIABLES, 0)? {

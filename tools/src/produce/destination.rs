@@ -1,8 +1,9 @@
 //! Where `raftline produce` queues its records: a plain producer, or one transaction.
 
+use crate::failure::{Code, failure};
 use crate::output::note;
 use anyhow::Context as _;
-use raftline_client::{Producer, Record, Ticket, Transaction};
+use raftline_client::{Producer, Record, Ticket, Transaction, TransactionError};
 
 pub(super) enum Destination<'a> {
     Plain(Producer),
@@ -13,7 +14,9 @@ impl Destination<'_> {
     pub(super) async fn send(&self, record: Record) -> anyhow::Result<Ticket> {
         Ok(match self {
             Self::Plain(producer) => producer.send(record).await?,
-            Self::Transaction(transaction) => transaction.send(record).await?,
+            Self::Transaction(transaction) => {
+                transaction.send(record).await.map_err(with_advice)?
+            }
         })
     }
 
@@ -23,7 +26,7 @@ impl Destination<'_> {
             return outcome;
         };
         if outcome.is_ok() {
-            return Ok(transaction.commit().await?);
+            return transaction.commit().await.map_err(with_advice);
         }
 
         if let Err(error) = transaction.abort().await {
@@ -32,5 +35,20 @@ impl Destination<'_> {
             ));
         }
         outcome.context("the transaction was not committed")
+    }
+}
+
+/// Names the flag for the timeout, where the client's message names a Rust field.
+fn with_advice(error: impl Into<anyhow::Error>) -> anyhow::Error {
+    let error = error.into();
+
+    match error.downcast_ref() {
+        Some(TransactionError::TimedOut { timeout }) => failure!(
+            Code::of(error.as_ref()),
+            "the transaction was aborted. If it was open for longer than {} s, raise --transaction-timeout. \
+             Otherwise an operator aborted it",
+            timeout.as_secs()
+        ),
+        _ => error,
     }
 }

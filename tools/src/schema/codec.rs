@@ -84,7 +84,10 @@ impl Codec {
                     failure!(Code::InvalidInput, "{ONE_OBJECT_PER_LINE}")
                 }
                 CodecError::NotJson(_) => {
-                    failure!(Code::InvalidInput, "--schema needs JSON, but {error}")
+                    failure!(
+                        Code::InvalidInput,
+                        "--schema needs JSON, but {error}. For a CSV file, add --csv"
+                    )
                 }
                 CodecError::Schema(_) => {
                     failure!(Code::SchemaRefused, "{error}. Register a corrected schema")
