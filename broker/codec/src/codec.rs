@@ -7,7 +7,7 @@ use crate::fields::{self, Field};
 use crate::limits::{PROTOBUF_DEPTH_MAX, PROTOBUF_FIELD_VISITS_MAX, with_stack};
 use crate::protobuf_reader::{self, Message};
 use crate::template::Template;
-use crate::{CodecError, Decoded, Format, avro_reader, avro_writer, json};
+use crate::{CodecError, Decoded, Format, avro_reader, avro_writer, json, protobuf_cost};
 use prost_reflect::prost::Message as _;
 use prost_reflect::{DynamicMessage, FileDescriptor, MessageDescriptor};
 use raftline_schemas::limits::STACK_BYTES;
@@ -173,6 +173,8 @@ impl Codec {
         }
 
         if let Kind::Protobuf(_, width) = &self.kind {
+            protobuf_cost::check_text(text)?;
+
             // The library measures each message again for every message that encloses it.
             let objects = text.split(|byte| *byte == b'{').count();
             if objects > PROTOBUF_FIELD_VISITS_MAX / PROTOBUF_DEPTH_MAX / width {
@@ -234,6 +236,18 @@ impl Codec {
     /// The data does not match the schema, or exceeds a limit.
     pub fn display<'a>(&self, bytes: &'a [u8]) -> Result<Decoded<'a>, CodecError> {
         self.read(bytes).map_err(undecodable)
+    }
+
+    /// Decodes like [`Self::display`], but refuses what could take too much memory.
+    pub(crate) fn display_bounded<'a>(&self, bytes: &'a [u8]) -> Result<Decoded<'a>, CodecError> {
+        if let Kind::Protobuf(file, _) = &self.kind {
+            let (_, data) = framing::split(bytes).unwrap_or_default();
+            Message::new(file, data)
+                .and_then(|message| message.check_memory())
+                .map_err(undecodable)?;
+        }
+
+        self.display(bytes)
     }
 
     fn read<'a>(&self, bytes: &'a [u8]) -> anyhow::Result<Decoded<'a>> {

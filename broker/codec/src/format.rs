@@ -53,7 +53,7 @@ pub fn decode<'a>(bytes: &'a [u8], format: Format, codecs: &Codecs) -> Decoded<'
         (Format::Auto | Format::Schema, Some(_)) if bytes.len() > DISPLAY_BYTES_MAX => {
             Err(CodecError::OverBudget)
         }
-        (Format::Auto | Format::Schema, Some(codec)) => codec.display(bytes),
+        (Format::Auto | Format::Schema, Some(codec)) => codec.display_bounded(bytes),
         (Format::Auto, None) => Ok(guess(bytes)),
         (Format::Schema, None) => Err(CodecError::Undecodable(match id {
             Some(id) => format!("schema {id} is not available"),

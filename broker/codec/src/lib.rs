@@ -17,6 +17,7 @@ mod internal;
 mod json;
 mod limits;
 mod line;
+mod protobuf_cost;
 mod protobuf_reader;
 mod record;
 mod search;

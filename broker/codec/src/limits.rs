@@ -38,6 +38,8 @@ pub(crate) const AVRO_REFERENCE_DEPTH_MAX: usize = 1024;
 pub(crate) const PROTOBUF_DEPTH_MAX: usize = 101;
 /// The most messages in a record, times the fields of the schema's widest message type.
 pub(crate) const PROTOBUF_FIELD_VISITS_MAX: usize = 64 << 20;
+/// The most memory for one Protobuf message, as `protobuf_cost` estimates it.
+pub(crate) const PROTOBUF_MEMORY_MAX: usize = 32 << 20;
 /// The largest key or value that is decoded with a schema for display.
 pub(crate) const DISPLAY_BYTES_MAX: usize = 4 << 20;
 /// The longest JSON text that a schema may expand a record to.

@@ -2,6 +2,7 @@
 
 use crate::json::{ObjectLimit, Output};
 use crate::limits::{DECODED_BYTES_MAX, PROTOBUF_DEPTH_MAX, PROTOBUF_FIELD_VISITS_MAX, with_stack};
+use crate::protobuf_cost;
 use anyhow::{Context as _, ensure};
 use prost_reflect::{
     Cardinality, DynamicMessage, FileDescriptor, Kind, MessageDescriptor, SerializeOptions,
@@ -67,6 +68,10 @@ impl<'a> Message<'a> {
         self.limit.depth =
             (DECODED_BYTES_MAX / self.data.len().max(1)).clamp(16, PROTOBUF_DEPTH_MAX);
         self
+    }
+
+    pub(crate) fn check_memory(&self) -> anyhow::Result<()> {
+        protobuf_cost::check_data(&self.kind, self.data)
     }
 
     pub(crate) fn text(&self) -> anyhow::Result<String> {

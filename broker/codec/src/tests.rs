@@ -296,3 +296,41 @@ fn filters_see_implicit_protobuf_defaults() {
     assert!(filter.matches(&decoded).unwrap());
     assert_eq!(decoded.value.unwrap().text, r#"{"m":{}}"#);
 }
+
+#[cfg(feature = "parsers")]
+#[test]
+fn the_memory_of_a_protobuf_message_is_bounded() {
+    let schema = "syntax = 'proto3'; import 'google/protobuf/any.proto'; \
+                  message M { repeated M m = 1; repeated int32 n = 2; google.protobuf.Any a = 3; string s = 4; }";
+    let codec = Codec::new(1, Language::Protobuf, schema, &[]).unwrap();
+    let is_shown = |data: &[u8]| {
+        codec
+            .display_bounded(&[&[0, 0, 0, 0, 1, 0], data].concat())
+            .is_ok()
+    };
+    let field = |number: u8, content: &[u8]| {
+        let mut bytes = vec![number * 8 + 2];
+        prost_reflect::prost::encode_length_delimiter(content.len(), &mut bytes).unwrap();
+        bytes.extend(content);
+        bytes
+    };
+
+    for (count, fits) in [(10, true), (100_000, false)] {
+        let messages = field(1, &[]).repeat(count);
+        let any = [field(1, b"/M"), field(2, &messages)];
+        for (name, data) in [
+            ("messages", messages),
+            ("numbers", field(2, &vec![1; 10 * count])),
+            ("unknown groups", [0x7b, 0x7c].repeat(count)),
+            ("any", field(3, &any.concat())),
+            ("any in parts", any.map(|part| field(3, &part)).concat()),
+        ] {
+            assert_eq!(is_shown(&data), fits, "{name}, {count}");
+        }
+
+        let text = format!(r#"{{"m":[{}]}}"#, vec!["{}"; count].join(","));
+        assert_eq!(codec.encode_bounded(text.as_bytes(), None).is_ok(), fits);
+    }
+
+    assert!(is_shown(&field(4, &vec![b'a'; 1 << 20])));
+}
