@@ -17,23 +17,40 @@ interface Props extends Closable {
   topic: TopicSummary;
   /** The partition and the offset, joined by a hyphen. */
   place: string;
+  /** The places of the listed messages. */
+  places: string[];
+  onPlace: (place: string) => void;
   pattern?: RegExp;
   fields: string[];
   onFields: (fields: string[]) => void;
 }
 
-export function MessagePane({ scan, topic, place, pattern, fields, onFields, close }: Props) {
+export function MessagePane({ scan, topic, place, places, onPlace, pattern, fields, onFields, close }: Props) {
   const [partition = 0, offset = 0] = place.split("-").map(Number);
-  const [view, setView] = useState<View<MessageRow>>({});
+  const [loaded, setLoaded] = useState<View<MessageRow> & { place?: string }>({});
+  const view = loaded.place === place ? loaded : {};
   const heading = useRef<HTMLHeadingElement>(null);
 
   useEffect(() => {
-    heading.current?.focus();
+    if (!document.activeElement?.closest(".pane")) heading.current?.focus();
+
+    let isCurrent = true;
     scan.whole(partition, offset).then(
-      (data) => setView({ data }),
-      (error) => setView({ error: messageOf(error) }),
+      (data) => isCurrent && setLoaded({ place, data }),
+      (error) => isCurrent && setLoaded({ place, error: messageOf(error) }),
     );
-  }, []);
+    return () => void (isCurrent = false);
+  }, [place]);
+
+  function stepButton(label: string, arrow: string, step: number) {
+    const target = places[places.indexOf(place) + step];
+
+    return (
+      <button aria-label={label} title={label} aria-disabled={!target} onClick={() => target && onPlace(target)}>
+        {arrow}
+      </button>
+    );
+  }
 
   function dismiss() {
     document.getElementById(`message-${place}`)?.focus();
@@ -59,7 +76,11 @@ export function MessagePane({ scan, topic, place, pattern, fields, onFields, clo
         <h2 ref={heading} tabIndex={-1}>
           Partition {partition}, offset {offset}
         </h2>
-        <button onClick={dismiss}>Close</button>
+        <div class="actions">
+          {stepButton("Previous message", "↑", -1)}
+          {stepButton("Next message", "↓", 1)}
+          <button onClick={dismiss}>Close</button>
+        </div>
       </div>
       <Status view={view} />
       {row && (
@@ -83,8 +104,8 @@ export function MessagePane({ scan, topic, place, pattern, fields, onFields, clo
             {row.line && <Copy what="record" text={row.line} />}
             <Copy what="link" text={location.href} />
           </div>
-          <Part label="Key" part={row.shown_key} pattern={pattern} />
           <Part label="Value" part={row.shown_value} pattern={pattern} />
+          <Part label="Key" part={row.shown_key} pattern={pattern} />
           <h3>Headers</h3>
           <pre>
             <Marked text={headerLines(row).join("\n") || "(none)"} pattern={pattern} />

@@ -1,6 +1,6 @@
 // A topic's messages: browsing, search, live tail and export. The audit log uses the same browser.
 
-import { useEffect, useLayoutEffect, useMemo, useState } from "preact/hooks";
+import { useEffect, useLayoutEffect, useMemo, useRef, useState } from "preact/hooks";
 import { type Choices, useAddress } from "../address";
 import { ApiError, type Listing, messageOf, pause, useView } from "../api";
 import { indented } from "../bytes";
@@ -80,6 +80,13 @@ export function Messages({ name, topic, columns }: Props) {
   const setGoal = (next: Goal) => setLater({ scan, goal: next });
   const { isReading, error } = useScan(scan, goal);
 
+  // A list that had nothing to read looks again when the topic gets records.
+  const knownRecords = useRef(topic?.records);
+  useEffect(() => {
+    if (topic?.records !== knownRecords.current && !scan.offsetsTotal && !error) setGoal({ ...goal });
+    knownRecords.current = topic?.records;
+  }, [topic?.records]);
+
   const reload = () => setRestarts((old) => old + 1);
   useEffect(() => {
     addEventListener("records-changed", reload);
@@ -103,10 +110,13 @@ export function Messages({ name, topic, columns }: Props) {
   const hasMore = !scan.isComplete || scan.found.length > rows.length;
   const progress = `${count(scan.offsetsRead)} of ${plural(scan.offsetsTotal, "offset")}`;
   const failure = [...scan.failures][0];
+  const isPaused = !isReading && !goal.follows && !scan.has(goal.wanted) && !(error && !scan.offsetsRead);
   let status = `${plural(rows.length, "message")}${scan.isSearch ? ` found in ${progress}` : ""}.`;
   if (goal.follows) status = "Following new messages.";
   else if (isReading) status = `Reading… ${scan.offsetsRead ? progress : ""}`;
-  else if (!scan.has(goal.wanted)) status = `Paused after ${progress}.`;
+  else if (isPaused) status = `Paused after ${progress}.`;
+  else if (error && !rows.length) status = "";
+  else if (scan.isSearch && scan.found.length > rows.length) status = `More than ${status}`;
 
   return (
     <>
@@ -117,7 +127,9 @@ export function Messages({ name, topic, columns }: Props) {
           {isReading && !goal.follows && (
             <progress aria-label="Offsets read" value={scan.offsetsRead} max={scan.offsetsTotal || 1} />
           )}
-          {isReading && !goal.follows && <button onClick={() => setGoal({ ...goal, isStopped: true })}>Stop</button>}
+          {(isReading || isPaused) && !goal.follows && (
+            <button onClick={() => setGoal({ ...goal, isStopped: isReading })}>{isReading ? "Stop" : "Continue"}</button>
+          )}
           {scan.options.from === "newest" && (
             <button aria-pressed={!!goal.follows} onClick={() => restart({ follow: goal.follows ? "" : "1" })}>
               Follow
@@ -142,10 +154,12 @@ export function Messages({ name, topic, columns }: Props) {
         <div>{table}</div>
         {topic && choices.open && (
           <MessagePane
-            key={`${visits}/${choices.open}`}
+            key={visits}
             scan={scan}
             topic={topic}
             place={choices.open}
+            places={rows.map(placeOf)}
+            onPlace={(open) => choose({ open })}
             pattern={pattern}
             fields={fields}
             onFields={(chosen) => choose({ columns: chosen.join() })}
@@ -156,7 +170,7 @@ export function Messages({ name, topic, columns }: Props) {
       {!rows.length && !isReading && !error && !hasMore && (
         <p class="empty">{scan.isSearch ? "No messages match." : "No messages to show."}</p>
       )}
-      {hasMore && !goal.follows && (
+      {hasMore && rows.length > 0 && !goal.follows && (
         <div class="pager">
           {goal.wanted < MESSAGES_MAX || !scan.has(goal.wanted) ? (
             <button onClick={() => setGoal({ wanted: goal.wanted + (scan.has(goal.wanted) ? PAGE_MESSAGES : 0) })}>
@@ -200,7 +214,7 @@ function SearchForm({
           name="filter"
           type="search"
           defaultValue={choices.filter}
-          placeholder={'value.status == "REFUNDED" && value.total > 100'}
+          placeholder={'e.g. value.status == "REFUNDED" && value.total > 100'}
         />
         <button class="primary">Search</button>
       </div>
@@ -252,7 +266,7 @@ function ColumnsInput({ chosen }: { chosen: string }) {
       label="Columns"
       name="columns"
       type="search"
-      placeholder="value.status, headers.trace"
+      placeholder="e.g. value.status, headers.trace"
       value={text}
       onInput={(event) => setText(event.currentTarget.value)}
     />
@@ -289,9 +303,12 @@ function recordColumns(choices: Choices, rows: MessageRow[], open: (place: strin
     { title: "Offset", cell: opener, kind: "number" },
     { title: "Key", cell: (it) => part(it.shown_key) },
     ...fieldList(choices.columns).map((path) => ({ title: path, cell: (it: MessageRow) => line(fieldOf(it, path)) })),
-    { title: "Value", cell: (it) => part(it.shown_value) ?? <Badge>tombstone</Badge>, kind: "wide" },
   ];
-  if (rows.some((it) => it.headers.length))
+
+  // Beside the detail pane, there is room for either the chosen fields or the value.
+  if (!choices.open || !choices.columns)
+    columns.push({ title: "Value", cell: (it) => part(it.shown_value) ?? <Badge>tombstone</Badge>, kind: "wide" });
+  if (!choices.open && rows.some((it) => it.headers.length))
     columns.push({ title: "Headers", cell: (it) => line(headerLines(it).join(", ") || null), kind: "wide" });
 
   return columns;

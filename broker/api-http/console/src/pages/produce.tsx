@@ -71,7 +71,12 @@ export function ProduceDialog({
   }
 
   return (
-    <Dialog title={`Produce to ${name}`} confirm="Produce" submit={submit} close={close}>
+    <Dialog
+      title={original ? `Resend offset ${original.offset} to ${name} as a new record` : `Produce to ${name}`}
+      confirm="Produce"
+      submit={submit}
+      close={close}
+    >
       <PartEditor part="key" topic={name} original={original?.shown_key} />
       <PartEditor part="value" topic={name} original={original?.shown_value} />
       <div class="row">
