@@ -16,6 +16,8 @@ fn run(broker: &Broker, line: &str) -> Value {
 fn uneven_pair() -> (Broker, Broker) {
     let first = Broker::start();
     run(&first, "cluster balancer off --report-interval 200ms");
+    // The balancer fills no broker whose disk is within ten points of this limit.
+    run(&first, "cluster balancer --usage-percent-max 90");
     run(&first, "topic create t -p 4");
 
     let second = Broker::join(&first, 2);

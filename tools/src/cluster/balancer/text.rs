@@ -3,12 +3,14 @@
 use crate::output::{brokers, bytes, count, counted, nodes, table};
 use crate::time::format_time;
 use crate::units::format_millis;
+use raftline_balancer::limits::OPTIONAL_TARGET_MARGIN;
 use raftline_balancer::report::Usage;
 use raftline_proto::balancer_api as pb;
 
 /// Describes a dry run.
 pub(super) fn plan(plan: &pb::PlanResponse, state: &pb::DescribeResponse) -> String {
-    let exclusions = down_brokers(state) + &drained_brokers(&state.drained);
+    let exclusions =
+        down_brokers(state) + &drained_brokers(&state.drained) + &crowded_brokers(plan, state);
     let summary = match (plan.moves_total, plan.obstacles_total) {
         (0, 0) if !exclusions.is_empty() => {
             "Nothing to move among the available brokers.".to_owned()
@@ -197,6 +199,35 @@ pub(super) fn overfilling(forecasts: &[pb::BrokerForecast], percent_max: u32) ->
     }
 
     warnings
+}
+
+/// Returns a line about the brokers whose disks are too full for traffic and fill moves.
+fn crowded_brokers(plan: &pb::PlanResponse, state: &pb::DescribeResponse) -> String {
+    let percent_max = state.settings.unwrap_or_default().usage_percent_max;
+    let percent = percent_max.saturating_sub(OPTIONAL_TARGET_MARGIN);
+
+    let mut crowded = Vec::new();
+    for forecast in &plan.brokers {
+        let load = forecast.before.unwrap_or_default();
+        let disk = Usage {
+            used: load.disk_used_bytes,
+            limit: load.disk_limit_bytes,
+        };
+
+        if disk.excess(percent) > 0 {
+            crowded.push(forecast.broker);
+        }
+    }
+
+    if crowded.is_empty() {
+        return String::new();
+    }
+
+    format!(
+        "No traffic or fill move goes to {}, where the disk is over {percent} % full. Free some space, or raise \
+         --usage-percent-max.\n",
+        brokers(&crowded)
+    )
 }
 
 /// Returns a line for each broker that is down but not lost.
