@@ -599,7 +599,10 @@ fn linux_only_calls_stay_in_the_platform_layer() {
             .expect("below the root")
             .display()
             .to_string();
-        if name.starts_with("storage/platform/") || name.starts_with("benches/") || name.contains("tests") {
+        if name.starts_with("storage/platform/")
+            || name.starts_with("benches/")
+            || name.contains("tests")
+        {
             continue;
         }
 
@@ -612,7 +615,10 @@ fn linux_only_calls_stay_in_the_platform_layer() {
         }
     }
 
-    assert!(found.is_empty(), "move these to `storage/platform`: {found:#?}");
+    assert!(
+        found.is_empty(),
+        "move these to `storage/platform`: {found:#?}"
+    );
 }
 
 #[test]
