@@ -2,6 +2,7 @@
 //! the crate `raftline-redrive`, which the console shares.
 
 mod cluster;
+mod conversions;
 mod progress;
 mod reader;
 mod redrive;
@@ -11,7 +12,8 @@ use crate::global_options::GlobalOptions;
 use crate::output::{self, note, table};
 use crate::time::format_time;
 use clap::{Args, Subcommand};
-use raftline_client::{Client, ConsumedRecord, Isolation};
+use raftline_client::{Client, Isolation};
+use raftline_redrive::ConsumedRecord;
 use raftline_redrive::letter::{self, Origin};
 use raftline_shard::controller::group_configs::DEAD_LETTER_PREFIX;
 use reader::RangeReader;

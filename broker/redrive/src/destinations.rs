@@ -2,7 +2,7 @@
 //! they must not steer the operator's permissions to a topic that this writer cannot reach.
 
 use crate::{AclListing, Cluster};
-use raftline_client::access::{Acl, EVERYBODY, Operation, Permission, ResourceType};
+use raftline_proto::access::{Acl, EVERYBODY, Operation, Permission, ResourceType};
 use raftline_shard::controller::group_configs::DEAD_LETTER_PREFIX;
 use std::collections::BTreeSet;
 

@@ -1,6 +1,7 @@
 //! The headers of a dead letter (KIP-1191), and the record that it stands for.
 
-use raftline_client::{ConsumedRecord, Offset, PartitionIndex, Record, TopicPartition};
+use crate::records::{ConsumedRecord, Record, TopicPartition};
+use raftline_proto::ids::{Offset, PartitionIndex};
 use std::fmt;
 
 /// The position of the record that a group has given up. Displays as `topic/partition@offset`.
@@ -42,12 +43,13 @@ impl Origin {
         }: ConsumedRecord,
     ) -> Record {
         headers.retain(|header| !header.name.starts_with(HEADER_PREFIX));
-        let blank = Record::to(self.partition.topic.clone()).partition(self.partition.partition);
+
         Record {
+            topic: self.partition.topic.clone(),
+            partition: self.partition.partition,
             key,
             value,
             headers,
-            ..blank
         }
     }
 }

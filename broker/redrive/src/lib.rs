@@ -6,13 +6,14 @@
 mod destinations;
 pub mod letter;
 pub mod progress;
+mod records;
 mod redrive;
 
-pub use raftline_client::{ConsumedRecord, Header, Record, TopicPartition};
+pub use records::{ConsumedRecord, Header, Record, TopicPartition};
 pub use redrive::{Obstacle, Redrive, RedriveError, RedriveOptions, Totals};
 
-use raftline_client::Offset;
-use raftline_client::access::{Acl, Operation};
+use raftline_proto::access::{Acl, Operation};
+use raftline_proto::ids::Offset;
 use std::net::IpAddr;
 use std::ops::Range;
 

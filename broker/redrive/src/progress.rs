@@ -9,7 +9,8 @@
 //! The timestamp keeps a mark from hiding another letter that gets the same offset after a restore or a recovery.
 //! Every value must be an unsigned number, because earlier releases reject a topic that holds anything else.
 
-use raftline_client::{ConsumedRecord, Offset, PartitionIndex, Record, TopicPartition};
+use crate::records::{ConsumedRecord, Record, TopicPartition};
+use raftline_proto::ids::{Offset, PartitionIndex};
 use std::collections::BTreeMap;
 use std::ops::Range;
 
@@ -140,7 +141,13 @@ impl LetterPartition {
 }
 
 fn record(key: String) -> Record {
-    Record::to(TOPIC).partition(PartitionIndex(0)).key(key)
+    Record {
+        topic: TOPIC.into(),
+        partition: PartitionIndex(0),
+        key: Some(key.into()),
+        value: None,
+        headers: Vec::new(),
+    }
 }
 
 /// The compacted topic, of one partition, that stores the progress.

@@ -1,15 +1,13 @@
 //! Sends the requests of a redrive through the Rust client.
 
+use super::conversions::{client_partition, client_record};
 use super::reader::RangeReader;
 use crate::global_options::GlobalOptions;
 use crate::output::note;
 use crate::partition::offset_ranges;
 use raftline_client::access::{Operation, Resource};
-use raftline_client::{
-    AdminError, Client, ConsumedRecord, ErrorCode, Isolation, Offset, Record, TopicPartition,
-    TransactionalProducer,
-};
-use raftline_redrive::{AclListing, Cluster, Obstacle};
+use raftline_client::{AdminError, Client, ErrorCode, Isolation, Offset, TransactionalProducer};
+use raftline_redrive::{AclListing, Cluster, ConsumedRecord, Obstacle, Record, TopicPartition};
 use raftline_shard::controller::group_configs::DEAD_LETTER_TOPIC;
 use std::net::IpAddr;
 use std::ops::Range;
@@ -35,7 +33,7 @@ impl Cluster for ClientCluster<'_> {
                 .is_some_and(|it| it.partitions.len() > partition.partition.0 as usize),
         };
 
-        let partitions = Vec::from_iter(exists.then(|| partition.clone()));
+        let partitions = Vec::from_iter(exists.then(|| client_partition(partition)));
         let mut ranges = offset_ranges(&admin, &partitions).await?;
         Ok(ranges.pop().map(|(start, end)| start..end))
     }
@@ -100,7 +98,7 @@ impl Cluster for ClientCluster<'_> {
         if let Some(producer) = &mut self.producer {
             let transaction = producer.begin().await?;
             for record in records {
-                drop(transaction.send(record).await?);
+                drop(transaction.send(client_record(record)).await?);
             }
             transaction.commit().await?;
         }

@@ -1,5 +1,6 @@
 //! Creates and reads the topic that stores the progress of redrives.
 
+use super::conversions::redrive_partition;
 use super::reader::RangeReader;
 use crate::failure::{Code, failure, require};
 use crate::global_options::GlobalOptions;
@@ -58,7 +59,7 @@ pub(super) async fn read_existing(
     let mut reader = RangeReader::new(
         common,
         client,
-        &partition,
+        &redrive_partition(partition),
         start..end,
         Isolation::ReadCommitted,
     );
@@ -98,7 +99,9 @@ pub(super) async fn partitions(
     let partitions = partitions
         .into_iter()
         .zip(ranges)
-        .map(|(partition, (start, end))| progress.partition(&described.id, partition, start..end));
+        .map(|(partition, (start, end))| {
+            progress.partition(&described.id, redrive_partition(partition), start..end)
+        });
 
     Ok(partitions.collect())
 }

@@ -1,11 +1,10 @@
 //! Reads the records in a range of offsets, which may have gaps.
 
+use super::conversions::redrive_record;
 use crate::failure::{Code, require};
 use crate::global_options::GlobalOptions;
-use raftline_client::{
-    Client, ConsumedRecord, Consumer, ConsumerConfig, Isolation, Offset, OutOfRange, StartAt,
-    TopicPartition,
-};
+use raftline_client::{Client, Consumer, ConsumerConfig, Isolation, Offset, OutOfRange, StartAt};
+use raftline_redrive::{ConsumedRecord, TopicPartition};
 use std::ops::Range;
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
@@ -54,7 +53,7 @@ impl RangeReader {
         let began = Instant::now();
         while !self.unread.is_empty() {
             if let Ok(record) = timeout(END_CHECK_INTERVAL, self.consumer.next()).await {
-                let record = record?;
+                let record = redrive_record(record?);
                 self.unread.start = record.offset.next();
                 return Ok(Some(record).filter(|record| record.offset < self.unread.end));
             }

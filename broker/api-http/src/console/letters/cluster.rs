@@ -14,7 +14,7 @@ use raftline_coordinators::transactions::types::{Operation as TransactionStep, T
 use raftline_proto::access::{Operation, QuotaKind, Resource};
 use raftline_proto::batch::{Builder, Codec, Header};
 use raftline_proto::entry::ProducerBatch;
-use raftline_proto::ids::{Offset, PartitionIndex};
+use raftline_proto::ids::Offset;
 use raftline_proto::shares::Code;
 use raftline_proto::transactions::{Isolation, Outcome, Producer};
 use raftline_redrive::{AclListing, Cluster, ConsumedRecord, Obstacle, Record, TopicPartition};
@@ -231,9 +231,8 @@ impl Cluster for ViewerCluster {
     async fn commit(&mut self, records: Vec<Record>) -> Result<(), HttpError> {
         let mut by_partition = BTreeMap::<TopicPartition, Vec<Record>>::new();
         for record in records {
-            let index = record.partition.unwrap_or(PartitionIndex(0));
             by_partition
-                .entry(TopicPartition::new(record.topic.clone(), index))
+                .entry(TopicPartition::new(record.topic.clone(), record.partition))
                 .or_default()
                 .push(record);
         }
