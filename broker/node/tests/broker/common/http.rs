@@ -35,7 +35,9 @@ impl HttpClient {
     /// Sends raw bytes, and reads until the connection is closed.
     pub async fn raw(&self, bytes: &[u8]) -> String {
         let mut stream = TcpStream::connect(&self.0).await.unwrap();
-        stream.write_all(bytes).await.unwrap();
+        // The broker may answer an oversized request, and close the connection, before all of it is sent.
+        let _ = stream.write_all(bytes).await;
+
         let mut answer = Vec::new();
         // The broker may reset the connection after a malformed request.
         let _ = stream.read_to_end(&mut answer).await;
