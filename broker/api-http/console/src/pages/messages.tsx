@@ -289,6 +289,7 @@ function recordColumns(choices: Choices, rows: MessageRow[], open: (place: strin
       <button
         id={`message-${placeOf(row)}`}
         aria-label={`Open offset ${row.offset} of partition ${row.partition}`}
+        aria-description={row.shown_value ? `Value ${row.shown_value.text.slice(0, 200)}` : undefined}
         aria-expanded={choices.open === placeOf(row)}
         onClick={() => open(placeOf(row))}
       >
