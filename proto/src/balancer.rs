@@ -83,7 +83,7 @@ impl MoveReason {
 /// The balancer's last change to a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MoveMark {
-    /// The partition's assignment epoch after the change. While the two are equal, nobody else has reassigned it.
+    /// The partition's assignment epoch after the change. A later reassignment makes this mark outdated.
     pub assignment_epoch: u64,
     /// The time at which the change started, in milliseconds since 1970.
     pub at: i64,

@@ -1,4 +1,4 @@
-//! Turns what a user types or uploads into the bytes of records. Nothing here writes to a topic.
+//! Encodes typed or uploaded input as record bytes. This module never writes to a topic.
 
 use super::codecs::{in_turn, load};
 use super::writes::{RecordContent, invalid};
