@@ -84,7 +84,9 @@ terminationMessagePolicy: FallbackToLogsOnError
 {{- with ($resources.limits).memory | default ($resources.requests).memory }}
 {{- $units := dict "" 1 "m" 1e-3 "k" 1e3 "M" 1e6 "G" 1e9 "T" 1e12 "Ki" 1024 "Mi" 1048576 "Gi" 1073741824 "Ti" 1099511627776 }}
 {{- $unit := regexFind "[A-Za-z]*$" (toString .) }}
-{{- mulf (trimSuffix $unit (toString .)) (get $units $unit) 0.5 | int64 | default "" }}
+{{- $bytes := mulf (trimSuffix $unit (toString .)) (get $units $unit) 0.5 | int64 }}
+{{- /* A broker refuses to start with less than 1 MiB, which a token request such as 1Mi would give. */}}
+{{- ge $bytes 1048576 | ternary $bytes "" }}
 {{- end }}
 {{- end }}
 
@@ -222,12 +224,6 @@ insecure-listen: true
 {{- end }}
 {{- if and (.Values.ingress).enabled (not .Values.sasl.enabled) (not .Values.ingress.allowUnauthenticated) }}
 {{- fail "ingress.enabled would let anyone who can reach the Ingress read and delete topics: set sasl.enabled, or ingress.allowUnauthenticated" }}
-{{- end }}
-{{- $options := .Files.Lines "files/options.txt" }}
-{{- range $key, $_ := .Values.config }}
-{{- if not (has $key $options) }}
-{{- fail (printf "config.%s is not a broker option: see docs/configuration.md. For an option of a newer image, use extraEnv" $key) }}
-{{- end }}
 {{- end }}
 {{- if and .Values.monitoring.serviceMonitor .Values.sasl.enabled (not .Values.monitoring.basicAuthSecretName) }}
 {{- fail "with sasl.enabled, Prometheus must log in: set monitoring.basicAuthSecretName" }}
