@@ -5,6 +5,7 @@ use crate::avro_schema::{AvroSchema, DURATION_FIELDS};
 use crate::decimal;
 use crate::json::Output;
 use crate::limits::{AVRO_DEPTH_MAX, with_stack};
+use crate::time::{TimePositions, TimeUnit};
 use anyhow::{Context as _, bail, ensure};
 use apache_avro::Schema;
 use apache_avro::schema::{InnerDecimalSchema, UuidSchema};
@@ -23,17 +24,23 @@ struct Reader<'a> {
     schema: &'a AvroSchema,
     rest: &'a [u8],
     output: Output,
+    times: TimePositions,
 }
 
-pub(crate) fn read(schema: &AvroSchema, data: &[u8], style: Style) -> anyhow::Result<Vec<u8>> {
+pub(crate) fn read(
+    schema: &AvroSchema,
+    data: &[u8],
+    style: Style,
+) -> anyhow::Result<(Vec<u8>, TimePositions)> {
     let mut reader = Reader {
         schema,
         rest: data,
         style,
         output: Output::for_record(data),
+        times: Vec::new(),
     };
     reader.value(&schema.root, 0)?;
-    Ok(reader.output.bytes)
+    Ok((reader.output.bytes, reader.times))
 }
 
 impl<'a> Reader<'a> {
@@ -98,7 +105,7 @@ impl<'a> Reader<'a> {
                 self.sized()?
             }
             // All other types are encoded as integers.
-            _ => return self.number().and_then(|number| self.json(number)),
+            _ => return self.integer(schema),
         };
 
         match schema {
@@ -136,6 +143,16 @@ impl<'a> Reader<'a> {
             }
             _ => self.json(bytes.iter().copied().map(char::from).collect::<String>()),
         }
+    }
+
+    fn integer(&mut self, schema: &Schema) -> anyhow::Result<()> {
+        if let Some(unit) = TimeUnit::of_avro(schema) {
+            let position = u32::try_from(self.output.bytes.len())?;
+            self.times.push((position, unit));
+        }
+
+        let number = self.number()?;
+        self.json(number)
     }
 
     fn decimal(&mut self, unscaled: &[u8], scale: i64) -> anyhow::Result<()> {

@@ -191,7 +191,9 @@ impl Codec {
     /// The data does not match the schema, or exceeds a limit.
     pub fn decode(&self, data: &[u8]) -> Result<Vec<u8>, CodecError> {
         let text = match &self.kind {
-            Kind::Avro(schema) => avro_reader::read(schema, data, Style::ByteLists),
+            Kind::Avro(schema) => {
+                avro_reader::read(schema, data, Style::ByteLists).map(|(text, _)| text)
+            }
             Kind::Json(_) => Ok(data.to_vec()),
             Kind::Protobuf(file, _) => Message::new(file, data)
                 .and_then(|it| it.text())
@@ -252,15 +254,15 @@ impl Codec {
 
     fn read<'a>(&self, bytes: &'a [u8]) -> anyhow::Result<Decoded<'a>> {
         let (_, data) = framing::split(bytes).unwrap_or_default();
-        let (text, protobuf) = match &self.kind {
-            Kind::Json(_) => (json::compact(json::checked(data)?), None),
+        let (text, protobuf, times) = match &self.kind {
+            Kind::Json(_) => (json::compact(json::checked(data)?), None, Vec::new()),
             Kind::Avro(schema) => {
-                let text = avro_reader::read(schema, data, Style::Readable)?;
-                (String::from_utf8(text)?.into(), None)
+                let (text, times) = avro_reader::read(schema, data, Style::Readable)?;
+                (String::from_utf8(text)?.into(), None, times)
             }
             Kind::Protobuf(file, width) => {
                 let message = Message::new(file, data)?.bounded(*width);
-                (message.text()?.into(), Some(message))
+                (message.text()?.into(), Some(message), Vec::new())
             }
         };
 
@@ -268,6 +270,7 @@ impl Codec {
             schema_id: Some(self.id),
             message: protobuf.as_ref().map(|it| it.kind.full_name().to_owned()),
             protobuf,
+            times,
             ..Decoded::new(bytes, text, Format::Schema)
         })
     }

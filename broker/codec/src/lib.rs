@@ -24,6 +24,7 @@ mod search;
 mod template;
 #[cfg(test)]
 mod tests;
+mod time;
 
 pub use codec::{Codec, Codecs, schema_id};
 pub use fields::{Field, FieldKind};

@@ -142,6 +142,39 @@ fn searches_and_filters_see_the_displayed_record() {
 }
 
 #[test]
+fn filters_compare_times_with_text_and_numbers() {
+    let codec = avro(
+        r#"{"type":"record","name":"R","fields":[
+            {"name":"day","type":["null",{"type":"int","logicalType":"date"}]},
+            {"name":"count","type":"int"},
+            {"name":"opens","type":{"type":"int","logicalType":"time-millis"}},
+            {"name":"seen","type":{"type":"array","items":{"type":"long","logicalType":"timestamp-micros"}}}]}"#,
+    );
+    let value = br#"{"day":20455,"count":20455,"opens":30600000,"seen":[-1,1767225600000000]}"#;
+    let bytes = codec.encode(value, None).unwrap();
+    let codecs = Codecs::from([(1, codec.into())]);
+    let decoded = record(&bytes).decode(Format::Auto, Format::Auto, &codecs);
+
+    for (text, expected) in [
+        ("value.day > '2026-01-01'", true),
+        ("value.day > '2026-01-02'", false),
+        ("'2026-01-03' > value.day", true),
+        ("value.day != '2026-01-02'", false),
+        ("value.day in ['2026-01-02']", true),
+        ("value.day == 20455 && value.day == '20455'", true),
+        ("value.day == '20260102'", false),
+        ("value.count == '2026-01-02'", false),
+        ("value.opens == '08:30'", true),
+        ("value.seen[0] == '1969-12-31T23:59:59.999999Z'", true),
+        ("value.seen.exists(t, t == '2026-01-01T01:00+01:00')", true),
+        ("timestamp == '1970-01-01' && timestamp == 0", true),
+    ] {
+        let filter = Filter::parse(text).unwrap();
+        assert_eq!(filter.matches(&decoded).unwrap(), expected, "{text}");
+    }
+}
+
+#[test]
 fn filters_are_bounded() {
     for piece in ["(", "[", "-", ".a", "+1", "ü", "?1:", "[0]", "&&", ".all("] {
         assert!(

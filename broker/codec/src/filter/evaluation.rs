@@ -4,14 +4,18 @@ use super::{Node, Operator};
 use crate::decimal::Decimal;
 use crate::format::guess;
 use crate::limits::Budget;
+use crate::time::TimeUnit;
 use crate::{CodecError, Decoded, DecodedRecord, Format, json};
 use std::borrow::Cow;
+use std::cmp::Ordering;
 
 #[derive(Clone)]
 enum Value<'a> {
     Null,
     Bool(bool),
     Integer(i128),
+    /// The record's timestamp, in milliseconds.
+    Timestamp(i64),
     Number(&'a str),
     Text(Cow<'a, str>),
     /// An object or a list that is not parsed yet, or the hex digits of binary data.
@@ -22,6 +26,8 @@ enum Value<'a> {
 
 /// Its methods return `None` for a missing field, a wrong type or an exhausted budget.
 struct Evaluation<'a> {
+    /// The key and the value.
+    parts: [Option<&'a Decoded<'a>>; 2],
     headers: &'a [(&'a str, Option<&'a [u8]>)],
     header_bytes: usize,
     variables: Vec<Value<'a>>,
@@ -58,9 +64,10 @@ pub(super) fn matches(node: &Node, decoded: &DecodedRecord<'_>) -> Result<bool, 
         Value::Text(record.topic.into()),
         Value::Integer(record.partition.into()),
         Value::Integer(record.offset.into()),
-        Value::Integer(record.timestamp.into()),
+        Value::Timestamp(record.timestamp),
     ];
     let mut evaluation = Evaluation {
+        parts: [decoded.key.as_ref(), decoded.value.as_ref()],
         headers: &record.headers,
         header_bytes,
         variables,
@@ -146,15 +153,22 @@ impl<'a> Evaluation<'a> {
                 any(self
                     .items(&list)?
                     .iter()
-                    .map(|item| self.pay(&wanted).and_then(|()| wanted.equals(item))))
+                    .map(|item| self.pay(&wanted).and_then(|()| self.equals(&wanted, item))))
             }
-            Operator::Equal => self.value(left)?.equals(&self.value(right)?),
+            Operator::Equal => {
+                let left = self.value(left)?;
+                let right = self.value(right)?;
+                self.equals(&left, &right)
+            }
             Operator::Order(holds) => {
                 let left = self.value(left)?;
                 let right = self.value(right)?;
                 Some(holds(match (left.number(), right.number()) {
                     (Some(left), Some(right)) => left.compare(&right),
-                    _ => left.text()?.cmp(right.text()?),
+                    _ => match self.compare_times(&left, &right) {
+                        Some(ordering) => ordering,
+                        None => left.text()?.cmp(right.text()?),
+                    },
                 }))
             }
             Operator::Text(holds) => {
@@ -163,6 +177,37 @@ impl<'a> Evaluation<'a> {
         };
 
         outcome.map(Value::Bool)
+    }
+
+    fn equals(&self, left: &Value<'a>, right: &Value<'a>) -> Option<bool> {
+        match self.compare_times(left, right) {
+            Some(ordering) => Some(ordering.is_eq()),
+            None => left.equals(right),
+        }
+    }
+
+    /// Compares a time with text such as `2026-01-01`, in either order. A number in quotes remains a number.
+    fn compare_times(&self, left: &Value<'a>, right: &Value<'a>) -> Option<Ordering> {
+        let compare = |time: &Value<'a>, written: &Value<'a>| -> Option<Ordering> {
+            let text = written.text()?;
+            let (unit, count) = self.time(time)?;
+            unit.compare(count, text)
+                .filter(|_| written.number().is_none())
+        };
+
+        compare(left, right).or_else(|| compare(right, left).map(Ordering::reverse))
+    }
+
+    fn time(&self, value: &Value<'a>) -> Option<(TimeUnit, i64)> {
+        match *value {
+            Value::Timestamp(millis) => Some((TimeUnit::Millis, millis)),
+            Value::Number(number) => {
+                let mut parts = self.parts.iter().flatten();
+                let unit = parts.find_map(|part| part.time_unit(number))?;
+                Some((unit, number.parse().ok()?))
+            }
+            _ => None,
+        }
     }
 
     fn index(&mut self, container: &'a Node, index: &'a Node) -> Option<Value<'a>> {
@@ -204,6 +249,7 @@ impl<'a> Evaluation<'a> {
             Value::Null
             | Value::Bool(_)
             | Value::Integer(_)
+            | Value::Timestamp(_)
             | Value::Number(_)
             | Value::Text(_) => return None,
         };
@@ -217,7 +263,11 @@ impl<'a> Evaluation<'a> {
             Value::Number(text) | Value::Raw(text) => text.len(),
             Value::Text(text) => text.len(),
             Value::Headers => self.header_bytes,
-            Value::Null | Value::Bool(_) | Value::Integer(_) | Value::List(_) => 0,
+            Value::Null
+            | Value::Bool(_)
+            | Value::Integer(_)
+            | Value::Timestamp(_)
+            | Value::List(_) => 0,
         };
         self.budget.spend(bytes).ok()
     }
@@ -250,6 +300,7 @@ impl<'a> Value<'a> {
     fn number(&self) -> Option<Decimal> {
         match self {
             Self::Integer(number) => Decimal::parse(&number.to_string()),
+            Self::Timestamp(millis) => Decimal::parse(&millis.to_string()),
             Self::Number(text) => Decimal::parse(text),
             Self::Text(text) => Decimal::parse(text),
             Self::Null | Self::Bool(_) | Self::Raw(_) | Self::List(_) | Self::Headers => None,
@@ -263,6 +314,7 @@ impl<'a> Value<'a> {
             Self::Null
             | Self::Bool(_)
             | Self::Integer(_)
+            | Self::Timestamp(_)
             | Self::Number(_)
             | Self::List(_)
             | Self::Headers => None,
