@@ -3,6 +3,7 @@
 
 mod csv;
 mod destination;
+mod edits;
 mod input;
 mod json;
 mod kcat;
@@ -22,6 +23,7 @@ use crate::timeouts;
 use anyhow::Context as _;
 use clap::{Args, ValueEnum};
 use destination::Destination;
+use edits::EditCheck;
 
 use raftline_client::{
     Compression, Delivery, DeliveryError, Durability, Idempotence, MissingTopic, Outcome,
@@ -204,6 +206,7 @@ pub async fn run(common: &GlobalOptions, args: ProduceArgs) -> anyhow::Result<()
         None => {
             send_lines(
                 (&args, codec.as_ref()),
+                &mut EditCheck::new(client.admin(), codec.is_some()),
                 &producer,
                 &mut tickets,
                 &mut settled,
@@ -319,6 +322,7 @@ async fn send_rows(
 
 async fn send_lines(
     (args, codec): (&ProduceArgs, Option<&Codec>),
+    edits: &mut EditCheck,
     producer: &Destination<'_>,
     tickets: &mut VecDeque<(u64, Ticket)>,
     settled: &mut DeliveryTotals,
@@ -378,6 +382,7 @@ async fn send_lines(
         }
 
         settled.bytes += line.len() as u64;
+        let exported = (args.shape.json && edits.applies_to(&line)).then(|| line.clone());
         let record = args
             .shape
             .record(&topic, line, &args.input, codec)
@@ -386,6 +391,12 @@ async fn send_lines(
         if !has_warned_of_time && let Some(doubt) = args.shape.timestamp_warning(&record) {
             has_warned_of_time = true;
             output::note(&format!("warning: {}: {doubt}", place()));
+        }
+
+        if let Some(line) = exported {
+            for warning in Box::pin(edits.warnings(&line, &record)).await {
+                output::note(&format!("warning: {}: {warning}", place()));
+            }
         }
 
         let ticket = producer

@@ -190,7 +190,7 @@ impl SchemaReader {
         Ok(())
     }
 
-    async fn codec(&mut self, id: u32) -> anyhow::Result<&raftline_codec::Codec> {
+    pub(crate) async fn codec(&mut self, id: u32) -> anyhow::Result<&raftline_codec::Codec> {
         let codec = match self.known.entry(id) {
             Entry::Occupied(entry) => entry.into_mut(),
             Entry::Vacant(entry) => {

@@ -261,3 +261,45 @@ fn records_are_filtered_by_field_and_exported_unchanged() {
     };
     assert_eq!(stored("copy"), stored("t"));
 }
+
+#[test]
+fn an_ignored_edit_of_an_export_is_warned_about() {
+    let broker = Broker::start();
+    let run = |command: &str, input: &str| {
+        let output = broker.run(&command.split(' ').collect::<Vec<_>>(), input.as_bytes());
+        assert!(output.status.success(), "{command}: {output:?}");
+        [output.stdout, output.stderr].map(|bytes| String::from_utf8(bytes).unwrap())
+    };
+    broker.ok(&["schema", "register", "t-value"], ORDER);
+    run("topic create t --partitions 1", "");
+    run("produce t --schema t-value --key ab", r#"{"id":1}"#);
+
+    let [export, _] = run("consume t --until-end --export", "");
+    let spaced = export.replace(r#""id":1"#, r#""id": 1"#);
+    let edited = export.replace(r#""id":1"#, r#""id":2"#);
+    let keyed = |number: u8| {
+        let key = format!(r#""key_base64":"AAc=","key_decoded":"{number}""#);
+        export.replace(r#""key":"ab""#, &key)
+    };
+
+    for (flags, input, expected) in [
+        ("--json", export.clone(), [0, 0]),
+        ("--json", spaced, [0, 0]),
+        ("--json", edited.repeat(2), [0, 1]),
+        ("--json", keyed(7), [0, 0]),
+        ("--json", keyed(8), [1, 0]),
+        ("--json --schema t-value", edited, [0, 0]),
+    ] {
+        let [_, stderr] = run(&format!("produce t {flags}"), &input);
+        let warnings = ["key_decoded is ignored", "value_decoded is ignored"]
+            .map(|warning| stderr.matches(warning).count());
+        assert_eq!(warnings, expected, "{input}{stderr}");
+    }
+
+    let [values, _] = run("consume t --until-end --schema", "");
+    assert_eq!(values, "{\"id\":1}\n".repeat(7) + "{\"id\":2}\n");
+
+    let unknown_schema = r#"{"value_base64":"AAAAAGMC","value_schema_id":99,"value_decoded":1}"#;
+    let [_, stderr] = run("produce t --json", unknown_schema);
+    assert!(stderr.contains("cannot be checked"), "{stderr}");
+}
