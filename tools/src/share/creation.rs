@@ -1,15 +1,18 @@
-//! `raftline share create`: sets up a queue's configs and its dead-letter topic in one step.
+//! `raftline share create`: creates a share group with its configs and its dead-letter topic in one step.
 
 use super::configs::{self, ShareAlterArgs};
 use crate::failure::{Code, fail, require};
 use crate::global_options::GlobalOptions;
+use crate::output::note;
 use crate::timeouts::bounded;
 use crate::topic::parse_config;
 use crate::units;
+use anyhow::Context as _;
 use clap::Args;
 use raftline_client::{Admin, ErrorCode};
 use raftline_shard::controller::group_configs::DEAD_LETTER_TOPIC;
 use serde_json::json;
+use std::collections::BTreeMap;
 
 /// The options of `raftline share create`.
 #[derive(Debug, Args)]
@@ -61,9 +64,12 @@ pub(super) async fn create(
     };
     let created = configs::apply(common, admin, change).await?;
 
+    // This comes last, so that the command can be repeated after a failure.
+    Box::pin(bounded(common, register(admin, group))).await?;
+
     common.print(
         &format!(
-            "Set up share group {group}. It is listed once its first worker joins\n{}",
+            "Set up share group {group}\n{}",
             configs::created_text(created.as_deref())
         ),
         &json!({ "group": group, "created_topic": created }),
@@ -117,6 +123,26 @@ async fn ensure_new(admin: &Admin, group: &str) -> anyhow::Result<()> {
         Err(error) if error.code() == Some(ErrorCode::GroupNotFound) => Ok(()),
         Err(error) => Err(error.into()),
     }
+}
+
+/// Creates the group in its coordinator, with a reset that names no partition.
+async fn register(admin: &Admin, group: &str) -> anyhow::Result<()> {
+    let Err(error) = admin.reset_share_group(group, &BTreeMap::new()).await else {
+        return Ok(());
+    };
+
+    let cause = match error.code() {
+        // A worker has created the group meanwhile.
+        Some(ErrorCode::GroupNotEmpty) => return Ok(()),
+        Some(ErrorCode::NotAuthorized) => "you lack the `read` permission on it",
+        Some(ErrorCode::InvalidRequest) => "the broker is too old to create an empty group",
+        _ => return Err(error).context("the configs are set, but creating the group failed"),
+    };
+
+    note(&format!(
+        "note: share group {group} is listed only once its first worker joins, because {cause}"
+    ));
+    Ok(())
 }
 
 /// Returns milliseconds. The unit is required, because the flag's name does not imply one.

@@ -87,7 +87,16 @@ fn share_create_sets_up_a_queue() {
     let configs = broker.text(&words("share configs workers"), b"");
     assert!(line_with(&configs, "share.delivery.count.limit").contains("77"));
 
-    let message = broker.failure(&words("share describe workers"), b"", "group_not_found");
+    let listed = broker.json(&words("share list"), b"");
+    assert_eq!(listed[0]["group"], "workers");
+    assert_eq!(listed[0]["members"], 0);
+    broker.ok(&words("share describe workers"), b"");
+
+    broker.ok(
+        &words("share alter later -c share.delivery.count.limit=2"),
+        b"",
+    );
+    let message = broker.failure(&words("share describe later"), b"", "group_not_found");
     assert!(message.contains("once a worker joins"), "{message}");
 
     broker.ok(&words("consume jobs --group readers -n 1"), b"");

@@ -155,12 +155,7 @@ pub(super) async fn reset(
         starts.push((Partition::new(topic.id, partition.cast_signed()), *offset));
     }
 
-    if starts.is_empty() {
-        return Err(invalid(
-            "the reset names no partition: give at least one start offset",
-        ));
-    }
-
+    // Without offsets, this only creates the group, which `raftline share create` relies on.
     broker
         .shares
         .reset(&request.group, &starts)
