@@ -17,13 +17,21 @@ pub struct Redrive<C> {
     /// The work of the committed transactions, which remains after a failure.
     pub committed: Totals,
     options: RedriveOptions,
-    /// The records that have a handled letter, each with a hash of the letter's copy if it has one.
-    handled: HashMap<Origin, Option<u64>>,
+    /// The records that have a handled letter, each with the newest such letter.
+    handled: HashMap<Origin, LetterSummary>,
     hasher: RandomState,
     /// The offsets of each source partition of the current letters, or `None` if it does not exist.
     sources: HashMap<TopicPartition, Option<Range<Offset>>>,
     /// The trust in each route of the current letters.
     routes: HashMap<Route, Trust>,
+}
+
+/// The facts that distinguish the letters of different records with the same origin.
+#[derive(Clone, Copy)]
+struct LetterSummary {
+    /// A hash of the letter's copy, if it has one.
+    copy: Option<u64>,
+    timestamp: i64,
 }
 
 /// The letters to redrive.
@@ -126,8 +134,11 @@ impl<C: Cluster> Redrive<C> {
                 if found.is_handled(&letter)
                     && let Some(origin) = Origin::of(&letter)
                 {
-                    let copy = self.hash_of_copy(&letter);
-                    self.handled.insert(origin, copy);
+                    let summary = self.summary(&letter);
+                    let newest = self.handled.entry(origin).or_insert(summary);
+                    if summary.timestamp >= newest.timestamp {
+                        *newest = summary;
+                    }
                 }
             }
         }
@@ -203,21 +214,19 @@ impl<C: Cluster> Redrive<C> {
             }
 
             let mark = (!self.is_in_order()).then(|| found.mark(&letter));
-            let copy = self.hash_of_copy(&letter);
+            let summary = self.summary(&letter);
             let origin = Origin::of(&letter);
 
-            // A crash can duplicate a letter, and several groups can give up on one record. Copies that differ are
-            // from a topic that was deleted and created again.
-            let earlier = origin.as_ref().and_then(|origin| self.handled.get(origin));
-            if earlier
-                .is_some_and(|earlier| earlier.zip(copy).is_none_or(|(one, other)| one == other))
+            if origin
+                .as_ref()
+                .is_some_and(|origin| self.is_duplicate(origin, summary, originals.get(origin)))
             {
                 totals.duplicates += 1;
             } else {
                 match self.record(letter, &originals) {
                     Ok(record) => {
                         *totals.records.entry(record.topic.clone()).or_default() += 1;
-                        self.handled.extend(origin.map(|origin| (origin, copy)));
+                        self.handled.extend(origin.map(|origin| (origin, summary)));
                         records.push(record);
                     }
                     Err(obstacle) if self.cluster.skips(&found.partition, offset, &obstacle) => {
@@ -253,6 +262,34 @@ impl<C: Cluster> Redrive<C> {
         failure.map_or(Ok(()), Err)
     }
 
+    /// Returns whether a handled letter stands for the same record. A crash can duplicate a letter, and several groups
+    /// can give up on one record. A recreated or restored topic, however, reuses offsets for other records.
+    fn is_duplicate(
+        &self,
+        origin: &Origin,
+        letter: LetterSummary,
+        original: Option<&ConsumedRecord>,
+    ) -> bool {
+        let Some(earlier) = self.handled.get(origin) else {
+            return false;
+        };
+
+        if let Some((one, other)) = earlier.copy.zip(letter.copy) {
+            return one == other;
+        }
+
+        let is_replaced = self.is_newer(original, earlier.timestamp)
+            && !self.is_newer(original, letter.timestamp);
+        !is_replaced
+    }
+
+    /// Returns whether the record at a letter's origin seems to have been written after the letter. Producers set
+    /// timestamps, so this is only a hint. It is not used in a redrive of all letters, which may run unattended.
+    fn is_newer(&self, original: Option<&ConsumedRecord>, letter_timestamp: i64) -> bool {
+        !self.is_in_order()
+            && original.is_some_and(|record| record.timestamp.get() > letter_timestamp)
+    }
+
     /// Returns the record to append for a letter, or the reason why there is none.
     fn record(
         &self,
@@ -285,8 +322,15 @@ impl<C: Cluster> Redrive<C> {
         };
 
         let original = originals.get(&origin).cloned();
+        let is_doubtful = self.options.trusted.is_empty()
+            && self.is_newer(original.as_ref(), letter.timestamp.get());
         let content = match &self.routes[&route(&origin, &letter)] {
             Trust::Nothing(why) => return Err(unverified(why)),
+            _ if is_doubtful && !letter::has_copy(&letter) => {
+                return Err(unverified(
+                    "the record there is newer than the letter, so the topic may have been recreated",
+                ));
+            }
             _ if !letter::has_copy(&letter) => original.ok_or_else(gone)?,
             Trust::Copies => letter,
             Trust::Originals(why) => original
@@ -367,8 +411,12 @@ impl<C: Cluster> Redrive<C> {
         self.options.chosen.is_empty()
     }
 
-    fn hash_of_copy(&self, letter: &ConsumedRecord) -> Option<u64> {
-        letter::has_copy(letter).then(|| self.hasher.hash_one((&letter.key, &letter.value)))
+    fn summary(&self, letter: &ConsumedRecord) -> LetterSummary {
+        LetterSummary {
+            copy: letter::has_copy(letter)
+                .then(|| self.hasher.hash_one((&letter.key, &letter.value))),
+            timestamp: letter.timestamp.get(),
+        }
     }
 }
 

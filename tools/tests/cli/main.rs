@@ -11,6 +11,7 @@ mod cluster;
 mod cluster_size;
 mod common;
 mod compacted;
+mod console_redrive;
 mod damaged;
 mod demo;
 mod deployment;
