@@ -6,6 +6,7 @@ use bytes::Bytes;
 use raftline_coordinators::shares::queue::{Batch, DeadLetter, QueueRead, ReadTarget, RecordInfo};
 use raftline_proto::batch::compact::{Left, rewritten};
 use raftline_proto::batch::{self, BatchHeader, BatchView, Builder, Codec, Header, Record};
+use raftline_proto::ids::TopicId;
 use raftline_proto::shares::Cause;
 use raftline_proto::time::Timestamp;
 use raftline_shard::controller::group_configs::ShareSettings;
@@ -147,12 +148,16 @@ pub struct Origin<'a> {
     pub group: &'a str,
     pub topic: &'a str,
     pub partition: i32,
+    pub topic_id: TopicId,
+    pub dead_letter_topic_id: TopicId,
+    /// Whether the letters get the keys, values and headers of their records.
+    pub copies_records: bool,
 }
 
 /// Builds one batch from the first of `letters`, and returns it with their number, which is at least 1.
 ///
-/// `source` holds the batches that a read from the first letter's offset has returned. It is empty if the letters get no
-/// copy of their records. The batch ends where `source` does, or at `bytes_max`. A record that is no longer in the log,
+/// `source` holds the batches that a read from the first letter's offset has returned. It is empty if that read has
+/// failed. The batch ends where `source` does, or at `bytes_max`. A record that is no longer in the log,
 /// or that alone exceeds `bytes_max`, gets a letter without a copy.
 ///
 /// # Panics
@@ -174,8 +179,13 @@ pub fn dead_letters(
             origin.group.to_owned(),
             letter.deliveries.to_string(),
             message(letter.cause).to_owned(),
+            origin.topic_id.to_string(),
+            origin.dead_letter_topic_id.to_string(),
         ];
-        let own = DEAD_LETTER_HEADERS.iter().zip(&values);
+        let timestamp = record.map(|record| record.timestamp.get().to_string());
+        let own = DEAD_LETTER_HEADERS
+            .iter()
+            .zip(values.iter().chain(&timestamp));
         let own: Vec<_> = own
             .map(|(name, value)| Header {
                 name: name.as_bytes(),
@@ -183,6 +193,7 @@ pub fn dead_letters(
             })
             .collect();
 
+        let record = record.filter(|_| origin.copies_records);
         let copied = record.into_iter().flat_map(|record| record.headers);
         let copied = copied.filter(|header| own.iter().all(|own| own.name != header.name));
         let headers: Vec<_> = copied.chain(own.iter().copied()).collect();
@@ -245,12 +256,16 @@ const fn message(cause: Cause) -> &'static str {
     }
 }
 
-/// The headers of a dead letter (KIP-1191).
-const DEAD_LETTER_HEADERS: [&str; 6] = [
+/// The headers of a dead letter: the six of KIP-1191, then those that let a redrive notice a reused offset. They share
+/// one prefix, because a redrive of any release takes every other header for part of a copy.
+const DEAD_LETTER_HEADERS: [&str; 9] = [
     "__dlq.errors.topic",
     "__dlq.errors.partition",
     "__dlq.errors.offset",
     "__dlq.errors.group",
     "__dlq.errors.delivery.count",
     "__dlq.errors.message",
+    "__dlq.errors.raftline.topic.id",
+    "__dlq.errors.raftline.dlq.id",
+    "__dlq.errors.raftline.timestamp",
 ];

@@ -4,6 +4,7 @@
 //! ones, and [`Redrive`] copies the records. All requests go through the caller's [`Cluster`].
 
 mod destinations;
+mod identity;
 pub mod letter;
 pub mod progress;
 mod records;
@@ -33,6 +34,9 @@ pub trait Cluster {
         &self,
         partition: &TopicPartition,
     ) -> Result<Option<Range<Offset>>, Self::Error>;
+
+    /// Returns a topic's id in hex, or `None` if the topic does not exist.
+    async fn topic_id(&self, topic: &str) -> Result<Option<String>, Self::Error>;
 
     /// Prepares a read, which includes the records of open and aborted transactions.
     fn reader(&self, partition: &TopicPartition, offsets: Range<Offset>) -> Self::Reader;

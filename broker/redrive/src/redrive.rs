@@ -2,12 +2,13 @@
 
 use crate::Cluster;
 use crate::destinations::{Route, Trust};
+use crate::identity::{RecordIdentity, parse_id};
 use crate::letter::{self, Origin};
 use crate::progress::LetterPartition;
 use crate::records::{ConsumedRecord, Record, TopicPartition};
-use raftline_proto::ids::{Offset, PartitionIndex};
+use raftline_proto::ids::{Offset, PartitionIndex, TopicId};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::hash::{BuildHasher, RandomState};
+use std::hash::RandomState;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -17,21 +18,17 @@ pub struct Redrive<C> {
     /// The work of the committed transactions, which remains after a failure.
     pub committed: Totals,
     options: RedriveOptions,
-    /// The records that have a handled letter, each with the newest such letter.
-    handled: HashMap<Origin, LetterSummary>,
+    /// The records that have a handled letter. An origin has several if its offset was reused.
+    handled: HashMap<Origin, Vec<RecordIdentity>>,
     hasher: RandomState,
     /// The offsets of each source partition of the current letters, or `None` if it does not exist.
     sources: HashMap<TopicPartition, Option<Range<Offset>>>,
     /// The trust in each route of the current letters.
     routes: HashMap<Route, Trust>,
-}
-
-/// The facts that distinguish the letters of different records with the same origin.
-#[derive(Clone, Copy)]
-struct LetterSummary {
-    /// A hash of the letter's copy, if it has one.
-    copy: Option<u64>,
-    timestamp: i64,
+    /// The ids of the dead-letter topic and of the current letters' sources.
+    topic_ids: HashMap<Arc<str>, Option<TopicId>>,
+    /// The first chosen letter that is stale. It is reported after the other letters are redriven.
+    stale: Option<(TopicPartition, Offset, Obstacle)>,
 }
 
 /// The letters to redrive.
@@ -58,7 +55,9 @@ pub enum RedriveError<E> {
 pub enum Obstacle {
     /// The letter's headers, its source partition or its record is missing, as the text explains.
     Missing(String),
-    /// The letter may be forged.
+    /// The letter has no copy, and the log that held its record was replaced, as the text explains.
+    Stale(String),
+    /// The letter may be forged, or may point to another record.
     Unverified { topic: String, why: String },
 }
 
@@ -84,6 +83,8 @@ impl<C: Cluster> Redrive<C> {
             hasher: RandomState::new(),
             sources: HashMap::new(),
             routes: HashMap::new(),
+            topic_ids: HashMap::new(),
+            stale: None,
         }
     }
 
@@ -117,7 +118,12 @@ impl<C: Cluster> Redrive<C> {
             self.redrive_partition(found).await?;
         }
 
-        Ok(())
+        match self.stale.take() {
+            Some((partition, offset, obstacle)) => {
+                Err(RedriveError::Blocked(partition, offset, obstacle))
+            }
+            None => Ok(()),
+        }
     }
 
     /// Reads the handled letters, because a waiting letter may stand for the same record as one of them.
@@ -134,11 +140,8 @@ impl<C: Cluster> Redrive<C> {
                 if found.is_handled(&letter)
                     && let Some(origin) = Origin::of(&letter)
                 {
-                    let summary = self.summary(&letter);
-                    let newest = self.handled.entry(origin).or_insert(summary);
-                    if summary.timestamp >= newest.timestamp {
-                        *newest = summary;
-                    }
+                    let identity = RecordIdentity::of(&letter, &self.hasher);
+                    self.remember(origin, identity);
                 }
             }
         }
@@ -196,6 +199,8 @@ impl<C: Cluster> Redrive<C> {
         letters: Vec<ConsumedRecord>,
     ) -> Result<(), RedriveError<C::Error>> {
         let originals = self.originals(&letters).await?;
+        Box::pin(self.look_up_topic_ids()).await?;
+
         let mut totals = self.committed.clone();
         let mut records = Vec::new();
         let mut next = None;
@@ -214,23 +219,30 @@ impl<C: Cluster> Redrive<C> {
             }
 
             let mark = (!self.is_in_order()).then(|| found.mark(&letter));
-            let summary = self.summary(&letter);
+            let identity = RecordIdentity::of(&letter, &self.hasher);
             let origin = Origin::of(&letter);
 
             if origin
                 .as_ref()
-                .is_some_and(|origin| self.is_duplicate(origin, summary, originals.get(origin)))
+                .is_some_and(|origin| self.is_duplicate(origin, &identity))
             {
                 totals.duplicates += 1;
             } else {
-                match self.record(letter, &originals) {
+                match self.record(letter, &identity, &originals) {
                     Ok(record) => {
                         *totals.records.entry(record.topic.clone()).or_default() += 1;
-                        self.handled.extend(origin.map(|origin| (origin, summary)));
+                        if let Some(origin) = origin {
+                            self.remember(origin, identity);
+                        }
                         records.push(record);
                     }
                     Err(obstacle) if self.cluster.skips(&found.partition, offset, &obstacle) => {
                         totals.missing += 1
+                    }
+                    Err(obstacle @ Obstacle::Stale(_)) if !self.is_in_order() => {
+                        self.stale
+                            .get_or_insert_with(|| (found.partition.clone(), offset, obstacle));
+                        continue;
                     }
                     Err(obstacle) => {
                         failure = Some(RedriveError::Blocked(
@@ -264,41 +276,67 @@ impl<C: Cluster> Redrive<C> {
 
     /// Returns whether a handled letter stands for the same record. A crash can duplicate a letter, and several groups
     /// can give up on one record. A recreated or restored topic, however, reuses offsets for other records.
-    fn is_duplicate(
-        &self,
-        origin: &Origin,
-        letter: LetterSummary,
-        original: Option<&ConsumedRecord>,
-    ) -> bool {
-        let Some(earlier) = self.handled.get(origin) else {
-            return false;
-        };
-
-        if let Some((one, other)) = earlier.copy.zip(letter.copy) {
-            return one == other;
-        }
-
-        let is_replaced = self.is_newer(original, earlier.timestamp)
-            && !self.is_newer(original, letter.timestamp);
-        !is_replaced
+    fn is_duplicate(&self, origin: &Origin, identity: &RecordIdentity) -> bool {
+        self.handled
+            .get(origin)
+            .is_some_and(|earlier| earlier.iter().any(|it| it.matches(identity)))
     }
 
-    /// Returns whether the record at a letter's origin seems to have been written after the letter. Producers set
-    /// timestamps, so this is only a hint. It is not used in a redrive of all letters, which may run unattended.
-    fn is_newer(&self, original: Option<&ConsumedRecord>, letter_timestamp: i64) -> bool {
-        !self.is_in_order()
-            && original.is_some_and(|record| record.timestamp.get() > letter_timestamp)
+    fn remember(&mut self, origin: Origin, identity: RecordIdentity) {
+        let identities = self.handled.entry(origin).or_insert_with(|| vec![identity]);
+        if !identities.contains(&identity) {
+            identities.truncate(IDENTITIES_MAX - 1);
+            identities.insert(0, identity);
+        }
+    }
+
+    /// Checks that a letter without a copy does not point into a log that has replaced its own.
+    fn check_source(
+        &self,
+        origin: &Origin,
+        identity: &RecordIdentity,
+        original: Option<&ConsumedRecord>,
+    ) -> Result<(), Obstacle> {
+        let topic = &*origin.partition.topic;
+        let id_of = |name: &str| self.topic_ids.get(name).copied().flatten();
+        let is_recreated = identity.is_source_recreated(id_of(topic), id_of(&self.options.topic));
+
+        if original.map_or(is_recreated, |record| identity.excludes(record)) {
+            return Err(Obstacle::Stale(format!(
+                "it only points to {origin}, and that record was lost when the topic was recreated, restored or \
+                 recovered. If you still need the record, produce it again"
+            )));
+        }
+
+        if is_recreated && self.options.trusted.is_empty() {
+            return Err(Obstacle::Unverified {
+                topic: topic.to_owned(),
+                why: format!(
+                    "the topic was recreated or restored, so {origin} may be another record"
+                ),
+            });
+        }
+
+        Ok(())
     }
 
     /// Returns the record to append for a letter, or the reason why there is none.
     fn record(
         &self,
         letter: ConsumedRecord,
+        identity: &RecordIdentity,
         originals: &HashMap<Origin, ConsumedRecord>,
     ) -> Result<Record, Obstacle> {
         let origin = Origin::of(&letter).ok_or_else(|| {
             Obstacle::Missing("it lacks the headers that identify the original record".to_owned())
         })?;
+
+        let trust = &self.routes[&route(&origin, &letter)];
+        let original = originals.get(&origin).cloned();
+        if !letter::has_copy(&letter) && !matches!(trust, Trust::Nothing(_)) {
+            self.check_source(&origin, identity, original.as_ref())?;
+        }
+
         if self
             .sources
             .get(&origin.partition)
@@ -321,16 +359,8 @@ impl<C: Cluster> Redrive<C> {
             ))
         };
 
-        let original = originals.get(&origin).cloned();
-        let is_doubtful = self.options.trusted.is_empty()
-            && self.is_newer(original.as_ref(), letter.timestamp.get());
-        let content = match &self.routes[&route(&origin, &letter)] {
+        let content = match trust {
             Trust::Nothing(why) => return Err(unverified(why)),
-            _ if is_doubtful && !letter::has_copy(&letter) => {
-                return Err(unverified(
-                    "the record there is newer than the letter, so the topic may have been recreated",
-                ));
-            }
             _ if !letter::has_copy(&letter) => original.ok_or_else(gone)?,
             Trust::Copies => letter,
             Trust::Originals(why) => original
@@ -407,16 +437,25 @@ impl<C: Cluster> Redrive<C> {
         Ok(originals)
     }
 
-    fn is_in_order(&self) -> bool {
-        self.options.chosen.is_empty()
+    /// Looks up the ids after the originals are read, so that a topic recreated during the read is noticed too.
+    async fn look_up_topic_ids(&mut self) -> Result<(), C::Error> {
+        let mut topics = BTreeSet::from([Arc::<str>::from(self.options.topic.as_str())]);
+        for partition in self.sources.keys() {
+            topics.insert(Arc::clone(&partition.topic));
+        }
+
+        self.topic_ids.clear();
+        for topic in topics {
+            let id = self.cluster.topic_id(&topic).await?;
+            self.topic_ids
+                .insert(topic, id.as_deref().and_then(parse_id));
+        }
+
+        Ok(())
     }
 
-    fn summary(&self, letter: &ConsumedRecord) -> LetterSummary {
-        LetterSummary {
-            copy: letter::has_copy(letter)
-                .then(|| self.hasher.hash_one((&letter.key, &letter.value))),
-            timestamp: letter.timestamp.get(),
-        }
+    fn is_in_order(&self) -> bool {
+        self.options.chosen.is_empty()
     }
 }
 
@@ -450,6 +489,9 @@ fn route(origin: &Origin, letter: &ConsumedRecord) -> Route {
             .to_owned(),
     }
 }
+
+/// The number of records remembered for one origin, which bounds the comparisons for each letter.
+const IDENTITIES_MAX: usize = 64;
 
 const TRANSACTION_LETTERS_MAX: usize = 500;
 

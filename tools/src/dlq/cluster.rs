@@ -38,6 +38,13 @@ impl Cluster for ClientCluster<'_> {
         Ok(ranges.pop().map(|(start, end)| start..end))
     }
 
+    async fn topic_id(&self, topic: &str) -> anyhow::Result<Option<String>> {
+        match self.client.admin().describe_topic(topic).await {
+            Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => Ok(None),
+            described => Ok(described?.topic.map(|it| it.id)),
+        }
+    }
+
     fn reader(&self, partition: &TopicPartition, offsets: Range<Offset>) -> RangeReader {
         RangeReader::new(
             self.common,
@@ -107,21 +114,22 @@ impl Cluster for ClientCluster<'_> {
     }
 
     fn skips(&self, partition: &TopicPartition, offset: Offset, obstacle: &Obstacle) -> bool {
-        if self.skips_missing {
+        let is_skipped = self.skips_missing || matches!(obstacle, Obstacle::Stale(_));
+        if is_skipped {
             note(&format!(
                 "warning: skipped the dead-letter record at offset {offset} of {partition}, because {}",
                 explain(obstacle)
             ));
         }
 
-        self.skips_missing
+        is_skipped
     }
 }
 
 /// Words an obstacle as a clause that follows "because".
 pub(super) fn explain(obstacle: &Obstacle) -> String {
     match obstacle {
-        Obstacle::Missing(why) => why.clone(),
+        Obstacle::Missing(why) | Obstacle::Stale(why) => why.clone(),
         Obstacle::Unverified { topic, why } => format!(
             "its origin in topic {topic} is not verified: {why}. If `raftline dlq list` shows that it is \
              genuine, add --to {topic}"

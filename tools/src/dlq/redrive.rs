@@ -113,7 +113,7 @@ fn failure_of(error: RedriveError<anyhow::Error>, topic: &str) -> anyhow::Error 
         ),
         RedriveError::Blocked(partition, offset, obstacle) => {
             let code = match obstacle {
-                Obstacle::Missing(_) => Code::InvalidInput,
+                Obstacle::Missing(_) | Obstacle::Stale(_) => Code::InvalidInput,
                 Obstacle::Unverified { .. } => Code::NotAuthorized,
             };
 

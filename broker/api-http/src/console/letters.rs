@@ -305,6 +305,13 @@ fn explain(error: RedriveError<HttpError>, records: u64) -> HttpError {
                 Obstacle::Missing(why) => {
                     format!("letter {letter} cannot be redriven, because {why}")
                 }
+                Obstacle::Stale(why) => {
+                    return invalid(format!(
+                        "the redrive resent {records} of its records, and left out the stale letters. The first is \
+                         {letter}: {why}. To dismiss the letter, run `raftline dlq redrive {} --letter {letter}`",
+                        partition.topic
+                    ));
+                }
                 Obstacle::Unverified { topic, why } => format!(
                     "the origin of letter {letter} in topic {topic} is not verified: {why}. If it is genuine, run \
                      `raftline dlq redrive {} --letter {letter} --to {topic}`",

@@ -55,31 +55,31 @@ impl ShareGroups {
         })?;
         check_dead_letter_topic(&topic).map_err(|error| error.to_string())?;
 
+        // A letter without a copy still needs its record's timestamp, but does not wait for an unreadable source.
         let mut source = Vec::new();
-        if permit.copies_records {
-            let limits = (SHARE_READ_BYTES, Duration::ZERO);
-            match self
-                .fetch(
-                    handle.raft_group,
-                    letters[0].offset,
-                    Isolation::ReadUncommitted,
-                    limits,
-                )
-                .await
-            {
-                Ok(found) if !found.batches.is_empty() => source = found.batches,
-                Err(FetchError::OffsetOutOfRange { start_offset, .. }) => {
-                    letters = &letters[..letters
-                        .partition_point(|letter| letter.offset < start_offset.0)
-                        .max(1)];
-                }
-                Ok(_) | Err(_) => {
-                    return Err(format!(
-                        "they must be copied from topic {}, which cannot be read at the moment. If this \
+        let limits = (SHARE_READ_BYTES, Duration::ZERO);
+        match self
+            .fetch(
+                handle.raft_group,
+                letters[0].offset,
+                Isolation::ReadUncommitted,
+                limits,
+            )
+            .await
+        {
+            Ok(found) if !found.batches.is_empty() => source = found.batches,
+            Err(FetchError::OffsetOutOfRange { start_offset, .. }) => {
+                letters = &letters[..letters
+                    .partition_point(|letter| letter.offset < start_offset.0)
+                    .max(1)];
+            }
+            Ok(_) | Err(_) if !permit.copies_records => {}
+            Ok(_) | Err(_) => {
+                return Err(format!(
+                    "they must be copied from topic {}, which cannot be read at the moment. If this \
                          persists, run `raftline cluster health`",
-                        handle.topic
-                    ));
-                }
+                    handle.topic
+                ));
             }
         }
 
@@ -87,6 +87,9 @@ impl ShareGroups {
             group: &handle.group,
             topic: &handle.topic,
             partition: handle.partition.index,
+            topic_id: handle.partition.topic(),
+            dead_letter_topic_id: topic.id,
+            copies_records: permit.copies_records,
         };
         let bytes_max = Settings::of(&topic.configs).message_bytes_max as usize;
         let (batch, count) = dead_letters(

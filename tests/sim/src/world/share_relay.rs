@@ -11,7 +11,7 @@ use raftline_executor::share_batches::{Origin, dead_letters};
 use raftline_machines::machine::{Freshness, RuntimeConfig};
 use raftline_machines::runtime::RuntimeEvent;
 use raftline_proto::batch::BatchHeader;
-use raftline_proto::ids::{GroupId, NodeId, PartitionIndex};
+use raftline_proto::ids::{GroupId, NodeId, PartitionIndex, TopicId};
 use raftline_proto::shares::Request;
 use raftline_proto::shares::request::Operation;
 use raftline_shard::controller::internal_topics::SHARES;
@@ -155,6 +155,9 @@ impl World {
                     group: &request.0.to_string(),
                     topic: SOURCE_TOPIC,
                     partition: 0,
+                    topic_id: TopicId(1),
+                    dead_letter_topic_id: TopicId(2),
+                    copies_records: false,
                 };
                 let (batch, count) = dead_letters(origin, &letters, &[], (now.wall, usize::MAX));
                 assert_eq!(count, letters.len(), "the batch has no size limit");

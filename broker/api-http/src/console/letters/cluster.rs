@@ -175,6 +175,12 @@ impl Cluster for ViewerCluster {
             .map(Some)
     }
 
+    async fn topic_id(&self, topic: &str) -> Result<Option<String>, HttpError> {
+        let Logs { viewer, image, .. } = &self.logs;
+        viewer.require(Operation::Describe, Resource::topic(topic))?;
+        Ok(image.topics.named(topic).map(|it| it.id.to_string()))
+    }
+
     fn reader(&self, partition: &TopicPartition, offsets: Range<Offset>) -> LogReader {
         LogReader::new(partition, offsets)
     }
