@@ -4,9 +4,27 @@ import type { MessageRow, ShownPart } from "./types";
 
 export const isJson = (part: ShownPart): boolean => ["json", "schema", "internal"].includes(part.format);
 
-/** Returns the text of a field such as `value.items[0].price`, `key.id` or `headers.trace`. */
+/** Splits a list of paths at the commas outside quoted names. */
+export function fieldList(text = ""): string[] {
+  const paths = text.match(/(?:\[\s*(["'])(?:\\.|(?!\1)[^\\])*\1|[^,])+/g) ?? [];
+  return [...new Set(paths.map((path) => path.trim()))].filter(Boolean);
+}
+
+/** One step of a path: `.name`, `[0]`, `["name"]` or `['name']`. */
+const STEP = /\.([^.[\]]+)|\[\s*(?:([^"'[\]\s]+)|(["'])((?:\\.|(?!\3)[^\\])*)\3)\s*\]/gy;
+
+/** Returns the root of a path and the names below it, or undefined if the path is malformed. */
+export function parsePath(path: string): string[] | undefined {
+  const steps = `.${path}`;
+  if (steps.replace(STEP, "")) return undefined;
+
+  return [...steps.matchAll(STEP)].map(([, name, index, , quoted = ""]) => name ?? index ?? quoted.replace(/\\(["'\\])/g, "$1"));
+}
+
+/** Returns the text of a field such as `value.items[0].price`, `key.id` or `headers["trace-id"]`. */
 export function fieldOf(row: MessageRow, path: string): string | null | undefined {
-  const [root, ...names] = path.split(/[.[\]]+/).filter(Boolean);
+  const [root, ...names] = parsePath(path) ?? [];
+  if (!root) return undefined;
   if (root === "headers") return row.shown_headers.findLast(([name]) => name === names.join("."))?.[1];
 
   const part = root === "key" ? row.shown_key : row.shown_value;

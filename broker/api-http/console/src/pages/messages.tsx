@@ -8,7 +8,7 @@ import { Form, Opener, type Values } from "../components/forms";
 import { matchPattern, Snippet } from "../components/marked";
 import { Badge, Heading, Input, Note, Problem, Select, Status, Time } from "../components/parts";
 import { type Column, Table } from "../components/table";
-import { fieldOf } from "../fields";
+import { fieldList, fieldOf, parsePath } from "../fields";
 import { count, localTime, plural } from "../format";
 import { Scan } from "../scan";
 import type { MessageRow, ShownPart, TopicSummary } from "../types";
@@ -201,6 +201,9 @@ function SearchForm({
     const unknown = fieldList(values("columns")).find((path) => !/^(key|value|headers)($|[.[])/.test(path));
     if (unknown) throw new Error(`A column must start with key, value or headers, such as value.${unknown}.`);
 
+    const malformed = fieldList(values("columns")).find((path) => !parsePath(path));
+    if (malformed) throw new Error(`The column ${malformed} is invalid. Write it like value.items[0] or headers["trace-id"].`);
+
     const entries = Object.entries(DEFAULTS).map(([name, usual]) => [name, values(name) === usual ? "" : values(name)] as const);
     onSearch({ ...Object.fromEntries(entries), time: values("time") && `${Math.max(0, Date.parse(values("time")))}` });
   }
@@ -299,16 +302,17 @@ function recordColumns(choices: Choices, rows: MessageRow[], open: (place: strin
   );
 
   const columns: Column<MessageRow>[] = [
-    { title: "Time", cell: (it) => <Time ms={it.time} />, kind: "wide" },
     { title: "Partition", cell: (it) => it.partition, kind: "number" },
     { title: "Offset", cell: opener, kind: "number" },
     { title: "Key", cell: (it) => part(it.shown_key) },
     ...fieldList(choices.columns).map((path) => ({ title: path, cell: (it: MessageRow) => line(fieldOf(it, path)) })),
   ];
 
-  // Beside the detail pane, there is room for either the chosen fields or the value.
-  if (!choices.open || !choices.columns)
+  // Beside the detail pane, there is room for either the chosen fields or the time and the value.
+  if (!choices.open || !choices.columns) {
+    columns.unshift({ title: "Time", cell: (it) => <Time ms={it.time} />, kind: "wide" });
     columns.push({ title: "Value", cell: (it) => part(it.shown_value) ?? <Badge>tombstone</Badge>, kind: "wide" });
+  }
   if (!choices.open && rows.some((it) => it.headers.length))
     columns.push({ title: "Headers", cell: (it) => line(headerLines(it).join(", ") || null), kind: "wide" });
 
@@ -332,8 +336,6 @@ function scanOf(name: string, choices: Choices): Scan {
 }
 
 const placeOf = (row: MessageRow) => `${row.partition}-${row.offset}`;
-
-const fieldList = (text = "") => [...new Set(text.split(",").map((path) => path.trim()))].filter(Boolean);
 
 interface Goal {
   wanted: number;
