@@ -5,6 +5,7 @@ use raftline_config::Config;
 use raftline_config::security::SecurityConfig;
 use std::fmt::Write as _;
 use std::io::Write as _;
+use std::net::SocketAddr;
 
 /// Returns a callback that prints the banner if the broker runs in development mode.
 pub fn banner_printer(config: &Config) -> impl FnOnce(&Ready) + Send + 'static {
@@ -29,6 +30,21 @@ pub fn banner_printer(config: &Config) -> impl FnOnce(&Ready) + Send + 'static {
 
 /// The address that the `raftline` CLI uses by default.
 const GRPC_DEFAULT: &str = "127.0.0.1:9192";
+
+/// Replaces a wildcard address, which browsers refuse to open, with the loopback address.
+fn browser_address(address: &str) -> String {
+    match address.parse::<SocketAddr>() {
+        Ok(socket) if socket.ip().is_unspecified() => {
+            let host = if socket.is_ipv4() {
+                "127.0.0.1"
+            } else {
+                "[::1]"
+            };
+            format!("{host}:{}", socket.port())
+        }
+        _ => address.to_owned(),
+    }
+}
 
 fn text(
     data_dir: &str,
@@ -68,6 +84,7 @@ fn text(
     }
 
     if let Some(http) = http {
+        let http = browser_address(http);
         let scheme = if security.http.needs_tls() {
             "https"
         } else {
@@ -118,6 +135,31 @@ fn text(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn urls_name_loopback_instead_of_a_wildcard() {
+        for (listener, shown) in [
+            ("0.0.0.0:9292", "127.0.0.1:9292"),
+            ("[::]:80", "[::1]:80"),
+            ("10.0.0.0:9292", "10.0.0.0:9292"),
+            ("broker:9292", "broker:9292"),
+        ] {
+            let ready = Ready {
+                grpc: GRPC_DEFAULT.to_owned(),
+                kafka: Vec::new(),
+                http: Some(listener.to_owned()),
+                etcd: None,
+                redis: None,
+            };
+
+            let banner = text("d", &ready, true, &<_>::default(), false);
+            assert!(banner.contains(&format!("http://{shown}\n")), "{banner}");
+            assert!(
+                banner.contains(&format!("http://{shown}/console\n")),
+                "{banner}"
+            );
+        }
+    }
 
     #[test]
     fn suggested_commands_use_the_actual_addresses() {
