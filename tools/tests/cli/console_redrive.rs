@@ -1,4 +1,4 @@
-//! The console's redrive of chosen letters, across recreated topics, a failover, a restore and an upgrade.
+//! Redrives in the console and the CLI, across recreated topics, a failover, a restore and an upgrade.
 
 use crate::common::three::ThreeBrokers;
 use crate::common::{Broker, eventually_contains};
@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::path::PathBuf;
+use std::time::UNIX_EPOCH;
 
 const CREATE_LETTERS: &str = "topic create dlq.t -p 1 -c errors.deadletterqueue.group.enable=true";
 const CREATE_GROUP: &str =
@@ -111,6 +112,24 @@ fn assert_records(broker: &Broker, expected: &str) {
     assert_eq!(records, expected);
 }
 
+/// Runs a redrive, and checks its numbers of resent, duplicate and missing records.
+#[track_caller]
+fn assert_totals(broker: &Broker, line: &str, expected: [u64; 3]) {
+    let report = broker.json(&words(line), b"");
+    let totals = ["records", "duplicates", "missing"].map(|name| report[name].as_u64().unwrap());
+    assert_eq!(totals, expected, "{report}");
+}
+
+fn recreate_source(broker: &Broker) {
+    run(broker, "topic delete t --yes");
+    run(broker, "topic create t -p 1");
+}
+
+/// Returns the time of a producer whose clock is ten minutes fast.
+fn future_timestamp() -> u128 {
+    UNIX_EPOCH.elapsed().unwrap().as_millis() + 600_000
+}
+
 /// Rejects the records `a` and `b` of a new topic `t`. Their letters hold no copies.
 fn two_letters(broker: &Broker) -> Page {
     run(broker, "topic create t -p 1");
@@ -141,8 +160,80 @@ fn a_recreated_source_is_not_mistaken_for_the_deleted_one() {
     Page::of(&broker, 4).assert_redrive(2, 200);
     assert_records(&broker, "c\nd\nc\n");
 
-    run(&broker, "dlq redrive dlq.t --letter 0@1 --to t");
+    // The stale letter is reported, and the letter after it is still redriven.
+    let answer = page.request("PUT", "redrive", r#"{"letters": [[0, 1], [0, 3]]}"#);
+    assert_eq!(answer["status"], 422, "{answer}");
     assert_records(&broker, "c\nd\nc\nd\n");
+
+    assert_totals(&broker, "dlq redrive dlq.t --letter 0@1 --to t", [0, 0, 1]);
+}
+
+#[test]
+fn a_redrive_of_all_letters_skips_only_the_stale_one() {
+    let broker = Broker::start();
+    two_letters(&broker);
+    assert_totals(&broker, "dlq redrive dlq.t -n 1", [1, 0, 0]);
+
+    recreate_source(&broker);
+    assert_totals(&broker, "dlq redrive dlq.t --dry-run", [0, 0, 1]);
+
+    broker.ok(&words("produce t"), b"c\nd");
+    run(&broker, REJECT);
+    Page::of(&broker, 4);
+    assert_totals(&broker, "dlq redrive dlq.t", [2, 0, 1]);
+    assert_records(&broker, "c\nd\nc\nd\n");
+}
+
+#[test]
+fn future_and_repeated_timestamps_do_not_mislead_a_redrive() {
+    let broker = Broker::start();
+    let produce = format!("produce t --timestamp {}", future_timestamp());
+    run(&broker, "topic create t -p 1");
+    broker.ok(&words(&produce), b"a\nb");
+    for line in [CREATE_LETTERS, CREATE_GROUP, REJECT] {
+        run(&broker, line);
+    }
+    Page::of(&broker, 2).assert_redrive(0, 200);
+
+    recreate_source(&broker);
+    broker.ok(&words(&produce), b"c\nd");
+    run(&broker, REJECT);
+    let page = Page::of(&broker, 4);
+    page.assert_redrive(1, 422);
+    page.assert_redrive(2, 200);
+    assert_records(&broker, "c\nd\nc\n");
+
+    // A restored topic looks the same, so the user may trust the letter.
+    assert_totals(&broker, "dlq redrive dlq.t --letter 0@1 --to t", [1, 0, 0]);
+}
+
+#[test]
+fn letters_of_older_releases_and_of_linked_clusters_are_redriven() {
+    let broker = Broker::start();
+    let timestamp = future_timestamp();
+    run(&broker, "topic create t -p 1");
+    run(&broker, CREATE_LETTERS);
+    broker.ok(
+        &words(&format!("produce t --timestamp {timestamp}")),
+        b"a\nb\nc",
+    );
+
+    let foreign_ids = "raftline.topic.id=1 raftline.dlq.id=2";
+    for headers in [
+        "offset=0".to_owned(),
+        "offset=0".to_owned(),
+        format!("offset=1 {foreign_ids} raftline.timestamp=7"),
+        format!("offset=2 {foreign_ids} raftline.timestamp={timestamp}"),
+    ] {
+        let flags = format!(" topic=t partition=0 {headers}").replace(' ', " -H __dlq.errors.");
+        broker.ok(
+            &words(&format!("produce dlq.t --json{flags}")),
+            br#"{"value": null}"#,
+        );
+    }
+
+    assert_totals(&broker, "dlq redrive dlq.t", [2, 1, 1]);
+    assert_records(&broker, "a\nb\nc\na\nc\n");
 }
 
 #[test]

@@ -398,6 +398,14 @@ async fn a_delayed_record_is_rejected_and_its_dead_letter_waits_for_the_topic() 
         .map(|header| format!("{}={}", lossy(header.name), lossy(header.value.unwrap())))
         .collect();
 
+    let source_id = format!(
+        "raftline.topic.id={:032x}",
+        admin.topic_id("t").await.as_u128()
+    );
+    let letter_topic_id = format!(
+        "raftline.dlq.id={:032x}",
+        admin.topic_id("dlq.t").await.as_u128()
+    );
     let own = [
         "topic=t",
         "partition=0",
@@ -405,6 +413,9 @@ async fn a_delayed_record_is_rejected_and_its_dead_letter_waits_for_the_topic() 
         "group=workers",
         "delivery.count=1",
         "message=A consumer rejected the record.",
+        source_id.as_str(),
+        letter_topic_id.as_str(),
+        "raftline.timestamp=0",
     ];
     assert_eq!(
         headers,
