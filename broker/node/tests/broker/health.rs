@@ -60,29 +60,29 @@ async fn health_checks_follow_brokers_that_stop_and_restart() {
     cluster.stop_node(3).await;
 
     // One leader may report the missing replica before this broker notices that the node is down.
-    let told = until_body_contains(
-        &door,
-        "/health/safe-to-stop",
-        503,
-        "the metadata log, t/0, t/1",
-    )
-    .await
-    .json();
+    let partitions = "the metadata log, t/0, t/1";
+    until_body_contains(&door, "/health/safe-to-stop", 503, partitions).await;
     assert_eq!(
         wait_for_status(&door, "/health/ready", 200).await,
         well,
         "it serves all the same"
     );
 
-    // `raftline cluster health` gets the same reasons.
-    let status = client
-        .node_status(NodeStatusRequest::default())
-        .await
-        .unwrap()
-        .into_inner();
-    let health = status.health.unwrap();
-    assert!(health.not_live.is_empty() && health.not_ready.is_empty());
-    assert_eq!(json!(health.not_safe_to_stop), told["reasons"]);
+    // `raftline cluster health` gets the same reasons. They change until all new leaders have reported.
+    eventually_async("equal health over gRPC and HTTP", async || {
+        let answer = door.get("/health/safe-to-stop").await;
+        let status = client.node_status(NodeStatusRequest::default()).await;
+        let health = status.unwrap().into_inner().health.unwrap();
+
+        let is_ready = health.not_live.is_empty() && health.not_ready.is_empty();
+        let is_equal = json!(health.not_safe_to_stop) == answer.json()["reasons"];
+        if is_ready && is_equal && answer.body.contains(partitions) {
+            Ok(())
+        } else {
+            Err((answer, health))
+        }
+    })
+    .await;
 
     // With two of three brokers down, there is no controller.
     cluster.stop_node(2).await;
