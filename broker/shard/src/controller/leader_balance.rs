@@ -6,6 +6,7 @@
 //! operator settings change.
 
 use super::broker_configs::{leader_priority, preferred_leader};
+use super::internal_topics::is_internal;
 use super::reassignment::with_target_replicas;
 use crate::image::{MetadataImage, TopicImage};
 use crate::limits::{BALANCING_LEVEL, PREFERRED_AT_ONCE};
@@ -36,6 +37,29 @@ pub(super) fn improve(
     can_lead: impl Fn(NodeId) -> bool,
     can_lead_later: impl Fn(NodeId) -> bool,
 ) -> Improvement {
+    let improvement = pass(image, Coordinators::Spared, &can_lead, &can_lead_later);
+    if !improvement.records.is_empty() {
+        return improvement;
+    }
+
+    pass(image, Coordinators::Movable, &can_lead, &can_lead_later)
+}
+
+/// How a pass treats internal topics. A new leader there interrupts the groups or transactions of unrelated topics, and
+/// some clients do not retry their requests.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Coordinators {
+    /// A leader moves only if that also evens out its own topic.
+    Spared,
+    Movable,
+}
+
+fn pass(
+    image: &MetadataImage,
+    coordinators: Coordinators,
+    can_lead: impl Fn(NodeId) -> bool,
+    can_lead_later: impl Fn(NodeId) -> bool,
+) -> Improvement {
     let mut improvement = Improvement::default();
     if image.feature_level < BALANCING_LEVEL {
         return improvement;
@@ -49,6 +73,7 @@ pub(super) fn improve(
     for topic in image.topics.iter() {
         let mut of_topic = LeaderCounts::default();
         of_topic.add(image, topic);
+        let is_spared = coordinators == Coordinators::Spared && is_internal(&topic.name);
 
         for (index, partition) in balanceable(topic) {
             let Some(from) = preferred_leader(image, partition) else {
@@ -57,10 +82,13 @@ pub(super) fn improve(
 
             let load = |node: NodeId| of_all.on(node).plus(of_topic.on(node));
             let source_load = load(from);
+            let evens_out_topic =
+                |node: NodeId| of_topic.on(from).actual > of_topic.on(node).actual + 1;
 
             let targets = || {
                 alternatives(image, partition, from)
                     .filter(|node| *node != from && source_load.exceeds(load(*node)))
+                    .filter(|node| !is_spared || evens_out_topic(*node))
             };
             if targets().next().is_none() {
                 continue;

@@ -74,7 +74,7 @@ impl Links {
         self.by_name.remove_mut(name);
     }
 
-    /// Records which link made a change. `None` is an operator, who thereby takes the ACL or quota from its link.
+    /// Records which link made a change. An operator's change (`None`) makes the ACL or quota local.
     pub(crate) fn note_access(&mut self, change: &AccessRecord, link: Option<&str>) {
         let Some(key) = AccessKey::of(change) else {
             return;

@@ -6,6 +6,7 @@ use raftline_proto::metadata::{BrokerRecord, MetadataRecord};
 use raftline_proto::payload::{decode_metadata, encode_metadata};
 use raftline_shard::config::TopicDefaults;
 use raftline_shard::controller::apply::apply;
+use raftline_shard::controller::internal_topics::GROUPS;
 use raftline_shard::controller::leader_balance::rebalance;
 use raftline_shard::controller::plan::{Situation, plan};
 use raftline_shard::controller::snapshots::{parts, restored};
@@ -267,6 +268,42 @@ fn leader_counts_do_not_counteract_a_traffic_move() {
 
     cluster.reassign_first(&[3, 1, 2], Pinning::Unchanged);
     assert_eq!(rebalance(&cluster.image, |_| true).len(), 1);
+}
+
+#[test]
+fn coordinators_stay_while_other_leaders_can_move() {
+    let mut cluster = Cluster::new(3);
+    cluster
+        .execute(&ControllerCommand::CreateTopic {
+            id: TopicId(1),
+            name: GROUPS.name.into(),
+            partitions: Some(GROUPS.partitions),
+            replication: Some(3),
+            configs: GROUPS.initial_configs(),
+            assignment: Vec::new(),
+        })
+        .unwrap();
+    let coordinators = cluster.topic(1).partitions.clone();
+
+    for id in 2..14 {
+        cluster.create(id, 1, 3);
+        cluster
+            .execute(&ControllerCommand::PlacePartition {
+                name: format!("t{id}"),
+                index: FIRST,
+                replicas: [1, 2, 3].map(NodeId).into(),
+                witness: None,
+                pinning: Pinning::Unchanged,
+            })
+            .unwrap();
+    }
+
+    let records = rebalance(&cluster.image, |_| true);
+    assert_eq!(records.len(), 8);
+    cluster.apply(&records);
+
+    assert_eq!(cluster.topic(1).partitions, coordinators);
+    assert_eq!(rebalance(&cluster.image, |_| true), []);
 }
 
 #[test]
