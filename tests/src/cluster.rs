@@ -13,7 +13,7 @@ use raftline_broker::free_addresses::PortReservations;
 use raftline_proto::ids::NodeId;
 use tempfile::TempDir;
 
-pub use cli::Cli;
+pub use cli::{Cli, isolated_command};
 pub use raftline_wait::TEST_TIMEOUT;
 
 /// Local broker processes with node ids from 1.

@@ -1,5 +1,6 @@
 //! Running CLI commands against a cluster.
 
+use std::ffi::OsStr;
 use std::io::Write;
 use std::path::PathBuf;
 use std::process::{Child, Command, Output, Stdio};
@@ -23,11 +24,24 @@ impl Cluster {
     }
 }
 
+/// Returns a command without the `RAFTLINE_*` variables of whoever runs the tests. They would change the CLI's behaviour,
+/// or add warnings to its output.
+pub fn isolated_command(program: impl AsRef<OsStr>) -> Command {
+    let mut command = Command::new(program);
+    for (name, _) in std::env::vars_os() {
+        if name.to_string_lossy().starts_with("RAFTLINE_") {
+            command.env_remove(name);
+        }
+    }
+
+    command
+}
+
 impl Cli {
     /// Returns a command whose stdin, stdout and stderr are piped.
     #[must_use]
     pub fn command(&self, args: &[&str]) -> Command {
-        let mut command = Command::new(&self.program);
+        let mut command = isolated_command(&self.program);
         command
             .args(["--brokers", &self.brokers])
             .args(args)

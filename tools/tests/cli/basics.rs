@@ -1,16 +1,15 @@
 //! Tests the CLI without a cluster: argument errors, exit codes and messages.
 
-use crate::common::error_message;
+use crate::common::{cli_command, error_message};
 use crate::wording::assert_wording;
 use raftline_broker::free_addresses::free_addresses;
 use std::io::Write;
-use std::process::{Command, Output, Stdio};
+use std::process::{Output, Stdio};
 
 /// Runs `raftline` with these arguments, with nothing on stdin.
 fn raftline(args: &[&str]) -> Output {
-    Command::new(env!("CARGO_BIN_EXE_raftline"))
+    cli_command()
         .args(args)
-        .env_remove("RAFTLINE_BROKERS")
         .stdin(Stdio::null())
         .output()
         .expect("the binary runs")
@@ -201,7 +200,7 @@ fn cli_and_broker_report_invalid_environment_variables() {
         &["broker", "--print-config"],
         &["broker"],
     ] {
-        let output = Command::new(env!("CARGO_BIN_EXE_raftline"))
+        let output = cli_command()
             .args(args)
             .env("RAFTLINE_PEERS", "1=a:1")
             .output()
@@ -213,7 +212,7 @@ fn cli_and_broker_report_invalid_environment_variables() {
         );
     }
 
-    let output = Command::new(env!("CARGO_BIN_EXE_raftline"))
+    let output = cli_command()
         .args(["topic", "list"])
         .env("RAFTLINE_LOG", "inof")
         .output()
@@ -244,7 +243,7 @@ fn every_command_has_help() {
 
 #[test]
 fn diagnostics_have_no_colours_in_a_pipe() {
-    let output = Command::new(env!("CARGO_BIN_EXE_raftline"))
+    let output = cli_command()
         .args([
             "--brokers",
             &unused_address(),

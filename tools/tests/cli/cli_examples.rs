@@ -1,6 +1,6 @@
 //! Tests the examples in docs/cli.md, the long-running commands, and the generated files.
 
-use crate::common::{Broker, eventually_contains};
+use crate::common::{Broker, cli_command, eventually_contains};
 use expect_test::expect_file;
 use raftline_wait::TEST_TIMEOUT;
 use rustix::process::{Pid, Signal, kill_process};
@@ -91,7 +91,7 @@ fn generated_files_are_current_and_use_existing_metrics() {
         ("runbook", "docs/alerts.md"),
         ("config-reference", "docs/configuration.md"),
     ] {
-        let made = Command::new(RAFTLINE)
+        let made = cli_command()
             .args(["generate", what])
             .output()
             .unwrap()
@@ -133,7 +133,7 @@ struct Background {
 
 impl Background {
     fn start(line: &str) -> Self {
-        let mut child = Command::new(RAFTLINE)
+        let mut child = cli_command()
             .args(line.split(' '))
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())

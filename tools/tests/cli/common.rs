@@ -17,6 +17,10 @@ pub const RAFTLINE: &str = env!("CARGO_BIN_EXE_raftline");
 /// The only process in the cluster of a [`Broker`].
 const NODE: NodeId = NodeId(1);
 
+pub fn cli_command() -> Command {
+    raftline_tests::cluster::isolated_command(RAFTLINE)
+}
+
 /// A cluster of one development broker.
 pub struct Broker {
     /// The address that the CLI contacts, and on which the broker listens from its next start.

@@ -1,5 +1,6 @@
 //! Tests the offline log commands on a compacted log.
 
+use crate::common::cli_command;
 use crate::wording::assert_wording;
 use raftline_proto::batch::{Builder, Codec, stamped};
 use raftline_proto::entry::{EntryHeader, EntryKind};
@@ -10,7 +11,7 @@ use raftline_tools::log::diff::compare;
 use raftline_tools::log::location::find;
 use raftline_tools::log::verify::check;
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 
 const GROUP: GroupId = GroupId(5);
 
@@ -66,7 +67,7 @@ fn log_in(dir: &Path) -> Log<RealDisk> {
 }
 
 fn raftline(args: &[&str]) -> String {
-    let output = Command::new(env!("CARGO_BIN_EXE_raftline"))
+    let output = cli_command()
         .args(args)
         .stdin(Stdio::null())
         .output()

@@ -1,13 +1,12 @@
 //! Tests the offline log commands on corrupt logs. They must find the same damage whether they are given one
 //! partition's directory or the whole data directory.
 
-use crate::common::Broker;
+use crate::common::{Broker, cli_command};
 use crate::wording::{assert_wording, without_numbers};
 use raftline_tools::log::diff::compare_all;
 use raftline_tools::log::location::find;
 use raftline_tools::log::verify::{LogCheck, check};
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 /// Returns a broker that was killed after acknowledging a few records, and the directory of their log.
 fn killed() -> (Broker, PathBuf) {
@@ -71,7 +70,7 @@ fn verdict(text: &str) -> String {
 }
 
 fn verify(path: &Path) -> (Option<i32>, String) {
-    let output = Command::new(env!("CARGO_BIN_EXE_raftline"))
+    let output = cli_command()
         .args(["log", "verify"])
         .arg(path)
         .output()

@@ -1,10 +1,9 @@
 //! Runs a short `raftline demo`, which checks the README's durability claim.
 
-use crate::common::line_with;
+use crate::common::{cli_command, line_with};
 use crate::wording::{assert_wording, masked};
 use serde_json::Value;
 use std::io::Write;
-use std::process::Command;
 
 #[test]
 fn no_acknowledged_record_is_lost_when_a_leader_is_killed() {
@@ -20,7 +19,7 @@ fn no_acknowledged_record_is_lost_when_a_leader_is_killed() {
         .expect("written");
 
     let folder = tempfile::tempdir().expect("a folder");
-    let output = Command::new(env!("CARGO_BIN_EXE_raftline"))
+    let output = cli_command()
         .args(["demo", "--spread", "2", "-o", "json", "--input"])
         .arg(input.path())
         .env("TMPDIR", folder.path())
@@ -47,7 +46,7 @@ fn keeping_the_data_does_not_change_the_verdict() {
     let input = folder.path().join("input");
     std::fs::write(&input, "a line\n".repeat(3000)).expect("written");
 
-    let output = Command::new(env!("CARGO_BIN_EXE_raftline"))
+    let output = cli_command()
         .args(["demo", "--spread", "2", "--keep", "--input"])
         .arg(input)
         .env("TMPDIR", folder.path())

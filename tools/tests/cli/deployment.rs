@@ -1,7 +1,7 @@
 //! Tests what orchestrators rely on: one configuration for every broker, `cluster scale`, rejoining after a removal, and
 //! `user import`.
 
-use crate::common::{Broker, RAFTLINE, error_message, eventually_contains};
+use crate::common::{Broker, RAFTLINE, cli_command, error_message, eventually_contains};
 use crate::wording::assert_wording;
 use raftline_proto::ids::NodeId;
 use raftline_proto::time::Timestamp;
@@ -64,7 +64,7 @@ impl Deployment {
     }
 
     fn run(&self, line: &str) -> Output {
-        let mut command = Command::new(RAFTLINE);
+        let mut command = cli_command();
         command
             .args(line.split(' '))
             .env("RAFTLINE_BROKERS", self.brokers.address(NodeId(1)))

@@ -1,6 +1,6 @@
 //! Tests `raftlined --dev`: it prints a banner, the suggested commands work unchanged, and it logs nothing.
 
-use crate::common::RAFTLINE;
+use crate::common::{RAFTLINE, cli_command};
 use crate::wording::{assert_wording, without_numbers};
 use raftline_proto::ids::NodeId;
 use raftline_tests::cluster::Cluster;
@@ -25,7 +25,6 @@ fn dev_broker_prints_a_banner_whose_commands_work() {
             "--data-dir",
         ])
         .arg(cluster.root().join("data"))
-        .env_remove("RAFTLINE_LOG_LEVEL")
         .stdout(Stdio::piped());
     let stdout = BufReader::new(cluster.launch(NodeId(1), &mut command).expect("piped"));
 
@@ -98,7 +97,7 @@ fn a_link_named_raftlined_is_the_broker() {
             .args(args.split(' '))
             .output()
             .expect("it runs");
-        let direct = Command::new(RAFTLINE)
+        let direct = cli_command()
             .arg("broker")
             .args(args.split(' '))
             .output()
@@ -112,7 +111,7 @@ fn a_link_named_raftlined_is_the_broker() {
 /// The chart rejects any other key under `config`.
 #[test]
 fn the_helm_chart_lists_every_broker_option() {
-    let output = Command::new(RAFTLINE)
+    let output = cli_command()
         .args(["broker", "--dev", "--print-config"])
         .output()
         .expect("it runs");

@@ -1,6 +1,6 @@
 //! Follows the advice in the broker's messages literally, and checks that it works.
 
-use crate::common::Broker;
+use crate::common::{Broker, cli_command};
 use crate::wording::{assert_wording, masked, without_numbers};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -152,7 +152,7 @@ fn named_commands() -> Vec<(PathBuf, String)> {
 #[test]
 fn every_quoted_command_exists_with_its_flags() {
     let help = |words: &[&str]| {
-        let output = std::process::Command::new(env!("CARGO_BIN_EXE_raftline"))
+        let output = cli_command()
             .args(words)
             .arg("--help")
             .output()

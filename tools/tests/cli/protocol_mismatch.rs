@@ -1,12 +1,11 @@
 //! Tests clients that connect to the wrong listener, such as a Kafka client at the gRPC port. They are disconnected at
 //! once, with a message that names both ports. Also tests that requests for unsupported features are logged.
 
-use crate::common::{Broker, error_message};
+use crate::common::{Broker, cli_command, error_message};
 use crate::wording::{assert_wording, sentence_with, without_numbers};
 use raftline_tests::event;
 use std::io::{Read, Write};
 use std::net::TcpStream;
-use std::process::Command;
 use std::time::Duration;
 
 /// An ApiVersions v0 request with correlation id 7 and no client id, like kcat's first request.
@@ -39,7 +38,7 @@ fn client_at_the_wrong_port_is_shown_both_ports() {
         closed_after(&grpc, API_VERSIONS);
     }
 
-    let output = Command::new(env!("CARGO_BIN_EXE_raftline"))
+    let output = cli_command()
         .args([
             "--brokers",
             &kafka,
@@ -167,7 +166,7 @@ fn the_http_port_or_a_url_as_the_broker_address_is_explained() {
     let url = format!("http://{}", broker.address);
 
     for (address, code) in [(http.trim(), "wrong_port"), (&url, "unreachable")] {
-        let output = Command::new(env!("CARGO_BIN_EXE_raftline"))
+        let output = cli_command()
             .args([
                 "--brokers",
                 address,

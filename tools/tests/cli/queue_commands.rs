@@ -1,9 +1,8 @@
 //! Tests `raftline consume --share`, `raftline share` and `raftline dlq`, and their permissions.
 
-use crate::common::{Broker, error_message, eventually_contains};
+use crate::common::{Broker, cli_command, error_message, eventually_contains};
 use crate::wording::assert_wording;
 use serde_json::{Value, json};
-use std::process::Command;
 
 fn words(line: &str) -> Vec<&str> {
     line.split(' ').collect()
@@ -370,7 +369,7 @@ fn secure(broker: &mut Broker, permissions: &[&str]) {
 
 /// Returns whether a command succeeded, and all that it printed.
 fn run_as(broker: &Broker, user: &str, line: &str) -> (bool, String) {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_raftline"));
+    let mut command = cli_command();
     command
         .args(["--brokers", &broker.address, "--username", user])
         .env("RAFTLINE_PASSWORD", "password-of-test");

@@ -1,13 +1,12 @@
 //! Tests that data directories written by earlier releases open without data loss. The script `released/make` creates
 //! the fixtures and lists their contents.
 
-use crate::common::{Broker, eventually_contains};
+use crate::common::{Broker, cli_command, eventually_contains};
 use crate::tables::redis::exchange;
 use raftline_storage::{Overlay, RealDisk};
 use raftline_wait::eventually;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 /// The broker flags needed to start on the fixtures. The fixtures are copied data directories, which a broker rejects
 /// by default. Their committed offsets are also older than the default retention.
@@ -132,7 +131,7 @@ fn enforces_password_and_acls(mut broker: Broker) {
     broker.kill();
     broker.start_secured(&FLAGS[1..3]);
     let as_alice = |password: &str, args: &[&str]| {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_raftline"));
+        let mut command = cli_command();
         command
             .args(["--brokers", &broker.address, "--username", "alice"])
             .env("RAFTLINE_PASSWORD", password);

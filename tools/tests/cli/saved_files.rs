@@ -1,10 +1,10 @@
 //! Tests input files in the forms that editors, spreadsheets and Windows tools save.
 
-use crate::common::Broker;
+use crate::common::{Broker, cli_command};
 use crate::wording::assert_wording;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 
 const BOM: &str = "\u{feff}";
 const AVRO: &str =
@@ -61,7 +61,7 @@ fn run_in(directory: &Path, brokers: &str, line: &str) -> Outcome {
         None => (line, Stdio::null()),
     };
 
-    let mut command = Command::new(env!("CARGO_BIN_EXE_raftline"));
+    let mut command = cli_command();
     command
         .args(line.split(' '))
         .current_dir(directory)

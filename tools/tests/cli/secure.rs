@@ -1,7 +1,7 @@
 //! Tests security from an operator's view: enabling it in a cluster under load, and the commands that manage it.
 
 use crate::common::three::ThreeBrokers;
-use crate::common::{error_message, eventually_contains, line_with};
+use crate::common::{cli_command, error_message, eventually_contains, line_with};
 use crate::wording::{assert_wording, masked};
 use raftline_client::{
     Client, ClientConfig, Credentials, ProducerConfig, Record, Secret, TlsConfig,
@@ -263,7 +263,7 @@ fn security_is_enabled_under_load_without_leaking_secrets() {
         ("context create c --ca-cert @/ca.pem", None),
         ("topic list --context c -o json", Some("not_authenticated")),
     ] {
-        let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_raftline"));
+        let mut command = cli_command();
         command
             .args(cluster.expand(flags).split(' '))
             .args(["--brokers", &cluster.three.addresses[0]]);

@@ -2,12 +2,12 @@
 //! brokers up.
 
 use crate::common::three::ThreeBrokers;
-use crate::common::{Broker, error_message};
+use crate::common::{Broker, cli_command, error_message};
 use crate::wording::{assert_wording, without_numbers};
 use raftline_tools::clock::monotonic;
 use serde_json::{Value, json};
 use std::io::Write;
-use std::process::{Command, Output, Stdio};
+use std::process::{Output, Stdio};
 use std::time::Duration;
 
 /// The timeout in seconds for each command.
@@ -35,7 +35,7 @@ fn fail_within<'a>(
 ) -> String {
     let began = monotonic();
     let spawn = |args: &&'a [&'a str]| {
-        let mut child = Command::new(env!("CARGO_BIN_EXE_raftline"))
+        let mut child = cli_command()
             .args(["--brokers", address, "--timeout", timeout])
             .args(*args)
             .stdin(Stdio::piped())

@@ -1,10 +1,9 @@
 //! Tests the topic commands, units in arguments, and the input formats of Kafka's tools.
 
-use crate::common::Broker;
 use crate::common::three::ThreeBrokers;
+use crate::common::{Broker, cli_command};
 use crate::wording::assert_wording;
 use serde_json::{Value, json};
-use std::process::Command;
 
 fn words(line: &str) -> Vec<&str> {
     line.split(' ').collect()
@@ -262,7 +261,7 @@ fn configs_take_units_and_describe_shows_the_changed_ones() {
 fn broker_options_take_units() {
     let check = |flags: &str| {
         let line = format!("broker --dev --check {flags}");
-        Command::new(env!("CARGO_BIN_EXE_raftline"))
+        cli_command()
             .args(words(&line))
             .output()
             .unwrap()
@@ -278,12 +277,7 @@ fn broker_options_take_units() {
 #[test]
 fn short_broker_flag_works_and_kafkas_flag_gets_a_hint() {
     let broker = Broker::start();
-    let run = |line: &str| {
-        Command::new(env!("CARGO_BIN_EXE_raftline"))
-            .args(words(line))
-            .output()
-            .unwrap()
-    };
+    let run = |line: &str| cli_command().args(words(line)).output().unwrap();
     assert_eq!(
         run(&format!("topic ls -b {} -o json", broker.address)).stdout,
         b"[]\n"

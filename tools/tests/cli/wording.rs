@@ -3,7 +3,7 @@
 //! The tests here cover messages that need little setup. A message that only a long scenario produces is compared in
 //! that scenario, with [`assert_wording`].
 
-use crate::common::{Broker, RAFTLINE};
+use crate::common::{Broker, cli_command};
 use expect_test::expect_file;
 use raftline_tools::clock::monotonic;
 use raftline_wait::eventually;
@@ -11,7 +11,6 @@ use regex::Regex;
 use std::collections::BTreeMap;
 use std::panic::Location;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::sync::{LazyLock, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -135,11 +134,7 @@ fn usage_errors() {
         "--timeout 0 topic list",
         "topic list --bootstrap-server 127.0.0.1:1",
     ] {
-        let output = Command::new(RAFTLINE)
-            .args(line.split(' '))
-            .env_remove("RAFTLINE_BROKERS")
-            .output()
-            .unwrap();
+        let output = cli_command().args(line.split(' ')).output().unwrap();
 
         assert_eq!(output.status.code(), Some(2), "{line}");
         assert_wording(line, &String::from_utf8_lossy(&output.stderr));

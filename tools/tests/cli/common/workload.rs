@@ -3,14 +3,14 @@
 //! Each round checks that the earlier data has survived, and that every guarantee holds for its own data. A record's value
 //! or a table's key names its place and round, such as `t/2:round-1:job-0` or `etcd:round-3:key`.
 
-use crate::common::{RAFTLINE, output_in_time};
+use crate::common::{cli_command, output_in_time};
 use raftline_client::{
     Client, ClientConfig, PartitionIndex, Record, Transaction, TransactionConfig,
 };
 use raftline_wait::{TEST_TIMEOUT, eventually};
 use serde_json::Value;
 use std::collections::BTreeSet;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 use std::time::Duration;
 
 /// The expected contents of the topic `t` and of the tables `etcd` and `redis`.
@@ -185,7 +185,7 @@ impl Workload {
     }
 
     fn run(&self, command: &str) -> String {
-        let child = Command::new(RAFTLINE)
+        let child = cli_command()
             .args(["--brokers", &self.brokers.join(","), "--timeout", "50"])
             .args(command.split(' '))
             .stdin(Stdio::null())

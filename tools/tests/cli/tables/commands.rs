@@ -1,6 +1,6 @@
 //! `raftline table`, and a table's topic as other commands see it.
 
-use crate::common::Broker;
+use crate::common::{Broker, cli_command};
 use crate::wording::assert_wording;
 use serde_json::{Value, json};
 
@@ -160,10 +160,7 @@ fn invalid_arguments_exit_with_code_2() {
         "lock job",
         "lock job --ttl 1 -- true",
     ] {
-        let output = std::process::Command::new(env!("CARGO_BIN_EXE_raftline"))
-            .args(words(line))
-            .output()
-            .unwrap();
+        let output = cli_command().args(words(line)).output().unwrap();
         assert_eq!(output.status.code(), Some(2), "{line}");
     }
 }
