@@ -159,6 +159,13 @@ fn check_consumer(beat: &ConsumerHeartbeat) -> Result<(), GroupError> {
 }
 
 fn check_consumer_join(beat: &ConsumerHeartbeat) -> Result<(), GroupError> {
+    // After unsubscribing during a rebalance, librdkafka can send only the changed fields, as if it were still a member.
+    // Kafka's INVALID_REQUEST is fatal for that consumer, whereas this error makes it join with all fields.
+    let is_incremental = beat.rebalance_timeout_ms < 0 && beat.owned.is_none();
+    if is_incremental && !beat.member_id.is_empty() {
+        return Err(GroupError::UnknownMemberId);
+    }
+
     if beat.rebalance_timeout_ms < 0 {
         return Err(GroupError::InvalidRequest(
             "the client tried to join without a rebalance timeout (max.poll.interval.ms). This is a bug in \

@@ -214,6 +214,19 @@ fn previous_epoch_is_accepted_after_a_lost_response() {
 }
 
 #[test]
+fn incremental_join_is_told_to_join_again() {
+    let mut world = world(4);
+    let incremental = ConsumerHeartbeat {
+        subscribed_topics: Some(vec!["t".into()]),
+        ..beat("a", 0)
+    };
+
+    assert_eq!(say(&mut world, incremental), "error 25");
+    assert_eq!(say(&mut world, beat("", 0)), "error 42");
+    assert!(say(&mut world, join_beat("a")).ends_with("[0, 1, 2, 3]"));
+}
+
+#[test]
 fn invalid_heartbeats_are_rejected() {
     let mut world = World::without_delay();
     assert_eq!(
