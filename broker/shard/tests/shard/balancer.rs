@@ -299,7 +299,7 @@ fn coordinators_stay_while_other_leaders_can_move() {
     }
 
     let records = rebalance(&cluster.image, |_| true);
-    assert_eq!(records.len(), 8);
+    assert_eq!(records.len(), 7, "broker 1 keeps 10 of the 28 partitions");
     cluster.apply(&records);
 
     assert_eq!(cluster.topic(1).partitions, coordinators);
