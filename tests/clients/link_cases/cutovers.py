@@ -1,6 +1,7 @@
 """Promotion, failover and reversal."""
 
 import concurrent.futures
+import subprocess
 
 from .proxy import (
     LIST_OFFSETS,
@@ -74,20 +75,36 @@ def interrupted_promotion() -> None:
         # Partition 0 cannot close while its only broker is down, which holds the promotion in its middle.
         leader = 3 if west.controller() == 2 else 2
         west.ok(f"partition move orders/0 --replicas {leader}")
-        eventually(lambda: west.json("link promote dr --dry-run")["state"], "ready")
 
-        # Of a link without groups, only a promotion reads offsets. Its third read follows its check of the copies.
-        last_read = east.request_counts[LIST_OFFSETS] + 3
+        def begin_promotion() -> concurrent.futures.Future[subprocess.CompletedProcess[str]]:
+            eventually(lambda: west.json("link promote dr --dry-run")["state"], "ready")
 
-        def kill_leader(request: bytes) -> bytes:
-            if east.request_counts[LIST_OFFSETS] == last_read:
-                east.rewrite_request = unchanged
-                west.processes[leader].kill()
-            return request
+            # Of a link without groups, only a promotion reads offsets. Its third read follows its check of the copies.
+            last_read = east.request_counts[LIST_OFFSETS] + 3
 
-        east.rewrite_request = kill_leader
-        promotion = background.submit(west.run, "link promote dr")
-        eventually(lambda: link.describe()["topics"][0]["phase"], "promoting")
+            def kill_leader(request: bytes) -> bytes:
+                if east.request_counts[LIST_OFFSETS] == last_read:
+                    east.rewrite_request = unchanged
+                    west.processes[leader].kill()
+                return request
+
+            east.rewrite_request = kill_leader
+            attempt = background.submit(west.run, "link promote dr --wait 1s")
+            eventually(lambda: attempt.done() or link.describe()["topics"][0]["phase"] == "promoting")
+            return attempt
+
+        # The CLI asks a random broker. If that is the killed one, another broker checks the copies again and refuses.
+        for _ in range(15):
+            promotion = begin_promotion()
+            if not promotion.done():
+                break
+
+            same(promotion.result().returncode, 1)
+            same(link.describe()["topics"][0]["phase"], "copying")
+            west.kill(leader)
+            west.start(leader)
+
+        same(link.describe()["topics"][0]["phase"], "promoting")
         eventually(lambda: {link.partition("orders", partition)["state"] for partition in partitions[1:]}, {"closed"})
         west.refuses("produce orders -p 1", "link", "early")
 
