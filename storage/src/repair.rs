@@ -6,7 +6,7 @@
 
 use crate::allocate::whole_pages;
 use crate::compact::{SUFFIX, create_replacing};
-use crate::disk::{Disk, DiskFile};
+use crate::disk::{DirHold, Disk, DiskFile};
 use crate::error::{InstallError, OpenError};
 use crate::footer;
 use crate::recover::{Footers, Reader, Scan, Scanned, chain, scan_all};
@@ -209,17 +209,29 @@ impl<D: Disk> Repair<D> {
             .map_err(failed)?;
 
         if last == self.missing.last {
-            // A file that was corrupt only in the page cache would truncate the log after a power cut. Opening the log
-            // removes any that remain.
-            for path in self.superseded.iter() {
-                drop(self.disk.remove(path));
-            }
-            return swap_in(&self.disk, &*file, &self.path).map(|()| Patched::Complete);
+            let _dir_hold = swap_in(&self.disk, &*file, &self.path)?;
+            self.remove_superseded()?;
+            return Ok(Patched::Complete);
         }
 
         self.missing.previous = last;
         self.at += entries.len() as u64;
         Ok(Patched::Missing(self.missing))
+    }
+
+    /// Durably removes the files that the repaired segment replaces, oldest first. A file that was corrupt only in the
+    /// page cache rejoins the log after a power cut, and would truncate the log if the next file were missing.
+    fn remove_superseded(&self) -> Result<(), InstallError> {
+        for path in &self.superseded {
+            match self.disk.remove(path) {
+                Ok(()) => sync_parent(&self.disk, path)?,
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                // Opening the log removes the remaining files.
+                Err(_) => break,
+            }
+        }
+
+        Ok(())
     }
 
     /// Checks that `entries` are the next ones missing from the corrupt range, and returns the last one's id.
@@ -323,7 +335,7 @@ pub fn salvage<D: Disk>(
 /// fsynced. The replica must not vote until it has caught up.
 ///
 /// # Errors
-/// As [`Repair::patch`], except that the old log may already be removed.
+/// As [`Repair::patch`], except that the empty log may already have replaced the old one.
 pub fn discard<D: Disk>(
     disk: &D,
     dir: &Path,
@@ -343,9 +355,6 @@ pub fn discard<D: Disk>(
             .iter()
             .filter_map(|name| sequence_of(name))
             .collect();
-        for sequence in &sequences {
-            disk.remove(&dir.join(file_name(*sequence)))?;
-        }
 
         let header = SegmentHeader {
             group,
@@ -363,10 +372,10 @@ pub fn discard<D: Disk>(
         let file = create_replacing(disk, &temporary_path(&path))?;
         file.reserve(0, whole_pages(SEGMENT_HEADER_BYTES))?;
         file.write_at(&[IoSlice::new(&header.encode())], 0)?;
-        Ok((file, path, dir_holds))
+        Ok((file, path, sequences, dir_holds))
     };
 
-    let (file, path, _dir_holds) = begin().map_err(|source| InstallError::Io {
+    let (file, path, old_sequences, _dir_holds) = begin().map_err(|source| InstallError::Io {
         file: dir.to_path_buf(),
         source,
     })?;
@@ -381,7 +390,20 @@ pub fn discard<D: Disk>(
             })?;
     }
 
-    swap_in(disk, &*file, &path)
+    // The old segments stay until the new one is durable. A failure would otherwise leave a log that ends below its
+    // floor.
+    let _dir_hold = swap_in(disk, &*file, &path)?;
+
+    for sequence in old_sequences {
+        let old_path = dir.join(file_name(sequence));
+        disk.remove(&old_path).map_err(|source| InstallError::Io {
+            file: old_path,
+            source,
+        })?;
+    }
+
+    // No old segment may reappear: it could be unreadable, or be compacted and cover the new segment's sequence.
+    sync_parent(disk, &path)
 }
 
 /// Searches a corrupt segment file from offset `at` for the first valid entry that the caller wants, and returns its
@@ -421,8 +443,9 @@ pub(crate) fn temporary_path(path: &Path) -> PathBuf {
     name.into()
 }
 
-/// Durably renames a file that was written under its [`temporary_path`] path into place.
-fn swap_in<D: Disk>(disk: &D, file: &D::File, path: &Path) -> Result<(), InstallError> {
+/// Durably renames a file that was written under its [`temporary_path`] path into place. Returns the hold on its
+/// directory, with which a further fsync of the directory needs no free descriptor.
+fn swap_in<D: Disk>(disk: &D, file: &D::File, path: &Path) -> Result<DirHold, InstallError> {
     let failed = |source| InstallError::Io {
         file: path.to_path_buf(),
         source,
@@ -433,10 +456,21 @@ fn swap_in<D: Disk>(disk: &D, file: &D::File, path: &Path) -> Result<(), Install
     };
 
     let dir = path.parent().unwrap_or(path);
-    let _dir_hold = disk.hold_dir(dir).map_err(failed)?;
+    let dir_hold = disk.hold_dir(dir).map_err(failed)?;
     file.sync_data().map_err(not_synced)?;
     disk.rename(&temporary_path(path), path).map_err(failed)?;
-    disk.sync_dir(dir).map_err(not_synced)
+    sync_parent(disk, path)?;
+
+    Ok(dir_hold)
+}
+
+fn sync_parent<D: Disk>(disk: &D, path: &Path) -> Result<(), InstallError> {
+    let dir = path.parent().unwrap_or(path);
+    disk.sync_dir(dir)
+        .map_err(|source| InstallError::SyncFailed {
+            file: path.to_path_buf(),
+            source,
+        })
 }
 
 const COPY_BYTES: u64 = 1 << 20;

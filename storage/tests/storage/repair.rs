@@ -1,6 +1,7 @@
 //! Tests that holes in a log are filled with another replica's entries, and with nothing else.
 
 use crate::common::{GROUP, contents, dir, fill, fresh, open, random, segment_files, sync};
+use crate::power_disk::PowerDisk;
 use raftline_proto::ids::{EntryId, EntryRange, Index, Position};
 use raftline_storage::repair::{Patched, Repair, discard, salvage};
 use raftline_storage::sim::LiveCorruption;
@@ -120,6 +121,106 @@ fn a_discarded_log_opens_empty_under_its_old_floor() {
         open(&disk.durable(), 3000, floor).unwrap().last(),
         EntryId::ZERO
     );
+}
+
+/// Opens the log after each of several power cuts, which keep different parts of the unsynced changes.
+fn logs_after_power_cuts(disk: &SimDisk, floor: Position, case: &str) -> Vec<Log<SimDisk>> {
+    let mut logs = Vec::new();
+    for seed in 0..20 {
+        match open(&disk.crash(seed), 3000, floor) {
+            Ok(log) => logs.push(log),
+            Err(error) => panic!("{case}, seed {seed}: {error}"),
+        }
+    }
+
+    logs
+}
+
+#[test]
+fn a_discard_without_enough_descriptors_keeps_the_old_log() {
+    let (original, log) = replica(1, 100);
+    let floor = log.durable_position();
+
+    for descriptors in 0..20 {
+        let disk = original.kill();
+        disk.set_descriptors_max(Some(descriptors));
+        if discard(&disk, &dir(), GROUP, floor).is_ok() {
+            return;
+        }
+
+        let case = format!("{descriptors} descriptors");
+        for reopened in logs_after_power_cuts(&disk, floor, &case) {
+            assert_eq!(contents(&reopened), contents(&log), "{case}");
+        }
+    }
+
+    panic!("the discard never succeeded");
+}
+
+#[test]
+fn an_interrupted_discard_leaves_the_old_log_or_an_empty_one() {
+    let (original, log) = replica(1, 100);
+    let floor = log.durable_position();
+
+    for operations in 0..100 {
+        let power = PowerDisk::new(original.kill());
+        power.cut_after(operations);
+        let is_done = discard(&power, &dir(), GROUP, floor).is_ok();
+
+        let case = format!("{operations} operations");
+        for reopened in logs_after_power_cuts(&power.disk, floor, &case) {
+            if reopened.last() != EntryId::ZERO {
+                assert!(!is_done, "{case}: the old log reappeared");
+                assert_eq!(contents(&reopened), contents(&log), "{case}");
+            }
+        }
+
+        if is_done {
+            assert_eq!(segment_files(&power.disk.durable()).len(), 1);
+            return;
+        }
+    }
+
+    panic!("the discard never succeeded");
+}
+
+#[test]
+fn an_interrupted_repair_loses_no_segment_that_is_intact_on_disk() {
+    let (original, peer) = replica(1, 100);
+    let floor = peer.durable_position();
+
+    for operations in 0..100 {
+        let disk = original.kill();
+        for file in &segment_files(&disk)[1..3] {
+            let lost_header = LiveCorruption::Lost { at: 0 };
+            assert!(disk.corrupt_live(file, lost_header).unwrap());
+        }
+
+        let power = PowerDisk::new(disk);
+        let mut repair = Repair::locate(power.clone(), &dir(), GROUP, floor, None)
+            .unwrap()
+            .unwrap();
+        power.cut_after(operations);
+
+        let mut missing = repair.missing();
+        while let Ok(Patched::Missing(rest)) = repair.patch(&fetch(&peer, missing, 9999)) {
+            assert_ne!(rest, missing, "the entries were rejected");
+            missing = rest;
+        }
+
+        let case = format!("{operations} operations");
+        for reopened in logs_after_power_cuts(&power.disk, floor, &case) {
+            assert_eq!(contents(&reopened), contents(&peer), "{case}");
+        }
+
+        if power.left() > 0 {
+            let remaining = segment_files(&power.disk.durable()).len();
+            assert_eq!(remaining, segment_files(&original).len() - 2);
+            return;
+        }
+    }
+
+    panic!("the repair never finished");
 }
 
 #[test]
