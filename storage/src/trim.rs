@@ -65,7 +65,7 @@ impl<D: Disk> Log<D> {
     ) -> Option<ExpiredPrefix> {
         let too_old = |time: Option<Timestamp>| older_than.is_some_and(|limit| time < Some(limit));
         let mut bytes_left = self.bytes();
-        let mut prefix = None;
+        let mut prefix: Option<ExpiredPrefix> = None;
         let candidates = self
             .segments
             .iter()
@@ -84,25 +84,16 @@ impl<D: Disk> Log<D> {
 
             // If compaction left a segment without timestamps, its offsets expire with a later batch. A consumer
             // positioned there then does not go out of range early.
-            let lacks_time = time.is_none() && segment.next_offset > segment.header.base_offset;
-            let has_records = segment.next_offset > self.start.1;
-            if has_records && (exceeds_size || !lacks_time) {
-                let reason = match prefix {
+            let has_offsets = segment.next_offset > self.start.1;
+            if has_offsets && (exceeds_size || time.is_some()) {
+                let follows_size = prefix.is_some_and(|earlier| earlier.reason == TrimReason::Size);
+                let reason = if expired && time.is_some() && !follows_size {
+                    TrimReason::Age
+                } else if exceeds_size {
+                    TrimReason::Size
+                } else {
                     // This segment expires for a different reason, so report it after the earlier ones are deleted.
-                    Some(ExpiredPrefix {
-                        reason: TrimReason::Size,
-                        ..
-                    }) if !exceeds_size && !lacks_time => break,
-                    // This segment may be too old, but not all earlier ones are.
-                    Some(ExpiredPrefix {
-                        reason: TrimReason::Size,
-                        ..
-                    }) if exceeds_size => TrimReason::Size,
-                    _ if expired && time.is_some() => TrimReason::Age,
-                    _ if exceeds_size => TrimReason::Size,
-                    // A segment without records takes the reason of those before it.
-                    Some(ExpiredPrefix { reason, .. }) => reason,
-                    None => TrimReason::Age,
+                    break;
                 };
 
                 prefix = Some(ExpiredPrefix {

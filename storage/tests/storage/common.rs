@@ -89,6 +89,12 @@ impl Writer {
         self.push(log, term, EntryKind::Data, records, payload)
     }
 
+    /// Appends a batch that takes one offset, but has no records.
+    pub fn emptied_batch<D: Disk>(&mut self, log: &mut Log<D>, term: u64) -> Entry {
+        let (batch, _) = raftline_proto::batch::foreign::filler();
+        self.push(log, term, EntryKind::Data, 1, batch)
+    }
+
     pub fn no_op<D: Disk>(&mut self, log: &mut Log<D>, term: u64) -> Entry {
         self.push(log, term, EntryKind::NoOp, 0, Bytes::new())
     }

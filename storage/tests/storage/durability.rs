@@ -360,6 +360,24 @@ fn segment_without_records_does_not_block_retention() {
 }
 
 #[test]
+fn emptied_batch_expires_only_with_a_later_record() {
+    let (_, mut log) = fresh(100);
+    let mut writer = Writer::of(&log);
+    writer.emptied_batch(&mut log, 1);
+    writer.no_op(&mut log, 1);
+    writer.batch(&mut log, 1, Codec::None, &[900]);
+    log.write().unwrap();
+    assert_eq!(log.segment_count(), 3);
+
+    let expired_below = |time| {
+        log.expired_prefix(Some(Timestamp(time)), None, Index(4))
+            .map(|prefix| prefix.below)
+    };
+    assert_eq!(expired_below(900), None);
+    assert_eq!(expired_below(901), Some(Offset(2)));
+}
+
+#[test]
 fn segment_is_sealed_when_it_exceeds_segment_ms() {
     let hour = 3_600_000;
     let options = LogOptions {

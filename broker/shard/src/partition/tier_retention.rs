@@ -114,7 +114,7 @@ impl Partition {
         };
         let local_only_bytes = extent.bytes.saturating_sub(bytes_after(extent.from));
         let mut uploaded_bytes = bytes_after(start_offset);
-        let mut expired = None;
+        let mut expired: Option<ExpiredPrefix> = None;
 
         for row in manifest
             .rows
@@ -128,21 +128,20 @@ impl Partition {
                 uploaded_bytes
             };
 
-            let reason = if Some(row.max_timestamp) < older_than {
-                TrimReason::Age
-            } else if self
+            let exceeds_size = self
                 .settings
                 .retention_bytes
-                .is_some_and(|max| bytes_left >= max)
-            {
-                TrimReason::Size
-            } else {
-                break;
-            };
-            expired = Some(ExpiredPrefix {
-                below: row.up_to,
-                reason,
-            });
+                .is_some_and(|max| bytes_left >= max);
+            let earlier = expired.map(|prefix| prefix.reason);
+
+            match row_expiry(row.max_timestamp, older_than, exceeds_size, earlier) {
+                RowExpiry::Expired(reason) => {
+                    let below = row.up_to;
+                    expired = Some(ExpiredPrefix { below, reason });
+                }
+                RowExpiry::WithNextRow => {}
+                RowExpiry::Kept => break,
+            }
         }
 
         expired
@@ -176,6 +175,37 @@ impl Partition {
     }
 }
 
+#[derive(Debug, PartialEq, Eq)]
+enum RowExpiry {
+    /// The reason holds for this row and all earlier ones.
+    Expired(TrimReason),
+    /// The row has no record, and so no age. A consumer positioned there must not go out of range early.
+    WithNextRow,
+    Kept,
+}
+
+/// Judges a row by the rules for a local segment. `earlier` is the reason why the rows before it expire.
+fn row_expiry(
+    max_timestamp: Timestamp,
+    older_than: Option<Timestamp>,
+    exceeds_size: bool,
+    earlier: Option<TrimReason>,
+) -> RowExpiry {
+    let has_records = max_timestamp != Timestamp(i64::MIN);
+    let is_old = has_records && Some(max_timestamp) < older_than;
+
+    // An old row after younger ones waits for the next check, so that each deletion reports its true reason.
+    if is_old && earlier != Some(TrimReason::Size) {
+        RowExpiry::Expired(TrimReason::Age)
+    } else if exceeds_size {
+        RowExpiry::Expired(TrimReason::Size)
+    } else if has_records {
+        RowExpiry::Kept
+    } else {
+        RowExpiry::WithNextRow
+    }
+}
+
 /// Returns the time before which records have this age. There is none while the clock is distrusted, because a clock
 /// that is days ahead would delete everything.
 fn age_limit<P>(age_ms: Option<i64>, context: &Context<'_, '_, P>) -> Option<Timestamp> {
@@ -186,4 +216,29 @@ fn age_limit<P>(age_ms: Option<i64>, context: &Context<'_, '_, P>) -> Option<Tim
         .peers()
         .is_clock_trusted(context.node(), now, &context.config().timings)
         .then_some(limit)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::RowExpiry::{Expired, Kept, WithNextRow};
+    use super::TrimReason::{Age, Size};
+    use super::{Timestamp, row_expiry};
+
+    const LIMIT: Option<Timestamp> = Some(Timestamp(100));
+    const OLD: Timestamp = Timestamp(99);
+    const EMPTY: Timestamp = Timestamp(i64::MIN);
+
+    #[test]
+    fn young_rows_are_never_reported_as_too_old() {
+        assert_eq!(row_expiry(OLD, LIMIT, true, None), Expired(Age));
+        assert_eq!(row_expiry(OLD, LIMIT, true, Some(Size)), Expired(Size));
+        assert_eq!(row_expiry(OLD, LIMIT, false, Some(Size)), Kept);
+        assert_eq!(row_expiry(Timestamp(100), LIMIT, false, Some(Age)), Kept);
+    }
+
+    #[test]
+    fn row_without_records_has_no_age() {
+        assert_eq!(row_expiry(EMPTY, LIMIT, false, None), WithNextRow);
+        assert_eq!(row_expiry(EMPTY, LIMIT, true, None), Expired(Size));
+    }
 }

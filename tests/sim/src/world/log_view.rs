@@ -168,7 +168,7 @@ pub fn digest(header: EntryHeader, entry: &[u8]) -> Result<Digest, String> {
                 batch.producer,
                 role,
                 batch.record_count,
-                Some(batch.max_timestamp),
+                (batch.record_count > 0).then_some(batch.max_timestamp),
             )
         }
         EntryKind::NoOp

@@ -326,7 +326,9 @@ fn held(log: &Log<SimDisk>) -> Option<Vec<HeldEntry>> {
                 let is_marker = batch.is_some_and(|batch| batch.attributes.is_control());
                 held.push(HeldEntry {
                     header,
-                    newest: batch.map(|batch| batch.max_timestamp),
+                    newest: batch
+                        .filter(|batch| batch.record_count > 0)
+                        .map(|batch| batch.max_timestamp),
                     is_marker,
                 });
 
