@@ -110,6 +110,7 @@ fuzz_target!(|sent: (u8, &[u8], &[u8], &[u8])| {
             grpc,
             kafka,
             http: Some(http),
+            ..
         },
         (door, one, two, three),
     ) = (&BROKER.0, sent)
