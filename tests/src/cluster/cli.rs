@@ -24,7 +24,7 @@ impl Cluster {
     }
 }
 
-/// Returns a command without the `RAFTLINE_*` variables of whoever runs the tests. They would change the CLI's behaviour,
+/// Returns a command without the inherited `RAFTLINE_*` variables. They would change the CLI's behaviour,
 /// or add warnings to its output.
 pub fn isolated_command(program: impl AsRef<OsStr>) -> Command {
     let mut command = Command::new(program);
