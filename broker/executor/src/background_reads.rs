@@ -12,7 +12,7 @@ use std::ops::RangeInclusive;
 use bytes::Bytes;
 use raftline_proto::ids::{EntryRange, GroupId, Index, NodeId};
 use raftline_raft::types::ReplicateOutcome;
-use raftline_shard::types::{Event, RequestId, SegmentChunk, SideMessage};
+use raftline_shard::types::{Event, FetchError, Reply, RequestId, SegmentChunk, SideMessage};
 use raftline_storage::{DeferredRead, Disk, EntriesRead, Log};
 
 use super::fetches::{JobKind, ReadJob};
@@ -108,6 +108,32 @@ impl BackgroundReads {
         for (_, order) in self.orders.extract_if(keys_of(group), replicates) {
             if let BackgroundRead::Replicate(replicate) = order {
                 answers.push(replicate.unsent(ReplicateOutcome::Busy));
+            }
+        }
+    }
+
+    /// Cancels all of the group's pending reads, because its log is being replaced. Clients get a retriable answer, and
+    /// the results of running jobs are ignored.
+    pub(crate) fn abandon<D: Disk>(
+        &mut self,
+        group: GroupId,
+        outside: &mut impl Environment<D>,
+        answers: &mut Vec<Event<Payload>>,
+    ) {
+        for (_, order) in self.orders.extract_if(keys_of(group), |_, _| true) {
+            match order {
+                BackgroundRead::Replicate(replicate) => {
+                    answers.push(replicate.unsent(ReplicateOutcome::Busy));
+                }
+                // The peer asks for a range again. A chunk's shipment ended with the previous replica.
+                BackgroundRead::Range { .. } | BackgroundRead::Chunk { .. } => {}
+                BackgroundRead::Snapshot { request, .. } => {
+                    outside.reply(request, OutReply::Shard(Reply::NoSnapshot));
+                }
+                BackgroundRead::Search(search) => {
+                    let refusal = Reply::Offset(Err(FetchError::NotYet));
+                    outside.reply(search.request, OutReply::Shard(refusal));
+                }
             }
         }
     }

@@ -64,8 +64,8 @@ pub(crate) struct PendingFetches {
     /// Fetches that must stop waiting for more data, because their clients asked for an immediate response in this
     /// iteration of the event loop.
     completed: BTreeSet<RequestId>,
-    /// The fetches on reader threads that started before this replica's latest election as leader. The high watermark
-    /// that they would return may be stale.
+    /// The running and queued fetches from before this replica's latest election as leader, or from before its log was
+    /// last opened. Their bounds and high watermark may be stale.
     outdated: BTreeSet<RequestId>,
 }
 
@@ -85,12 +85,17 @@ impl PendingFetches {
     /// 3. This replica is elected again, and the read returns.
     pub(crate) fn note_role(&mut self, group: GroupId, role: Role) {
         if role == Role::Leader {
-            let fetches = self.reads.values().map(|read| read.fetch);
-            self.outdated.extend(
-                fetches
-                    .filter(|fetch| fetch.group == group)
-                    .map(|fetch| fetch.request),
-            );
+            self.abandon(group);
+        }
+    }
+
+    /// Marks the partition's pending fetches as outdated. Each gets a retriable error when its job returns or it leaves
+    /// the queue, so a running job still counts toward [`limits::BACKGROUND_READS_MAX`].
+    pub(crate) fn abandon(&mut self, group: GroupId) {
+        for (request, read) in &self.reads {
+            if read.fetch.group == group {
+                self.outdated.insert(*request);
+            }
         }
     }
 
@@ -99,8 +104,6 @@ impl PendingFetches {
     /// that finds too little data would go on waiting for more.
     pub(crate) fn note_completed(&mut self, events: &[Event<Payload>]) {
         self.completed.clear();
-        self.outdated
-            .retain(|request| self.reads.contains_key(request));
 
         for event in events {
             if let Event::CompleteFetch { request, .. } = event {
@@ -184,7 +187,33 @@ impl<D: Disk> Executor<D> {
             return;
         };
 
-        let bytes_max = self.bytes_max(&read);
+        if self.pending_fetches.outdated.remove(&request) {
+            outside.reply(request, refusal(FetchError::NotYet));
+        } else {
+            self.finish_fetch(&read, found, outside, answers);
+        }
+
+        while self.pending_fetches.has_room()
+            && let Some(next) = self.pending_fetches.queued.pop_front()
+            && let Some(read) = self.pending_fetches.reads.remove(&next)
+        {
+            if self.pending_fetches.outdated.remove(&next) {
+                outside.reply(next, refusal(FetchError::NotYet));
+            } else {
+                self.read(read, outside, answers);
+            }
+        }
+    }
+
+    /// Answers a fetch with the batches that a reader thread has `found`.
+    fn finish_fetch(
+        &mut self,
+        read: &LogRead,
+        found: Option<BatchesRead>,
+        outside: &mut impl Environment<D>,
+        answers: &mut Vec<Event<Payload>>,
+    ) {
+        let bytes_max = self.bytes_max(read);
         // If the job returned nothing, the log reads again. The job has already cached the readable pages.
         let found = self.logs.touch_for_read(read.fetch.group).map(|open| {
             found.map_or_else(
@@ -197,15 +226,8 @@ impl<D: Disk> Executor<D> {
         });
 
         match found {
-            Ok(found) => self.answer(&read, found, outside, answers),
-            Err(why) => outside.reply(request, refusal(why)),
-        }
-
-        while self.pending_fetches.has_room()
-            && let Some(next) = self.pending_fetches.queued.pop_front()
-            && let Some(read) = self.pending_fetches.reads.remove(&next)
-        {
-            self.read(read, outside, answers);
+            Ok(found) => self.answer(read, found, outside, answers),
+            Err(why) => outside.reply(read.fetch.request, refusal(why)),
         }
     }
 
@@ -261,9 +283,6 @@ impl<D: Disk> Executor<D> {
             bytes_min,
             ..
         } = fetch;
-        if self.pending_fetches.outdated.remove(&request) {
-            return outside.reply(request, refusal(FetchError::NotYet));
-        }
 
         let found = match found {
             Ok(found) => found,

@@ -428,6 +428,9 @@ impl<D: Disk> Executor<D> {
     ) {
         match effect {
             Effect::Open { group, config } => {
+                // Pending reads have the bounds of the old log, which may cover uncommitted records in the new log.
+                self.pending_fetches.abandon(group);
+                self.background_reads.abandon(group, outside, answers);
                 self.compactions.forget(group);
                 self.open(group, config, outside, answers);
             }

@@ -2,8 +2,9 @@
 
 use super::*;
 use crate::payload::OutReply;
+use raftline_proto::ids::EntryRange;
 use raftline_raft::types::Role;
-use raftline_shard::types::{FetchError, FetchRequest, LogRead};
+use raftline_shard::types::{FetchError, FetchRequest, LogRead, RepairOrder};
 
 /// The number of batches of 100 records. Together they are too large to read without a reader thread.
 const BATCHES: u64 = 30;
@@ -182,4 +183,76 @@ fn reads_started_before_an_election_return_no_high_watermark() {
     }
 
     assert_eq!(answered(&mut machine), [(99, BATCHES)]);
+}
+
+#[test]
+fn reads_of_a_replaced_log_are_not_answered_from_the_new_log() {
+    let mut machine = filled();
+
+    // Each kind has both running and queued reads.
+    let count = 2 * limits::BACKGROUND_READS_MAX as u64;
+    for nth in 0..count {
+        machine.effects.push(Effect::FindOffset {
+            request: RequestId(count + nth),
+            group: GROUP,
+            by: FindBy::MaxTimestamp,
+            from: Offset(0),
+            up_to: Offset(END),
+        });
+        machine.effects.push(Effect::ReadSnapshot {
+            request: RequestId(2 * count + nth),
+            group: GROUP,
+            index: Index(1),
+        });
+
+        let range = EntryRange {
+            previous: EntryId::new(Term(1), Index(nth + 1)),
+            last: EntryId::new(Term(1), Index(BATCHES)),
+        };
+        machine.effects.push(Effect::Repair {
+            group: GROUP,
+            order: RepairOrder::Serve { to: PEER, range },
+        });
+        drop(fetch(&mut machine, nth, 1));
+    }
+    assert!(machine.world.replies.is_empty());
+
+    machine.effects.push(Effect::Delete {
+        group: GROUP,
+        followed: Index(5),
+    });
+    machine.turn();
+    machine.finish_sync();
+    machine.turn();
+    assert_eq!(machine.world.deleted, [GROUP]);
+
+    // The new log has uncommitted records at the offsets that were committed in the old log.
+    machine.open(GROUP);
+    machine.append_from(1, Offset(0), 2, &[100; BATCHES as usize]);
+    machine.turn();
+    while !machine.world.reads.is_empty() {
+        assert!(finish_read(&mut machine).is_empty());
+    }
+
+    let mut refused = Vec::new();
+    for (request, reply) in machine.world.replies.drain(..) {
+        match reply {
+            OutReply::Shard(
+                Reply::Fetched(Err(FetchError::NotYet))
+                | Reply::Offset(Err(FetchError::NotYet))
+                | Reply::NoSnapshot,
+            ) => refused.push(request.0),
+            _ => panic!("request {} was not refused", request.0),
+        }
+    }
+    refused.sort_unstable();
+    assert_eq!(refused, (0..3 * count).collect::<Vec<_>>());
+    assert!(machine.world.sent.is_empty());
+
+    // A later fetch reads the new log.
+    drop(fetch(&mut machine, 0, 1));
+    while !machine.world.reads.is_empty() {
+        finish_read(&mut machine);
+    }
+    assert_eq!(answered(&mut machine), [(0, BATCHES)]);
 }
