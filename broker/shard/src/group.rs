@@ -97,6 +97,11 @@ pub(crate) struct Group {
     /// [`ReplicaChanges::wish`](raftline_proto::metadata::ReplicaChanges::wish).
     pending_assignment: Option<u64>,
     recovery: Option<UnsafeRecovery>,
+    /// The term in which the last reassignment, recovery or restore completed, according to the metadata.
+    settled_term: Term,
+    /// When this replica stops waiting for the metadata to show a recovery that its log contains. `None` if the
+    /// metadata cannot have lost that record.
+    recovery_wait_end: Option<Monotonic>,
     /// The end of the log that the last restore or unsafe recovery kept, if there was one.
     pub kept_end: Option<Offset>,
     /// Set while the replicas that will remain after a reassignment still have to be checked for corruption. Until
@@ -211,6 +216,8 @@ impl Group {
             wanted: None,
             pending_assignment: None,
             recovery: None,
+            settled_term: Term::ZERO,
+            recovery_wait_end: None,
             kept_end: None,
             copy_check: None,
             barriers: Vec::new(),
@@ -267,6 +274,7 @@ impl Group {
         self.kept_end = partition.setbacks().last().map(|setback| setback.end);
         let is_another = core::mem::replace(&mut self.preferred, preferred) != preferred;
         let changes = partition.changes.as_deref();
+        self.settled_term = changes.map_or(Term::ZERO, |changes| changes.settled);
         let wanted = changes
             .map(|changes| Membership {
                 wish: changes.wish,

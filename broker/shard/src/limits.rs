@@ -235,6 +235,10 @@ pub const LINK_COMMAND_TOPICS_MAX: usize = 5_000;
 /// half this amount, so a replica can tell from a message's term that it missed a recovery.
 pub const RECOVERY_TERMS: u64 = 1 << 24;
 
+/// How long a partition rejects records while the metadata lacks its unsafe recovery, if the metadata was itself
+/// recovered. It allows for many controller elections, and is well below a Kafka producer's default delivery timeout.
+pub const RECOVERY_RECORD_WAIT: Duration = Duration::from_secs(30);
+
 /// The number of Raft group ids in an *era*. A restore or an unsafe recovery of the metadata starts the next era, so
 /// that no id or history stamp in the lost metadata is used again.
 pub const ERA_GROUPS: u64 = 1_000_000_000;

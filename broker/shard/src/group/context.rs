@@ -154,6 +154,11 @@ impl<'a, 't, P> Context<'a, 't, P> {
         self.group.has_lease(self.turn)
     }
 
+    /// Returns whether writes must wait for an unsafe recovery: see [`Group::is_recovering`].
+    pub fn is_recovering(&self) -> bool {
+        self.group.is_recovering(self.turn.now.monotonic)
+    }
+
     /// Forces this replica to take over a Raft group that has lost its majority (unsafe recovery): see
     /// [`raftline_raft::Raft::recover`].
     pub fn recover(&mut self, term: Term, membership: Membership) {

@@ -4,9 +4,10 @@
 //! messages from the later one.
 
 use super::{Group, Stage, Turn};
-use crate::limits::RECOVERY_TERMS;
+use crate::limits::{RECOVERY_RECORD_WAIT, RECOVERY_TERMS};
 use raftline_proto::ids::{GroupId, NodeId, Term};
 use raftline_proto::metadata::UnsafeRecovery;
+use raftline_proto::time::Monotonic;
 
 impl Group {
     /// Carries out an unsafe recovery that the metadata orders. If this replica was chosen as the survivor, it takes
@@ -33,10 +34,29 @@ impl Group {
         }
     }
 
-    /// Returns whether an unsafe recovery has been ordered, but the end of the kept log is not recorded yet.
-    pub fn is_recovering(&self) -> bool {
-        self.recovery
-            .is_some_and(|recovery| recovery.survivor.is_some())
+    /// Returns whether an unsafe recovery has been ordered, but the end of the kept log is not recorded in this
+    /// broker's metadata yet.
+    pub fn is_recovering(&self, now: Monotonic) -> bool {
+        let is_ordered = self
+            .recovery
+            .is_some_and(|recovery| recovery.survivor.is_some());
+        let may_wait = self.recovery_wait_end.is_none_or(|end| now < end);
+        is_ordered || (may_wait && self.has_unlisted_recovery())
+    }
+
+    /// Returns whether the log contains an unsafe recovery that this broker's metadata lacks. After a power loss, the
+    /// survivor can start with older metadata, and elects itself because it is the only voter.
+    fn has_unlisted_recovery(&self) -> bool {
+        let Stage::Open(raft) = &self.stage else {
+            return false;
+        };
+        raft.term().0 >= self.settled_term.0 + RECOVERY_TERMS / 2
+            && raft.membership().wish > self.wanted.as_ref().map_or(0, |wanted| wanted.wish)
+    }
+
+    /// Limits the wait for the record of this partition's recovery, which a recovery of the metadata may have lost.
+    pub fn limit_recovery_wait(&mut self, now: Monotonic) {
+        self.recovery_wait_end = Some(now + RECOVERY_RECORD_WAIT);
     }
 
     /// Returns whether this replica missed an unsafe recovery of its group, and must be replaced by an empty replica.

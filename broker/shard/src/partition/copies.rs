@@ -153,7 +153,7 @@ impl Partition {
                 term,
             });
         }
-        if context.group().is_recovering() || self.copies.requests.len() >= PARKED_COPIES_MAX {
+        if context.is_recovering() || self.copies.requests.len() >= PARKED_COPIES_MAX {
             return Err(ProduceError::Busy);
         }
 

@@ -133,7 +133,7 @@ impl Partition {
                 if self.is_read_only_for(&request.batch) {
                     return Admission::Refused(ProduceError::ReadOnly);
                 }
-                if self.awaits_recovery(request, context.group()) {
+                if context.is_recovering() || self.awaits_recovery(request, context.group()) {
                     return Admission::Refused(ProduceError::Busy);
                 }
 

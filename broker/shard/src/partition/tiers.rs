@@ -266,9 +266,7 @@ impl Partition {
         if context.admission().draining {
             return Err(ProduceError::Stopping);
         }
-        if context.group().is_recovering()
-            || self.uploads.requests.len() >= PARKED_TIER_REQUESTS_MAX
-        {
+        if context.is_recovering() || self.uploads.requests.len() >= PARKED_TIER_REQUESTS_MAX {
             return Err(ProduceError::Busy);
         }
 

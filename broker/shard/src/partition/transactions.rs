@@ -96,10 +96,6 @@ impl Partition {
     /// A transaction that is open in the kept log may have ended in the lost part. Neither the batches nor the commit
     /// of a later transaction may join it, so they wait until it is aborted.
     pub(super) fn awaits_recovery(&self, request: &ProduceRequest, group: &Group) -> bool {
-        if group.is_recovering() {
-            return true;
-        }
-
         let (Some(kept_end), Some(stamp)) = (group.kept_end, request.batch.producer) else {
             return false;
         };

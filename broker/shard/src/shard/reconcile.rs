@@ -83,6 +83,11 @@ impl Shard {
             });
         }
 
+        if before.recoveries != image.recoveries {
+            self.groups
+                .for_each_mut(|replica| replica.group.limit_recovery_wait(now.monotonic));
+        }
+
         let changed = image.topics.changed_since(&before.topics);
         for topic in changed.iter().filter_map(|id| before.topics.get(*id)) {
             // Between two images, a late or duplicate request may recreate a deleted topic with the same id. The new
@@ -313,10 +318,12 @@ impl Shard {
                 let mut new = Partition::new(topic.id, index, settings);
                 new.place(partition, self.image.feature_level);
                 let kind = GroupKind::Partition(Box::new(new));
-                self.add(
-                    Group::of(partition, preferred, self.config.node, config),
-                    kind,
-                );
+                let mut group = Group::of(partition, preferred, self.config.node, config);
+                if self.image.recoveries > 0 {
+                    group.limit_recovery_wait(now.monotonic);
+                }
+
+                self.add(group, kind);
                 effects.push(Effect::Open { group: id, config });
                 continue;
             };

@@ -4,7 +4,8 @@
 use crate::conversations::world::{End, N1, N2, N3, World};
 use expect_test::expect;
 use raftline_proto::ids::{GroupId, Incarnation, NodeId, Offset, PartitionIndex, Term};
-use raftline_shard::types::{ControllerCommand, ControllerError, Event, Pinning};
+use raftline_shard::limits::RECOVERY_RECORD_WAIT;
+use raftline_shard::types::{ControllerCommand, ControllerError, Event, Pinning, ProduceError};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -110,6 +111,77 @@ fn an_old_replica_that_is_added_back_does_not_bring_its_log_into_the_new_epoch()
     let (mut world, group) = recovered();
     world.command(place(&[N1, N4, N5])).expect("accepted");
     assert_not_undone(world, group);
+}
+
+/// Recovers a partition on node 1, and restarts that node with its metadata log from before the recovery. The metadata
+/// group stays muted.
+fn restarted_with_older_metadata() -> (World, GroupId) {
+    let (mut world, group) = of_five_nodes_on(&[N1, N4, N5]);
+    world.produce(group, "kept").expect("written");
+    world.run_for(Duration::from_secs(3));
+    for node in [N1, N4, N5] {
+        world.end(node, End::Killed);
+    }
+
+    // Another node becomes the controller, so the recovery commits without node 1's copy.
+    world.run_for(Duration::from_secs(3));
+    world.start(N1);
+    world.run_for(Duration::from_secs(3));
+    let older = world.node(N1).disk.live[&GroupId::COORDINATOR].clone();
+
+    world.holds_reports = true;
+    let command = recover(&mut world, group, 1);
+    world.command(command).expect("accepted");
+    world.run_for(Duration::from_secs(1));
+
+    // Node 1 loses acknowledged entries here, so the controller must forget that node's progress.
+    for node in [N1, N2, N3] {
+        world.end(node, End::Killed);
+    }
+    world.node(N1).disk.live.insert(GroupId::COORDINATOR, older);
+    world.muted.insert(GroupId::COORDINATOR);
+    world.holds_reports = false;
+    world.start(N1);
+    world.run_for(Duration::from_secs(5));
+
+    (world, group)
+}
+
+#[test]
+fn a_survivor_with_older_metadata_accepts_no_records_until_it_catches_up() {
+    let (mut world, group) = restarted_with_older_metadata();
+    world.run_for(RECOVERY_RECORD_WAIT);
+    let sent = world.send(N1, group, "early");
+    assert_eq!(world.produced(sent).err(), Some(ProduceError::Busy));
+
+    world.muted.clear();
+    for node in [N2, N3] {
+        world.start(node);
+    }
+    world.run_for(Duration::from_secs(10));
+    world.produce(group, "new").expect("written");
+    assert_eq!(world.read_all(group), ["kept", "new"]);
+}
+
+#[test]
+fn a_survivor_stops_waiting_for_a_record_that_a_metadata_recovery_lost() {
+    let (mut world, group) = restarted_with_older_metadata();
+    let lost = [N2, N3, N4, N5]
+        .map(|node| (node, Incarnation(node.0.into())))
+        .to_vec();
+    let outcome = world.command_on(N1, ControllerCommand::RecoverMetadata { lost });
+    assert_eq!(outcome, Err(ControllerError::Busy), "accepted");
+
+    let wait = RECOVERY_RECORD_WAIT + Duration::from_secs(5);
+    world.run_for(wait);
+    let sent = world.send(N1, group, "new");
+    world.produced(sent).expect("written");
+
+    world.end(N1, End::Killed);
+    world.start(N1);
+    world.run_for(wait);
+    let sent = world.send(N1, group, "after a restart");
+    world.produced(sent).expect("written");
 }
 
 #[test]
