@@ -367,7 +367,7 @@ impl DiskFile for RealFile {
 
     fn allocate(&self, from: u64, up_to: u64) -> io::Result<()> {
         // Reserve first, for few extents and a clear disk-full error. Then write zeros, because the first write to an
-        // unwritten extent adds a metadata update to the next fsync (docs/benchmarks.md).
+        // unwritten extent adds a metadata update to the next fsync.
         self.fallocate(from, up_to)?;
         self.fill_zeros(from, up_to)
     }

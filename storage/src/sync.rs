@@ -108,7 +108,7 @@ pub struct SyncSet<D: Disk> {
     evictable: Vec<Evictable<D>>,
 }
 
-/// With more files and directories than this, one `syncfs` is cheaper than separate fsyncs (docs/benchmarks.md).
+/// With more files and directories than this, one `syncfs` is cheaper than separate fsyncs.
 pub const SYNC_EACH_MAX: usize = 8;
 
 impl<D: Disk> SyncSet<D> {
