@@ -217,6 +217,8 @@ fn reads_of_a_replaced_log_are_not_answered_from_the_new_log() {
     }
     assert!(machine.world.replies.is_empty());
 
+    // A deletion waits for running allocations.
+    machine.allocate_all();
     machine.effects.push(Effect::Delete {
         group: GROUP,
         followed: Index(5),
@@ -228,7 +230,8 @@ fn reads_of_a_replaced_log_are_not_answered_from_the_new_log() {
 
     // The new log has uncommitted records at the offsets that were committed in the old log.
     machine.open(GROUP);
-    machine.append_from(1, Offset(0), 2, &[100; BATCHES as usize]);
+    let sizes = vec![100; usize::try_from(BATCHES).unwrap()];
+    machine.append_from(1, Offset(0), 2, &sizes);
     machine.turn();
     while !machine.world.reads.is_empty() {
         assert!(finish_read(&mut machine).is_empty());

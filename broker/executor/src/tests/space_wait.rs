@@ -63,7 +63,7 @@ impl Machine {
         batches
     }
 
-    fn allocate_all(&mut self) {
+    pub(super) fn allocate_all(&mut self) {
         for (group, allocation) in std::mem::take(&mut self.world.allocations) {
             let result = allocation.run();
             self.executor
