@@ -159,8 +159,9 @@ fn a_survivor_with_older_metadata_accepts_no_records_until_it_catches_up() {
         world.start(node);
     }
     world.run_for(Duration::from_secs(10));
-    world.produce(group, "new").expect("written");
-    assert_eq!(world.read_all(group), ["kept", "new"]);
+    let sent = world.send(N1, group, "new");
+    let produced = world.produced(sent).expect("written");
+    assert_eq!(produced.base_offset, Offset(1));
 }
 
 #[test]
