@@ -10,7 +10,7 @@ use raftline_sim::run::{self, TraceDetail};
 const SMOKE_SEEDS: u64 = 54;
 
 /// Seeds that reach the remaining marks. `just sim` prints the first seed that reaches each mark.
-const RARE_SEEDS: [u64; 10] = [62, 73, 83, 95, 96, 97, 231, 242, 381, 2_002_030];
+const RARE_SEEDS: [u64; 11] = [62, 73, 83, 95, 96, 97, 231, 234, 242, 381, 2_002_030];
 
 /// Seeds in which a restarted controller has an outdated list of voters, and in which a setback lowers an offset.
 const REGRESSION_SEEDS: [u64; 2] = [2_002_392, 2_017_837];
