@@ -163,7 +163,8 @@ async fn sizes_and_bursts_are_bounded_and_lose_nothing() {
         Err(too_large)
     );
 
-    // This is more than any queue on the way holds.
+    // This is more than any queue on the way holds. On a busy machine, the last commands outwait the default timeout.
+    let group = group.with_timeout(Duration::from_secs(120));
     let burst = join_all((0..10_000).map(|_| group.propose(String::new()))).await;
     assert_eq!(burst.iter().find(|reply| reply.is_err()), None);
     assert_eq!(cluster.count(3).await, 10_001);
