@@ -204,8 +204,11 @@ fn a_script_keeps_its_writes_after_an_error_but_not_after_a_limit() {
 
     for (ending, cause) in [
         ("redis.call('lpop', 'n')", "WRONGTYPE"),
+        // Each collection is charged for the whole heap. In a debug build, an empty loop can take longer to
+        // reach the limit than a request may last.
         (
-            "while true do pcall(function() while true do end end) end",
+            "local heap = string.rep('x', 1e6) \
+             while true do pcall(function() while true do collectgarbage() end end) end",
             "limit of work",
         ),
         ("pcall(string.rep, 'x', 1e8)", "64 MiB"),
@@ -217,7 +220,7 @@ fn a_script_keeps_its_writes_after_an_error_but_not_after_a_limit() {
         let replies = run(ending);
         assert!(
             replies.contains(cause) && replies.ends_with("$1 1"),
-            "{replies}"
+            "{ending}: {replies}"
         );
     }
 }
