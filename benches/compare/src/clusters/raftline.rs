@@ -24,8 +24,13 @@ pub(super) fn start(
         (None, None) => (build(folders)?, None),
     };
 
-    // Run a copy, so that a concurrent build cannot replace the binary.
-    let binary = folder.join("raftline");
+    // Run a copy, so that a concurrent build cannot replace the binary. Its name matters: `raftlined` can be
+    // a link to `raftline`, which then starts a broker without the subcommand.
+    let name = match subcommand {
+        Some(_) => "raftline",
+        None => "raftlined",
+    };
+    let binary = folder.join(name);
     std::fs::copy(&given, &binary).with_context(|| format!("cannot read {}", given.display()))?;
 
     let version = output_of(Command::new(&binary).arg("--version"))?;
