@@ -12,7 +12,9 @@ pub(crate) const HOOK_INSTRUCTIONS: u32 = 100;
 pub(crate) const REPORT_INSTRUCTIONS: usize = 10_000;
 
 /// The most work that may stay unreported because Lua's stack has no space for the call to the host.
-pub(crate) const UNREPORTED_INSTRUCTIONS_MAX: usize = 1_000_000;
+/// It covers several charges for CPU time, because one can arrive while the stack is full only for a moment.
+pub(crate) const UNREPORTED_INSTRUCTIONS_MAX: u128 =
+    4 * CPU_CHECK_INTERVAL.as_nanos() / INSTRUCTION_NANOS_MAX;
 
 /// The price of calling a Rust function, or of converting one value.
 pub(crate) const VALUE_INSTRUCTIONS: usize = 20;

@@ -130,7 +130,7 @@ pub(crate) fn spend(lua: &Lua, instructions: usize) -> Result<()> {
     let mut meter = run_state::<Meter>(lua)?;
     if outcome.is_ok() {
         meter.reported += unreported;
-    } else if unreported > UNREPORTED_INSTRUCTIONS_MAX {
+    } else if unreported as u128 > UNREPORTED_INSTRUCTIONS_MAX {
         meter.stop.get_or_insert(ScriptStop::Memory);
     }
 
