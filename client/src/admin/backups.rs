@@ -9,10 +9,12 @@ use tonic::{Code, Status};
 
 /// The methods of the service `Backups`, with retries.
 #[derive(Clone, Debug)]
+#[doc(hidden)]
 pub struct BackupCalls(Admin);
 
 /// An error from a request about backups or the bucket.
 #[derive(Clone, Debug, thiserror::Error)]
+#[doc(hidden)]
 pub enum BackupCallError {
     /// The backup or the topic does not exist.
     #[error("{0}")]

@@ -9,10 +9,12 @@ use tonic::{Code, Status};
 
 /// The methods of the service `Balancer`, with retries.
 #[derive(Clone, Debug)]
+#[doc(hidden)]
 pub struct BalancerCalls(Admin);
 
 /// An error from a request to the balancer.
 #[derive(Clone, Debug, thiserror::Error)]
+#[doc(hidden)]
 pub enum BalancerCallError {
     /// The broker or the topic does not exist.
     #[error("{0}")]

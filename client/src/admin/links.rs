@@ -9,10 +9,12 @@ use tonic::{Code, Status};
 
 /// The methods of the service `Links`, with retries.
 #[derive(Clone, Debug)]
+#[doc(hidden)]
 pub struct LinkCalls(Admin);
 
 /// An error from a request about a link.
 #[derive(Clone, Debug, thiserror::Error)]
+#[doc(hidden)]
 pub enum LinkCallError {
     #[error("{0}")]
     NotFound(String),
