@@ -35,6 +35,7 @@ fn walk(
 ) -> Option<()> {
     let mut name_bytes = 0;
     let mut numbers = 0;
+    let mut singular_fields = 0;
 
     while !rest.is_empty() && !size.is_too_long() {
         let (number, wire_type) = decode_key(&mut rest).ok()?;
@@ -61,18 +62,28 @@ fn walk(
                 walk(&nested, value, depth + 1, size)?;
             }
             Kind::String | Kind::Bytes if field.is_list() => size.elements += 1,
-            Kind::String if depth > 0 => name_bytes += value.len(),
             _ if field.is_list() => {
-                numbers += value
+                let count = value
                     .iter()
                     .filter(|byte| **byte < CONTINUATION_BIT)
-                    .count()
+                    .count();
+                numbers += count;
+                size.elements += count.max(1);
             }
-            _ => {}
+            kind => {
+                if depth > 0 && matches!(kind, Kind::String) {
+                    name_bytes += value.len();
+                }
+
+                // A singular field may occur any number of times, and each occurrence is decoded.
+                singular_fields += 1;
+                if singular_fields > descriptor.fields().len() {
+                    size.elements += 1;
+                }
+            }
         }
     }
 
-    size.elements += numbers;
     size.repeated_name_bytes += name_bytes * numbers;
     Some(())
 }
@@ -94,3 +105,37 @@ const UNMEASURED_BYTES_MAX: usize = 1 << 10;
 
 /// The bit that is set in every byte of a varint but the last.
 const CONTINUATION_BIT: u8 = 0x80;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const PATH: &str = "/raftline.api.v1.Broker/MovePartition";
+
+    // Encoded fields of that method's request.
+    const TOPIC: [u8; 2] = [0x0a, 0];
+    const PARTITION: [u8; 2] = [0x10, 1];
+    const REPLICA: [u8; 2] = [0x18, 1];
+    const NO_REPLICAS: [u8; 2] = [0x1a, 0];
+
+    #[test]
+    fn the_walk_ends_at_the_limit_whichever_field_is_repeated() {
+        let repeats = 1_000_000;
+
+        for field in [TOPIC, PARTITION, REPLICA, NO_REPLICAS] {
+            let size = measure(PATH, &field.repeat(repeats));
+            assert!(size.is_too_long(), "{field:?}");
+            assert!(size.elements < repeats / 2, "{field:?}");
+        }
+    }
+
+    #[test]
+    fn numbers_before_a_malformed_field_are_counted() {
+        let mut message = [TOPIC, PARTITION].concat();
+        message.extend(REPLICA.repeat(2000));
+        assert_eq!(measure(PATH, &message).elements, 2000);
+
+        message.push(CONTINUATION_BIT);
+        assert_eq!(measure(PATH, &message).elements, 2000);
+    }
+}
