@@ -18,8 +18,25 @@ pub(crate) struct MachineRouter {
     clock: Clock,
     stop: CancellationToken,
     forwarder: Arc<Forwarder>,
-    /// The stream to each broker. The inner lock is held while a stream is being opened.
-    streams: Mutex<BTreeMap<NodeId, Arc<tokio::sync::Mutex<Option<MachineStream>>>>>,
+    streams: Mutex<BTreeMap<NodeId, Arc<StreamSlot>>>,
+}
+
+/// The stream to one broker.
+#[derive(Default)]
+struct StreamSlot {
+    stream: Mutex<Option<MachineStream>>,
+    /// A lock that lets only one request at a time open the stream. Requests must not take it while the stream is open:
+    /// it passes to each waiter in turn, so a busy task would delay all others.
+    opening: tokio::sync::Mutex<()>,
+}
+
+impl StreamSlot {
+    fn current(&self) -> Option<MachineStream> {
+        self.stream
+            .lock()
+            .clone()
+            .filter(|stream| !stream.is_closed())
+    }
 }
 
 /// The result of one attempt to reach a state machine.
@@ -98,15 +115,20 @@ impl MachineRouter {
 
     async fn stream_to(&self, node: NodeId) -> Option<MachineStream> {
         let slot = Arc::clone(self.streams.lock().entry(node).or_default());
+        if let Some(stream) = slot.current() {
+            return Some(stream);
+        }
+
         let opening = async {
-            let mut slot = slot.lock().await;
-            if slot.as_ref().is_none_or(MachineStream::is_closed) {
-                *slot = Box::pin(self.open(node)).await;
+            let _alone = slot.opening.lock().await;
+            if slot.current().is_none() {
+                let opened = Box::pin(self.open(node)).await;
+                *slot.stream.lock() = opened;
             }
-            slot.clone()
+
+            slot.current()
         };
 
-        // The future is polled before the timer starts, so an open stream costs no timer.
         tokio::time::timeout(FORWARD_LEADER_WAIT, opening)
             .await
             .ok()?
