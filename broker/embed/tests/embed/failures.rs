@@ -38,8 +38,13 @@ async fn a_panic_stops_one_replica_until_it_is_rebuilt() {
     cluster.faults(1).apply_panics.set(true);
     assert_eq!(group.propose("two\nlines".into()).await, Ok(1));
     cluster.wait_for_stopped_groups(1, &[GROUP]).await;
-    let problems = cluster.node(1).health().problems.concat();
-    assert!(problems.contains(r"cannot apply two\nlines"), "{problems}");
+
+    // While the panic's backtrace is printed, health may report the replica as blocked.
+    eventually_async("health quotes the panic on one line", async || {
+        let problems = cluster.node(1).health().problems.concat();
+        problems.contains(r"cannot apply two\nlines")
+    })
+    .await;
     cluster.faults(1).apply_panics.set(false);
 
     // A query that panics is not repeated on another replica.
