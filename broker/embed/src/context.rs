@@ -79,12 +79,20 @@ impl NodeContext {
 }
 
 impl Retries<'_> {
+    pub fn time_left(&self) -> Duration {
+        self.deadline.since(self.broker.clock.monotonic())
+    }
+
     /// Waits before the next attempt. Fails if there must be none.
     pub async fn pause(&mut self) -> Result<(), Error> {
-        let time_left = self.deadline.since(self.broker.clock.monotonic());
-        tokio::time::sleep(self.pause.min(time_left)).await;
+        tokio::time::sleep(self.pause.min(self.time_left())).await;
         self.pause = (self.pause * 2).min(RETRY_PAUSE_MAX);
 
+        self.check()
+    }
+
+    /// Fails if there must be no further attempt.
+    pub fn check(&self) -> Result<(), Error> {
         if self.broker.stop.is_cancelled() {
             Err(Error::Stopped)
         } else if self.broker.clock.monotonic() >= self.deadline {

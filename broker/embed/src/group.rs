@@ -165,6 +165,13 @@ impl GroupLink {
         self.admit(Operation::Read)?;
         let mut retries = self.node.retries(self.timeout);
 
+        let window = if matches!(request, Request::Query(ReadMode::Local, _)) {
+            &self.session.windows.local_queries
+        } else {
+            &self.session.windows.linearizable_queries
+        };
+        let _permit = window.enter(&retries).await?;
+
         loop {
             match self.attempt(request, &retries).await {
                 Answer::Reply(answer) => return Ok(answer),

@@ -24,6 +24,7 @@ mod proposal;
 mod session;
 mod snapshot;
 pub mod testing;
+mod window;
 
 pub use builder::NodeBuilder;
 pub use catalog::GroupOptions;

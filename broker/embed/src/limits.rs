@@ -14,6 +14,9 @@ pub(crate) const MACHINES_DROP_TIMEOUT: Duration = Duration::from_secs(5);
 /// The number of threads for the few blocking disk calls of a node's network tasks.
 pub(crate) const BLOCKING_THREADS_MAX: usize = 8;
 
+/// The most operations of one kind that a node has in flight for one group.
+pub(crate) const IN_FLIGHT_MAX: usize = 1024;
+
 /// The pause before the first retry. It doubles with each further one.
 pub(crate) const RETRY_PAUSE_MIN: Duration = Duration::from_millis(2);
 

@@ -77,6 +77,7 @@ impl GroupLink {
     ) -> Result<Applied, Error> {
         self.admit(Operation::Write)?;
         let mut retries = self.node.retries(self.timeout);
+        let _permit = self.session.windows.commands.enter(&retries).await?;
 
         loop {
             // The identity is stored before the attempt, because the caller may drop this future during it.
@@ -130,8 +131,7 @@ impl GroupLink {
     }
 
     async fn open_session(&self, retries: &mut Retries<'_>) -> Result<(), Error> {
-        let time_left = retries.deadline.since(self.node.broker.clock.monotonic());
-        let _alone = tokio::time::timeout(time_left, self.session.opening.lock())
+        let _alone = tokio::time::timeout(retries.time_left(), self.session.opening.lock())
             .await
             .or(Err(Error::Timeout))?;
 

@@ -1,5 +1,6 @@
 //! A node's side of its session with one group: the numbers by which replicas recognise repeated commands.
 
+use crate::window::Windows;
 use parking_lot::Mutex;
 use raftline_applications::messages::SessionId;
 use std::collections::BTreeSet;
@@ -9,6 +10,7 @@ pub(crate) struct Session {
     state: Mutex<SessionState>,
     /// A lock that lets only one proposal at a time open the session.
     pub opening: tokio::sync::Mutex<()>,
+    pub windows: Windows,
 }
 
 #[derive(Default)]

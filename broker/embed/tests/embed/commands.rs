@@ -2,6 +2,7 @@
 
 use crate::cluster::{Cluster, GROUP};
 use crate::ledger::{Ledger, Padding};
+use futures_util::FutureExt;
 use futures_util::future::join_all;
 use raftline_embed::{Consistency, Error, MESSAGE_BYTES_MAX, ProposeError};
 use raftline_wait::eventually_async;
@@ -168,6 +169,42 @@ async fn sizes_and_bursts_are_bounded_and_lose_nothing() {
     let burst = join_all((0..10_000).map(|_| group.propose(String::new()))).await;
     assert_eq!(burst.iter().find(|reply| reply.is_err()), None);
     assert_eq!(cluster.count(3).await, 10_001);
+
+    for consistency in [Consistency::Linearizable, Consistency::Local] {
+        let burst = join_all((0..10_000).map(|_| group.query(1, consistency))).await;
+        assert_eq!(burst.iter().find(|answer| answer.is_err()), None);
+    }
+
+    cluster.finish().await;
+}
+
+#[tokio::test]
+async fn a_command_beyond_the_limit_in_flight_waits_unsent() {
+    let cluster = Cluster::start().await;
+    cluster.create(&[1, 2, 3]).await;
+    let group = cluster.group(2).await;
+    let mut count = group.propose(String::new()).await.unwrap();
+
+    // A command stays in flight until its future is polled again.
+    let mut in_flight = Vec::new();
+    while in_flight.len() < 1024 {
+        let mut command = Box::pin(group.propose(String::new()));
+        count += 1;
+
+        if command.as_mut().now_or_never().is_none() {
+            in_flight.push(command);
+        }
+    }
+
+    let impatient = group.with_timeout(Duration::from_millis(100));
+    assert_eq!(
+        impatient.propose(String::new()).await,
+        Err(ProposeError::NotApplied(Error::Timeout))
+    );
+    group.query(0, Consistency::Linearizable).await.unwrap();
+
+    assert!(join_all(in_flight).await.iter().all(Result::is_ok));
+    assert_eq!(group.propose(String::new()).await, Ok(count + 1));
 
     cluster.finish().await;
 }
