@@ -4,7 +4,7 @@ use std::process::{Child, ExitStatus};
 
 use raftline_proto::ids::NodeId;
 use raftline_wait::eventually;
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 
 use super::Cluster;
 
@@ -82,11 +82,26 @@ impl Cluster {
         self.broker(node).process.as_ref().map(Child::id)
     }
 
-    /// Sends a signal to a broker, if it is running.
+    /// Sends a signal to a broker, if it is running. After SIGSTOP, waits until it has stopped.
     pub fn signal(&self, node: NodeId, signal: Signal) {
         if let Some(process) = &self.broker(node).process {
             // If the process has already exited, a later wait reports that.
             let _ = kill_process(Pid::from_child(process), signal);
+
+            if signal == Signal::STOP {
+                wait_until_stopped(process);
+            }
         }
     }
+}
+
+/// One thread receives SIGSTOP, and the others keep serving requests until that thread is scheduled.
+fn wait_until_stopped(process: &Child) {
+    let events = WaitIdOptions::STOPPED | WaitIdOptions::EXITED;
+    let options = events | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
+
+    eventually("all threads of the broker to stop", || {
+        let event = waitid(WaitId::Pid(Pid::from_child(process)), options);
+        !matches!(event, Ok(None))
+    });
 }
