@@ -98,6 +98,7 @@ fn founder_restarts_at_an_address_that_no_peer_has_configured() {
     }
     cluster.addresses[2] = before;
     cluster.start_one(1, &[]);
+    cluster.until_ok(&["cluster", "nodes"]);
     cluster.write("t", "2\n");
     assert_eq!(cluster.numbers(), [1, 2]);
 }
