@@ -11,6 +11,12 @@ import time
 
 from confluent_kafka import AcknowledgeType, ShareConsumer
 
+
+def report(event: str, key: str) -> None:
+    """Prints a line in one write, because the workers share their output file."""
+    os.write(sys.stdout.fileno(), f"{event} {key}\n".encode())
+
+
 bootstrap, name, records_max = sys.argv[1:]
 settings = {"bootstrap.servers": bootstrap, "group.id": name, "share.acknowledgement.mode": "explicit", "max.poll.records": records_max}
 consumer = ShareConsumer(settings)
@@ -19,11 +25,11 @@ consumer.subscribe([name])
 for polls in itertools.count(1):
     records = list(consumer.poll(0.2))
     if polls == 25:
-        print("ready -", flush=True)
+        report("ready", "-")
 
     verdict = AcknowledgeType.ACCEPT
     for record in records:
-        print("started", record.key().decode(), flush=True)
+        report("started", record.key().decode())
         if record.value() == b"crash":
             os._exit(9)
         elif record.value() == b"release":
@@ -36,4 +42,4 @@ for polls in itertools.count(1):
     is_confirmed = not any(consumer.commit_sync().values())
     if is_confirmed and verdict == AcknowledgeType.ACCEPT:
         for record in records:
-            print("done", record.key().decode(), flush=True)
+            report("done", record.key().decode())
