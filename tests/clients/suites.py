@@ -19,9 +19,7 @@ from harness import needs_program
 
 # What a client says only if it and a broker understand the protocol differently.
 PROTOCOL_WARNING = re.compile(
-    r"PROTOERR|PROTOUFLOW|PROTOREAD|APIVERSION\||ApiVersionRequest failed|HDRERR|RECVERR|[Uu]nderflow"
-    # The Java client also names a correlation id when it retries a produce or metadata request.
-    r"|[Cc]orrelation(?! id \d+ (on topic-partition|:))"
+    r"PROTOERR|PROTOUFLOW|PROTOREAD|APIVERSION\||ApiVersionRequest failed|HDRERR|RECVERR|[Uu]nderflow|[Cc]orrelation"
     r"|\|BADMSG\||\|CRC|CorruptRecord|unsupported (magic|compression)|UnsupportedVersion"
 )
 
