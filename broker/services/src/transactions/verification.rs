@@ -75,23 +75,22 @@ impl TransactionCoordinators {
             .zip(&checked)
             .filter(|(_, checked)| matches!(checked, Ok(Some(_))));
         let opening: Vec<Participant> = opening.map(|(partition, _)| partition.clone()).collect();
-        let missing = match opening.is_empty() {
-            true => Ok(Vec::new()),
-            false => Box::pin(self.join(sender, opening))
-                .await
-                .map(|(_, missing)| missing),
+        let joined = match opening.is_empty() {
+            true => Ok((Serial::NONE, Vec::new())),
+            false => Box::pin(self.join(sender, opening)).await,
         };
 
         let starts_at_zero = sender.version == TransactionVersion::Two;
-        let admit = |(group, checked): (&GroupId, Result<_, _>)| match (checked, &missing) {
+        let admit = |(group, checked): (&GroupId, Result<_, _>)| match (checked, &joined) {
             (Err(error), _) => Err(Refusal::Participant(error)),
             (Ok(None), _) => Ok(Precondition::None),
             (Ok(Some(_)), Err(error)) => Err(Refusal::Coordinator(*error)),
-            (Ok(Some(_)), Ok(missing)) if missing.contains(group) => {
+            (Ok(Some(_)), Ok((_, missing))) if missing.contains(group) => {
                 Err(Refusal::Coordinator(TransactionError::InvalidState))
             }
-            (Ok(Some(since)), Ok(_)) => Ok(Precondition::Verified {
+            (Ok(Some(since)), Ok((serial, _))) => Ok(Precondition::Verified {
                 since,
+                serial: *serial,
                 starts_at_zero,
             }),
         };

@@ -3,8 +3,8 @@
 //!
 //! A batch may open a transaction only after the transaction coordinator has confirmed it (KIP-890). Otherwise a
 //! delayed batch could arrive after its marker, and no marker would ever end it. The caller first takes the position of
-//! the log's end, then asks the coordinator, and then sends the batch with that position. The batch is rejected if a
-//! marker of its producer, or another leader, came in between.
+//! the log's end, then asks the coordinator, and then sends the batch with that position. The batch is rejected if
+//! another leader came in between, or a marker that may have ended its transaction.
 
 use super::Partition;
 use super::produce::Admission;
@@ -17,7 +17,7 @@ use crate::types::{
 };
 use core::cmp::Ordering;
 use raftline_proto::entry::ProducerBatch;
-use raftline_proto::ids::{EntryId, Offset, Term};
+use raftline_proto::ids::{EntryId, Index, Offset, Term};
 use raftline_proto::producers::ProducerState;
 use raftline_proto::transactions::{BatchRole, Isolation, Marker, Outcome, Producer, Serial};
 
@@ -135,6 +135,7 @@ impl Partition {
 
         let Precondition::Verified {
             since,
+            serial,
             starts_at_zero,
         } = precondition
         else {
@@ -142,11 +143,7 @@ impl Partition {
         };
 
         let state = self.producers.current(stamp.id);
-        let last_marker = match &state {
-            Some(state) => state.marker().map(|marker| marker.entry.index),
-            None => Some(self.producers.forgotten_through()),
-        };
-        if since.term != term || last_marker > Some(since.index) {
+        if since.term != term || self.may_have_ended(state.as_ref(), serial, since.index) {
             return Err(ProduceError::Unverified);
         }
 
@@ -164,6 +161,23 @@ impl Partition {
         }
 
         Ok(())
+    }
+
+    /// Returns whether a marker after the index `since` may have ended the producer's transaction `serial`.
+    fn may_have_ended(&self, state: Option<&ProducerState>, serial: Serial, since: Index) -> bool {
+        let may_be_forgotten = self.producers.forgotten_through() > since;
+        let Some(state) = state else {
+            return may_be_forgotten;
+        };
+        let Some(marker) = state.marker().filter(|marker| marker.entry.index > since) else {
+            return false;
+        };
+
+        // EndTxn is answered before its markers are written, so in version 2 the next transaction's first batch can
+        // overtake them. An operator's marker also leaves an earlier serial, but it follows a batch of its epoch.
+        let ends_earlier_transaction = serial.is_after(marker.serial) && state.batches.is_empty();
+
+        may_be_forgotten || !ends_earlier_transaction
     }
 
     /// Decides whether a marker is new, a duplicate, or rejected. A duplicate succeeds once the producer's last write

@@ -3,7 +3,7 @@
 use raftline_proto::ids::{EntryId, Offset, ProducerId};
 use raftline_proto::producers::TransactionStart;
 use raftline_proto::time::{Monotonic, Timestamp};
-use raftline_proto::transactions::Producer;
+use raftline_proto::transactions::{Producer, Serial};
 
 /// A fact that the sender of a batch or marker has established, or that the leader must check.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -15,6 +15,8 @@ pub enum Precondition {
     Verified {
         /// The leader's term and last index before the coordinator was asked.
         since: EntryId,
+        /// The serial of the transaction that the coordinator confirmed.
+        serial: Serial,
         /// Whether an unknown producer must start at sequence 0, as in transaction version 2.
         starts_at_zero: bool,
     },

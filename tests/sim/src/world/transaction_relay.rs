@@ -401,11 +401,14 @@ impl World {
                 }
 
                 let starts_at_zero = version == TransactionVersion::Two;
-                let precondition =
-                    since.map_or(Precondition::None, |since| Precondition::Verified {
+                let precondition = match since.zip(serial) {
+                    Some((since, serial)) => Precondition::Verified {
                         since,
+                        serial,
                         starts_at_zero,
-                    });
+                    },
+                    None => Precondition::None,
+                };
 
                 let info = BatchHeader::decode(&batch)
                     .expect("a batch just built")

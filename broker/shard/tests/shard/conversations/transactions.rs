@@ -35,8 +35,13 @@ impl Partition {
         self.world.leader(self.group)
     }
 
-    /// Begins the verification of a producer's batch.
-    fn check(&mut self, (id, epoch, _): Stamp) -> Precondition {
+    /// Begins the verification of a batch of a producer's first transaction.
+    fn check(&mut self, stamp: Stamp) -> Precondition {
+        self.check_in(stamp, Serial(1))
+    }
+
+    /// Begins the verification of a batch of the transaction with this serial.
+    fn check_in(&mut self, (id, epoch, _): Stamp, serial: Serial) -> Precondition {
         let leader = self.leader();
         let group = self.group;
         let producer = Producer {
@@ -55,6 +60,7 @@ impl Partition {
 
         since.map_or(Precondition::None, |since| Precondition::Verified {
             since,
+            serial,
             starts_at_zero: false,
         })
     }
@@ -180,6 +186,70 @@ const fn marker(serial: u32, outcome: Outcome) -> BatchRole {
         serial: Serial(serial),
         coordinator_epoch: 1,
     })
+}
+
+/// Opens producer 7's second transaction as version 2 does: the first one's marker arrives during the verification.
+fn verified_during_the_previous_marker(outcome: Outcome) -> (Partition, Precondition) {
+    let mut partition = Partition::new();
+    partition.write((7, 0, 0)).unwrap();
+
+    let verified = partition.check_in((7, 1, 0), Serial(2));
+    partition
+        .append((7, 1, 1), marker(1, outcome), Precondition::RaisesEpoch)
+        .unwrap();
+
+    (partition, verified)
+}
+
+#[test]
+fn the_previous_transactions_marker_leaves_a_verification_valid() {
+    for outcome in [Outcome::Commit, Outcome::Abort] {
+        let (mut partition, verified) = verified_during_the_previous_marker(outcome);
+
+        let appended = partition.append((7, 1, 0), BatchRole::Transactional, verified);
+        assert_eq!(appended.map(|batch| batch.base_offset), Ok(Offset(2)));
+        assert_eq!(partition.stable(), 2);
+
+        partition.end((7, 2, 2), Outcome::Commit);
+        assert_eq!(partition.stable(), 4);
+    }
+}
+
+#[test]
+fn the_previous_transactions_marker_hides_no_later_end() {
+    let assert_unverified = |mut partition: Partition, stamp, verified| {
+        let appended = partition.append(stamp, BatchRole::Transactional, verified);
+        assert_eq!(appended, Err(ProduceError::Unverified));
+    };
+
+    // The transaction's own marker.
+    let (mut partition, verified) = verified_during_the_previous_marker(Outcome::Commit);
+    partition.end((7, 1, 2), Outcome::Abort);
+    assert_unverified(partition, (7, 1, 0), verified);
+
+    // The marker of an operator or a recovery, which has no serial.
+    let (mut partition, verified) = verified_during_the_previous_marker(Outcome::Commit);
+    partition.write((7, 1, 0)).unwrap();
+    partition.end((7, 1, Serial::NONE.0), Outcome::Abort);
+    assert_unverified(partition, (7, 1, 1), verified);
+
+    // The transaction's own marker is forgotten, so a late duplicate of the previous one is appended.
+    let (mut partition, verified) = verified_during_the_previous_marker(Outcome::Commit);
+    partition.end((7, 2, 2), Outcome::Abort);
+    for id in 100..=100 + PRODUCERS_MAX as u64 {
+        let group = partition.group;
+        partition
+            .world
+            .produce_with(group, "r", (id, 0, 0))
+            .unwrap();
+    }
+    assert!(!partition.end((7, 1, 1), Outcome::Commit));
+    assert_unverified(partition, (7, 1, 0), verified);
+
+    // Another leader.
+    let (mut partition, verified) = verified_during_the_previous_marker(Outcome::Commit);
+    partition.restart_all();
+    assert_unverified(partition, (7, 1, 0), verified);
 }
 
 #[test]
