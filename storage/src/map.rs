@@ -280,9 +280,20 @@ fn slot_of(address: usize) -> Option<&'static MapSlot> {
 mod tests {
     use super::*;
     use std::os::unix::process::ExitStatusExt;
-    use std::process::Command;
+    use std::process::{Command, Output};
 
     const PAGES: usize = 8;
+
+    /// The environment variable that marks a child of [`run_in_own_process`].
+    const CHILD: &str = "RAFTLINE_TEST_TOUCHES_A_LOST_PAGE";
+
+    fn run_in_own_process(test: &str) -> Output {
+        Command::new(std::env::current_exe().unwrap())
+            .args(["--exact", &format!("map::tests::{test}")])
+            .env(CHILD, "1")
+            .output()
+            .unwrap()
+    }
 
     fn file_of_ones() -> std::fs::File {
         let file = tempfile::tempfile().unwrap();
@@ -297,6 +308,14 @@ mod tests {
 
     #[test]
     fn mapped_bytes_become_zeros_when_the_file_is_shortened() {
+        // The maps of other tests would take slots from the free list that this test counts.
+        if std::env::var_os(CHILD).is_none() {
+            let output = run_in_own_process("mapped_bytes_become_zeros_when_the_file_is_shortened");
+            let report = String::from_utf8_lossy(&output.stdout);
+            assert!(report.contains(" 1 passed"), "{output:?}");
+            return;
+        }
+
         let page = rustix::param::page_size();
         let file = file_of_ones();
         let maps: Vec<_> = (0..2 * ROW)
@@ -330,8 +349,6 @@ mod tests {
 
     #[test]
     fn sigbus_outside_our_maps_still_ends_the_process() {
-        const CHILD: &str = "RAFTLINE_TEST_TOUCHES_A_LOST_PAGE";
-
         if std::env::var_os(CHILD).is_some() {
             let page = rustix::param::page_size();
             let file = file_of_ones();
@@ -347,12 +364,7 @@ mod tests {
             std::process::exit(i32::from(unsafe { foreign.as_ptr().read_volatile() }));
         }
 
-        let name = "map::tests::sigbus_outside_our_maps_still_ends_the_process";
-        let child = Command::new(std::env::current_exe().unwrap())
-            .args(["--exact", name])
-            .env(CHILD, "1")
-            .output();
-        let status = child.unwrap().status;
+        let status = run_in_own_process("sigbus_outside_our_maps_still_ends_the_process").status;
         assert_eq!(status.signal(), Some(libc::SIGBUS), "{status}");
     }
 }

@@ -73,6 +73,7 @@ pub(crate) fn usable_memory() -> u64 {
 mod tests {
     use super::*;
     use std::fs::File;
+    use std::process::Command;
 
     #[test]
     fn a_failure_to_list_descriptors_counts_as_all_in_use() {
@@ -90,11 +91,22 @@ mod tests {
 
     #[test]
     fn descriptors_are_counted() {
+        const CHILD: &str = "RAFTLINE_TEST_COUNTS_DESCRIPTORS";
+
+        // Other tests open and close descriptors, so this test needs its own process.
+        if std::env::var_os(CHILD).is_none() {
+            let output = Command::new(std::env::current_exe().unwrap())
+                .args(["--exact", "host::tests::descriptors_are_counted"])
+                .env(CHILD, "1")
+                .output()
+                .unwrap();
+            let report = String::from_utf8_lossy(&output.stdout);
+            assert!(report.contains(" 1 passed"), "{output:?}");
+            return;
+        }
+
         let before = descriptors().0;
         let more: Vec<_> = (0..50).map(|_| File::open("/dev/null").unwrap()).collect();
-        assert!(
-            descriptors().0 >= before.saturating_sub(20) + more.len() as u64,
-            "the margin allows for other tests that close files"
-        );
+        assert_eq!(descriptors().0, before + more.len() as u64);
     }
 }
