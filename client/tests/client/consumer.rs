@@ -190,13 +190,13 @@ async fn admin_requests_reach_the_controller_or_leader() {
 #[tokio::test]
 async fn connect_error_names_the_brokers_tried() {
     let config = ClientConfig::default().connect_timeout(Duration::from_millis(200));
-    // Use a port that was just released, so that nothing listens on it.
-    let listener = tokio::net::TcpListener::bind("127.0.0.1:0")
-        .await
+    // A bound socket that does not listen refuses connections, and keeps other tests' mocks off the port.
+    let socket = tokio::net::TcpSocket::new_v4().expect("a socket");
+    socket
+        .bind(([127, 0, 0, 1], 0).into())
         .expect("a free port");
-    let address = listener.local_addr().expect("bound").to_string();
+    let address = socket.local_addr().expect("bound").to_string();
 
-    drop(listener);
     let error = Client::connect([address.clone()], config.clone())
         .await
         .expect_err("nobody there");
