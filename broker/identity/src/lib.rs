@@ -51,7 +51,7 @@ pub struct Identity {
     members: OnceLock<BTreeSet<NodeId>>,
     /// The lock file; `None` once released. The mutex serialises writes of the identity file. The kernel releases the
     /// file lock with the descriptor, however the process ends.
-    lock: Mutex<Option<File>>,
+    lock: Mutex<Option<DirectoryLock>>,
     formatted: bool,
 }
 
@@ -202,10 +202,7 @@ impl Identity {
     /// Unlocks the data directory for another process. Later attempts to write the identity file fail, so a connection
     /// that outlives the shutdown can only read.
     pub fn release(&self) {
-        // Closing is not enough: a child process that the embedding program is spawning shares the descriptor.
-        if let Some(file) = self.lock.lock().take() {
-            let _ = flock(&file, FlockOperation::Unlock);
-        }
+        *self.lock.lock() = None;
     }
 
     /// Returns whether this process formatted the directory.
@@ -644,7 +641,7 @@ impl Identity {
     /// lock.
     fn update(
         &self,
-        lock: &Option<File>,
+        lock: &Option<DirectoryLock>,
         change: impl FnOnce(&mut IdentityRecord),
     ) -> Result<(), IdentityError> {
         if lock.is_none() {
@@ -658,8 +655,19 @@ impl Identity {
     }
 }
 
+/// The lock file of a data directory, locked until this value is dropped.
+#[derive(Debug)]
+struct DirectoryLock(File);
+
+impl Drop for DirectoryLock {
+    fn drop(&mut self) {
+        // Closing is not enough: a child process that the embedding program is spawning shares the descriptor.
+        let _ = flock(&self.0, FlockOperation::Unlock);
+    }
+}
+
 /// Locks the directory, and writes this process's id to the lock file for the error message of a second process.
-fn lock(directory: &Path) -> Result<File, IdentityError> {
+fn lock(directory: &Path) -> Result<DirectoryLock, IdentityError> {
     let path = directory.join(LOCK);
     let mut file = OpenOptions::new()
         .read(true)
@@ -689,6 +697,8 @@ fn lock(directory: &Path) -> Result<File, IdentityError> {
         Err(error) => return Err(io_error("lock", &path, error.into())),
     }
 
+    let mut lock = DirectoryLock(file);
+    let file = &mut lock.0;
     match file
         .set_len(0)
         .and_then(|()| writeln!(file, "{}", std::process::id()))
@@ -697,7 +707,7 @@ fn lock(directory: &Path) -> Result<File, IdentityError> {
         Err(error) if error.kind() != std::io::ErrorKind::StorageFull => {
             Err(io_error("write", &path, error))
         }
-        Ok(()) | Err(_) => Ok(file),
+        Ok(()) | Err(_) => Ok(lock),
     }
 }
 

@@ -115,6 +115,17 @@ fn a_released_directory_is_unlocked_and_read_only() {
 }
 
 #[test]
+fn a_dropped_lock_is_released_while_its_descriptor_is_shared() {
+    let directory = tempfile::tempdir().unwrap();
+    let held = lock(directory.path()).unwrap();
+    // A child process holds such a duplicate between fork and exec.
+    let _inherited = held.0.try_clone().unwrap();
+
+    drop(held);
+    drop(claim(directory.path()).unwrap());
+}
+
+#[test]
 fn a_directory_of_another_node_or_cluster_is_rejected() {
     let directory = tempfile::tempdir().unwrap();
     drop(claim(directory.path()).unwrap());
