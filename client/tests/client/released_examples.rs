@@ -58,6 +58,28 @@ mod release_35f1a8a0 {
     mod worker_pool;
 }
 
+#[rustfmt::skip]
+#[allow(clippy::all, reason = "released code cannot follow newer lints")]
+#[path = "../released/afb9fc2e"]
+mod release_afb9fc2e {
+    #[cfg(feature = "blocking")]
+    mod blocking;
+    mod exactly_once;
+    mod fan_out;
+    mod fenced_lock;
+    mod group_member;
+    mod hello;
+    mod hooks;
+    mod idempotent_writes;
+    mod job_queue;
+    mod leader_election;
+    mod replay;
+    #[cfg(feature = "security")]
+    mod secured;
+    mod service_registry;
+    mod worker_pool;
+}
+
 #[test]
 fn configs_allow_struct_update_syntax() {
     let second = Duration::from_secs(1);

@@ -14,3 +14,11 @@ mod release_35f1a8a0 {
     mod counter;
     mod embedded;
 }
+
+#[rustfmt::skip]
+#[allow(clippy::all, reason = "released code cannot follow newer lints")]
+#[path = "../released/afb9fc2e/tools/examples"]
+mod release_afb9fc2e {
+    mod counter;
+    mod embedded;
+}

@@ -8,4 +8,5 @@ mod failures;
 mod guest;
 mod ledger;
 mod operations;
+mod released_examples;
 mod security;
