@@ -1,6 +1,8 @@
 //! Tests that data directories written by earlier releases open without data loss. The script `released/make` creates
 //! the fixtures and lists their contents.
 
+mod level_16;
+
 use crate::common::{Broker, cli_command, eventually_contains};
 use crate::tables::redis::exchange;
 use raftline_storage::{Overlay, RealDisk};
@@ -9,12 +11,13 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 /// The broker flags needed to start on the fixtures. The fixtures are copied data directories, which a broker rejects
-/// by default. Their committed offsets are also older than the default retention.
-const FLAGS: [&str; 4] = [
+/// by default. Their committed offsets and backups are also older than the default retention.
+const FLAGS: [&str; 5] = [
     "--adopt-copy",
     "--offsets-retention-minutes",
     "100000000",
     "--redis=127.0.0.1:0",
+    "--backup-retention-ms=36500d",
 ];
 
 fn unpack(release: &str, into: &Path) {
@@ -151,7 +154,7 @@ fn enforces_password_and_acls(mut broker: Broker) {
     assert!(!as_alice("another", &["consume", "orders", "-p", "1", "--until-end"]).contains("v9"));
 }
 
-fn has_tables(broker: &Broker) {
+fn has_tables(broker: &Broker, redis_keys: u64) {
     let entry = broker.json(&["table", "scan", "settings"], b"");
     assert_eq!(entry["key"], "colour");
     assert_eq!(entry["value"], "blue");
@@ -159,7 +162,7 @@ fn has_tables(broker: &Broker) {
     assert_eq!(entry["revision"], 3);
 
     let table = broker.json(&["table", "describe", "redis"], b"");
-    assert_eq!(table["keys"], 6);
+    assert_eq!(table["keys"], redis_keys);
     assert_eq!(table["regions"][1]["first_slot"], 383, "the split region");
 
     for (command, reply) in [
@@ -253,7 +256,7 @@ fn a_directory_of_feature_level_15_opens_whole() {
     let broker = opens_whole("35f1a8a0", |broker| {
         has_topics_and_groups(broker);
         has_schemas_and_acls(broker);
-        has_tables(broker);
+        has_tables(broker, 6);
         has_share_group(broker);
         has_transactions(broker);
         has_journaled_records(broker);

@@ -8,5 +8,6 @@ mod failures;
 mod guest;
 mod ledger;
 mod operations;
+mod released_data;
 mod released_examples;
 mod security;
