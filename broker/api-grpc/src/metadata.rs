@@ -149,14 +149,13 @@ pub(crate) fn describe_topic(
         }
     };
     let is_shown = shown_configs(broker, context, &topic);
-    let image = broker.view.image();
     let configs = CONFIG_KEYS
         .iter()
         .filter(|key| is_shown(key.name))
         .map(|key| ConfigEntry {
             name: key.name.to_owned(),
             value: effective(key, &topic.configs, topic.replication()),
-            default_value: topic.default_value(&image.topic_defaults, key),
+            default_value: broker.cluster.reset_value(&topic, key),
             is_default: !topic.has_own_config(key.name),
             documentation: key.documentation.to_owned(),
         });

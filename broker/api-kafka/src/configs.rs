@@ -23,7 +23,7 @@ use raftline_services::shares::GroupConfigError;
 use raftline_shard::controller::broker_configs::BROKER_CONFIG_KEYS;
 use raftline_shard::controller::group_configs::known_keys;
 use raftline_shard::image::TopicImage;
-use raftline_shard::topic_configs::defaults::topic_key;
+use raftline_shard::topic_configs::defaults::{synonym_of, topic_key};
 use raftline_shard::topic_configs::{CONFIG_KEYS, ConfigKey, ConfigKind, ListChange, effective};
 use std::collections::BTreeMap;
 
@@ -212,7 +212,7 @@ fn describe_topic_key(
     synonyms: bool,
     documentation: bool,
 ) -> DescribeConfigsResourceResult {
-    let set_by = source(key, topic);
+    let set_by = source(key, topic, defaults);
     let mut result = describe_key(
         key,
         (&topic.configs, set_by),
@@ -221,13 +221,19 @@ fn describe_topic_key(
         documentation,
     );
 
-    if synonyms && let Some((name, value)) = topic.cluster_default(defaults, key.name) {
-        let default = synonym(name, value, FROM_CLUSTER);
-        match set_by {
-            FROM_CLUSTER => result.synonyms[0] = default,
-            FROM_TOPIC => result.synonyms.insert(1, default),
-            _ => {}
-        }
+    if synonyms && set_by != FROM_DEFAULT {
+        let of_cluster = topic
+            .cluster_default(defaults, key.name)
+            .map(|(name, value)| synonym(name, value, FROM_CLUSTER));
+        let of_broker = synonym_of(key.name)
+            .zip(topic.fallback(key.name))
+            .map(|(name, value)| synonym(name, value, FROM_BROKER));
+
+        // The defaults follow the topic's own value, and replace an inherited one.
+        let own_count = usize::from(set_by == FROM_TOPIC);
+        result
+            .synonyms
+            .splice(own_count..1, of_cluster.into_iter().chain(of_broker));
     }
 
     result
@@ -288,13 +294,19 @@ fn read_only(config: BrokerConfig, documentation: bool) -> DescribeConfigsResour
 }
 
 /// Returns Kafka's code for the source of a topic config's value.
-pub(crate) fn source(key: &ConfigKey, topic: &TopicImage) -> i8 {
-    if topic.inherited.contains(key.name) {
-        FROM_CLUSTER
-    } else if topic.configs.contains_key(key.name) {
+pub(crate) fn source(
+    key: &ConfigKey,
+    topic: &TopicImage,
+    defaults: &BTreeMap<String, String>,
+) -> i8 {
+    if topic.has_own_config(key.name) {
         FROM_TOPIC
-    } else {
+    } else if !topic.inherited.contains(key.name) {
         FROM_DEFAULT
+    } else if topic.cluster_default(defaults, key.name).is_some() {
+        FROM_CLUSTER
+    } else {
+        FROM_BROKER
     }
 }
 

@@ -185,6 +185,7 @@ async fn create_one(
 
         let planned = planned_topic(listener, &topic.name, configs);
         return Ok(described(
+            listener,
             CreatableTopicResult::default(),
             partitions,
             replication,
@@ -215,6 +216,7 @@ async fn create_one(
         .with_error_code(OK)
         .with_topic_id(id.unwrap_or_default());
     Ok(described(
+        listener,
         result,
         partitions,
         u32::try_from(replication).unwrap_or_default(),
@@ -235,22 +237,25 @@ fn planned_topic(
     name: &str,
     configs: BTreeMap<String, String>,
 ) -> TopicImage {
+    let configs = listener.broker.cluster.new_topic_configs(name, configs);
     TopicImage::new(TopicId(0), name.to_owned(), Vec::new(), configs)
         .with_defaults(&listener.broker.view.image().topic_defaults)
 }
 
 fn described(
+    listener: &ListenerState,
     result: CreatableTopicResult,
     partitions: u32,
     replication: u32,
     topic: &TopicImage,
 ) -> CreatableTopicResult {
     let replicas = usize::try_from(replication).unwrap_or(usize::MAX);
+    let image = listener.broker.view.image();
     let configs = CONFIG_KEYS.iter().map(|key| {
         CreatableTopicConfigs::default()
             .with_name(text(key.name))
             .with_value(Some(text(effective(key, &topic.configs, replicas))))
-            .with_config_source(super::configs::source(key, topic))
+            .with_config_source(super::configs::source(key, topic, &image.topic_defaults))
     });
 
     result

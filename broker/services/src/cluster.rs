@@ -4,6 +4,7 @@
 pub mod access;
 pub mod configs;
 mod producer_ids;
+mod topic_options;
 
 pub use raftline_engine::threads::controller::{Reason, Refused};
 
@@ -30,9 +31,6 @@ use raftline_shard::controller::placement::check_assignment;
 use raftline_shard::controller::plan::{Situation, plan};
 use raftline_shard::image::{MetadataImage, TopicImage};
 use raftline_shard::limits::PRODUCER_IDS_BLOCK;
-use raftline_shard::topic_configs::defaults::find_default;
-use raftline_shard::topic_configs::machines::{SEGMENT_BYTES_DEFAULT, machine_of};
-use raftline_shard::topic_configs::tables::is_table;
 use raftline_shard::topic_configs::tiers::needs_bucket;
 use raftline_shard::types::{ConfigFault, ControllerCommand, ControllerError, ControllerReply};
 use std::collections::BTreeMap;
@@ -152,6 +150,7 @@ impl Cluster {
         command: ControllerCommand,
         deadline: Option<Monotonic>,
     ) -> Result<ControllerReply, Refused> {
+        let command = self.with_options(command)?;
         self.check_brokers_are_up(&command)?;
         self.check_bucket(&command)?;
         if let ControllerCommand::Link(command) = &command {
@@ -372,7 +371,8 @@ impl Cluster {
             quorum,
         };
 
-        plan(situation, command).map(drop).map_err(Refused::from)
+        let command = self.with_options(command.clone())?;
+        plan(situation, &command).map(drop).map_err(Refused::from)
     }
 
     /// Builds the command that creates a topic. Zero partitions or replicas select the default.
@@ -380,34 +380,10 @@ impl Cluster {
         &self,
         name: String,
         (partitions, replication): (u32, u32),
-        mut configs: BTreeMap<String, String>,
+        configs: BTreeMap<String, String>,
         assignment: Vec<Vec<NodeId>>,
     ) -> ControllerCommand {
-        let is_machine_log = machine_of(&configs).is_some();
-        let is_ordinary = !raftline_shard::controller::internal_topics::is_internal(&name)
-            && !is_table(&configs)
-            && !is_machine_log;
-
-        // As in Kafka, a cluster-wide default takes precedence over this broker's options.
-        let defaults = Arc::clone(&self.view.image().topic_defaults);
-        let inherits = |config: &str| is_ordinary && find_default(&defaults, config).is_some();
-
-        if let Some(bytes) = self.new_topics.segment_bytes
-            && (!is_machine_log || bytes < SEGMENT_BYTES_DEFAULT)
-            && !inherits(SEGMENT_BYTES)
-        {
-            configs
-                .entry(SEGMENT_BYTES.to_owned())
-                .or_insert_with(|| bytes.to_string());
-        }
-
-        if is_ordinary {
-            let options = self.new_topics.configs.entries();
-            configs = options
-                .filter(|(config, _)| !inherits(config))
-                .chain(configs)
-                .collect();
-        }
+        let configs = self.new_topic_configs(&name, configs);
 
         ControllerCommand::CreateTopic {
             id: TopicId(rand::random()),
@@ -628,8 +604,6 @@ impl Cluster {
 
 /// How long a response waits for a new topic to reach this broker and elect its leaders.
 const TOPIC_READY_WAIT: Duration = Duration::from_secs(3);
-
-const SEGMENT_BYTES: &str = "segment.bytes";
 
 #[cfg(test)]
 pub(crate) mod tests {

@@ -149,10 +149,12 @@ pub struct TopicImage {
     pub name: String,
     /// The partitions, ordered by partition index.
     pub partitions: Vec<PartitionRecord>,
-    /// The configs that were set for the topic, and the cluster-wide defaults that it inherits.
+    /// The configs that were set for the topic, and the cluster-wide defaults and fallbacks that apply.
     pub configs: BTreeMap<String, String>,
-    /// The names in `configs` whose values are cluster-wide defaults. Metadata records never store these values.
+    /// The names in `configs` whose values are cluster-wide defaults or fallbacks.
     pub inherited: BTreeSet<&'static str>,
+    /// The values of a broker's options, which apply without an own value or a cluster-wide default.
+    pub fallbacks: BTreeMap<&'static str, String>,
     /// The partitions whose preferred leader an operator chose. The controller does not rebalance them.
     pub pinned: BTreeSet<PartitionIndex>,
     /// The balancer's last change to each partition that it has moved.
@@ -176,6 +178,7 @@ impl TopicImage {
             partitions,
             configs,
             inherited: BTreeSet::new(),
+            fallbacks: BTreeMap::new(),
             pinned: BTreeSet::new(),
             move_marks: BTreeMap::new(),
             link: None,

@@ -83,7 +83,7 @@ pub const PREFERRED_CHECKS_PER_WAIT: u32 = 10;
 
 /// The highest feature level that this version supports. docs/upgrades.md lists the data formats that each level
 /// adds. A format is not written to disk or sent to a peer before the cluster reaches its level.
-pub const FEATURE_LEVEL_MAX: u32 = 16;
+pub const FEATURE_LEVEL_MAX: u32 = 17;
 
 /// The feature level that adds snapshots to the metadata log, and trims the log below them.
 pub const SNAPSHOT_LEVEL: u32 = 3;
@@ -154,6 +154,12 @@ pub const LINKS_LEVEL: u32 = 16;
 
 /// The feature level from which topic configs can have cluster-wide defaults.
 pub const TOPIC_DEFAULTS_LEVEL: u32 = 16;
+
+/// The feature level from which a topic stores a broker's `--default-*` options apart from its own configs.
+pub const FALLBACKS_LEVEL: u32 = 17;
+
+/// The feature level from which a manifest's rows say from when their records age.
+pub const ROW_TIMES_LEVEL: u32 = 17;
 
 /// The feature level from which the metadata holds the balancer's state and marks its moves.
 pub const BALANCER_LEVEL: u32 = 16;

@@ -19,7 +19,7 @@ pub mod tables;
 pub mod tiers;
 
 use crate::image::TopicImage;
-use crate::limits::{LINKS_LEVEL, SCHEMAS_LEVEL, SHARES_LEVEL, TIERING_LEVEL};
+use crate::limits::{FALLBACKS_LEVEL, LINKS_LEVEL, SCHEMAS_LEVEL, SHARES_LEVEL, TIERING_LEVEL};
 use crate::types::{ConfigFault, ControllerError, Durability, LogConfig};
 use crate::upgrade_hint::upgrade_hint;
 use alloc::borrow::ToOwned;
@@ -223,7 +223,7 @@ impl ValidValues {
 /// # Errors
 /// [`ControllerError::InvalidConfig`], with the problem and the valid values.
 pub fn check_config(name: &str, value: &str) -> Result<(), ControllerError> {
-    let fault = match ConfigKey::find(name) {
+    let fault = match ConfigKey::find(defaults::fallback_of(name).unwrap_or(name)) {
         Some(key) => match key.check(value) {
             Ok(()) => return Ok(()),
             Err(why) => ConfigFault::Value(why),
@@ -251,6 +251,7 @@ pub fn check_config_level(
     let needed = match name {
         _ if name == table::DEAD_LETTERS_ENABLE.name => SHARES_LEVEL,
         links::READ_ONLY if value.trim().eq_ignore_ascii_case("true") => LINKS_LEVEL,
+        _ if defaults::fallback_of(name).is_some() => FALLBACKS_LEVEL,
         _ if tiers::needs_level(name, value) => TIERING_LEVEL,
         _ if of_schemas.iter().any(|key| key.name == name) => SCHEMAS_LEVEL,
         _ => 0,

@@ -30,11 +30,16 @@ pub(super) async fn warnings(
 
     let mut configs: BTreeMap<_, _> = described
         .configs
-        .into_iter()
-        .map(|it| (it.name, it.value))
+        .iter()
+        .map(|it| (it.name.clone(), it.value.clone()))
         .collect();
     let before = Settings::of(&configs);
-    configs.retain(|name, _| !reset.contains(name));
+
+    for config in described.configs {
+        if reset.contains(&config.name) {
+            configs.insert(config.name, config.default_value);
+        }
+    }
     configs.extend(set.clone());
 
     let mut warnings = Vec::new();

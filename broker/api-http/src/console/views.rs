@@ -182,7 +182,6 @@ pub(super) async fn partitions(viewer: &Viewer, query: &ViewQuery) -> ViewResult
 
 pub(super) async fn topic_configs(viewer: &Viewer, query: &ViewQuery) -> ViewResult {
     let topic = viewer.topic(Operation::DescribeConfigs, &query.name)?;
-    let image = viewer.broker.view.image();
     let rows = CONFIG_KEYS.iter().map(|key| TopicConfig {
         name: key.name,
         value: effective(key, &topic.configs, topic.replication()),
@@ -192,7 +191,7 @@ pub(super) async fn topic_configs(viewer: &Viewer, query: &ViewQuery) -> ViewRes
         } else {
             "default"
         },
-        default: topic.default_value(&image.topic_defaults, key),
+        default: viewer.broker.cluster.reset_value(&topic, key),
         has_effect: !key.documentation.contains("no effect"),
         choices: match key.values {
             ValidValues::Words(words) => words.to_vec(),

@@ -137,7 +137,7 @@ impl Cluster {
     }
 
     /// Rejects the deletion of a default that hides one of this broker's options. In Kafka, topics would fall back to
-    /// the option. Here they would get the built-in default, whose retention may be shorter.
+    /// the option. Here, those without a fallback would get the built-in default, whose retention may be shorter.
     fn check_deleted_defaults(
         &self,
         changes: &BTreeMap<String, Option<String>>,
@@ -147,10 +147,9 @@ impl Cluster {
         for (name, value) in self.new_topics.configs.entries() {
             if let Some((synonym, _)) = find_default(&image.topic_defaults, &name)
                 && changes.get(synonym) == Some(&None)
-                && image
-                    .topics
-                    .iter()
-                    .any(|topic| topic.inherited.contains(name.as_str()))
+                && image.topics.iter().any(|topic| {
+                    topic.inherited.contains(name.as_str()) && topic.fallback(&name).is_none()
+                })
             {
                 let text = format!(
                     "{synonym} was not deleted, because existing topics would get the built-in default, \

@@ -295,8 +295,8 @@ fn configs(
     warnings: &mut Vec<String>,
 ) -> BTreeMap<String, String> {
     let mut configs = source.configs.clone();
-    configs
-        .retain(|name, _| source.has_own_config(name) || DELETING_CONFIGS.contains(&name.as_str()));
+    configs.retain(|name, _| DELETING_CONFIGS.contains(&name.as_str()));
+    configs.extend(source.stored_configs());
     configs.remove(READ_ONLY);
 
     if let Some(retention_ms) = Settings::of(&configs).retention_ms

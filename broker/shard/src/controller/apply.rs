@@ -159,6 +159,7 @@ pub fn apply(image: &mut MetadataImage, record: &MetadataRecord) -> Result<(), A
             let configured = TopicImage {
                 configs: configs.clone(),
                 inherited: BTreeSet::new(),
+                fallbacks: BTreeMap::new(),
                 ..TopicImage::clone(topic)
             };
             insert_with_defaults(image, configured);

@@ -15,6 +15,7 @@ use super::{
 };
 use crate::image::{MetadataImage, TopicImage};
 use crate::limits::{CLUSTER_PARTITIONS_MAX, PRODUCER_IDS_BLOCK};
+use crate::topic_configs::defaults::fallback_of;
 use crate::topic_configs::links::check_read_only;
 use crate::topic_configs::{
     check_config, check_config_combination, check_config_level, check_config_name,
@@ -319,9 +320,11 @@ pub(super) fn alter_topic(
     changes: &BTreeMap<String, Option<String>>,
 ) -> Plan {
     let topic = find_topic(image, name)?;
-    let mut configs = topic.own_configs();
+    let mut configs = topic.stored_configs();
     for (name, value) in changes {
         match value {
+            // A topic keeps its first fallback, even if a broker with another option resets the config.
+            _ if fallback_of(name).is_some() && configs.contains_key(name) => {}
             Some(value) => {
                 check_config(name, value)?;
                 check_config_level(name, value, image.feature_level)?;
@@ -353,7 +356,7 @@ pub(super) fn alter_topic(
     tiers::check_altered(topic, &altered)?;
     tiers::check_topic(&altered)?;
 
-    if configs == topic.own_configs() {
+    if configs == topic.stored_configs() {
         return Ok((Vec::new(), ControllerReply::Done));
     }
 

@@ -335,7 +335,7 @@ fn topic_records(topic: &TopicImage) -> impl Iterator<Item = MetadataRecord> + '
         id: topic.id,
         name: topic.name.clone(),
         partitions: topic.partitions.iter().map(made).collect(),
-        configs: topic.own_configs(),
+        configs: topic.stored_configs(),
     };
 
     let changed = (0..)

@@ -1,4 +1,8 @@
-//! The names of the cluster-wide defaults of topic configs, which Kafka calls dynamic default broker configs (KIP-226).
+//! The names of the cluster-wide defaults of topic configs, which Kafka calls dynamic default broker configs (KIP-226),
+//! and of a topic's fallbacks.
+//!
+//! A fallback is the value of a broker's `--default-*` option, stored with the topic so that all replicas agree on it.
+//! Commands and metadata records carry it among the topic's configs, under a prefixed name.
 
 use super::ConfigKey;
 use alloc::collections::BTreeMap;
@@ -16,9 +20,38 @@ pub fn topic_key(synonym: &str) -> Option<&'static ConfigKey> {
 /// Returns the broker config in `defaults` that sets the default of the topic config `name`, and its value.
 #[must_use]
 pub fn find_default<'a>(defaults: &'a Configs, name: &str) -> Option<(&'a String, &'a String)> {
-    let (synonym, _) = SYNONYMS.iter().find(|pair| pair.1 == name)?;
-    defaults.get_key_value(*synonym)
+    defaults.get_key_value(synonym_of(name)?)
 }
+
+/// Returns the broker config that sets the default of the topic config `name`.
+#[must_use]
+pub fn synonym_of(name: &str) -> Option<&'static str> {
+    let (synonym, _) = SYNONYMS.iter().find(|pair| pair.1 == name)?;
+    Some(synonym)
+}
+
+/// Returns the name under which the fallback of the topic config `name` is stored.
+#[must_use]
+pub fn fallback_name(name: &str) -> String {
+    [FALLBACK_PREFIX, name].concat()
+}
+
+/// Returns the topic config whose fallback is stored under `stored_name`.
+#[must_use]
+pub fn fallback_of(stored_name: &str) -> Option<&'static str> {
+    let name = stored_name.strip_prefix(FALLBACK_PREFIX)?;
+    WITH_FALLBACK.into_iter().find(|known| *known == name)
+}
+
+const FALLBACK_PREFIX: &str = "raftline.fallback.";
+
+/// The topic configs for which a broker has an option.
+const WITH_FALLBACK: [&str; 4] = [
+    "max.message.bytes",
+    "retention.bytes",
+    "retention.ms",
+    "segment.bytes",
+];
 
 /// Each broker config that can be set cluster-wide, with the topic config whose default it sets.
 pub const SYNONYMS: [(&str, &str); 31] = [

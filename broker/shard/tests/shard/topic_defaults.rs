@@ -5,9 +5,9 @@ use raftline_proto::ids::TopicId;
 use raftline_shard::controller::internal_topics::GROUPS;
 use raftline_shard::controller::snapshots::{parts, restored};
 use raftline_shard::image::MetadataImage;
-use raftline_shard::limits::TOPIC_DEFAULTS_LEVEL;
+use raftline_shard::limits::{FALLBACKS_LEVEL, TOPIC_DEFAULTS_LEVEL};
 use raftline_shard::topic_configs::Settings;
-use raftline_shard::topic_configs::defaults::{SYNONYMS, topic_key};
+use raftline_shard::topic_configs::defaults::{SYNONYMS, fallback_name, topic_key};
 use raftline_shard::topic_configs::tables::TableKind;
 use raftline_shard::types::ControllerCommand;
 use std::collections::BTreeMap;
@@ -56,6 +56,40 @@ fn a_topic_follows_the_default_unless_it_has_its_own_value() {
 
         let settings = Settings::of_topic(cluster.0.topics.named("t").unwrap());
         assert_eq!(settings.retention_ms, Some(expected), "{command:?}");
+
+        let snapshot = restored(&MetadataImage::default(), &parts(&cluster.0));
+        assert_eq!(snapshot.unwrap(), cluster.0, "{command:?}");
+    }
+}
+
+#[test]
+fn a_fallback_needs_its_feature_level_applies_last_and_never_changes() {
+    let fallback = fallback_name("retention.ms");
+    let creation = create(7, "t", [(fallback.clone(), "1".to_owned())].into());
+
+    let mut cluster = Cluster::new();
+    cluster.0.feature_level = FALLBACKS_LEVEL - 1;
+    assert!(cluster.execute(&creation).is_err());
+    cluster.0.feature_level = FALLBACKS_LEVEL;
+
+    for (command, expected) in [
+        (creation, 1),
+        (set_default("log.retention.ms", Some("2")), 2),
+        (set_own("retention.ms", Some("3")), 3),
+        (set_own("retention.ms", None), 2),
+        (set_default("log.retention.ms", None), 1),
+        (set_own(&fallback, Some("4")), 1),
+        (set_own(&fallback, None), 1),
+    ] {
+        cluster.execute(&command).unwrap();
+
+        let topic = cluster.0.topics.named("t").unwrap();
+        assert_eq!(
+            Settings::of_topic(topic).retention_ms,
+            Some(expected),
+            "{command:?}"
+        );
+        assert_eq!(topic.own_configs().len(), usize::from(expected == 3));
 
         let snapshot = restored(&MetadataImage::default(), &parts(&cluster.0));
         assert_eq!(snapshot.unwrap(), cluster.0, "{command:?}");

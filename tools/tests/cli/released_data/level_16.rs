@@ -2,7 +2,8 @@
 
 use super::{
     FLAGS, enforces_password_and_acls, has_journaled_records, has_schemas_and_acls,
-    has_share_group, has_tables, has_topics_and_groups, has_transactions, opens_whole, unpack,
+    has_share_group, has_tables, has_topics_and_groups, has_transactions, opens_whole, start_on,
+    unpack,
 };
 use crate::common::{Broker, eventually_contains};
 use crate::tables::redis::exchange;
@@ -179,4 +180,26 @@ fn a_backup_of_feature_level_16_restores_a_cluster() {
     has_tables(&broker, 7);
     has_stream(&broker);
     has_topic_defaults(&broker);
+}
+
+#[test]
+fn an_option_becomes_a_fallback_only_after_the_upgrade_is_finalized() {
+    let broker = start_on(RELEASE, &["--default-retention-ms=-1"]);
+
+    for (new_topic, is_finalized) in [("before", false), ("after", true)] {
+        if is_finalized {
+            broker.ok(&["cluster", "upgrade", "finalize"], b"");
+        }
+        broker.ok(&["topic", "create", new_topic], b"");
+        broker.ok(
+            &["topic", "alter", "defaults", "--reset", "retention.ms"],
+            b"",
+        );
+
+        for topic in ["defaults", new_topic] {
+            let retention = config(&broker, topic, "retention.ms");
+            assert_eq!(retention["value"], "-1", "{topic}");
+            assert_eq!(retention["is_default"], is_finalized, "{topic}");
+        }
+    }
 }

@@ -66,8 +66,12 @@ impl SingleBroker {
 
     /// Restarts the broker on the same data, and waits until every partition of `topic` has a leader.
     pub async fn restart(self, topic: &str) -> Self {
+        self.restart_with(topic, &[]).await
+    }
+
+    pub async fn restart_with(self, topic: &str, flags: &[&str]) -> Self {
         self.broker.stop().await.unwrap();
-        let mut broker = crate::common::start_single_broker(self.directory.path(), &[]).await;
+        let mut broker = crate::common::start_single_broker(self.directory.path(), flags).await;
         crate::common::leaders(&mut broker.client, topic).await;
 
         let kafka = kafka_address(self.directory.path());

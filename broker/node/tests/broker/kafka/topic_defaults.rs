@@ -106,24 +106,55 @@ async fn a_default_applies_to_existing_topics_until_it_is_deleted() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_default_that_hides_a_broker_option_cannot_be_deleted_while_in_use() {
-    let mut lone = SingleBroker::with_flags(&["--default-retention-ms=-1"]).await;
+async fn an_option_is_the_brokers_value_and_applies_after_the_cluster_wide_default() {
+    let mut lone = SingleBroker::with_flags(&[
+        "--default-retention-ms=9000",
+        "--default-retention-bytes=9000",
+        "--default-segment-bytes=9000",
+        "--default-max-message-bytes=9000",
+    ])
+    .await;
     create(&mut lone.broker.client, "old", 1, &[]).await;
+    let connection = &mut lone.connect().await;
+
+    for (name, synonym) in [
+        ("retention.ms", "log.retention.ms"),
+        ("retention.bytes", "log.retention.bytes"),
+        ("segment.bytes", "log.segment.bytes"),
+        ("max.message.bytes", "message.max.bytes"),
+    ] {
+        let of_broker = synonyms(connection, TOPIC, "old", name).await;
+        assert!(
+            of_broker.starts_with(&format!("4:{synonym}=9000 5:")),
+            "{of_broker}"
+        );
+
+        assert_eq!(alter_broker(connection, "", synonym, Some("8000")).await, 0);
+        create(&mut lone.broker.client, name, 1, &[]).await;
+        for topic in ["old", name] {
+            let found = synonyms(connection, TOPIC, topic, name).await;
+            assert_eq!(found, format!("3:{synonym}=8000 {of_broker}"));
+        }
+
+        assert_eq!(alter_broker(connection, "", synonym, None).await, 0);
+        for topic in ["old", name] {
+            assert_eq!(synonyms(connection, TOPIC, topic, name).await, of_broker);
+        }
+    }
+
+    lone.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_default_that_hides_an_option_cannot_be_deleted_while_a_topic_lacks_a_fallback() {
+    let lone = SingleBroker::with_topic("t", 1).await;
+    let lone = lone.restart_with("t", &["--default-retention-ms=-1"]).await;
     let connection = &mut lone.connect().await;
 
     assert_eq!(
         alter_broker(connection, "", "log.retention.ms", Some("9")).await,
         0
     );
-    create(&mut lone.broker.client, "new", 1, &[]).await;
-
-    for (topic, first) in [
-        ("old", "1:retention.ms=-1"),
-        ("new", "3:log.retention.ms=9"),
-    ] {
-        let found = synonyms(connection, TOPIC, topic, "retention.ms").await;
-        assert!(found.starts_with(first), "{found}");
-    }
     assert_eq!(
         alter_broker(connection, "", "log.retention.ms", None).await,
         40

@@ -115,6 +115,7 @@ pub(super) fn adopt(image: &MetadataImage, link: &str, adoption: Adoption) -> Re
 
     // Inherited values become the topic's own. Its retention would otherwise change until the link has set it.
     let mut configs = topic.configs.clone();
+    configs.extend(topic.stored_configs());
     configs.remove(READ_ONLY);
     Ok(vec![
         topic_record(id, first_state(link, adoption.source_id, generation)),

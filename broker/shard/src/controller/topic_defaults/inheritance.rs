@@ -1,14 +1,14 @@
-//! Merges the cluster-wide defaults into a topic's configs. This happens when the metadata changes, so readers need no
-//! second lookup.
+//! Merges the cluster-wide defaults and a topic's fallbacks into its configs. This happens when the metadata changes,
+//! so readers need no second lookup.
 
 use crate::controller::internal_topics::is_internal;
 use crate::image::TopicImage;
-use crate::topic_configs::defaults::{SYNONYMS, find_default};
+use crate::topic_configs::check_config_combination;
+use crate::topic_configs::defaults::{SYNONYMS, fallback_name, fallback_of, find_default};
 use crate::topic_configs::links::is_followed;
 use crate::topic_configs::machines::machine_of;
 use crate::topic_configs::table::MIN_INSYNC_REPLICAS;
 use crate::topic_configs::tables::is_table;
-use crate::topic_configs::{ConfigKey, check_config_combination};
 use alloc::borrow::ToOwned;
 use alloc::collections::BTreeMap;
 use alloc::string::String;
@@ -21,6 +21,16 @@ impl TopicImage {
     pub fn own_configs(&self) -> Configs {
         let mut configs = self.configs.clone();
         configs.retain(|name, _| !self.inherited.contains(name.as_str()));
+        configs
+    }
+
+    /// Returns the topic's own configs and its fallbacks, as metadata records hold them.
+    #[must_use]
+    pub fn stored_configs(&self) -> Configs {
+        let mut configs = self.own_configs();
+        for (name, value) in &self.fallbacks {
+            configs.insert(fallback_name(name), value.clone());
+        }
         configs
     }
 
@@ -40,24 +50,42 @@ impl TopicImage {
         find_default(defaults, name).filter(|_| self.may_inherit(name))
     }
 
-    /// Returns the value that a config has after a reset.
+    /// Returns the fallback that applies to the config `name` without an own value or a cluster-wide default.
     #[must_use]
-    pub fn default_value(&self, defaults: &Configs, key: &ConfigKey) -> String {
-        match self.cluster_default(defaults, key.name) {
-            Some((_, value)) => value.clone(),
-            None => key.default_for(&self.configs, self.replication()),
+    pub fn fallback(&self, name: &str) -> Option<&String> {
+        if self.may_inherit(name) {
+            self.fallbacks.get(name)
+        } else {
+            None
         }
     }
 
-    /// Replaces the inherited configs with those of `defaults`.
+    /// Returns the cluster-wide default of the config `name`, and otherwise its fallback.
+    #[must_use]
+    pub fn default_value(&self, defaults: &Configs, name: &str) -> Option<String> {
+        match self.cluster_default(defaults, name) {
+            Some((_, value)) => Some(value.clone()),
+            None => self.fallback(name).cloned(),
+        }
+    }
+
+    /// Separates the fallbacks from configs that came from a metadata record. Then replaces the inherited configs with
+    /// those of `defaults` and the fallbacks.
     #[must_use]
     pub fn with_defaults(mut self, defaults: &Configs) -> Self {
+        for (stored_name, value) in &self.configs {
+            if let Some(name) = fallback_of(stored_name) {
+                self.fallbacks.insert(name, value.clone());
+            }
+        }
+        self.configs.retain(|name, _| fallback_of(name).is_none());
+
         for name in core::mem::take(&mut self.inherited) {
             self.configs.remove(name);
         }
 
         for (synonym, name) in SYNONYMS {
-            if let Some(value) = defaults.get(synonym)
+            if let Some(value) = defaults.get(synonym).or(self.fallbacks.get(name))
                 && !self.configs.contains_key(name)
                 && self.may_inherit(name)
             {

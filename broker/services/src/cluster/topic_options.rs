@@ -1,0 +1,108 @@
+//! Applies this broker's `--default-*` options to the topics that it creates, and to the configs that it resets.
+
+use super::Cluster;
+use raftline_shard::controller::internal_topics::is_internal;
+use raftline_shard::image::TopicImage;
+use raftline_shard::limits::FALLBACKS_LEVEL;
+use raftline_shard::topic_configs::defaults::{fallback_name, fallback_of, find_default};
+use raftline_shard::topic_configs::machines::{SEGMENT_BYTES_DEFAULT, machine_of};
+use raftline_shard::topic_configs::tables::is_table;
+use raftline_shard::topic_configs::{ConfigKey, check_config_name};
+use raftline_shard::types::{ControllerCommand, ControllerError};
+use std::collections::BTreeMap;
+
+type Configs = BTreeMap<String, String>;
+
+impl Cluster {
+    /// Returns the value that a topic's config has after a reset through this broker.
+    pub fn reset_value(&self, topic: &TopicImage, key: &ConfigKey) -> String {
+        topic
+            .default_value(&self.view.image().topic_defaults, key.name)
+            .or_else(|| {
+                self.options_for(&topic.name, &topic.configs)
+                    .remove(key.name)
+            })
+            .unwrap_or_else(|| key.default_for(&topic.configs, topic.replication()))
+    }
+
+    /// Returns the configs to store for a new topic: the requested ones, and this broker's options.
+    pub fn new_topic_configs(&self, topic: &str, mut configs: Configs) -> Configs {
+        for (name, value) in self.options_for(topic, &configs) {
+            if let Some(stored_name) = self.stored_name(topic, &configs, &name) {
+                configs.entry(stored_name).or_insert(value);
+            }
+        }
+
+        configs
+    }
+
+    /// Adds this broker's options to a command that resets their configs. A topic without a fallback would otherwise
+    /// get the built-in default, whose retention may be shorter.
+    pub(super) fn with_options(
+        &self,
+        mut command: ControllerCommand,
+    ) -> Result<ControllerCommand, ControllerError> {
+        let ControllerCommand::AlterTopic {
+            name: topic,
+            configs: changes,
+        } = &mut command
+        else {
+            return Ok(command);
+        };
+
+        // A client cannot name a fallback.
+        for name in changes.keys().filter(|name| fallback_of(name).is_some()) {
+            check_config_name(name)?;
+        }
+
+        let configs = self
+            .topic(topic)
+            .map(|topic| topic.own_configs())
+            .unwrap_or_default();
+
+        for (name, value) in self.options_for(topic, &configs) {
+            if changes.get(&name) == Some(&None)
+                && let Some(stored_name) = self.stored_name(topic, &configs, &name)
+            {
+                changes.insert(stored_name, Some(value));
+            }
+        }
+
+        Ok(command)
+    }
+
+    /// Returns the options that apply to a topic, by the names of their configs.
+    fn options_for(&self, topic: &str, configs: &Configs) -> Configs {
+        let mut options = Configs::new();
+        if is_ordinary(topic, configs) {
+            options.extend(self.new_topics.configs.entries());
+        }
+
+        if let Some(bytes) = self.new_topics.segment_bytes
+            && (machine_of(configs).is_none() || bytes < SEGMENT_BYTES_DEFAULT)
+        {
+            options.insert("segment.bytes".to_owned(), bytes.to_string());
+        }
+
+        options
+    }
+
+    /// Returns the name under which a topic stores the option for the config `name`. A topic that cannot have a
+    /// fallback stores the value as its own, unless that would hide a cluster-wide default.
+    fn stored_name(&self, topic: &str, configs: &Configs, name: &str) -> Option<String> {
+        let image = self.view.image();
+        let inherits = is_ordinary(topic, configs);
+
+        if inherits && image.feature_level >= FALLBACKS_LEVEL {
+            Some(fallback_name(name))
+        } else if inherits && find_default(&image.topic_defaults, name).is_some() {
+            None
+        } else {
+            Some(name.to_owned())
+        }
+    }
+}
+
+fn is_ordinary(topic: &str, configs: &Configs) -> bool {
+    !is_internal(topic) && !is_table(configs) && machine_of(configs).is_none()
+}
