@@ -20,8 +20,8 @@
 //! ```
 //!
 //! The checksum does not cover the fields that the leader stamps. A batch therefore travels from the client's socket to
-//! every replica's disk and on to consumers without being copied or getting a new checksum ([`stamped`]). Only a topic
-//! with log append time needs a new checksum, which the leader computes once.
+//! every replica's disk and on to consumers without being copied or getting a new checksum ([`stamped`]). Only log append
+//! time and the `corrections` of a wrong field need a new checksum, which the leader computes once.
 //!
 //! In reading order: this file ([`BatchHeader`], stamping, splitting), [`error`], [`record`] (the records of a
 //! decompressed batch) and [`marker`]. The feature `std` adds `validate` and `scan` (the broker's checks), `append_time`, `view`,
@@ -48,9 +48,13 @@ pub mod compact;
 #[cfg(feature = "std")]
 mod compression;
 #[cfg(feature = "std")]
+pub mod corrections;
+#[cfg(feature = "std")]
 pub mod foreign;
 #[cfg(feature = "std")]
 mod scan;
+#[cfg(feature = "std")]
+mod times;
 #[cfg(feature = "std")]
 mod validate;
 #[cfg(feature = "std")]
@@ -64,6 +68,8 @@ pub use error::{BatchError, RecordError, RecordPart};
 pub use record::{Header, Headers, Record, Records};
 #[cfg(feature = "std")]
 pub use scan::{Scanned, scan};
+#[cfg(feature = "std")]
+pub use times::RecordTimes;
 #[cfg(feature = "std")]
 pub use validate::{check_crc, validate};
 #[cfg(feature = "std")]
@@ -88,6 +94,12 @@ const LENGTH_COUNTS_FROM: u32 = 12;
 const TRANSACTIONAL: u16 = 0x10;
 const CONTROL: u16 = 0x20;
 
+/// The attribute bit of a batch whose records all have its max timestamp.
+const LOG_APPEND_TIME: u16 = 0x8;
+
+/// The attribute bit with which Kafka's compaction says that the base timestamp is a deletion time.
+const DELETE_HORIZON: u16 = 0x40;
+
 /// A decoded and range-checked batch header. Decoding does not verify the checksum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BatchHeader {
@@ -109,7 +121,7 @@ pub struct BatchHeader {
     pub record_count: u32,
     /// The first record's timestamp.
     pub base_timestamp: Timestamp,
-    /// The greatest record timestamp, as the producer reported it.
+    /// The greatest record timestamp, as the header declares it. It can be wrong in a stored batch.
     pub max_timestamp: Timestamp,
     /// The producer's id and sequence, if it is idempotent.
     pub producer: Option<ProducerBatch>,
@@ -182,13 +194,13 @@ impl Attributes {
     /// broker set.
     #[must_use]
     pub const fn is_log_append_time(self) -> bool {
-        self.0 & 0x8 != 0
+        self.0 & LOG_APPEND_TIME != 0
     }
 
     /// Returns these attributes with the log append time flag set.
     #[must_use]
     pub const fn with_log_append_time(self) -> Self {
-        Self(self.0 | 0x8)
+        Self(self.0 | LOG_APPEND_TIME)
     }
 
     /// Returns these attributes without compression.
@@ -304,6 +316,15 @@ impl BatchHeader {
                 BatchRole::Plain
             },
         }
+    }
+
+    /// Returns whether the max timestamp is below the first record's, as Sarama before 1.45.1 writes it.
+    #[must_use]
+    pub fn understates_max_timestamp(&self) -> bool {
+        let has_first_record = self.record_count == self.offset_count;
+        let is_base_a_record_time = self.attributes.0 & (LOG_APPEND_TIME | DELETE_HORIZON) == 0;
+
+        has_first_record && is_base_a_record_time && self.max_timestamp < self.base_timestamp
     }
 
     /// Returns the offset after the batch's last offset.
@@ -425,6 +446,20 @@ pub fn record_count(batch: &[u8]) -> u32 {
         .get(57..61)
         .and_then(|bytes| bytes.try_into().ok())
         .map_or(0, u32::from_be_bytes)
+}
+
+/// Returns whether a batch's header has this max timestamp.
+#[must_use]
+pub fn has_max_timestamp(batch: &[u8], time: Timestamp) -> bool {
+    batch.get(35..43) == Some(&time.0.to_be_bytes())
+}
+
+/// Returns whether a batch's header has the timestamp type `LogAppendTime`.
+#[must_use]
+pub fn is_log_append_time(batch: &[u8]) -> bool {
+    batch
+        .get(22)
+        .is_some_and(|attributes| u16::from(*attributes) & LOG_APPEND_TIME != 0)
 }
 
 /// Returns whether the header of a validated batch names a compression codec.

@@ -26,6 +26,7 @@ pub mod manifest;
 pub mod metadata;
 pub mod payload;
 pub mod producers;
+pub mod record_time;
 pub mod released_texts;
 pub mod resp;
 #[cfg(feature = "tables")]

@@ -20,6 +20,21 @@ pub const COPIED_OFFSET_MAX: u64 = 1 << 50;
 /// The maximum number of rows in a partition's manifest. One row can stand for a page of 256 objects.
 pub const MANIFEST_ROWS_MAX: usize = 65_536;
 
+/// How far a record's timestamp may lie after its arrival and still decide its age: a century, in milliseconds.
+pub const FUTURE_MS_MAX: i64 = 36_525 * 86_400_000;
+
+/// The bytes of batches whose headers a search by time checks without any reason for doubt.
+pub const RESCAN_SPARE_BYTES: u64 = 1 << 20;
+
+/// The bytes of doubtful batches after which a search by time trusts the headers, if it found none of them wrong.
+pub const RESCAN_FRUITLESS_BYTES: u64 = 32 << 20;
+
+/// How far ahead a search by time assumes the clock of a producer with wrong headers to be. Kafka accepts this much.
+pub const RESCAN_CLOCK_SKEW_MS: i64 = 3_600_000;
+
+/// The precision of an arrival time, which a file system or an archive may round down.
+pub const RESCAN_ROUNDING_MS: i64 = 2000;
+
 /// The maximum decompressed size of a batch: 64 MiB.
 pub const BATCH_DECOMPRESSED_BYTES_MAX: usize = 64 << 20;
 

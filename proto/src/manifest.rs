@@ -6,6 +6,7 @@ pub use codec::{decode_rows, encode_rows};
 
 use crate::ids::{ClusterId, Offset, ProducerId, Term};
 use crate::limits::{MANIFEST_ROWS_MAX, PRODUCERS_MAX};
+use crate::record_time::age_origin;
 use crate::time::Timestamp;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -59,6 +60,17 @@ pub struct Row {
     pub batch_bytes: u64,
     /// Whether a marker in this range aborts a transaction.
     pub has_aborts: bool,
+    /// Since feature level 17. Without it, `max_timestamp` may come from wrong batch headers.
+    pub times: Option<RowTimes>,
+}
+
+/// The facts that the uploader found by reading the timestamps of a row's records.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RowTimes {
+    /// The time from which the youngest record's age is counted, or `i64::MIN` if there is no record.
+    pub age_origin: Timestamp,
+    /// Whether the max timestamp in a batch's header is wrong. Those of the row and its blocks are right.
+    pub has_wrong_header: bool,
 }
 
 /// A part of an object that is read and verified as a whole.
@@ -155,6 +167,17 @@ impl Manifest {
 }
 
 impl Row {
+    /// Returns the time from which retention counts the row's age, or `i64::MIN` if it has no record.
+    #[must_use]
+    pub fn age_origin(&self) -> Timestamp {
+        match self.times {
+            Some(times) => times.age_origin,
+            None if self.max_timestamp == Timestamp(i64::MIN) => self.max_timestamp,
+            // A wrong header may hide a record that was new at the upload.
+            None => age_origin(self.max_timestamp, self.uploaded_at).max(self.uploaded_at),
+        }
+    }
+
     /// Returns whether the row stands for many rows, which its object lists.
     #[must_use]
     pub fn is_page(&self) -> bool {

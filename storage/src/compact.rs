@@ -21,9 +21,11 @@ use crate::files::OpenFiles;
 use crate::index::SparseIndex;
 use crate::log::{Log, LogOptions};
 use crate::segment::{Dirty, Segment, SegmentHeader};
+use crate::segment_times::SegmentTimes;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use raftline_proto::ids::{Index, Offset, Position};
+use raftline_proto::record_time::age_origin;
 use raftline_proto::time::Timestamp;
 use raftline_proto::transactions::AbortedRange;
 use std::collections::VecDeque;
@@ -103,6 +105,7 @@ struct InputSegment {
     end_position: Position,
     time_first: Option<Timestamp>,
     time_max: Option<Timestamp>,
+    times: SegmentTimes,
     /// The log's segments that this file replaces.
     replaced: Vec<Replaced>,
     /// Set if the compaction wrote this file. Holds the file's sparse index and the start of its uncompacted part,
@@ -224,12 +227,15 @@ impl<D: Disk> Log<D> {
             extent.clean_bytes += clean_bytes;
             extent.dirty_bytes += bytes - clean_bytes;
             if segment.up_to > clean_through.next() && extent.dirty_since.is_none() {
-                let time = segment.dirty.time.map(|(_, time)| time);
+                let time = segment
+                    .dirty
+                    .time
+                    .map(|(_, time)| age_origin(time, segment.times.last_arrival));
                 let is_compacted = segment.header.compacted.is_some();
                 extent.dirty_since = if is_compacted {
                     time
                 } else {
-                    segment.index.time_first()
+                    segment.first_age_origin()
                 };
             }
         }
@@ -293,8 +299,12 @@ impl InputSegment {
             end: segment.end,
             next_offset: segment.next_offset,
             end_position: segment.end_position(),
-            time_first: segment.index.time_first(),
-            time_max: segment.index.time_max(),
+            time_first: segment.first_age_origin(),
+            time_max: segment
+                .index
+                .time_max()
+                .map(|time| age_origin(time, segment.times.last_arrival)),
+            times: segment.times.clone(),
             replaced: vec![Replaced::of(segment)],
             rewritten: None,
         }
@@ -311,6 +321,7 @@ impl InputSegment {
             written: self.end,
             allocated: self.end,
             index,
+            times: self.times,
             dirty,
             is_snapshot: false,
             has_footer: false,

@@ -83,8 +83,15 @@ impl<D: Disk> Log<D> {
                 }
             };
 
+            let mut points = vec![point, index.by_offset(from)];
+            points.push(index.by_offset(segment.times.scan().up_to));
+            if let SearchKey::Time(time) = key {
+                points.push(index.by_offset(segment.times.older_below(time)));
+            }
+
             Segment {
-                index: index.thinned(&[point, index.by_offset(from)]),
+                index: index.thinned(&points),
+                times: segment.times.clone(),
                 ..*segment
             }
         };

@@ -4,6 +4,7 @@
 //! Written bytes are durable only after [`DiskFile::sync_data`]. The simulated disk enforces both rules.
 
 use bytes::Bytes;
+use raftline_proto::time::Timestamp;
 use std::any::Any;
 use std::io::{self, IoSlice};
 use std::path::Path;
@@ -116,6 +117,11 @@ pub trait Disk: Clone + Send + Sync + 'static {
         false
     }
 
+    /// Reads the clock that sets the files' modification times. A disk without such times stays at 0.
+    fn now(&self) -> Timestamp {
+        Timestamp(0)
+    }
+
     /// Returns how many bytes from [`DiskFile::read`] are still in memory, for example while they wait for slow
     /// clients.
     fn bytes_held(&self) -> u64 {
@@ -204,6 +210,17 @@ pub trait DiskFile: Send + Sync + 'static {
     fn birth(&self) -> io::Result<u64> {
         Ok(0)
     }
+
+    /// Returns the time of the last write, by the clock of [`Disk::now`].
+    ///
+    /// # Errors
+    /// Any file system error.
+    fn modified(&self) -> io::Result<Timestamp> {
+        Ok(Timestamp(0))
+    }
+
+    /// Sets the modification time, and includes it in the next fsync. On failure, the time of the last write stays.
+    fn set_modified(&self, _time: Timestamp) {}
 
     /// Returns the bytes `[from, up_to)`. The result may share memory with the file, so the range must never be written
     /// again, unless it starts in the file's header. Use [`DiskFile::read_at`] for bytes that may still change.

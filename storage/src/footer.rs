@@ -11,6 +11,7 @@ use crate::log::Log;
 use crate::recover::{Reader, Scanned, scan_entries};
 use crate::segment::{Segment, SegmentHeader, SegmentStart, crc32, u32_at, u64_at};
 use crate::segment_summary::{SegmentSummary, SummaryBuilder};
+use crate::segment_times::SegmentTimes;
 use bytes::Bytes;
 use raftline_proto::cursor::{self, Writer};
 use raftline_proto::entry::{EntryHeader, EntryKind, HEADER_BYTES};
@@ -26,6 +27,7 @@ pub struct FooterJob<D: Disk> {
     header: SegmentHeader,
     /// The file offset where the log's entries end. Truncated entries may follow.
     end: u64,
+    times: SegmentTimes,
     /// The summary of the segment that was collected in memory while its entries were written, if any. The number is
     /// the file offset from which the summary covers the segment.
     drafted: Option<(u64, Box<Scanned>)>,
@@ -69,6 +71,7 @@ impl<D: Disk> Log<D> {
             path: self.files.path(header.sequence),
             header,
             end,
+            times: self.segments[nth].times.clone(),
             drafted,
         })
     }
@@ -154,13 +157,15 @@ impl<D: Disk> FooterJob<D> {
             builder.note_entry(*header, [payload, &[]]);
         }
 
-        append(
-            &*file,
-            &Scanned {
-                summary: builder.finish(),
-                ..scanned
-            },
-        )
+        let scanned = Scanned {
+            summary: builder.finish(),
+            times: self.times,
+            ..scanned
+        };
+        append(&*file, &scanned)?;
+
+        file.set_modified(scanned.times.last_arrival);
+        Ok(())
     }
 }
 
@@ -245,7 +250,7 @@ pub(crate) fn encode(scanned: &Scanned) -> Vec<u8> {
     }
 
     put_timed(&mut writer, scanned.dirty.time);
-    scanned.index.encode(&mut writer);
+    scanned.index.encode(&mut writer, scanned.times.accuracy);
     writer.u64(scanned.terms.len() as u64);
     for start in &scanned.terms {
         writer.u64(start.term.0);
@@ -285,7 +290,7 @@ fn decode(body: &[u8], header: SegmentHeader) -> Option<Scanned> {
     scanned.next_offset = Offset(reader.u64().ok()?);
     scanned.dirty.at = reader.u64().ok()?;
     scanned.dirty.time = get_timed(&mut reader).ok()?;
-    scanned.index = SparseIndex::decode(&mut reader).ok()?;
+    (scanned.index, scanned.times.accuracy) = SparseIndex::decode(&mut reader).ok()?;
 
     for _ in 0..reader.u64().ok()? {
         scanned.terms.push(EntryId::new(

@@ -6,6 +6,7 @@
 use raftline_proto::cursor::{CursorError, Reader, Writer};
 use raftline_proto::entry::{EntryHeader, EntryKind};
 use raftline_proto::ids::{Index, Offset};
+use raftline_proto::record_time::HeaderAccuracy;
 use raftline_proto::time::Timestamp;
 
 /// One element of a segment's sparse index: an entry from which a search starts reading forward.
@@ -151,9 +152,19 @@ impl SparseIndex {
         point
     }
 
-    /// Encodes the index for a footer.
-    pub(crate) fn encode(&self, writer: &mut Writer) {
-        put_timed(writer, self.time_first);
+    /// Encodes the index for a footer. The accuracy shares the byte that says whether there is a first timestamp.
+    /// Versions before 0.4.0 write 1 there, and accept any value but 0.
+    pub(crate) fn encode(&self, writer: &mut Writer, accuracy: HeaderAccuracy) {
+        let (first_index, first_time) = self.time_first.unwrap_or_default();
+        writer.u64(first_index.0);
+        writer.u8(match (self.time_first, accuracy) {
+            (None, _) => 0,
+            (Some(_), HeaderAccuracy::Unknown) => 1,
+            (Some(_), HeaderAccuracy::Plausible) => 2,
+            (Some(_), HeaderAccuracy::Wrong) => 3,
+        });
+        writer.u64(first_time.0.cast_unsigned());
+
         writer.u64(self.points.len() as u64);
         for Point {
             index,
@@ -169,8 +180,18 @@ impl SparseIndex {
         }
     }
 
-    pub(crate) fn decode(reader: &mut Reader<'_>) -> Result<Self, CursorError> {
-        let time_first = get_timed(reader)?;
+    pub(crate) fn decode(reader: &mut Reader<'_>) -> Result<(Self, HeaderAccuracy), CursorError> {
+        let first_index = Index(reader.u64()?);
+        let tag = reader.u8()?;
+        let first_time = Timestamp(reader.u64()?.cast_signed());
+
+        let time_first = (tag != 0).then_some((first_index, first_time));
+        let accuracy = match tag {
+            0 | 2 => HeaderAccuracy::Plausible,
+            1 if first_time.0 > 0 => HeaderAccuracy::Unknown,
+            _ => HeaderAccuracy::Wrong,
+        };
+
         let count = reader.u64()?;
 
         let mut points = Vec::new();
@@ -186,7 +207,7 @@ impl SparseIndex {
             });
         }
 
-        Ok(Self { points, time_first })
+        Ok((Self { points, time_first }, accuracy))
     }
 
     fn last_where(&self, holds: impl Fn(&Point) -> bool) -> Option<Point> {
@@ -235,7 +256,7 @@ pub(crate) fn batch_time_max(kind: EntryKind, payload: [&[u8]; 2]) -> Option<Tim
 }
 
 /// Returns the `N` bytes at `at` of two consecutive parts, which must be long enough.
-fn field_at<const N: usize>([first, second]: [&[u8]; 2], at: usize) -> [u8; N] {
+pub(crate) fn field_at<const N: usize>([first, second]: [&[u8]; 2], at: usize) -> [u8; N] {
     let rest = match at.checked_sub(first.len()) {
         Some(at) => &second[at..],
         None => &first[at..],

@@ -23,6 +23,7 @@ use bytes::{Buf, Bytes};
 use raftline_proto::batch::{STAMP_BYTES, stamp_of};
 use raftline_proto::entry::{EntryHeader, EntryKind};
 use raftline_proto::ids::{EntryId, GroupId, Index, Offset, Position, Term};
+use raftline_proto::record_time::HeaderAccuracy;
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
@@ -44,10 +45,12 @@ pub struct LogOptions {
 pub struct Log<D: Disk> {
     pub(crate) group: GroupId,
     pub(crate) options: LogOptions,
+    /// The accuracy of the headers of new batches.
+    pub(crate) accuracy: HeaderAccuracy,
     pub(crate) files: OpenFiles<D>,
     /// The live segments, oldest first. Empty until the first write.
     pub(crate) segments: Vec<Segment>,
-    /// Whether the last segment accepts no more entries, because the bytes after its end may not be zeros.
+    /// Whether the last segment accepts no more entries, for example because the bytes after its end may not be zeros.
     pub(crate) sealed: bool,
     pub(crate) next_sequence: u64,
     /// The entry before the first entry, and the first record's offset.
@@ -242,8 +245,16 @@ impl<D: Disk> Log<D> {
             .map_or((EntryId::ZERO, Offset::ZERO), |first| {
                 (first.header.previous, first.header.base_offset)
             });
+
+        // Each restart appends an entry, which changes the file's modification time. On a quiet partition, frequent
+        // restarts would then keep such records for ever.
+        let depends_on_arrival = recovered
+            .segments
+            .last()
+            .is_some_and(Segment::depends_on_arrival);
+
         let mut log = Self {
-            sealed: !recovered.tail_is_zero,
+            sealed: !recovered.tail_is_zero || depends_on_arrival,
             next_sequence: recovered.next_sequence,
             terms: recovered.terms,
             memberships: recovered.memberships,
@@ -269,6 +280,7 @@ impl<D: Disk> Log<D> {
     pub(crate) fn with_only(&self, files: OpenFiles<D>, segments: Vec<Segment>) -> Self {
         let log = Self::of(self.group, self.options, files, self.start, segments);
         Self {
+            accuracy: self.accuracy,
             terms: self.terms.clone(),
             tail: self.tail.clone(),
             read_only: true,
@@ -288,6 +300,7 @@ impl<D: Disk> Log<D> {
             options,
             files,
             segments,
+            accuracy: HeaderAccuracy::Plausible,
             sealed: false,
             next_sequence: 0,
             start,

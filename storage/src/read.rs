@@ -1,4 +1,4 @@
-//! Reads entries by index for peers, batches by offset for consumers, and offsets by timestamp.
+//! Reads entries by index for peers, and batches by offset for consumers.
 //!
 //! Every read verifies the checksums of the data that it returns, because a bit may flip at any time. Each entry header
 //! on the way is checked for the expected group, index, offset and term, so that a stale or misdirected block is never
@@ -10,15 +10,13 @@
 use crate::cursor::{EntryCursor, Source, Window};
 use crate::disk::Disk;
 use crate::error::ReadError;
-use crate::index::{Point, batch_time_max};
+use crate::index::Point;
 use crate::log::Log;
 use crate::read_view::would_wait;
 use bytes::Bytes;
-use raftline_proto::batch::BatchView;
 use raftline_proto::entry::gap::Gap;
 use raftline_proto::entry::{EntryHeader, EntryKind};
 use raftline_proto::ids::{Index, Offset, Term};
-use raftline_proto::time::Timestamp;
 use smallvec::{SmallVec, smallvec};
 
 /// The result of a read by index: encoded entries as stored in the log.
@@ -273,70 +271,6 @@ impl<D: Disk> Log<D> {
         Ok(self.segment_of_offset(offset).map(|nth| (nth, point(nth))))
     }
 
-    /// Returns the offset and timestamp of the first record at or after `timestamp`, among the batches that end at or
-    /// below `up_to`.
-    ///
-    /// # Errors
-    /// Fails if the log cannot be read.
-    pub fn offset_at(
-        &self,
-        timestamp: Timestamp,
-        up_to: Offset,
-    ) -> Result<Option<(Offset, Timestamp)>, ReadError> {
-        for (nth, segment) in self.segments.iter().enumerate() {
-            if segment.index.time_max() < Some(timestamp) {
-                continue;
-            }
-
-            let mut cursor = self.cursor_from(nth, segment.index.by_time(timestamp));
-            while let Some(location) = cursor.next_below(up_to)? {
-                if location.nth != nth {
-                    break;
-                }
-
-                let payload = cursor.payload(&location)?;
-                if location.header.next_offset() > up_to {
-                    return Ok(None);
-                }
-                if batch_time_max(location.header.kind, [&payload, &[]]) >= Some(timestamp) {
-                    return Ok(Some(first_record_at(&location.header, &payload, timestamp)));
-                }
-            }
-        }
-
-        Ok(None)
-    }
-
-    /// Returns the offset and timestamp of the first record with the maximum timestamp, among the batches that end at
-    /// or below `up_to`.
-    ///
-    /// # Errors
-    /// Fails if the log cannot be read.
-    pub fn newest(&self, up_to: Offset) -> Result<Option<(Offset, Timestamp)>, ReadError> {
-        let mut newest = None;
-        for (nth, segment) in self.segments.iter().enumerate() {
-            if segment.next_offset <= up_to {
-                newest = newest.max(segment.index.time_max());
-                continue;
-            }
-
-            let mut cursor = self.cursor_from(nth, None);
-            while let Some(location) = cursor.next_below(up_to)?
-                && location.nth == nth
-            {
-                let payload = cursor.payload(&location)?;
-                if location.header.next_offset() > up_to {
-                    break;
-                }
-                newest = newest.max(batch_time_max(location.header.kind, [&payload, &[]]));
-            }
-
-            break;
-        }
-
-        newest.map_or(Ok(None), |newest| self.offset_at(newest, up_to))
-    }
-
     /// Returns the last term at or below `term` that has entries in this log, and its end offset, capped at `up_to`. A
     /// consumer that has read further in that term has diverged from this log at that offset. Returns `None` if the log
     /// starts in a later term.
@@ -526,22 +460,4 @@ fn push_gap(read: &mut EntriesRead, gap: &Gap, up_to: Index, bytes_max: u64) {
     if !frames.is_empty() {
         read.parts.push(frames.into());
     }
-}
-
-/// Returns a batch's first record at or after `timestamp`. Falls back to the batch's first offset if the records are
-/// unreadable, because a slightly early result is harmless.
-fn first_record_at(
-    header: &EntryHeader,
-    batch: &Bytes,
-    timestamp: Timestamp,
-) -> (Offset, Timestamp) {
-    let first = (header.base_offset, timestamp);
-    let Ok(view) = BatchView::open(batch) else {
-        return first;
-    };
-    let first_match = view
-        .records()
-        .map_while(Result::ok)
-        .find(|record| record.timestamp >= timestamp);
-    first_match.map_or(first, |record| (record.offset, record.timestamp))
 }

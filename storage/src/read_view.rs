@@ -113,6 +113,7 @@ impl<D: Disk> Log<D> {
             bytes_left = bytes_left.saturating_sub(segment.end);
             segments.push(Segment {
                 index: SparseIndex::default(),
+                times: segment.times.clone(),
                 ..*segment
             });
         }

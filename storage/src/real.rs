@@ -8,6 +8,7 @@ use crate::mounts;
 use crate::segment::SEGMENT_HEADER_BYTES;
 use bytes::Bytes;
 use parking_lot::Mutex;
+use raftline_proto::time::Timestamp;
 use rustix::buffer::spare_capacity;
 use smallvec::SmallVec;
 use std::cell::Cell;
@@ -19,7 +20,7 @@ use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
-use std::time::UNIX_EPOCH;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// The real file system.
 #[derive(Clone, Debug)]
@@ -87,6 +88,7 @@ impl RealDisk {
             sliced_up_to: AtomicU64::new(0),
             held: self.held.clone(),
             sync_failed: AtomicBool::new(false),
+            has_unsynced_time: AtomicBool::new(false),
             lacks_direct_io: AtomicBool::new(!self.uses_direct_io),
             syncing: Mutex::new(()),
         }))
@@ -95,6 +97,11 @@ impl RealDisk {
 
 impl Disk for RealDisk {
     type File = RealFile;
+
+    #[expect(clippy::disallowed_methods, reason = "the file system uses this clock")]
+    fn now(&self) -> Timestamp {
+        timestamp_of(SystemTime::now())
+    }
 
     fn create_dir_all(&self, dir: &Path) -> io::Result<()> {
         std::fs::create_dir_all(dir).map_err(|error| named(dir, &error))
@@ -205,6 +212,8 @@ pub struct RealFile {
     held: BytesInMemory,
     /// Set permanently by the first failed fsync.
     sync_failed: AtomicBool,
+    /// Set while the next fsync must include the modification time.
+    has_unsynced_time: AtomicBool,
     /// Set if direct I/O is turned off, or once the file system has refused a direct write.
     lacks_direct_io: AtomicBool,
     /// Serialises fsyncs, because the kernel reports an error once and a concurrent fsync would appear to succeed.
@@ -310,6 +319,11 @@ impl RealFile {
     }
 }
 
+fn timestamp_of(time: SystemTime) -> Timestamp {
+    let since_epoch = time.duration_since(UNIX_EPOCH).unwrap_or_default();
+    Timestamp(since_epoch.as_millis().try_into().unwrap_or(i64::MAX))
+}
+
 impl DiskFile for RealFile {
     const BLOCK_BYTES: u64 = direct::BLOCK_BYTES as u64;
 
@@ -319,6 +333,17 @@ impl DiskFile for RealFile {
             .metadata()
             .map_err(|error| self.named(&error))?
             .len())
+    }
+
+    fn modified(&self) -> io::Result<Timestamp> {
+        let metadata = self.file.metadata().map_err(|error| self.named(&error))?;
+        metadata.modified().map(timestamp_of)
+    }
+
+    fn set_modified(&self, time: Timestamp) {
+        let since_epoch = Duration::from_millis(time.0.try_into().unwrap_or(0));
+        drop(self.file.set_modified(UNIX_EPOCH + since_epoch));
+        self.has_unsynced_time.store(true, Ordering::Release);
     }
 
     fn birth(&self) -> io::Result<u64> {
@@ -410,7 +435,13 @@ impl DiskFile for RealFile {
             return Err(self.named(&io::Error::other("an earlier sync of this file failed")));
         }
 
-        if let Err(error) = self.file.sync_data() {
+        let synced = if self.has_unsynced_time.swap(false, Ordering::AcqRel) {
+            self.file.sync_all()
+        } else {
+            self.file.sync_data()
+        };
+
+        if let Err(error) = synced {
             self.sync_failed.store(true, Ordering::Release);
             return Err(self.named(&error));
         }

@@ -216,6 +216,7 @@ fn push_live<D: Disk>(
         },
         allocated: len,
         index: scanned.index,
+        times: scanned.times,
         dirty: scanned.dirty,
         is_snapshot: scanned.is_snapshot,
         has_footer: scanned.has_footer,

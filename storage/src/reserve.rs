@@ -8,6 +8,7 @@ use crate::disk::Disk;
 use crate::log::{Log, LogOptions};
 use crate::roll::exceeds_segment_ms;
 use raftline_proto::entry::{EntryBody, EntryInfo, HEADER_BYTES};
+use raftline_proto::record_time::{age_origin, is_usable};
 use raftline_proto::time::Timestamp;
 use std::sync::Arc;
 
@@ -136,8 +137,8 @@ impl<D: Disk> Log<D> {
             segment_bytes,
             segment_ms,
         } = self.options;
-        let is_spread = demand
-            .times
+        let is_spread = self
+            .age_origins(demand)
             .is_some_and(|(first, last)| exceeds_segment_ms(Some(first), Some(last), segment_ms));
         let fits_one = !is_spread
             && !demand.may_start_segment
@@ -217,15 +218,30 @@ impl<D: Disk> Log<D> {
         }
     }
 
+    /// Returns the lowest and highest of the times by which the batches can start a new segment.
+    fn age_origins(&self, demand: SpaceDemand) -> Option<(Timestamp, Timestamp)> {
+        let (lowest, highest) = demand.times?;
+
+        // Ordinary timestamps are usable at any arrival time, which saves reading the clock.
+        if is_usable(lowest, Timestamp(0)) && is_usable(highest, Timestamp(0)) {
+            return demand.times;
+        }
+
+        let now = self.files.disk.now();
+        let one = age_origin(lowest, now);
+        let other = age_origin(highest, now);
+        Some((one.min(other), one.max(other)))
+    }
+
     /// Returns whether some of the entries may go into a new segment.
     fn may_roll(&self, demand: SpaceDemand) -> bool {
         let Some(active) = self.segments.last().filter(|_| !self.sealed) else {
             return true;
         };
 
-        let is_late = demand.times.is_some_and(|(first, last)| {
+        let is_late = self.age_origins(demand).is_some_and(|(first, last)| {
             exceeds_segment_ms(
-                active.index.time_first().or(Some(first)),
+                active.first_age_origin().or(Some(first)),
                 Some(last),
                 self.options.segment_ms,
             )

@@ -12,6 +12,7 @@ use crate::segment::{
     Dirty, MEMBERSHIP_BYTES, SEGMENT_HEADER_BYTES, Segment, SegmentHeader, SegmentStart,
     encode_membership,
 };
+use crate::segment_times::SegmentTimes;
 use crate::write_buffer::EntryPlace;
 use raftline_proto::ids::{EntryId, Offset};
 use raftline_proto::time::Timestamp;
@@ -24,7 +25,7 @@ impl<D: Disk> Log<D> {
     pub(crate) fn roll_if_needed(
         &mut self,
         bytes: u64,
-        time_max: Option<Timestamp>,
+        age_origin: Option<Timestamp>,
         place: EntryPlace,
     ) -> io::Result<()> {
         let LogOptions {
@@ -32,7 +33,7 @@ impl<D: Disk> Log<D> {
             segment_ms,
         } = self.options;
         let fits = self.segments.last().is_some_and(|active| {
-            let too_late = exceeds_segment_ms(active.index.time_first(), time_max, segment_ms);
+            let too_late = exceeds_segment_ms(active.first_age_origin(), age_origin, segment_ms);
             let is_allowed = place.allows(
                 active.header.base_offset,
                 active.next_offset,
@@ -188,6 +189,7 @@ impl<D: Disk> Log<D> {
             written: entries_at,
             allocated,
             index: SparseIndex::default(),
+            times: SegmentTimes::new(self.files.disk.now()),
             dirty: Dirty::default(),
             is_snapshot: false,
             has_footer: false,

@@ -42,6 +42,7 @@
 
 use crate::error::HeaderError;
 use crate::index::SparseIndex;
+use crate::segment_times::SegmentTimes;
 use raftline_proto::ids::{EntryId, GroupId, Index, Offset, Position, Term};
 use raftline_proto::limits::{REPLICAS_MAX, VOTERS_MAX};
 use raftline_proto::time::Timestamp;
@@ -433,6 +434,7 @@ pub(crate) struct Segment {
     /// The preallocated length of the file. Invariant: `written <= allocated`, unless a write failed.
     pub(crate) allocated: u64,
     pub(crate) index: SparseIndex,
+    pub(crate) times: SegmentTimes,
     /// The part of this segment that is not compacted yet. It is tracked only for a file that compaction wrote.
     pub(crate) dirty: Dirty,
     /// Whether the segment holds a snapshot.

@@ -1,4 +1,4 @@
-//! Trims the start of a log, and hides the deleted records that remain in its first segment from searches.
+//! Trims the start of a log.
 //!
 //! A trim has two steps, so that no caller blocks on the disk. First, the new first segment's header is marked and
 //! joins the next fsync. Once that is confirmed, the earlier segments are removed. Until then the log is unchanged.
@@ -7,16 +7,12 @@ use crate::disk::{Disk, DiskFile};
 use crate::error::ReadError;
 use crate::log::Log;
 use crate::segment::SegmentStart;
-use bytes::Bytes;
-use raftline_proto::batch::{BatchHeader, BatchView};
+use crate::segment_times::Age;
 use raftline_proto::command::TrimReason;
-use raftline_proto::entry::EntryKind;
 use raftline_proto::ids::{EntryId, Index, Offset, Position, Term};
 use raftline_proto::time::Timestamp;
 use std::io::{self, IoSlice};
-use std::ops::ControlFlow;
 use std::sync::Arc;
-use std::vec;
 
 /// A segment that is about to become the log's first, because retention is deleting the earlier ones. The change takes
 /// effect once the flag in its header is durable.
@@ -55,7 +51,7 @@ impl<D: Disk> Log<D> {
     ///
     /// The prefix consists of whole segments whose newest record is older than `older_than`, or without which at least
     /// `bytes_max` would remain. It excludes segments with an entry at or above `up_to`. The last segment expires only
-    /// by age.
+    /// by age. A segment whose age is in doubt stays until [`Log::defer_time_scan`] has read it.
     #[must_use]
     pub fn expired_prefix(
         &self,
@@ -63,7 +59,6 @@ impl<D: Disk> Log<D> {
         bytes_max: Option<u64>,
         up_to: Index,
     ) -> Option<ExpiredPrefix> {
-        let too_old = |time: Option<Timestamp>| older_than.is_some_and(|limit| time < Some(limit));
         let mut bytes_left = self.bytes();
         let mut prefix: Option<ExpiredPrefix> = None;
         let candidates = self
@@ -76,8 +71,8 @@ impl<D: Disk> Log<D> {
             let is_last = segment.header.sequence == self.segments.last()?.header.sequence;
             let exceeds_size =
                 !is_last && bytes_max.is_some_and(|bytes_max| bytes_left >= bytes_max);
-            let expired =
-                too_old(time) && (!is_last || time.is_some() && self.write_buffer.is_empty());
+            let is_old = older_than.is_some_and(|limit| segment.age(limit) == Age::Old);
+            let expired = is_old && (!is_last || time.is_some() && self.write_buffer.is_empty());
             if !(expired || exceeds_size) {
                 break;
             }
@@ -130,6 +125,9 @@ impl<D: Disk> Log<D> {
         let file = self.files.get(header.sequence)?;
         file.write_at(&[IoSlice::new(&header.encode())], 0)?;
         self.segments[nth].header = header;
+
+        // Otherwise each deletion would make the next segment young again at a restart.
+        file.set_modified(self.segments[nth].times.last_arrival);
 
         let sequence = header.sequence;
         let first = header.base_index();
@@ -214,63 +212,6 @@ impl<D: Disk> Log<D> {
         count.min(self.segments.len().saturating_sub(1))
     }
 
-    /// Returns the offset and timestamp of the first record at or after a timestamp, like [`Log::offset_at`], but
-    /// ignores records below `from`.
-    ///
-    /// # Errors
-    /// Fails if the log cannot be read.
-    pub fn offset_at_from(
-        &self,
-        timestamp: Timestamp,
-        from: Offset,
-        up_to: Offset,
-    ) -> Result<Option<(Offset, Timestamp)>, ReadError> {
-        match self.offset_at(timestamp, up_to)? {
-            // The match is a deleted record. Timestamps need not be ordered, so search the remaining records.
-            Some((offset, _)) if offset < from => self.search(from, up_to, |header, records| {
-                let first_match = (header.max_timestamp >= timestamp)
-                    .then(|| records().find(|(_, time)| *time >= timestamp))
-                    .flatten();
-                first_match.map_or(ControlFlow::Continue(()), ControlFlow::Break)
-            }),
-            first_match => Ok(first_match),
-        }
-    }
-
-    /// Returns the offset and timestamp of the record with the highest timestamp, like [`Log::newest`], but ignores
-    /// records below `from`.
-    ///
-    /// # Errors
-    /// Fails if the log cannot be read.
-    pub fn newest_from(
-        &self,
-        from: Offset,
-        up_to: Offset,
-    ) -> Result<Option<(Offset, Timestamp)>, ReadError> {
-        match self.newest(up_to)? {
-            Some((offset, _)) if offset < from => {
-                let mut newest: Option<(Offset, Timestamp)> = None;
-                let is_newer = |newest: Option<(Offset, Timestamp)>, time| {
-                    newest.is_none_or(|(_, newest_time)| newest_time < time)
-                };
-                self.search(from, up_to, |header, records| {
-                    if is_newer(newest, header.max_timestamp) {
-                        for record in records() {
-                            if is_newer(newest, record.1) {
-                                newest = Some(record);
-                            }
-                        }
-                    }
-
-                    ControlFlow::Continue(())
-                })?;
-
-                Ok(newest)
-            }
-            record_in_range => Ok(record_in_range),
-        }
-    }
-
     /// Returns the end offset of a term like [`Log::end_of_term`], but returns `None` if the term ends below the log
     /// start offset `from`. All replicas thus give the same answer about deleted records, although they remove segment
     /// files at different times.
@@ -286,63 +227,4 @@ impl<D: Disk> Log<D> {
         let term_end = self.end_of_term(term, up_to)?;
         Ok(term_end.filter(|(_, end)| *end >= from))
     }
-
-    /// Calls `visit` for each batch with records at or after `from`, passing its header and a function that decodes
-    /// those records. Unreadable records are skipped.
-    fn search(
-        &self,
-        from: Offset,
-        up_to: Offset,
-        mut visit: impl FnMut(
-            &BatchHeader,
-            &dyn Fn() -> vec::IntoIter<OffsetAndTime>,
-        ) -> ControlFlow<OffsetAndTime>,
-    ) -> Result<Option<OffsetAndTime>, ReadError> {
-        let Some((nth, point)) = self.locate_offset(from.max(self.start.1))? else {
-            return Ok(None);
-        };
-
-        // Use a single cursor, because a read view has too few index points to restart from.
-        let mut cursor = self.cursor_from(nth, point);
-        cursor.ahead(SEARCH_BYTES);
-
-        while let Some(location) = cursor.next_below(up_to)? {
-            let batch = cursor.payload(&location)?;
-            if location.header.next_offset() > up_to {
-                break;
-            }
-
-            if location.header.kind == EntryKind::Data && location.header.next_offset() > from {
-                let Ok(header) = BatchHeader::decode(&batch) else {
-                    break;
-                };
-                if let ControlFlow::Break(record) = visit(&header, &|| records_from(&batch, from)) {
-                    return Ok(Some(record));
-                }
-            }
-        }
-
-        Ok(None)
-    }
 }
-
-/// A record's offset and time.
-type OffsetAndTime = (Offset, Timestamp);
-
-fn records_from(batch: &Bytes, from: Offset) -> vec::IntoIter<OffsetAndTime> {
-    let Ok(view) = BatchView::open(batch) else {
-        return Vec::new().into_iter();
-    };
-
-    let records = view
-        .records()
-        .map_while(Result::ok)
-        .map(|record| (record.offset, record.timestamp));
-    records
-        .filter(|(offset, _)| *offset >= from)
-        .collect::<Vec<_>>()
-        .into_iter()
-}
-
-/// The read-ahead of a search.
-const SEARCH_BYTES: u64 = 1 << 20;

@@ -7,6 +7,7 @@ use crate::roll::grow;
 use crate::tail::{LogTail, TailLimits};
 use crate::write_buffer::Run;
 use bytes::{Bytes, BytesMut};
+use raftline_proto::time::Timestamp;
 use std::io::{self, IoSlice};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -47,10 +48,11 @@ impl<D: Disk> Log<D> {
     }
 
     fn write_within(&mut self, limits: Option<&TailLimits>) -> Result<(), AppendError> {
-        while let Some((bytes, time_max, place)) = self.write_buffer.first() {
+        let now = self.files.disk.now();
+        while let Some((bytes, age_origin, place)) = self.write_buffer.first(now) {
             let result = self
-                .roll_if_needed(bytes, time_max, place)
-                .and_then(|()| self.write_run(limits));
+                .roll_if_needed(bytes, age_origin, place)
+                .and_then(|()| self.write_run(limits, now));
             if let Err(source) = result {
                 self.write_buffer.clear();
                 return Err(AppendError {
@@ -65,7 +67,7 @@ impl<D: Disk> Log<D> {
     }
 
     /// Appends as many buffered entries as fit in the last segment, and at least one.
-    fn write_run(&mut self, limits: Option<&TailLimits>) -> io::Result<()> {
+    fn write_run(&mut self, limits: Option<&TailLimits>, now: Timestamp) -> io::Result<()> {
         let LogOptions {
             segment_bytes,
             segment_ms,
@@ -80,9 +82,10 @@ impl<D: Disk> Log<D> {
         let free_bytes = segment_bytes.saturating_sub(at);
         let run = self.write_buffer.run(
             free_bytes,
-            active.index.time_first(),
+            active.first_age_origin(),
             segment_ms,
             active.header.base_offset,
+            now,
         );
 
         grow(
@@ -107,7 +110,7 @@ impl<D: Disk> Log<D> {
             self.store_large(limits, &file, &run, at)?;
             None
         };
-        self.note_run(&run, copy);
+        self.note_run(&run, copy, &file, now);
         self.durability.note_written(&file, position);
 
         let last = self.last();
@@ -207,11 +210,12 @@ impl<D: Disk> Log<D> {
     }
 
     /// Removes the run from the buffer, and adds its entries to the last segment's index. Keeps `copy` for the journal.
-    fn note_run(&mut self, run: &Run, copy: Option<Bytes>) {
+    fn note_run(&mut self, run: &Run, copy: Option<Bytes>, file: &D::File, now: Timestamp) {
         let Some(active) = self.segments.last_mut() else {
             return;
         };
 
+        let previous_arrival = active.times.last_arrival;
         self.durability.redo.note(&active.header, active.end, copy);
         active.is_snapshot = self.write_buffer.begins_in_snapshot();
         for entry in self.write_buffer.entries(run) {
@@ -221,6 +225,16 @@ impl<D: Disk> Log<D> {
                 .note(active, self.options.segment_bytes, header, entry.payload());
             if let Some(payload) = entry.membership() {
                 self.memberships.push(header.id.index, payload);
+            }
+
+            if let Some(declared) = time_max {
+                let times = &mut active.times;
+                if active.index.time_first().is_none() {
+                    times.first_arrival = now;
+                }
+                times.last_arrival = times.last_arrival.max(now);
+                times.accuracy = times.accuracy.max(self.accuracy);
+                times.note_header(entry.payload(), declared);
             }
 
             active.index.note(&header, active.end, time_max);
@@ -238,7 +252,17 @@ impl<D: Disk> Log<D> {
             active.next_offset = header.next_offset();
         }
 
+        // An ordinary fsync omits the modification time. A power cut could restore the time from before the pause, and
+        // the new records would expire early.
+        let pause_ms = active.times.last_arrival.0 - previous_arrival.0;
+        if pause_ms > ARRIVAL_PAUSE_MS && active.depends_on_arrival() {
+            file.set_modified(active.times.last_arrival);
+        }
+
         active.written = active.end;
         self.write_buffer.advance(run);
     }
 }
+
+/// The pause between two batches after which the new arrival time is fsynced. The kernel writes it about this often.
+const ARRIVAL_PAUSE_MS: i64 = 30_000;

@@ -8,6 +8,7 @@ use raftline_proto::batch::STAMP_BYTES;
 use raftline_proto::command::Command;
 use raftline_proto::entry::{EntryHeader, EntryKind, HEADER_BYTES};
 use raftline_proto::ids::{EntryId, Index, Offset};
+use raftline_proto::record_time::age_origin;
 use raftline_proto::snapshot::SnapshotPart;
 use raftline_proto::time::Timestamp;
 use std::io::IoSlice;
@@ -54,6 +55,11 @@ pub(crate) struct Run {
 }
 
 impl BufferedEntry {
+    /// Returns the time from which the age of a batch that arrives `now` is counted.
+    fn age_origin(&self, now: Timestamp) -> Option<Timestamp> {
+        Some(age_origin(self.time_max?, now))
+    }
+
     /// Returns the payload as two consecutive parts.
     pub(crate) fn payload(&self) -> [&[u8]; 2] {
         match self.head_bytes {
@@ -144,11 +150,15 @@ impl WriteBuffer {
             .map(|entry| (entry.header.id, entry.header.next_offset()))
     }
 
-    /// Returns the first buffered entry's size, maximum timestamp and placement constraint.
-    pub(crate) fn first(&self) -> Option<(u64, Option<Timestamp>, EntryPlace)> {
-        self.entries
-            .get(self.written)
-            .map(|entry| (entry.header.entry_bytes(), entry.time_max, entry.place))
+    /// Returns the first buffered entry's size, age origin and placement constraint.
+    pub(crate) fn first(&self, now: Timestamp) -> Option<(u64, Option<Timestamp>, EntryPlace)> {
+        self.entries.get(self.written).map(|entry| {
+            (
+                entry.header.entry_bytes(),
+                entry.age_origin(now),
+                entry.place,
+            )
+        })
     }
 
     /// Returns the longest prefix of the buffered entries that can be written to one segment, and at least one entry.
@@ -160,6 +170,7 @@ impl WriteBuffer {
         time_first: Option<Timestamp>,
         segment_ms: i64,
         base_offset: Offset,
+        now: Timestamp,
     ) -> Run {
         let mut run = Run { count: 0, bytes: 0 };
         let mut time_first = time_first;
@@ -167,7 +178,7 @@ impl WriteBuffer {
         for entry in &self.entries[self.written..] {
             let bytes = run.bytes + entry.header.entry_bytes();
             let fits = bytes <= bytes_max
-                && !exceeds_segment_ms(time_first, entry.time_max, segment_ms)
+                && !exceeds_segment_ms(time_first, entry.age_origin(now), segment_ms)
                 && entry
                     .place
                     .allows(base_offset, entry.header.base_offset, in_snapshot);
@@ -175,7 +186,7 @@ impl WriteBuffer {
                 break;
             }
 
-            time_first = time_first.or(entry.time_max);
+            time_first = time_first.or(entry.age_origin(now));
             run = Run {
                 count: run.count + 1,
                 bytes,

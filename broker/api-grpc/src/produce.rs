@@ -353,7 +353,7 @@ impl ProduceReader {
         let group = hosted_group(&self.broker, &image, named)?;
         let partitions = &self.broker.partitions;
         let mut budget = ScanBudget::new(&self.context);
-        let info = self
+        let (bytes, info) = self
             .broker
             .batches
             .check(writable, &bytes, &mut budget)

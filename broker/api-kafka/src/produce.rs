@@ -237,13 +237,13 @@ async fn begin(
         return refused(ErrorCode::InvalidRequest, REPEATED_PARTITION.into());
     }
 
-    let info = match listener
+    let (bytes, info) = match listener
         .broker
         .batches
         .check(writable, &bytes, &mut work.budget)
         .await
     {
-        Ok(info) => info,
+        Ok(checked) => checked,
         Err(BatchRefusal::Undecided) => {
             return refused(ErrorCode::LeaderNotAvailable, SCHEMAS_UNDECIDED.into());
         }

@@ -38,6 +38,7 @@ pub fn rounds(disk: &SimDisk, shard: usize, groups: u64) -> SyncRound<SimDisk> {
         let config = LogConfig {
             segment_bytes: 64 << 20,
             segment_ms: i64::MAX,
+            checks_headers: true,
         };
         assert!(matches!(
             turn(vec![Effect::Open { group, config }])[..],

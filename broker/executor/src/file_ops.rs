@@ -9,13 +9,14 @@ use std::path::PathBuf;
 use raftline_proto::ids::GroupId;
 use raftline_shard::types::{Event, FailureCause};
 use raftline_storage::{
-    Disk, FooterJob, InstallError, JournalJob, JournalJobDone, SegmentInstall, StateFile,
-    is_out_of_descriptors,
+    DeferredRead, Disk, FooterJob, InstallError, JournalJob, JournalJobDone, SegmentInstall,
+    StateFile, is_out_of_descriptors,
 };
 
 use super::open_logs::OpenLogs;
 use super::repair::{RepairJob, RepairJobDone};
 use super::shipping::{StagingJob, StagingJobDone};
+use super::time_scans::TimeScans;
 use super::trash::Trash;
 use super::{Environment, Executor};
 use crate::limits;
@@ -25,6 +26,7 @@ use crate::payload::Payload;
 pub struct FileWork<D: Disk> {
     disk: D,
     footer: Option<FooterJob<D>>,
+    time_scan: Option<(GroupId, Option<DeferredRead<()>>)>,
     journal: Option<JournalJob<D>>,
     repair: Option<RepairJob<D>>,
     staging: Vec<StagingJob<D>>,
@@ -39,6 +41,8 @@ pub struct FileWork<D: Disk> {
 
 /// The result of a [`FileWork`], to pass to [`Executor::files_done`].
 pub struct FileWorkDone<D: Disk> {
+    /// The log whose scan of timestamps is complete or has failed.
+    ended_time_scan: Option<GroupId>,
     placed: Option<Placed<D>>,
     repaired: Option<RepairJobDone<D>>,
     stored: Vec<StagingJobDone>,
@@ -63,6 +67,7 @@ impl<D: Disk> FileWork<D> {
         let Self {
             disk,
             footer,
+            time_scan,
             journal,
             repair,
             staging,
@@ -76,6 +81,13 @@ impl<D: Disk> FileWork<D> {
         if let Some(Err(error)) = footer.map(|footer| footer.run()) {
             tracing::debug!(%error, "failed to write the index of a closed segment, so the broker must scan \
                 the whole segment at its next start");
+        }
+
+        let mut ended_time_scan = None;
+        if let Some((group, step)) = time_scan
+            && step.and_then(DeferredRead::run).is_none()
+        {
+            ended_time_scan = Some(group);
         }
 
         let stored = staging.into_iter().filter_map(StagingJob::run).collect();
@@ -135,6 +147,7 @@ impl<D: Disk> FileWork<D> {
         }
 
         FileWorkDone {
+            ended_time_scan,
             stored,
             journal,
             placed,
@@ -153,6 +166,7 @@ pub(crate) struct FileQueue {
     /// The logs that may have a sealed segment whose footer (its index and summary) is not written yet.
     footers_due: BTreeSet<GroupId>,
     footer_from_bytes: u64,
+    pub(crate) time_scans: TimeScans,
 }
 
 impl FileQueue {
@@ -161,6 +175,7 @@ impl FileQueue {
             is_busy: false,
             footers_due: BTreeSet::new(),
             footer_from_bytes: limits::FOOTER_FROM_BYTES,
+            time_scans: TimeScans::new(),
         }
     }
 
@@ -232,6 +247,7 @@ impl<D: Disk> Executor<D> {
         }
 
         let footer = self.file_queue.next_footer(&mut self.logs, &self.state);
+        let time_scan = self.file_queue.time_scans.next_step(&mut self.logs);
         let repair = self.next_repair();
 
         // A compaction opens files by name, so its group's directory is renamed only after it returns.
@@ -240,6 +256,7 @@ impl<D: Disk> Executor<D> {
             .take_renames(|group| self.compactions.is_compacting(group));
         let journal = self.journal.next_job();
         let has_files = footer.is_some()
+            || time_scan.is_some()
             || journal.is_some()
             || repair.is_some()
             || !(self.garbage.old_files.is_empty() && self.shipments.jobs.is_empty());
@@ -260,6 +277,7 @@ impl<D: Disk> Executor<D> {
             disk: self.disk.clone(),
             repair,
             footer,
+            time_scan,
             journal,
             placement,
             groups_dir: self.groups_dir.clone(),
@@ -294,6 +312,11 @@ impl<D: Disk> Executor<D> {
         if let Some(placed) = done.placed {
             self.file_queue.check_footers(placed.group);
             self.placed(placed, outside, answers);
+        }
+
+        if let Some(group) = done.ended_time_scan {
+            self.file_queue.time_scans.finish(group);
+            answers.push(Event::TimesScanned { group });
         }
 
         if let Some(repaired) = done.repaired {

@@ -58,6 +58,7 @@ mod sync_queue;
 mod sync_round;
 #[cfg(test)]
 mod tests;
+mod time_scans;
 pub mod trash;
 mod vote_recovery;
 
@@ -439,6 +440,7 @@ impl<D: Disk> Executor<D> {
                 self.deletions.configure(group, config);
                 if let Some(open) = self.logs.groups.get_mut(&group) {
                     open.log.configure(log_options(config));
+                    open.log.set_checks_headers(config.checks_headers);
                 }
             }
             Effect::Followed { through } => {

@@ -152,6 +152,7 @@ impl<D: Disk> Executor<D> {
         match result {
             Ok(mut log) => {
                 log.configure(log_options(config));
+                log.set_checks_headers(config.checks_headers);
                 log.remove_later();
                 let recovery = log.take_recovery();
                 self.shipments

@@ -424,6 +424,10 @@ impl<D: Disk> Executor<D> {
         let Some(open) = self.logs.groups.get(&group) else {
             return;
         };
+        self.file_queue
+            .time_scans
+            .request(group, &open.log, older_than, up_to);
+
         let outlived = open.log.expired_prefix(older_than, bytes_max, up_to);
         let outlived = outlived.map(|outlived| ExpiredPrefix {
             below: outlived.below,
@@ -432,14 +436,28 @@ impl<D: Disk> Executor<D> {
         answers.push(Event::ExpiredFound { group, outlived });
     }
 
+    /// Returns the groups whose log has a timestamp more than a century ahead.
+    pub fn far_future_logs(&self) -> Vec<GroupId> {
+        self.logs
+            .groups
+            .iter()
+            .filter(|(_, open)| open.log.has_far_future_time())
+            .map(|(group, _)| *group)
+            .collect()
+    }
+
     /// Measures a tiered log's segments against the limits of local retention.
     pub(crate) fn measure_local(
-        &self,
+        &mut self,
         group: GroupId,
         (older_than, bytes_max): (Option<Timestamp>, Option<u64>),
         up_to: Index,
     ) -> Option<Event<Payload>> {
-        let log = self.log(group)?;
+        let log = &self.logs.groups.get(&group)?.log;
+        self.file_queue
+            .time_scans
+            .request(group, log, older_than, up_to);
+
         let expired = log.expired_prefix(older_than, bytes_max, up_to);
         let extent = LocalExtent {
             from: log.start().1,

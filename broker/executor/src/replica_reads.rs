@@ -376,10 +376,16 @@ impl<D: Disk> Executor<D> {
         answers: &mut Vec<Event<Payload>>,
     ) {
         let request = search.request;
+        let is_by_time = !matches!(search.by, FindBy::EndOfTerm(_));
         let found = self
             .logs
             .touch_for_read(group)
-            .map(|open| found.map_or_else(|| search.run(&open.log), Ok));
+            .and_then(|open| match found {
+                Some(found) => Ok(Ok(found)),
+                // Reading whole segments would stall the shard. The client retries, and the scrub finds any damage.
+                None if is_by_time && open.log.has_doubtful_headers() => Err(FetchError::Busy),
+                None => Ok(search.run(&open.log)),
+            });
         let refuse = |why| OutReply::Shard(Reply::Offset(Err(why)));
 
         match found {

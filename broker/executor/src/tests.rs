@@ -490,6 +490,7 @@ fn log_opened_in_the_background_is_replayed_when_its_job_returns() {
         config: LogConfig {
             segment_bytes: 4096,
             segment_ms: i64::MAX,
+            checks_headers: true,
         },
     });
     assert!(after.turn().is_empty());
@@ -553,6 +554,7 @@ fn growing_log_creates_and_renames_no_files_on_the_shard_thread() {
     let config = LogConfig {
         segment_bytes: 200_000,
         segment_ms: i64::MAX,
+        checks_headers: true,
     };
     machine.effects.push(Effect::Open {
         group: GROUP,

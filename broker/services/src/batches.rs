@@ -11,7 +11,8 @@ use super::schemas::SchemaRegistry;
 use bytes::Bytes;
 use raftline_common::clock::Clock;
 use raftline_engine::view::NodeView;
-use raftline_proto::batch::{self, BatchError, Record, RecordError, RecordPart};
+use raftline_proto::batch::corrections::with_create_time;
+use raftline_proto::batch::{self, BatchError, BatchHeader, Record, RecordError, RecordPart};
 use raftline_proto::entry::BatchInfo;
 use raftline_proto::time::Timestamp;
 use raftline_shard::topic_configs::{
@@ -69,7 +70,8 @@ impl BatchValidator {
         }
     }
 
-    /// Validates a batch for a topic.
+    /// Validates a batch for a topic, and returns the bytes to append. As in Kafka, these have the right timestamp
+    /// type, max timestamp and, if compressed, offset deltas, whatever the producer sent.
     ///
     /// # Errors
     /// The first problem that was found.
@@ -78,29 +80,74 @@ impl BatchValidator {
         topic: Writable<'_>,
         bytes: &Bytes,
         budget: &mut ScanBudget<'_>,
-    ) -> Result<BatchInfo, BatchRefusal> {
+    ) -> Result<(Bytes, BatchInfo), BatchRefusal> {
         let topic = topic.topic();
-        let info = batch::validate(bytes).map_err(BatchRefusal::Invalid)?;
-        let is_compressed = batch::is_compressed(bytes);
+        let mut bytes = if batch::is_log_append_time(bytes) {
+            let header = batch::check_crc(bytes)?;
+            with_create_time(bytes, header, header.max_timestamp)
+        } else {
+            bytes.clone()
+        };
+
+        let mut info = batch::validate(&bytes)?;
+        let is_compressed = batch::is_compressed(&bytes);
         if is_compressed {
-            budget.admit(bytes)?;
+            budget.admit(&bytes)?;
         }
 
         let rules = RecordRules::of(&topic.configs, self.clock.now().wall);
         // These futures are boxed to keep the future of the common case small.
         if rules.restrict() || (is_compressed && validates_compressed(&topic.configs)) {
-            Box::pin(self.scan(budget, bytes, rules))
-                .await?
-                .1
-                .map_err(BatchRefusal::Invalid)?;
+            (bytes, info) = Box::pin(self.check_records(budget, bytes, info, rules)).await?;
+        } else if is_compressed && info.max_timestamp < info.base_timestamp {
+            // The header is plainly wrong. The topic trusts its producers, so unreadable records are no error.
+            if let (rules, Ok(())) = Box::pin(self.scan(budget, &bytes, rules)).await? {
+                info.max_timestamp = rules.max_timestamp;
+            }
         }
 
         for part in [RecordPart::Key, RecordPart::Value] {
             if let Some(strategy) = schema_validation(&topic.configs, part) {
-                Box::pin(self.check_schemas(topic, (part, strategy), bytes, budget)).await?;
+                Box::pin(self.check_schemas(topic, (part, strategy), &bytes, budget)).await?;
             }
         }
-        Ok(info)
+
+        if !batch::has_max_timestamp(&bytes, info.max_timestamp) {
+            bytes = with_create_time(&bytes, BatchHeader::decode(&bytes)?, info.max_timestamp);
+        }
+        Ok((bytes, info))
+    }
+
+    /// Checks every record, and renumbers the records if necessary. The result has their real max timestamp.
+    async fn check_records(
+        &self,
+        budget: &mut ScanBudget<'_>,
+        mut bytes: Bytes,
+        mut info: BatchInfo,
+        rules: RecordRules,
+    ) -> Result<(Bytes, BatchInfo), BatchRefusal> {
+        let (mut visited, mut result) = self.scan(budget, &bytes, rules).await?;
+
+        if let Err(BatchError::Record {
+            reason: RecordError::OffsetDelta { .. },
+            ..
+        }) = result
+            && let Some(renumbered) = self.renumber(budget, &bytes).await?
+        {
+            bytes = renumbered;
+            info = batch::validate(&bytes)?;
+            (visited, result) = self.scan(budget, &bytes, rules).await?;
+        }
+
+        result?;
+        info.max_timestamp = visited.max_timestamp;
+        Ok((bytes, info))
+    }
+}
+
+impl From<BatchError> for BatchRefusal {
+    fn from(error: BatchError) -> Self {
+        Self::Invalid(error)
     }
 }
 
@@ -110,6 +157,8 @@ struct RecordRules {
     needs_keys: bool,
     /// The earliest and the latest timestamp that is accepted.
     timestamps: Option<(Timestamp, Timestamp)>,
+    /// The greatest timestamp of the records visited so far.
+    max_timestamp: Timestamp,
 }
 
 impl RecordRules {
@@ -117,6 +166,7 @@ impl RecordRules {
         Self {
             needs_keys: Cleanup::of(configs).compacts(),
             timestamps: valid_timestamp_range(configs, now),
+            max_timestamp: Timestamp(i64::MIN),
         }
     }
 
@@ -128,15 +178,17 @@ impl RecordRules {
 
 impl RecordVisitor for RecordRules {
     fn visit(&mut self, _: u32, record: &Record<'_>) -> Result<(), RecordError> {
-        let Self {
-            needs_keys,
-            timestamps,
-        } = *self;
-        if needs_keys && record.key.is_none() {
+        self.max_timestamp = self.max_timestamp.max(record.timestamp);
+        if self.needs_keys && record.key.is_none() {
             return Err(RecordError::NoKey);
         }
 
-        match timestamps {
+        // As in Kafka, the limits do not apply to a record without a timestamp.
+        if record.timestamp == Timestamp(-1) {
+            return Ok(());
+        }
+
+        match self.timestamps {
             Some((first, last)) if !(first..=last).contains(&record.timestamp) => {
                 Err(RecordError::TimestampRefused {
                     found: record.timestamp,
@@ -205,6 +257,7 @@ mod tests {
             };
 
             assert_eq!(check(&[4000, 6000, 5000]), None, "{codec}");
+            assert_eq!(check(&[-1, 5000]), None, "{codec}");
             assert_eq!(check(&[5000, 3999, 5000]), Some((1, 3999)), "{codec}");
             assert_eq!(check(&[5000, 5000, 6001]), Some((2, 6001)), "{codec}");
         }

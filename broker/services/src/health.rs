@@ -58,6 +58,8 @@ pub struct Health {
     pub stopping: CancellationToken,
     /// The names of the replicas that have not caught up since the start. `None` before the first check.
     behind: Mutex<Option<BTreeMap<GroupId, String>>>,
+    /// The partitions that had a timestamp more than a century ahead when the logs were last measured.
+    far_future_logs: Mutex<BTreeSet<GroupId>>,
 }
 
 impl Health {
@@ -91,6 +93,7 @@ impl Health {
             slots,
             stopping,
             behind: Mutex::default(),
+            far_future_logs: Mutex::default(),
         }
     }
 
@@ -180,7 +183,42 @@ impl Health {
                 self.view.name_of(group)
             )
         }));
+        warnings.extend(self.far_future_warning());
         warnings
+    }
+
+    /// Replaces the list of local logs that have a timestamp more than a century ahead, and adds the partitions that
+    /// have one in the bucket.
+    pub(crate) fn set_far_future_logs(&self, groups: impl Iterator<Item = GroupId>) {
+        let uploaded = self
+            .tiering
+            .statuses()
+            .into_iter()
+            .filter(|status| status.has_far_future_time)
+            .map(|status| GroupId(status.group));
+
+        *self.far_future_logs.lock() = groups.chain(uploaded).collect();
+    }
+
+    /// Names only the partitions that this broker leads, so that the cluster's health names each one once.
+    fn far_future_warning(&self) -> Option<String> {
+        let mut partitions = Vec::new();
+        for group in self.far_future_logs.lock().iter() {
+            let leader = self.view.leader(*group).and_then(|known| known.leader);
+            if leader == Some(self.identity.node()) {
+                partitions.push(self.view.name_of(*group));
+            }
+        }
+        if partitions.is_empty() {
+            return None;
+        }
+
+        Some(format!(
+            "records in {} have timestamps more than a century ahead, so retention counts their age from their \
+             arrival. Check that the producers send milliseconds, or set message.timestamp.after.max.ms to reject \
+             such records",
+            named(&partitions)
+        ))
     }
 
     /// Returns the warnings about cluster links, which [`Health::warnings`] does not include.

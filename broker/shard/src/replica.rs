@@ -635,6 +635,7 @@ mod tests {
         let log_config = LogConfig {
             segment_bytes: 4096,
             segment_ms: 1000,
+            checks_headers: true,
         };
         let mut replica = Replica {
             group: Group::new(id, NODE, vec![NODE], log_config),

@@ -373,6 +373,8 @@ pub struct Settings {
     pub delete_retention_ms: i64,
     /// Whether the topic is the log of an application's state machine.
     pub is_machine_log: bool,
+    /// The value of `raftline.validate.compressed`.
+    pub validates_compressed: bool,
     /// The value of `raftline.read.only`.
     pub is_read_only: bool,
     /// The generation and the phase of the topic's current or last link.
@@ -443,6 +445,7 @@ impl Settings {
             compaction_lag_ms_max: Some(value(&MAX_COMPACTION_LAG_MS)).filter(|ms| *ms < i64::MAX),
             delete_retention_ms: value(&DELETE_RETENTION_MS),
             is_machine_log: machines::machine_of(configs).is_some(),
+            validates_compressed: validates_compressed(configs),
             is_read_only: links::is_read_only(configs),
             link: None,
         }
@@ -466,6 +469,7 @@ impl Settings {
         LogConfig {
             segment_bytes: self.segment_bytes,
             segment_ms: self.segment_ms,
+            checks_headers: self.validates_compressed,
         }
     }
 }

@@ -44,6 +44,14 @@ pub trait LeaderLog: Send + Sync {
     /// Waits until a transfer may hold `bytes`. The archiver holds at most one reservation.
     fn reserve(&self, bytes: u64) -> impl Future<Output = Self::Reservation> + Send;
 
+    /// Runs work that may take long, where it delays no request. Returns `None` if the broker is stopping.
+    fn compute<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> impl Future<Output = Option<T>> + Send {
+        std::future::ready(Some(work()))
+    }
+
     /// Reads the clocks.
     fn now(&self) -> Now;
 }
@@ -73,6 +81,8 @@ pub struct UploadPolicy {
     pub lag: Duration,
     /// The number of rows in a page, at least 4.
     pub page_rows: usize,
+    /// Whether the feature level allows [`Row::times`].
+    pub stores_times: bool,
 }
 
 /// The outcome of [`Archiver::step`].
@@ -108,6 +118,7 @@ impl Default for UploadPolicy {
             lag_bytes: OBJECT_BYTES,
             lag: UPLOAD_DELAY,
             page_rows: PAGE_ROWS,
+            stores_times: true,
         }
     }
 }

@@ -14,6 +14,10 @@ pub const CHUNK_BYTES_MAX: u32 = 32 << 20;
 /// The bytes that an upload reads from its partition at a time.
 pub const READ_BYTES: u64 = 1 << 20;
 
+/// The decompressed bytes after which an upload lets others read their timestamps, and after which a search trusts
+/// every plausible batch header.
+pub const SCAN_BYTES_MAX: u64 = 32 << 20;
+
 /// The number of rows that move from a manifest into one page.
 pub const PAGE_ROWS: usize = 256;
 

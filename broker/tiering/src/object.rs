@@ -12,11 +12,12 @@
 
 use crate::limits::BLOCK_BYTES;
 use bytes::Bytes;
-use raftline_proto::batch::{BatchError, BatchHeader, marker};
+use raftline_proto::batch::{BatchError, BatchHeader, RecordTimes, marker};
 use raftline_proto::cursor::{Reader, Writer};
 use raftline_proto::ids::{Offset, ProducerId, Term};
-use raftline_proto::manifest::{Chunk, ObjectId, Row};
+use raftline_proto::manifest::{Chunk, ObjectId, Row, RowTimes};
 use raftline_proto::payload::PayloadError;
+use raftline_proto::record_time::HeaderAccuracy;
 use raftline_proto::time::Timestamp;
 use raftline_proto::transactions::{AbortedRange, Outcome};
 use std::collections::BTreeMap;
@@ -57,6 +58,7 @@ pub(crate) struct ObjectBuilder {
     block: Vec<u8>,
     block_up_to: Offset,
     block_max_timestamp: Timestamp,
+    times: RecordTimes,
 }
 
 /// The value of [`Row::max_timestamp`] without any record.
@@ -105,6 +107,7 @@ impl ObjectBuilder {
             block: Vec::new(),
             block_up_to: Offset::ZERO,
             block_max_timestamp: NO_TIMESTAMP,
+            times: RecordTimes::default(),
         }
     }
 
@@ -113,7 +116,13 @@ impl ObjectBuilder {
     }
 
     /// Copies the next batch, so that a slow upload keeps no segment mapped.
-    pub fn push(&mut self, header: &BatchHeader, batch: &[u8], aborted: Option<AbortedRange>) {
+    pub fn push(
+        &mut self,
+        header: &BatchHeader,
+        batch: &[u8],
+        times: RecordTimes,
+        aborted: Option<AbortedRange>,
+    ) {
         if self.block.len() + batch.len() > BLOCK_BYTES {
             self.end_block();
             self.block.reserve_exact(BLOCK_BYTES.max(batch.len()));
@@ -127,9 +136,10 @@ impl ObjectBuilder {
 
         self.block.extend_from_slice(batch);
         self.block_up_to = header.next_offset();
-        if header.record_count > 0 {
-            self.block_max_timestamp = self.block_max_timestamp.max(header.max_timestamp);
-        }
+        self.block_max_timestamp = self
+            .block_max_timestamp
+            .max(times.max.unwrap_or(NO_TIMESTAMP));
+        self.times.merge(times);
     }
 
     /// Returns the object's row and its bytes.
@@ -148,16 +158,14 @@ impl ObjectBuilder {
             up_to: offsets.end,
             stable: open.0.values().copied().min().unwrap_or(offsets.end),
             last_term: self.footer.terms.last().map_or(Term::ZERO, |last| last.0),
-            max_timestamp: self
-                .footer
-                .blocks
-                .iter()
-                .map(|block| block.max_timestamp)
-                .max()
-                .unwrap_or(NO_TIMESTAMP),
+            max_timestamp: self.times.max.unwrap_or(NO_TIMESTAMP),
             uploaded_at: now,
             batch_bytes: self.position.into(),
             has_aborts: !self.footer.aborted.is_empty(),
+            times: Some(RowTimes {
+                age_origin: self.times.age_origin(now).unwrap_or(NO_TIMESTAMP),
+                has_wrong_header: self.times.accuracy == HeaderAccuracy::Wrong,
+            }),
         };
 
         self.parts.push(footer);

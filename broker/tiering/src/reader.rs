@@ -1,5 +1,6 @@
 //! Reads a partition's records from the bucket. A read returns verified batches or an error, and never skips a record.
 
+mod rescan;
 mod searches;
 
 use crate::bucket::BucketError;

@@ -4,13 +4,15 @@ use super::record::Records;
 use super::{BatchError, BatchHeader, CRC_FROM, Codec, HEADER_BYTES};
 use crate::entry::BatchInfo;
 use crate::limits::BATCH_BYTES_MAX;
+use crate::time::Timestamp;
 
 /// The attribute bits that a producer may set: the codec and the transactional flag.
 const CLIENT_ATTRIBUTES: u16 = 0x7 | super::TRANSACTIONAL;
 
 /// Validates a batch that a client wants to append. It must be exactly one batch of format 2, with base offset 0,
 /// consecutive offsets, a known codec, no marker, consistent producer fields and a valid checksum. The records of
-/// an uncompressed batch are also checked; [`super::scan`] checks compressed ones.
+/// an uncompressed batch are also checked, and give the result its max timestamp; [`super::scan`] checks
+/// compressed ones.
 ///
 /// # Errors
 /// Returns the first problem found.
@@ -52,12 +54,15 @@ pub fn validate(bytes: &[u8]) -> Result<BatchInfo, BatchError> {
         });
     }
 
+    let mut info = header.info();
     if attributes.codec()? == Codec::None {
+        info.max_timestamp = Timestamp(i64::MIN);
         for record in Records::new(&header, &bytes[HEADER_BYTES..]) {
-            record?;
+            info.max_timestamp = info.max_timestamp.max(record?.timestamp);
         }
     }
-    Ok(header.info())
+
+    Ok(info)
 }
 
 /// Checks that `bytes` are exactly one batch with a valid checksum. This is enough for reading a stored batch.

@@ -6,14 +6,15 @@
 //! revision  u64 term, u64 number
 //! frontier  u64 compacted up to, u32 count, and for each open transaction u64 producer, u64 first offset
 //! rows      u32 count, and for each: chunk, u64 from, u64 up to, u64 stable, u64 last term,
-//!           i64 max timestamp, i64 upload time, u64 bytes, u8 1 if it has aborts
+//!           i64 max timestamp, i64 upload time, u64 bytes, u8 flags, and with flag 2 an i64 age origin
+//! flags     1 has aborts; since feature level 17: 2 has an age origin, 4 has a wrong batch header
 //! chunk     u128 cluster, revision, u64 nonce, u8 kind (0 batches, 1 page, 2 manifest),
 //!           u32 position, u32 bytes, u32 checksum
 //! ```
 
 use super::{
-    Chunk, Frontier, Manifest, ManifestChange, ObjectId, ObjectKind, Revision, Row, Splice,
-    are_consecutive,
+    Chunk, Frontier, Manifest, ManifestChange, ObjectId, ObjectKind, Revision, Row, RowTimes,
+    Splice, are_consecutive,
 };
 use crate::cursor::{Reader, Writer};
 use crate::ids::{ClusterId, Offset, ProducerId, Term};
@@ -141,7 +142,20 @@ pub fn encode_rows(writer: &mut Writer, rows: &[Row]) {
         writer.u64(row.max_timestamp.0.cast_unsigned());
         writer.u64(row.uploaded_at.0.cast_unsigned());
         writer.u64(row.batch_bytes);
-        writer.u8(row.has_aborts.into());
+
+        let aborts = if row.has_aborts { HAS_ABORTS } else { 0 };
+        match row.times {
+            Some(times) => {
+                let wrong_header = if times.has_wrong_header {
+                    HAS_WRONG_HEADER
+                } else {
+                    0
+                };
+                writer.u8(aborts | HAS_TIMES | wrong_header);
+                writer.u64(times.age_origin.0.cast_unsigned());
+            }
+            None => writer.u8(aborts),
+        }
     }
 }
 
@@ -154,7 +168,7 @@ pub fn decode_rows(reader: &mut Reader<'_>) -> Result<Vec<Row>, PayloadError> {
     let mut rows = Vec::with_capacity(count);
 
     for _ in 0..count {
-        rows.push(Row {
+        let mut row = Row {
             index: Chunk::decode(reader)?,
             from: Offset(reader.u64()?),
             up_to: Offset(reader.u64()?),
@@ -163,12 +177,22 @@ pub fn decode_rows(reader: &mut Reader<'_>) -> Result<Vec<Row>, PayloadError> {
             max_timestamp: Timestamp(reader.u64()?.cast_signed()),
             uploaded_at: Timestamp(reader.u64()?.cast_signed()),
             batch_bytes: reader.u64()?,
-            has_aborts: match reader.u8()? {
-                0 => false,
-                1 => true,
-                found => return Err(PayloadError::Tag { found }),
-            },
-        });
+            has_aborts: false,
+            times: None,
+        };
+
+        let flags = reader.u8()?;
+        row.has_aborts = flags & HAS_ABORTS != 0;
+        if flags & !(HAS_ABORTS | HAS_WRONG_HEADER) == HAS_TIMES {
+            row.times = Some(RowTimes {
+                age_origin: Timestamp(reader.u64()?.cast_signed()),
+                has_wrong_header: flags & HAS_WRONG_HEADER != 0,
+            });
+        } else if flags & !HAS_ABORTS != 0 {
+            return Err(PayloadError::Tag { found: flags });
+        }
+
+        rows.push(row);
     }
 
     if !are_consecutive(&rows) {
@@ -223,7 +247,12 @@ fn put_count(writer: &mut Writer, count: usize) {
     writer.u32(u32::try_from(count).expect("a manifest's lists are bounded"));
 }
 
+/// The size of a row without its optional fields.
 const ROW_BYTES: usize = 110;
+
+const HAS_ABORTS: u8 = 1;
+const HAS_TIMES: u8 = 2;
+const HAS_WRONG_HEADER: u8 = 4;
 
 const TAG_SNAPSHOT: u8 = 1;
 const TAG_SPLICE: u8 = 2;

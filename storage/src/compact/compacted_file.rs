@@ -6,10 +6,12 @@ use crate::error::CompactionError;
 use crate::index::{SparseIndex, batch_time_max};
 use crate::recover::Frame;
 use crate::segment::{CompactedRange, Dirty, Segment, SegmentHeader, encode_membership};
+use crate::segment_times::SegmentTimes;
 use bytes::Bytes;
 use raftline_proto::entry::EntryHeader;
 use raftline_proto::entry::gap::Gap;
 use raftline_proto::ids::{Index, Offset, Position};
+use raftline_proto::record_time::age_origin;
 use raftline_proto::time::Timestamp;
 use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
@@ -32,6 +34,7 @@ pub(super) struct CompactedFile<D: Disk> {
     /// The file offset of the buffer's first byte.
     buffer_at: u64,
     index: SparseIndex,
+    times: SegmentTimes,
     dirty: Dirty,
     replaced: Vec<Replaced>,
 }
@@ -76,6 +79,7 @@ impl<D: Disk> CompactedFile<D> {
             buffer: Vec::new(),
             buffer_at: header.entries_at(),
             index: SparseIndex::default(),
+            times: first.times.clone(),
             dirty: Dirty {
                 at: header.entries_at(),
                 time: None,
@@ -111,9 +115,12 @@ impl<D: Disk> CompactedFile<D> {
         self.buffer_at + self.buffer.len() as u64
     }
 
-    /// Returns the timestamp of the first entry that has one.
+    /// Returns the time from which the age of the first batch is counted.
     pub(super) fn time_first(&self) -> Option<Timestamp> {
-        self.index.time_first()
+        Some(age_origin(
+            self.index.time_first()?,
+            self.times.first_arrival,
+        ))
     }
 
     /// Copies an entry, or a placeholder from an earlier compaction, into the compacted file unchanged.
@@ -195,6 +202,11 @@ impl<D: Disk> CompactedFile<D> {
 
     /// Extends the range of entries that this file covers to the end of the input segment `input`.
     pub(super) fn end_input(&mut self, input: &InputSegment) {
+        if input.time_max.is_some() {
+            self.times.merge(&input.times);
+        }
+        self.times.forget_scan();
+
         self.replaced.extend_from_slice(&input.replaced);
         self.range.last_sequence = self.range.last_sequence.max(input.header.last_sequence());
         self.range.up_to = input.up_to;
@@ -221,6 +233,7 @@ impl<D: Disk> CompactedFile<D> {
             written: self.range.end,
             allocated: self.range.end,
             index: self.index,
+            times: self.times,
             dirty: self.dirty,
             is_snapshot: false,
             has_footer: false,
@@ -254,6 +267,7 @@ impl<D: Disk> CompactedFile<D> {
             &[IoSlice::new(&header.encode()), IoSlice::new(&membership)],
             0,
         )?;
+        self.file.set_modified(self.times.last_arrival);
         self.file.sync_data()?;
         Ok(header)
     }

@@ -10,6 +10,7 @@ use crate::segment::{
     Dirty, HEAD_BYTES_MAX, SEGMENT_VERSION, Segment, SegmentHeader, crc32, sequence_of, u32_at,
 };
 use crate::segment_summary::SegmentSummary;
+use crate::segment_times::SegmentTimes;
 use bytes::Bytes;
 use raftline_proto::entry::gap::Gap;
 use raftline_proto::entry::{self, EntryError, EntryHeader, EntryKind};
@@ -34,6 +35,7 @@ pub(crate) struct Scanned {
     pub(crate) end: u64,
     pub(crate) next_offset: Offset,
     pub(crate) index: SparseIndex,
+    pub(crate) times: SegmentTimes,
     pub(crate) dirty: Dirty,
     /// Whether the segment holds a snapshot.
     pub(crate) is_snapshot: bool,
@@ -63,6 +65,7 @@ impl Scanned {
             end: header.entries_at(),
             next_offset: header.base_offset,
             index: SparseIndex::default(),
+            times: SegmentTimes::default(),
             dirty: Dirty {
                 at: header.entries_at(),
                 time: None,
@@ -193,8 +196,10 @@ fn scan_file<D: Disk>(
         });
     }
 
-    if let Some((footer_at, from_footer)) = footer::read(&*file, len, header).map_err(failed)? {
+    let modified = file.modified().map_err(failed)?;
+    if let Some((footer_at, mut from_footer)) = footer::read(&*file, len, header).map_err(failed)? {
         if header.position(from_footer.end) < footers.below && footers.except != Some(sequence) {
+            from_footer.times.set_arrival(modified);
             return Ok(Scan {
                 sequence,
                 len,
@@ -211,6 +216,7 @@ fn scan_file<D: Disk>(
     }
 
     let mut scanned = scan_entries(&mut reader, header, membership, |_| {}).map_err(failed)?;
+    scanned.times.set_arrival(modified);
     scanned.has_footer = reader.len < len;
     if let Damage::NewerEntry { found } = scanned.stop {
         return Err(newer(path, "entry", found.into(), entry::VERSION.into()));
@@ -241,6 +247,9 @@ pub(crate) fn scan_entries<F: DiskFile>(
                 let header = frame.header;
                 let time_max = batch_time_max(header.kind, [frame.payload(), &[]]);
                 scanned.index.note(&header, scanned.end, time_max);
+                if let Some(declared) = time_max {
+                    scanned.times.note_header([frame.payload(), &[]], declared);
+                }
                 scanned.is_snapshot = header.kind == EntryKind::Snapshot;
 
                 if scanned.is_snapshot {
@@ -494,6 +503,7 @@ pub(crate) fn truncate<F: DiskFile>(
 
     segment.dirty.time = segment.dirty.time.filter(|(index, _)| *index < from);
     segment.index = index;
+    segment.times.forget_scan();
     segment.up_to = from;
     segment.end = at;
     segment.next_offset = expected.offset;

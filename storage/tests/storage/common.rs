@@ -181,7 +181,7 @@ impl Writer {
         self.push(log, term, EntryKind::Data, 1, batch.into())
     }
 
-    fn push<D: Disk>(
+    pub fn push<D: Disk>(
         &mut self,
         log: &mut Log<D>,
         term: u64,

@@ -397,6 +397,8 @@ fn segment_is_sealed_when_it_exceeds_segment_ms() {
         2 * hour + 2,
         2 * hour,
         9 * hour,
+        99 * 365 * 24 * hour,
+        // Over a century ahead, so it counts by its arrival.
         i64::MAX,
     ];
 

@@ -17,6 +17,7 @@ mod model;
 mod power_disk;
 mod reads;
 mod real;
+mod record_times;
 mod recovery;
 mod repair;
 mod salvage;

@@ -28,6 +28,7 @@ mod operator_mistakes;
 mod protocol_mismatch;
 mod queue_commands;
 mod queues;
+mod record_times;
 mod recovery_procedures;
 mod released_data;
 mod released_examples;

@@ -60,6 +60,8 @@ pub enum Completion {
 pub struct ShardSizes {
     /// The bytes of each log.
     pub logs: Vec<(GroupId, u64)>,
+    /// The logs that have a timestamp more than a century ahead.
+    pub far_future_logs: Vec<GroupId>,
     /// Since when the oldest open transaction of each led partition has been open.
     pub oldest_transactions: Vec<(GroupId, raftline_proto::time::Monotonic)>,
     /// Bytes sent to each peer and not yet acknowledged.

@@ -453,6 +453,7 @@ fn route(event: &Event<Payload>) -> Route {
         | Event::CompactionFailed { group }
         | Event::Trimmed { group, .. }
         | Event::ExpiredFound { group, .. }
+        | Event::TimesScanned { group }
         | Event::LocalMeasured { group, .. }
         | Event::CopiesVerified { group, .. }
         | Event::TrimHeld { group, .. } => Route::Group(*group),

@@ -241,6 +241,7 @@ impl<S: PeerSender> ShardThread<S> {
                 Completion::Measure(asker) => drop(asker.send(ShardSizes {
                     in_flight: self.shard.in_flight(),
                     logs: self.executor.log_sizes(),
+                    far_future_logs: self.executor.far_future_logs(),
                     oldest_transactions: self.shard.oldest_transactions(),
                     read_and_held: self.executor.bytes_held(),
                 })),

@@ -140,6 +140,7 @@ fn retention_reports_the_new_log_start() {
         config: LogConfig {
             segment_bytes: 4096,
             segment_ms: i64::MAX,
+            checks_headers: true,
         },
     });
 
@@ -208,6 +209,7 @@ fn fetch_overtaken_by_retention_is_out_of_range_with_the_new_start() {
         config: LogConfig {
             segment_bytes: 4096,
             segment_ms: i64::MAX,
+            checks_headers: true,
         },
     });
 

@@ -88,6 +88,7 @@ fn writes_never_allocate_space_under_any_load() {
             config: LogConfig {
                 segment_bytes,
                 segment_ms,
+                checks_headers: true,
             },
         });
 
@@ -192,6 +193,7 @@ fn unused_file_preallocated_for_a_large_batch_is_not_a_torn_tail() {
         config: LogConfig {
             segment_bytes: 4096,
             segment_ms: i64::MAX,
+            checks_headers: true,
         },
     });
 

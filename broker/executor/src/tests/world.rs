@@ -346,6 +346,7 @@ pub fn open_effect(group: GroupId) -> Effect<Payload> {
         config: LogConfig {
             segment_bytes: 64 << 20,
             segment_ms: i64::MAX,
+            checks_headers: true,
         },
     }
 }

@@ -15,7 +15,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use raftline_engine::background::thread_pool::{Queued, ThreadPool};
 use raftline_proto::batch::{self, BatchError, Record, RecordError, Scanned};
-use raftline_proto::limits::BATCH_DECOMPRESSED_BYTES_MAX;
+use raftline_proto::limits::{BATCH_BYTES_MAX, BATCH_DECOMPRESSED_BYTES_MAX};
 use std::sync::Arc;
 use tokio::sync::oneshot;
 
@@ -103,23 +103,50 @@ impl BatchValidator {
             done
         } else {
             let batch = batch.clone();
-            let clock = self.clock;
-            let job = move || {
-                let began = clock.monotonic();
-                (
-                    run(&batch, BATCH_DECOMPRESSED_BYTES_MAX, visitor),
-                    clock.monotonic().since(began),
-                )
-            };
-            let finished = self.pool.run(&queue_name(budget.client), job).await;
-            let (done, took) = finished.ok_or(BatchRefusal::OverBudget)?;
-
-            self.admission.charge_time(budget.client, took);
-            done
+            let work = move || run(&batch, BATCH_DECOMPRESSED_BYTES_MAX, visitor);
+            self.run_for_client(budget.client, work).await?
         };
 
         budget.used_bytes += scanned.decompressed_bytes;
         Ok((visitor, scanned.result))
+    }
+
+    /// Returns a compressed batch with consecutive offset deltas, or `None` if it is malformed or too large.
+    ///
+    /// # Errors
+    /// [`BatchRefusal::OverBudget`] if the pool has no thread.
+    pub(super) async fn renumber(
+        &self,
+        budget: &mut ScanBudget<'_>,
+        batch: &Bytes,
+    ) -> Result<Option<Bytes>, BatchRefusal> {
+        let batch = batch.clone();
+        let work = move || batch::corrections::renumbered(&batch);
+        let renumbered = self.run_for_client(budget.client, work).await?;
+
+        budget.used_bytes += match &renumbered {
+            Some((_, decompressed_bytes)) => *decompressed_bytes,
+            None => BATCH_BYTES_MAX as usize,
+        };
+        Ok(renumbered.map(|(batch, _)| batch))
+    }
+
+    /// Runs `work` on the pool, and charges its time to the client.
+    async fn run_for_client<T: Send + 'static>(
+        &self,
+        client: &RequestContext,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, BatchRefusal> {
+        let clock = self.clock;
+        let job = move || {
+            let began = clock.monotonic();
+            (work(), clock.monotonic().since(began))
+        };
+        let finished = self.pool.run(&queue_name(client), job).await;
+        let (done, took) = finished.ok_or(BatchRefusal::OverBudget)?;
+
+        self.admission.charge_time(client, took);
+        Ok(done)
     }
 }
 

@@ -81,6 +81,9 @@ impl Inspection {
             here.groups.truncate(GROUPS_MAX);
             let lags = lags(&self.view, &groups, &replicas, &here.groups).await;
             let sizes = self.shards.sizes().await;
+            let far_future_logs = sizes.iter().flat_map(|shard| &shard.far_future_logs);
+            self.health.set_far_future_logs(far_future_logs.copied());
+
             let sample = HistorySample {
                 time: (wall + wait) / 1000,
                 produced: total(1),

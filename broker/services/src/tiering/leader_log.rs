@@ -123,6 +123,21 @@ impl LeaderLog for BudgetedLog {
             .await
     }
 
+    async fn compute<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Option<T> {
+        let permit = Arc::clone(&self.store.upload_scans)
+            .acquire_owned()
+            .await
+            .ok()?;
+        let job = move || {
+            let _permit = permit;
+            work()
+        };
+        tokio::task::spawn_blocking(job).await.ok()
+    }
+
     fn now(&self) -> Now {
         self.leader.clock.now()
     }

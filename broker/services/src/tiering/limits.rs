@@ -70,3 +70,6 @@ pub(super) const OVERDUE_MAX: Duration = Duration::from_secs(600);
 /// The age of the newest consistent backup that causes a warning, in backup intervals, and its lower bound.
 pub(super) const BACKUP_INTERVALS_MAX: u32 = 3;
 pub(super) const BACKUP_AGE_TOLERATED: Duration = Duration::from_secs(60);
+
+/// The uploads whose records are decompressed at once. Each holds a thread and one decompressed record.
+pub(super) const UPLOAD_SCANS_MAX: usize = 2;

@@ -25,6 +25,9 @@ pub struct UploadStatus {
     pub overdue_ms: u64,
     /// The objects that are still to be copied from the cluster from which this one was restored. A page counts as one.
     pub inherited_objects: u64,
+    /// Whether an uploaded record has a timestamp more than a century ahead.
+    #[serde(skip)]
+    pub has_far_future_time: bool,
     /// Whether the records that this leader found at its start are uploaded.
     pub has_caught_up: bool,
     /// The reason why the last attempt failed.

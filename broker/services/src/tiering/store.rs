@@ -2,7 +2,9 @@
 
 use super::budget::{MemoryBudget, ReservedBytes};
 use super::cache::{ChunkCache, out_of_memory};
-use super::limits::{DOWNLOAD_WAIT, LOG_INTERVAL, QUERIES_MAX, SMALL_CHUNK_BYTES};
+use super::limits::{
+    DOWNLOAD_WAIT, LOG_INTERVAL, QUERIES_MAX, SMALL_CHUNK_BYTES, UPLOAD_SCANS_MAX,
+};
 use super::metered_bucket::{MeteredBucket, Meters, RecentFailure};
 use bytes::Bytes;
 use raftline_common::log_limit::LogLimit;
@@ -27,6 +29,8 @@ pub(crate) struct Store {
     pub(super) read_failure: RecentFailure,
     background_memory: MemoryBudget,
     pub(super) upload_memory: MemoryBudget,
+    /// One permit for each thread that may read the timestamps of an upload.
+    pub(super) upload_scans: Arc<Semaphore>,
     pub(super) upload_log: LogLimit,
     pub(super) uploader_count: AtomicU32,
     pub(super) queries: Semaphore,
@@ -52,6 +56,7 @@ impl Store {
             read_failure: RecentFailure::default(),
             background_memory: MemoryBudget::new(4 * part),
             upload_memory: MemoryBudget::new(13 * part),
+            upload_scans: Arc::new(Semaphore::new(UPLOAD_SCANS_MAX)),
             upload_log: LogLimit::once_in(LOG_INTERVAL),
             uploader_count: AtomicU32::new(0),
             queries: Semaphore::new(QUERIES_MAX),

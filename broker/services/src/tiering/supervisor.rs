@@ -11,7 +11,7 @@ use super::uploader::{UploadSettings, Uploader};
 use raftline_config::BucketOptions;
 use raftline_proto::ids::{ClusterId, GroupId, Index, PartitionIndex, Term};
 use raftline_shard::image::TopicImage;
-use raftline_shard::limits::TIERING_LEVEL;
+use raftline_shard::limits::{ROW_TIMES_LEVEL, TIERING_LEVEL};
 use raftline_shard::topic_configs::Settings;
 use raftline_shard::topic_configs::tiers::topic_uploads;
 use raftline_tiering::archiver::{UploadMode, UploadPolicy};
@@ -70,7 +70,12 @@ impl Supervisor {
                     topics = image
                         .topics
                         .iter()
-                        .map(|topic| (Arc::clone(topic), settings_of(topic, &self.store.options)))
+                        .map(|topic| {
+                            (
+                                Arc::clone(topic),
+                                settings_of(topic, &self.store.options, image.feature_level),
+                            )
+                        })
                         .collect();
                 }
                 self.reconcile(*cluster, &topics);
@@ -166,7 +171,7 @@ impl Drop for Assignment {
     }
 }
 
-fn settings_of(topic: &TopicImage, options: &BucketOptions) -> UploadSettings {
+fn settings_of(topic: &TopicImage, options: &BucketOptions, feature_level: u32) -> UploadSettings {
     let settings = Settings::of(&topic.configs);
     let uploads = topic_uploads(&topic.name, &topic.configs, options.backup_all_topics);
     let defaults = UploadPolicy::default();
@@ -178,6 +183,7 @@ fn settings_of(topic: &TopicImage, options: &BucketOptions) -> UploadSettings {
             object_bytes,
             lag_bytes: uploads.lag_bytes.unwrap_or(object_bytes),
             lag: uploads.lag.unwrap_or(defaults.lag),
+            stores_times: feature_level >= ROW_TIMES_LEVEL,
             ..defaults
         },
         batch_bytes_max: settings.message_bytes_max.into(),

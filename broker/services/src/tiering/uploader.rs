@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 use raftline_common::clock::Clock;
 use raftline_proto::ids::{ClusterId, Offset};
 use raftline_proto::manifest::Chunk;
+use raftline_proto::record_time::is_far_future;
 use raftline_proto::time::Monotonic;
 use raftline_shard::types::{ProduceError, TierStatus};
 use raftline_tiering::archiver::{
@@ -224,6 +225,11 @@ impl Uploader {
         status.remote_bytes = tiers.manifest.bytes_within(&(start..end));
         status.remote_only_bytes = tiers.manifest.bytes_within(&(start..tiers.local_start));
         status.inherited_objects = inherited.count() as u64;
+        status.has_far_future_time = tiers
+            .manifest
+            .rows
+            .iter()
+            .any(|row| row.up_to > start && is_far_future(row.max_timestamp, row.uploaded_at));
         status.has_caught_up = is_uploading && (status.has_caught_up || has_reached);
     }
 

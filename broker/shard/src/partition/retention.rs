@@ -28,6 +28,8 @@ pub(crate) struct RetentionState {
     bytes_seen: Option<u64>,
     /// When to check next for records beyond `retention.ms`, or beyond `retention.bytes` if the log has grown.
     due: Monotonic,
+    /// Whether the last check repeated an earlier one, after the executor had read timestamps for it.
+    was_repeated: bool,
     /// Whether segments that hold only deleted records may still be on disk.
     pub held: PendingTrim,
     /// The reason why records were most recently deleted from this partition.
@@ -42,6 +44,7 @@ impl Default for RetentionState {
         Self {
             bytes_seen,
             due,
+            was_repeated: false,
             held,
             reason: TrimReason::Asked,
         }
@@ -131,6 +134,17 @@ impl Partition {
         self.schedule_recheck(context);
     }
 
+    /// Repeats a check for which the executor had to read timestamps. Only the first repetition is immediate, because
+    /// a growing log always has more to read.
+    pub fn times_scanned<P>(&mut self, context: &mut Context<'_, '_, P>) {
+        if self.retention.was_repeated {
+            return self.schedule_recheck(context);
+        }
+
+        self.retain(context);
+        self.retention.was_repeated = true;
+    }
+
     /// Schedules one more retention check, to verify that the removal of segments has completed.
     pub fn schedule_recheck<P>(&mut self, context: &Context<'_, '_, P>) {
         if self.retention.held != PendingTrim::ForSnapshot {
@@ -168,6 +182,7 @@ impl Partition {
         retention.due = now.monotonic + slowest.max(context.config().timings.retention_interval);
         retention.bytes_seen = Some(self.committed_bytes);
         retention.held = PendingTrim::No;
+        retention.was_repeated = false;
 
         if leads {
             self.measure_local(context);

@@ -53,8 +53,7 @@ impl Partition {
             .rows
             .iter()
             .filter(|row| row.up_to > tail.start_offset() && row.from < tail.local_start());
-        let keeps_remote =
-            tail.has_remote_records() && remote.any(|row| row.max_timestamp >= limit);
+        let keeps_remote = tail.has_remote_records() && remote.any(|row| row.age_origin() >= limit);
 
         (context.has_applied_commit() && !keeps_remote).then_some(limit)
     }
@@ -134,7 +133,7 @@ impl Partition {
                 .is_some_and(|max| bytes_left >= max);
             let earlier = expired.map(|prefix| prefix.reason);
 
-            match row_expiry(row.max_timestamp, older_than, exceeds_size, earlier) {
+            match row_expiry(row.age_origin(), older_than, exceeds_size, earlier) {
                 RowExpiry::Expired(reason) => {
                     let below = row.up_to;
                     expired = Some(ExpiredPrefix { below, reason });
@@ -186,13 +185,13 @@ enum RowExpiry {
 
 /// Judges a row by the rules for a local segment. `earlier` is the reason why the rows before it expire.
 fn row_expiry(
-    max_timestamp: Timestamp,
+    age_origin: Timestamp,
     older_than: Option<Timestamp>,
     exceeds_size: bool,
     earlier: Option<TrimReason>,
 ) -> RowExpiry {
-    let has_records = max_timestamp != Timestamp(i64::MIN);
-    let is_old = has_records && Some(max_timestamp) < older_than;
+    let has_records = age_origin != Timestamp(i64::MIN);
+    let is_old = has_records && Some(age_origin) < older_than;
 
     // An old row after younger ones waits for the next check, so that each deletion reports its true reason.
     if is_old && earlier != Some(TrimReason::Size) {

@@ -319,6 +319,11 @@ impl Shard {
                     partition.appraised(outlived, context);
                 });
             }
+            Event::TimesScanned { group } => {
+                self.partition_answered(now, group, effects, |partition, context| {
+                    partition.times_scanned(context);
+                });
+            }
             Event::TrimHeld { group, up_to } => {
                 self.partition_answered(now, group, effects, |partition, context| {
                     partition.trim_held(up_to, context);

@@ -220,6 +220,9 @@ pub enum Event<P> {
     CompactionFailed { group: GroupId },
     /// Answer to [`Effect::MeasureLocal`].
     LocalMeasured { group: GroupId, extent: LocalExtent },
+    /// The executor has read the timestamps that it lacked when it answered [`Effect::FindExpired`] or
+    /// [`Effect::MeasureLocal`]. Another check may find more expired records.
+    TimesScanned { group: GroupId },
     /// Answer to [`Effect::FindExpired`].
     ExpiredFound {
         group: GroupId,

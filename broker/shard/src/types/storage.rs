@@ -19,6 +19,8 @@ pub struct LogConfig {
     /// The time limit of a segment, in milliseconds. A segment is sealed before appending a batch that is newer than
     /// the segment's first batch by more than this.
     pub segment_ms: i64,
+    /// Whether the broker compares the header of each produced batch with its records.
+    pub checks_headers: bool,
 }
 
 /// The state that [`Effect::Open`] recovered from disk.

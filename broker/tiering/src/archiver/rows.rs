@@ -5,7 +5,7 @@ use crate::bucket::BucketError;
 use crate::folder::ChunkSource;
 use crate::object::versioned;
 use raftline_proto::ids::Offset;
-use raftline_proto::manifest::{ObjectKind, Row, encode_rows};
+use raftline_proto::manifest::{ObjectKind, Row, RowTimes, encode_rows};
 use raftline_shard::types::TierStatus;
 use std::ops::Range;
 
@@ -144,6 +144,10 @@ impl<L: LeaderLog> Archiver<L> {
             uploaded_at: page.uploaded_at.max(row.uploaded_at),
             batch_bytes: page.batch_bytes + row.batch_bytes,
             has_aborts: page.has_aborts || row.has_aborts,
+            times: page.times.zip(row.times).map(|(page, row)| RowTimes {
+                age_origin: page.age_origin.max(row.age_origin),
+                has_wrong_header: page.has_wrong_header || row.has_wrong_header,
+            }),
         });
         self.replace_rows(status, run, page.into_iter().collect())
             .await

@@ -1,13 +1,13 @@
 //! Builds objects from the leader's log.
 
 use super::{Archiver, LeaderLog, UploadError, has_remote_records, next_offset, next_revision};
-use crate::limits::{BASE_HOLD, READ_BYTES};
+use crate::limits::{BASE_HOLD, READ_BYTES, SCAN_BYTES_MAX};
 use crate::object::{ObjectBuilder, OpenTransactions};
 use bytes::Bytes;
-use raftline_proto::batch::BatchHeader;
+use raftline_proto::batch::{BatchHeader, RecordTimes};
 use raftline_proto::ids::Offset;
 use raftline_proto::manifest::{Frontier, ObjectKind, Row};
-use raftline_shard::types::{Hold, TierAction, TierStatus};
+use raftline_shard::types::{FetchError, Hold, TierAction, TierStatus};
 use std::ops::Range;
 use std::time::Duration;
 
@@ -175,12 +175,13 @@ impl<L: LeaderLog> Archiver<L> {
         let mut decided_up_to = Offset::ZERO;
 
         while up_to < offsets.end && builder.batch_bytes() < bytes_max {
-            let batches = self.read(up_to..offsets.end).await?;
+            let space = bytes_max - builder.batch_bytes();
+            let batches = self.read_with_times(up_to..offsets.end, space).await?;
             if batches.is_empty() {
                 up_to = offsets.end;
             }
 
-            for (header, batch) in batches {
+            for (header, batch, times) in batches {
                 let first = header
                     .producer
                     .and_then(|producer| open.0.get(&producer.id));
@@ -190,11 +191,8 @@ impl<L: LeaderLog> Archiver<L> {
                     decided_up_to = header.next_offset();
                 }
 
-                builder.push(&header, &batch, open.apply(&header, &batch)?);
+                builder.push(&header, &batch, times, open.apply(&header, &batch)?);
                 up_to = header.next_offset();
-                if builder.batch_bytes() >= bytes_max {
-                    break;
-                }
             }
         }
 
@@ -205,7 +203,11 @@ impl<L: LeaderLog> Archiver<L> {
                 .retain(|_, first| log.start_offset.max(*first) >= log.last_stable_offset);
         }
 
-        let (row, parts) = builder.finish(offsets.start..up_to, open, self.log.now().wall);
+        let (mut row, parts) = builder.finish(offsets.start..up_to, open, self.log.now().wall);
+        if !self.policy.stores_times {
+            row.times = None;
+        }
+
         self.bucket.put(&self.folder.key_of(id), parts).await?;
         Ok((row, decided_up_to))
     }
@@ -227,6 +229,42 @@ impl<L: LeaderLog> Archiver<L> {
         }
 
         Ok(batches)
+    }
+
+    /// Reads the first batches within `offsets`, until they reach `bytes_max`, with their records' timestamps. A header
+    /// can be wrong, and retention later decides without reading the object.
+    async fn read_with_times(
+        &self,
+        offsets: Range<Offset>,
+        bytes_max: u64,
+    ) -> Result<Vec<(BatchHeader, Bytes, RecordTimes)>, UploadError> {
+        let batches = self.read(offsets).await?;
+        let now = self.log.now().wall;
+
+        let scan = move || {
+            let mut scanned = Vec::new();
+            let mut bytes = 0;
+            let mut work_bytes = 0;
+
+            for (header, batch) in batches {
+                let times = match header.record_count {
+                    0 => RecordTimes::default(),
+                    _ => RecordTimes::of(&batch, header.max_timestamp, now),
+                };
+                bytes += batch.len() as u64;
+                work_bytes += times.work_bytes;
+                scanned.push((header, batch, times));
+
+                if bytes >= bytes_max || work_bytes >= SCAN_BYTES_MAX {
+                    break;
+                }
+            }
+
+            scanned
+        };
+
+        let scanned = self.log.compute(scan).await;
+        scanned.ok_or(UploadError::Read(FetchError::Busy))
     }
 
     /// Confirms that compaction has not touched the records from `from` on, which were just read.

@@ -1,6 +1,7 @@
 //! Offset queries over the records below a partition's local start offset.
 
 use super::RemoteLog;
+use super::rescan::Rescan;
 use crate::bucket::BucketError;
 use crate::folder::ChunkSource;
 use crate::object::NO_TIMESTAMP;
@@ -21,30 +22,35 @@ impl<S: ChunkSource> RemoteLog<'_, S> {
     ) -> Result<Option<(Offset, Timestamp)>, BucketError> {
         let offsets = tiers.offsets.start_offset..tiers.local_start;
         let mut from = offsets.start;
-        let matches = |row: &Row| row.max_timestamp >= time && row.from < offsets.end;
+        let mut rescan = Rescan::default();
 
-        while let Some(row) = self.next_row(&tiers.manifest, from, matches).await? {
+        loop {
+            let matches = |row: &Row| {
+                (row.max_timestamp >= time || rescan.doubts_row(row, time))
+                    && row.from < offsets.end
+            };
+            let Some(row) = self.next_row(&tiers.manifest, from, matches).await? else {
+                return Ok(None);
+            };
+
             for block in self.footer(&row).await?.blocks {
-                if block.max_timestamp >= time && block.up_to > from && from < offsets.end {
-                    let batches = self.block(block).await?;
-                    let found = batches
-                        .iter()
-                        .filter(|(header, _)| {
-                            header.max_timestamp >= time
-                                && header.next_offset() > from
-                                && header.base_offset < offsets.end
-                        })
-                        .find_map(|(header, batch)| first_record_at(header, batch, &offsets, time));
-                    if found.is_some() {
-                        return Ok(found);
+                let may_match =
+                    block.max_timestamp >= time || rescan.doubts_block(&row, &block, time);
+                if may_match && block.up_to > from && from < offsets.end {
+                    for (header, batch) in self.block(block).await? {
+                        if header.next_offset() > from
+                            && header.base_offset < offsets.end
+                            && rescan.max_timestamp(&row, &header, &batch) >= time
+                            && let Some(found) = first_record_at(&header, &batch, &offsets, time)
+                        {
+                            return Ok(Some(found));
+                        }
                     }
                 }
                 from = from.max(block.up_to);
             }
             from = row.up_to;
         }
-
-        Ok(None)
     }
 
     /// Returns the log's first record with the greatest timestamp, given that of the `local` records.
@@ -55,6 +61,7 @@ impl<S: ChunkSource> RemoteLog<'_, S> {
     ) -> Result<Option<(Offset, Timestamp)>, BucketError> {
         let start = tiers.offsets.start_offset;
         let mut greatest = local.map_or(NO_TIMESTAMP, |record| record.1);
+        let mut rescan = Rescan::default();
 
         // Only the first page, object, block and batch can hold deleted records, whose timestamps do not count.
         let mut rows: Vec<Row> = tiers
@@ -65,16 +72,19 @@ impl<S: ChunkSource> RemoteLog<'_, S> {
             .copied()
             .collect();
         while let Some(row) = rows.pop() {
-            if row.max_timestamp <= greatest || row.up_to <= start {
+            let is_doubtful = row.from < tiers.local_start && rescan.doubts_row(&row, greatest);
+            if (row.max_timestamp <= greatest && !is_doubtful) || row.up_to <= start {
                 continue;
             }
 
-            if row.from >= start {
+            if row.from >= start && !is_doubtful {
                 greatest = row.max_timestamp;
             } else if row.is_page() {
-                rows = self.page(&row).await?;
+                rows.extend(self.page(&row).await?);
             } else {
-                greatest = greatest.max(self.greatest_from(&row, start).await?);
+                greatest = self
+                    .greatest_from(&row, start, greatest, &mut rescan)
+                    .await?;
             }
         }
 
@@ -120,33 +130,41 @@ impl<S: ChunkSource> RemoteLog<'_, S> {
         Ok(Some((latest.map_or(term, |first| first.0), end)))
     }
 
-    /// Returns the greatest timestamp of an object's records from `start` on.
-    async fn greatest_from(&self, row: &Row, start: Offset) -> Result<Timestamp, BucketError> {
+    /// Returns the greatest timestamp of an object's records from `start` on, or `greatest` if that is greater.
+    async fn greatest_from(
+        &self,
+        row: &Row,
+        start: Offset,
+        mut greatest: Timestamp,
+        rescan: &mut Rescan,
+    ) -> Result<Timestamp, BucketError> {
         let mut blocks = self.footer(row).await?.blocks;
         blocks.retain(|block| block.up_to > start);
-        let Some((first, later)) = blocks.split_first() else {
-            return Ok(NO_TIMESTAMP);
-        };
 
-        let mut times: Vec<_> = later.iter().map(|block| block.max_timestamp).collect();
-        for (header, batch) in self.block(*first).await? {
-            if header.base_offset >= start && header.record_count > 0 {
-                times.push(header.max_timestamp);
-            } else if header.next_offset() > start {
-                times.extend(
-                    records_of(&batch, &(start..row.up_to))
-                        .iter()
-                        .map(|record| record.1),
-                );
+        while let Some(block) = blocks.pop() {
+            let has_deleted_records = blocks.is_empty() && row.from < start;
+            if !has_deleted_records && !rescan.doubts_block(row, &block, greatest) {
+                greatest = greatest.max(block.max_timestamp);
+                continue;
+            }
+
+            for (header, batch) in self.block(block).await? {
+                if header.base_offset >= start {
+                    greatest = greatest.max(rescan.max_timestamp(row, &header, &batch));
+                } else if header.next_offset() > start {
+                    for (_, time) in records_of(&batch, &(start..row.up_to)) {
+                        greatest = greatest.max(time);
+                    }
+                }
             }
         }
 
-        Ok(times.into_iter().max().unwrap_or(NO_TIMESTAMP))
+        Ok(greatest)
     }
 }
 
-/// Returns a batch's first record at or after `time`. If the header's timestamp is wrong, returns the batch's first
-/// offset, as a local search does. A search thus decompresses at most two batches.
+/// Returns a batch's first record at or after `time`. If the records are unreadable or older than declared, returns the
+/// batch's first offset, as a local search does.
 fn first_record_at(
     header: &BatchHeader,
     batch: &[u8],

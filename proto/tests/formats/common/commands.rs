@@ -5,7 +5,8 @@ use proptest::prelude::*;
 use raftline_proto::ids::{ClusterId, Offset, ProducerId, Term};
 use raftline_proto::link_state::{CopyEnd, CopyStage, LinkState};
 use raftline_proto::manifest::{
-    Chunk, Frontier, Manifest, ManifestChange, ObjectId, ObjectKind, Revision, Row, Splice,
+    Chunk, Frontier, Manifest, ManifestChange, ObjectId, ObjectKind, Revision, Row, RowTimes,
+    Splice,
 };
 use raftline_proto::time::Timestamp;
 
@@ -110,6 +111,10 @@ fn row() -> impl Strategy<Value = Row> {
                 uploaded_at: Timestamp(wide[6].cast_signed()),
                 batch_bytes: wide[7],
                 has_aborts,
+                times: (bytes % 3 > 0).then_some(RowTimes {
+                    age_origin: Timestamp((wide[5] ^ wide[6]).cast_signed()),
+                    has_wrong_header: bytes % 3 == 2,
+                }),
             }
         },
     )

@@ -1,14 +1,17 @@
-//! Validation of compressed batches on the Kafka and gRPC APIs, and the limits on its cost.
+//! Validation and correction of compressed batches on the Kafka and gRPC APIs, and the limits on its cost.
 
 use crate::common::{ProduceStream, create};
 use crate::kafka::client::{SingleBroker, only_produced, produce};
 use bytes::Bytes;
 use raftline_kafka::error::ErrorCode;
 use raftline_proto::api;
-use raftline_proto::batch::{Builder, CRC_FROM, Codec, HEADER_BYTES};
+use raftline_proto::batch::{BatchView, Builder, CRC_FROM, Codec, HEADER_BYTES};
 use raftline_proto::time::Timestamp;
 
 const CODECS: [Codec; 4] = [Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd];
+
+/// A record without a key or a value.
+const OFFSET_DELTA_1000: [u8; 8] = [14, 0, 0, 0xd0, 0x0f, 1, 1, 0];
 
 /// Builds a batch of `count` keyed records with values of `size` zeros.
 fn zeros(codec: Codec, count: usize, size: usize) -> Bytes {
@@ -79,12 +82,11 @@ fn malformed_batches() -> Vec<(String, Bytes)> {
         ));
     }
 
-    let offset_delta_1000 = [14, 0, 0, 0xd0, 0x0f, 1, 1, 0];
-    let skipping = with_body(
+    let two_misnumbered = with_body(
         &zeros(Codec::Zstd, 1, 200),
-        &zstd_frame(&offset_delta_1000, 0),
+        &zstd_frame(&OFFSET_DELTA_1000.repeat(2), 0),
     );
-    batches.push(("offset delta 1000".to_owned(), skipping));
+    batches.push(("misnumbered extra records".to_owned(), two_misnumbered));
     batches
 }
 
@@ -237,5 +239,75 @@ async fn pipelined_batches_keep_their_order_wherever_they_are_validated() {
     }
 
     drop(grpc);
+    lone.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn compressed_records_are_renumbered() {
+    let lone = SingleBroker::with_topic("t", 1).await;
+    let mut kafka = lone.connect().await;
+    let misnumbered = with_body(
+        &zeros(Codec::Zstd, 3, 200),
+        &zstd_frame(&OFFSET_DELTA_1000.repeat(3), 0),
+    );
+    assert_eq!(kafka.produce(7, "t", 0, misnumbered).await.error_code, 0);
+
+    let stored = kafka.fetch(11, "t", 0, 0).await.records.unwrap();
+    let view = BatchView::open(&stored).unwrap();
+    let offsets: Vec<_> = view.records().map(|it| it.unwrap().offset.0).collect();
+    assert_eq!(offsets, [0, 1, 2]);
+
+    lone.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_max_timestamp_and_its_type_are_corrected_for_every_codec() {
+    const LOG_APPEND_TIME: u8 = 0x8;
+
+    let mut lone = SingleBroker::start().await;
+    let for_ever = ("retention.ms", "-1");
+    let trusting = ("raftline.validate.compressed", "false");
+    create(&mut lone.broker.client, "t", 1, &[for_ever]).await;
+    create(
+        &mut lone.broker.client,
+        "trusting",
+        1,
+        &[for_ever, trusting],
+    )
+    .await;
+    let mut kafka = lone.connect().await;
+
+    for codec in [Codec::None].into_iter().chain(CODECS) {
+        let mut builder = Builder::new(codec);
+        for time in [20, 30, 10] {
+            builder
+                .push(Timestamp(time), None, Some(&[0; 200]), &[])
+                .unwrap();
+        }
+        let right = builder.build();
+
+        for (topic, declared, flag) in [
+            ("t", -1, 0),
+            ("t", 20, 0),
+            ("t", i64::MAX, 0),
+            ("t", 5, LOG_APPEND_TIME),
+            ("trusting", -1, 0),
+        ] {
+            let mut header = right[..HEADER_BYTES].to_vec();
+            header[22] |= flag;
+            header[35..43].copy_from_slice(&declared.to_be_bytes());
+
+            // A correction must not give a damaged batch a valid checksum.
+            let damaged = [&header, &right[HEADER_BYTES..]].concat();
+            let refused = kafka.produce(7, topic, 0, damaged.into()).await;
+            assert_eq!(refused.error_code, ErrorCode::CorruptMessage.code());
+
+            let wrong = with_body(&header, &right[HEADER_BYTES..]);
+            let offset = kafka.produce(7, topic, 0, wrong).await.base_offset;
+            let stored = kafka.fetch(11, topic, 0, offset).await.records.unwrap();
+            assert_eq!(stored[16..], right[16..], "{codec}, {topic}, {declared}");
+        }
+    }
+
     lone.stop().await;
 }

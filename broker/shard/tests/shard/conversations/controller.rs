@@ -624,6 +624,7 @@ fn segment_configs_reach_every_replica() {
         let config = LogConfig {
             segment_bytes,
             segment_ms,
+            checks_headers: true,
         };
 
         world.until("the config on every node", |world| {

@@ -178,6 +178,7 @@ impl Node {
             | Event::CompleteFetch { group, .. }
             | Event::Trimmed { group, .. }
             | Event::ExpiredFound { group, .. }
+            | Event::TimesScanned { group }
             | Event::TrimHeld { group, .. }
             | Event::CopiesVerified { group, .. }
             | Event::DeleteRecords { group, .. }
