@@ -30,11 +30,12 @@ class BatchHeader(NamedTuple):
         return self.length + 12
 
 
-def build_batch(values: list[bytes], producer_id: int = -1, sequence: int = -1) -> bytes:
-    """Builds an uncompressed batch of records without keys."""
-    now = int(time.time() * 1000)
+def build_batch(values: list[bytes], producer_id: int = -1, sequence: int = -1, time_ms: int | None = None) -> bytes:
+    """Builds an uncompressed batch of records without keys. Their timestamp defaults to the current time."""
+    if time_ms is None:
+        time_ms = int(time.time() * 1000)
     epoch = min(producer_id, 0)
-    body = struct.pack(">hiqqqhii", 0, len(values) - 1, now, now, producer_id, epoch, sequence, len(values))
+    body = struct.pack(">hiqqqhii", 0, len(values) - 1, time_ms, time_ms, producer_id, epoch, sequence, len(values))
 
     for delta, value in enumerate(values):
         record = b"\0\0" + varint(delta) + varint(-1) + varint(len(value)) + value + b"\0"
