@@ -23,7 +23,7 @@ const LINK_SEEDS: u64 = 16;
 
 /// Seeds that reach all coverage marks of the bucket. The last two test `retention.bytes` across both tiers, and an
 /// open transaction whose records are deleted before their upload.
-const BUCKET_SEEDS: [u64; 5] = [0, 1, 7, 12, 111];
+const BUCKET_SEEDS: [u64; 8] = [0, 1, 4, 7, 28, 36, 12, 111];
 
 /// Seeds that reach all coverage marks of the balancer. The first three run its scenarios.
 const BALANCER_SEEDS: [u64; 6] = [0, 1, 2, 3, 4, 9];
