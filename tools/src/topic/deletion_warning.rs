@@ -4,6 +4,7 @@ use crate::clock::wall_ms;
 use crate::output::count;
 use crate::partition::offset_ranges;
 use raftline_client::{Admin, PartitionIndex, StartAt, Timestamp, TopicPartition};
+use raftline_proto::limits::FUTURE_MS_MAX;
 use raftline_shard::topic_configs::Settings;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -91,7 +92,20 @@ async fn records_before(
     position: StartAt,
 ) -> anyhow::Result<u64> {
     let ranges = offset_ranges(admin, partitions).await?;
-    let kept = admin.list_offsets(partitions, position).await?;
+    let mut kept = admin.list_offsets(partitions, position).await?;
+
+    // A record that is over a century ahead ages from its arrival, so it protects none of the later ones.
+    if let StartAt::Timestamp(_) = position {
+        let horizon = StartAt::Timestamp(Timestamp(wall_ms() + FUTURE_MS_MAX));
+        let far_future = admin.list_offsets(partitions, horizon).await?;
+
+        for ((kept, far_future), (_, end)) in kept.iter_mut().zip(far_future).zip(&ranges) {
+            if *kept == far_future {
+                *kept = *end;
+            }
+        }
+    }
+
     Ok(ranges
         .into_iter()
         .zip(kept)

@@ -126,7 +126,7 @@ fn leave_to_bucket(cluster: &ThreeBrokers, end: u64) {
     );
     eventually("local retention", || {
         let status = run(cluster, "bucket status");
-        let topics = status["topics"].as_array().unwrap();
+        let topics = status.as_array().unwrap();
         let topic = topics.iter().find(|it| it["name"] == "t")?;
         (topic["partitions"][0]["local_start_offset"] == end).then_some(())
     });
@@ -205,6 +205,9 @@ fn a_time_in_microseconds_ages_from_its_arrival_and_health_names_the_topic() {
         "records in t/0 have timestamps more than a century ahead",
         || cluster.text(&["cluster", "health"]),
     );
+
+    let printed = cluster.text(&["topic", "alter", "t", "-c", "retention.ms=1"]);
+    assert!(printed.contains("permanently delete up to 3"), "{printed}");
 
     assert_eq!(retained(&cluster, "1", 2), [3]);
     eventually("the warning to end", || {
