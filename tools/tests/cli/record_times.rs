@@ -257,3 +257,48 @@ fn a_reset_returns_to_the_brokers_option() {
     run(&cluster, "topic create new");
     assert_eq!(retention_of(&cluster, "new"), json!(["5", "5", true]));
 }
+
+#[test]
+fn a_restarted_broker_deletes_nothing_by_its_outdated_configs() {
+    let mut cluster = ThreeBrokers::start_all_with(1, &["--cleanup-interval-ms=600000"]);
+    for topic in ["kept", "expiring"] {
+        run(
+            &cluster,
+            &format!("topic create {topic} -p 3 --replication 1 -c retention.ms=1"),
+        );
+        for partition in 0..3 {
+            run(
+                &cluster,
+                &format!("produce {topic} -p {partition} --template x --count 1"),
+            );
+        }
+    }
+
+    cluster.stop(3);
+    run(&cluster, "topic alter kept -c retention.ms=-1");
+    cluster.kill(1);
+    cluster.kill(2);
+
+    // Broker 3 leads one partition of each topic, and finds no controller.
+    let warnings = |cluster: &ThreeBrokers| cluster.log(3).matches("metadata_outdated").count();
+    let before = warnings(&cluster);
+    cluster.start_one(3, &[FAST_CHECKS]);
+    eventually("the wait for a controller to end", || {
+        (warnings(&cluster) > before).then_some(())
+    });
+
+    cluster.start_one(1, &[FAST_CHECKS]);
+    cluster.start_one(2, &[FAST_CHECKS]);
+    cluster.until_healthy();
+
+    let count = |topic| {
+        cluster
+            .text_once_ok(&["consume", topic, "--until-end", "-f", "%o\n"])
+            .lines()
+            .count()
+    };
+    eventually("retention to resume", || {
+        (count("expiring") == 0).then_some(())
+    });
+    assert_eq!(count("kept"), 3);
+}

@@ -7,6 +7,7 @@
 //!
 //! The thread then parks until the next event or deadline, unless the executor has results for the shard.
 
+mod cleanup_hold;
 mod environment;
 
 use raftline_common::log_fields::milliseconds;
@@ -36,6 +37,7 @@ use crate::threads::inbox::Receiver;
 use crate::threads::thread_handoff::{self, NextStep, Turns};
 use crate::threads::tracer::Tracer;
 use crate::view::NodeView;
+use cleanup_hold::CleanupHold;
 use environment::ShardEnvironment;
 use raftline_common::clock::Clock;
 use raftline_executor::payload::{Payload, PeerSender};
@@ -72,6 +74,7 @@ pub(crate) struct ShardThread<S: PeerSender> {
     completions: Vec<Completion>,
     effects: Vec<Effect<Payload>>,
     answers: Vec<Event<Payload>>,
+    cleanup_hold: Option<CleanupHold>,
     stopping: bool,
     /// The shard's counts of dropped messages when they were last added to the metrics.
     counted: Counters,
@@ -94,6 +97,7 @@ impl<S: PeerSender> ShardThread<S> {
             let number = u64::from(config.shard);
             let shards = u64::from(config.shards);
             let found = executor.groups_found()?;
+            let cleanup_hold = Some(CleanupHold::new(config.node));
             let mut shard = Shard::new(config);
             let own = found.into_iter().filter(|group| group.0 % shards == number);
             shard.found(own, executor.followed());
@@ -119,6 +123,7 @@ impl<S: PeerSender> ShardThread<S> {
                 completions: Vec::new(),
                 effects: Vec::new(),
                 answers: Vec::new(),
+                cleanup_hold,
                 stopping: false,
                 counted: Counters::default(),
                 tracer: Tracer::default(),
@@ -259,6 +264,12 @@ impl<S: PeerSender> ShardThread<S> {
         }
         self.environment.feature_level = self.shard.image().feature_level;
 
+        let view = &self.environment.links.view;
+        let applied = self.shard.image().applied;
+        let ended_hold = self
+            .cleanup_hold
+            .take_if(|hold| hold.is_over(view, applied));
+
         let appends = |produce: &_| self.shard.may_append(produce);
         self.executor.admit(
             now.monotonic,
@@ -272,6 +283,12 @@ impl<S: PeerSender> ShardThread<S> {
             self.events.drain(..),
             &mut self.effects,
         );
+
+        if let Some(hold) = &mut self.cleanup_hold {
+            hold.withhold(&mut self.effects, &mut self.answers);
+        } else if let Some(hold) = ended_hold {
+            self.effects.extend(hold.release());
+        }
 
         if !self.tracer.is_idle() {
             self.tracer.decided(&self.effects, self.clock.monotonic());
