@@ -5,7 +5,6 @@ import subprocess
 from collections.abc import Mapping
 
 from harness import Cluster, checked, wait_for  # type: ignore[import-not-found]
-from measuring import Process  # type: ignore[import-not-found]
 
 JAVA = ["java", "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn", "-XX:-UseDynamicNumberOfCompilerThreads"]
 # The flags of Kafka's start scripts.
@@ -77,7 +76,3 @@ class Kafka(Cluster):  # type: ignore[misc]
 def write_properties(file: pathlib.Path, settings: Mapping[str, object]) -> pathlib.Path:
     file.write_text("".join(f"{name}={value}\n" for name, value in settings.items()))
     return file
-
-
-def cpu_seconds(pids: list[int]) -> float:
-    return float(sum(sum(Process(pid).cpu_seconds()) for pid in pids))

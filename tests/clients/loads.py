@@ -1,25 +1,14 @@
 """Loads for measurements, written by librdkafka to a topic's partitions in turn."""
 
 import collections
-import functools
 import itertools
 import threading
 import time
 
 from confluent_kafka import Producer
 
-from log_files import files
-
-# Large enough that the brokers bound a load, and not Python.
-PIECE_BYTES = 16 << 10
 # The times are the wall clock's, as those of the brokers' logs.
 Acknowledgement = collections.namedtuple("Acknowledgement", "partition due at")
-
-
-@functools.cache
-def log_pieces():
-    text = b"".join(files().values())
-    return [text[first : first + PIECE_BYTES] for first in range(0, len(text) - PIECE_BYTES, PIECE_BYTES)]
 
 
 class Load:

@@ -111,15 +111,6 @@ def stroke(value, most, width=30):
     return ("#" * round(width * value / (most or 1))).ljust(width)
 
 
-def evict(directory):
-    # The kernel keeps dirty pages.
-    os.sync()
-    for path in directory.rglob("*"):
-        if path.is_file():
-            with open(path, "rb") as file:
-                os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
-
-
 def first_logged(cluster, brokers, pattern, since):
     """For each text that the pattern's group matches, the wall clock of the first such line in these brokers' logs."""
     found = {}
@@ -180,13 +171,6 @@ class Process:
 
     def resident_bytes(self):
         return self._field("status", "VmRSS") << 10
-
-    def disk_read_bytes(self):
-        """What came from the disk and not from the page cache, also through mappings."""
-        return self._field("io", "read_bytes")
-
-    def voluntary_switches(self):
-        return self.switches_by_thread().total()
 
     def switches_by_thread(self):
         """Voluntary ones, of the threads that there are now, by their names without numbers."""

@@ -271,11 +271,10 @@ class Proxy(http.server.ThreadingHTTPServer):
 
     request_queue_size = 128
 
-    def __init__(self, store: ObjectStore, delay_seconds: float = 0) -> None:
+    def __init__(self, store: ObjectStore) -> None:
         super().__init__(("127.0.0.1", 0), ProxyConnection)
         self.store = store
         self.port = self.server_address[1]
-        self.delay_seconds = delay_seconds
         self.requests: list[tuple[str, str]] = []
         self.fault: Fault | None = None
         # While it is clear, the requests that met the fault `hang` wait.
@@ -327,7 +326,6 @@ class ProxyConnection(http.server.BaseHTTPRequestHandler):
 
         fault = self.server.fault
         self.server.requests.append((self.command, self.path))
-        time.sleep(self.server.delay_seconds)
         if fault == "fail":
             return self.send_error(503)
         if fault == "hang":

@@ -37,8 +37,6 @@ class Secured(Cluster):
     Each of `certified` has a certificate, whose user is that name in small letters. What the harness asks, it asks as the super
     user `admin`."""
 
-    sasl_scheme = "sasl+tls"
-
     def __init__(self, certified=(), **flags):
         self.certified = certified
         self.certificates = None
@@ -63,7 +61,7 @@ class Secured(Cluster):
             f"--grpc=sasl+tls://127.0.0.1:{self.grpc[broker - 1]}",
             f"--http=sasl+tls://127.0.0.1:{self.http[broker - 1]}",
             f"--kafka=CERTIFIED=mtls://127.0.0.1:{self.kafka[broker - 1]}",
-            f"--kafka=LOGINS={self.sasl_scheme}://127.0.0.1:{self.sasl[broker - 1]}",
+            f"--kafka=LOGINS=sasl+tls://127.0.0.1:{self.sasl[broker - 1]}",
             f"--tls-ca={self.ca}",
             f"--tls-cert={self.certificates}/node-{broker}.pem",
             f"--tls-key={self.certificates}/node-{broker}.key",

@@ -50,7 +50,6 @@ class Writer:
         self.schedule = enumerate(itertools.cycle(schedule))
 
         self.acknowledged: list[tuple[int, bytes]] = []
-        self.latencies: list[float] = []
         self.failures: list[str] = []
 
     def send(self) -> None:
@@ -68,7 +67,6 @@ class Writer:
             self.failures.append(str(error))
         else:
             self.acknowledged.append((message.partition(), message.key()))
-            self.latencies.append(message.latency())
 
 
 class Reader:

@@ -1,5 +1,4 @@
-//! Quotas throttle the right clients, and connection limits apply. The accuracy of throttling is measured in
-//! `benches/security`.
+//! Quotas throttle the right clients, and connection limits apply.
 
 use super::SecuredBroker;
 use super::admin_apis::quota;
