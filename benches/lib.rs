@@ -1,1 +1,1 @@
-//! Criterion benchmarks, one per file in this directory. `cargo bench -p raftline-benches` runs them all.
+//! Microbenchmarks, which need no cluster. `cargo bench -p raftline-benches` runs them all.

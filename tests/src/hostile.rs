@@ -28,7 +28,6 @@ use support::{Random, frame, messages, mutate, sample};
 
 use crate::cluster::Cluster;
 use crate::event;
-use crate::idle;
 
 #[allow(
     clippy::missing_docs_in_private_items,
@@ -105,7 +104,7 @@ pub async fn run(program: &str, hostile: Hostile) -> anyhow::Result<()> {
         meter.stop(&mut beside_sound)?;
 
         if before.is_none() {
-            before = Some(idle::memory(&cluster, node)?);
+            before = Some(peak_resident_kib(&cluster, node)?);
         }
 
         let meter = LatencyProbe::start(target)?;
@@ -116,7 +115,7 @@ pub async fn run(program: &str, hostile: Hostile) -> anyhow::Result<()> {
     }
 
     let before = before.context("there is a round")?;
-    let after = idle::memory(&cluster, node)?;
+    let after = peak_resident_kib(&cluster, node)?;
 
     println!(
         "seed {}: {} frames in {seconds:.0} s over {} connections at a time, {closed} of which the broker closed",
@@ -137,12 +136,9 @@ pub async fn run(program: &str, hostile: Hostile) -> anyhow::Result<()> {
         ratio(99)
     );
 
-    println!(
-        "resident at most: {} KiB before, {} KiB after",
-        before.peak_kib, after.peak_kib
-    );
+    println!("resident at most: {before} KiB before, {after} KiB after");
 
-    let grown = after.peak_kib.saturating_sub(before.peak_kib);
+    let grown = after.saturating_sub(before);
     ensure!(
         grown <= GROWTH_KIB_MAX,
         "{grown} KiB more than before, {GROWTH_KIB_MAX} allowed"
@@ -182,6 +178,21 @@ pub async fn run(program: &str, hostile: Hostile) -> anyhow::Result<()> {
     ensure!(status.success(), "the broker ended with {status}");
     println!("green");
     Ok(())
+}
+
+/// Reads a broker's peak resident memory from `/proc`, which needs Linux.
+fn peak_resident_kib(cluster: &Cluster, node: NodeId) -> anyhow::Result<u64> {
+    let process = cluster
+        .process_id(node)
+        .context("the broker is not running")?;
+    let path = format!("/proc/{process}/status");
+    let status = std::fs::read_to_string(&path).with_context(|| format!("cannot read {path}"))?;
+
+    let peak = status
+        .lines()
+        .find_map(|line| line.strip_prefix("VmHWM:"))
+        .with_context(|| format!("{path} has no VmHWM"))?;
+    Ok(peak.trim().trim_end_matches(" kB").parse()?)
 }
 
 /// Writes the certificates and keys that `listener` needs to `folder`, and returns the broker's flags.

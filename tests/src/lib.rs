@@ -1,15 +1,12 @@
 //! Support for tests with real broker processes.
 //!
-//! [`cluster`] starts the processes, and [`inputs`] provides data for them. The other modules are measurements and checks that the
+//! [`cluster`] starts the processes, and [`inputs`] provides data for them. The other modules are checks that the
 //! `raftline-tests` binary runs. The simulator is the crate `raftline-sim`.
 #![forbid(unsafe_code)]
 
 pub mod cluster;
 pub mod hostile;
-pub mod idle;
 pub mod inputs;
-pub mod interference;
-pub mod interruptions;
 pub mod mutations;
 pub mod versions;
 

@@ -1,22 +1,18 @@
-//! The `raftline-tests` command, which runs the upgrade check, the mutants and measurements of real clusters. It also
-//! serves as the broker process of the end-to-end tests.
+//! The `raftline-tests` command, which runs the upgrade check, the mutants and the check of malformed requests. It
+//! also serves as the broker process of the end-to-end tests.
 #![forbid(unsafe_code)]
 
 use raftline_broker::security::ListenerSecurity;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use std::time::Duration;
 
 use clap::{Parser, Subcommand};
 use raftline_tests::hostile::{Frames, Hostile, HostileTarget};
-use raftline_tests::idle::IdleOptions;
-use raftline_tests::interference::{self, DeletionOptions, StarvationOptions};
-use raftline_tests::interruptions;
 use raftline_tests::mutations::runner::{self, Selection};
 use raftline_tests::versions;
 
-/// Run Raftline's upgrade check, mutants and cluster measurements.
+/// Run Raftline's upgrade check, mutants and check of malformed requests.
 #[derive(Parser)]
 struct Cli {
     #[command(subcommand)]
@@ -25,16 +21,6 @@ struct Cli {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Measure the CPU and memory of idle brokers, and the restart time of a killed cluster.
-    Idle(IdleArgs),
-    /// Measure how deleting a large topic affects other topics.
-    Deleting(DeletingArgs),
-    /// Measure how long partitions accept no records when a broker fails.
-    Interrupted {
-        /// Number of times to inject each failure.
-        #[arg(long, default_value_t = 5)]
-        rounds: u32,
-    },
     /// Upgrade a cluster from an older version under load, roll it back, and upgrade it permanently.
     Versions {
         /// Path of the older version's `raftline`.
@@ -44,8 +30,6 @@ enum Command {
         #[arg(long)]
         after: PathBuf,
     },
-    /// Count leader changes while other processes compete for the CPUs.
-    Starved(StarvedArgs),
     /// Send malformed requests to a broker's Kafka listener, and measure the effect on it and on other clients.
     Hostile(HostileArgs),
     /// Enable mutants one at a time, and check that each is caught.
@@ -75,48 +59,6 @@ enum Command {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<OsString>,
     },
-}
-
-#[derive(clap::Args)]
-struct IdleArgs {
-    /// Number of topics, each with three partitions.
-    #[arg(long, default_value_t = 10)]
-    topics: u32,
-    /// MiB of records to write beforehand.
-    #[arg(long, default_value_t = 0)]
-    load_mib: u64,
-    /// Idle seconds before the measurement starts.
-    #[arg(long, default_value_t = 150)]
-    settle: u64,
-    /// Seconds to measure.
-    #[arg(long, default_value_t = 60)]
-    watch: u64,
-}
-
-#[derive(clap::Args)]
-struct DeletingArgs {
-    /// Number of partitions in the deleted topic.
-    #[arg(long, default_value_t = 300)]
-    partitions: u32,
-    /// Size of the topic on each broker's disk, in MiB.
-    #[arg(long, default_value_t = 8192)]
-    mib: u64,
-    /// Seconds per measurement.
-    #[arg(long, default_value_t = 20)]
-    watch: u64,
-    /// Number of measurements without and with a deletion.
-    #[arg(long, default_value_t = 3)]
-    rounds: u32,
-}
-
-#[derive(clap::Args)]
-struct StarvedArgs {
-    /// Number of busy loops that compete with the brokers and the load.
-    #[arg(long, default_value_t = 4)]
-    loops: u32,
-    /// Seconds of load.
-    #[arg(long, default_value_t = 60)]
-    watch: u64,
 }
 
 #[derive(clap::Args)]
@@ -152,12 +94,6 @@ impl HostileArgs {
 
 fn main() -> ExitCode {
     match Cli::parse().command {
-        Command::Idle(args) => idle_cost(&args),
-        Command::Deleting(args) => deleting(&args),
-        Command::Starved(args) => starved(&args),
-        Command::Interrupted { rounds } => {
-            with_brokers(async |program| interruptions::measure(program, rounds.max(1)).await)
-        }
         Command::Versions { before, after } => {
             with_brokers(async |_| versions::run(&after, &before).await)
         }
@@ -196,34 +132,6 @@ fn mutations(choice: Selection<'_>) -> ExitCode {
         &Path::new(env!("CARGO_MANIFEST_DIR")).join(".."),
         choice,
     ))
-}
-
-fn idle_cost(args: &IdleArgs) -> ExitCode {
-    let idle = IdleOptions {
-        topics: args.topics,
-        load_mib: args.load_mib,
-        settle: Duration::from_secs(args.settle),
-        watch: Duration::from_secs(args.watch),
-    };
-    with_brokers(async |program| raftline_tests::idle::measure(program, idle).await)
-}
-
-fn deleting(args: &DeletingArgs) -> ExitCode {
-    let deleting = DeletionOptions {
-        partitions: args.partitions.max(1),
-        mib: args.mib,
-        watch: Duration::from_secs(args.watch),
-        rounds: args.rounds.max(1),
-    };
-    with_brokers(async |program| interference::measure_deletion(program, deleting).await)
-}
-
-fn starved(args: &StarvedArgs) -> ExitCode {
-    let starved = StarvationOptions {
-        loops: args.loops,
-        watch: Duration::from_secs(args.watch),
-    };
-    with_brokers(async |program| interference::measure_starvation(program, starved).await)
 }
 
 fn hostile(hostile: Hostile) -> ExitCode {
