@@ -1,10 +1,10 @@
-"""Runs Apache Kafka for benchmarks and tests. `tests/clients` must be on the import path."""
+"""Runs Apache Kafka as a control, or as the source of a migration."""
 
 import pathlib
 import subprocess
 from collections.abc import Mapping
 
-from harness import Cluster, checked, wait_for  # type: ignore[import-not-found]
+from harness import Cluster, checked, wait_for
 
 JAVA = ["java", "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn", "-XX:-UseDynamicNumberOfCompilerThreads"]
 # The flags of Kafka's start scripts.
@@ -29,7 +29,7 @@ KAFKA_SETTINGS = {
 KAFKA_CLUSTER_ID = "cmFmdGxpbmUtY29tcGFyZQ"
 
 
-class Kafka(Cluster):  # type: ignore[misc]
+class Kafka(Cluster):
     """Kafka brokers in KRaft mode. Their controllers use the ports that Raftline would use for gRPC."""
 
     jvm_flags = KAFKA_JVM_FLAGS
