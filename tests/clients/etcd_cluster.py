@@ -1,12 +1,8 @@
 """Shared parts of the etcd checks: brokers with an etcd listener, real etcd members, and the Go programs."""
 
-import atexit
 import json
 import pathlib
-import signal
 import subprocess
-import sys
-import tempfile
 
 from drivers import build_go
 from harness import BROKERS, TARGET, Cluster, wait_for
@@ -86,14 +82,12 @@ class EtcdMembers(Endpoints, Cluster):
 
     def __init__(self, *flags, size=BROKERS):
         # Cluster.__init__ is not called, because it would start brokers.
-        self.size, self.flags = size, flags
-        self.directory = pathlib.Path(tempfile.mkdtemp(prefix="raftline-etcd-"))
-        self.processes, self.twins, self.deaths, self.is_kept = {}, [], [], False
+        self._init_state("etcd", size)
+        self.flags = flags
         self.etcd = self._free_ports(size)
         self.peer_urls = [f"http://127.0.0.1:{port}" for port in self._free_ports(size)]
-        atexit.register(self.close)
-        for signum in (signal.SIGTERM, signal.SIGHUP):
-            signal.signal(signum, lambda *_: sys.exit(1))
+
+        self._close_at_exit()
         for member in range(1, size + 1):
             self.start(member)
         self.wait_until_serving()

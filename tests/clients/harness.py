@@ -54,8 +54,7 @@ class Cluster:
     value of a flag, `{broker}` stands for its number."""
 
     def __init__(self, http=False, size=BROKERS, **flags):
-        self.size = size
-        self.directory = pathlib.Path(tempfile.mkdtemp(prefix="raftline-clients-"))
+        self._init_state("clients", size)
         given = pathlib.Path(os.environ.get("RAFTLINED", TARGET / "debug/raftlined"))
         # A copy: it stays the same binary, whatever is built meanwhile.
         self.binary = shutil.copy(given, self.directory / "raftlined")
@@ -69,17 +68,26 @@ class Cluster:
             "group-consumer-heartbeat-interval-ms": "1000",
             **flags,
         }
+        kinds = 3 if http else 2
+        ports = self._free_ports(kinds * size)
+        self.grpc, self.kafka, self.http = (ports[first : first + size] for first in (0, size, 2 * size))
+        self._close_at_exit()
+        self.start_all()
+
+    def _init_state(self, name, size):
+        """Creates the temporary directory, and starts nothing. Subclasses that skip `__init__` call this instead."""
+        self.size = size
+        self.directory = pathlib.Path(tempfile.mkdtemp(prefix=f"raftline-{name}-"))
         self.processes = {}
         self.is_kept = False
         self.deaths = []
         self.twins = []
-        kinds = 3 if http else 2
-        ports = self._free_ports(kinds * size)
-        self.grpc, self.kafka, self.http = (ports[first : first + size] for first in (0, size, 2 * size))
+
+    def _close_at_exit(self):
+        """Stops the processes when the script ends, also by a signal. Works only on the main thread."""
         atexit.register(self.close)
         for signum in (signal.SIGTERM, signal.SIGHUP):
             signal.signal(signum, lambda *_: sys.exit(1))
-        self.start_all()
 
     def _free_ports(self, count):
         """Ports that nobody else gets who looks for them so (broker/node/src/free_addresses.rs): the UDP twin is held. Outgoing

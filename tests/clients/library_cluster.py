@@ -5,7 +5,6 @@ import os
 import pathlib
 import signal
 import sys
-import tempfile
 from collections.abc import Sequence
 from typing import Any, Self
 
@@ -20,12 +19,8 @@ class Nodes(Cluster):
 
     def __init__(self, command: Sequence[object], size: int = 3) -> None:
         # The base class's constructor would start brokers.
-        self.size = size
-        self.directory = pathlib.Path(tempfile.mkdtemp(prefix="raftline-library-"))
-        self.is_kept = False
-        self.twins = []
+        self._init_state("library", size)
         self.grpc = self._free_ports(size + 1)
-        self.processes = {}
         self.dialogues: dict[int, Dialogue] = {}
 
         founders = [self.address(node) for node in range(1, size + 1)]

@@ -1,11 +1,9 @@
 """Shared parts of the Redis checks: brokers with a Redis listener, a Valkey server, and a minimal client."""
 
-import atexit
 import contextlib
 import json
 import pathlib
 import shutil
-import signal
 import socket
 import subprocess
 import sys
@@ -120,20 +118,14 @@ class Valkey(contextlib.AbstractContextManager):
 class ControlServer(Cluster):
     """One Valkey, or another `program`, in the place of `Brokers`. Cluster's Kafka and CLI methods do not apply."""
 
-    size = 1
-    is_kept = False
-
     def __init__(self, *options: str, program: str | None = None) -> None:
         # Cluster.__init__ is not called, because it would start brokers.
         self.options = options
         self.binary = program or valkey_server()
-        self.directory = pathlib.Path(tempfile.mkdtemp(prefix="raftline-control-"))
-        self.processes = {}
-        self.twins = []
+        self._init_state("control", size=1)
         self.redis = self._free_ports(1)
 
-        atexit.register(self.close)
-        signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
+        self._close_at_exit()
         self.start(1)
 
     def start(self, broker: int) -> None:

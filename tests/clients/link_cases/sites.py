@@ -6,7 +6,6 @@ import pathlib
 import shlex
 import shutil
 import subprocess
-import tempfile
 import time
 import urllib.error
 import urllib.request
@@ -47,14 +46,9 @@ class Site(Cluster):
 
     def __init__(self, size: int = 1) -> None:
         # The base class's constructor works only on the main thread.
-        self.size = size
-        self.directory = pathlib.Path(tempfile.mkdtemp(prefix="raftline-links-"))
+        self._init_state("links", size)
         self.binary = BROKER
         self.flags = {"default-partitions": 1, "group-initial-rebalance-delay-ms": 0}
-        self.processes = {}
-        self.is_kept = False
-        self.deaths = []
-        self.twins = []
         self.grpc, self.kafka, self.http, self.etcd, self.redis = (self._free_ports(size) for _ in range(5))
 
     def __enter__(self) -> Self:
