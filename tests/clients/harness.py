@@ -11,6 +11,7 @@ import os
 import pathlib
 import random
 import re
+import shlex
 import shutil
 import signal
 import socket
@@ -223,6 +224,17 @@ class Cluster:
         done = self.cli(line)
         print(f"        $ raftline {line}", *done.stdout.splitlines()[-2:], sep="\n        ", flush=True)
         assert done.returncode == 0, done.stdout
+
+    def run(self, line, stdin=""):
+        """Runs a CLI command, split as a shell would. Unlike `cli`, it captures stdout and stderr separately."""
+        command = [*self.cli_command(""), *shlex.split(line)]
+        return subprocess.run(command, input=stdin, env=plain_environment(), capture_output=True, text=True, timeout=180, check=False)
+
+    def ok(self, line, stdin="", status=0):
+        """Runs a CLI command that must exit with `status`, and returns its stdout."""
+        done = self.run(line, stdin)
+        assert done.returncode == status, f"`{line}` exited with {done.returncode}: {done.stdout:.2000}{done.stderr}"
+        return done.stdout
 
     def is_healthy(self):
         return self.cli("cluster health").returncode == 0

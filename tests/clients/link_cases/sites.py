@@ -3,7 +3,6 @@
 import json
 import os
 import pathlib
-import shlex
 import shutil
 import subprocess
 import time
@@ -83,15 +82,6 @@ class Site(Cluster):
     @property
     def address(self) -> str:
         return f"127.0.0.1:{self.grpc[0]}"
-
-    def run(self, line: str, stdin: str = "") -> subprocess.CompletedProcess[str]:
-        command = [*self.cli_command(""), *shlex.split(line)]
-        return subprocess.run(command, input=stdin, env=plain_environment(), capture_output=True, text=True, timeout=180, check=False)
-
-    def ok(self, line: str, stdin: str = "", status: int = 0) -> str:
-        done = self.run(line, stdin)
-        assert done.returncode == status, f"`{line}` exited with {done.returncode}: {done.stdout:.2000}{done.stderr}"
-        return done.stdout
 
     def json(self, line: str, status: int = 0) -> Any:
         return json.loads(self.ok(f"{line} -o json", status=status))
