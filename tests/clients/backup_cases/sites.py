@@ -25,9 +25,6 @@ class BucketSite(Site):
     def diagnosis(self) -> str:
         return self.health()
 
-    def health(self) -> str:
-        return self.cli("cluster health --timeout 5").stdout
-
     def back_up(self) -> Any:
         """Takes a backup, which must be consistent."""
         return self.json("backup create")

@@ -40,9 +40,6 @@ class BalancedSite(Site):
     def diagnosis(self) -> str:
         return self.health() + self.cli("cluster balancer --timeout 5").stdout
 
-    def health(self) -> str:
-        return self.cli("cluster health --timeout 5").stdout
-
     def join(self) -> int:
         """Starts one more broker, and returns its id."""
         self.size += 1

@@ -5,18 +5,18 @@ from harness import TARGET
 from .schemas import register
 from .sites import BROKER, Link, Site, eventually, same
 
-OLD_CLI = TARGET / "releases/35f1a8a0/debug/raftline"
-
 
 class MixedSite(Site):
     """A cluster whose brokers run the old release until they are upgraded."""
+
+    old_cli = TARGET / "releases/35f1a8a0/debug/raftline"
 
     def __init__(self, size: int = 1) -> None:
         super().__init__(size)
         self.binary = "broker"
 
     def launcher(self) -> list[object]:
-        return [] if self.binary == BROKER else [OLD_CLI]
+        return [] if self.binary == BROKER else [self.old_cli]
 
     def upgrade(self, broker: int) -> None:
         self.stop(broker)

@@ -75,6 +75,9 @@ class Site(Cluster):
         """Returns the text that accompanies a failure."""
         return self.cli("link describe dr --partitions --timeout 5").stdout
 
+    def health(self) -> str:
+        return self.cli("cluster health --timeout 5").stdout
+
     def listeners(self, broker: int) -> list[str]:
         tables = [f"--etcd=127.0.0.1:{self.etcd[broker - 1]}", f"--redis=127.0.0.1:{self.redis[broker - 1]}"]
         return super().listeners(broker) + (tables if self.binary == BROKER else [])

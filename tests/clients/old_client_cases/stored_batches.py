@@ -36,8 +36,7 @@ FOOTER_MAGIC = b"RFT1"
 class UncorrectingSite(MixedSite):
     """Brokers that start with the last release that stored Sarama's batch headers as they arrived."""
 
-    def launcher(self) -> list[object]:
-        return [] if self.binary == BROKER else [OLD_CLI]
+    old_cli = OLD_CLI
 
     def diagnosis(self) -> str:
         return self.cli("cluster health").stdout
