@@ -4,18 +4,17 @@
 use crate::common::three::ThreeBrokers;
 use crate::common::{Broker, cli_command, error_message};
 use crate::wording::{assert_wording, without_numbers};
-use raftline_tools::clock::monotonic;
 use serde_json::{Value, json};
 use std::io::Write;
-use std::process::{Output, Stdio};
-use std::time::Duration;
+use std::net::TcpListener;
+use std::process::{Child, Output, Stdio};
 
 /// The timeout in seconds for each command.
 const TIMEOUT: &str = "2";
 
-/// The total time that a command may take: its timeout, the extra time that it gets to report a failure, and a margin
-/// for a busy machine.
-const BOUND: Duration = Duration::from_secs(10);
+/// The number of successive reference commands that a command must not outlast. Each waits for 0.8 s, so together they
+/// take less than the default timeout on an idle machine. A busy machine slows them down like the commands under test.
+const REFERENCE_RUNS: usize = 11;
 
 /// Runs the commands in parallel, asserts that each fails in time with exit code `code`, and returns their output.
 fn fail_in_time<'a>(
@@ -33,7 +32,6 @@ fn fail_within<'a>(
     commands: impl Iterator<Item = &'a &'a [&'a str]>,
     code: i32,
 ) -> String {
-    let began = monotonic();
     let spawn = |args: &&'a [&'a str]| {
         let mut child = cli_command()
             .args(["--brokers", address, "--timeout", timeout])
@@ -49,7 +47,8 @@ fn fail_within<'a>(
         let _ = pipe.write_all(b"one\n");
         (*args, child)
     };
-    let children: Vec<_> = commands.map(spawn).collect();
+    let mut children: Vec<_> = commands.map(spawn).collect();
+    assert_all_exit_within(REFERENCE_RUNS, &mut children);
 
     let mut all = String::new();
     for (args, child) in children {
@@ -63,17 +62,60 @@ fn fail_within<'a>(
             String::from_utf8_lossy(&stdout),
             String::from_utf8_lossy(&stderr)
         );
-        assert!(
-            began.elapsed() < BOUND,
-            "{args:?} took {:?}: {text}",
-            began.elapsed()
-        );
         assert_eq!(status.code(), Some(code), "{args:?}: {text}");
 
         all.push_str(&text);
     }
 
     all
+}
+
+/// Asserts that all commands have exited by the end of `runs` successive reference commands.
+fn assert_all_exit_within(runs: usize, children: &mut [(&[&str], Child)]) {
+    for _ in 0..runs {
+        run_reference_command();
+
+        if children.iter_mut().all(|(_, child)| has_exited(child)) {
+            return;
+        }
+    }
+
+    let mut late = Vec::new();
+    for (args, child) in children {
+        if !has_exited(child) {
+            child.kill().expect("a child can be killed");
+            child.wait().expect("a child can be waited for");
+            late.push(args.join(" "));
+        }
+    }
+
+    assert!(
+        late.is_empty(),
+        "{late:?} outlasted {runs} reference commands"
+    );
+}
+
+/// Runs a command with `--timeout 1` against a listener that never responds.
+fn run_reference_command() {
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
+    let address = listener.local_addr().expect("bound").to_string();
+
+    let output = cli_command()
+        .args(["--brokers", &address, "--timeout", "1", "topic", "list"])
+        .output()
+        .expect("the binary runs");
+
+    // If every command ignored `--timeout`, a slow reference would hide that. The connection's timeout usually expires
+    // first, and the whole command's on a busy machine.
+    let message = String::from_utf8_lossy(&output.stderr);
+    assert!(
+        message.contains("within 800ms") || message.contains("within --timeout 1 s"),
+        "{output:?}"
+    );
+}
+
+fn has_exited(child: &mut Child) -> bool {
+    child.try_wait().expect("a child has a status").is_some()
 }
 
 const HEALTH: &[&str] = &["cluster", "health", "-o", "json"];
@@ -258,23 +300,26 @@ fn commands_time_out_after_a_topic_loses_its_majority() {
 fn consumer_fails_when_its_broker_freezes() {
     let broker = Broker::start();
     broker.ok(&["topic", "create", "t"], b"");
-    let began = monotonic();
-    let running: Vec<_> = [&["consume", "t"][..], &["consume", "t", "-g", "g"]]
-        .into_iter()
-        .map(|args| {
-            let args = [&["--timeout", TIMEOUT], args].concat();
-            let mut child = broker.spawn(&args);
-            // The consumer is running once it has printed a record.
-            let mut out = child.stdout.take().expect("piped");
-            broker.ok(&["produce", "t", "-p", "0"], b"one\n");
-            std::io::Read::read_exact(&mut out, &mut [0; 4]).expect("a record");
-            (child, out)
-        })
-        .collect();
+
+    let mut consumers = Vec::new();
+    let mut open_pipes = Vec::new();
+    for args in [&["consume", "t"][..], &["consume", "t", "-g", "g"]] {
+        let mut child = broker.spawn(&[&["--timeout", TIMEOUT], args].concat());
+        let mut stdout = child.stdout.take().expect("piped");
+
+        // The consumer is running once it has printed a record.
+        broker.ok(&["produce", "t", "-p", "0"], b"one\n");
+        std::io::Read::read_exact(&mut stdout, &mut [0; 4]).expect("a record");
+
+        consumers.push((args, child));
+        open_pipes.push(stdout);
+    }
 
     broker.pause();
-    for (mut child, _out) in running {
-        assert_eq!(child.wait().expect("ended").code(), Some(1));
+
+    // A group member also tries to leave its group before it exits.
+    assert_all_exit_within(3 * REFERENCE_RUNS, &mut consumers);
+    for (args, mut child) in consumers {
+        assert_eq!(child.wait().expect("ended").code(), Some(1), "{args:?}");
     }
-    assert!(began.elapsed() < BOUND * 4);
 }
