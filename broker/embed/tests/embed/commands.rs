@@ -5,7 +5,7 @@ use crate::ledger::{Ledger, Padding};
 use futures_util::FutureExt;
 use futures_util::future::join_all;
 use raftline_embed::{Consistency, Error, MESSAGE_BYTES_MAX, ProposeError};
-use raftline_wait::eventually_async;
+use raftline_wait::{TEST_TIMEOUT, eventually_async};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -164,14 +164,14 @@ async fn sizes_and_bursts_are_bounded_and_lose_nothing() {
         Err(too_large)
     );
 
-    // This is more than any queue on the way holds. On a busy machine, the last commands outwait the default timeout.
-    let group = group.with_timeout(Duration::from_secs(120));
-    let burst = join_all((0..10_000).map(|_| group.propose(String::new()))).await;
+    // Each burst exceeds the 1,024 operations that a node has in flight for one group.
+    let group = group.with_timeout(TEST_TIMEOUT);
+    let burst = join_all((0..2000).map(|_| group.propose(String::new()))).await;
     assert_eq!(burst.iter().find(|reply| reply.is_err()), None);
-    assert_eq!(cluster.count(3).await, 10_001);
+    assert_eq!(cluster.count(3).await, 2001);
 
     for consistency in [Consistency::Linearizable, Consistency::Local] {
-        let burst = join_all((0..10_000).map(|_| group.query(1, consistency))).await;
+        let burst = join_all((0..2000).map(|_| group.query(1, consistency))).await;
         assert_eq!(burst.iter().find(|answer| answer.is_err()), None);
     }
 
