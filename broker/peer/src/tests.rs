@@ -18,13 +18,16 @@ use raftline_shard::heartbeat::HeartbeatPayload;
 use raftline_shard::types::Event;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::{ReceiverStream, TcpListenerStream};
 use tonic::transport::Server;
 
 /// The timeout after which a waiting test fails.
 const WAIT_MAX: Duration = Duration::from_secs(20);
+
+/// The pause between two checks of an awaited condition.
+const POLL_PAUSE: Duration = Duration::from_millis(5);
 
 /// An event delivered to a node's shard or heartbeat thread.
 #[derive(Debug)]
@@ -51,9 +54,31 @@ type Addresses = BTreeMap<NodeId, String>;
 async fn listeners() -> (Addresses, TcpListener, TcpListener) {
     let one = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let two = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    (addresses_of(&one, &two), one, two)
+}
+
+/// Works like [`listeners`], but node 2 can close its port and bind it again while the returned socket is open.
+///
+/// The port lies below the ephemeral range, so the system gives it to no other socket. Other tests skip it, because
+/// `raftline_broker::free_addresses` treats a bound UDP port as a reservation of the TCP port with the same number.
+async fn listeners_for_a_restart() -> (Addresses, TcpListener, TcpListener, UdpSocket) {
+    let one = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let first_port = 10_000 + rand::random::<u16>() % 20_000;
+
+    for port in first_port..32_000 {
+        if let Ok(reservation) = UdpSocket::bind(("127.0.0.1", port)).await
+            && let Ok(two) = TcpListener::bind(("127.0.0.1", port)).await
+        {
+            return (addresses_of(&one, &two), one, two, reservation);
+        }
+    }
+
+    panic!("no port from {first_port} on is free");
+}
+
+fn addresses_of(one: &TcpListener, two: &TcpListener) -> Addresses {
     let address = |listener: &TcpListener| listener.local_addr().unwrap().to_string();
-    let addresses = BTreeMap::from([(NodeId(1), address(&one)), (NodeId(2), address(&two))]);
-    (addresses, one, two)
+    BTreeMap::from([(NodeId(1), address(one)), (NodeId(2), address(two))])
 }
 
 /// Returns shard and heartbeat handles that forward all their events to a channel.
@@ -224,7 +249,7 @@ impl Node {
                     assert!(!state.connected);
                     return state.last_error;
                 }
-                tokio::task::yield_now().await;
+                tokio::time::sleep(POLL_PAUSE).await;
             }
         };
 
@@ -422,7 +447,7 @@ async fn reports_the_reason_of_a_peer_without_frames(status: tonic::Status, reas
     let peer = Server::builder().serve_with_incoming(refuse, TcpListenerStream::new(two));
     let reported = async {
         while !one.peers.states()[&NodeId(2)].1.last_error.contains(reason) {
-            tokio::task::yield_now().await;
+            tokio::time::sleep(POLL_PAUSE).await;
         }
     };
 
@@ -476,7 +501,7 @@ async fn an_oversized_frame_is_refused_with_a_message() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_stopped_process_is_detected_and_can_reconnect() {
-    let (addresses, one, two) = listeners().await;
+    let (addresses, one, two, _reservation) = listeners_for_a_restart().await;
     let mut one = Node::start(1, "c", &addresses, one);
     let mut two = Node::start(2, "c", &addresses, two);
     one.connected().await;
@@ -530,7 +555,7 @@ async fn a_node_of_another_cluster_is_rejected_and_stops() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_emptied_directory_is_rejected_with_both_disk_ids() {
-    let (addresses, one, two) = listeners().await;
+    let (addresses, one, two, _reservation) = listeners_for_a_restart().await;
     let mut one = Node::start(1, "c", &addresses, one);
     let mut two = Node::start(2, "c", &addresses, two);
     one.connected().await;
