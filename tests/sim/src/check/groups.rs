@@ -408,6 +408,43 @@ mod tests {
     }
 
     #[test]
+    fn accepts_an_offset_that_decreases_only_to_the_end_of_a_setback() {
+        let five = [offset(5)];
+        let seven = [offset(7)];
+
+        let stored_after = |partition, end| {
+            [
+                groups(1, 1, &seven),
+                Fact::ConsumedLogSetBack { partition, end },
+                groups(1, 1, &five),
+            ]
+        };
+        let check = ConsumerGroupSafety::default;
+        must_pass(check(), &stored_after(0, 5));
+        must_fail(check(), &stored_after(0, 6), "has Some(5)");
+        must_fail(check(), &stored_after(1, 5), "has Some(5)");
+
+        let fetched_after = |partition, end| {
+            [
+                committed(7),
+                Fact::GroupFetchAsked {
+                    request: RequestId(2),
+                    group: "g",
+                },
+                Fact::ConsumedLogSetBack { partition, end },
+                Fact::GroupFetched {
+                    life: LIFE,
+                    request: RequestId(2),
+                    offsets: &[(0, 5)],
+                },
+            ]
+        };
+        must_pass(check(), &fetched_after(0, 5));
+        must_fail(check(), &fetched_after(0, 6), "tells offset 5");
+        must_fail(check(), &fetched_after(1, 5), "tells offset 5");
+    }
+
+    #[test]
     fn rejects_two_owners_and_a_decreasing_epoch() {
         let two = [owner("a", 1), owner("b", 1)];
         must_fail(
