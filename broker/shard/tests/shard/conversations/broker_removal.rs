@@ -3,6 +3,7 @@
 use crate::conversations::node::Node;
 use crate::conversations::world::{End, N1, N2, N3, World};
 use expect_test::expect;
+use raftline_proto::entry::EntryBody;
 use raftline_proto::ids::{GroupId, Incarnation, NodeId, PartitionIndex};
 use raftline_shard::types::{
     ControllerCommand, ControllerError, ControllerReply, Event, FailureCause, Pinning, Removal,
@@ -70,6 +71,28 @@ impl World {
             .expect("it leads")
             .membership;
         membership.electors().collect()
+    }
+
+    /// Changes the number of metadata voters, and waits until every node has stored the resulting commit index.
+    fn resize_metadata_voters(&mut self, wanted: u32) {
+        assert_eq!(
+            self.command(ControllerCommand::SetVoterCount { wanted }),
+            Ok(ControllerReply::Done)
+        );
+
+        self.run_for(std::time::Duration::from_secs(5));
+        assert_eq!(self.metadata_voters().len(), wanted as usize);
+    }
+
+    /// Counts the membership entries in the controller's log.
+    fn metadata_membership_changes(&mut self) -> usize {
+        let leader = self.leader(GroupId::COORDINATOR);
+        let log = &self.node(leader).disk.live[&GroupId::COORDINATOR].log;
+
+        log.entries
+            .iter()
+            .filter(|stored| matches!(stored.info.body, EntryBody::Membership(_)))
+            .count()
     }
 }
 
@@ -354,6 +377,38 @@ fn unsafe_or_invalid_removals_and_voter_counts_are_rejected() {
     world.until("a single metadata voter", |world| {
         (world.metadata_voters().len() == 1).then_some(())
     });
+}
+
+/// A broker stores its commit index lazily, so it can restart with metadata that has an old list of voters.
+#[test]
+fn a_restarted_controller_does_not_return_to_an_old_list_of_voters() {
+    let mut world = World::registered();
+    for id in [N1, N2, N3] {
+        world.node(id).keeps_files = true;
+    }
+
+    world.resize_metadata_voters(1);
+    let leader = world.leader(GroupId::COORDINATOR);
+    let old_commit = world.node(leader).disk.live[&GroupId::COORDINATOR].commit_hint;
+
+    world.resize_metadata_voters(3);
+    let changes = world.metadata_membership_changes();
+
+    for id in [N1, N2, N3] {
+        world.end(id, End::Killed);
+
+        let files = world.node(id).disk.live.get_mut(&GroupId::COORDINATOR);
+        files.expect("it has the metadata").commit_hint = old_commit;
+    }
+
+    for id in [N1, N2, N3] {
+        world.start(id);
+    }
+    world.run_for(std::time::Duration::from_secs(5));
+
+    assert_eq!(world.metadata_membership_changes(), changes);
+    assert_eq!(world.metadata_voters().len(), 3);
+    world.assert_no_alarms();
 }
 
 #[test]
