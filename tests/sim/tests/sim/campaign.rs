@@ -2,67 +2,92 @@
 
 use std::num::NonZero;
 
-use raftline_sim::campaign::{self, OnBad};
+use raftline_sim::campaign::{self, OnBad, Summary};
+use raftline_sim::marks::Mark;
 use raftline_sim::plan::Workload;
 use raftline_sim::run::{self, TraceDetail};
 
-/// The number of seeds that reaches the common coverage marks. `just long campaign` runs many more.
-const SMOKE_SEEDS: u64 = 54;
-
-/// Seeds that reach the remaining marks. `just sim` prints the first seed that reaches each mark.
-const RARE_SEEDS: [u64; 11] = [62, 73, 83, 95, 96, 97, 231, 234, 242, 381, 2_002_030];
-
-/// Seeds in which a restarted controller has an outdated list of voters, and in which a setback lowers an offset.
-const REGRESSION_SEEDS: [u64; 2] = [2_002_392, 2_017_837];
-
-/// The number of seeds that reaches all coverage marks of the counter.
-const COUNTER_SEEDS: u64 = 36;
-
-/// The number of seeds that reaches all coverage marks of a cluster link.
-const LINK_SEEDS: u64 = 16;
-
-/// Seeds that reach all coverage marks of the bucket. The last two test `retention.bytes` across both tiers, and an
-/// open transaction whose records are deleted before their upload.
-const BUCKET_SEEDS: [u64; 8] = [0, 1, 4, 7, 28, 36, 12, 111];
-
-/// Seeds that reach all coverage marks of the balancer. The first three run its scenarios.
-const BALANCER_SEEDS: [u64; 6] = [0, 1, 2, 3, 4, 9];
+/// The most runs of one campaign, including its search for missing coverage marks.
+const RUNS_MAX: u64 = 1000;
 
 #[test]
 fn a_short_campaign_upholds_every_property() {
-    must_pass(
-        Workload::Standard,
-        (0..SMOKE_SEEDS).chain(RARE_SEEDS).chain(REGRESSION_SEEDS),
-    );
+    let seeds: Vec<u64> = (0..54).collect();
+    let hints = [
+        62, 73, 83, 95, 96, 97, 231, 234, 242, 381, 2_002_030, 2_002_392, 2_017_837,
+    ];
+
+    must_pass(Workload::Standard, &seeds, &hints);
 }
 
 #[test]
 fn the_counter_is_exact_with_a_crash_at_every_step_of_a_snapshot() {
-    must_pass(Workload::Counter, 0..COUNTER_SEEDS);
+    let seeds: Vec<u64> = (0..36).collect();
+
+    must_pass(Workload::Counter, &seeds, &[]);
 }
 
 #[test]
 fn a_link_copies_exactly_and_completes_its_cutover() {
-    must_pass(Workload::Link, 0..LINK_SEEDS);
+    let seeds: Vec<u64> = (0..16).collect();
+
+    must_pass(Workload::Link, &seeds, &[]);
 }
 
 #[test]
 fn a_faulty_bucket_loses_and_leaks_no_object() {
-    must_pass(Workload::Bucket, BUCKET_SEEDS.into_iter());
+    // Seed 12 tests `retention.bytes` across both tiers, and seed 111 an open transaction whose records are deleted
+    // before their upload.
+    must_pass(Workload::Bucket, &[0, 1, 7, 12, 111], &[4, 28, 36]);
 }
 
 #[test]
 fn the_balancer_repairs_the_cluster_and_then_stops() {
-    must_pass(Workload::Balancer, BALANCER_SEEDS.into_iter());
+    // The first three seeds run the balancer's scenarios.
+    must_pass(Workload::Balancer, &[0, 1, 2, 3], &[4, 9]);
 }
 
-/// Runs a campaign, which must uphold every property and reach every mark of its workload.
-fn must_pass(workload: Workload, seeds: impl Iterator<Item = u64> + Send) {
+/// Runs a campaign, which must uphold every property and reach every coverage mark of its workload.
+///
+/// All `seeds` run. While a mark is missing, the `hints` follow, and then the other seeds in ascending order. A hint is
+/// a seed that once reached a rare mark, so a stale hint only costs time. To shorten a search, add the seeds that the
+/// printed summary gives for the missing marks.
+fn must_pass(workload: Workload, seeds: &[u64], hints: &[u64]) {
     let threads = std::thread::available_parallelism().map_or(1, NonZero::get);
-    let summary = campaign::campaign(workload, seeds, threads, OnBad::Stop, |_, _| {});
+    let mut summary = campaign::campaign(
+        workload,
+        seeds.iter().copied(),
+        threads,
+        OnBad::Stop,
+        |_, _| {},
+    );
+
+    let others = (0..u64::MAX).filter(|seed| !seeds.contains(seed) && !hints.contains(seed));
+    search_for_missing_marks(&mut summary, hints.iter().copied().chain(others));
+
     println!("{summary}");
-    if let Some(complaint) = summary.failure_reason() {
-        panic!("{complaint}");
+    if let Some(reason) = summary.failure_reason() {
+        panic!("{reason}");
+    }
+}
+
+/// Adds runs to `summary` until no mark is missing, a property is violated, or it has [`RUNS_MAX`] runs. Runs one seed
+/// at a time, so that every machine runs the same seeds.
+fn search_for_missing_marks(summary: &mut Summary, candidates: impl Iterator<Item = u64>) {
+    for seed in candidates {
+        let missing = summary.missed();
+        if missing.is_empty() || !summary.bad.is_empty() || summary.seeds() >= RUNS_MAX {
+            return;
+        }
+
+        // This mark is very rare, and only a run with a share group can reach it.
+        let plan = summary.workload.plan(seed);
+        if missing == [Mark::QueueFenced] && plan.upkeep.shares.is_none() {
+            continue;
+        }
+
+        println!("trying seed {seed} for {missing:?}");
+        summary.add(&campaign::run_catching_panics(plan));
     }
 }
 
