@@ -525,7 +525,10 @@ def in_virtual_environment(*choices):
 
 def needs_program(program, package):
     """Installs a Debian package if its program is missing."""
-    if not shutil.which(program):
+    # While another script installs the package, the program exists before it works.
+    with one_at_a_time("installs"):
+        is_installed = shutil.which(program)
+    if not is_installed:
         install(package)
 
 
