@@ -45,8 +45,8 @@ mutants base="HEAD":
 bench *name_and_options:
     @benches/run "$@"
 
-# Run sets of long checks, or single steps; without a name, list them
-long *names:
+# Run long checks by set or step, or with --changed, --failed or --resume; without arguments, list them
+long *names_and_options:
     @.ci/long "$@"
 
 # Run everything that a change must pass

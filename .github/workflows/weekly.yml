@@ -13,7 +13,8 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        set: [kafka, tables, console, deploy, upgrade, deep]
+        # The campaign has a job of its own, because the whole release set may exceed the time limit.
+        steps: [kafka, tables, console, deploy, upgrade, deep, campaign, release --skip campaign]
     runs-on: ubuntu-24.04
     timeout-minutes: 360
     # The checks install Debian packages, and create network namespaces and containers.
@@ -27,5 +28,9 @@ jobs:
           fetch-depth: 0
           persist-credentials: false
       - uses: ./.github/actions/tools
-      - run: cargo install --locked just
-      - run: just long ${{ matrix.set }}
+      - run: .ci/long ${{ matrix.steps }}
+      - uses: actions/upload-artifact@v4
+        if: failure()
+        with:
+          name: long-${{ strategy.job-index }}
+          path: target/long
