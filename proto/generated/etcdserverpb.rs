@@ -942,39 +942,38 @@ pub mod kv_server {
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with KvServer.
-    #[async_trait]
     pub trait Kv: std::marker::Send + std::marker::Sync + 'static {
         /// Reads the keys in a range.
-        async fn range(
+        fn range(
             &self,
             request: tonic::Request<super::RangeRequest>,
-        ) -> std::result::Result<tonic::Response<super::RangeResponse>, tonic::Status>;
+        ) -> impl Future<Output = std::result::Result<tonic::Response<super::RangeResponse>, tonic::Status>> + std::marker::Send;
         /// Creates or replaces a key.
-        async fn put(
+        fn put(
             &self,
             request: tonic::Request<super::PutRequest>,
-        ) -> std::result::Result<tonic::Response<super::PutResponse>, tonic::Status>;
+        ) -> impl Future<Output = std::result::Result<tonic::Response<super::PutResponse>, tonic::Status>> + std::marker::Send;
         /// Deletes the keys in a range, in one revision.
-        async fn delete_range(
+        fn delete_range(
             &self,
             request: tonic::Request<super::DeleteRangeRequest>,
-        ) -> std::result::Result<
+        ) -> impl Future<Output = std::result::Result<
             tonic::Response<super::DeleteRangeResponse>,
             tonic::Status,
-        >;
+        >> + std::marker::Send;
         /// Evaluates comparisons, and then atomically runs one of two lists of operations.
-        async fn txn(
+        fn txn(
             &self,
             request: tonic::Request<super::TxnRequest>,
-        ) -> std::result::Result<tonic::Response<super::TxnResponse>, tonic::Status>;
+        ) -> impl Future<Output = std::result::Result<tonic::Response<super::TxnResponse>, tonic::Status>> + std::marker::Send;
         /// Discards the history before a revision.
-        async fn compact(
+        fn compact(
             &self,
             request: tonic::Request<super::CompactionRequest>,
-        ) -> std::result::Result<
+        ) -> impl Future<Output = std::result::Result<
             tonic::Response<super::CompactionResponse>,
             tonic::Status,
-        >;
+        >> + std::marker::Send;
     }
     #[derive(Debug)]
     pub struct KvServer<T> {
@@ -1424,7 +1423,6 @@ pub mod watch_server {
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with WatchServer.
-    #[async_trait]
     pub trait Watch: std::marker::Send + std::marker::Sync + 'static {
         /// Server streaming response type for the Watch method.
         type WatchStream: tonic::codegen::tokio_stream::Stream<
@@ -1433,10 +1431,10 @@ pub mod watch_server {
             + std::marker::Send
             + 'static;
         /// Streams the changes of any number of key ranges.
-        async fn watch(
+        fn watch(
             &self,
             request: tonic::Request<tonic::Streaming<super::WatchRequest>>,
-        ) -> std::result::Result<tonic::Response<Self::WatchStream>, tonic::Status>;
+        ) -> impl Future<Output = std::result::Result<tonic::Response<Self::WatchStream>, tonic::Status>> + std::marker::Send;
     }
     #[derive(Debug)]
     pub struct WatchServer<T> {
@@ -1822,24 +1820,23 @@ pub mod lease_server {
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with LeaseServer.
-    #[async_trait]
     pub trait Lease: std::marker::Send + std::marker::Sync + 'static {
         /// Creates a lease.
-        async fn lease_grant(
+        fn lease_grant(
             &self,
             request: tonic::Request<super::LeaseGrantRequest>,
-        ) -> std::result::Result<
+        ) -> impl Future<Output = std::result::Result<
             tonic::Response<super::LeaseGrantResponse>,
             tonic::Status,
-        >;
+        >> + std::marker::Send;
         /// Ends a lease and deletes its keys.
-        async fn lease_revoke(
+        fn lease_revoke(
             &self,
             request: tonic::Request<super::LeaseRevokeRequest>,
-        ) -> std::result::Result<
+        ) -> impl Future<Output = std::result::Result<
             tonic::Response<super::LeaseRevokeResponse>,
             tonic::Status,
-        >;
+        >> + std::marker::Send;
         /// Server streaming response type for the LeaseKeepAlive method.
         type LeaseKeepAliveStream: tonic::codegen::tokio_stream::Stream<
                 Item = std::result::Result<super::LeaseKeepAliveResponse, tonic::Status>,
@@ -1847,29 +1844,29 @@ pub mod lease_server {
             + std::marker::Send
             + 'static;
         /// Restarts the time to live of each lease that the client sends.
-        async fn lease_keep_alive(
+        fn lease_keep_alive(
             &self,
             request: tonic::Request<tonic::Streaming<super::LeaseKeepAliveRequest>>,
-        ) -> std::result::Result<
+        ) -> impl Future<Output = std::result::Result<
             tonic::Response<Self::LeaseKeepAliveStream>,
             tonic::Status,
-        >;
+        >> + std::marker::Send;
         /// Returns the time that a lease has left.
-        async fn lease_time_to_live(
+        fn lease_time_to_live(
             &self,
             request: tonic::Request<super::LeaseTimeToLiveRequest>,
-        ) -> std::result::Result<
+        ) -> impl Future<Output = std::result::Result<
             tonic::Response<super::LeaseTimeToLiveResponse>,
             tonic::Status,
-        >;
+        >> + std::marker::Send;
         /// Lists all leases.
-        async fn lease_leases(
+        fn lease_leases(
             &self,
             request: tonic::Request<super::LeaseLeasesRequest>,
-        ) -> std::result::Result<
+        ) -> impl Future<Output = std::result::Result<
             tonic::Response<super::LeaseLeasesResponse>,
             tonic::Status,
-        >;
+        >> + std::marker::Send;
     }
     #[derive(Debug)]
     pub struct LeaseServer<T> {
@@ -2329,16 +2326,15 @@ pub mod cluster_server {
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with ClusterServer.
-    #[async_trait]
     pub trait Cluster: std::marker::Send + std::marker::Sync + 'static {
         /// Lists the brokers.
-        async fn member_list(
+        fn member_list(
             &self,
             request: tonic::Request<super::MemberListRequest>,
-        ) -> std::result::Result<
+        ) -> impl Future<Output = std::result::Result<
             tonic::Response<super::MemberListResponse>,
             tonic::Status,
-        >;
+        >> + std::marker::Send;
     }
     #[derive(Debug)]
     pub struct ClusterServer<T> {
@@ -2712,26 +2708,25 @@ pub mod maintenance_server {
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with MaintenanceServer.
-    #[async_trait]
     pub trait Maintenance: std::marker::Send + std::marker::Sync + 'static {
         /// Returns an empty list, because tables raise no alarms.
-        async fn alarm(
+        fn alarm(
             &self,
             request: tonic::Request<super::AlarmRequest>,
-        ) -> std::result::Result<tonic::Response<super::AlarmResponse>, tonic::Status>;
+        ) -> impl Future<Output = std::result::Result<tonic::Response<super::AlarmResponse>, tonic::Status>> + std::marker::Send;
         /// Returns the table's size, revision and leader.
-        async fn status(
+        fn status(
             &self,
             request: tonic::Request<super::StatusRequest>,
-        ) -> std::result::Result<tonic::Response<super::StatusResponse>, tonic::Status>;
+        ) -> impl Future<Output = std::result::Result<tonic::Response<super::StatusResponse>, tonic::Status>> + std::marker::Send;
         /// Does nothing, because log compaction frees a table's disk space.
-        async fn defragment(
+        fn defragment(
             &self,
             request: tonic::Request<super::DefragmentRequest>,
-        ) -> std::result::Result<
+        ) -> impl Future<Output = std::result::Result<
             tonic::Response<super::DefragmentResponse>,
             tonic::Status,
-        >;
+        >> + std::marker::Send;
         /// Server streaming response type for the Snapshot method.
         type SnapshotStream: tonic::codegen::tokio_stream::Stream<
                 Item = std::result::Result<super::SnapshotResponse, tonic::Status>,
@@ -2739,15 +2734,15 @@ pub mod maintenance_server {
             + std::marker::Send
             + 'static;
         /// Streams a file for `raftline table import`. Since feature level 16.
-        async fn snapshot(
+        fn snapshot(
             &self,
             request: tonic::Request<super::SnapshotRequest>,
-        ) -> std::result::Result<tonic::Response<Self::SnapshotStream>, tonic::Status>;
+        ) -> impl Future<Output = std::result::Result<tonic::Response<Self::SnapshotStream>, tonic::Status>> + std::marker::Send;
         /// Adds a part of such a file to the table. etcd has no such call. Since feature level 16.
-        async fn import(
+        fn import(
             &self,
             request: tonic::Request<super::TableChunk>,
-        ) -> std::result::Result<tonic::Response<super::ImportResponse>, tonic::Status>;
+        ) -> impl Future<Output = std::result::Result<tonic::Response<super::ImportResponse>, tonic::Status>> + std::marker::Send;
     }
     #[derive(Debug)]
     pub struct MaintenanceServer<T> {
@@ -3232,24 +3227,23 @@ pub mod auth_server {
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with AuthServer.
-    #[async_trait]
     pub trait Auth: std::marker::Send + std::marker::Sync + 'static {
         /// Reports whether the listener accepts logins.
-        async fn auth_status(
+        fn auth_status(
             &self,
             request: tonic::Request<super::AuthStatusRequest>,
-        ) -> std::result::Result<
+        ) -> impl Future<Output = std::result::Result<
             tonic::Response<super::AuthStatusResponse>,
             tonic::Status,
-        >;
+        >> + std::marker::Send;
         /// Checks a password, and returns the value for the `token` header of later calls.
-        async fn authenticate(
+        fn authenticate(
             &self,
             request: tonic::Request<super::AuthenticateRequest>,
-        ) -> std::result::Result<
+        ) -> impl Future<Output = std::result::Result<
             tonic::Response<super::AuthenticateResponse>,
             tonic::Status,
-        >;
+        >> + std::marker::Send;
     }
     #[derive(Debug)]
     pub struct AuthServer<T> {

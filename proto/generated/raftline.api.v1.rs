@@ -3903,7 +3903,6 @@ pub mod broker_server {
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with BrokerServer.
-    #[async_trait]
     pub trait Broker: std::marker::Send + std::marker::Sync + 'static {
         /// Server streaming response type for the Produce method.
         type ProduceStream: tonic::codegen::tokio_stream::Stream<
@@ -3913,31 +3912,31 @@ pub mod broker_server {
             + 'static;
         /// Appends record batches, pipelined. Replies are sent in order of completion and carry the request's correlation id.
         /// Batches for one partition on one stream are appended in the order sent.
-        async fn produce(
+        fn produce(
             &self,
             request: tonic::Request<tonic::Streaming<super::ProduceRequest>>,
-        ) -> std::result::Result<tonic::Response<Self::ProduceStream>, tonic::Status>;
+        ) -> impl Future<Output = std::result::Result<tonic::Response<Self::ProduceStream>, tonic::Status>> + std::marker::Send;
         /// Appends one batch like Produce, and returns a latency breakdown. Waits up to one extra second for lagging replicas.
-        async fn trace_produce(
+        fn trace_produce(
             &self,
             request: tonic::Request<super::ProduceRequest>,
-        ) -> std::result::Result<
+        ) -> impl Future<Output = std::result::Result<
             tonic::Response<super::TraceProduceReply>,
             tonic::Status,
-        >;
+        >> + std::marker::Send;
         /// Appends one batch like Produce, but only if its first record gets the expected offset. Error: UNEXPECTED_OFFSET.
         /// Repeating the request never stores the batch twice. An idempotent producer's retry succeeds as a duplicate if an
         /// earlier attempt was stored. Without a producer id, UNEXPECTED_OFFSET after an unknown outcome may be due to that
         /// earlier attempt.
-        async fn produce_at(
+        fn produce_at(
             &self,
             request: tonic::Request<super::ProduceAtRequest>,
-        ) -> std::result::Result<tonic::Response<super::ProduceAtReply>, tonic::Status>;
+        ) -> impl Future<Output = std::result::Result<tonic::Response<super::ProduceAtReply>, tonic::Status>> + std::marker::Send;
         /// Reads record batches once. Responds when min_bytes are available, or after max_wait_ms.
-        async fn fetch(
+        fn fetch(
             &self,
             request: tonic::Request<super::FetchRequest>,
-        ) -> std::result::Result<tonic::Response<super::FetchReply>, tonic::Status>;
+        ) -> impl Future<Output = std::result::Result<tonic::Response<super::FetchReply>, tonic::Status>> + std::marker::Send;
         /// Server streaming response type for the Subscribe method.
         type SubscribeStream: tonic::codegen::tokio_stream::Stream<
                 Item = std::result::Result<super::FetchReply, tonic::Status>,
@@ -3946,395 +3945,395 @@ pub mod broker_server {
             + 'static;
         /// Streams record batches from an offset for as long as the stream is open, paced by its flow control. The stream ends
         /// after an error reply.
-        async fn subscribe(
+        fn subscribe(
             &self,
             request: tonic::Request<super::FetchRequest>,
-        ) -> std::result::Result<tonic::Response<Self::SubscribeStream>, tonic::Status>;
+        ) -> impl Future<Output = std::result::Result<tonic::Response<Self::SubscribeStream>, tonic::Status>> + std::marker::Send;
         /// Returns a partition's first offset, its next offset, or the offset at a timestamp.
-        async fn list_offset(
+        fn list_offset(
             &self,
             request: tonic::Request<super::ListOffsetRequest>,
-        ) -> std::result::Result<tonic::Response<super::ListOffsetReply>, tonic::Status>;
+        ) -> impl Future<Output = std::result::Result<tonic::Response<super::ListOffsetReply>, tonic::Status>> + std::marker::Send;
         /// Deletes a partition's oldest records on every replica, and responds once that is committed. NOT_LEADER names the
         /// broker to retry at. Other errors: OFFSET_OUT_OF_RANGE, INTERNAL_TOPIC, and INVALID_REQUEST if the topic is only
         /// compacted.
-        async fn delete_records(
+        fn delete_records(
             &self,
             request: tonic::Request<super::DeleteRecordsRequest>,
-        ) -> std::result::Result<
+        ) -> impl Future<Output = std::result::Result<
             tonic::Response<super::DeleteRecordsReply>,
             tonic::Status,
-        >;
+        >> + std::marker::Send;
         /// Returns the brokers, topics, partitions and leaders that this broker knows.
-        async fn metadata(
+        fn metadata(
             &self,
             request: tonic::Request<super::MetadataRequest>,
-        ) -> std::result::Result<tonic::Response<super::MetadataReply>, tonic::Status>;
+        ) -> impl Future<Output = std::result::Result<tonic::Response<super::MetadataReply>, tonic::Status>> + std::marker::Send;
         /// Returns a cluster-unique id for an idempotent producer. Any broker can answer.
-        async fn init_producer(
+        fn init_producer(
             &self,
             request: tonic::Request<super::InitProducerRequest>,
-        ) -> std::result::Result<
+        ) -> impl Future<Output = std::result::Result<
             tonic::Response<super::InitProducerReply>,
             tonic::Status,
-        >;
+        >> + std::marker::Send;
         /// Creates a topic, and responds once the change is committed. Errors: TOPIC_EXISTS, INVALID_TOPIC_NAME,
         /// INVALID_PARTITIONS, INVALID_REPLICATION, INVALID_CONFIG. Any broker accepts metadata changes. NOT_COORDINATOR names the
         /// broker to retry at. After TIMED_OUT or LEADERSHIP_LOST the outcome is unknown.
-        async fn create_topic(
+        fn create_topic(
             &self,
             request: tonic::Request<super::CreateTopicRequest>,
-        ) -> std::result::Result<
+        ) -> impl Future<Output = std::result::Result<
             tonic::Response<super::CreateTopicReply>,
             tonic::Status,
-        >;
+        >> + std::marker::Send;
         /// Permanently deletes a topic and its records. Error: UNKNOWN_TOPIC_OR_PARTITION.
-        async fn delete_topic(
+        fn delete_topic(
             &self,
             request: tonic::Request<super::DeleteTopicRequest>,
-        ) -> std::result::Result<tonic::Response<super::AdminReply>, tonic::Status>;
+        ) -> impl Future<Output = std::result::Result<tonic::Response<super::AdminReply>, tonic::Status>> + std::marker::Send;
         /// Sets or resets topic configs atomically. Errors: UNKNOWN_TOPIC_OR_PARTITION, INVALID_CONFIG.
-        async fn alter_topic(
+        fn alter_topic(
             &self,
             request: tonic::Request<super::AlterTopicRequest>,
-        ) -> std::result::Result<tonic::Response<super::AdminReply>, tonic::Status>;
+        ) -> impl Future<Output = std::result::Result<tonic::Response<super::AdminReply>, tonic::Status>> + std::marker::Send;
         /// Adds partitions to a topic. Keyed records may then map to different partitions. Errors: UNKNOWN_TOPIC_OR_PARTITION,
         /// INVALID_PARTITIONS.
-        async fn add_partitions(
+        fn add_partitions(
             &self,
             request: tonic::Request<super::AddPartitionsRequest>,
-        ) -> std::result::Result<tonic::Response<super::AdminReply>, tonic::Status>;
+        ) -> impl Future<Output = std::result::Result<tonic::Response<super::AdminReply>, tonic::Status>> + std::marker::Send;
         /// Starts a partition reassignment, and responds before the data is copied. Metadata shows the replicas being added and
         /// removed. Errors: UNKNOWN_TOPIC_OR_PARTITION, INVALID_REQUEST. Since level 6.
-        async fn move_partition(
+        fn move_partition(
             &self,
             request: tonic::Request<super::MovePartitionRequest>,
-        ) -> std::result::Result<tonic::Response<super::AdminReply>, tonic::Status>;
+        ) -> impl Future<Output = std::result::Result<tonic::Response<super::AdminReply>, tonic::Status>> + std::marker::Send;
         /// Returns every config of a topic, with its default and documentation.
-        async fn describe_topic(
+        fn describe_topic(
             &self,
             request: tonic::Request<super::DescribeTopicRequest>,
-        ) -> std::result::Result<
+        ) -> impl Future<Output = std::result::Result<
             tonic::Response<super::DescribeTopicReply>,
             tonic::Status,
-        >;
+        >> + std::marker::Send;
         /// Returns the detailed state of this broker's replicas.
-        async fn node_status(
+        fn node_status(
             &self,
             request: tonic::Request<super::NodeStatusRequest>,
-        ) -> std::result::Result<tonic::Response<super::NodeStatusReply>, tonic::Status>;
+        ) -> impl Future<Output = std::result::Result<tonic::Response<super::NodeStatusReply>, tonic::Status>> + std::marker::Send;
         /// Returns the same metrics as /metrics, even if the broker has no HTTP listener.
-        async fn read_metrics(
+        fn read_metrics(
             &self,
             request: tonic::Request<super::ReadMetricsRequest>,
-        ) -> std::result::Result<
+        ) -> impl Future<Output = std::result::Result<
             tonic::Response<super::ReadMetricsReply>,
             tonic::Status,
-        >;
+        >> + std::marker::Send;
         /// Returns this broker's configuration, without secrets, and its recent log output.
-        async fn read_diagnostics(
+        fn read_diagnostics(
             &self,
             request: tonic::Request<super::ReadDiagnosticsRequest>,
-        ) -> std::result::Result<
+        ) -> impl Future<Output = std::result::Result<
             tonic::Response<super::ReadDiagnosticsReply>,
             tonic::Status,
-        >;
+        >> + std::marker::Send;
         /// Lists the client connections of all this broker's listeners.
-        async fn list_clients(
+        fn list_clients(
             &self,
             request: tonic::Request<super::ListClientsRequest>,
-        ) -> std::result::Result<
+        ) -> impl Future<Output = std::result::Result<
             tonic::Response<super::ListClientsReply>,
             tonic::Status,
-        >;
+        >> + std::marker::Send;
         /// Returns this broker's log level. INVALID_REQUEST if the broker is embedded in a program with its own logging.
-        async fn get_log_level(
+        fn get_log_level(
             &self,
             request: tonic::Request<super::GetLogLevelRequest>,
-        ) -> std::result::Result<tonic::Response<super::LogLevelReply>, tonic::Status>;
+        ) -> impl Future<Output = std::result::Result<tonic::Response<super::LogLevelReply>, tonic::Status>> + std::marker::Send;
         /// Changes this broker's log level until it restarts. INVALID_REQUEST for an invalid level, and as for GetLogLevel.
-        async fn set_log_level(
+        fn set_log_level(
             &self,
             request: tonic::Request<super::SetLogLevelRequest>,
-        ) -> std::result::Result<tonic::Response<super::LogLevelReply>, tonic::Status>;
+        ) -> impl Future<Output = std::result::Result<tonic::Response<super::LogLevelReply>, tonic::Status>> + std::marker::Send;
         /// Transfers a partition's leadership, and responds once the transfer has started. NOT_LEADER names the broker to
         /// retry at.
-        async fn transfer(
+        fn transfer(
             &self,
             request: tonic::Request<super::TransferRequest>,
-        ) -> std::result::Result<tonic::Response<super::AdminReply>, tonic::Status>;
+        ) -> impl Future<Output = std::result::Result<tonic::Response<super::AdminReply>, tonic::Status>> + std::marker::Send;
         /// Makes this broker trust its wall clock again after a clock jump. The broker distrusts its clock again immediately
         /// if it knows the clocks of at least three brokers and its own differs from their median.
-        async fn trust_clock(
+        fn trust_clock(
             &self,
             request: tonic::Request<super::TrustClockRequest>,
-        ) -> std::result::Result<tonic::Response<super::TrustClockReply>, tonic::Status>;
+        ) -> impl Future<Output = std::result::Result<tonic::Response<super::TrustClockReply>, tonic::Status>> + std::marker::Send;
         /// Raises the feature level. Older versions can then neither join nor open the data directories. INVALID_REQUEST lists the
         /// brokers that do not support the level or do not respond. Since level 2.
-        async fn finalize_upgrade(
+        fn finalize_upgrade(
             &self,
             request: tonic::Request<super::FinalizeUpgradeRequest>,
-        ) -> std::result::Result<
+        ) -> impl Future<Output = std::result::Result<
             tonic::Response<super::FinalizeUpgradeReply>,
             tonic::Status,
-        >;
+        >> + std::marker::Send;
         /// Permanently removes a broker from the cluster.
-        async fn remove_broker(
+        fn remove_broker(
             &self,
             request: tonic::Request<super::RemoveBrokerRequest>,
-        ) -> std::result::Result<tonic::Response<super::AdminReply>, tonic::Status>;
+        ) -> impl Future<Output = std::result::Result<tonic::Response<super::AdminReply>, tonic::Status>> + std::marker::Send;
         /// Sets the number of voters in the metadata group.
-        async fn count_voters(
+        fn count_voters(
             &self,
             request: tonic::Request<super::CountVotersRequest>,
-        ) -> std::result::Result<tonic::Response<super::AdminReply>, tonic::Status>;
+        ) -> impl Future<Output = std::result::Result<tonic::Response<super::AdminReply>, tonic::Status>> + std::marker::Send;
         /// Cordons or uncordons a broker. A cordoned broker receives no new replicas. INVALID_REQUEST if it does not exist.
-        async fn cordon_broker(
+        fn cordon_broker(
             &self,
             request: tonic::Request<super::CordonBrokerRequest>,
-        ) -> std::result::Result<tonic::Response<super::AdminReply>, tonic::Status>;
+        ) -> impl Future<Output = std::result::Result<tonic::Response<super::AdminReply>, tonic::Status>> + std::marker::Send;
         /// Writes a snapshot of the cluster metadata to the metadata log, and responds once the snapshot is committed.
-        async fn snapshot_metadata(
+        fn snapshot_metadata(
             &self,
             request: tonic::Request<super::SnapshotMetadataRequest>,
-        ) -> std::result::Result<tonic::Response<super::AdminReply>, tonic::Status>;
+        ) -> impl Future<Output = std::result::Result<tonic::Response<super::AdminReply>, tonic::Status>> + std::marker::Send;
         /// CAN LOSE DATA. Recovers a partition from one replica. Records that only other replicas hold are lost.
-        async fn recover_partition(
+        fn recover_partition(
             &self,
             request: tonic::Request<super::RecoverPartitionRequest>,
-        ) -> std::result::Result<tonic::Response<super::AdminReply>, tonic::Status>;
+        ) -> impl Future<Output = std::result::Result<tonic::Response<super::AdminReply>, tonic::Status>> + std::marker::Send;
         /// CAN LOSE DATA. Recovers the metadata from this broker's copy after a majority of voters is permanently lost.
-        async fn recover_metadata(
+        fn recover_metadata(
             &self,
             request: tonic::Request<super::RecoverMetadataRequest>,
-        ) -> std::result::Result<tonic::Response<super::AdminReply>, tonic::Status>;
+        ) -> impl Future<Output = std::result::Result<tonic::Response<super::AdminReply>, tonic::Status>> + std::marker::Send;
         /// Sets how strongly a broker is preferred as a partition leader.
-        async fn prioritize_broker(
+        fn prioritize_broker(
             &self,
             request: tonic::Request<super::PrioritizeBrokerRequest>,
-        ) -> std::result::Result<tonic::Response<super::AdminReply>, tonic::Status>;
+        ) -> impl Future<Output = std::result::Result<tonic::Response<super::AdminReply>, tonic::Status>> + std::marker::Send;
         /// Lists the groups of all coordinators, sorted by name.
-        async fn list_consumer_groups(
+        fn list_consumer_groups(
             &self,
             request: tonic::Request<super::ListConsumerGroupsRequest>,
-        ) -> std::result::Result<
+        ) -> impl Future<Output = std::result::Result<
             tonic::Response<super::ListConsumerGroupsReply>,
             tonic::Status,
-        >;
+        >> + std::marker::Send;
         /// Returns a group's state, its members and their assignments. Error: GROUP_NOT_FOUND.
-        async fn describe_consumer_group(
+        fn describe_consumer_group(
             &self,
             request: tonic::Request<super::DescribeConsumerGroupRequest>,
-        ) -> std::result::Result<
+        ) -> impl Future<Output = std::result::Result<
             tonic::Response<super::DescribeConsumerGroupReply>,
             tonic::Status,
-        >;
+        >> + std::marker::Send;
         /// Joins a group, keeps the membership alive, reports owned partitions, or leaves (KIP-848). After UNKNOWN_MEMBER or
         /// FENCED_MEMBER_EPOCH, release all partitions and rejoin. GROUP_TYPE_MISMATCH means that the group has members that
         /// use Kafka's classic protocol.
-        async fn consumer_group_heartbeat(
+        fn consumer_group_heartbeat(
             &self,
             request: tonic::Request<super::ConsumerGroupHeartbeatRequest>,
-        ) -> std::result::Result<
+        ) -> impl Future<Output = std::result::Result<
             tonic::Response<super::ConsumerGroupHeartbeatReply>,
             tonic::Status,
-        >;
+        >> + std::marker::Send;
         /// Waits up to 5 s until a consumer group member's next heartbeat would return a change, such as a new assignment. Has
         /// no side effects and may be cancelled.
-        async fn hold_heartbeat(
+        fn hold_heartbeat(
             &self,
             request: tonic::Request<super::HoldHeartbeatRequest>,
-        ) -> std::result::Result<
+        ) -> impl Future<Output = std::result::Result<
             tonic::Response<super::HoldHeartbeatReply>,
             tonic::Status,
-        >;
+        >> + std::marker::Send;
         /// Commits offsets. A non-member may commit only while the group is empty, and otherwise gets GROUP_NOT_EMPTY. A
         /// member may get UNKNOWN_MEMBER, or STALE_MEMBER_EPOCH (send a heartbeat, then retry).
-        async fn commit_offsets(
+        fn commit_offsets(
             &self,
             request: tonic::Request<super::CommitOffsetsRequest>,
-        ) -> std::result::Result<
+        ) -> impl Future<Output = std::result::Result<
             tonic::Response<super::CommitOffsetsReply>,
             tonic::Status,
-        >;
+        >> + std::marker::Send;
         /// Returns committed offsets. A group that does not exist has none.
-        async fn fetch_offsets(
+        fn fetch_offsets(
             &self,
             request: tonic::Request<super::FetchOffsetsRequest>,
-        ) -> std::result::Result<
+        ) -> impl Future<Output = std::result::Result<
             tonic::Response<super::FetchOffsetsReply>,
             tonic::Status,
-        >;
+        >> + std::marker::Send;
         /// Deletes committed offsets. Errors: GROUP_NOT_FOUND, GROUP_SUBSCRIBED_TO_TOPIC, GROUP_NOT_EMPTY.
-        async fn delete_offsets(
+        fn delete_offsets(
             &self,
             request: tonic::Request<super::DeleteOffsetsRequest>,
-        ) -> std::result::Result<
+        ) -> impl Future<Output = std::result::Result<
             tonic::Response<super::DeleteOffsetsReply>,
             tonic::Status,
-        >;
+        >> + std::marker::Send;
         /// Deletes an empty group and all its offsets. Errors: GROUP_NOT_FOUND, GROUP_NOT_EMPTY.
-        async fn delete_consumer_group(
+        fn delete_consumer_group(
             &self,
             request: tonic::Request<super::DeleteConsumerGroupRequest>,
-        ) -> std::result::Result<tonic::Response<super::AdminReply>, tonic::Status>;
+        ) -> impl Future<Output = std::result::Result<tonic::Response<super::AdminReply>, tonic::Status>> + std::marker::Send;
         /// Takes over a transactional id: fences its earlier producers, and aborts their open transaction. Any broker can
         /// answer. Errors: INVALID_REQUEST, LIMIT_EXCEEDED, and PRODUCER_FENCED if `resumes` is set.
-        async fn init_transactions(
+        fn init_transactions(
             &self,
             request: tonic::Request<super::InitTransactionsRequest>,
-        ) -> std::result::Result<
+        ) -> impl Future<Output = std::result::Result<
             tonic::Response<super::TransactionReply>,
             tonic::Status,
-        >;
+        >> + std::marker::Send;
         /// Commits a group's offsets within a transaction. They take effect if the transaction commits. NOT_COORDINATOR names
         /// the group's coordinator. Errors: those of CommitOffsets, PRODUCER_FENCED, UNKNOWN_PRODUCER_ID and
         /// INVALID_TRANSACTION_STATE.
-        async fn commit_transaction_offsets(
+        fn commit_transaction_offsets(
             &self,
             request: tonic::Request<super::CommitTransactionOffsetsRequest>,
-        ) -> std::result::Result<
+        ) -> impl Future<Output = std::result::Result<
             tonic::Response<super::CommitOffsetsReply>,
             tonic::Status,
-        >;
+        >> + std::marker::Send;
         /// Commits or aborts a transaction, and responds once that decision is durable. NOT_COORDINATOR names the transaction
         /// coordinator. Errors: PRODUCER_FENCED, UNKNOWN_PRODUCER_ID, and INVALID_TRANSACTION_STATE for a commit of a
         /// transaction that wrote nothing, or for a retry with the other outcome.
-        async fn end_transaction(
+        fn end_transaction(
             &self,
             request: tonic::Request<super::EndTransactionRequest>,
-        ) -> std::result::Result<
+        ) -> impl Future<Output = std::result::Result<
             tonic::Response<super::TransactionReply>,
             tonic::Status,
-        >;
+        >> + std::marker::Send;
         /// Lists the transactional ids of all coordinators that the client may describe, sorted by id.
-        async fn list_transactions(
+        fn list_transactions(
             &self,
             request: tonic::Request<super::ListTransactionsRequest>,
-        ) -> std::result::Result<
+        ) -> impl Future<Output = std::result::Result<
             tonic::Response<super::ListTransactionsReply>,
             tonic::Status,
-        >;
+        >> + std::marker::Send;
         /// Returns a transactional id's current or last transaction. Any broker can answer. Error: TRANSACTION_NOT_FOUND.
-        async fn describe_transaction(
+        fn describe_transaction(
             &self,
             request: tonic::Request<super::DescribeTransactionRequest>,
-        ) -> std::result::Result<
+        ) -> impl Future<Output = std::result::Result<
             tonic::Response<super::DescribeTransactionReply>,
             tonic::Status,
-        >;
+        >> + std::marker::Send;
         /// Aborts a transactional id's ongoing transaction, as a timeout would. Any broker can answer. Errors:
         /// TRANSACTION_NOT_FOUND, and INVALID_TRANSACTION_STATE if no transaction is ongoing.
-        async fn abort_transaction(
+        fn abort_transaction(
             &self,
             request: tonic::Request<super::AbortTransactionRequest>,
-        ) -> std::result::Result<tonic::Response<super::AdminReply>, tonic::Status>;
+        ) -> impl Future<Output = std::result::Result<tonic::Response<super::AdminReply>, tonic::Status>> + std::marker::Send;
         /// Returns the idempotent and transactional producers that a partition knows. NOT_LEADER names the broker to retry at.
-        async fn describe_producers(
+        fn describe_producers(
             &self,
             request: tonic::Request<super::DescribeProducersRequest>,
-        ) -> std::result::Result<
+        ) -> impl Future<Output = std::result::Result<
             tonic::Response<super::DescribeProducersReply>,
             tonic::Status,
-        >;
+        >> + std::marker::Send;
         /// Aborts a hanging transaction, which no coordinator will end, in one partition. NOT_LEADER names the broker to retry
         /// at. INVALID_TRANSACTION_STATE if the producer has no open transaction there, or if the transaction is not hanging.
-        async fn abort_partition_transaction(
+        fn abort_partition_transaction(
             &self,
             request: tonic::Request<super::AbortPartitionTransactionRequest>,
-        ) -> std::result::Result<tonic::Response<super::AdminReply>, tonic::Status>;
+        ) -> impl Future<Output = std::result::Result<tonic::Response<super::AdminReply>, tonic::Status>> + std::marker::Send;
         /// Registers a schema as the next version of a subject, or returns the existing version.
-        async fn register_schema(
+        fn register_schema(
             &self,
             request: tonic::Request<super::RegisterSchemaRequest>,
-        ) -> std::result::Result<
+        ) -> impl Future<Output = std::result::Result<
             tonic::Response<super::RegisterSchemaReply>,
             tonic::Status,
-        >;
+        >> + std::marker::Send;
         /// Checks a schema's compatibility without registering it.
-        async fn check_schema(
+        fn check_schema(
             &self,
             request: tonic::Request<super::CheckSchemaRequest>,
-        ) -> std::result::Result<
+        ) -> impl Future<Output = std::result::Result<
             tonic::Response<super::CheckSchemaReply>,
             tonic::Status,
-        >;
-        async fn get_schema(
+        >> + std::marker::Send;
+        fn get_schema(
             &self,
             request: tonic::Request<super::GetSchemaRequest>,
-        ) -> std::result::Result<tonic::Response<super::GetSchemaReply>, tonic::Status>;
-        async fn list_subjects(
+        ) -> impl Future<Output = std::result::Result<tonic::Response<super::GetSchemaReply>, tonic::Status>> + std::marker::Send;
+        fn list_subjects(
             &self,
             request: tonic::Request<super::ListSubjectsRequest>,
-        ) -> std::result::Result<
+        ) -> impl Future<Output = std::result::Result<
             tonic::Response<super::ListSubjectsReply>,
             tonic::Status,
-        >;
+        >> + std::marker::Send;
         /// Soft-deletes versions, which remain readable by id, or permanently deletes soft-deleted versions.
-        async fn delete_schema(
+        fn delete_schema(
             &self,
             request: tonic::Request<super::DeleteSchemaRequest>,
-        ) -> std::result::Result<
+        ) -> impl Future<Output = std::result::Result<
             tonic::Response<super::DeleteSchemaReply>,
             tonic::Status,
-        >;
+        >> + std::marker::Send;
         /// Returns a subject's compatibility level and mode.
-        async fn describe_subject(
+        fn describe_subject(
             &self,
             request: tonic::Request<super::DescribeSubjectRequest>,
-        ) -> std::result::Result<
+        ) -> impl Future<Output = std::result::Result<
             tonic::Response<super::DescribeSubjectReply>,
             tonic::Status,
-        >;
-        async fn alter_subject(
+        >> + std::marker::Send;
+        fn alter_subject(
             &self,
             request: tonic::Request<super::AlterSubjectRequest>,
-        ) -> std::result::Result<tonic::Response<super::AdminReply>, tonic::Status>;
+        ) -> impl Future<Output = std::result::Result<tonic::Response<super::AdminReply>, tonic::Status>> + std::marker::Send;
         /// Users, ACLs and quotas, since feature level 10. Listings include every acknowledged change, and changes are
         /// idempotent. docs/security.md lists the permission that each method needs.
-        async fn list_users(
+        fn list_users(
             &self,
             request: tonic::Request<super::ListUsersRequest>,
-        ) -> std::result::Result<tonic::Response<super::ListUsersReply>, tonic::Status>;
+        ) -> impl Future<Output = std::result::Result<tonic::Response<super::ListUsersReply>, tonic::Status>> + std::marker::Send;
         /// Replaces a user's credentials. An empty list deletes the user. INVALID_REQUEST describes an invalid credential.
-        async fn set_user(
+        fn set_user(
             &self,
             request: tonic::Request<super::SetUserRequest>,
-        ) -> std::result::Result<tonic::Response<super::AdminReply>, tonic::Status>;
-        async fn list_acls(
+        ) -> impl Future<Output = std::result::Result<tonic::Response<super::AdminReply>, tonic::Status>> + std::marker::Send;
+        fn list_acls(
             &self,
             request: tonic::Request<super::ListAclsRequest>,
-        ) -> std::result::Result<tonic::Response<super::ListAclsReply>, tonic::Status>;
+        ) -> impl Future<Output = std::result::Result<tonic::Response<super::ListAclsReply>, tonic::Status>> + std::marker::Send;
         /// Creates and deletes ACLs. If any ACL is malformed, returns INVALID_REQUEST and changes nothing.
-        async fn alter_acls(
+        fn alter_acls(
             &self,
             request: tonic::Request<super::AlterAclsRequest>,
-        ) -> std::result::Result<tonic::Response<super::AdminReply>, tonic::Status>;
+        ) -> impl Future<Output = std::result::Result<tonic::Response<super::AdminReply>, tonic::Status>> + std::marker::Send;
         /// Returns the decision that this broker would make if it enforced ACLs, and the reason.
-        async fn test_acl(
+        fn test_acl(
             &self,
             request: tonic::Request<super::TestAclRequest>,
-        ) -> std::result::Result<tonic::Response<super::TestAclReply>, tonic::Status>;
-        async fn list_quotas(
+        ) -> impl Future<Output = std::result::Result<tonic::Response<super::TestAclReply>, tonic::Status>> + std::marker::Send;
+        fn list_quotas(
             &self,
             request: tonic::Request<super::ListQuotasRequest>,
-        ) -> std::result::Result<tonic::Response<super::ListQuotasReply>, tonic::Status>;
-        async fn alter_quotas(
+        ) -> impl Future<Output = std::result::Result<tonic::Response<super::ListQuotasReply>, tonic::Status>> + std::marker::Send;
+        fn alter_quotas(
             &self,
             request: tonic::Request<super::AlterQuotasRequest>,
-        ) -> std::result::Result<tonic::Response<super::AdminReply>, tonic::Status>;
-        async fn list_table_bindings(
+        ) -> impl Future<Output = std::result::Result<tonic::Response<super::AdminReply>, tonic::Status>> + std::marker::Send;
+        fn list_table_bindings(
             &self,
             request: tonic::Request<super::ListTableBindingsRequest>,
-        ) -> std::result::Result<
+        ) -> impl Future<Output = std::result::Result<
             tonic::Response<super::ListTableBindingsReply>,
             tonic::Status,
-        >;
+        >> + std::marker::Send;
         /// Chooses the table that the etcd or Redis listener serves to a user. Grants no permission. Needs feature level 16.
-        async fn bind_table(
+        fn bind_table(
             &self,
             request: tonic::Request<super::TableBinding>,
-        ) -> std::result::Result<tonic::Response<super::AdminReply>, tonic::Status>;
+        ) -> impl Future<Output = std::result::Result<tonic::Response<super::AdminReply>, tonic::Status>> + std::marker::Send;
     }
     #[derive(Debug)]
     pub struct BrokerServer<T> {
@@ -7390,7 +7389,6 @@ pub mod authentication_server {
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with AuthenticationServer.
-    #[async_trait]
     pub trait Authentication: std::marker::Send + std::marker::Sync + 'static {
         /// Server streaming response type for the Authenticate method.
         type AuthenticateStream: tonic::codegen::tokio_stream::Stream<
@@ -7399,13 +7397,13 @@ pub mod authentication_server {
             + std::marker::Send
             + 'static;
         /// Performs a SCRAM exchange (RFC 5802), with two messages in each direction. Retry after UNAVAILABLE.
-        async fn authenticate(
+        fn authenticate(
             &self,
             request: tonic::Request<tonic::Streaming<super::AuthenticateRequest>>,
-        ) -> std::result::Result<
+        ) -> impl Future<Output = std::result::Result<
             tonic::Response<Self::AuthenticateStream>,
             tonic::Status,
-        >;
+        >> + std::marker::Send;
     }
     /// On a SASL listener, each call carries the header `authorization`: `Bearer` with a JWT, `Basic` as in HTTP, or `Ticket`
     /// with a ticket from this service. A client certificate replaces the header. Other calls fail with UNAUTHENTICATED.

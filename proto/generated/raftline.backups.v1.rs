@@ -652,74 +652,73 @@ pub mod backups_server {
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with BackupsServer.
-    #[async_trait]
     pub trait Backups: std::marker::Send + std::marker::Sync + 'static {
         /// Takes a backup that has everything acknowledged before the first call. Repeat the call with the returned ticket
         /// until `backup` is set. Each call waits for up to a second, and the controller finishes without the caller.
-        async fn create_backup(
+        fn create_backup(
             &self,
             request: tonic::Request<super::CreateBackupRequest>,
-        ) -> std::result::Result<
+        ) -> impl Future<Output = std::result::Result<
             tonic::Response<super::CreateBackupResponse>,
             tonic::Status,
-        >;
+        >> + std::marker::Send;
         /// Lists the backups, oldest first.
-        async fn list_backups(
+        fn list_backups(
             &self,
             request: tonic::Request<super::ListBackupsRequest>,
-        ) -> std::result::Result<
+        ) -> impl Future<Output = std::result::Result<
             tonic::Response<super::ListBackupsResponse>,
             tonic::Status,
-        >;
+        >> + std::marker::Send;
         /// Returns a backup's contents, and the topics that it leaves out.
-        async fn describe_backup(
+        fn describe_backup(
             &self,
             request: tonic::Request<super::DescribeBackupRequest>,
-        ) -> std::result::Result<
+        ) -> impl Future<Output = std::result::Result<
             tonic::Response<super::DescribeBackupResponse>,
             tonic::Status,
-        >;
+        >> + std::marker::Send;
         /// Returns the progress of uploads, without contacting the bucket.
-        async fn describe_bucket(
+        fn describe_bucket(
             &self,
             request: tonic::Request<super::DescribeBucketRequest>,
-        ) -> std::result::Result<
+        ) -> impl Future<Output = std::result::Result<
             tonic::Response<super::DescribeBucketResponse>,
             tonic::Status,
-        >;
+        >> + std::marker::Send;
         /// Checks some objects, and compares them with the leaders' replicas. Repeat the call with the returned cursor until
         /// `done` is set.
-        async fn verify_bucket(
+        fn verify_bucket(
             &self,
             request: tonic::Request<super::VerifyBucketRequest>,
-        ) -> std::result::Result<
+        ) -> impl Future<Output = std::result::Result<
             tonic::Response<super::VerifyBucketResponse>,
             tonic::Status,
-        >;
+        >> + std::marker::Send;
         /// Deletes expired backups and unused objects now. Poll as for CreateBackup, until `done` is set.
-        async fn clean_bucket(
+        fn clean_bucket(
             &self,
             request: tonic::Request<super::CleanBucketRequest>,
-        ) -> std::result::Result<
+        ) -> impl Future<Output = std::result::Result<
             tonic::Response<super::CleanBucketResponse>,
             tonic::Status,
-        >;
+        >> + std::marker::Send;
         /// Creates a topic, which the brokers then fill from a backup. It is read-only until they have finished.
-        async fn restore_topic(
+        fn restore_topic(
             &self,
             request: tonic::Request<super::RestoreTopicRequest>,
-        ) -> std::result::Result<
+        ) -> impl Future<Output = std::result::Result<
             tonic::Response<super::RestoreTopicResponse>,
             tonic::Status,
-        >;
+        >> + std::marker::Send;
         /// Returns the progress of a topic's restore.
-        async fn describe_topic_restore(
+        fn describe_topic_restore(
             &self,
             request: tonic::Request<super::DescribeTopicRestoreRequest>,
-        ) -> std::result::Result<
+        ) -> impl Future<Output = std::result::Result<
             tonic::Response<super::DescribeTopicRestoreResponse>,
             tonic::Status,
-        >;
+        >> + std::marker::Send;
     }
     /// Any broker answers. ListBackups and the Describe methods need `describe` on the cluster, and the other
     /// methods need `alter`.

@@ -565,40 +565,39 @@ pub mod balancer_server {
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with BalancerServer.
-    #[async_trait]
     pub trait Balancer: std::marker::Send + std::marker::Sync + 'static {
         /// Returns the settings, the brokers' load, and the running or last rebalance.
-        async fn describe(
+        fn describe(
             &self,
             request: tonic::Request<super::DescribeRequest>,
-        ) -> std::result::Result<
+        ) -> impl Future<Output = std::result::Result<
             tonic::Response<super::DescribeResponse>,
             tonic::Status,
-        >;
+        >> + std::marker::Send;
         /// Returns the moves for a task, based on fresh load reports. It changes nothing.
-        async fn plan(
+        fn plan(
             &self,
             request: tonic::Request<super::PlanRequest>,
-        ) -> std::result::Result<tonic::Response<super::PlanResponse>, tonic::Status>;
+        ) -> impl Future<Output = std::result::Result<tonic::Response<super::PlanResponse>, tonic::Status>> + std::marker::Send;
         /// Requests a rebalance, unless one is already requested. The controller finishes it without the caller.
-        async fn start(
+        fn start(
             &self,
             request: tonic::Request<super::StartRequest>,
-        ) -> std::result::Result<tonic::Response<super::StartResponse>, tonic::Status>;
+        ) -> impl Future<Output = std::result::Result<tonic::Response<super::StartResponse>, tonic::Status>> + std::marker::Send;
         /// Cancels the rebalance and its running copies, except those that restore lost replicas. For one cooldown, the
         /// automatic mode then only restores lost replicas, and relieves disks and memory.
-        async fn cancel(
+        fn cancel(
             &self,
             request: tonic::Request<super::CancelRequest>,
-        ) -> std::result::Result<tonic::Response<super::CancelResponse>, tonic::Status>;
+        ) -> impl Future<Output = std::result::Result<tonic::Response<super::CancelResponse>, tonic::Status>> + std::marker::Send;
         /// Changes the settings that are set in the request.
-        async fn configure(
+        fn configure(
             &self,
             request: tonic::Request<super::ConfigureRequest>,
-        ) -> std::result::Result<
+        ) -> impl Future<Output = std::result::Result<
             tonic::Response<super::ConfigureResponse>,
             tonic::Status,
-        >;
+        >> + std::marker::Send;
     }
     /// Any broker answers. Describe and Plan need `describe` on the cluster. The other methods need `alter`, and feature
     /// level 16. A topic's name is returned only to a caller who may describe the topic.

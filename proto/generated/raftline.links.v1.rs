@@ -966,83 +966,82 @@ pub mod links_server {
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with LinksServer.
-    #[async_trait]
     pub trait Links: std::marker::Send + std::marker::Sync + 'static {
         /// Reports the problems that a link would have. It changes nothing, and an unreachable source is a finding.
-        async fn check_link(
+        fn check_link(
             &self,
             request: tonic::Request<super::CheckLinkRequest>,
-        ) -> std::result::Result<
+        ) -> impl Future<Output = std::result::Result<
             tonic::Response<super::CheckLinkResponse>,
             tonic::Status,
-        >;
+        >> + std::marker::Send;
         /// Creates a link, whose topics appear shortly afterwards. Repeating the same request succeeds.
-        async fn create_link(
+        fn create_link(
             &self,
             request: tonic::Request<super::CreateLinkRequest>,
-        ) -> std::result::Result<
+        ) -> impl Future<Output = std::result::Result<
             tonic::Response<super::CreateLinkResponse>,
             tonic::Status,
-        >;
+        >> + std::marker::Send;
         /// Changes a link's settings. A topic that is already linked stays linked, even if the new patterns do not match it.
-        async fn update_link(
+        fn update_link(
             &self,
             request: tonic::Request<super::UpdateLinkRequest>,
-        ) -> std::result::Result<
+        ) -> impl Future<Output = std::result::Result<
             tonic::Response<super::UpdateLinkResponse>,
             tonic::Status,
-        >;
+        >> + std::marker::Send;
         /// Lists the links by name.
-        async fn list_links(
+        fn list_links(
             &self,
             request: tonic::Request<super::ListLinksRequest>,
-        ) -> std::result::Result<
+        ) -> impl Future<Output = std::result::Result<
             tonic::Response<super::ListLinksResponse>,
             tonic::Status,
-        >;
+        >> + std::marker::Send;
         /// Returns a link's progress and problems, without contacting the source.
-        async fn describe_link(
+        fn describe_link(
             &self,
             request: tonic::Request<super::DescribeLinkRequest>,
-        ) -> std::result::Result<
+        ) -> impl Future<Output = std::result::Result<
             tonic::Response<super::DescribeLinkResponse>,
             tonic::Status,
-        >;
+        >> + std::marker::Send;
         /// Stops copying records and metadata. The topics stay read-only.
-        async fn pause_link(
+        fn pause_link(
             &self,
             request: tonic::Request<super::PauseLinkRequest>,
-        ) -> std::result::Result<
+        ) -> impl Future<Output = std::result::Result<
             tonic::Response<super::PauseLinkResponse>,
             tonic::Status,
-        >;
+        >> + std::marker::Send;
         /// Resumes a paused link, and makes its stopped partitions try again.
-        async fn resume_link(
+        fn resume_link(
             &self,
             request: tonic::Request<super::ResumeLinkRequest>,
-        ) -> std::result::Result<
+        ) -> impl Future<Output = std::result::Result<
             tonic::Response<super::ResumeLinkResponse>,
             tonic::Status,
-        >;
+        >> + std::marker::Send;
         /// Compares a part of one partition with the source. Repeat the call with the returned cursor until `done` is set.
-        async fn verify_link(
+        fn verify_link(
             &self,
             request: tonic::Request<super::VerifyLinkRequest>,
-        ) -> std::result::Result<
+        ) -> impl Future<Output = std::result::Result<
             tonic::Response<super::VerifyLinkResponse>,
             tonic::Status,
-        >;
+        >> + std::marker::Send;
         /// Makes topics writable if nothing would be lost. Repeat the call until the state is DONE. Once the state is ENDING,
         /// the controller finishes without the caller.
-        async fn promote_link(
+        fn promote_link(
             &self,
             request: tonic::Request<super::CutoverRequest>,
-        ) -> std::result::Result<tonic::Response<super::CutoverResponse>, tonic::Status>;
+        ) -> impl Future<Output = std::result::Result<tonic::Response<super::CutoverResponse>, tonic::Status>> + std::marker::Send;
         /// Makes topics writable without contacting the source. Records that are not copied yet are lost. Poll as above.
-        async fn failover_link(
+        fn failover_link(
             &self,
             request: tonic::Request<super::CutoverRequest>,
-        ) -> std::result::Result<tonic::Response<super::CutoverResponse>, tonic::Status>;
+        ) -> impl Future<Output = std::result::Result<tonic::Response<super::CutoverResponse>, tonic::Status>> + std::marker::Send;
         /// Turns a promoted link between two Raftline clusters around, without copying again:
         ///
         /// 1. Call DescribeLink on the promoted cluster, and select topics whose phase is PROMOTED or FAILED_OVER.
@@ -1051,21 +1050,21 @@ pub mod links_server {
         /// The old source sets `raftline.read.only` on the topics, and compares their end offsets with the recorded ones. If
         /// they are equal, it creates the new link and adopts the topics. Otherwise the state is BLOCKED, and the topics stay
         /// read-only.
-        async fn reverse_link(
+        fn reverse_link(
             &self,
             request: tonic::Request<super::ReverseLinkRequest>,
-        ) -> std::result::Result<
+        ) -> impl Future<Output = std::result::Result<
             tonic::Response<super::ReverseLinkResponse>,
             tonic::Status,
-        >;
+        >> + std::marker::Send;
         /// Deletes a link. Each of its topics must be promoted, failed over or deleted first.
-        async fn delete_link(
+        fn delete_link(
             &self,
             request: tonic::Request<super::DeleteLinkRequest>,
-        ) -> std::result::Result<
+        ) -> impl Future<Output = std::result::Result<
             tonic::Response<super::DeleteLinkResponse>,
             tonic::Status,
-        >;
+        >> + std::marker::Send;
     }
     /// Any broker answers. ListLinks and DescribeLink need `describe` on the cluster, and the other methods need `alter`.
     /// A method that contacts the source can take up to 60 s.

@@ -2106,13 +2106,12 @@ pub mod peer_server {
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with PeerServer.
-    #[async_trait]
     pub trait Peer: std::marker::Send + std::marker::Sync + 'static {
         /// Asks the controller to change the metadata. Any other broker rejects the request and names the controller.
-        async fn coordinate(
+        fn coordinate(
             &self,
             request: tonic::Request<super::CoordinateRequest>,
-        ) -> std::result::Result<tonic::Response<super::CoordinateReply>, tonic::Status>;
+        ) -> impl Future<Output = std::result::Result<tonic::Response<super::CoordinateReply>, tonic::Status>> + std::marker::Send;
     }
     #[derive(Debug)]
     pub struct PeerServer<T> {
@@ -2620,32 +2619,31 @@ pub mod forwarding_server {
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with ForwardingServer.
-    #[async_trait]
     pub trait Forwarding: std::marker::Send + std::marker::Sync + 'static {
         /// Sends a request to a consumer group's coordinator.
-        async fn ask_consumer_group(
+        fn ask_consumer_group(
             &self,
             request: tonic::Request<super::ConsumerGroupRequest>,
-        ) -> std::result::Result<
+        ) -> impl Future<Output = std::result::Result<
             tonic::Response<super::ConsumerGroupReply>,
             tonic::Status,
-        >;
+        >> + std::marker::Send;
         /// Lists the consumer groups that this broker coordinates.
-        async fn list_consumer_groups(
+        fn list_consumer_groups(
             &self,
             request: tonic::Request<super::ListConsumerGroupsRequest>,
-        ) -> std::result::Result<
+        ) -> impl Future<Output = std::result::Result<
             tonic::Response<super::ListConsumerGroupsReply>,
             tonic::Status,
-        >;
+        >> + std::marker::Send;
         /// Starts a leadership transfer for a partition that this broker leads.
-        async fn transfer_leadership(
+        fn transfer_leadership(
             &self,
             request: tonic::Request<super::TransferLeadershipRequest>,
-        ) -> std::result::Result<
+        ) -> impl Future<Output = std::result::Result<
             tonic::Response<super::TransferLeadershipReply>,
             tonic::Status,
-        >;
+        >> + std::marker::Send;
         /// Server streaming response type for the ReadMetadata method.
         type ReadMetadataStream: tonic::codegen::tokio_stream::Stream<
                 Item = std::result::Result<super::MetadataPart, tonic::Status>,
@@ -2653,46 +2651,46 @@ pub mod forwarding_server {
             + std::marker::Send
             + 'static;
         /// Returns this broker's copy of the metadata, as the parts of a snapshot.
-        async fn read_metadata(
+        fn read_metadata(
             &self,
             request: tonic::Request<super::ReadMetadataRequest>,
-        ) -> std::result::Result<
+        ) -> impl Future<Output = std::result::Result<
             tonic::Response<Self::ReadMetadataStream>,
             tonic::Status,
-        >;
+        >> + std::marker::Send;
         /// Returns the high watermarks of partitions that have a replica on this broker.
-        async fn read_ends(
+        fn read_ends(
             &self,
             request: tonic::Request<super::ReadEndsRequest>,
-        ) -> std::result::Result<tonic::Response<super::ReadEndsReply>, tonic::Status>;
+        ) -> impl Future<Output = std::result::Result<tonic::Response<super::ReadEndsReply>, tonic::Status>> + std::marker::Send;
         /// Returns the Raft terms of all replicas on this broker, for a peer that has lost its saved terms and votes.
         /// UNAVAILABLE while any term is unknown. Since feature level 7.
-        async fn read_terms(
+        fn read_terms(
             &self,
             request: tonic::Request<super::ReadTermsRequest>,
-        ) -> std::result::Result<tonic::Response<super::ReadTermsReply>, tonic::Status>;
+        ) -> impl Future<Output = std::result::Result<tonic::Response<super::ReadTermsReply>, tonic::Status>> + std::marker::Send;
         /// Returns the cluster state that a joining broker needs. FAILED_PRECONDITION if it cannot join yet. Since feature level 6.
-        async fn describe_members(
+        fn describe_members(
             &self,
             request: tonic::Request<super::DescribeMembersRequest>,
-        ) -> std::result::Result<
+        ) -> impl Future<Output = std::result::Result<
             tonic::Response<super::DescribeMembersReply>,
             tonic::Status,
-        >;
+        >> + std::marker::Send;
         /// Appends to the audit topic, if this broker leads it. UNAVAILABLE if the batch is not known to be committed. Since
         /// feature level 10.
-        async fn append_audit(
+        fn append_audit(
             &self,
             request: tonic::Request<super::AppendAuditRequest>,
-        ) -> std::result::Result<
+        ) -> impl Future<Output = std::result::Result<
             tonic::Response<super::AppendAuditReply>,
             tonic::Status,
-        >;
+        >> + std::marker::Send;
         /// Serves another broker's console: returns data about this broker, or writes to a partition that it leads.
-        async fn inspect(
+        fn inspect(
             &self,
             request: tonic::Request<super::InspectRequest>,
-        ) -> std::result::Result<tonic::Response<super::InspectReply>, tonic::Status>;
+        ) -> impl Future<Output = std::result::Result<tonic::Response<super::InspectReply>, tonic::Status>> + std::marker::Send;
         /// Server streaming response type for the AskMachines method.
         type AskMachinesStream: tonic::codegen::tokio_stream::Stream<
                 Item = std::result::Result<super::MachineReplies, tonic::Status>,
@@ -2700,13 +2698,13 @@ pub mod forwarding_server {
             + std::marker::Send
             + 'static;
         /// Passes requests to this broker's state machines. Replies may overtake each other. Since feature level 11.
-        async fn ask_machines(
+        fn ask_machines(
             &self,
             request: tonic::Request<tonic::Streaming<super::MachineCalls>>,
-        ) -> std::result::Result<
+        ) -> impl Future<Output = std::result::Result<
             tonic::Response<Self::AskMachinesStream>,
             tonic::Status,
-        >;
+        >> + std::marker::Send;
     }
     /// Requests that a broker forwards on behalf of a client that it has admitted. The receiver responds from its own state or
     /// rejects the request; it never forwards it again. A broker of another cluster gets FAILED_PRECONDITION. Needs no feature

@@ -685,18 +685,17 @@ pub mod queues_server {
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with QueuesServer.
-    #[async_trait]
     pub trait Queues: std::marker::Send + std::marker::Sync + 'static {
         /// Joins a group, keeps the membership alive, or leaves. Joining creates the group, and fixes its start offsets in new
         /// partitions. After UNKNOWN_MEMBER or FENCED_MEMBER_EPOCH, join again. GROUP_TYPE_MISMATCH means that a consumer
         /// group has this id.
-        async fn share_group_heartbeat(
+        fn share_group_heartbeat(
             &self,
             request: tonic::Request<super::ShareGroupHeartbeatRequest>,
-        ) -> std::result::Result<
+        ) -> impl Future<Output = std::result::Result<
             tonic::Response<super::ShareGroupHeartbeatReply>,
             tonic::Status,
-        >;
+        >> + std::marker::Send;
         /// Server streaming response type for the ConsumeQueue method.
         type ConsumeQueueStream: tonic::codegen::tokio_stream::Stream<
                 Item = std::result::Result<super::QueueReply, tonic::Status>,
@@ -709,58 +708,58 @@ pub mod queues_server {
         ///
         /// A consumer should send its member id in the metadata entry `raftline-member-id`. The brokers can then give it a
         /// record that may crash it while it holds no record from any other broker.
-        async fn consume_queue(
+        fn consume_queue(
             &self,
             request: tonic::Request<tonic::Streaming<super::QueueRequest>>,
-        ) -> std::result::Result<
+        ) -> impl Future<Output = std::result::Result<
             tonic::Response<Self::ConsumeQueueStream>,
             tonic::Status,
-        >;
+        >> + std::marker::Send;
         /// Lists the share groups that the client may describe, sorted by id.
-        async fn list_share_groups(
+        fn list_share_groups(
             &self,
             request: tonic::Request<super::ListShareGroupsRequest>,
-        ) -> std::result::Result<
+        ) -> impl Future<Output = std::result::Result<
             tonic::Response<super::ListShareGroupsReply>,
             tonic::Status,
-        >;
+        >> + std::marker::Send;
         /// Returns a group's members and its progress in each partition. Error: GROUP_NOT_FOUND.
-        async fn describe_share_group(
+        fn describe_share_group(
             &self,
             request: tonic::Request<super::DescribeShareGroupRequest>,
-        ) -> std::result::Result<
+        ) -> impl Future<Output = std::result::Result<
             tonic::Response<super::DescribeShareGroupReply>,
             tonic::Status,
-        >;
+        >> + std::marker::Send;
         /// Sets start offsets, forgets the unfinished records of those partitions, and creates the group if necessary. Errors:
         /// GROUP_NOT_EMPTY, GROUP_TYPE_MISMATCH, UNKNOWN_TOPIC_OR_PARTITION.
-        async fn reset_share_group(
+        fn reset_share_group(
             &self,
             request: tonic::Request<super::ResetShareGroupRequest>,
-        ) -> std::result::Result<tonic::Response<crate::api::AdminReply>, tonic::Status>;
+        ) -> impl Future<Output = std::result::Result<tonic::Response<crate::api::AdminReply>, tonic::Status>> + std::marker::Send;
         /// Deletes a group's progress in some topics. Errors: GROUP_NOT_FOUND, GROUP_NOT_EMPTY, UNKNOWN_TOPIC_OR_PARTITION.
-        async fn delete_share_group_offsets(
+        fn delete_share_group_offsets(
             &self,
             request: tonic::Request<super::DeleteShareGroupOffsetsRequest>,
-        ) -> std::result::Result<tonic::Response<crate::api::AdminReply>, tonic::Status>;
+        ) -> impl Future<Output = std::result::Result<tonic::Response<crate::api::AdminReply>, tonic::Status>> + std::marker::Send;
         /// Deletes a group and its progress, but not its configs. Errors: GROUP_NOT_FOUND, GROUP_NOT_EMPTY.
-        async fn delete_share_group(
+        fn delete_share_group(
             &self,
             request: tonic::Request<super::DeleteShareGroupRequest>,
-        ) -> std::result::Result<tonic::Response<crate::api::AdminReply>, tonic::Status>;
+        ) -> impl Future<Output = std::result::Result<tonic::Response<crate::api::AdminReply>, tonic::Status>> + std::marker::Send;
         /// Returns every config of a group, with its default and documentation. The group need not exist.
-        async fn describe_group_configs(
+        fn describe_group_configs(
             &self,
             request: tonic::Request<super::DescribeGroupConfigsRequest>,
-        ) -> std::result::Result<
+        ) -> impl Future<Output = std::result::Result<
             tonic::Response<super::DescribeGroupConfigsReply>,
             tonic::Status,
-        >;
+        >> + std::marker::Send;
         /// Sets or resets group configs atomically. The group need not exist. Error: INVALID_CONFIG.
-        async fn alter_group_configs(
+        fn alter_group_configs(
             &self,
             request: tonic::Request<super::AlterGroupConfigsRequest>,
-        ) -> std::result::Result<tonic::Response<crate::api::AdminReply>, tonic::Status>;
+        ) -> impl Future<Output = std::result::Result<tonic::Response<crate::api::AdminReply>, tonic::Status>> + std::marker::Send;
     }
     /// Any broker answers the unary methods. Each may be repeated after BUSY, NOT_COORDINATOR and TIMED_OUT. Below feature
     /// level 15, creating or configuring a group fails with an error that names the level.

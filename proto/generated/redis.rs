@@ -592,22 +592,21 @@ pub mod redis_tables_server {
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with RedisTablesServer.
-    #[async_trait]
     pub trait RedisTables: std::marker::Send + std::marker::Sync + 'static {
         /// Executes a pipeline. Commands without a key, such as SCAN, apply to the whole table.
-        async fn execute_commands(
+        fn execute_commands(
             &self,
             request: tonic::Request<super::ExecuteRequest>,
-        ) -> std::result::Result<tonic::Response<super::ExecuteReply>, tonic::Status>;
-        async fn describe_regions(
+        ) -> impl Future<Output = std::result::Result<tonic::Response<super::ExecuteReply>, tonic::Status>> + std::marker::Send;
+        fn describe_regions(
             &self,
             request: tonic::Request<super::DescribeRequest>,
-        ) -> std::result::Result<tonic::Response<super::DescribeReply>, tonic::Status>;
+        ) -> impl Future<Output = std::result::Result<tonic::Response<super::DescribeReply>, tonic::Status>> + std::marker::Send;
         /// Starts a split. It is complete when DescribeRegions lists the new region.
-        async fn split_region(
+        fn split_region(
             &self,
             request: tonic::Request<super::SplitRequest>,
-        ) -> std::result::Result<tonic::Response<super::SplitReply>, tonic::Status>;
+        ) -> impl Future<Output = std::result::Result<tonic::Response<super::SplitReply>, tonic::Status>> + std::marker::Send;
     }
     /// Redis tables on the gRPC listener, for the Rust client and the CLI. The header `raftline-table` names the table.
     #[derive(Debug)]

@@ -276,29 +276,28 @@ pub mod election_server {
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with ElectionServer.
-    #[async_trait]
     pub trait Election: std::marker::Send + std::marker::Sync + 'static {
         /// Waits until the caller is elected. The leadership ends with the lease.
-        async fn campaign(
+        fn campaign(
             &self,
             request: tonic::Request<super::CampaignRequest>,
-        ) -> std::result::Result<
+        ) -> impl Future<Output = std::result::Result<
             tonic::Response<super::CampaignResponse>,
             tonic::Status,
-        >;
+        >> + std::marker::Send;
         /// Changes the value that the elected caller publishes.
-        async fn proclaim(
+        fn proclaim(
             &self,
             request: tonic::Request<super::ProclaimRequest>,
-        ) -> std::result::Result<
+        ) -> impl Future<Output = std::result::Result<
             tonic::Response<super::ProclaimResponse>,
             tonic::Status,
-        >;
+        >> + std::marker::Send;
         /// Returns the key and value of the elected candidate.
-        async fn leader(
+        fn leader(
             &self,
             request: tonic::Request<super::LeaderRequest>,
-        ) -> std::result::Result<tonic::Response<super::LeaderResponse>, tonic::Status>;
+        ) -> impl Future<Output = std::result::Result<tonic::Response<super::LeaderResponse>, tonic::Status>> + std::marker::Send;
         /// Server streaming response type for the Observe method.
         type ObserveStream: tonic::codegen::tokio_stream::Stream<
                 Item = std::result::Result<super::LeaderResponse, tonic::Status>,
@@ -306,15 +305,15 @@ pub mod election_server {
             + std::marker::Send
             + 'static;
         /// Streams the key and value of the elected candidate whenever they change.
-        async fn observe(
+        fn observe(
             &self,
             request: tonic::Request<super::LeaderRequest>,
-        ) -> std::result::Result<tonic::Response<Self::ObserveStream>, tonic::Status>;
+        ) -> impl Future<Output = std::result::Result<tonic::Response<Self::ObserveStream>, tonic::Status>> + std::marker::Send;
         /// Gives up the leadership.
-        async fn resign(
+        fn resign(
             &self,
             request: tonic::Request<super::ResignRequest>,
-        ) -> std::result::Result<tonic::Response<super::ResignResponse>, tonic::Status>;
+        ) -> impl Future<Output = std::result::Result<tonic::Response<super::ResignResponse>, tonic::Status>> + std::marker::Send;
     }
     #[derive(Debug)]
     pub struct ElectionServer<T> {

@@ -157,18 +157,17 @@ pub mod lock_server {
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with LockServer.
-    #[async_trait]
     pub trait Lock: std::marker::Send + std::marker::Sync + 'static {
         /// Waits until the caller holds the lock. The lock is released when the lease ends.
-        async fn lock(
+        fn lock(
             &self,
             request: tonic::Request<super::LockRequest>,
-        ) -> std::result::Result<tonic::Response<super::LockResponse>, tonic::Status>;
+        ) -> impl Future<Output = std::result::Result<tonic::Response<super::LockResponse>, tonic::Status>> + std::marker::Send;
         /// Releases a lock, and wakes the next waiter.
-        async fn unlock(
+        fn unlock(
             &self,
             request: tonic::Request<super::UnlockRequest>,
-        ) -> std::result::Result<tonic::Response<super::UnlockResponse>, tonic::Status>;
+        ) -> impl Future<Output = std::result::Result<tonic::Response<super::UnlockResponse>, tonic::Status>> + std::marker::Send;
     }
     #[derive(Debug)]
     pub struct LockServer<T> {

@@ -29,7 +29,6 @@ pub fn service(broker: &Arc<Broker>) -> GatedService<BackupsServer<BackupService
     GatedService::for_backups(server, Arc::clone(broker))
 }
 
-#[tonic::async_trait]
 impl Backups for BackupService {
     async fn create_backup(
         &self,

@@ -28,7 +28,6 @@ pub fn service(broker: &Arc<Broker>) -> GatedService<BalancerServer<BalancerApi>
     GatedService::for_balancer(server, Arc::clone(broker))
 }
 
-#[tonic::async_trait]
 impl Balancer for BalancerApi {
     async fn describe(&self, request: Request<pb::DescribeRequest>) -> Reply<pb::DescribeResponse> {
         let client = context(&request)?;

@@ -40,7 +40,6 @@ impl ForwardingService {
     }
 }
 
-#[tonic::async_trait]
 impl Forwarding for ForwardingService {
     type ReadMetadataStream = Iter<std::vec::IntoIter<Result<MetadataPart, Status>>>;
 

@@ -31,7 +31,6 @@ pub fn service(broker: &Arc<Broker>) -> GatedService<LinksServer<LinkService>> {
     GatedService::for_links(server, Arc::clone(broker))
 }
 
-#[tonic::async_trait]
 impl Links for LinkService {
     async fn check_link(
         &self,

@@ -19,7 +19,6 @@ use tonic::{Request, Response, Status, Streaming};
 #[derive(Clone)]
 pub struct LoginService(pub Arc<Broker>);
 
-#[tonic::async_trait]
 impl Authentication for LoginService {
     type AuthenticateStream = ReplyStream<AuthenticateReply>;
 

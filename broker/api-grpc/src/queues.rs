@@ -36,7 +36,6 @@ pub fn service(broker: &Arc<Broker>) -> GatedService<QueuesServer<QueueService>>
     GatedService::for_queues(server, Arc::clone(broker))
 }
 
-#[tonic::async_trait]
 impl Queues for QueueService {
     type ConsumeQueueStream = ReplyStream<pb::QueueReply>;
 

@@ -39,7 +39,6 @@ pub fn service(broker: &Arc<Broker>) -> GatedService<RedisTablesServer<RedisServ
     GatedService::for_redis(server, Arc::clone(broker))
 }
 
-#[tonic::async_trait]
 impl RedisTables for RedisService {
     async fn execute_commands(
         &self,

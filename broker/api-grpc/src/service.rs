@@ -23,7 +23,6 @@ use tonic::{Request, Response, Status, Streaming};
 #[derive(Clone)]
 pub struct BrokerService(pub Arc<Broker>);
 
-#[tonic::async_trait]
 impl pb::broker_server::Broker for BrokerService {
     type ProduceStream = ReplyStream<pb::ProduceReply>;
     type SubscribeStream = tokio_stream::Empty<Result<pb::FetchReply, Status>>;

@@ -305,7 +305,6 @@ impl PeerService {
     }
 }
 
-#[tonic::async_trait]
 impl Peer for PeerService {
     async fn coordinate(
         &self,

@@ -27,7 +27,6 @@ use raftline_tables::tables::Operation;
 use std::sync::Arc;
 use tonic::{Code, Request, Response, Status};
 
-#[tonic::async_trait]
 impl Lock for EtcdService {
     async fn lock(&self, request: Request<LockRequest>) -> Result<Response<LockResponse>, Status> {
         let (call, LockRequest { name, lease }) =
@@ -59,7 +58,6 @@ impl Lock for EtcdService {
     }
 }
 
-#[tonic::async_trait]
 impl Election for EtcdService {
     type ObserveStream = ReplyStream<LeaderResponse>;
 

@@ -33,7 +33,6 @@ macro_rules! relay_large {
     }};
 }
 
-#[tonic::async_trait]
 impl Kv for EtcdService {
     async fn range(
         &self,

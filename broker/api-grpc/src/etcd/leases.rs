@@ -28,7 +28,6 @@ pub(super) async fn grant(
     ask!(call, Grant(LeaseGrantRequest { id, ..request }))
 }
 
-#[tonic::async_trait]
 impl Lease for EtcdService {
     type LeaseKeepAliveStream = ReplyStream<LeaseKeepAliveResponse>;
 

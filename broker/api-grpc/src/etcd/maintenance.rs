@@ -28,7 +28,6 @@ pub(super) const API_VERSION: &str = "3.6.0";
 /// The action of an `AlarmRequest` that raises an alarm.
 const ACTIVATE: i32 = 1;
 
-#[tonic::async_trait]
 impl Cluster for EtcdService {
     async fn member_list(
         &self,
@@ -61,7 +60,6 @@ impl Cluster for EtcdService {
     }
 }
 
-#[tonic::async_trait]
 impl Maintenance for EtcdService {
     type SnapshotStream = ReplyStream<SnapshotResponse>;
 
@@ -135,7 +133,6 @@ impl Maintenance for EtcdService {
     }
 }
 
-#[tonic::async_trait]
 impl Auth for EtcdService {
     async fn auth_status(
         &self,

@@ -28,7 +28,6 @@ use tokio::time::{Instant, sleep_until};
 use tokio_stream::Stream;
 use tonic::{Request, Response, Status, Streaming};
 
-#[tonic::async_trait]
 impl Watch for EtcdService {
     type WatchStream = ReplyStream<WatchResponse>;
 

@@ -28,7 +28,6 @@ impl Shared {
     }
 }
 
-#[tonic::async_trait]
 impl Broker for Node {
     type ProduceStream = ReceiverStream<Result<ProduceReply, Status>>;
     type SubscribeStream = ReceiverStream<Result<FetchReply, Status>>;

@@ -84,5 +84,46 @@ pub fn generate(into: &Path) -> Result<(), Box<dyn Error>> {
             [&sources],
         )?)?;
 
+    for entry in std::fs::read_dir(into)? {
+        let path = entry?.path();
+        if path.extension().is_some_and(|extension| extension == "rs") {
+            let code = std::fs::read_to_string(&path)?;
+            std::fs::write(&path, without_async_trait(&code))?;
+        }
+    }
+
     Ok(())
+}
+
+/// Rewrites the server traits so that their methods return `impl Future`, and can be implemented by a plain `async fn`.
+///
+/// `#[async_trait]` gives each method lifetime bounds, which disable the compiler's cache of proofs. Each handler would
+/// then prove anew that the whole broker is `Sync`, and that takes most of the time for checking the gRPC API.
+fn without_async_trait(code: &str) -> String {
+    let mut output = String::new();
+    let mut is_in_trait = false;
+
+    for line in code.lines() {
+        match line {
+            "    #[async_trait]" => {
+                is_in_trait = true;
+                continue;
+            }
+            "    }" => is_in_trait = false,
+            _ => {}
+        }
+
+        let mut line = line.to_owned();
+        if is_in_trait && !line.trim_start().starts_with("///") {
+            line = line
+                .replace("async fn ", "fn ")
+                .replace(") -> ", ") -> impl Future<Output = ")
+                .replace(">;", ">> + std::marker::Send;");
+        }
+
+        output.push_str(&line);
+        output.push('\n');
+    }
+
+    output
 }
