@@ -31,10 +31,12 @@ use crate::limits::METADATA_ATTEMPT_TIMEOUT;
 use crate::session::Session;
 use crate::start_at::StartAt;
 use crate::wire::Convert;
+use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use raftline_proto::api;
 use raftline_proto::ids::{NodeId, Offset, PartitionIndex};
 use raftline_proto::time::Timestamp;
+use std::any::Any;
 use std::future::Future;
 use std::pin::pin;
 use std::sync::Arc;
@@ -78,7 +80,7 @@ pub struct Admin {
 }
 
 /// A reply that may carry an error.
-trait Reply {
+trait Reply: Send + 'static {
     /// True if the request changes the cluster's state. Such a request may have taken effect even if its response was
     /// lost.
     const CHANGES_STATE: bool;
@@ -106,6 +108,18 @@ replies!(true: ProduceAtReply);
 replies!(false: InitProducerReply);
 // Heartbeats are repeated automatically, so the caller has no change to check after a timeout.
 replies!(false: ConsumerGroupHeartbeatReply);
+
+/// A request whose message types are erased.
+struct RetriedRequest<'a> {
+    /// The request's description for errors.
+    question: &'a str,
+    changes_state: bool,
+    attempt: &'a (dyn Fn(Session) -> AttemptFuture<'a> + Sync),
+}
+
+/// One attempt, which ends with a failed call, an error inside the reply, or the reply.
+type AttemptFuture<'a> = BoxFuture<'a, Result<Result<AnyReply, api::Error>, tonic::Status>>;
+type AnyReply = Box<dyn Any + Send>;
 
 /// The broker to which an admin request is sent first.
 enum Recipient<'a> {
@@ -385,11 +399,11 @@ impl Admin {
         &self,
         question: &str,
         whom: Recipient<'_>,
-        call: impl Fn(Stub) -> F,
+        call: impl Fn(Stub) -> F + Sync,
     ) -> Result<R, AdminError>
     where
         R: Reply,
-        F: Future<Output = Result<tonic::Response<R>, tonic::Status>>,
+        F: Future<Output = Result<tonic::Response<R>, tonic::Status>> + Send,
     {
         self.request_within(self.cluster.config.request_timeout, question, whom, call)
             .await
@@ -401,11 +415,11 @@ impl Admin {
         waited: Duration,
         question: &str,
         whom: Recipient<'_>,
-        call: impl Fn(Stub) -> F,
+        call: impl Fn(Stub) -> F + Sync,
     ) -> Result<R, AdminError>
     where
         R: Reply,
-        F: Future<Output = Result<tonic::Response<R>, tonic::Status>>,
+        F: Future<Output = Result<tonic::Response<R>, tonic::Status>> + Send,
     {
         self.request_on_session(waited, question, whom, |session| call(broker_stub(session)))
             .await
@@ -417,94 +431,117 @@ impl Admin {
         waited: Duration,
         question: &str,
         whom: Recipient<'_>,
-        call: impl Fn(Session) -> F,
+        call: impl Fn(Session) -> F + Sync,
     ) -> Result<R, AdminError>
     where
         R: Reply,
-        F: Future<Output = Result<tonic::Response<R>, tonic::Status>>,
+        F: Future<Output = Result<tonic::Response<R>, tonic::Status>> + Send,
     {
-        let deadline = clock::monotonic() + waited;
-        let mut backoff = Backoff::new(&self.cluster.config);
-        let mut last_failure =
-            "not sent, because the timeout is too short. Raise the request timeout".to_owned();
-        let mut hint = if let Recipient::Coordinator(known) = whom {
-            known.lock().take()
-        } else {
-            None
+        let attempt = |session| -> AttemptFuture<'_> {
+            let response = call(session);
+            Box::pin(async move {
+                let mut reply = response.await?.into_inner();
+                Ok(match reply.error() {
+                    Some(error) => Err(error),
+                    None => Ok(Box::new(reply) as AnyReply),
+                })
+            })
         };
 
-        let mut was_refused = false;
-        let mut silent: Option<String> = None;
-        if let Recipient::Leader { topic, .. } = whom {
-            self.cluster.track_topic(topic);
-        }
+        let request = RetriedRequest {
+            question,
+            changes_state: R::CHANGES_STATE,
+            attempt: &attempt,
+        };
+        let reply = self.retry(waited, whom, request).await?;
 
-        loop {
-            let Some(left) = time_left(deadline) else {
-                let question = question.to_owned();
-                let may_be_done = R::CHANGES_STATE;
-                return Err(AdminError::TimedOut {
-                    question,
-                    waited,
-                    last_failure,
-                    may_be_done,
-                });
+        Ok(*reply.downcast().expect("the attempt returns this type"))
+    }
+
+    /// Repeats a request's attempts. The loop is not generic, so that it is compiled once for all requests.
+    fn retry<'a>(
+        &'a self,
+        waited: Duration,
+        whom: Recipient<'a>,
+        request: RetriedRequest<'a>,
+    ) -> BoxFuture<'a, Result<AnyReply, AdminError>> {
+        Box::pin(async move {
+            let deadline = clock::monotonic() + waited;
+            let mut backoff = Backoff::new(&self.cluster.config);
+            let mut last_failure =
+                "not sent, because the timeout is too short. Raise the request timeout".to_owned();
+            let mut hint = if let Recipient::Coordinator(known) = whom {
+                known.lock().take()
+            } else {
+                None
             };
 
-            let hinted = hint.take();
-            match self.target(&whom, hinted, silent.as_deref()) {
-                None => last_failure = NO_LEADER.into(),
-                Some((address, session)) => {
-                    match tokio::time::timeout(
-                        left,
-                        Box::pin(self.unless_silent(&whom, &address, call(session))),
-                    )
-                    .await
-                    {
-                        // This attempt had only the remaining time, so the previous error is more informative.
-                        Err(_) if was_refused => {}
-                        Err(_) => last_failure = format!("no answer from {address}"),
-                        Ok(None) => {
-                            last_failure = format!("no answer from {address}");
-                            silent = Some(address);
-                        }
-                        Ok(Some(Err(status))) => match final_refusal(&status) {
-                            Some(refusal) => return Err(refusal.into()),
-                            None => last_failure = describe_status(&status),
-                        },
-                        Ok(Some(Ok(response))) => {
-                            let mut reply = response.into_inner();
-                            let Some(error) = reply.error() else {
+            let mut was_refused = false;
+            let mut silent: Option<String> = None;
+            if let Recipient::Leader { topic, .. } = whom {
+                self.cluster.track_topic(topic);
+            }
+
+            loop {
+                let Some(left) = time_left(deadline) else {
+                    return Err(AdminError::TimedOut {
+                        question: request.question.to_owned(),
+                        waited,
+                        last_failure,
+                        may_be_done: request.changes_state,
+                    });
+                };
+
+                let hinted = hint.take();
+                match self.target(&whom, hinted, silent.as_deref()) {
+                    None => last_failure = NO_LEADER.into(),
+                    Some((address, session)) => {
+                        let attempt =
+                            self.unless_silent(&whom, &address, (request.attempt)(session));
+                        match tokio::time::timeout(left, attempt).await {
+                            // This attempt had only the remaining time, so the previous error is more informative.
+                            Err(_) if was_refused => {}
+                            Err(_) => last_failure = format!("no answer from {address}"),
+                            Ok(None) => {
+                                last_failure = format!("no answer from {address}");
+                                silent = Some(address);
+                            }
+                            Ok(Some(Err(status))) => match final_refusal(&status) {
+                                Some(refusal) => return Err(refusal.into()),
+                                None => last_failure = describe_status(&status),
+                            },
+                            Ok(Some(Ok(Ok(reply)))) => {
                                 if let Recipient::Coordinator(known) = whom {
                                     *known.lock() = hinted;
                                 }
                                 return Ok(reply);
-                            };
-
-                            hint = error.leader_node.map(NodeId);
-                            let refusal = refusal(error);
-                            if !is_retriable(refusal.code) {
-                                return Err(refusal.into());
                             }
+                            Ok(Some(Ok(Err(error)))) => {
+                                hint = error.leader_node.map(NodeId);
+                                let refusal = refusal(error);
+                                if !is_retriable(refusal.code) {
+                                    return Err(refusal.into());
+                                }
 
-                            last_failure = refusal.message;
-                            was_refused = true;
+                                last_failure = refusal.message;
+                                was_refused = true;
+                            }
                         }
                     }
                 }
-            }
 
-            if hint.is_none() {
-                tokio::time::sleep(backoff.next_delay().min(left)).await;
-                let seen = self.cluster.view().version;
-                if let Err(tried) = self.cluster.refresh(seen, MissingTopic::Refuse).await {
-                    last_failure = format!("no broker answered. Tried {tried}");
+                if hint.is_none() {
+                    tokio::time::sleep(backoff.next_delay().min(left)).await;
+                    let seen = self.cluster.view().version;
+                    if let Err(tried) = self.cluster.refresh(seen, MissingTopic::Refuse).await {
+                        last_failure = format!("no broker answered. Tried {tried}");
+                    }
+                    self.check_partition_exists(&whom)?;
+                } else {
+                    tokio::time::sleep(backoff.next_delay().min(left) / 4).await;
                 }
-                self.check_partition_exists(&whom)?;
-            } else {
-                tokio::time::sleep(backoff.next_delay().min(left) / 4).await;
             }
-        }
+        })
     }
 
     /// Fails if the partition that the request addresses does not exist, or if the client may not access it. In both

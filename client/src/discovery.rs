@@ -7,6 +7,7 @@ use crate::cluster::{Cluster, NO_TOPIC};
 use crate::connection::Purpose;
 use crate::error::{Attempt, Attempts};
 use crate::limits::{METADATA_ATTEMPT_TIMEOUT, METADATA_HEDGE_DELAY, SILENCE_MAX};
+use futures_util::future::BoxFuture;
 use raftline_proto::api;
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
@@ -16,36 +17,38 @@ use tokio::task::JoinSet;
 impl Cluster {
     /// Returns the first responding broker's metadata and address. Fills in unknown leaders from other brokers, because
     /// a broker is certain only about the partitions that it hosts.
-    pub(crate) async fn fetch_merged_metadata(
-        self: &Arc<Self>,
+    pub(crate) fn fetch_merged_metadata<'a>(
+        self: &'a Arc<Self>,
         request: api::MetadataRequest,
-        preferred: Option<&str>,
-    ) -> Result<(api::MetadataReply, String), Attempts> {
-        let (mut reply, address) = self.fetch_from_any_broker(&request, preferred).await?;
-        let mut asked = JoinSet::new();
-        for address in brokers_to_query(&reply) {
-            let cluster = self.clone();
-            // This follow-up request must not create topics.
-            let request = api::MetadataRequest {
-                topics: request.topics.clone(),
-                auto_create: false,
-                consistency: 0,
-            };
-            asked.spawn(async move { cluster.fetch_from(&address, request).await });
-        }
-
-        let complete = async {
-            while let Some(answer) = asked.join_next().await {
-                if let Ok(Ok(answer)) = answer {
-                    reply.coordinator_node = reply.coordinator_node.or(answer.coordinator_node);
-                    learn_leaders(&mut reply, answer);
-                }
+        preferred: Option<&'a str>,
+    ) -> BoxFuture<'a, Result<(api::MetadataReply, String), Attempts>> {
+        Box::pin(async move {
+            let (mut reply, address) = self.fetch_from_any_broker(&request, preferred).await?;
+            let mut asked = JoinSet::new();
+            for address in brokers_to_query(&reply) {
+                let cluster = self.clone();
+                // This follow-up request must not create topics.
+                let request = api::MetadataRequest {
+                    topics: request.topics.clone(),
+                    auto_create: false,
+                    consistency: 0,
+                };
+                asked.spawn(async move { cluster.fetch_from(&address, request).await });
             }
-        };
 
-        // Slower brokers are left for the next refresh.
-        let _ = tokio::time::timeout(METADATA_HEDGE_DELAY, complete).await;
-        Ok((reply, address))
+            let complete = async {
+                while let Some(answer) = asked.join_next().await {
+                    if let Ok(Ok(answer)) = answer {
+                        reply.coordinator_node = reply.coordinator_node.or(answer.coordinator_node);
+                        learn_leaders(&mut reply, answer);
+                    }
+                }
+            };
+
+            // Slower brokers are left for the next refresh.
+            let _ = tokio::time::timeout(METADATA_HEDGE_DELAY, complete).await;
+            Ok((reply, address))
+        })
     }
 
     async fn fetch_from_any_broker(
@@ -106,30 +109,32 @@ impl Cluster {
 
     /// Probes a broker repeatedly, and returns once a probe gets no response within `SILENCE_MAX`. This is the only way
     /// to detect a frozen broker, whose connections stay open.
-    pub(crate) async fn wait_until_unresponsive(&self, address: &str) {
-        let mut pause = METADATA_HEDGE_DELAY;
-        loop {
-            tokio::time::sleep(pause).await;
-            let request = api::MetadataRequest {
-                topics: vec![NO_TOPIC.to_owned()],
-                auto_create: false,
-                consistency: 0,
-            };
+    pub(crate) fn wait_until_unresponsive<'a>(&'a self, address: &'a str) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            let mut pause = METADATA_HEDGE_DELAY;
+            loop {
+                tokio::time::sleep(pause).await;
+                let request = api::MetadataRequest {
+                    topics: vec![NO_TOPIC.to_owned()],
+                    auto_create: false,
+                    consistency: 0,
+                };
 
-            let Ok(mut stub) = self.connections.stub(Purpose::Requests, address) else {
-                return;
-            };
+                let Ok(mut stub) = self.connections.stub(Purpose::Requests, address) else {
+                    return;
+                };
 
-            // An error counts as a response: the caller's own request will get that error too.
-            if tokio::time::timeout(SILENCE_MAX, stub.metadata(request))
-                .await
-                .is_err()
-            {
-                return;
+                // An error counts as a response: the caller's own request will get that error too.
+                if tokio::time::timeout(SILENCE_MAX, stub.metadata(request))
+                    .await
+                    .is_err()
+                {
+                    return;
+                }
+
+                pause = SILENCE_MAX;
             }
-
-            pause = SILENCE_MAX;
-        }
+        })
     }
 
     /// Returns each known broker address once, in the order in which to try them: `preferred`, the known brokers in

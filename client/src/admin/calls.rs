@@ -20,7 +20,7 @@ impl<R, E, const CHANGES: bool> Answer<R, E, CHANGES> {
     }
 }
 
-impl<R, E, const CHANGES: bool> Reply for Answer<R, E, CHANGES> {
+impl<R: Send + 'static, E: Send + 'static, const CHANGES: bool> Reply for Answer<R, E, CHANGES> {
     const CHANGES_STATE: bool = CHANGES;
 
     fn error(&mut self) -> Option<api::Error> {
@@ -51,8 +51,7 @@ macro_rules! calls {
                     Answer::<_, _, $changes>::of(result, $classify)
                 };
 
-                let answer = self.0.request_on_session(timeout, $question, Recipient::AnyBroker, call);
-                Box::pin(answer).await?.0
+                self.0.request_on_session(timeout, $question, Recipient::AnyBroker, call).await?.0
             }
         )+}
     };

@@ -240,10 +240,13 @@ impl Admin {
         .await
     }
 
-    async fn ask_queues<R: Reply, F: Future<Output = Result<tonic::Response<R>, tonic::Status>>>(
+    async fn ask_queues<
+        R: Reply,
+        F: Future<Output = Result<tonic::Response<R>, tonic::Status>> + Send,
+    >(
         &self,
         question: &str,
-        call: impl Fn(QueuesClient<Session>) -> F,
+        call: impl Fn(QueuesClient<Session>) -> F + Sync,
     ) -> Result<R, AdminError> {
         let call = |session| call(queue_stub(session)).map_err(explain_unimplemented);
         self.request_on_session(
