@@ -1,4 +1,4 @@
-//! Gives the crate its version text, which includes the commit when it is built from a git checkout of Raftline.
+//! Gives the crate its version text, which includes the commit in a release build from a git checkout of Raftline.
 
 use std::path::Path;
 use std::process::Command;
@@ -22,6 +22,11 @@ fn main() {
 }
 
 fn commit() -> Option<String> {
+    // With the id in debug builds, every commit would compile this crate and its dependents again.
+    if std::env::var("PROFILE").ok()? != "release" {
+        return None;
+    }
+
     // The sources may have been unpacked inside another project's repository.
     git(&["rev-parse", "--show-prefix"]).filter(|prefix| prefix == "broker/node/")?;
 

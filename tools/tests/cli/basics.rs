@@ -261,7 +261,7 @@ fn diagnostics_have_no_colours_in_a_pipe() {
 }
 
 #[test]
-fn version_includes_the_commit_in_a_git_checkout() {
+fn only_a_release_build_of_a_git_checkout_includes_the_commit_in_its_version() {
     let text = |program: &str, arguments: &[&str]| {
         let output = std::process::Command::new(program)
             .args(arguments)
@@ -275,10 +275,11 @@ fn version_includes_the_commit_in_a_git_checkout() {
 
     let is_checkout =
         text("git", &["rev-parse", "--show-prefix"]).is_some_and(|prefix| prefix == "tools/");
-    let commit = text("git", &["rev-parse", "--short=8", "HEAD"]).filter(|_| is_checkout);
-    let suffix = commit
-        .map(|commit| format!(" ({commit})"))
-        .unwrap_or_default();
+    let suffix = match text("git", &["rev-parse", "--short=8", "HEAD"]) {
+        Some(commit) if is_checkout && !cfg!(debug_assertions) => format!(" ({commit})"),
+        _ => String::new(),
+    };
+
     let expected = format!("raftline {}{suffix}", env!("CARGO_PKG_VERSION"));
     assert_eq!(
         text(env!("CARGO_BIN_EXE_raftline"), &["--version"]),
