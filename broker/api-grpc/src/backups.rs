@@ -21,12 +21,12 @@ pub struct BackupService(Arc<Broker>);
 type Reply<T> = Result<Response<T>, Status>;
 
 /// Returns the service, behind the checks that every gRPC request passes.
-pub fn service(broker: &Arc<Broker>) -> GatedService<BackupsServer<BackupService>> {
+pub(crate) fn service(broker: &Arc<Broker>) -> GatedService<BackupsServer<BackupService>> {
     let server = BackupsServer::new(BackupService(Arc::clone(broker)))
         .max_decoding_message_size(MESSAGE_BYTES_MAX)
         .max_encoding_message_size(MESSAGE_BYTES_MAX);
 
-    GatedService::for_backups(server, Arc::clone(broker))
+    GatedService::for_clients(server, broker, &METHODS)
 }
 
 impl Backups for BackupService {

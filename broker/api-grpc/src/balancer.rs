@@ -20,12 +20,12 @@ pub struct BalancerApi(Arc<Broker>);
 type Reply<T> = Result<Response<T>, Status>;
 
 /// Returns the service, behind the checks that every gRPC request passes.
-pub fn service(broker: &Arc<Broker>) -> GatedService<BalancerServer<BalancerApi>> {
+pub(crate) fn service(broker: &Arc<Broker>) -> GatedService<BalancerServer<BalancerApi>> {
     let server = BalancerServer::new(BalancerApi(Arc::clone(broker)))
         .max_decoding_message_size(MESSAGE_BYTES_MAX)
         .max_encoding_message_size(MESSAGE_BYTES_MAX);
 
-    GatedService::for_balancer(server, Arc::clone(broker))
+    GatedService::for_clients(server, broker, &METHODS)
 }
 
 impl Balancer for BalancerApi {

@@ -19,7 +19,7 @@ pub(crate) mod unserved;
 mod watch;
 
 use crate::limits::LOGIN_BYTES_MAX;
-use crate::middleware::GatedService;
+use crate::middleware::{GatedService, GeneratedServer};
 use futures_util::StreamExt;
 use raftline_config::security::ListenerSecurity;
 use raftline_listener::acceptor::Incoming;
@@ -43,9 +43,9 @@ use tonic::service::Routes;
 struct EtcdService(Arc<Broker>);
 
 /// Returns the services of etcd's API, each behind the checks that every gRPC request passes.
-pub fn routes(broker: &Arc<Broker>) -> Routes {
-    fn gated<S>(service: S, broker: &Arc<Broker>) -> GatedService<S> {
-        GatedService::for_tables(service, Arc::clone(broker))
+pub(crate) fn routes(broker: &Arc<Broker>) -> Routes {
+    fn gated<S: GeneratedServer>(service: S, broker: &Arc<Broker>) -> GatedService<S> {
+        GatedService::for_clients(service, broker, &METHODS)
     }
 
     let service = || EtcdService(Arc::clone(broker));

@@ -5,12 +5,12 @@
 //! `permissions`, `errors`, `produce`, `fetch` with `fetch_body`, `metadata`, `admin` (controller commands), `groups`
 //! (consumer groups), `transactions` with `transaction_admin`, `schemas`, `access`, `status`, `health`, `etcd` (etcd's
 //! API, for tables) and `redis` (Redis tables). `queues`, `links`, `backups` and `balancer` serve the proto files of
-//! those names. `service` maps each gRPC method to its handler.
+//! those names. `service` maps each gRPC method to its handler, and `routes` lists the services.
 
 mod access;
 mod admin;
-pub mod backups;
-pub mod balancer;
+mod backups;
+mod balancer;
 mod consistency;
 mod deletion;
 mod diagnostics;
@@ -18,23 +18,24 @@ pub(crate) mod errors;
 pub mod etcd;
 mod fetch;
 mod fetch_body;
-pub mod forwarding;
+mod forwarding;
 mod groups;
 mod health;
 mod limits;
-pub mod links;
+mod links;
 mod login;
 mod machine_calls;
 mod message_reader;
 mod metadata;
-pub mod middleware;
+mod middleware;
 pub mod peer_frames;
 mod permissions;
 mod produce;
-pub mod queues;
-pub mod redis;
+mod queues;
+mod redis;
 mod request_lists;
 mod response_body;
+mod routes;
 mod schemas;
 mod service;
 mod status;
@@ -43,14 +44,12 @@ mod transaction_admin;
 mod transactions;
 
 use errors::PartitionName;
-pub use health::HealthService;
-pub use login::LoginService;
 use raftline_proto::api as pb;
 use raftline_proto::ids::GroupId;
 use raftline_services::broker::Broker;
 use raftline_services::partitions::NotHosted;
 use raftline_shard::image::TopicImage;
-pub use service::BrokerService;
+pub use routes::routes;
 use std::pin::Pin;
 use std::sync::Arc;
 use tokio_stream::Stream;

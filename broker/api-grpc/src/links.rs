@@ -23,12 +23,12 @@ pub struct LinkService(Arc<Broker>);
 type Reply<T> = Result<Response<T>, Status>;
 
 /// Returns the service, behind the checks that every gRPC request passes.
-pub fn service(broker: &Arc<Broker>) -> GatedService<LinksServer<LinkService>> {
+pub(crate) fn service(broker: &Arc<Broker>) -> GatedService<LinksServer<LinkService>> {
     let server = LinksServer::new(LinkService(Arc::clone(broker)))
         .max_decoding_message_size(MESSAGE_BYTES_MAX)
         .max_encoding_message_size(MESSAGE_BYTES_MAX);
 
-    GatedService::for_links(server, Arc::clone(broker))
+    GatedService::for_clients(server, broker, &METHODS)
 }
 
 impl Links for LinkService {

@@ -4,8 +4,9 @@
 use super::errors;
 use super::etcd::gateway::JsonRequest;
 use super::message_reader::{MessageReader, PREFIX_BYTES, ReaderExtension, ReceivedMessage};
-use super::{backups, balancer, etcd, links, queues, redis, request_lists, response_body};
+use super::{etcd, queues, redis, request_lists, response_body};
 use crate::limits::AUTHORIZED_REQUEST_BYTES_MAX;
+use futures_util::future::BoxFuture;
 use http_body_util::Full;
 use raftline_config::security::AclMode;
 use raftline_listener::client_identity::ClientIdentity;
@@ -23,8 +24,7 @@ use raftline_services::broker::Broker;
 use raftline_services::request::{BROKERS, ETCD, RequestContext, Work};
 use raftline_tables::tables::limits::{IMPORT_BYTES_MAX, REQUEST_BYTES_MAX};
 use std::convert::Infallible;
-use std::future::poll_fn;
-use std::pin::Pin;
+use std::marker::PhantomData;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -33,86 +33,93 @@ use tonic::codegen::{Service, http};
 use tonic::server::NamedService;
 use tonic::{Request, Status};
 
-/// A wrapper around a gRPC service that authenticates and authorises each request before the service sees it.
+/// A wrapper around the gRPC service `S` that authenticates and authorises each request before the service sees it.
+///
+/// `S` only supplies the name of the route. The checks are not generic, so that they are compiled once for all services.
+pub(crate) struct GatedService<S> {
+    checks: RequestChecks,
+    service: PhantomData<fn() -> S>,
+}
+
+/// A server that tonic has generated. Such a server is always ready for a call.
+pub(crate) trait GeneratedServer:
+    Service<http::Request<Body>, Future = ResponseFuture> + Clone + Send + Sync + 'static
+{
+}
+
+impl<S> GeneratedServer for S where
+    S: Service<http::Request<Body>, Future = ResponseFuture> + Clone + Send + Sync + 'static
+{
+}
+
+/// A service's methods, each with its kind of work and its required permission.
+pub(crate) type MethodTable = &'static [(&'static str, Work, RequiredPermission)];
+
+type ResponseFuture = BoxFuture<'static, Result<http::Response<Body>, Infallible>>;
+type Handler = dyn Fn(http::Request<Body>) -> ResponseFuture + Send + Sync;
+
 #[derive(Clone)]
-pub struct GatedService<S> {
-    service: S,
+struct RequestChecks {
+    handler: Arc<Handler>,
     broker: Arc<Broker>,
-    methods: &'static [(&'static str, Work, RequiredPermission)],
+    methods: MethodTable,
     /// A function that builds a request's initial context from the connection's identity. It differs between services
     /// for clients and services for brokers.
     caller: fn(&ClientIdentity) -> RequestContext,
 }
 
-impl<S> GatedService<S> {
-    /// Wraps a service that clients call.
-    pub fn for_clients(service: S, broker: Arc<Broker>) -> Self {
-        Self {
-            service,
-            broker,
-            methods: &METHODS,
+impl<S: GeneratedServer> GatedService<S> {
+    /// Wraps a service that clients call. A method that `methods` lacks is rejected.
+    pub(crate) fn for_clients(service: S, broker: &Arc<Broker>, methods: MethodTable) -> Self {
+        let checks = RequestChecks {
+            handler: Arc::new(move |request| service.clone().call(request)),
+            broker: Arc::clone(broker),
+            methods,
             caller: |visitor| visitor.client.clone(),
-        }
-    }
+        };
 
-    /// Wraps a service of etcd's API.
-    pub(crate) fn for_tables(service: S, broker: Arc<Broker>) -> Self {
         Self {
-            methods: &etcd::METHODS,
-            ..Self::for_clients(service, broker)
-        }
-    }
-
-    /// Wraps the service for Redis tables.
-    pub(crate) fn for_redis(service: S, broker: Arc<Broker>) -> Self {
-        Self {
-            methods: &redis::METHODS,
-            ..Self::for_clients(service, broker)
-        }
-    }
-
-    /// Wraps the service for queues.
-    pub(crate) fn for_queues(service: S, broker: Arc<Broker>) -> Self {
-        Self {
-            methods: &queues::METHODS,
-            ..Self::for_clients(service, broker)
-        }
-    }
-
-    /// Wraps the service for backups.
-    pub(crate) fn for_backups(service: S, broker: Arc<Broker>) -> Self {
-        Self {
-            methods: &backups::METHODS,
-            ..Self::for_clients(service, broker)
-        }
-    }
-
-    /// Wraps the service for the balancer.
-    pub(crate) fn for_balancer(service: S, broker: Arc<Broker>) -> Self {
-        Self {
-            methods: &balancer::METHODS,
-            ..Self::for_clients(service, broker)
-        }
-    }
-
-    /// Wraps the service for cluster links.
-    pub(crate) fn for_links(service: S, broker: Arc<Broker>) -> Self {
-        Self {
-            methods: &links::METHODS,
-            ..Self::for_clients(service, broker)
+            checks,
+            service: PhantomData,
         }
     }
 
     /// Wraps a service that other brokers call.
-    pub fn for_brokers(service: S, broker: Arc<Broker>) -> Self {
+    pub(crate) fn for_brokers(service: S, broker: &Arc<Broker>) -> Self {
+        let mut gated = Self::for_clients(service, broker, &PEER_METHODS);
+        gated.checks.caller = ClientIdentity::as_broker;
+        gated
+    }
+}
+
+impl<S> Clone for GatedService<S> {
+    fn clone(&self) -> Self {
         Self {
-            service,
-            broker,
-            methods: &PEER_METHODS,
-            caller: ClientIdentity::as_broker,
+            checks: self.checks.clone(),
+            service: PhantomData,
         }
     }
+}
 
+impl<S: NamedService> NamedService for GatedService<S> {
+    const NAME: &'static str = S::NAME;
+}
+
+impl<S> Service<http::Request<Body>> for GatedService<S> {
+    type Response = http::Response<Body>;
+    type Error = Infallible;
+    type Future = ResponseFuture;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, request: http::Request<Body>) -> Self::Future {
+        self.checks.call(request)
+    }
+}
+
+impl RequestChecks {
     fn context(
         &self,
         request: &http::Request<Body>,
@@ -142,27 +149,8 @@ impl<S> GatedService<S> {
 
         Some((connection.clone(), context, right))
     }
-}
 
-impl<S: NamedService> NamedService for GatedService<S> {
-    const NAME: &'static str = S::NAME;
-}
-
-impl<S> Service<http::Request<Body>> for GatedService<S>
-where
-    S: Service<http::Request<Body>, Response = http::Response<Body>, Error = Infallible>,
-    S: Clone + Send + 'static,
-    S::Future: Send,
-{
-    type Response = http::Response<Body>;
-    type Error = Infallible;
-    type Future = Pin<Box<dyn Future<Output = Result<Self::Response, Infallible>> + Send>>;
-
-    fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
-        self.service.poll_ready(context)
-    }
-
-    fn call(&mut self, mut request: http::Request<Body>) -> Self::Future {
+    fn call(&self, mut request: http::Request<Body>) -> ResponseFuture {
         let Some((
             ConnectionInfo {
                 identity: visitor,
@@ -194,9 +182,7 @@ where
             return Box::pin(std::future::ready(Ok(refusal)));
         }
 
-        // Use the service that `poll_ready` found ready. The clone must be polled again.
-        let clone = self.service.clone();
-        let mut service = std::mem::replace(&mut self.service, clone);
+        let handler = Arc::clone(&self.handler);
         let broker = Arc::clone(&self.broker);
         let authorization = match &*context.listener {
             ETCD => etcd::authorization(request.headers_mut(), right),
@@ -250,7 +236,7 @@ where
                 .insert((context.address, visitor.peer));
 
             let responding = respond(
-                &mut service,
+                &*handler,
                 &broker,
                 (&context, &visitor.responses),
                 request,
@@ -276,22 +262,19 @@ where
 ///
 /// A request that only reads does not overdraw the budget. If its response does not fit, the response is dropped, and
 /// the request runs again once the memory is reserved.
-async fn respond<S>(
-    service: &mut S,
+async fn respond(
+    handler: &Handler,
     broker: &Broker,
     (context, account): (&RequestContext, &Arc<ResponseAccount>),
     request: http::Request<Body>,
     message: Option<ReceivedMessage>,
-) -> Result<http::Response<Body>, Status>
-where
-    S: Service<http::Request<Body>, Response = http::Response<Body>, Error = Infallible>,
-{
+) -> Result<http::Response<Body>, Status> {
     let Some(ReceivedMessage {
         framed,
         memory: _received,
     }) = message
     else {
-        let Ok(response) = service.call(request).await;
+        let Ok(response) = handler(request).await;
         // This stream carries the requests of many clients, whose own broker reserves the memory and always reads.
         return Ok(match context.api {
             "AskMachines" => response,
@@ -314,13 +297,13 @@ where
 
     let request = request.map(|_| Full::new(framed));
     if !is_repeatable(context) {
-        let Ok(response) = service.call(request.map(Body::new)).await;
+        let Ok(response) = handler(request.map(Body::new)).await;
         return Ok(response_body::metered(response, account));
     }
 
     let mut memory = account.empty();
     loop {
-        let Ok(response) = service.call(request.clone().map(Body::new)).await;
+        let Ok(response) = handler(request.clone().map(Body::new)).await;
         let needed = match response_body::reserved(response, account, memory).await {
             Ok(response) => return Ok(response),
             Err(needed) => needed,
@@ -331,7 +314,6 @@ where
         // Twice the size covers both the message and its encoding.
         let reserving = account.reserve((2 * needed).max(lists.bytes()));
         memory = reserving.await.map_err(response_body::unavailable)?;
-        let Ok(()) = poll_fn(|context| service.poll_ready(context)).await;
     }
 }
 
@@ -506,7 +488,7 @@ const SMALL_MESSAGES: [&str; 5] = [
 
 /// The methods of `api.proto` and of gRPC's health and reflection services, each with its kind of work and required
 /// permission.
-const METHODS: [(&str, Work, RequiredPermission); 67] = [
+pub(crate) const METHODS: [(&str, Work, RequiredPermission); 67] = [
     ("Produce", Work::Produce, ByName),
     ("TraceProduce", Work::Produce, ByName),
     ("ProduceAt", Work::Produce, ByName),

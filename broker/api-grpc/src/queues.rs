@@ -29,11 +29,11 @@ use tonic::{Request, Response, Status, Streaming};
 pub struct QueueService(Arc<Broker>);
 
 /// Returns the service, behind the checks that every gRPC request passes.
-pub fn service(broker: &Arc<Broker>) -> GatedService<QueuesServer<QueueService>> {
+pub(crate) fn service(broker: &Arc<Broker>) -> GatedService<QueuesServer<QueueService>> {
     let server = QueuesServer::new(QueueService(Arc::clone(broker)))
         .max_decoding_message_size(MESSAGE_BYTES_MAX)
         .max_encoding_message_size(MESSAGE_BYTES_MAX);
-    GatedService::for_queues(server, Arc::clone(broker))
+    GatedService::for_clients(server, broker, &METHODS)
 }
 
 impl Queues for QueueService {

@@ -33,10 +33,10 @@ use tonic::{Request, Response, Status};
 pub struct RedisService(Arc<Broker>);
 
 /// Returns the service, behind the checks that every gRPC request passes.
-pub fn service(broker: &Arc<Broker>) -> GatedService<RedisTablesServer<RedisService>> {
+pub(crate) fn service(broker: &Arc<Broker>) -> GatedService<RedisTablesServer<RedisService>> {
     let server = RedisTablesServer::new(RedisService(Arc::clone(broker)))
         .max_decoding_message_size(REQUEST_BYTES_MAX);
-    GatedService::for_redis(server, Arc::clone(broker))
+    GatedService::for_clients(server, broker, &METHODS)
 }
 
 impl RedisTables for RedisService {

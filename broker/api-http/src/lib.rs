@@ -22,6 +22,7 @@ use axum::http::{HeaderMap, StatusCode, header};
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
 use axum::routing::MethodRouter;
+use futures_util::future::BoxFuture;
 use hyper::server::conn::http1;
 use hyper::service::{Service, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
@@ -45,47 +46,49 @@ use tokio_util::sync::CancellationToken;
 use write_timeout::WriteTimeout;
 
 /// Serves the listener's connections until `closes` is cancelled, and then finishes the requests in progress.
-pub async fn serve(
+pub fn serve(
     mut incoming: Incoming,
     broker: Arc<Broker>,
     signposts: Arc<ListenerHints>,
     closes: CancellationToken,
-) {
-    let router = router(&broker);
-    let mut connections = JoinSet::new();
-    loop {
-        let accepted = tokio::select! {
-            accepted = incoming.next() => accepted,
-            Some(_) = connections.join_next() => continue,
-            () = closes.cancelled() => break,
-        };
+) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let router = router(&broker);
+        let mut connections = JoinSet::new();
+        loop {
+            let accepted = tokio::select! {
+                accepted = incoming.next() => accepted,
+                Some(_) = connections.join_next() => continue,
+                () = closes.cancelled() => break,
+            };
 
-        // A failed connection does not affect the listener.
-        let Some(Ok(connection)) = accepted else {
-            continue;
-        };
+            // A failed connection does not affect the listener.
+            let Some(Ok(connection)) = accepted else {
+                continue;
+            };
 
-        connections.spawn(serve_connection(
-            Arc::clone(&broker),
-            connection,
-            router.clone(),
-            Arc::clone(&signposts),
-            closes.clone(),
-        ));
-    }
+            connections.spawn(serve_connection(
+                Arc::clone(&broker),
+                connection,
+                router.clone(),
+                Arc::clone(&signposts),
+                closes.clone(),
+            ));
+        }
 
-    // Close the socket, so that new clients are refused instead of waiting in the backlog.
-    drop(incoming);
-    if !connections.is_empty() {
-        tracing::info!(
-            connections = connections.len(),
-            "shutting down: finishing HTTP requests in progress"
-        );
-    }
+        // Close the socket, so that new clients are refused instead of waiting in the backlog.
+        drop(incoming);
+        if !connections.is_empty() {
+            tracing::info!(
+                connections = connections.len(),
+                "shutting down: finishing HTTP requests in progress"
+            );
+        }
 
-    let all = async { while connections.join_next().await.is_some() {} };
-    // No request may take longer than this. A client that does not read its response by then is disconnected.
-    drop(timeout(limits::HTTP_REQUEST_TIMEOUT, all).await);
+        let all = async { while connections.join_next().await.is_some() {} };
+        // No request may take longer than this. A client that does not read its response by then is disconnected.
+        drop(timeout(limits::HTTP_REQUEST_TIMEOUT, all).await);
+    })
 }
 
 async fn serve_connection(

@@ -54,6 +54,7 @@ mod unregister_broker;
 mod users;
 
 use fetch_sessions::Sessions;
+use futures_util::future::BoxFuture;
 use listener::ListenerState;
 use raftline_common::log_limit::{KeyedLogLimit, LogLimit};
 use raftline_listener::acceptor::{Connection, Incoming};
@@ -74,75 +75,77 @@ use tokio_util::sync::CancellationToken;
 ///
 /// # Panics
 /// Panics if a listener's accept task panicked.
-pub async fn serve(
+pub fn serve(
     (listeners, places): (Vec<KafkaSocket>, Arc<ConnectionSlots>),
     broker: Arc<Broker>,
     groups: Arc<GroupCoordinators>,
     signposts: Arc<ListenerHints>,
     stop: CancellationToken,
-) {
-    let sessions = Arc::new(Sessions::default());
-    let connections = Arc::default();
-    let consumers = Arc::default();
-    let share_sessions = Arc::default();
-    let pattern_compiler = Arc::new(Semaphore::new(1));
-    let closes = Arc::new(LogLimit::new(limits::KAFKA_CLOSE_LINES_PER_SECOND));
-    let transactional = Arc::new(KeyedLogLimit::new(limits::REPEATED_LOG_INTERVAL));
+) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let sessions = Arc::new(Sessions::default());
+        let connections = Arc::default();
+        let consumers = Arc::default();
+        let share_sessions = Arc::default();
+        let pattern_compiler = Arc::new(Semaphore::new(1));
+        let closes = Arc::new(LogLimit::new(limits::KAFKA_CLOSE_LINES_PER_SECOND));
+        let transactional = Arc::new(KeyedLogLimit::new(limits::REPEATED_LOG_INTERVAL));
 
-    let bound = listeners.iter().filter_map(|listener| {
-        Some(format!(
-            "{}://{}",
-            listener.name,
-            listener.socket.local_addr().ok()?
-        ))
-    });
-    let bound: Arc<str> = bound.collect::<Vec<_>>().join(",").into();
-
-    let mut listening = JoinSet::new();
-    for KafkaSocket {
-        name,
-        socket,
-        security,
-        ..
-    } in listeners
-    {
-        let listener = Arc::new(ListenerState {
-            name: name.into(),
-            security,
-            bound: Arc::clone(&bound),
-            registered: AtomicBool::new(false),
-            broker: Arc::clone(&broker),
-            groups: Arc::clone(&groups),
-            sessions: Arc::clone(&sessions),
-            consumers: Arc::clone(&consumers),
-            share_sessions: Arc::clone(&share_sessions),
-            connections: Arc::clone(&connections),
-            log_limit: Arc::clone(&closes),
-            transactional: Arc::clone(&transactional),
-            hints: Arc::clone(&signposts),
-            pattern_compiler: Arc::clone(&pattern_compiler),
-            stop: stop.clone(),
+        let bound = listeners.iter().filter_map(|listener| {
+            Some(format!(
+                "{}://{}",
+                listener.name,
+                listener.socket.local_addr().ok()?
+            ))
         });
+        let bound: Arc<str> = bound.collect::<Vec<_>>().join(",").into();
 
-        listening.spawn(accept_connections(
-            listener,
-            Incoming::new(socket, Arc::clone(&places), security),
-        ));
-    }
-
-    while let Some(ended) = listening.join_next().await {
-        if let Err(error) = ended
-            && let Ok(panic) = error.try_into_panic()
+        let mut listening = JoinSet::new();
+        for KafkaSocket {
+            name,
+            socket,
+            security,
+            ..
+        } in listeners
         {
-            std::panic::resume_unwind(panic);
-        }
-        if !stop.is_cancelled() {
-            // A listener ended although no stop was requested. The broker must not run without it.
-            return;
-        }
-    }
+            let listener = Arc::new(ListenerState {
+                name: name.into(),
+                security,
+                bound: Arc::clone(&bound),
+                registered: AtomicBool::new(false),
+                broker: Arc::clone(&broker),
+                groups: Arc::clone(&groups),
+                sessions: Arc::clone(&sessions),
+                consumers: Arc::clone(&consumers),
+                share_sessions: Arc::clone(&share_sessions),
+                connections: Arc::clone(&connections),
+                log_limit: Arc::clone(&closes),
+                transactional: Arc::clone(&transactional),
+                hints: Arc::clone(&signposts),
+                pattern_compiler: Arc::clone(&pattern_compiler),
+                stop: stop.clone(),
+            });
 
-    stop.cancelled().await;
+            listening.spawn(accept_connections(
+                listener,
+                Incoming::new(socket, Arc::clone(&places), security),
+            ));
+        }
+
+        while let Some(ended) = listening.join_next().await {
+            if let Err(error) = ended
+                && let Ok(panic) = error.try_into_panic()
+            {
+                std::panic::resume_unwind(panic);
+            }
+            if !stop.is_cancelled() {
+                // A listener ended although no stop was requested. The broker must not run without it.
+                return;
+            }
+        }
+
+        stop.cancelled().await;
+    })
 }
 
 /// Accepts and serves the connections of one listener.

@@ -33,6 +33,7 @@ mod transaction;
 use clients::ClientEntry;
 use cluster::Directory;
 use futures_util::StreamExt;
+use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use raftline_config::security::ListenerSecurity;
 use raftline_listener::acceptor::Incoming;
@@ -66,38 +67,44 @@ struct RedisListener {
 }
 
 /// Serves Redis clients until the broker stops.
-pub async fn serve(mut incoming: Incoming, broker: Arc<Broker>, policy: ListenerSecurity) {
-    let stop = broker.stop.clone();
-    let started = broker.clock.monotonic();
-    let directory = Directory::new(&broker);
+pub fn serve(
+    mut incoming: Incoming,
+    broker: Arc<Broker>,
+    policy: ListenerSecurity,
+) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let stop = broker.stop.clone();
+        let started = broker.clock.monotonic();
+        let directory = Directory::new(&broker);
 
-    let listener = Arc::new(RedisListener {
-        broker,
-        policy,
-        directory,
-        started,
-        accepted: AtomicU64::new(0),
-        clients: Mutex::default(),
-        statistics: Mutex::default(),
-        scripts: Mutex::new(ScriptCache::new(limits::SCRIPT_TEXTS_BYTES)),
-        subscription_memory: Arc::new(Semaphore::new(limits::SUBSCRIPTIONS_BYTES)),
-    });
+        let listener = Arc::new(RedisListener {
+            broker,
+            policy,
+            directory,
+            started,
+            accepted: AtomicU64::new(0),
+            clients: Mutex::default(),
+            statistics: Mutex::default(),
+            scripts: Mutex::new(ScriptCache::new(limits::SCRIPT_TEXTS_BYTES)),
+            subscription_memory: Arc::new(Semaphore::new(limits::SUBSCRIPTIONS_BYTES)),
+        });
 
-    // Until the metadata is current, clients wait in the socket's backlog.
-    stop.run_until_cancelled(listener.broker.view.current())
-        .await;
+        // Until the metadata is current, clients wait in the socket's backlog.
+        stop.run_until_cancelled(listener.broker.view.current())
+            .await;
 
-    let mut tasks = JoinSet::new();
-    loop {
-        tokio::select! {
-            Some(Ok(socket)) = incoming.next() => {
-                let id = listener.accepted.fetch_add(1, Ordering::Relaxed) + 1;
-                tasks.spawn(connection::serve(Arc::clone(&listener), socket, id));
+        let mut tasks = JoinSet::new();
+        loop {
+            tokio::select! {
+                Some(Ok(socket)) = incoming.next() => {
+                    let id = listener.accepted.fetch_add(1, Ordering::Relaxed) + 1;
+                    tasks.spawn(connection::serve(Arc::clone(&listener), socket, id));
+                }
+                Some(_) = tasks.join_next() => {}
+                () = stop.cancelled() => break,
             }
-            Some(_) = tasks.join_next() => {}
-            () = stop.cancelled() => break,
         }
-    }
 
-    tasks.join_all().await;
+        tasks.join_all().await;
+    })
 }

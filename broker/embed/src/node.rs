@@ -260,7 +260,7 @@ async fn run(
         drop(registration.send((addresses.grpc.clone(), broker)));
     };
 
-    let served = Box::pin(serve_as_guest(machines, config, stop, on_ready)).await;
+    let served = serve_as_guest(machines, config, stop, on_ready).await;
 
     if let Ok(broker) = registered_broker.try_recv() {
         let dropped = broker.machines.applications_dropped();

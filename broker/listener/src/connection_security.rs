@@ -5,6 +5,7 @@ use super::acceptor::Connection;
 use super::client_identity::ClientIdentity;
 use super::read_ahead::ReadAhead;
 use crate::limits::UNPROVEN_BYTES_MAX;
+use futures_util::future::BoxFuture;
 use raftline_config::security::{
     CertifiedPeer, ClientCertificate, ListenerSecurity, PeerProtocol, TlsMode,
 };
@@ -84,16 +85,18 @@ impl Probation {
 
 /// Applies the connection limits and performs the TLS handshake. Returns `None` if the connection must be closed; any
 /// reason that matters to the operator has been logged.
-pub async fn secure(
+pub fn secure(
     broker: &Broker,
     listener: Arc<str>,
     policy: ListenerSecurity,
     mut connection: Connection,
-) -> Option<SecuredConnection> {
-    ConnectionSetup::begin(broker, listener, policy, &mut connection)
-        .await?
-        .finish(connection)
-        .await
+) -> BoxFuture<'_, Option<SecuredConnection>> {
+    Box::pin(async move {
+        ConnectionSetup::begin(broker, listener, policy, &mut connection)
+            .await?
+            .finish(connection)
+            .await
+    })
 }
 
 /// The setup of a new connection in two steps: first the connection limits, then the TLS handshake. Unlike [`secure`],

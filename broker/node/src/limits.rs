@@ -1,7 +1,6 @@
 //! The sizes, counts and timeouts that this crate enforces.
 
 pub(crate) use raftline_engine::limits::LISTING_INTERVAL;
-pub(crate) use raftline_listener::limits::LOGIN_MESSAGE_BYTES_MAX;
 pub(crate) use raftline_peer::limits::PEER_BACKOFF_MAX;
 use std::time::Duration;
 

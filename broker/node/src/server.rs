@@ -3,6 +3,7 @@
 
 use crate::limits;
 use crate::shutdown::Stop;
+use futures_util::future::BoxFuture;
 use raftline_common::clock::Clock;
 use raftline_config::security::Security;
 use raftline_config::{Config, ProcessRole};
@@ -62,6 +63,8 @@ pub struct Ready {
     pub redis: Option<String>,
 }
 
+type ReadyCallback = Box<dyn FnOnce(&Ready, Arc<Broker>) + Send>;
+
 /// The parts of a broker that the program around it supplies.
 #[derive(Default)]
 struct Embedding {
@@ -75,7 +78,7 @@ struct Embedding {
 /// # Errors
 /// Fails if the broker cannot start, or has to stop without being asked.
 pub async fn serve(config: Config, asked: Stop) -> Result<(), ServeError> {
-    serve_with(Embedding::default(), config, asked, |_, _| {}).await
+    serve_with(Embedding::default(), config, asked, Box::new(|_, _| {})).await
 }
 
 /// Runs a broker inside another program. Calls `ready` once the cluster has formed and has registered this broker.
@@ -87,9 +90,12 @@ pub async fn serve_and_notify(
     asked: Stop,
     ready: impl FnOnce(&Ready) + Send + 'static,
 ) -> Result<(), ServeError> {
-    serve_with(Embedding::default(), config, asked, move |addresses, _| {
-        ready(addresses)
-    })
+    serve_with(
+        Embedding::default(),
+        config,
+        asked,
+        Box::new(move |addresses, _| ready(addresses)),
+    )
     .await
 }
 
@@ -109,9 +115,12 @@ pub async fn serve_behind(
         ..Embedding::default()
     };
 
-    serve_with(embedding, config, asked, move |addresses, _| {
-        ready(addresses)
-    })
+    serve_with(
+        embedding,
+        config,
+        asked,
+        Box::new(move |addresses, _| ready(addresses)),
+    )
     .await
 }
 
@@ -132,34 +141,37 @@ pub async fn serve_as_guest(
         role: ProcessRole::Guest,
     };
 
-    serve_with(embedding, config, asked, ready).await
+    serve_with(embedding, config, asked, Box::new(ready)).await
 }
 
-async fn serve_with(
+/// Runs a broker. The future is boxed and not generic, so that a calling crate does not compile the broker again.
+fn serve_with(
     embedding: Embedding,
     mut config: Config,
     asked: Stop,
-    ready: impl FnOnce(&Ready, Arc<Broker>) + Send + 'static,
-) -> Result<(), ServeError> {
-    if embedding.role == ProcessRole::Owner {
-        raftline_common::allocator::allow_trimming();
-    }
+    ready: ReadyCallback,
+) -> BoxFuture<'static, Result<(), ServeError>> {
+    Box::pin(async move {
+        if embedding.role == ProcessRole::Owner {
+            raftline_common::allocator::allow_trimming();
+        }
 
-    // New directories are fsynced up to the data directory's parent, which a relative path may not name.
-    config.data_dir = std::path::absolute(&config.data_dir)
-        .map_err(|error| at_path("cannot resolve --data-dir", &config.data_dir, error))?;
-    preflight::refuse_old_peers(&config).await?;
-    config.copies = preflight::copy_policy(&config);
-    let data_dir = config.data_dir.clone();
-    let served = Box::pin(open_and_run(embedding, config, asked, ready)).await;
-    served.map_err(|error| preflight::with_copy_token(error, &data_dir))
+        // New directories are fsynced up to the data directory's parent, which a relative path may not name.
+        config.data_dir = std::path::absolute(&config.data_dir)
+            .map_err(|error| at_path("cannot resolve --data-dir", &config.data_dir, error))?;
+        preflight::refuse_old_peers(&config).await?;
+        config.copies = preflight::copy_policy(&config);
+        let data_dir = config.data_dir.clone();
+        let served = Box::pin(open_and_run(embedding, config, asked, ready)).await;
+        served.map_err(|error| preflight::with_copy_token(error, &data_dir))
+    })
 }
 
 async fn open_and_run(
     embedding: Embedding,
     mut config: Config,
     asked: Stop,
-    ready: impl FnOnce(&Ready, Arc<Broker>) + Send + 'static,
+    ready: ReadyCallback,
 ) -> Result<(), ServeError> {
     let clock = Clock::start();
     let security = Arc::new(prepare(&config).await?);
@@ -397,7 +409,7 @@ async fn run(
     own: StartupContext<'_>,
     peers: &Peers,
     engine: &mut Engine,
-    ready: impl FnOnce(&Ready, Arc<Broker>) + Send + 'static,
+    ready: ReadyCallback,
 ) -> Result<(), ServeError> {
     let began = own.clock.monotonic();
     tokio::select! {

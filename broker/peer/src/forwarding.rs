@@ -4,6 +4,7 @@
 use super::{controller_requests, group_requests};
 use crate::limits;
 use crate::machine_stream::{self, MachineStream};
+use futures_util::future::BoxFuture;
 use raftline_config::security::PeerConnector;
 use raftline_coordinators::consumer_groups::types::{
     Answer, GroupError, GroupListing, GroupRequest, GroupType, ListGroups,
@@ -105,18 +106,20 @@ impl RemoteBroker {
     ///
     /// # Errors
     /// Fails if the address is invalid or unreachable.
-    pub(crate) async fn connect(
-        connector: &PeerConnector,
-        address: &str,
+    pub(crate) fn connect<'a>(
+        connector: &'a PeerConnector,
+        address: &'a str,
         cluster_name: String,
-    ) -> Result<Self, tonic::transport::Error> {
-        let endpoint = Endpoint::from_shared(format!("http://{address}"))?;
-        let channel = connector
-            .channel(endpoint.connect_timeout(CONNECT_TIMEOUT), None)
-            .await?;
-        Ok(Self {
-            channel,
-            cluster_name,
+    ) -> BoxFuture<'a, Result<Self, tonic::transport::Error>> {
+        Box::pin(async move {
+            let endpoint = Endpoint::from_shared(format!("http://{address}"))?;
+            let channel = connector
+                .channel(endpoint.connect_timeout(CONNECT_TIMEOUT), None)
+                .await?;
+            Ok(Self {
+                channel,
+                cluster_name,
+            })
         })
     }
 
@@ -124,38 +127,46 @@ impl RemoteBroker {
     ///
     /// # Errors
     /// Fails if there is no response. The outcome is then unknown.
-    pub async fn send_command(
+    pub fn send_command(
         self,
         command: ControllerCommand,
-    ) -> Result<Result<ControllerReply, Refused>, Status> {
-        let request = controller_requests::encode_command(self.cluster_name, command);
-        let mut client = PeerClient::new(self.channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
-        let reply = client.coordinate(timed(request)).await?.into_inner();
-        controller_requests::decode_reply(reply).ok_or_else(unknown)
+    ) -> BoxFuture<'static, Result<Result<ControllerReply, Refused>, Status>> {
+        Box::pin(async move {
+            let request = controller_requests::encode_command(self.cluster_name, command);
+            let mut client =
+                PeerClient::new(self.channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
+            let reply = client.coordinate(timed(request)).await?.into_inner();
+            controller_requests::decode_reply(reply).ok_or_else(unknown)
+        })
     }
 
     /// Sends a consumer group request to the group's presumed coordinator.
     ///
     /// # Errors
     /// [`NoAnswer`] says whether the request may have been executed.
-    pub async fn ask_group(self, request: GroupRequest) -> Result<GroupAnswer, NoAnswer> {
-        let Some(request) = group_requests::encode_request(self.cluster_name, request) else {
-            return Ok(GroupAnswer {
-                answer: Err(GroupError::NotCoordinator),
-                coordinator: None,
-            });
-        };
+    pub fn ask_group(
+        self,
+        request: GroupRequest,
+    ) -> BoxFuture<'static, Result<GroupAnswer, NoAnswer>> {
+        Box::pin(async move {
+            let Some(request) = group_requests::encode_request(self.cluster_name, request) else {
+                return Ok(GroupAnswer {
+                    answer: Err(GroupError::NotCoordinator),
+                    coordinator: None,
+                });
+            };
 
-        let reply = client(self.channel)
-            .ask_consumer_group(timed(request))
-            .await?
-            .into_inner();
-        let coordinator = reply.coordinator.map(NodeId);
-        let answer = group_requests::decode_reply(reply).ok_or_else(unknown)?;
+            let reply = client(self.channel)
+                .ask_consumer_group(timed(request))
+                .await?
+                .into_inner();
+            let coordinator = reply.coordinator.map(NodeId);
+            let answer = group_requests::decode_reply(reply).ok_or_else(unknown)?;
 
-        Ok(GroupAnswer {
-            answer,
-            coordinator,
+            Ok(GroupAnswer {
+                answer,
+                coordinator,
+            })
         })
     }
 
@@ -170,66 +181,78 @@ impl RemoteBroker {
     }
 
     /// Appends a batch to the audit topic on its presumed leader.
-    pub async fn append_audit(self, batch: bytes::Bytes) -> Result<(), Status> {
-        let request = pb::AppendAuditRequest {
-            cluster_name: self.cluster_name,
-            batch,
-        };
-        client(self.channel)
-            .append_audit(timed(request))
-            .await
-            .map(drop)
+    pub fn append_audit(self, batch: bytes::Bytes) -> BoxFuture<'static, Result<(), Status>> {
+        Box::pin(async move {
+            let request = pb::AppendAuditRequest {
+                cluster_name: self.cluster_name,
+                batch,
+            };
+            client(self.channel)
+                .append_audit(timed(request))
+                .await
+                .map(drop)
+        })
     }
 
     /// Sends a query about the broker's state, for the console. The query and the answer are JSON; record batches may
     /// accompany the answer.
-    pub async fn inspect(self, inquiry: String) -> Result<(String, Vec<bytes::Bytes>), Status> {
-        let request = pb::InspectRequest {
-            cluster_name: self.cluster_name,
-            inquiry,
-        };
-        let reply = client(self.channel)
-            .inspect(timed(request))
-            .await?
-            .into_inner();
-        Ok((reply.answer, reply.batches))
+    pub fn inspect(
+        self,
+        inquiry: String,
+    ) -> BoxFuture<'static, Result<(String, Vec<bytes::Bytes>), Status>> {
+        Box::pin(async move {
+            let request = pb::InspectRequest {
+                cluster_name: self.cluster_name,
+                inquiry,
+            };
+            let reply = client(self.channel)
+                .inspect(timed(request))
+                .await?
+                .into_inner();
+            Ok((reply.answer, reply.batches))
+        })
     }
 
     /// Lists the consumer groups that the broker coordinates.
     ///
     /// # Errors
     /// Fails if there is no response.
-    pub async fn list_groups(self, list: ListGroups) -> Result<CoordinatedGroups, Status> {
-        let Self {
-            channel,
-            cluster_name,
-        } = self;
-        let ListGroups { states, types } = list;
-        let request = pb::ListConsumerGroupsRequest {
-            cluster_name,
-            states: states.clone(),
-            types: types.clone(),
-        };
+    pub fn list_groups(
+        self,
+        list: ListGroups,
+    ) -> BoxFuture<'static, Result<CoordinatedGroups, Status>> {
+        Box::pin(async move {
+            let Self {
+                channel,
+                cluster_name,
+            } = self;
+            let ListGroups { states, types } = list;
+            let request = pb::ListConsumerGroupsRequest {
+                cluster_name,
+                states: states.clone(),
+                types: types.clone(),
+            };
 
-        let reply = match client(channel.clone())
-            .list_consumer_groups(timed(request))
-            .await
-        {
-            Err(status) if status.code() == Code::Unimplemented => {
-                return list_groups_of_older(channel, ListGroups { states, types }).await;
-            }
-            reply => reply?.into_inner(),
-        };
+            let reply = match client(channel.clone())
+                .list_consumer_groups(timed(request))
+                .await
+            {
+                Err(status) if status.code() == Code::Unimplemented => {
+                    return list_groups_of_older(channel, ListGroups { states, types }).await;
+                }
+                reply => reply?.into_inner(),
+            };
 
-        let groups = reply
-            .groups
-            .into_iter()
-            .map(group_requests::decode_listing)
-            .collect();
+            let groups = reply
+                .groups
+                .into_iter()
+                .map(group_requests::decode_listing)
+                .collect();
 
-        Ok(CoordinatedGroups {
-            groups,
-            partitions: reply.partitions,
+            Ok(CoordinatedGroups {
+                groups,
+                partitions: reply.partitions,
+            })
         })
     }
 
@@ -237,95 +260,104 @@ impl RemoteBroker {
     ///
     /// # Errors
     /// Fails if there is no response. The transfer may have started.
-    pub async fn transfer_leadership(
+    pub fn transfer_leadership(
         self,
         group: GroupId,
         to: Option<NodeId>,
-    ) -> Result<TransferOutcome, Status> {
-        let cluster_name = self.cluster_name;
-        let to = to.map(|node| node.0);
-        let request = pb::TransferLeadershipRequest {
-            cluster_name,
-            group: group.0,
-            to,
-        };
-        let reply = client(self.channel)
-            .transfer_leadership(timed(request))
-            .await?
-            .into_inner();
+    ) -> BoxFuture<'static, Result<TransferOutcome, Status>> {
+        Box::pin(async move {
+            let cluster_name = self.cluster_name;
+            let to = to.map(|node| node.0);
+            let request = pb::TransferLeadershipRequest {
+                cluster_name,
+                group: group.0,
+                to,
+            };
+            let reply = client(self.channel)
+                .transfer_leadership(timed(request))
+                .await?
+                .into_inner();
 
-        Ok(match reply.outcome.ok_or_else(unknown)? {
-            Outcome::Begun(_) => TransferOutcome::Begun,
-            Outcome::Nobody(_) => TransferOutcome::NoCandidate,
-            Outcome::NotLeader(_) => TransferOutcome::NotLeader,
-            Outcome::Busy(_) => TransferOutcome::Busy,
+            Ok(match reply.outcome.ok_or_else(unknown)? {
+                Outcome::Begun(_) => TransferOutcome::Begun,
+                Outcome::Nobody(_) => TransferOutcome::NoCandidate,
+                Outcome::NotLeader(_) => TransferOutcome::NotLeader,
+                Outcome::Busy(_) => TransferOutcome::Busy,
+            })
         })
     }
 
     /// Returns the high watermarks of partitions. Omits the partitions that have no running replica on that broker.
-    pub async fn read_ends(self, partitions: &[GroupId]) -> Result<Vec<(GroupId, Offset)>, Status> {
-        let groups = partitions.iter().map(|group| group.0).collect();
-        let request = pb::ReadEndsRequest {
-            cluster_name: self.cluster_name,
-            groups,
-        };
-        let reply = client(self.channel)
-            .read_ends(timed(request))
-            .await?
-            .into_inner();
+    pub fn read_ends(
+        self,
+        partitions: &[GroupId],
+    ) -> BoxFuture<'_, Result<Vec<(GroupId, Offset)>, Status>> {
+        Box::pin(async move {
+            let groups = partitions.iter().map(|group| group.0).collect();
+            let request = pb::ReadEndsRequest {
+                cluster_name: self.cluster_name,
+                groups,
+            };
+            let reply = client(self.channel)
+                .read_ends(timed(request))
+                .await?
+                .into_inner();
 
-        Ok(reply
-            .ends
-            .into_iter()
-            .map(|end| (GroupId(end.group), Offset(end.high_watermark)))
-            .collect())
+            Ok(reply
+                .ends
+                .into_iter()
+                .map(|end| (GroupId(end.group), Offset(end.high_watermark)))
+                .collect())
+        })
     }
 
     /// Returns the terms of the broker's replicas, once it has applied the metadata through `applied`.
-    pub async fn read_terms(self, applied: Index) -> Result<ReplicaTerms, Status> {
-        let request = pb::ReadTermsRequest {
-            cluster_name: self.cluster_name,
-            applied: applied.0,
-        };
-        let reply = client(self.channel)
-            .read_terms(timed(request))
-            .await?
-            .into_inner();
+    pub fn read_terms(self, applied: Index) -> BoxFuture<'static, Result<ReplicaTerms, Status>> {
+        Box::pin(async move {
+            let request = pb::ReadTermsRequest {
+                cluster_name: self.cluster_name,
+                applied: applied.0,
+            };
+            let reply = client(self.channel)
+                .read_terms(timed(request))
+                .await?
+                .into_inner();
 
-        let nodes = |ids: Vec<u32>| ids.into_iter().map(NodeId).collect();
-        let voting = |told: pb::Electorate| Membership {
-            outgoing: nodes(told.outgoing),
-            ..Membership::of_voters(nodes(told.voters))
-        };
+            let nodes = |ids: Vec<u32>| ids.into_iter().map(NodeId).collect();
+            let voting = |told: pb::Electorate| Membership {
+                outgoing: nodes(told.outgoing),
+                ..Membership::of_voters(nodes(told.voters))
+            };
 
-        Ok(ReplicaTerms {
-            led: reply
-                .led
-                .into_iter()
-                .map(|(group, told)| (GroupId(group), voting(told)))
-                .collect(),
-            terms: reply
-                .terms
-                .into_iter()
-                .map(|(group, term)| (GroupId(group), Term(term)))
-                .collect(),
-            ends: reply
-                .ends
-                .into_iter()
-                .map(|(group, end)| {
-                    (
-                        GroupId(group),
-                        EntryId::new(Term(end.term), Index(end.index)),
-                    )
-                })
-                .collect(),
-            voteless: reply.voteless.into_iter().map(GroupId).collect(),
-            abstaining: reply.abstaining.into_iter().map(GroupId).collect(),
-            partners: reply
-                .partners
-                .into_iter()
-                .map(|(group, node)| (GroupId(group), NodeId(node)))
-                .collect(),
+            Ok(ReplicaTerms {
+                led: reply
+                    .led
+                    .into_iter()
+                    .map(|(group, told)| (GroupId(group), voting(told)))
+                    .collect(),
+                terms: reply
+                    .terms
+                    .into_iter()
+                    .map(|(group, term)| (GroupId(group), Term(term)))
+                    .collect(),
+                ends: reply
+                    .ends
+                    .into_iter()
+                    .map(|(group, end)| {
+                        (
+                            GroupId(group),
+                            EntryId::new(Term(end.term), Index(end.index)),
+                        )
+                    })
+                    .collect(),
+                voteless: reply.voteless.into_iter().map(GroupId).collect(),
+                abstaining: reply.abstaining.into_iter().map(GroupId).collect(),
+                partners: reply
+                    .partners
+                    .into_iter()
+                    .map(|(group, node)| (GroupId(group), NodeId(node)))
+                    .collect(),
+            })
         })
     }
 
@@ -333,25 +365,27 @@ impl RemoteBroker {
     ///
     /// # Errors
     /// Fails if there is no response, or with `FAILED_PRECONDITION` if the cluster does not accept new brokers yet.
-    pub async fn describe_members(self, node: NodeId) -> Result<Members, Status> {
-        let request = pb::DescribeMembersRequest {
-            cluster_name: self.cluster_name,
-            node: node.0,
-        };
-        let reply = client(self.channel)
-            .describe_members(timed(request))
-            .await?
-            .into_inner();
+    pub fn describe_members(self, node: NodeId) -> BoxFuture<'static, Result<Members, Status>> {
+        Box::pin(async move {
+            let request = pb::DescribeMembersRequest {
+                cluster_name: self.cluster_name,
+                node: node.0,
+            };
+            let reply = client(self.channel)
+                .describe_members(timed(request))
+                .await?
+                .into_inner();
 
-        Ok(Members {
-            founders: reply.founders.into_iter().map(NodeId).collect(),
-            brokers: reply
-                .brokers
-                .into_iter()
-                .map(controller_requests::decode_broker)
-                .collect(),
-            feature_level: reply.feature_level,
-            joined: reply.joined.map(controller_requests::get_joined),
+            Ok(Members {
+                founders: reply.founders.into_iter().map(NodeId).collect(),
+                brokers: reply
+                    .brokers
+                    .into_iter()
+                    .map(controller_requests::decode_broker)
+                    .collect(),
+                feature_level: reply.feature_level,
+                joined: reply.joined.map(controller_requests::get_joined),
+            })
         })
     }
 
@@ -359,33 +393,35 @@ impl RemoteBroker {
     ///
     /// # Errors
     /// Fails if there is no response, or the snapshot is invalid or incomplete.
-    pub async fn read_metadata(self) -> Result<(Index, Vec<SnapshotPart>), Status> {
-        let request = pb::ReadMetadataRequest {
-            cluster_name: self.cluster_name,
-        };
-        let mut told = client(self.channel)
-            .read_metadata(timed(request))
-            .await?
-            .into_inner();
+    pub fn read_metadata(self) -> BoxFuture<'static, Result<(Index, Vec<SnapshotPart>), Status>> {
+        Box::pin(async move {
+            let request = pb::ReadMetadataRequest {
+                cluster_name: self.cluster_name,
+            };
+            let mut told = client(self.channel)
+                .read_metadata(timed(request))
+                .await?
+                .into_inner();
 
-        let mut applied = Index::ZERO;
-        let mut parts = Vec::new();
-        while let Some(part) = told.message().await? {
-            applied = Index(part.applied);
-            parts.push(
-                SnapshotPart::decode(&part.part)
-                    .map_err(|error| Status::unknown(error.to_string()))?,
-            );
-        }
+            let mut applied = Index::ZERO;
+            let mut parts = Vec::new();
+            while let Some(part) = told.message().await? {
+                applied = Index(part.applied);
+                parts.push(
+                    SnapshotPart::decode(&part.part)
+                        .map_err(|error| Status::unknown(error.to_string()))?,
+                );
+            }
 
-        if parts.last().is_none_or(|last| !last.is_last) {
-            return Err(Status::data_loss(
-                "the other broker's response ended before it had sent all of the \
-                cluster's metadata",
-            ));
-        }
+            if parts.last().is_none_or(|last| !last.is_last) {
+                return Err(Status::data_loss(
+                    "the other broker's response ended before it had sent all of the \
+                    cluster's metadata",
+                ));
+            }
 
-        Ok((applied, parts))
+            Ok((applied, parts))
+        })
     }
 }
 

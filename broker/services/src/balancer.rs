@@ -31,6 +31,7 @@ use crate::request::RequestContext;
 use crate::tables::Tables;
 use actions::ActionCounts;
 use driver::Driver;
+use futures_util::future::BoxFuture;
 use load::LoadMonitor;
 use parking_lot::Mutex;
 use raftline_common::clock::Clock;
@@ -109,41 +110,45 @@ impl BalancerService {
     }
 
     /// Returns the balancer's settings and progress, without the topic names that `client` may not see.
-    pub async fn describe(
-        &self,
-        client: &RequestContext,
+    pub fn describe<'a>(
+        &'a self,
+        client: &'a RequestContext,
         request: api::DescribeRequest,
-    ) -> Result<api::DescribeResponse, BalancerError> {
-        self.require_topic(client, &request.topic)?;
+    ) -> BoxFuture<'a, Result<api::DescribeResponse, BalancerError>> {
+        Box::pin(async move {
+            self.require_topic(client, &request.topic)?;
 
-        let inquiry = BalancerInquiry::Describe(Packed::of_message(&request));
-        let mut response: api::DescribeResponse = self.ask_controller(inquiry).await?;
+            let inquiry = BalancerInquiry::Describe(Packed::of_message(&request));
+            let mut response: api::DescribeResponse = self.ask_controller(inquiry).await?;
 
-        let moves = response
-            .rebalance
-            .iter_mut()
-            .flat_map(|rebalance| &mut rebalance.moves);
-        descriptions::hide_topics(moves, &mut response.obstacles, |topic| {
-            self.admission.may_see_topic(client, topic)
-        });
-        Ok(response)
+            let moves = response
+                .rebalance
+                .iter_mut()
+                .flat_map(|rebalance| &mut rebalance.moves);
+            descriptions::hide_topics(moves, &mut response.obstacles, |topic| {
+                self.admission.may_see_topic(client, topic)
+            });
+            Ok(response)
+        })
     }
 
     /// Returns the moves for a task, without the topic names that `client` may not see.
-    pub async fn plan(
-        &self,
-        client: &RequestContext,
+    pub fn plan<'a>(
+        &'a self,
+        client: &'a RequestContext,
         request: api::PlanRequest,
-    ) -> Result<api::PlanResponse, BalancerError> {
-        self.require_topic(client, &request.topic)?;
+    ) -> BoxFuture<'a, Result<api::PlanResponse, BalancerError>> {
+        Box::pin(async move {
+            self.require_topic(client, &request.topic)?;
 
-        let inquiry = BalancerInquiry::Plan(Packed::of_message(&request));
-        let mut response: api::PlanResponse = self.ask_controller(inquiry).await?;
+            let inquiry = BalancerInquiry::Plan(Packed::of_message(&request));
+            let mut response: api::PlanResponse = self.ask_controller(inquiry).await?;
 
-        descriptions::hide_topics(&mut response.moves, &mut response.obstacles, |topic| {
-            self.admission.may_see_topic(client, topic)
-        });
-        Ok(response)
+            descriptions::hide_topics(&mut response.moves, &mut response.obstacles, |topic| {
+                self.admission.may_see_topic(client, topic)
+            });
+            Ok(response)
+        })
     }
 
     /// Requests a rebalance, unless one is already requested.
@@ -162,17 +167,19 @@ impl BalancerService {
     }
 
     /// Changes the settings and the drained brokers.
-    pub async fn configure(
+    pub fn configure(
         &self,
         request: api::ConfigureRequest,
-    ) -> Result<api::ConfigureResponse, BalancerError> {
-        let inquiry = BalancerInquiry::Configure(Packed::of_message(&request));
-        self.change(
-            "configure-balancer",
-            requests::changed_fields(&request),
-            inquiry,
-        )
-        .await
+    ) -> BoxFuture<'_, Result<api::ConfigureResponse, BalancerError>> {
+        Box::pin(async move {
+            let inquiry = BalancerInquiry::Configure(Packed::of_message(&request));
+            self.change(
+                "configure-balancer",
+                requests::changed_fields(&request),
+                inquiry,
+            )
+            .await
+        })
     }
 
     /// Starts the tasks that measure this broker's traffic, and that run the balancer while it is the controller.

@@ -132,17 +132,19 @@ impl Cluster {
     ///
     /// # Errors
     /// Fails if the controller rejects the command or cannot be reached in time.
-    pub async fn execute(
+    pub fn execute(
         &self,
         command: ControllerCommand,
         deadline: Option<Monotonic>,
-    ) -> Result<ControllerReply, Refused> {
-        audit::recorded(
-            || changes::of_command(&command),
-            Box::pin(self.execute_with_retries(command.clone(), deadline)),
-            changes::command_outcome,
-        )
-        .await
+    ) -> BoxFuture<'_, Result<ControllerReply, Refused>> {
+        Box::pin(async move {
+            audit::recorded(
+                || changes::of_command(&command),
+                self.execute_with_retries(command.clone(), deadline),
+                changes::command_outcome,
+            )
+            .await
+        })
     }
 
     async fn execute_with_retries(
@@ -323,24 +325,26 @@ impl Cluster {
     ///
     /// # Errors
     /// Fails if the controller cannot confirm its commit index.
-    pub async fn confirmed_image(
+    pub fn confirmed_image(
         &self,
         deadline: Option<Monotonic>,
-    ) -> Result<Option<Arc<MetadataImage>>, Refused> {
-        let deadline = self.clock.no_later_than(deadline, limits::FORWARD_TIMEOUT);
-        let mut changes = self.view.changes();
-        let ControllerReply::Through(through) = self
-            .execute(ControllerCommand::ConfirmMetadata, Some(deadline))
-            .await?
-        else {
-            return Ok(None);
-        };
+    ) -> BoxFuture<'_, Result<Option<Arc<MetadataImage>>, Refused>> {
+        Box::pin(async move {
+            let deadline = self.clock.no_later_than(deadline, limits::FORWARD_TIMEOUT);
+            let mut changes = self.view.changes();
+            let ControllerReply::Through(through) = self
+                .execute(ControllerCommand::ConfirmMetadata, Some(deadline))
+                .await?
+            else {
+                return Ok(None);
+            };
 
-        let reached = async {
-            while self.view.image().applied < through && changes.changed().await.is_ok() {}
-        };
-        let _ = tokio::time::timeout(deadline.since(self.clock.monotonic()), reached).await;
-        Ok(Some(self.view.image()).filter(|image| image.applied >= through))
+            let reached = async {
+                while self.view.image().applied < through && changes.changed().await.is_ok() {}
+            };
+            let _ = tokio::time::timeout(deadline.since(self.clock.monotonic()), reached).await;
+            Ok(Some(self.view.image()).filter(|image| image.applied >= through))
+        })
     }
 
     /// Checks a command against this broker's metadata without executing it.
@@ -469,50 +473,55 @@ impl Cluster {
     ///
     /// # Errors
     /// Fails if the topic cannot be created until an operator changes the cluster.
-    pub async fn create_internal_topic(&self, topic: &InternalTopic) -> Result<(), Refused> {
-        let numbers = (topic.partitions, 0);
-        let creation = self.create_topic_command(
-            topic.name.to_owned(),
-            numbers,
-            topic.initial_configs(),
-            Vec::new(),
-        );
-
-        // Not audited: the broker makes this change, even if a client's request triggered it.
-        if let Err(refused) = self.execute_with_retries(creation, None).await {
-            let is_final = matches!(
-                refused.reason,
-                Reason::LimitExceeded | Reason::InvalidRequest
+    pub fn create_internal_topic<'a>(
+        &'a self,
+        topic: &'a InternalTopic,
+    ) -> BoxFuture<'a, Result<(), Refused>> {
+        Box::pin(async move {
+            let numbers = (topic.partitions, 0);
+            let creation = self.create_topic_command(
+                topic.name.to_owned(),
+                numbers,
+                topic.initial_configs(),
+                Vec::new(),
             );
 
-            if is_final
-                && self
-                    .internal_topic_lines
-                    .admit(self.clock.monotonic())
-                    .is_some()
-            {
-                tracing::warn!(
-                    why = refused.text,
-                    topic = topic.name,
-                    "failed to create an internal topic, so requests that need it fail. Fix the cause, and \
-                     the next such request creates the topic"
+            // Not audited: the broker makes this change, even if a client's request triggered it.
+            if let Err(refused) = self.execute_with_retries(creation, None).await {
+                let is_final = matches!(
+                    refused.reason,
+                    Reason::LimitExceeded | Reason::InvalidRequest
                 );
-            } else {
-                tracing::debug!(
-                    error = refused.text,
-                    topic = topic.name,
-                    "an internal topic was not created: the next request that needs it tries again"
-                );
+
+                if is_final
+                    && self
+                        .internal_topic_lines
+                        .admit(self.clock.monotonic())
+                        .is_some()
+                {
+                    tracing::warn!(
+                        why = refused.text,
+                        topic = topic.name,
+                        "failed to create an internal topic, so requests that need it fail. Fix the cause, and \
+                         the next such request creates the topic"
+                    );
+                } else {
+                    tracing::debug!(
+                        error = refused.text,
+                        topic = topic.name,
+                        "an internal topic was not created: the next request that needs it tries again"
+                    );
+                }
+
+                if is_final {
+                    return Err(refused);
+                }
+
+                self.wait_until(|| self.has_leaders(topic.name)).await;
             }
 
-            if is_final {
-                return Err(refused);
-            }
-
-            self.wait_until(|| self.has_leaders(topic.name)).await;
-        }
-
-        Ok(())
+            Ok(())
+        })
     }
 
     /// Waits briefly until `is_there` reports that this broker has learned of a committed change, so that the client's
@@ -568,16 +577,18 @@ impl Cluster {
     ///
     /// # Errors
     /// Fails if this broker has no ids left and the controller allocates none.
-    pub async fn producer_id(self: &Arc<Self>) -> Result<u64, Refused> {
-        let id = self
-            .producer_ids
-            .next_id(limits::FORWARD_TIMEOUT, || self.block_of_ids())
-            .await?;
-        if self.producer_ids.is_low() {
-            let cluster = Arc::clone(self);
-            tokio::spawn(async move { cluster.stock_producer_ids().await });
-        }
-        Ok(id)
+    pub fn producer_id(self: &Arc<Self>) -> BoxFuture<'_, Result<u64, Refused>> {
+        Box::pin(async move {
+            let id = self
+                .producer_ids
+                .next_id(limits::FORWARD_TIMEOUT, || self.block_of_ids())
+                .await?;
+            if self.producer_ids.is_low() {
+                let cluster = Arc::clone(self);
+                tokio::spawn(async move { cluster.stock_producer_ids().await });
+            }
+            Ok(id)
+        })
     }
 
     /// Fetches a spare block of producer ids. A failure is ignored, because the next request for an id tries again.

@@ -4,6 +4,7 @@ use super::inquiry::{Inquiry, InquiryError, decoded, json_text};
 use super::local_node::LocalNode;
 use crate::limits;
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use raftline_common::clock::Clock;
 use raftline_engine::threads::controller::{Reason, Refused};
@@ -50,69 +51,74 @@ impl Forwarder {
 
     /// Returns the location of the Raft group's leader. If there is none, waits for an election for up to `at_most`,
     /// capped by a fixed limit.
-    pub(crate) async fn leader(
+    pub(crate) fn leader(
         &self,
         group: GroupId,
         at_most: Duration,
-    ) -> Result<LeaderRoute, Refused> {
-        let mut changes = self.view.changes();
-        let known = async {
-            loop {
-                changes.borrow_and_update();
-                if let Some(leader) = self.view.leader(group).and_then(|known| known.leader) {
-                    return Some(leader);
+    ) -> BoxFuture<'_, Result<LeaderRoute, Refused>> {
+        Box::pin(async move {
+            let mut changes = self.view.changes();
+            let known = async {
+                loop {
+                    changes.borrow_and_update();
+                    if let Some(leader) = self.view.leader(group).and_then(|known| known.leader) {
+                        return Some(leader);
+                    }
+                    if changes.changed().await.is_err() {
+                        return None;
+                    }
                 }
-                if changes.changed().await.is_err() {
-                    return None;
-                }
-            }
-        };
-        let leader = tokio::time::timeout(at_most.min(limits::FORWARD_LEADER_WAIT), known).await;
+            };
+            let leader =
+                tokio::time::timeout(at_most.min(limits::FORWARD_LEADER_WAIT), known).await;
 
-        match leader.ok().flatten() {
-            Some(leader) if leader == self.identity.node() => Ok(LeaderRoute::Here),
-            Some(leader) => Ok(LeaderRoute::There(leader, self.connection(leader).await?)),
-            None => Err(ControllerError::NotLeader { leader: None }.into()),
-        }
+            match leader.ok().flatten() {
+                Some(leader) if leader == self.identity.node() => Ok(LeaderRoute::Here),
+                Some(leader) => Ok(LeaderRoute::There(leader, self.connection(leader).await?)),
+                None => Err(ControllerError::NotLeader { leader: None }.into()),
+            }
+        })
     }
 
     /// Returns a connection to the broker's registered address, or to its configured address if it is not registered.
-    pub(crate) async fn connection(&self, node: NodeId) -> Result<RemoteBroker, Refused> {
-        let address = self
-            .view
-            .image()
-            .brokers
-            .get(&node)
-            .map(|record| record.grpc_address.clone());
-        let address = address.or_else(|| {
-            self.peers
-                .states()
+    pub(crate) fn connection(&self, node: NodeId) -> BoxFuture<'_, Result<RemoteBroker, Refused>> {
+        Box::pin(async move {
+            let address = self
+                .view
+                .image()
+                .brokers
                 .get(&node)
-                .map(|(address, _)| address.clone())
-        });
+                .map(|record| record.grpc_address.clone());
+            let address = address.or_else(|| {
+                self.peers
+                    .states()
+                    .get(&node)
+                    .map(|(address, _)| address.clone())
+            });
 
-        let Some(address) = address else {
-            return Err(ControllerError::NotLeader { leader: Some(node) }.into());
-        };
+            let Some(address) = address else {
+                return Err(ControllerError::NotLeader { leader: Some(node) }.into());
+            };
 
-        if let Some((known, broker)) = self.connected.lock().get(&node)
-            && *known == address
-        {
-            return Ok(broker.clone());
-        }
+            if let Some((known, broker)) = self.connected.lock().get(&node)
+                && *known == address
+            {
+                return Ok(broker.clone());
+            }
 
-        let connected = self.peers.connect(&address).await;
-        let broker = connected.map_err(|_| Refused {
-            reason: Reason::NotLeader,
-            text: format!(
-                "broker {node} at {address}, which must handle this request, cannot be reached: try again"
-            ),
-            leader: None,
-        })?;
-        self.connected
-            .lock()
-            .insert(node, (address, broker.clone()));
-        Ok(broker)
+            let connected = self.peers.connect(&address).await;
+            let broker = connected.map_err(|_| Refused {
+                reason: Reason::NotLeader,
+                text: format!(
+                    "broker {node} at {address}, which must handle this request, cannot be reached: try again"
+                ),
+                leader: None,
+            })?;
+            self.connected
+                .lock()
+                .insert(node, (address, broker.clone()));
+            Ok(broker)
+        })
     }
 
     /// Awaits `call`. Returns `None` if the broker's heartbeats stop first, so that the caller can try another broker.
@@ -146,7 +152,15 @@ impl Forwarder {
         node: NodeId,
         inquiry: &Inquiry,
     ) -> Result<(T, Vec<Bytes>), InquiryError> {
-        let asked = async {
+        decoded(inquiry.timeout(), self.send_inquiry(node, inquiry)).await
+    }
+
+    fn send_inquiry<'a>(
+        &'a self,
+        node: NodeId,
+        inquiry: &'a Inquiry,
+    ) -> BoxFuture<'a, Result<(String, Vec<Bytes>), InquiryError>> {
+        Box::pin(async move {
             if !self.view.is_alive(node) {
                 return Err(InquiryError::Down(node));
             }
@@ -161,9 +175,7 @@ impl Forwarder {
             answer
                 .ok_or(InquiryError::Down(node))?
                 .map_err(InquiryError::from)
-        };
-
-        decoded(inquiry.timeout(), asked).await
+        })
     }
 
     /// Sends a service's query to any broker, including this one. The answer is a `Result` in JSON.
@@ -186,7 +198,7 @@ impl Forwarder {
         }
 
         let inquiry = wrap(query);
-        let (answer, _) = Box::pin(self.inquire::<Result<T, E>>(node, &inquiry)).await?;
+        let (answer, _) = self.inquire::<Result<T, E>>(node, &inquiry).await?;
         answer
     }
 

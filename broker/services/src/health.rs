@@ -16,6 +16,7 @@ use super::replicas::{ReplicaQueries, ReplicaReport};
 use super::tables::Tables;
 use super::tiering::Tiering;
 use super::tiering::warnings::BucketWarning;
+use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use raftline_common::clock::Clock;
 use raftline_config::security::Security;
@@ -292,90 +293,93 @@ impl Health {
     }
 
     /// Returns the reasons against stopping this broker: the partitions that would be left with too few replicas.
-    pub async fn not_safe_to_stop(&self) -> Vec<String> {
-        let votes = self.votes_elsewhere().await;
-        let coordinator = self.replicas.report(GroupId::COORDINATOR).await;
-        let own = self.identity.node();
-        let outlook = self.liveness.snapshot();
-        let image = self.view.image();
-        let mut last = Vec::new();
-        let mut majority = Vec::new();
-        let mut unknown = Vec::new();
-        let mut judge = |record: &PartitionRecord, name: &dyn Fn() -> String| {
-            // A replica that is closed here is already unavailable.
-            if self.view.failure(record.group).is_some() {
-                return;
-            }
-            if record.group != GroupId::COORDINATOR && self.view.in_sync(record.group).is_none() {
-                return unknown.push(name());
-            }
+    pub fn not_safe_to_stop(&self) -> BoxFuture<'_, Vec<String>> {
+        Box::pin(async move {
+            let votes = self.votes_elsewhere().await;
+            let coordinator = self.replicas.report(GroupId::COORDINATOR).await;
+            let own = self.identity.node();
+            let outlook = self.liveness.snapshot();
+            let image = self.view.image();
+            let mut last = Vec::new();
+            let mut majority = Vec::new();
+            let mut unknown = Vec::new();
+            let mut judge = |record: &PartitionRecord, name: &dyn Fn() -> String| {
+                // A replica that is closed here is already unavailable.
+                if self.view.failure(record.group).is_some() {
+                    return;
+                }
+                if record.group != GroupId::COORDINATOR && self.view.in_sync(record.group).is_none()
+                {
+                    return unknown.push(name());
+                }
 
-            let leader = self
-                .view
-                .leader(record.group)
-                .and_then(|known| known.leader);
-            let leader = leader.filter(|leader| outlook.is_up(*leader));
-            let in_sync = outlook.replicas(&self.view, record, leader).in_sync;
-            let can_vote =
-                |node: &NodeId| votes.get(node).is_some_and(|votes| votes.has(record.group));
-            let serves_on = |node: &NodeId| in_sync.contains(node) && can_vote(node);
-            let needs_own =
-                |voters: Vec<NodeId>| voters.contains(&own) && !is_majority(&voters, serves_on);
+                let leader = self
+                    .view
+                    .leader(record.group)
+                    .and_then(|known| known.leader);
+                let leader = leader.filter(|leader| outlook.is_up(*leader));
+                let in_sync = outlook.replicas(&self.view, record, leader).in_sync;
+                let can_vote =
+                    |node: &NodeId| votes.get(node).is_some_and(|votes| votes.has(record.group));
+                let serves_on = |node: &NodeId| in_sync.contains(node) && can_vote(node);
+                let needs_own =
+                    |voters: Vec<NodeId>| voters.contains(&own) && !is_majority(&voters, serves_on);
 
-            if !in_sync.iter().any(serves_on) {
-                last.push(name());
-            } else if in_sync.contains(&own) && record.quorums().any(needs_own) {
-                majority.push(name());
-            }
-        };
-
-        // The metadata names the intended voters, which can differ from the actual voters for a long time.
-        let wanted = image.metadata_voters.as_ref().map(|now| now.voters.clone());
-        let mut quorums = vec![wanted.unwrap_or_else(|| self.identity.members())];
-        if let ReplicaReport::Open(replica) = coordinator {
-            quorums.extend([replica.membership.voters, replica.voters_before]);
-        }
-
-        for replicas in quorums.into_iter().filter(|voters| !voters.is_empty()) {
-            let record = PartitionRecord {
-                group: GroupId::COORDINATOR,
-                replicas,
-                changes: None,
+                if !in_sync.iter().any(serves_on) {
+                    last.push(name());
+                } else if in_sync.contains(&own) && record.quorums().any(needs_own) {
+                    majority.push(name());
+                }
             };
-            judge(&record, &|| "the metadata log".into());
-        }
 
-        for topic in image.topics.iter() {
-            for (record, at) in topic.partitions.iter().zip(0..) {
-                if record.replicas.contains(&own) {
-                    judge(record, &|| format!("{}/{at}", topic.name));
+            // The metadata names the intended voters, which can differ from the actual voters for a long time.
+            let wanted = image.metadata_voters.as_ref().map(|now| now.voters.clone());
+            let mut quorums = vec![wanted.unwrap_or_else(|| self.identity.members())];
+            if let ReplicaReport::Open(replica) = coordinator {
+                quorums.extend([replica.membership.voters, replica.voters_before]);
+            }
+
+            for replicas in quorums.into_iter().filter(|voters| !voters.is_empty()) {
+                let record = PartitionRecord {
+                    group: GroupId::COORDINATOR,
+                    replicas,
+                    changes: None,
+                };
+                judge(&record, &|| "the metadata log".into());
+            }
+
+            for topic in image.topics.iter() {
+                for (record, at) in topic.partitions.iter().zip(0..) {
+                    if record.replicas.contains(&own) {
+                        judge(record, &|| format!("{}/{at}", topic.name));
+                    }
                 }
             }
-        }
 
-        last.dedup();
-        majority.dedup();
-        let reason = |partitions: &[String], why: &str, advice: &str| {
-            (!partitions.is_empty()).then(|| format!("{why}: {}. {advice}", named(partitions)))
-        };
-        let last = reason(
-            &last,
-            "no other broker has an online, in-sync voting replica of these partitions",
-            "Stopping this broker makes them unavailable",
-        );
+            last.dedup();
+            majority.dedup();
+            let reason = |partitions: &[String], why: &str, advice: &str| {
+                (!partitions.is_empty()).then(|| format!("{why}: {}. {advice}", named(partitions)))
+            };
+            let last = reason(
+                &last,
+                "no other broker has an online, in-sync voting replica of these partitions",
+                "Stopping this broker makes them unavailable",
+            );
 
-        let majority = reason(
-            &majority,
-            "without this broker there would be no majority of in-sync voting replicas for these partitions",
-            "Wait until their other replicas are up and in sync",
-        );
-        let unknown = reason(
-            &unknown,
-            "no leader has reported its in-sync replicas yet for these partitions",
-            "Try again shortly, and run `raftline cluster health` if this persists",
-        );
+            let majority = reason(
+                &majority,
+                "without this broker there would be no majority of in-sync voting replicas for these partitions",
+                "Wait until their other replicas are up and in sync",
+            );
+            let unknown = reason(
+                &unknown,
+                "no leader has reported its in-sync replicas yet for these partitions",
+                "Try again shortly, and run `raftline cluster health` if this persists",
+            );
 
-        last.into_iter().chain(majority).chain(unknown).collect()
+            last.into_iter().chain(majority).chain(unknown).collect()
+        })
     }
 
     /// Asks the other brokers in which Raft groups they can vote now, omitting brokers that hang or do not respond. The

@@ -5,6 +5,7 @@ pub mod balancer;
 
 use crate::limits::INQUIRY_WAIT;
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use raftline_proto::ids::NodeId;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -167,9 +168,9 @@ impl Inquiry {
 /// Waits for an answer in JSON and parses it.
 pub(crate) async fn decoded<T: DeserializeOwned>(
     timeout: Duration,
-    asked: impl Future<Output = Result<(String, Vec<Bytes>), InquiryError>>,
+    asked: BoxFuture<'_, Result<(String, Vec<Bytes>), InquiryError>>,
 ) -> Result<(T, Vec<Bytes>), InquiryError> {
-    let (answer, batches) = tokio::time::timeout(timeout, Box::pin(asked))
+    let (answer, batches) = tokio::time::timeout(timeout, asked)
         .await
         .map_err(|_| InquiryError::TimedOut)??;
     Ok((

@@ -30,6 +30,8 @@ use super::tiering::Tiering;
 use super::transactions::TransactionCoordinators;
 use crate::limits::ROWS_MAX;
 use bytes::Bytes;
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
 use raftline_common::clock::Clock;
 use raftline_config::Values;
 use raftline_engine::threads::handle::Shards;
@@ -121,10 +123,9 @@ impl Inspection {
         if node != self.identity.node() {
             return self.forwarder.inquire(node, &inquiry).await;
         }
-        decoded(inquiry.timeout(), async {
-            Ok(self.answer_inquiry(inquiry).await)
-        })
-        .await
+
+        let timeout = inquiry.timeout();
+        decoded(timeout, Box::pin(self.answer_inquiry(inquiry).map(Ok))).await
     }
 
     /// Sends a query to several brokers concurrently.
@@ -156,99 +157,115 @@ impl Inspection {
     }
 
     /// Answers a query about this broker. Returns JSON and any record batches.
-    pub async fn answer_inquiry(self: &Arc<Self>, inquiry: Inquiry) -> (String, Vec<Bytes>) {
-        match inquiry {
-            Inquiry::Broker => (json_text(&self.own_report()), Vec::new()),
-            Inquiry::History => (json_text(&self.history.lock().samples), Vec::new()),
-            Inquiry::RecentHistory => (json_text(&self.history.lock().recent()), Vec::new()),
-            Inquiry::Configs => (json_text(&self.own_configs()), Vec::new()),
-            Inquiry::Usage => (json_text(&self.own_usage().await), Vec::new()),
-            Inquiry::Offsets {
-                places,
-                only_committed,
-            } => {
-                let end = if only_committed {
-                    OffsetQuery::LastStable
-                } else {
-                    OffsetQuery::Latest
-                };
-                (json_text(&self.own_offsets(&places, end).await), Vec::new())
-            }
-            Inquiry::Append {
-                topic,
-                group,
-                batch,
-            } => (
-                json_text(&Box::pin(self.append_here(&topic, GroupId(group), &batch, None)).await),
-                Vec::new(),
-            ),
-            Inquiry::AppendInTransaction {
-                topic,
-                group,
-                batch,
-                transactional_id,
-            } => {
-                let id = Some(transactional_id.as_str());
-                let outcome = Box::pin(self.append_here(&topic, GroupId(group), &batch, id)).await;
-                (json_text(&outcome), Vec::new())
-            }
-            Inquiry::DeleteRecords { topic, ends } => {
-                (json_text(&self.delete_here(&topic, ends).await), Vec::new())
-            }
-            Inquiry::Links(link) => (json_text(&self.links.summary(link.as_deref())), Vec::new()),
-            Inquiry::Restore(topic) => (
-                json_text(&self.tiering.restores.of_topic(&topic)),
-                Vec::new(),
-            ),
-            Inquiry::Uploads(topic) => {
-                let mut statuses = self.tiering.statuses();
-                statuses.retain(|status| topic.as_ref().is_none_or(|topic| *topic == status.topic));
-                (json_text(&statuses), Vec::new())
-            }
-            Inquiry::Backups(inquiry) => (self.backups.answer(inquiry).await, Vec::new()),
-            Inquiry::Balancer(inquiry) => (self.balancer.answer(inquiry).await, Vec::new()),
-            Inquiry::Writable(groups) => (json_text(&self.own_writable(groups).await), Vec::new()),
-            Inquiry::EtcdUrl => (json_text(&self.etcd_url), Vec::new()),
-            Inquiry::RedisListener => (json_text(&self.redis_listener), Vec::new()),
-            Inquiry::Replicas(groups) => (json_text(&self.own_replicas(groups).await), Vec::new()),
-            Inquiry::Excerpts {
-                places,
-                records_max,
-                only_committed,
-            } => {
-                let isolation = if only_committed {
-                    Isolation::ReadCommitted
-                } else {
-                    Isolation::ReadUncommitted
-                };
-                let (excerpts, batches) = self.own_excerpts(&places, records_max, isolation).await;
-                (json_text(&excerpts), batches)
-            }
-            Inquiry::Scrub { group, assignment } => (
-                json_text(
-                    &self
-                        .copy_checks
-                        .scrub_state(GroupId(group), assignment)
-                        .await,
+    pub fn answer_inquiry(
+        self: &Arc<Self>,
+        inquiry: Inquiry,
+    ) -> BoxFuture<'_, (String, Vec<Bytes>)> {
+        Box::pin(async move {
+            match inquiry {
+                Inquiry::Broker => (json_text(&self.own_report()), Vec::new()),
+                Inquiry::History => (json_text(&self.history.lock().samples), Vec::new()),
+                Inquiry::RecentHistory => (json_text(&self.history.lock().recent()), Vec::new()),
+                Inquiry::Configs => (json_text(&self.own_configs()), Vec::new()),
+                Inquiry::Usage => (json_text(&self.own_usage().await), Vec::new()),
+                Inquiry::Offsets {
+                    places,
+                    only_committed,
+                } => {
+                    let end = if only_committed {
+                        OffsetQuery::LastStable
+                    } else {
+                        OffsetQuery::Latest
+                    };
+                    (json_text(&self.own_offsets(&places, end).await), Vec::new())
+                }
+                Inquiry::Append {
+                    topic,
+                    group,
+                    batch,
+                } => (
+                    json_text(
+                        &Box::pin(self.append_here(&topic, GroupId(group), &batch, None)).await,
+                    ),
+                    Vec::new(),
                 ),
-                Vec::new(),
-            ),
-            Inquiry::Copy(group) => (
-                json_text(&self.recovery.own_copy_state(GroupId(group)).await),
-                Vec::new(),
-            ),
-            Inquiry::Recovery {
-                topic,
-                partition,
-                survivor,
-            } => {
-                let objection = self
-                    .recovery
-                    .objection_to_recovery(&topic, PartitionIndex(partition), NodeId(survivor))
-                    .await;
-                (json_text(&objection), Vec::new())
+                Inquiry::AppendInTransaction {
+                    topic,
+                    group,
+                    batch,
+                    transactional_id,
+                } => {
+                    let id = Some(transactional_id.as_str());
+                    let outcome =
+                        Box::pin(self.append_here(&topic, GroupId(group), &batch, id)).await;
+                    (json_text(&outcome), Vec::new())
+                }
+                Inquiry::DeleteRecords { topic, ends } => {
+                    (json_text(&self.delete_here(&topic, ends).await), Vec::new())
+                }
+                Inquiry::Links(link) => {
+                    (json_text(&self.links.summary(link.as_deref())), Vec::new())
+                }
+                Inquiry::Restore(topic) => (
+                    json_text(&self.tiering.restores.of_topic(&topic)),
+                    Vec::new(),
+                ),
+                Inquiry::Uploads(topic) => {
+                    let mut statuses = self.tiering.statuses();
+                    statuses
+                        .retain(|status| topic.as_ref().is_none_or(|topic| *topic == status.topic));
+                    (json_text(&statuses), Vec::new())
+                }
+                Inquiry::Backups(inquiry) => (self.backups.answer(inquiry).await, Vec::new()),
+                Inquiry::Balancer(inquiry) => (self.balancer.answer(inquiry).await, Vec::new()),
+                Inquiry::Writable(groups) => {
+                    (json_text(&self.own_writable(groups).await), Vec::new())
+                }
+                Inquiry::EtcdUrl => (json_text(&self.etcd_url), Vec::new()),
+                Inquiry::RedisListener => (json_text(&self.redis_listener), Vec::new()),
+                Inquiry::Replicas(groups) => {
+                    (json_text(&self.own_replicas(groups).await), Vec::new())
+                }
+                Inquiry::Excerpts {
+                    places,
+                    records_max,
+                    only_committed,
+                } => {
+                    let isolation = if only_committed {
+                        Isolation::ReadCommitted
+                    } else {
+                        Isolation::ReadUncommitted
+                    };
+                    let (excerpts, batches) =
+                        self.own_excerpts(&places, records_max, isolation).await;
+                    (json_text(&excerpts), batches)
+                }
+                Inquiry::Scrub { group, assignment } => (
+                    json_text(
+                        &self
+                            .copy_checks
+                            .scrub_state(GroupId(group), assignment)
+                            .await,
+                    ),
+                    Vec::new(),
+                ),
+                Inquiry::Copy(group) => (
+                    json_text(&self.recovery.own_copy_state(GroupId(group)).await),
+                    Vec::new(),
+                ),
+                Inquiry::Recovery {
+                    topic,
+                    partition,
+                    survivor,
+                } => {
+                    let objection = self
+                        .recovery
+                        .objection_to_recovery(&topic, PartitionIndex(partition), NodeId(survivor))
+                        .await;
+                    (json_text(&objection), Vec::new())
+                }
             }
-        }
+        })
     }
 
     /// Returns this broker's startup options, with secrets hidden.

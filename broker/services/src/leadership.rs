@@ -4,6 +4,7 @@ use super::audit::{self, changes};
 use super::forward::{Forwarder, LeaderRoute};
 use super::local_node::LocalNode;
 use crate::limits;
+use futures_util::future::BoxFuture;
 use raftline_engine::threads::handle::Shards;
 use raftline_engine::view::NodeView;
 use raftline_executor::payload::OutReply;
@@ -56,25 +57,27 @@ impl LeaderTransfers {
     ///
     /// # Errors
     /// Fails if the transfer is not known to have started.
-    pub async fn transfer_leadership(
+    pub fn transfer_leadership(
         &self,
         group: GroupId,
         to: Option<NodeId>,
-    ) -> Result<NodeId, TransferFailure> {
-        let change = || {
-            changes::one(
-                "transfer-leadership",
-                format!("partition:{}", self.view.name_of(group)),
-                json!({ "to": to.map(|node| node.0) }),
-            )
-        };
+    ) -> BoxFuture<'_, Result<NodeId, TransferFailure>> {
+        Box::pin(async move {
+            let change = || {
+                changes::one(
+                    "transfer-leadership",
+                    format!("partition:{}", self.view.name_of(group)),
+                    json!({ "to": to.map(|node| node.0) }),
+                )
+            };
 
-        audit::recorded(
-            change,
-            Box::pin(self.request_transfer(group, to)),
-            changes::outcome,
-        )
-        .await
+            audit::recorded(
+                change,
+                Box::pin(self.request_transfer(group, to)),
+                changes::outcome,
+            )
+            .await
+        })
     }
 
     async fn request_transfer(
@@ -131,18 +134,21 @@ impl LeaderTransfers {
     ///
     /// # Errors
     /// Fails if the transfer is not known to have started.
-    pub async fn transfer_and_wait(
+    pub fn transfer_and_wait(
         &self,
         group: GroupId,
         to: Option<NodeId>,
-    ) -> Result<Option<NodeId>, TransferFailure> {
-        let mut changes = self.view.changes();
-        let from = self.transfer_leadership(group, to).await?;
-        let is_wanted = |node: &NodeId| to.map_or(*node != from, |to| *node == to);
-        let successor = || self.view.leader(group)?.leader.filter(is_wanted);
-        let arrived = async { while successor().is_none() && changes.changed().await.is_ok() {} };
-        drop(timeout(limits::LEADERSHIP_TRANSFER_WAIT, arrived).await);
-        Ok(successor())
+    ) -> BoxFuture<'_, Result<Option<NodeId>, TransferFailure>> {
+        Box::pin(async move {
+            let mut changes = self.view.changes();
+            let from = self.transfer_leadership(group, to).await?;
+            let is_wanted = |node: &NodeId| to.map_or(*node != from, |to| *node == to);
+            let successor = || self.view.leader(group)?.leader.filter(is_wanted);
+            let arrived =
+                async { while successor().is_none() && changes.changed().await.is_ok() {} };
+            drop(timeout(limits::LEADERSHIP_TRANSFER_WAIT, arrived).await);
+            Ok(successor())
+        })
     }
 
     /// Checks that `node` has a replica of the partition that is not offline, as far as this broker knows.

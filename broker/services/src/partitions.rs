@@ -18,6 +18,7 @@ use super::request::Arrival;
 use super::tiering::{Downloads, Tiering};
 use crate::limits;
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use raftline_common::clock::Clock;
 use raftline_engine::telemetry::latency::BatchTimer;
 use raftline_engine::telemetry::trace;
@@ -464,55 +465,57 @@ impl Partitions {
     ///
     /// # Errors
     /// Fails like [`Partitions::offset`].
-    pub async fn delete_records(
-        &self,
-        Writable(topic): Writable<'_>,
+    pub fn delete_records<'a>(
+        &'a self,
+        Writable(topic): Writable<'a>,
         group: GroupId,
         up_to: DeleteUpTo,
         deadline: Monotonic,
-    ) -> Result<Result<Offset, DeleteError>, Busy> {
-        let event = |request| Event::DeleteRecords {
-            request,
-            group,
-            up_to,
-            deadline,
-        };
-
-        let change = || {
-            let partition = topic
-                .partitions
-                .iter()
-                .position(|partition| partition.group == group);
-            let below = if let DeleteUpTo::Offset(offset) = up_to {
-                Some(offset.0)
-            } else {
-                None
+    ) -> BoxFuture<'a, Result<Result<Offset, DeleteError>, Busy>> {
+        Box::pin(async move {
+            let event = |request| Event::DeleteRecords {
+                request,
+                group,
+                up_to,
+                deadline,
             };
 
-            changes::one(
-                "delete-records",
-                format!("topic:{}", topic.name),
-                json!({ "partition": partition, "below": below }),
+            let change = || {
+                let partition = topic
+                    .partitions
+                    .iter()
+                    .position(|partition| partition.group == group);
+                let below = if let DeleteUpTo::Offset(offset) = up_to {
+                    Some(offset.0)
+                } else {
+                    None
+                };
+
+                changes::one(
+                    "delete-records",
+                    format!("topic:{}", topic.name),
+                    json!({ "partition": partition, "below": below }),
+                )
+            };
+
+            let outcome = |reply: &_| match reply {
+                Ok(OutReply::Shard(Reply::RecordsDeleted(Ok(_)))) => Outcome::Done,
+                Ok(OutReply::Shard(Reply::RecordsDeleted(Err(
+                    DeleteError::TimedOut | DeleteError::LeadershipLost { .. },
+                )))) => Outcome::Unknown,
+                _ => Outcome::Failed,
+            };
+
+            Ok(
+                match audit::recorded(change, self.shards.ask(event), outcome).await? {
+                    OutReply::Shard(Reply::RecordsDeleted(deleted)) => deleted,
+                    other => {
+                        unexpected(&other);
+                        Err(DeleteError::LeadershipLost { leader: None })
+                    }
+                },
             )
-        };
-
-        let outcome = |reply: &_| match reply {
-            Ok(OutReply::Shard(Reply::RecordsDeleted(Ok(_)))) => Outcome::Done,
-            Ok(OutReply::Shard(Reply::RecordsDeleted(Err(
-                DeleteError::TimedOut | DeleteError::LeadershipLost { .. },
-            )))) => Outcome::Unknown,
-            _ => Outcome::Failed,
-        };
-
-        Ok(
-            match audit::recorded(change, self.shards.ask(event), outcome).await? {
-                OutReply::Shard(Reply::RecordsDeleted(deleted)) => deleted,
-                other => {
-                    unexpected(&other);
-                    Err(DeleteError::LeadershipLost { leader: None })
-                }
-            },
-        )
+        })
     }
 
     async fn ask(&self, group: GroupId, query: OffsetQuery) -> Result<OutReply, Busy> {

@@ -27,6 +27,7 @@ use super::machines::threads::Pool;
 use super::machines::{MachineFactory, MachineKind};
 use crate::limits::{FORWARDED_ANSWERS_BYTES, TABLE_REQUEST_TIMEOUT};
 
+use futures_util::future::BoxFuture;
 use raftline_engine::telemetry::counters::Count;
 use raftline_machines::machine::RuntimeConfig;
 use raftline_proto::ids::{GroupId, NodeId};
@@ -203,39 +204,44 @@ impl Tables {
     ///
     /// # Errors
     /// Fails if the controller rejects the table or cannot be reached.
-    pub async fn create_if_missing(
-        &self,
-        name: &str,
+    pub fn create_if_missing<'a>(
+        &'a self,
+        name: &'a str,
         kind: TableKind,
         deadline: Option<Monotonic>,
-    ) -> Result<(), OpenError> {
-        if name != &**self.shared_table(kind) {
-            return self.topic(name, kind).map(drop);
-        }
-
-        let deadline = Some(
-            self.etcd
-                .clock
-                .no_later_than(deadline, TABLE_REQUEST_TIMEOUT),
-        );
-        let _alone = self.creation.lock().await;
-
-        if self.cluster.topic(name).is_some() {
-            return Ok(());
-        }
-
-        let command =
-            self.cluster
-                .create_topic_command(name.to_owned(), (1, 0), kind.configs(), Vec::new());
-        let created = match self.cluster.execute(command, deadline).await {
-            // Another broker has just created the table, or this broker's metadata is behind.
-            Err(exists) if exists.reason == Reason::TopicExists => {
-                self.cluster.confirmed_image(deadline).await.map(drop)
+    ) -> BoxFuture<'a, Result<(), OpenError>> {
+        Box::pin(async move {
+            if name != &**self.shared_table(kind) {
+                return self.topic(name, kind).map(drop);
             }
-            created => created.map(drop),
-        };
 
-        created.map_err(|refused: Refused| OpenError::Topic(TopicError::Refused(refused)))
+            let deadline = Some(
+                self.etcd
+                    .clock
+                    .no_later_than(deadline, TABLE_REQUEST_TIMEOUT),
+            );
+            let _alone = self.creation.lock().await;
+
+            if self.cluster.topic(name).is_some() {
+                return Ok(());
+            }
+
+            let command = self.cluster.create_topic_command(
+                name.to_owned(),
+                (1, 0),
+                kind.configs(),
+                Vec::new(),
+            );
+            let created = match self.cluster.execute(command, deadline).await {
+                // Another broker has just created the table, or this broker's metadata is behind.
+                Err(exists) if exists.reason == Reason::TopicExists => {
+                    self.cluster.confirmed_image(deadline).await.map(drop)
+                }
+                created => created.map(drop),
+            };
+
+            created.map_err(|refused: Refused| OpenError::Topic(TopicError::Refused(refused)))
+        })
     }
 
     /// Returns the leader of a table or region, as far as this broker knows.

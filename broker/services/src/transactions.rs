@@ -22,6 +22,7 @@ use super::machines::{EngineHandles, MachineKind, Machines, NotSubmitted};
 use crate::limits::DESCRIPTIONS_AT_ONCE;
 use crate::limits::TRANSACTION_REQUEST_TIMEOUT;
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use markers::Markers;
 use raftline_coordinators::consumer_groups::coordinator_partition;
 use raftline_coordinators::transactions::Transactions;
@@ -133,75 +134,89 @@ impl TransactionCoordinators {
     ///
     /// # Errors
     /// Fails if the topic does not exist and cannot be created.
-    pub async fn find(&self, id: &str) -> Result<PartitionRecord, NoCoordinator> {
-        let not_yet = || {
-            NoCoordinator::NotYet("the transactional id has no coordinator yet: try again".into())
-        };
-        if let Some(partition) = self.partition_of(id) {
-            return Ok(partition);
-        }
+    pub fn find<'a>(
+        &'a self,
+        id: &'a str,
+    ) -> BoxFuture<'a, Result<PartitionRecord, NoCoordinator>> {
+        Box::pin(async move {
+            let not_yet = || {
+                NoCoordinator::NotYet(
+                    "the transactional id has no coordinator yet: try again".into(),
+                )
+            };
+            if let Some(partition) = self.partition_of(id) {
+                return Ok(partition);
+            }
 
-        let view = &self.links.view;
-        let image = self.links.view.image();
-        if view.may_lack_topics(self.links.own) {
-            return Err(not_yet());
-        }
+            let view = &self.links.view;
+            let image = self.links.view.image();
+            if view.may_lack_topics(self.links.own) {
+                return Err(not_yet());
+            }
 
-        if image.feature_level < TRANSACTIONS_LEVEL {
-            let hint = upgrade_hint(TRANSACTIONS_LEVEL, image.feature_level);
-            return Err(NoCoordinator::Unsupported(format!(
-                "transactions are not available yet: {hint}"
-            )));
-        }
+            if image.feature_level < TRANSACTIONS_LEVEL {
+                let hint = upgrade_hint(TRANSACTIONS_LEVEL, image.feature_level);
+                return Err(NoCoordinator::Unsupported(format!(
+                    "transactions are not available yet: {hint}"
+                )));
+            }
 
-        if image
-            .topics
-            .named(TRANSACTIONS.name)
-            .is_some_and(|topic| !is_state_topic(topic))
-        {
-            return Err(NoCoordinator::Unsupported(format!(
-                "transactions are not available, because they need the name {} for an internal topic, but \
-                 an ordinary topic has that name. Delete the ordinary topic",
-                TRANSACTIONS.name
-            )));
-        }
+            if image
+                .topics
+                .named(TRANSACTIONS.name)
+                .is_some_and(|topic| !is_state_topic(topic))
+            {
+                return Err(NoCoordinator::Unsupported(format!(
+                    "transactions are not available, because they need the name {} for an internal topic, but \
+                     an ordinary topic has that name. Delete the ordinary topic",
+                    TRANSACTIONS.name
+                )));
+            }
 
-        self.cluster
-            .create_internal_topic(&TRANSACTIONS)
-            .await
-            .map_err(|it| NoCoordinator::NotYet(it.text))?;
-        self.partition_of(id).ok_or_else(not_yet)
+            self.cluster
+                .create_internal_topic(&TRANSACTIONS)
+                .await
+                .map_err(|it| NoCoordinator::NotYet(it.text))?;
+            self.partition_of(id).ok_or_else(not_yet)
+        })
     }
 
     /// Performs an operation on a transactional id.
     ///
     /// # Errors
     /// Returns the coordinator's error. A request can always be repeated after a retriable one.
-    pub async fn ask(&self, id: &str, operation: Operation, reach: Reach) -> TransactionAnswer {
-        let group = self
-            .partition_of(id)
-            .ok_or(TransactionError::NotCoordinator)?
-            .group;
-        let deadline = self.links.clock.after(TRANSACTION_REQUEST_TIMEOUT);
+    pub fn ask<'a>(
+        &'a self,
+        id: &'a str,
+        operation: Operation,
+        reach: Reach,
+    ) -> BoxFuture<'a, TransactionAnswer> {
+        Box::pin(async move {
+            let group = self
+                .partition_of(id)
+                .ok_or(TransactionError::NotCoordinator)?
+                .group;
+            let deadline = self.links.clock.after(TRANSACTION_REQUEST_TIMEOUT);
 
-        let mut spare = None;
-        loop {
-            let request = TransactionRequest::One {
-                id: id.into(),
-                operation: operation.clone(),
-                spare,
-            };
-            let answer = match reach {
-                Reach::Local => self.ask_here(group, request).await,
-                Reach::Anywhere => self.deliver(group, &request, deadline).await,
-            };
-            if spare.is_some() || answer != Ok(TransactionResponse::NeedsProducerId) {
-                return answer;
+            let mut spare = None;
+            loop {
+                let request = TransactionRequest::One {
+                    id: id.into(),
+                    operation: operation.clone(),
+                    spare,
+                };
+                let answer = match reach {
+                    Reach::Local => self.ask_here(group, request).await,
+                    Reach::Anywhere => self.deliver(group, &request, deadline).await,
+                };
+                if spare.is_some() || answer != Ok(TransactionResponse::NeedsProducerId) {
+                    return answer;
+                }
+
+                let id = Box::pin(self.cluster.producer_id()).await;
+                spare = Some(ProducerId(id.or(Err(TransactionError::Unavailable))?));
             }
-
-            let id = Box::pin(self.cluster.producer_id()).await;
-            spare = Some(ProducerId(id.or(Err(TransactionError::Unavailable))?));
-        }
+        })
     }
 
     /// Performs `Init` or `End`, and returns the identity for the producer's next transaction.

@@ -3,6 +3,7 @@
 use crate::files::{self, FileError};
 use crate::resolver::Resolver;
 use crate::trust::TrustStore;
+use futures_util::future::BoxFuture;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::ServerName;
 use rustls::sign::SingleCertAndKey;
@@ -76,13 +77,18 @@ pub fn client_config(
 ///
 /// # Errors
 /// The kind `InvalidData` means that TLS failed, not the network.
-pub async fn connect(address: &str, tls: Option<Arc<ClientConfig>>) -> io::Result<Box<dyn Duplex>> {
-    let socket = TcpStream::connect(&*Resolver::system().resolve(address).await?).await?;
-    socket.set_nodelay(true)?;
-    match tls {
-        Some(tls) => handshake(socket, address, tls).await,
-        None => Ok(Box::new(socket)),
-    }
+pub fn connect(
+    address: &str,
+    tls: Option<Arc<ClientConfig>>,
+) -> BoxFuture<'_, io::Result<Box<dyn Duplex>>> {
+    Box::pin(async move {
+        let socket = TcpStream::connect(&*Resolver::system().resolve(address).await?).await?;
+        socket.set_nodelay(true)?;
+        match tls {
+            Some(tls) => handshake(socket, address, tls).await,
+            None => Ok(Box::new(socket) as Box<dyn Duplex>),
+        }
+    })
 }
 
 /// Starts TLS with the server at `HOST:PORT` over an open connection, such as a tunnel through a proxy.

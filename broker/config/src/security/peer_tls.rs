@@ -2,6 +2,7 @@
 //! because its address may change.
 
 use super::{Certificates, CertifiedPeer, PeerName, PeerTls};
+use futures_util::future::BoxFuture;
 use hyper_util::rt::TokioIo;
 use raftline_proto::ids::NodeId;
 use raftline_security::certificate::Holder;
@@ -52,49 +53,53 @@ impl PeerProtocol {
 
 impl PeerConnector {
     /// Connects to `node`, or with `None` to any node of the cluster. The caller must apply a timeout.
-    pub async fn connect(
-        &self,
-        address: &str,
+    pub fn connect<'a>(
+        &'a self,
+        address: &'a str,
         node: Option<NodeId>,
         protocol: PeerProtocol,
-    ) -> io::Result<Box<dyn Duplex>> {
-        let Some(certificates) = &self.0 else {
-            return tls::connect(address, None).await;
-        };
+    ) -> BoxFuture<'a, io::Result<Box<dyn Duplex>>> {
+        Box::pin(async move {
+            let Some(certificates) = &self.0 else {
+                return tls::connect(address, None).await;
+            };
 
-        let secured =
-            tls::connect(address, Some(client_config(certificates, node, protocol))).await;
+            let secured =
+                tls::connect(address, Some(client_config(certificates, node, protocol))).await;
 
-        // Fall back to plaintext only if the peer does not speak TLS, never after a rejected certificate.
-        match (
-            secured.as_ref().is_err_and(tls::is_plaintext_listener),
-            certificates.peers,
-        ) {
-            (false, _) => secured,
-            (true, PeerTls::Optional) => tls::connect(address, None).await,
-            (true, _) => Err(io::Error::new(io::ErrorKind::ConnectionReset, NoTlsAnswer)),
-        }
+            // Fall back to plaintext only if the peer does not speak TLS, never after a rejected certificate.
+            match (
+                secured.as_ref().is_err_and(tls::is_plaintext_listener),
+                certificates.peers,
+            ) {
+                (false, _) => secured,
+                (true, PeerTls::Optional) => tls::connect(address, None).await,
+                (true, _) => Err(io::Error::new(io::ErrorKind::ConnectionReset, NoTlsAnswer)),
+            }
+        })
     }
 
     /// Opens a gRPC channel to another broker, over mutual TLS if configured. The channel reconnects automatically.
-    pub async fn channel(
+    pub fn channel(
         &self,
         endpoint: Endpoint,
         node: Option<NodeId>,
-    ) -> Result<Channel, tonic::transport::Error> {
-        let connector = self.clone();
-        let dial = tower::service_fn(move |uri: Uri| {
-            let connector = connector.clone();
-            let address = uri.authority().map(ToString::to_string).unwrap_or_default();
-            async move {
-                connector
-                    .connect(&address, node, PeerProtocol::Grpc)
-                    .await
-                    .map(TokioIo::new)
-            }
-        });
+    ) -> BoxFuture<'_, Result<Channel, tonic::transport::Error>> {
+        Box::pin(async move {
+            let connector = self.clone();
+            let dial = tower::service_fn(move |uri: Uri| {
+                let connector = connector.clone();
+                let address = uri.authority().map(ToString::to_string).unwrap_or_default();
+                async move {
+                    connector
+                        .connect(&address, node, PeerProtocol::Grpc)
+                        .await
+                        .map(TokioIo::new)
+                }
+            });
 
-        endpoint.connect_with_connector(dial).await
+            endpoint.connect_with_connector(dial).await
+        })
     }
 }
 

@@ -41,13 +41,13 @@ pub(super) async fn serve_kafka(
     hints: Arc<ListenerHints>,
 ) {
     #[cfg(feature = "kafka")]
-    Box::pin(raftline_api_kafka::serve(
+    raftline_api_kafka::serve(
         (sockets, Arc::clone(&broker.slots.kafka)),
         Arc::clone(&broker),
         Arc::clone(&broker.groups),
         hints,
         broker.stop.clone(),
-    ))
+    )
     .await;
 
     #[cfg(not(feature = "kafka"))]
@@ -71,7 +71,7 @@ pub(super) async fn serve_http(
     stop: CancellationToken,
 ) {
     #[cfg(feature = "http")]
-    Box::pin(raftline_api_http::serve(incoming, broker, hints, stop)).await;
+    raftline_api_http::serve(incoming, broker, hints, stop).await;
 }
 
 pub(super) async fn serve_redis(
@@ -80,5 +80,5 @@ pub(super) async fn serve_redis(
     security: ListenerSecurity,
 ) {
     #[cfg(feature = "redis")]
-    Box::pin(raftline_api_redis::serve(incoming, broker, security)).await;
+    raftline_api_redis::serve(incoming, broker, security).await;
 }

@@ -4,9 +4,7 @@ use super::listeners::Listeners;
 use super::{ServeError, StartupContext, io, optional_apis};
 use crate::limits;
 use raftline_api_grpc::etcd;
-use raftline_api_grpc::forwarding::ForwardingService;
 use raftline_api_grpc::peer_frames::GrpcConnections;
-use raftline_api_grpc::{BrokerService, HealthService, LoginService, middleware::GatedService};
 use raftline_common::clock::Clock;
 use raftline_config::Config;
 use raftline_engine::Engine;
@@ -15,18 +13,12 @@ use raftline_identity::ballast;
 use raftline_listener::acceptor::Incoming;
 use raftline_listener::protocol_mismatch::ListenerHints;
 use raftline_peer::Peers;
-use raftline_proto::api::authentication_server::AuthenticationServer;
-use raftline_proto::api::broker_server::BrokerServer;
-use raftline_proto::limits::MESSAGE_BYTES_MAX;
-use raftline_proto::peer::forwarding_server::ForwardingServer;
-use raftline_proto::peer::peer_server::PeerServer;
 use raftline_services::broker::Broker;
 use std::sync::Arc;
 use tokio::task::{JoinError, JoinHandle, JoinSet};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tonic::transport::Server;
-use tonic_health::pb::health_server::HealthServer;
 
 /// The tasks of a running broker.
 pub(super) struct ServerTasks {
@@ -219,29 +211,6 @@ fn grpc(
     clock: Clock,
     stop: &CancellationToken,
 ) -> impl Future<Output = Result<(), tonic::transport::Error>> + use<> {
-    let service = BrokerServer::new(BrokerService(Arc::clone(broker)))
-        .max_decoding_message_size(MESSAGE_BYTES_MAX)
-        .max_encoding_message_size(MESSAGE_BYTES_MAX);
-    let of_strangers = limits::LOGIN_MESSAGE_BYTES_MAX as usize;
-    let health = HealthServer::new(HealthService(Arc::clone(broker)))
-        .max_decoding_message_size(of_strangers);
-    let logins = AuthenticationServer::new(LoginService(Arc::clone(broker)))
-        .max_decoding_message_size(of_strangers);
-
-    let reflection = tonic_reflection::server::Builder::configure()
-        .register_encoded_file_descriptor_set(raftline_proto::api::FILE_DESCRIPTOR_SET)
-        .register_encoded_file_descriptor_set(raftline_proto::queues::FILE_DESCRIPTOR_SET)
-        .register_encoded_file_descriptor_set(raftline_proto::link_api::FILE_DESCRIPTOR_SET)
-        .register_encoded_file_descriptor_set(raftline_proto::backup_api::FILE_DESCRIPTOR_SET)
-        .register_encoded_file_descriptor_set(raftline_proto::balancer_api::FILE_DESCRIPTOR_SET)
-        .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
-        .build_v1()
-        .expect("the descriptors are a compiler's")
-        .max_decoding_message_size(of_strangers);
-
-    let forwarding = ForwardingServer::new(ForwardingService(Arc::clone(broker)))
-        .max_decoding_message_size(MESSAGE_BYTES_MAX)
-        .max_encoding_message_size(raftline_peer::limits::MACHINE_REPLY_BYTES_MAX);
     let peers = peers.service(
         engine.shards().clone(),
         engine.heartbeat().clone(),
@@ -250,21 +219,9 @@ fn grpc(
         stop.clone(),
     );
     let incoming = GrpcConnections::new(incoming, Arc::clone(broker), peers.clone());
-    let peers = PeerServer::new(peers).max_decoding_message_size(MESSAGE_BYTES_MAX);
 
     http2_server()
-        .add_routes(etcd::routes(broker))
-        .add_service(raftline_api_grpc::backups::service(broker))
-        .add_service(raftline_api_grpc::balancer::service(broker))
-        .add_service(raftline_api_grpc::links::service(broker))
-        .add_service(raftline_api_grpc::queues::service(broker))
-        .add_service(raftline_api_grpc::redis::service(broker))
-        .add_service(GatedService::for_clients(service, Arc::clone(broker)))
-        .add_service(GatedService::for_clients(health, Arc::clone(broker)))
-        .add_service(GatedService::for_clients(logins, Arc::clone(broker)))
-        .add_service(GatedService::for_clients(reflection, Arc::clone(broker)))
-        .add_service(GatedService::for_brokers(peers, Arc::clone(broker)))
-        .add_service(GatedService::for_brokers(forwarding, Arc::clone(broker)))
+        .add_routes(raftline_api_grpc::routes(broker, peers))
         .serve_with_incoming_shutdown(incoming, stop.clone().cancelled_owned())
 }
 

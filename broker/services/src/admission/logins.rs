@@ -7,6 +7,7 @@ use crate::limits::{LOGIN_WAIT_MAX, PASSWORD_THREADS, PASSWORDS_CACHED_MAX, TICK
 use crate::request::RequestContext;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use raftline_engine::telemetry::counters::Count;
 use raftline_proto::access::{ScramCredential, ScramMechanism};
@@ -145,73 +146,78 @@ impl From<SaslError> for LoginError {
 
 impl Admission {
     /// Processes the client's next SASL message. Returns the response and, after the last message, the login.
-    pub async fn sasl_step(
-        &self,
-        request: &RequestContext,
-        exchange: &mut SaslExchange,
-        message: &[u8],
-    ) -> Result<(String, Option<Login>), LoginError> {
-        self.wait_for_users().await?;
-        let evidence = match *exchange {
-            SaslExchange::Begun(Mechanism::Plain) => Evidence::of_plain(message),
-            SaslExchange::Begun(Mechanism::OAuthBearer) => Evidence::of_oauth_bearer(message),
-            SaslExchange::Begun(Mechanism::Scram(mechanism)) => {
-                let find = |user: &str| self.credential(user, &[mechanism]).credential;
-                match ScramServer::begin(mechanism, message, &scram::nonce(), find) {
-                    Ok((server, challenge)) => {
-                        *exchange = SaslExchange::Challenged(mechanism, Box::new(server));
-                        return Ok((challenge, None));
+    pub fn sasl_step<'a>(
+        &'a self,
+        request: &'a RequestContext,
+        exchange: &'a mut SaslExchange,
+        message: &'a [u8],
+    ) -> BoxFuture<'a, Result<(String, Option<Login>), LoginError>> {
+        Box::pin(async move {
+            self.wait_for_users().await?;
+            let evidence = match *exchange {
+                SaslExchange::Begun(Mechanism::Plain) => Evidence::of_plain(message),
+                SaslExchange::Begun(Mechanism::OAuthBearer) => Evidence::of_oauth_bearer(message),
+                SaslExchange::Begun(Mechanism::Scram(mechanism)) => {
+                    let find = |user: &str| self.credential(user, &[mechanism]).credential;
+                    match ScramServer::begin(mechanism, message, &scram::nonce(), find) {
+                        Ok((server, challenge)) => {
+                            *exchange = SaslExchange::Challenged(mechanism, Box::new(server));
+                            return Ok((challenge, None));
+                        }
+                        Err(error) => Err(error),
                     }
-                    Err(error) => Err(error),
                 }
-            }
-            SaslExchange::Challenged(mechanism, ref server) => {
-                let (user, credential) = server.claim();
-                let claimed = UserCredential {
-                    key: (user.into(), mechanism),
-                    credential: credential.clone(),
-                };
-                let judging =
-                    async { Ok((server.finish(message)?, Some(self.login_by(claimed)?))) };
-                return self.attempt(request, user, judging).await;
-            }
-        };
+                SaslExchange::Challenged(mechanism, ref server) => {
+                    let (user, credential) = server.claim();
+                    let claimed = UserCredential {
+                        key: (user.into(), mechanism),
+                        credential: credential.clone(),
+                    };
+                    let judging =
+                        async { Ok((server.finish(message)?, Some(self.login_by(claimed)?))) };
+                    return self.attempt(request, user, judging).await;
+                }
+            };
 
-        Ok((String::new(), Some(self.log_in(request, evidence).await?)))
+            Ok((String::new(), Some(self.log_in(request, evidence).await?)))
+        })
     }
 
     /// Checks a password, an OAuth token, or a ticket (a token that this broker issued after an earlier login). A wrong
     /// password or OAuth token is reported only after a delay.
-    pub async fn log_in(
-        &self,
-        request: &RequestContext,
+    pub fn log_in<'a>(
+        &'a self,
+        request: &'a RequestContext,
         evidence: Result<Evidence, SaslError>,
-    ) -> Result<Login, LoginError> {
-        self.wait_for_users().await?;
-        match evidence {
-            Ok(Evidence::Password { user, password }) => {
-                self.attempt(request, &user, self.check_password(&user, password))
-                    .await
-            }
-            Ok(Evidence::Token { token, user }) => {
-                if let Some(keys) = &self.security.token_keys
-                    && keys.current().is_none_or(|keys| keys.lacks_key_of(&token))
-                {
-                    keys.refresh().await;
+    ) -> BoxFuture<'a, Result<Login, LoginError>> {
+        Box::pin(async move {
+            self.wait_for_users().await?;
+            match evidence {
+                Ok(Evidence::Password { user, password }) => {
+                    self.attempt(request, &user, self.check_password(&user, password))
+                        .await
                 }
-                self.attempt(request, "", async {
-                    self.check_token(&token, user.as_deref())
-                })
-                .await
+                Ok(Evidence::Token { token, user }) => {
+                    if let Some(keys) = &self.security.token_keys
+                        && keys.current().is_none_or(|keys| keys.lacks_key_of(&token))
+                    {
+                        keys.refresh().await;
+                    }
+                    self.attempt(request, "", async {
+                        self.check_token(&token, user.as_deref())
+                    })
+                    .await
+                }
+                // No backoff: a ticket cannot be guessed, and after a restart every client presents a stale one.
+                Ok(Evidence::Ticket(ticket)) => self.check_ticket(&ticket).ok_or_else(|| {
+                    LoginError::Refused(
+                        "the session from an earlier login is not valid any more: log in again"
+                            .into(),
+                    )
+                }),
+                Err(error) => self.attempt(request, "", async { Err(error.into()) }).await,
             }
-            // No backoff: a ticket cannot be guessed, and after a restart every client presents a stale one.
-            Ok(Evidence::Ticket(ticket)) => self.check_ticket(&ticket).ok_or_else(|| {
-                LoginError::Refused(
-                    "the session from an earlier login is not valid any more: log in again".into(),
-                )
-            }),
-            Err(error) => self.attempt(request, "", async { Err(error.into()) }).await,
-        }
+        })
     }
 
     /// Returns whether the login has not expired and its password has not changed.

@@ -3,7 +3,7 @@
 use super::{BackupError, Backups, Destination};
 use crate::inquiry::backups::BackupInquiry;
 use crate::tiering::status::UploadStatus;
-use futures_util::future::join_all;
+use futures_util::future::{BoxFuture, join_all};
 use raftline_proto::backup_api as api;
 use raftline_proto::ids::NodeId;
 use raftline_shard::image::TopicImage;
@@ -14,93 +14,100 @@ use std::sync::Arc;
 
 impl Backups {
     /// Lists the backups in the bucket.
-    pub async fn list(
+    pub fn list(
         &self,
         _: api::ListBackupsRequest,
-    ) -> Result<api::ListBackupsResponse, BackupError> {
-        let Destination {
-            bucket, cluster, ..
-        } = self.destination()?;
-        let listed = backup::list_backups(&bucket, cluster).await?;
-        let backups = listed.iter().map(|backup| api::BackupListing {
-            id: backup.id.to_string(),
-            time_ms: backup.time.0,
-            consistent: backup.is_consistent,
-        });
+    ) -> BoxFuture<'_, Result<api::ListBackupsResponse, BackupError>> {
+        Box::pin(async move {
+            let Destination {
+                bucket, cluster, ..
+            } = self.destination()?;
+            let listed = backup::list_backups(&bucket, cluster).await?;
+            let backups = listed.iter().map(|backup| api::BackupListing {
+                id: backup.id.to_string(),
+                time_ms: backup.time.0,
+                consistent: backup.is_consistent,
+            });
 
-        Ok(api::ListBackupsResponse {
-            backups: backups.collect(),
+            Ok(api::ListBackupsResponse {
+                backups: backups.collect(),
+            })
         })
     }
 
     /// Reads a backup's description from the bucket.
-    pub async fn describe(
+    pub fn describe(
         &self,
         request: api::DescribeBackupRequest,
-    ) -> Result<api::DescribeBackupResponse, BackupError> {
-        let Destination {
-            bucket, cluster, ..
-        } = self.destination()?;
-        let mut listed = backup::list_backups(&bucket, cluster).await?;
-        let id = BackupId::parse(&request.id);
-        listed.retain(|backup| request.id.is_empty() || Some(backup.id) == id);
+    ) -> BoxFuture<'_, Result<api::DescribeBackupResponse, BackupError>> {
+        Box::pin(async move {
+            let Destination {
+                bucket, cluster, ..
+            } = self.destination()?;
+            let mut listed = backup::list_backups(&bucket, cluster).await?;
+            let id = BackupId::parse(&request.id);
+            listed.retain(|backup| request.id.is_empty() || Some(backup.id) == id);
 
-        let Some(found) = listed.last() else {
-            return Err(BackupError::NotFound(match request.id.as_str() {
-                "" => "there is no backup yet: run `raftline backup create`".to_owned(),
-                id => format!("backup `{id:.64}` does not exist: run `raftline backup list`"),
-            }));
-        };
+            let Some(found) = listed.last() else {
+                return Err(BackupError::NotFound(match request.id.as_str() {
+                    "" => "there is no backup yet: run `raftline backup create`".to_owned(),
+                    id => format!("backup `{id:.64}` does not exist: run `raftline backup list`"),
+                }));
+            };
 
-        let backup = backup::load(&bucket, found).await?;
-        let description = if request.with_partitions {
-            describe_with(&backup, partitions_of)
-        } else {
-            description_of(&backup)
-        };
-        Ok(api::DescribeBackupResponse {
-            backup: Some(description),
+            let backup = backup::load(&bucket, found).await?;
+            let description = if request.with_partitions {
+                describe_with(&backup, partitions_of)
+            } else {
+                description_of(&backup)
+            };
+            Ok(api::DescribeBackupResponse {
+                backup: Some(description),
+            })
         })
     }
 
     /// Asks the leaders for the progress of their uploads. A topic that is not uploaded lists only the partitions that
     /// still have objects.
-    pub async fn describe_bucket(
+    pub fn describe_bucket(
         &self,
         request: api::DescribeBucketRequest,
-    ) -> Result<api::DescribeBucketResponse, BackupError> {
-        let backup_all_topics = self.destination()?.options.backup_all_topics;
-        let selected = self.select_topics(&request.topic)?;
-        let mut statuses = self.upload_statuses(&selected).await;
+    ) -> BoxFuture<'_, Result<api::DescribeBucketResponse, BackupError>> {
+        Box::pin(async move {
+            let backup_all_topics = self.destination()?.options.backup_all_topics;
+            let selected = self.select_topics(&request.topic)?;
+            let mut statuses = self.upload_statuses(&selected).await;
 
-        let mut topics = Vec::new();
-        for topic in selected {
-            let exclusion = topic_uploads(&topic.name, &topic.configs, backup_all_topics).exclusion;
-            let unknown = exclusion
-                .is_none()
-                .then_some("no leader has reported the partition's uploads");
+            let mut topics = Vec::new();
+            for topic in selected {
+                let exclusion =
+                    topic_uploads(&topic.name, &topic.configs, backup_all_topics).exclusion;
+                let unknown = exclusion
+                    .is_none()
+                    .then_some("no leader has reported the partition's uploads");
 
-            let mut partitions = Vec::new();
-            for (partition, record) in (0..).zip(&topic.partitions) {
-                let status = statuses
-                    .remove(&record.group.0)
-                    .or_else(|| unknown.map(failed_status));
-                partitions.extend(status.map(|status| api::BucketPartition {
-                    partition,
-                    ..status
-                }));
+                let mut partitions = Vec::new();
+                for (partition, record) in (0..).zip(&topic.partitions) {
+                    let status = statuses
+                        .remove(&record.group.0)
+                        .or_else(|| unknown.map(failed_status));
+                    partitions.extend(status.map(|status| api::BucketPartition {
+                        partition,
+                        ..status
+                    }));
+                }
+
+                topics.push(api::BucketTopic {
+                    name: topic.name.clone(),
+                    not_uploaded: exclusion
+                        .map(|reason| reason.to_string())
+                        .unwrap_or_default(),
+                    partitions,
+                });
             }
 
-            topics.push(api::BucketTopic {
-                name: topic.name.clone(),
-                not_uploaded: exclusion
-                    .map(|reason| reason.to_string())
-                    .unwrap_or_default(),
-                partitions,
-            });
-        }
-
-        Ok(api::DescribeBucketResponse { topics })
+            Ok(api::DescribeBucketResponse { topics })
+        })
     }
 
     /// Returns the named topic or, for an empty name, all topics in the order of their names.

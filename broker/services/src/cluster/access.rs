@@ -2,6 +2,7 @@
 
 use super::Cluster;
 use crate::request::RequestContext;
+use futures_util::future::BoxFuture;
 use raftline_engine::threads::controller::{Reason, Refused};
 use raftline_proto::access::{AccessRecord, ScramCredential, ScramMechanism};
 use raftline_proto::table_binding::TableBinding;
@@ -24,30 +25,32 @@ impl Cluster {
     /// Applies changes to users, ACLs and quotas. They are sent to the controller in batches of up to
     /// [`ACCESS_CHANGES_MAX`]. Each batch is atomic, but earlier batches stay applied if a later one fails. On success,
     /// all reachable brokers enforce the changes.
-    pub async fn change_access(
-        &self,
-        request: &RequestContext,
-        changes: &[AccessRecord],
-    ) -> Result<(), Refused> {
-        changes
-            .iter()
-            .try_for_each(check)
-            .map_err(|error| Refused {
-                reason: Reason::InvalidRequest,
-                text: error.to_string(),
-                leader: None,
-            })?;
+    pub fn change_access<'a>(
+        &'a self,
+        request: &'a RequestContext,
+        changes: &'a [AccessRecord],
+    ) -> BoxFuture<'a, Result<(), Refused>> {
+        Box::pin(async move {
+            changes
+                .iter()
+                .try_for_each(check)
+                .map_err(|error| Refused {
+                    reason: Reason::InvalidRequest,
+                    text: error.to_string(),
+                    leader: None,
+                })?;
 
-        for part in changes.chunks(ACCESS_CHANGES_MAX) {
-            let command = ControllerCommand::ChangeAccess(part.to_vec());
-            if (1..ACCESS_LEVEL).contains(&self.view.image().feature_level) {
-                // An older controller does not know this command, and could not explain the rejection.
-                self.validate(&command)?;
+            for part in changes.chunks(ACCESS_CHANGES_MAX) {
+                let command = ControllerCommand::ChangeAccess(part.to_vec());
+                if (1..ACCESS_LEVEL).contains(&self.view.image().feature_level) {
+                    // An older controller does not know this command, and could not explain the rejection.
+                    self.validate(&command)?;
+                }
+                self.execute(command, request.deadline).await?;
             }
-            self.execute(command, request.deadline).await?;
-        }
 
-        Ok(())
+            Ok(())
+        })
     }
 
     /// Binds a user to a table, or removes a binding. On success, all reachable brokers apply the change.

@@ -1,6 +1,7 @@
 //! Changes the configs of a topic, a broker or a share group, and the cluster-wide defaults of topic configs.
 
 use super::{Cluster, TopicError};
+use futures_util::future::BoxFuture;
 use raftline_engine::threads::controller::{Reason, Refused};
 use raftline_proto::ids::NodeId;
 use raftline_shard::controller::broker_configs::{BROKER_CONFIG_KEYS, CORDONED_LOG_DIRS};
@@ -40,26 +41,30 @@ impl Cluster {
     ///
     /// # Errors
     /// Fails if the topic does not exist or any change is rejected.
-    pub async fn alter_configs(
-        &self,
-        owner: ConfigOwner<'_>,
+    pub fn alter_configs<'a>(
+        &'a self,
+        owner: ConfigOwner<'a>,
         changes: Vec<(String, ConfigChange)>,
         validate_only: bool,
-    ) -> Result<(), TopicError> {
-        let mut configs = BTreeMap::new();
-        for (name, change) in changes {
-            let value = match change {
-                ConfigChange::Set(value) => Some(value),
-                ConfigChange::Reset => None,
-                ConfigChange::List(change, words) => Some(self.list(owner, &name, change, words)?),
-            };
-            if configs.insert(name.clone(), value).is_some() {
-                let text = format!("config `{name}` is changed twice: specify it only once");
-                return Err(refused(Reason::InvalidRequest, text));
+    ) -> BoxFuture<'a, Result<(), TopicError>> {
+        Box::pin(async move {
+            let mut configs = BTreeMap::new();
+            for (name, change) in changes {
+                let value = match change {
+                    ConfigChange::Set(value) => Some(value),
+                    ConfigChange::Reset => None,
+                    ConfigChange::List(change, words) => {
+                        Some(self.list(owner, &name, change, words)?)
+                    }
+                };
+                if configs.insert(name.clone(), value).is_some() {
+                    let text = format!("config `{name}` is changed twice: specify it only once");
+                    return Err(refused(Reason::InvalidRequest, text));
+                }
             }
-        }
 
-        self.change_configs(owner, configs, validate_only).await
+            self.change_configs(owner, configs, validate_only).await
+        })
     }
 
     /// Sets the named configs and resets all others to their defaults. Can also validate that change without applying

@@ -6,6 +6,7 @@ use crate::forward::Forwarder;
 use crate::limits;
 use crate::local_node::LocalNode;
 use crate::machines::router::{Attempt, MachineRouter};
+use futures_util::future::BoxFuture;
 use raftline_common::clock::Clock;
 use raftline_coordinators::consumer_groups::types::{
     Answer, GroupError, GroupListing, GroupRequest, ListGroups, OffsetFetch,
@@ -87,18 +88,20 @@ impl GroupRouter {
     /// # Errors
     /// Fails with [`Reason::NotLeader`] if no coordinator appears in time, and with [`Reason::OutcomeUnknown`] if the
     /// coordinator does not respond.
-    pub async fn ask_group_coordinator(
+    pub fn ask_group_coordinator(
         &self,
         request: GroupRequest,
         deadline: Option<Monotonic>,
-    ) -> Result<CoordinatorAnswer, Refused> {
-        let group = request.group().unwrap_or_default().to_owned();
-        let deadline = self.clock.no_later_than(deadline, limits::FORWARD_TIMEOUT);
-        self.router
-            .deliver(deadline, |hint| {
-                self.try_group_coordinator(&group, request.clone(), hint)
-            })
-            .await
+    ) -> BoxFuture<'_, Result<CoordinatorAnswer, Refused>> {
+        Box::pin(async move {
+            let group = request.group().unwrap_or_default().to_owned();
+            let deadline = self.clock.no_later_than(deadline, limits::FORWARD_TIMEOUT);
+            self.router
+                .deliver(deadline, |hint| {
+                    self.try_group_coordinator(&group, request.clone(), hint)
+                })
+                .await
+        })
     }
 
     /// Fetches a group's offsets, forwarding the request if the coordinator has moved. librdkafka does not retry
@@ -237,26 +240,35 @@ impl GroupRouter {
 
     /// Lists the matching groups of all brokers. Retries until the deadline while a partition of `__consumer_offsets`
     /// has no coordinator.
-    pub async fn list_groups(&self, list: &ListGroups, deadline: Option<Monotonic>) -> AllGroups {
-        let deadline = self.clock.no_later_than(deadline, limits::FORWARD_TIMEOUT);
-        loop {
-            let mut found = self.list_groups_here(list).await;
-            self.list_elsewhere(list, &mut found).await;
-            found.missing = (0..self.groups.partitions())
-                .filter(|one| !found.partitions.contains(one))
-                .count();
+    pub fn list_groups<'a>(
+        &'a self,
+        list: &'a ListGroups,
+        deadline: Option<Monotonic>,
+    ) -> BoxFuture<'a, AllGroups> {
+        Box::pin(async move {
+            let deadline = self.clock.no_later_than(deadline, limits::FORWARD_TIMEOUT);
+            loop {
+                let mut found = self.list_groups_here(list).await;
+                self.list_elsewhere(list, &mut found).await;
+                found.missing = (0..self.groups.partitions())
+                    .filter(|one| !found.partitions.contains(one))
+                    .count();
 
-            if self.groups.partitions() == 0 && self.view.may_lack_topics(self.identity.node()) {
-                found.missing = 1;
+                if self.groups.partitions() == 0 && self.view.may_lack_topics(self.identity.node())
+                {
+                    found.missing = 1;
+                }
+
+                if found.missing == 0
+                    || self.clock.monotonic() >= deadline
+                    || self.stop.is_cancelled()
+                {
+                    return found;
+                }
+
+                self.forwarder.wait_for_change().await;
             }
-
-            if found.missing == 0 || self.clock.monotonic() >= deadline || self.stop.is_cancelled()
-            {
-                return found;
-            }
-
-            self.forwarder.wait_for_change().await;
-        }
+        })
     }
 
     /// Lists only the groups that this broker coordinates.

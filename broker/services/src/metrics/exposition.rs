@@ -2,6 +2,7 @@
 
 use super::table::{MetricKey, MetricKind};
 use super::{Metrics, Sample, SampleValue};
+use futures_util::future::BoxFuture;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{
     DescriptorEncoder, MetricEncoder, NoLabelSet, prometheus_text, text,
@@ -21,21 +22,23 @@ pub enum ExpositionFormat {
 }
 
 impl Metrics {
-    pub async fn text(&self, format: ExpositionFormat) -> String {
-        let gathered = Scrape(self.gather_metrics().await);
-        let exemplars = gathered.exemplars();
-        let mut registry = Registry::default();
-        let mut written = String::new();
-        registry.register_collector(Box::new(gathered));
+    pub fn text(&self, format: ExpositionFormat) -> BoxFuture<'_, String> {
+        Box::pin(async move {
+            let gathered = Scrape(self.gather_metrics().await);
+            let exemplars = gathered.exemplars();
+            let mut registry = Registry::default();
+            let mut written = String::new();
+            registry.register_collector(Box::new(gathered));
 
-        let written = match format {
-            ExpositionFormat::Prometheus => {
-                prometheus_text::encode(&mut written, &registry).map(|()| written)
-            }
-            ExpositionFormat::OpenMetrics => text::encode(&mut written, &registry)
-                .and_then(|()| with_exemplars(&written, exemplars)),
-        };
-        written.unwrap_or_default()
+            let written = match format {
+                ExpositionFormat::Prometheus => {
+                    prometheus_text::encode(&mut written, &registry).map(|()| written)
+                }
+                ExpositionFormat::OpenMetrics => text::encode(&mut written, &registry)
+                    .and_then(|()| with_exemplars(&written, exemplars)),
+            };
+            written.unwrap_or_default()
+        })
     }
 }
 

@@ -3,6 +3,7 @@
 
 use super::settings::check_writable;
 use super::{Deleted, SchemaRefusal, SchemaRegistry, WhichVersion, find, versions};
+use futures_util::future::BoxFuture;
 use raftline_engine::threads::controller::Reason;
 use raftline_proto::time::Monotonic;
 use raftline_shard::image::Schemas;
@@ -20,38 +21,40 @@ impl SchemaRegistry {
     ///
     /// # Errors
     /// Fails if the version does not exist, is referenced, is already soft-deleted, or must be soft-deleted first.
-    pub async fn delete(
-        &self,
-        subject: &str,
+    pub fn delete<'a>(
+        &'a self,
+        subject: &'a str,
         which: Option<WhichVersion>,
         deletion: Deletion,
         deadline: Option<Monotonic>,
-    ) -> Result<Vec<u32>, SchemaRefusal> {
-        loop {
-            let image = self.current(deadline).await?;
-            let versions = versions_to_delete(&image.schemas, subject, which, deletion)?;
-            let subject = subject.to_owned();
-            let numbers = versions.clone();
-            let change = match deletion {
-                Deletion::Soft => SchemaChange::Delete {
-                    subject: subject.clone(),
-                    versions: numbers,
-                },
-                Deletion::Permanent => SchemaChange::Remove {
-                    subject: subject.clone(),
-                    versions: numbers,
-                },
-            };
+    ) -> BoxFuture<'a, Result<Vec<u32>, SchemaRefusal>> {
+        Box::pin(async move {
+            loop {
+                let image = self.current(deadline).await?;
+                let versions = versions_to_delete(&image.schemas, subject, which, deletion)?;
+                let subject = subject.to_owned();
+                let numbers = versions.clone();
+                let change = match deletion {
+                    Deletion::Soft => SchemaChange::Delete {
+                        subject: subject.clone(),
+                        versions: numbers,
+                    },
+                    Deletion::Permanent => SchemaChange::Remove {
+                        subject: subject.clone(),
+                        versions: numbers,
+                    },
+                };
 
-            match self
-                .change(&image.schemas, &subject, change, deadline)
-                .await
-            {
-                Ok(_) => return Ok(versions),
-                Err(refused) if refused.reason == Reason::SchemasChanged => {}
-                Err(refused) => return Err(refused.into()),
+                match self
+                    .change(&image.schemas, &subject, change, deadline)
+                    .await
+                {
+                    Ok(_) => return Ok(versions),
+                    Err(refused) if refused.reason == Reason::SchemasChanged => {}
+                    Err(refused) => return Err(refused.into()),
+                }
             }
-        }
+        })
     }
 }
 

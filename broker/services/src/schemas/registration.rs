@@ -11,6 +11,7 @@ use super::{
     WhichVersion, find, parse, referenced, versions,
 };
 use crate::limits::IMPORTED_GUIDS_LEVEL;
+use futures_util::future::BoxFuture;
 use raftline_engine::threads::controller::Reason;
 use raftline_proto::limits::SCHEMA_DETAILS_BYTES_MAX;
 use raftline_proto::metadata::Schema;
@@ -42,87 +43,89 @@ impl SchemaRegistry {
     ///
     /// # Errors
     /// Fails if the schema is invalid or incompatible, or the subject's mode forbids the change.
-    pub async fn register(
-        &self,
-        subject: &str,
+    pub fn register<'a>(
+        &'a self,
+        subject: &'a str,
         wanted: SchemaDraft,
         wants_normal_form: bool,
         deadline: Option<Monotonic>,
-    ) -> Result<RegisteredSchema, SchemaRefusal> {
-        let id = wanted.id;
-        let wanted = Arc::new(wanted);
-        loop {
-            let image = self.current(deadline).await?;
-            let permitted = check_mode(&image.schemas, subject, id.is_some());
-            let at = Arc::clone(&image);
-            let name = subject.to_owned();
-            let asked = Arc::clone(&wanted);
-            let forms = Arc::clone(&self.forms);
-            let judge = move |cancelled: &CancellationToken| {
-                let mut plan = plan_registration(
-                    Matcher {
-                        schemas: &at.schemas,
-                        forms: &forms,
-                        cancelled,
-                    },
-                    &name,
-                    &asked,
-                    wants_normal_form,
-                )?;
+    ) -> BoxFuture<'a, Result<RegisteredSchema, SchemaRefusal>> {
+        Box::pin(async move {
+            let id = wanted.id;
+            let wanted = Arc::new(wanted);
+            loop {
+                let image = self.current(deadline).await?;
+                let permitted = check_mode(&image.schemas, subject, id.is_some());
+                let at = Arc::clone(&image);
+                let name = subject.to_owned();
+                let asked = Arc::clone(&wanted);
+                let forms = Arc::clone(&self.forms);
+                let judge = move |cancelled: &CancellationToken| {
+                    let mut plan = plan_registration(
+                        Matcher {
+                            schemas: &at.schemas,
+                            forms: &forms,
+                            cancelled,
+                        },
+                        &name,
+                        &asked,
+                        wants_normal_form,
+                    )?;
 
-                if let RegistrationPlan::New { schema, .. } = &mut plan
-                    && at.feature_level >= IMPORTED_GUIDS_LEVEL
-                {
-                    assign_guid(&at.schemas, context_of(&name), &asked, schema)?;
-                }
-                Ok::<_, SchemaRefusal>(plan)
-            };
-            let judged = self.run_blocking(judge).await?;
-            let (version, schema) = match judged {
-                // Allowed in any mode: serialisers register an existing schema to learn its id.
-                Ok(RegistrationPlan::Existing(registered)) => return Ok(registered),
-                Ok(RegistrationPlan::New { version, schema }) => {
-                    permitted.map(|()| (version, schema))
-                }
-                Err(refusal) => permitted.and(Err(refusal)),
-            }?;
-
-            let subject = subject.to_owned();
-            let kept = Arc::clone(&schema);
-            let change = SchemaChange::Register {
-                subject: subject.clone(),
-                version,
-                id,
-                schema,
-            };
-
-            match self
-                .change(&image.schemas, &subject, change, deadline)
-                .await
-            {
-                Ok(ControllerReply::SchemaRegistered(id)) => {
-                    return Ok(RegisteredSchema {
-                        subject,
-                        version,
-                        id,
-                        schema: kept,
-                    });
-                }
-                Ok(_) => return Err(SchemaRefusal::UnexpectedReply),
-                // The subject changed concurrently, or the schema may already be registered. Check again.
-                Err(refused)
-                    if matches!(
-                        refused.reason,
-                        Reason::SchemasChanged | Reason::OutcomeUnknown
-                    ) =>
-                {
-                    if deadline.is_some_and(|deadline| self.clock.monotonic() >= deadline) {
-                        return Err(refused.into());
+                    if let RegistrationPlan::New { schema, .. } = &mut plan
+                        && at.feature_level >= IMPORTED_GUIDS_LEVEL
+                    {
+                        assign_guid(&at.schemas, context_of(&name), &asked, schema)?;
                     }
+                    Ok::<_, SchemaRefusal>(plan)
+                };
+                let judged = self.run_blocking(judge).await?;
+                let (version, schema) = match judged {
+                    // Allowed in any mode: serialisers register an existing schema to learn its id.
+                    Ok(RegistrationPlan::Existing(registered)) => return Ok(registered),
+                    Ok(RegistrationPlan::New { version, schema }) => {
+                        permitted.map(|()| (version, schema))
+                    }
+                    Err(refusal) => permitted.and(Err(refusal)),
+                }?;
+
+                let subject = subject.to_owned();
+                let kept = Arc::clone(&schema);
+                let change = SchemaChange::Register {
+                    subject: subject.clone(),
+                    version,
+                    id,
+                    schema,
+                };
+
+                match self
+                    .change(&image.schemas, &subject, change, deadline)
+                    .await
+                {
+                    Ok(ControllerReply::SchemaRegistered(id)) => {
+                        return Ok(RegisteredSchema {
+                            subject,
+                            version,
+                            id,
+                            schema: kept,
+                        });
+                    }
+                    Ok(_) => return Err(SchemaRefusal::UnexpectedReply),
+                    // The subject changed concurrently, or the schema may already be registered. Check again.
+                    Err(refused)
+                        if matches!(
+                            refused.reason,
+                            Reason::SchemasChanged | Reason::OutcomeUnknown
+                        ) =>
+                    {
+                        if deadline.is_some_and(|deadline| self.clock.monotonic() >= deadline) {
+                            return Err(refused.into());
+                        }
+                    }
+                    Err(refused) => return Err(refused.into()),
                 }
-                Err(refused) => return Err(refused.into()),
             }
-        }
+        })
     }
 
     /// Finds the version of a subject that has this schema.
@@ -164,39 +167,41 @@ impl SchemaRegistry {
     ///
     /// # Errors
     /// Fails if the schema is invalid or the version does not exist.
-    pub async fn check(
-        &self,
-        subject: &str,
+    pub fn check<'a>(
+        &'a self,
+        subject: &'a str,
         wanted: SchemaDraft,
         beside: Option<WhichVersion>,
         deadline: Option<Monotonic>,
-    ) -> Result<Vec<String>, SchemaRefusal> {
-        let image = self.current(deadline).await?;
-        let name = subject.to_owned();
-        let check = move |left: &CancellationToken| {
-            let schemas = &image.schemas;
-            let before = match beside {
-                None => live(schemas, &name),
-                Some(which) => match find(schemas, &name, which, Deleted::Excluded) {
-                    Ok(found) => BTreeMap::from([(
-                        found.version,
-                        SubjectVersion {
-                            id: found.id,
-                            is_deleted: false,
-                        },
-                    )]),
-                    // A subject's first version is always compatible.
-                    Err(_) if which == WhichVersion::Latest => BTreeMap::new(),
-                    Err(_) => return Err(SchemaRefusal::VersionNotFound(which)),
-                },
+    ) -> BoxFuture<'a, Result<Vec<String>, SchemaRefusal>> {
+        Box::pin(async move {
+            let image = self.current(deadline).await?;
+            let name = subject.to_owned();
+            let check = move |left: &CancellationToken| {
+                let schemas = &image.schemas;
+                let before = match beside {
+                    None => live(schemas, &name),
+                    Some(which) => match find(schemas, &name, which, Deleted::Excluded) {
+                        Ok(found) => BTreeMap::from([(
+                            found.version,
+                            SubjectVersion {
+                                id: found.id,
+                                is_deleted: false,
+                            },
+                        )]),
+                        // A subject's first version is always compatible.
+                        Err(_) if which == WhichVersion::Latest => BTreeMap::new(),
+                        Err(_) => return Err(SchemaRefusal::VersionNotFound(which)),
+                    },
+                };
+
+                let ParsedDraft { parsed, .. } =
+                    wanted.read(schemas, &name, false, validation(schemas, &name))?;
+                incompatibilities((schemas, left), &name, (&parsed, &wanted.details), &before)
             };
 
-            let ParsedDraft { parsed, .. } =
-                wanted.read(schemas, &name, false, validation(schemas, &name))?;
-            incompatibilities((schemas, left), &name, (&parsed, &wanted.details), &before)
-        };
-
-        self.run_blocking(check).await?
+            self.run_blocking(check).await?
+        })
     }
 }
 

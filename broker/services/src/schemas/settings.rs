@@ -3,6 +3,7 @@
 
 use super::names::ALL_CONTEXTS;
 use super::{SchemaRefusal, SchemaRegistry, subject_of};
+use futures_util::future::BoxFuture;
 use raftline_engine::threads::controller::Reason;
 use raftline_proto::time::Monotonic;
 use raftline_schemas::Validation;
@@ -253,9 +254,9 @@ pub struct NewSettings {
 impl SchemaRegistry {
     /// Changes the settings that apply to new versions in a subject, a schema context (namespace) or the whole
     /// registry.
-    pub async fn configure(
-        &self,
-        scope: &str,
+    pub fn configure<'a>(
+        &'a self,
+        scope: &'a str,
         NewSettings {
             compatibility,
             compatibility_group,
@@ -263,90 +264,96 @@ impl SchemaRegistry {
             validates_new_schemas,
         }: NewSettings,
         deadline: Option<Monotonic>,
-    ) -> Result<(), SchemaRefusal> {
-        let set = |schemas: &Schemas, configs: &mut BTreeMap<String, String>| {
-            check_writable(schemas, scope)?;
-            if let Some(compatibility) = compatibility {
-                configs.insert(COMPATIBILITY.to_owned(), compatibility.name().to_owned());
-            }
-
-            match compatibility_group.as_deref() {
-                Some("") => drop(configs.remove(COMPATIBILITY_GROUP)),
-                Some(group) => {
-                    drop(configs.insert(COMPATIBILITY_GROUP.to_owned(), group.to_owned()))
+    ) -> BoxFuture<'a, Result<(), SchemaRefusal>> {
+        Box::pin(async move {
+            let set = |schemas: &Schemas, configs: &mut BTreeMap<String, String>| {
+                check_writable(schemas, scope)?;
+                if let Some(compatibility) = compatibility {
+                    configs.insert(COMPATIBILITY.to_owned(), compatibility.name().to_owned());
                 }
-                None => {}
-            }
 
-            if let Some(is_normalizing) = is_normalizing {
-                configs.insert(NORMALIZE.to_owned(), is_normalizing.to_string());
-            }
-            if let Some(validates) = validates_new_schemas {
-                configs.insert(VALIDATE_NEW_SCHEMAS.to_owned(), validates.to_string());
-            }
+                match compatibility_group.as_deref() {
+                    Some("") => drop(configs.remove(COMPATIBILITY_GROUP)),
+                    Some(group) => {
+                        drop(configs.insert(COMPATIBILITY_GROUP.to_owned(), group.to_owned()))
+                    }
+                    None => {}
+                }
 
-            Ok(())
-        };
+                if let Some(is_normalizing) = is_normalizing {
+                    configs.insert(NORMALIZE.to_owned(), is_normalizing.to_string());
+                }
+                if let Some(validates) = validates_new_schemas {
+                    configs.insert(VALIDATE_NEW_SCHEMAS.to_owned(), validates.to_string());
+                }
 
-        self.set(scope, set, deadline).await
+                Ok(())
+            };
+
+            self.set(scope, set, deadline).await
+        })
     }
 
     /// Sets the mode of a subject, a schema context (namespace) or the whole registry. Unless the change is forced,
     /// `IMPORT` is allowed only if all versions there are deleted.
-    pub async fn set_mode(
-        &self,
-        scope: &str,
+    pub fn set_mode<'a>(
+        &'a self,
+        scope: &'a str,
         mode: Mode,
         is_forced: bool,
         deadline: Option<Monotonic>,
-    ) -> Result<(), SchemaRefusal> {
-        if mode == Mode::Import && !is_forced {
-            let image = self.current(deadline).await?;
-            let is_there = image.schemas.subjects("").any(|(name, subject)| {
-                scopes(name).contains(&scope)
-                    && subject.versions.values().any(|version| !version.is_deleted)
-            });
-            if is_there {
-                let why = "cannot switch to IMPORT mode because there are subjects already: delete them \
-                    first, or switch anyway with --force (force=true in the REST API)";
-                return Err(SchemaRefusal::NotPermitted(why.to_owned()));
+    ) -> BoxFuture<'a, Result<(), SchemaRefusal>> {
+        Box::pin(async move {
+            if mode == Mode::Import && !is_forced {
+                let image = self.current(deadline).await?;
+                let is_there = image.schemas.subjects("").any(|(name, subject)| {
+                    scopes(name).contains(&scope)
+                        && subject.versions.values().any(|version| !version.is_deleted)
+                });
+                if is_there {
+                    let why = "cannot switch to IMPORT mode because there are subjects already: delete them \
+                        first, or switch anyway with --force (force=true in the REST API)";
+                    return Err(SchemaRefusal::NotPermitted(why.to_owned()));
+                }
             }
-        }
 
-        let set = |_: &Schemas, configs: &mut BTreeMap<String, String>| {
-            configs.insert(MODE.to_owned(), mode.name().to_owned());
-            Ok(())
-        };
-        self.set(scope, set, deadline).await
+            let set = |_: &Schemas, configs: &mut BTreeMap<String, String>| {
+                configs.insert(MODE.to_owned(), mode.name().to_owned());
+                Ok(())
+            };
+            self.set(scope, set, deadline).await
+        })
     }
 
     /// Removes the settings of a subject, a schema context (namespace) or the whole registry, so that the inherited or
     /// default settings apply again.
-    pub async fn reset(
-        &self,
-        scope: &str,
+    pub fn reset<'a>(
+        &'a self,
+        scope: &'a str,
         which: Settings,
         deadline: Option<Monotonic>,
-    ) -> Result<(), SchemaRefusal> {
-        let keys: &[&str] = match which {
-            Settings::Compatibility => &CONFIG_KEYS,
-            Settings::Mode => &[MODE],
-        };
-        let reset = |_: &Schemas, configs: &mut BTreeMap<String, String>| {
-            let is_set = keys
-                .iter()
-                .filter(|key| configs.remove(**key).is_some())
-                .count()
-                > 0;
+    ) -> BoxFuture<'a, Result<(), SchemaRefusal>> {
+        Box::pin(async move {
+            let keys: &[&str] = match which {
+                Settings::Compatibility => &CONFIG_KEYS,
+                Settings::Mode => &[MODE],
+            };
+            let reset = |_: &Schemas, configs: &mut BTreeMap<String, String>| {
+                let is_set = keys
+                    .iter()
+                    .filter(|key| configs.remove(**key).is_some())
+                    .count()
+                    > 0;
 
-            if is_set || is_for_all(scope) {
-                Ok(())
-            } else {
-                Err(SchemaRefusal::SubjectNotFound(scope.to_owned()))
-            }
-        };
+                if is_set || is_for_all(scope) {
+                    Ok(())
+                } else {
+                    Err(SchemaRefusal::SubjectNotFound(scope.to_owned()))
+                }
+            };
 
-        self.set(scope, reset, deadline).await
+            self.set(scope, reset, deadline).await
+        })
     }
 
     async fn set(

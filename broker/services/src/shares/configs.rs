@@ -10,6 +10,7 @@ use crate::cluster::TopicError;
 use crate::cluster::configs::{ConfigChange, ConfigOwner};
 use crate::limits::SHARE_LOOKUP_WAIT;
 use crate::request::RequestContext;
+use futures_util::future::BoxFuture;
 use raftline_proto::access::{Operation, Resource};
 use raftline_shard::controller::group_configs::authors::{
     AUTHOR, AUTHORS_LEVEL, Author, DEAD_LETTER_CONFIGS, is_author,
@@ -37,30 +38,32 @@ impl ShareGroups {
     ///
     /// # Errors
     /// Fails if a change is invalid, or would make the broker read or write a topic that the client may not.
-    pub async fn alter_configs(
-        self: &Arc<Self>,
-        context: &RequestContext,
-        group: &str,
+    pub fn alter_configs<'a>(
+        self: &'a Arc<Self>,
+        context: &'a RequestContext,
+        group: &'a str,
         mut changes: Vec<(String, ConfigChange)>,
         validate_only: bool,
-    ) -> Result<(), GroupConfigError> {
-        changes.retain(|(name, _)| !is_author(name));
-        let affects_letters = changes
-            .iter()
-            .any(|(name, _)| DEAD_LETTER_CONFIGS.contains(&name.as_str()));
-        if affects_letters && let Some(author) = self.admission.author(context) {
-            Box::pin(self.require_topics(context, group, &changes))
-                .await
-                .map_err(GroupConfigError::Denied)?;
-            if self.links.view.image().feature_level >= AUTHORS_LEVEL {
-                changes.push((AUTHOR.into(), ConfigChange::Set(author.encode())));
+    ) -> BoxFuture<'a, Result<(), GroupConfigError>> {
+        Box::pin(async move {
+            changes.retain(|(name, _)| !is_author(name));
+            let affects_letters = changes
+                .iter()
+                .any(|(name, _)| DEAD_LETTER_CONFIGS.contains(&name.as_str()));
+            if affects_letters && let Some(author) = self.admission.author(context) {
+                Box::pin(self.require_topics(context, group, &changes))
+                    .await
+                    .map_err(GroupConfigError::Denied)?;
+                if self.links.view.image().feature_level >= AUTHORS_LEVEL {
+                    changes.push((AUTHOR.into(), ConfigChange::Set(author.encode())));
+                }
             }
-        }
 
-        self.cluster
-            .alter_configs(ConfigOwner::Group(group), changes, validate_only)
-            .await
-            .map_err(GroupConfigError::Refused)
+            self.cluster
+                .alter_configs(ConfigOwner::Group(group), changes, validate_only)
+                .await
+                .map_err(GroupConfigError::Refused)
+        })
     }
 
     /// Checks a queue's dead letters against the current permissions of its configs' authors. Returns the cause if none

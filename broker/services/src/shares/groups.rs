@@ -6,7 +6,7 @@ use crate::limits::{
     SHARE_CALLS_AT_ONCE, SHARE_HEARTBEAT_GRACE, SHARE_LOOKUP_WAIT, SHARE_PREPARE_WAIT,
     SHARE_TOPIC_POLL_INTERVAL,
 };
-use futures_util::future::join_all;
+use futures_util::future::{BoxFuture, join_all};
 use futures_util::{StreamExt, stream};
 use raftline_coordinators::consumer_groups::types::{GroupError, GroupRequest, OffsetCommit};
 use raftline_coordinators::shares::limits::STALL_TIME_MIN;
@@ -90,56 +90,58 @@ impl ShareGroups {
     ///
     /// # Errors
     /// Returns the coordinator's error.
-    pub async fn heartbeat(
-        self: &Arc<Self>,
-        group: &str,
+    pub fn heartbeat<'a>(
+        self: &'a Arc<Self>,
+        group: &'a str,
         mut heartbeat: Heartbeat,
-    ) -> Result<ShareMembership, Failure> {
-        let settings = self.group_settings(group);
-        let millis = |time: Duration| u32::try_from(time.as_millis()).unwrap_or(u32::MAX);
-        heartbeat.session_timeout_ms = millis(settings.session_timeout);
-        if let Some(spread) = &mut heartbeat.spread {
-            spread.silence_ms = millis(settings.heartbeat_interval + SHARE_HEARTBEAT_GRACE);
-            spread.stall_ms = millis(settings.lock_duration.max(STALL_TIME_MIN));
-        }
+    ) -> BoxFuture<'a, Result<ShareMembership, Failure>> {
+        Box::pin(async move {
+            let settings = self.group_settings(group);
+            let millis = |time: Duration| u32::try_from(time.as_millis()).unwrap_or(u32::MAX);
+            heartbeat.session_timeout_ms = millis(settings.session_timeout);
+            if let Some(spread) = &mut heartbeat.spread {
+                spread.silence_ms = millis(settings.heartbeat_interval + SHARE_HEARTBEAT_GRACE);
+                spread.stall_ms = millis(settings.lock_duration.max(STALL_TIME_MIN));
+            }
 
-        let joins = heartbeat.member_epoch == 0;
-        let operation = Operation::Heartbeat(heartbeat);
-        let answer = if joins {
-            self.ask_creating(group, operation).await
-        } else {
-            self.ask(group, operation, false).await
-        };
-        let Response::Membership(membership) = answer? else {
-            return Err(unexpected());
-        };
+            let joins = heartbeat.member_epoch == 0;
+            let operation = Operation::Heartbeat(heartbeat);
+            let answer = if joins {
+                self.ask_creating(group, operation).await
+            } else {
+                self.ask(group, operation, false).await
+            };
+            let Response::Membership(membership) = answer? else {
+                return Err(unexpected());
+            };
 
-        let preparing = stream::iter(membership.unprepared).for_each_concurrent(
-            SHARE_CALLS_AT_ONCE,
-            |partition| async move {
-                let call = Call::Prepare(QueueName {
-                    group: group.into(),
-                    partition: Some(partition),
-                });
-                // If this fails, the first fetch fixes the start offset.
-                if let Ok((_, target)) = self.locate(partition) {
-                    drop(self.deliver(target, &call).await);
-                }
-            },
-        );
+            let preparing = stream::iter(membership.unprepared).for_each_concurrent(
+                SHARE_CALLS_AT_ONCE,
+                |partition| async move {
+                    let call = Call::Prepare(QueueName {
+                        group: group.into(),
+                        partition: Some(partition),
+                    });
+                    // If this fails, the first fetch fixes the start offset.
+                    if let Ok((_, target)) = self.locate(partition) {
+                        drop(self.deliver(target, &call).await);
+                    }
+                },
+            );
 
-        drop(timeout(SHARE_PREPARE_WAIT, preparing).await);
-        let interval_max = if membership.awaits_topic {
-            SHARE_TOPIC_POLL_INTERVAL
-        } else {
-            Duration::MAX
-        };
-        let heartbeat_interval = settings.heartbeat_interval.min(interval_max);
+            drop(timeout(SHARE_PREPARE_WAIT, preparing).await);
+            let interval_max = if membership.awaits_topic {
+                SHARE_TOPIC_POLL_INTERVAL
+            } else {
+                Duration::MAX
+            };
+            let heartbeat_interval = settings.heartbeat_interval.min(interval_max);
 
-        Ok(ShareMembership {
-            member_epoch: membership.member_epoch,
-            heartbeat_interval,
-            assignment: membership.assignment,
+            Ok(ShareMembership {
+                member_epoch: membership.member_epoch,
+                heartbeat_interval,
+                assignment: membership.assignment,
+            })
         })
     }
 
@@ -166,56 +168,67 @@ impl ShareGroups {
     ///
     /// # Errors
     /// Fails if the group does not exist, or has no coordinator.
-    pub async fn describe(self: &Arc<Self>, group: &str) -> Result<Description, Failure> {
-        let _building = self.descriptions.acquire().await;
-        match self
-            .ask(group, Operation::Describe(Empty {}), false)
-            .await?
-        {
-            Response::Description(description) => Ok(description),
-            _ => Err(unexpected()),
-        }
+    pub fn describe<'a>(
+        self: &'a Arc<Self>,
+        group: &'a str,
+    ) -> BoxFuture<'a, Result<Description, Failure>> {
+        Box::pin(async move {
+            let _building = self.descriptions.acquire().await;
+            match self
+                .ask(group, Operation::Describe(Empty {}), false)
+                .await?
+            {
+                Response::Description(description) => Ok(description),
+                _ => Err(unexpected()),
+            }
+        })
     }
 
     /// Adds the state of each partition's log to a group's progress, sorted by topic name and partition. Partitions of
     /// deleted topics are omitted.
-    pub async fn statuses(self: &Arc<Self>, description: &Description) -> Vec<PartitionStatus> {
-        let deadline = tokio::time::Instant::now() + SHARE_LOOKUP_WAIT;
-        let inspect = |(partition, head): (Partition, Head)| async move {
-            let (topic, target) = self.locate(partition).ok()?;
-            let call = Call::Inspect(Inspect {
-                partition: Some(partition),
-                offset: head.start,
-            });
-            let log = match tokio::time::timeout_at(deadline, self.deliver(target, &call)).await {
-                Ok(Ok(Response::Position(position))) => Some(position),
-                _ => None,
+    pub fn statuses<'a>(
+        self: &'a Arc<Self>,
+        description: &'a Description,
+    ) -> BoxFuture<'a, Vec<PartitionStatus>> {
+        Box::pin(async move {
+            let deadline = tokio::time::Instant::now() + SHARE_LOOKUP_WAIT;
+            let inspect = |(partition, head): (Partition, Head)| async move {
+                let (topic, target) = self.locate(partition).ok()?;
+                let call = Call::Inspect(Inspect {
+                    partition: Some(partition),
+                    offset: head.start,
+                });
+                let log = match tokio::time::timeout_at(deadline, self.deliver(target, &call)).await
+                {
+                    Ok(Ok(Response::Position(position))) => Some(position),
+                    _ => None,
+                };
+
+                Some(PartitionStatus {
+                    topic: topic.name.clone(),
+                    partition,
+                    head,
+                    log,
+                })
             };
 
-            Some(PartitionStatus {
-                topic: topic.name.clone(),
-                partition,
-                head,
-                log,
-            })
-        };
+            let heads: Vec<_> = description
+                .partitions
+                .iter()
+                .filter_map(|it| it.partition.zip(it.head))
+                .collect();
+            let found: Vec<_> = stream::iter(heads)
+                .map(inspect)
+                .buffer_unordered(SHARE_CALLS_AT_ONCE)
+                .collect()
+                .await;
+            let mut statuses: Vec<_> = found.into_iter().flatten().collect();
 
-        let heads: Vec<_> = description
-            .partitions
-            .iter()
-            .filter_map(|it| it.partition.zip(it.head))
-            .collect();
-        let found: Vec<_> = stream::iter(heads)
-            .map(inspect)
-            .buffer_unordered(SHARE_CALLS_AT_ONCE)
-            .collect()
-            .await;
-        let mut statuses: Vec<_> = found.into_iter().flatten().collect();
-
-        statuses.sort_by(|one, other| {
-            (&one.topic, one.partition.index).cmp(&(&other.topic, other.partition.index))
-        });
-        statuses
+            statuses.sort_by(|one, other| {
+                (&one.topic, one.partition.index).cmp(&(&other.topic, other.partition.index))
+            });
+            statuses
+        })
     }
 
     /// Lists the groups of all coordinators, sorted by id.
@@ -239,46 +252,48 @@ impl ShareGroups {
     ///
     /// # Errors
     /// Fails if the group has members, or has no coordinator.
-    pub async fn reset(
-        self: &Arc<Self>,
-        group: &str,
-        starts: &[(Partition, u64)],
-    ) -> Result<(), Failure> {
-        let change = || {
-            let name = |partition: &Partition| {
-                self.locate(*partition)
-                    .map(|(topic, _)| topic.name.clone())
-                    .unwrap_or_default()
-            };
-            let offsets = starts.iter().map(|(partition, offset)| {
-                (
-                    format!("{}/{}", name(partition), partition.index),
-                    json!(offset),
+    pub fn reset<'a>(
+        self: &'a Arc<Self>,
+        group: &'a str,
+        starts: &'a [(Partition, u64)],
+    ) -> BoxFuture<'a, Result<(), Failure>> {
+        Box::pin(async move {
+            let change = || {
+                let name = |partition: &Partition| {
+                    self.locate(*partition)
+                        .map(|(topic, _)| topic.name.clone())
+                        .unwrap_or_default()
+                };
+                let offsets = starts.iter().map(|(partition, offset)| {
+                    (
+                        format!("{}/{}", name(partition), partition.index),
+                        json!(offset),
+                    )
+                });
+
+                changes::one(
+                    "reset-offsets",
+                    format!("group:{group}"),
+                    json!({ "offsets": offsets.collect::<serde_json::Map<_, _>>() }),
                 )
-            });
+            };
 
-            changes::one(
-                "reset-offsets",
-                format!("group:{group}"),
-                json!({ "offsets": offsets.collect::<serde_json::Map<_, _>>() }),
+            let starts = starts
+                .iter()
+                .map(|&(partition, offset)| Start {
+                    partition: Some(partition),
+                    offset,
+                })
+                .collect();
+
+            audit::recorded(
+                change,
+                self.ask_creating(group, Operation::Reset(Reset { starts })),
+                changes::outcome,
             )
-        };
-
-        let starts = starts
-            .iter()
-            .map(|&(partition, offset)| Start {
-                partition: Some(partition),
-                offset,
-            })
-            .collect();
-
-        audit::recorded(
-            change,
-            self.ask_creating(group, Operation::Reset(Reset { starts })),
-            changes::outcome,
-        )
-        .await
-        .map(drop)
+            .await
+            .map(drop)
+        })
     }
 
     /// Sets start offsets for a cluster link, and creates the group if necessary.
@@ -299,44 +314,48 @@ impl ShareGroups {
     ///
     /// # Errors
     /// Fails if the group does not exist, has members, or has no coordinator.
-    pub async fn delete_offsets(
-        self: &Arc<Self>,
-        group: &str,
-        topics: &[String],
-    ) -> Result<(), Failure> {
-        let change = || {
-            changes::one(
-                "delete-offsets",
-                format!("group:{group}"),
-                json!({ "topics": topics }),
-            )
-        };
+    pub fn delete_offsets<'a>(
+        self: &'a Arc<Self>,
+        group: &'a str,
+        topics: &'a [String],
+    ) -> BoxFuture<'a, Result<(), Failure>> {
+        Box::pin(async move {
+            let change = || {
+                changes::one(
+                    "delete-offsets",
+                    format!("group:{group}"),
+                    json!({ "topics": topics }),
+                )
+            };
 
-        let deleting = self.ask(
-            group,
-            Operation::Forget(Forget {
-                topics: topics.to_vec(),
-            }),
-            false,
-        );
-        audit::recorded(change, deleting, changes::outcome)
-            .await
-            .map(drop)
+            let deleting = self.ask(
+                group,
+                Operation::Forget(Forget {
+                    topics: topics.to_vec(),
+                }),
+                false,
+            );
+            audit::recorded(change, deleting, changes::outcome)
+                .await
+                .map(drop)
+        })
     }
 
     /// Deletes a group without members, and audits that. As in Kafka, its configs remain.
     ///
     /// # Errors
     /// Fails like [`ShareGroups::delete_offsets`].
-    pub async fn delete(self: &Arc<Self>, group: &str) -> Result<(), Failure> {
-        let change = || changes::one("delete-group", format!("group:{group}"), json!({}));
-        audit::recorded(
-            change,
-            self.ask(group, Operation::Delete(Empty {}), false),
-            changes::outcome,
-        )
-        .await
-        .map(drop)
+    pub fn delete<'a>(self: &'a Arc<Self>, group: &'a str) -> BoxFuture<'a, Result<(), Failure>> {
+        Box::pin(async move {
+            let change = || changes::one("delete-group", format!("group:{group}"), json!({}));
+            audit::recorded(
+                change,
+                self.ask(group, Operation::Delete(Empty {}), false),
+                changes::outcome,
+            )
+            .await
+            .map(drop)
+        })
     }
 
     /// Returns the bounds of a partition that this broker leads, and the timestamp at `offset`.

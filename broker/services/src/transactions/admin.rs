@@ -5,6 +5,7 @@ use crate::audit::{self, changes};
 use crate::limits::TRANSACTION_REQUEST_TIMEOUT;
 use crate::machines::router::Attempt;
 use crate::partitions::OutReply;
+use futures_util::future::BoxFuture;
 use raftline_coordinators::consumer_groups::types::{
     GroupError, GroupRequest, GroupResponse, PendingProducer,
 };
@@ -53,35 +54,37 @@ impl TransactionCoordinators {
     ///
     /// # Errors
     /// Fails with a retriable error if a coordinator within reach does not answer.
-    pub async fn list(
+    pub fn list(
         &self,
         states: Vec<TransactionState>,
         reach: Reach,
-    ) -> Result<Vec<TransactionListing>, TransactionError> {
-        let _building = self.descriptions.acquire().await;
-        let request = TransactionRequest::List(states);
-        let mut found = Vec::new();
-        let deadline = self.links.clock.after(TRANSACTION_REQUEST_TIMEOUT);
-        if self.topic().is_none() && self.links.view.may_lack_topics(self.links.own) {
-            return Err(TransactionError::Loading);
-        }
-
-        for group in self.coordinator_groups() {
-            let answer = match reach {
-                Reach::Local => self.ask_here(group, request.clone()).await,
-                Reach::Anywhere => self.deliver(group, &request, deadline).await,
-            };
-
-            match answer {
-                Ok(TransactionResponse::Listed(listed)) => found.extend(listed),
-                Err(TransactionError::NotCoordinator) if reach == Reach::Local => {}
-                Ok(_) => return Err(TransactionError::Unavailable),
-                Err(error) => return Err(error),
+    ) -> BoxFuture<'_, Result<Vec<TransactionListing>, TransactionError>> {
+        Box::pin(async move {
+            let _building = self.descriptions.acquire().await;
+            let request = TransactionRequest::List(states);
+            let mut found = Vec::new();
+            let deadline = self.links.clock.after(TRANSACTION_REQUEST_TIMEOUT);
+            if self.topic().is_none() && self.links.view.may_lack_topics(self.links.own) {
+                return Err(TransactionError::Loading);
             }
-        }
 
-        found.sort_unstable_by(|left, right| left.id.cmp(&right.id));
-        Ok(found)
+            for group in self.coordinator_groups() {
+                let answer = match reach {
+                    Reach::Local => self.ask_here(group, request.clone()).await,
+                    Reach::Anywhere => self.deliver(group, &request, deadline).await,
+                };
+
+                match answer {
+                    Ok(TransactionResponse::Listed(listed)) => found.extend(listed),
+                    Err(TransactionError::NotCoordinator) if reach == Reach::Local => {}
+                    Ok(_) => return Err(TransactionError::Unavailable),
+                    Err(error) => return Err(error),
+                }
+            }
+
+            found.sort_unstable_by(|left, right| left.id.cmp(&right.id));
+            Ok(found)
+        })
     }
 
     /// Aborts an id's ongoing transaction through its coordinator, as a timeout would, and audits that.
@@ -112,56 +115,59 @@ impl TransactionCoordinators {
     /// # Errors
     /// `InvalidState` if the producer has no open transaction there, `Fenced` if it has another epoch, or a retriable
     /// error.
-    pub async fn abort_in_partition(
-        &self,
-        partition: &Participant,
+    pub fn abort_in_partition<'a>(
+        &'a self,
+        partition: &'a Participant,
         producer: Producer,
         coordinator_epoch: u32,
-    ) -> Result<(), TransactionError> {
-        if is_internal(&partition.topic) && partition.topic != GROUPS.name {
-            return Err(TransactionError::InvalidState);
-        }
-
-        // A marker would take one of the source's offsets.
-        let topic = self.cluster.topic(&partition.topic);
-        if topic.is_some_and(|topic| topic.is_linked()) {
-            return Err(TransactionError::InvalidState);
-        }
-
-        let marker = Marker {
-            outcome: Outcome::Abort,
-            serial: Serial::NONE,
-            coordinator_epoch,
-        };
-        let call = partition.marker_call(MarkerWrite {
-            producer,
-            marker,
-            raises_epoch: false,
-        });
-
-        let attempt = |_| async {
-            match self.markers.send(call).await {
-                Err(error) if error.is_retriable() => Attempt::Elsewhere {
-                    refusal: Err(error),
-                    leader: None,
-                },
-                answer => Attempt::Decided(answer),
+    ) -> BoxFuture<'a, Result<(), TransactionError>> {
+        Box::pin(async move {
+            if is_internal(&partition.topic) && partition.topic != GROUPS.name {
+                return Err(TransactionError::InvalidState);
             }
-        };
 
-        let aborting = self
-            .router
-            .deliver(self.links.clock.after(TRANSACTION_REQUEST_TIMEOUT), attempt);
-        let details = || json!({ "partition": partition.partition, "producer_id": producer.id.0 });
-        let change = || {
-            changes::one(
-                "abort-transaction",
-                format!("topic:{}", partition.topic),
-                details(),
-            )
-        };
+            // A marker would take one of the source's offsets.
+            let topic = self.cluster.topic(&partition.topic);
+            if topic.is_some_and(|topic| topic.is_linked()) {
+                return Err(TransactionError::InvalidState);
+            }
 
-        audit::recorded(change, aborting, audited_outcome).await
+            let marker = Marker {
+                outcome: Outcome::Abort,
+                serial: Serial::NONE,
+                coordinator_epoch,
+            };
+            let call = partition.marker_call(MarkerWrite {
+                producer,
+                marker,
+                raises_epoch: false,
+            });
+
+            let attempt = |_| async {
+                match self.markers.send(call).await {
+                    Err(error) if error.is_retriable() => Attempt::Elsewhere {
+                        refusal: Err(error),
+                        leader: None,
+                    },
+                    answer => Attempt::Decided(answer),
+                }
+            };
+
+            let aborting = self
+                .router
+                .deliver(self.links.clock.after(TRANSACTION_REQUEST_TIMEOUT), attempt);
+            let details =
+                || json!({ "partition": partition.partition, "producer_id": producer.id.0 });
+            let change = || {
+                changes::one(
+                    "abort-transaction",
+                    format!("topic:{}", partition.topic),
+                    details(),
+                )
+            };
+
+            audit::recorded(change, aborting, audited_outcome).await
+        })
     }
 
     /// Returns the producers of a partition that this broker leads.
