@@ -10,7 +10,7 @@ _list:
 check:
     cargo fmt --all -- --check
     cargo clippy --quiet --workspace --all-targets -- -D warnings
-    cargo test --quiet --workspace --lib
+    tests/run --lib
 
 # Apply clippy's fixes, and format the code
 fix:
