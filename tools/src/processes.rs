@@ -34,6 +34,11 @@ pub const HTTP: &str = "127.0.0.1:9292";
 /// Reserves the HTTP port by binding the UDP port with the same number. Checking the TCP port is not enough, because it
 /// looks free to another demo until the broker has started.
 fn free_http() -> Option<UdpSocket> {
+    // Without this feature, the broker has no HTTP API.
+    if !cfg!(feature = "full") {
+        return None;
+    }
+
     let twin = UdpSocket::bind(HTTP).ok()?;
     TcpListener::bind(HTTP).ok().map(|_| twin)
 }
