@@ -213,7 +213,7 @@ impl TransactionCoordinators {
                     return answer;
                 }
 
-                let id = Box::pin(self.cluster.producer_id()).await;
+                let id = self.cluster.producer_id().await;
                 spare = Some(ProducerId(id.or(Err(TransactionError::Unavailable))?));
             }
         })

@@ -86,7 +86,7 @@ impl Table {
                         Err(status) => classify(&self.name, &status),
                     },
                     // A write that cannot be resent keeps waiting, because only this broker can report its outcome.
-                    () = Box::pin(self.cluster.wait_until_unresponsive(&address)), if resend == Resend::Always => {
+                    () = self.cluster.wait_until_unresponsive(&address), if resend == Resend::Always => {
                         CallFailure::MaybeExecuted("the broker does not respond".to_owned())
                     }
                     () = tokio::time::sleep_until(deadline) => CallFailure::MaybeExecuted("no answer within the request timeout".to_owned()),
