@@ -192,12 +192,10 @@ impl ClientIdentity {
             }
         }
 
-        let login = Box::pin(
-            broker
-                .admission
-                .log_in(request, Evidence::of_header(header)),
-        )
-        .await?;
+        let login = broker
+            .admission
+            .log_in(request, Evidence::of_header(header))
+            .await?;
         *self.last.lock() = Some((Secret::new(String::from_utf8_lossy(header)), login.clone()));
         self.trusted.cancel();
         Ok(login)
