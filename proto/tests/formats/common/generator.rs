@@ -98,7 +98,7 @@ pub fn generate(into: &Path) -> Result<(), Box<dyn Error>> {
 /// Rewrites the server traits so that their methods return `impl Future`, and can be implemented by a plain `async fn`.
 ///
 /// `#[async_trait]` gives each method lifetime bounds, which disable the compiler's cache of proofs. Each handler would
-/// then prove anew that the whole broker is `Sync`, and that takes most of the time for checking the gRPC API.
+/// then prove again that the whole broker is `Sync`, and that takes most of the time for checking the gRPC API.
 fn without_async_trait(code: &str) -> String {
     let mut output = String::new();
     let mut is_in_trait = false;
