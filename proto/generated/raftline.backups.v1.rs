@@ -445,14 +445,13 @@ pub mod backups_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static(
                 "/raftline.backups.v1.Backups/CreateBackup",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("raftline.backups.v1.Backups", "CreateBackup"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path).await
         }
         /// Lists the backups, oldest first.
         pub async fn list_backups(
@@ -470,14 +469,13 @@ pub mod backups_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static(
                 "/raftline.backups.v1.Backups/ListBackups",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("raftline.backups.v1.Backups", "ListBackups"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path).await
         }
         /// Returns a backup's contents, and the topics that it leaves out.
         pub async fn describe_backup(
@@ -495,7 +493,6 @@ pub mod backups_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static(
                 "/raftline.backups.v1.Backups/DescribeBackup",
             );
@@ -504,7 +501,7 @@ pub mod backups_client {
                 .insert(
                     GrpcMethod::new("raftline.backups.v1.Backups", "DescribeBackup"),
                 );
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path).await
         }
         /// Returns the progress of uploads, without contacting the bucket.
         pub async fn describe_bucket(
@@ -522,7 +519,6 @@ pub mod backups_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static(
                 "/raftline.backups.v1.Backups/DescribeBucket",
             );
@@ -531,7 +527,7 @@ pub mod backups_client {
                 .insert(
                     GrpcMethod::new("raftline.backups.v1.Backups", "DescribeBucket"),
                 );
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path).await
         }
         /// Checks some objects, and compares them with the leaders' replicas. Repeat the call with the returned cursor until
         /// `done` is set.
@@ -550,14 +546,13 @@ pub mod backups_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static(
                 "/raftline.backups.v1.Backups/VerifyBucket",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("raftline.backups.v1.Backups", "VerifyBucket"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path).await
         }
         /// Deletes expired backups and unused objects now. Poll as for CreateBackup, until `done` is set.
         pub async fn clean_bucket(
@@ -575,14 +570,13 @@ pub mod backups_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static(
                 "/raftline.backups.v1.Backups/CleanBucket",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("raftline.backups.v1.Backups", "CleanBucket"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path).await
         }
         /// Creates a topic, which the brokers then fill from a backup. It is read-only until they have finished.
         pub async fn restore_topic(
@@ -600,14 +594,13 @@ pub mod backups_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static(
                 "/raftline.backups.v1.Backups/RestoreTopic",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("raftline.backups.v1.Backups", "RestoreTopic"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path).await
         }
         /// Returns the progress of a topic's restore.
         pub async fn describe_topic_restore(
@@ -625,7 +618,6 @@ pub mod backups_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static(
                 "/raftline.backups.v1.Backups/DescribeTopicRestore",
             );
@@ -637,7 +629,7 @@ pub mod backups_client {
                         "DescribeTopicRestore",
                     ),
                 );
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path).await
         }
     }
 }
@@ -828,7 +820,7 @@ pub mod backups_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = CreateBackupSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let (codec, method) = crate::unary::boxed(method);
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -873,7 +865,7 @@ pub mod backups_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ListBackupsSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let (codec, method) = crate::unary::boxed(method);
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -918,7 +910,7 @@ pub mod backups_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = DescribeBackupSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let (codec, method) = crate::unary::boxed(method);
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -963,7 +955,7 @@ pub mod backups_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = DescribeBucketSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let (codec, method) = crate::unary::boxed(method);
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -1008,7 +1000,7 @@ pub mod backups_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = VerifyBucketSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let (codec, method) = crate::unary::boxed(method);
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -1053,7 +1045,7 @@ pub mod backups_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = CleanBucketSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let (codec, method) = crate::unary::boxed(method);
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -1098,7 +1090,7 @@ pub mod backups_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = RestoreTopicSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let (codec, method) = crate::unary::boxed(method);
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -1144,7 +1136,7 @@ pub mod backups_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = DescribeTopicRestoreSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let (codec, method) = crate::unary::boxed(method);
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,

@@ -661,14 +661,13 @@ pub mod links_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static(
                 "/raftline.links.v1.Links/CheckLink",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("raftline.links.v1.Links", "CheckLink"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path).await
         }
         /// Creates a link, whose topics appear shortly afterwards. Repeating the same request succeeds.
         pub async fn create_link(
@@ -686,14 +685,13 @@ pub mod links_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static(
                 "/raftline.links.v1.Links/CreateLink",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("raftline.links.v1.Links", "CreateLink"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path).await
         }
         /// Changes a link's settings. A topic that is already linked stays linked, even if the new patterns do not match it.
         pub async fn update_link(
@@ -711,14 +709,13 @@ pub mod links_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static(
                 "/raftline.links.v1.Links/UpdateLink",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("raftline.links.v1.Links", "UpdateLink"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path).await
         }
         /// Lists the links by name.
         pub async fn list_links(
@@ -736,14 +733,13 @@ pub mod links_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static(
                 "/raftline.links.v1.Links/ListLinks",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("raftline.links.v1.Links", "ListLinks"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path).await
         }
         /// Returns a link's progress and problems, without contacting the source.
         pub async fn describe_link(
@@ -761,14 +757,13 @@ pub mod links_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static(
                 "/raftline.links.v1.Links/DescribeLink",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("raftline.links.v1.Links", "DescribeLink"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path).await
         }
         /// Stops copying records and metadata. The topics stay read-only.
         pub async fn pause_link(
@@ -786,14 +781,13 @@ pub mod links_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static(
                 "/raftline.links.v1.Links/PauseLink",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("raftline.links.v1.Links", "PauseLink"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path).await
         }
         /// Resumes a paused link, and makes its stopped partitions try again.
         pub async fn resume_link(
@@ -811,14 +805,13 @@ pub mod links_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static(
                 "/raftline.links.v1.Links/ResumeLink",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("raftline.links.v1.Links", "ResumeLink"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path).await
         }
         /// Compares a part of one partition with the source. Repeat the call with the returned cursor until `done` is set.
         pub async fn verify_link(
@@ -836,14 +829,13 @@ pub mod links_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static(
                 "/raftline.links.v1.Links/VerifyLink",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("raftline.links.v1.Links", "VerifyLink"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path).await
         }
         /// Makes topics writable if nothing would be lost. Repeat the call until the state is DONE. Once the state is ENDING,
         /// the controller finishes without the caller.
@@ -862,14 +854,13 @@ pub mod links_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static(
                 "/raftline.links.v1.Links/PromoteLink",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("raftline.links.v1.Links", "PromoteLink"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path).await
         }
         /// Makes topics writable without contacting the source. Records that are not copied yet are lost. Poll as above.
         pub async fn failover_link(
@@ -887,14 +878,13 @@ pub mod links_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static(
                 "/raftline.links.v1.Links/FailoverLink",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("raftline.links.v1.Links", "FailoverLink"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path).await
         }
         /// Turns a promoted link between two Raftline clusters around, without copying again:
         ///
@@ -919,14 +909,13 @@ pub mod links_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static(
                 "/raftline.links.v1.Links/ReverseLink",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("raftline.links.v1.Links", "ReverseLink"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path).await
         }
         /// Deletes a link. Each of its topics must be promoted, failed over or deleted first.
         pub async fn delete_link(
@@ -944,14 +933,13 @@ pub mod links_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static(
                 "/raftline.links.v1.Links/DeleteLink",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("raftline.links.v1.Links", "DeleteLink"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path).await
         }
     }
 }
@@ -1172,7 +1160,7 @@ pub mod links_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = CheckLinkSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let (codec, method) = crate::unary::boxed(method);
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -1215,7 +1203,7 @@ pub mod links_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = CreateLinkSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let (codec, method) = crate::unary::boxed(method);
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -1258,7 +1246,7 @@ pub mod links_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = UpdateLinkSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let (codec, method) = crate::unary::boxed(method);
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -1301,7 +1289,7 @@ pub mod links_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ListLinksSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let (codec, method) = crate::unary::boxed(method);
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -1346,7 +1334,7 @@ pub mod links_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = DescribeLinkSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let (codec, method) = crate::unary::boxed(method);
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -1389,7 +1377,7 @@ pub mod links_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = PauseLinkSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let (codec, method) = crate::unary::boxed(method);
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -1432,7 +1420,7 @@ pub mod links_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ResumeLinkSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let (codec, method) = crate::unary::boxed(method);
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -1475,7 +1463,7 @@ pub mod links_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = VerifyLinkSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let (codec, method) = crate::unary::boxed(method);
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -1518,7 +1506,7 @@ pub mod links_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = PromoteLinkSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let (codec, method) = crate::unary::boxed(method);
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -1561,7 +1549,7 @@ pub mod links_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = FailoverLinkSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let (codec, method) = crate::unary::boxed(method);
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -1604,7 +1592,7 @@ pub mod links_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ReverseLinkSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let (codec, method) = crate::unary::boxed(method);
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -1647,7 +1635,7 @@ pub mod links_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = DeleteLinkSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let (codec, method) = crate::unary::boxed(method);
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,

@@ -2084,14 +2084,13 @@ pub mod peer_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static(
                 "/raftline.peer.v1.Peer/Coordinate",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("raftline.peer.v1.Peer", "Coordinate"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path).await
         }
     }
 }
@@ -2217,7 +2216,7 @@ pub mod peer_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = CoordinateSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let (codec, method) = crate::unary::boxed(method);
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -2371,7 +2370,6 @@ pub mod forwarding_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static(
                 "/raftline.peer.v1.Forwarding/AskConsumerGroup",
             );
@@ -2380,7 +2378,7 @@ pub mod forwarding_client {
                 .insert(
                     GrpcMethod::new("raftline.peer.v1.Forwarding", "AskConsumerGroup"),
                 );
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path).await
         }
         /// Lists the consumer groups that this broker coordinates.
         pub async fn list_consumer_groups(
@@ -2398,7 +2396,6 @@ pub mod forwarding_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static(
                 "/raftline.peer.v1.Forwarding/ListConsumerGroups",
             );
@@ -2407,7 +2404,7 @@ pub mod forwarding_client {
                 .insert(
                     GrpcMethod::new("raftline.peer.v1.Forwarding", "ListConsumerGroups"),
                 );
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path).await
         }
         /// Starts a leadership transfer for a partition that this broker leads.
         pub async fn transfer_leadership(
@@ -2425,7 +2422,6 @@ pub mod forwarding_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static(
                 "/raftline.peer.v1.Forwarding/TransferLeadership",
             );
@@ -2434,7 +2430,7 @@ pub mod forwarding_client {
                 .insert(
                     GrpcMethod::new("raftline.peer.v1.Forwarding", "TransferLeadership"),
                 );
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path).await
         }
         /// Returns this broker's copy of the metadata, as the parts of a snapshot.
         pub async fn read_metadata(
@@ -2474,14 +2470,13 @@ pub mod forwarding_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static(
                 "/raftline.peer.v1.Forwarding/ReadEnds",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("raftline.peer.v1.Forwarding", "ReadEnds"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path).await
         }
         /// Returns the Raft terms of all replicas on this broker, for a peer that has lost its saved terms and votes.
         /// UNAVAILABLE while any term is unknown. Since feature level 7.
@@ -2497,14 +2492,13 @@ pub mod forwarding_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static(
                 "/raftline.peer.v1.Forwarding/ReadTerms",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("raftline.peer.v1.Forwarding", "ReadTerms"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path).await
         }
         /// Returns the cluster state that a joining broker needs. FAILED_PRECONDITION if it cannot join yet. Since feature level 6.
         pub async fn describe_members(
@@ -2522,7 +2516,6 @@ pub mod forwarding_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static(
                 "/raftline.peer.v1.Forwarding/DescribeMembers",
             );
@@ -2531,7 +2524,7 @@ pub mod forwarding_client {
                 .insert(
                     GrpcMethod::new("raftline.peer.v1.Forwarding", "DescribeMembers"),
                 );
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path).await
         }
         /// Appends to the audit topic, if this broker leads it. UNAVAILABLE if the batch is not known to be committed. Since
         /// feature level 10.
@@ -2550,14 +2543,13 @@ pub mod forwarding_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static(
                 "/raftline.peer.v1.Forwarding/AppendAudit",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("raftline.peer.v1.Forwarding", "AppendAudit"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path).await
         }
         /// Serves another broker's console: returns data about this broker, or writes to a partition that it leads.
         pub async fn inspect(
@@ -2572,14 +2564,13 @@ pub mod forwarding_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static(
                 "/raftline.peer.v1.Forwarding/Inspect",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("raftline.peer.v1.Forwarding", "Inspect"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path).await
         }
         /// Passes requests to this broker's state machines. Replies may overtake each other. Since feature level 11.
         pub async fn ask_machines(
@@ -2815,7 +2806,7 @@ pub mod forwarding_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = AskConsumerGroupSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let (codec, method) = crate::unary::boxed(method);
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -2861,7 +2852,7 @@ pub mod forwarding_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ListConsumerGroupsSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let (codec, method) = crate::unary::boxed(method);
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -2907,7 +2898,7 @@ pub mod forwarding_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = TransferLeadershipSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let (codec, method) = crate::unary::boxed(method);
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -2998,7 +2989,7 @@ pub mod forwarding_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ReadEndsSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let (codec, method) = crate::unary::boxed(method);
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -3043,7 +3034,7 @@ pub mod forwarding_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ReadTermsSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let (codec, method) = crate::unary::boxed(method);
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -3088,7 +3079,7 @@ pub mod forwarding_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = DescribeMembersSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let (codec, method) = crate::unary::boxed(method);
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -3133,7 +3124,7 @@ pub mod forwarding_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = AppendAuditSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let (codec, method) = crate::unary::boxed(method);
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -3178,7 +3169,7 @@ pub mod forwarding_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = InspectSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let (codec, method) = crate::unary::boxed(method);
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,

@@ -442,7 +442,6 @@ pub mod queues_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static(
                 "/raftline.queues.v1.Queues/ShareGroupHeartbeat",
             );
@@ -451,7 +450,7 @@ pub mod queues_client {
                 .insert(
                     GrpcMethod::new("raftline.queues.v1.Queues", "ShareGroupHeartbeat"),
                 );
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path).await
         }
         /// Fetches and acknowledges records of the partitions that this broker leads. The stream holds the locks: when it ends
         /// or its connection breaks, the broker releases its records. After the client has closed its side, the broker answers
@@ -499,14 +498,13 @@ pub mod queues_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static(
                 "/raftline.queues.v1.Queues/ListShareGroups",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("raftline.queues.v1.Queues", "ListShareGroups"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path).await
         }
         /// Returns a group's members and its progress in each partition. Error: GROUP_NOT_FOUND.
         pub async fn describe_share_group(
@@ -524,7 +522,6 @@ pub mod queues_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static(
                 "/raftline.queues.v1.Queues/DescribeShareGroup",
             );
@@ -533,7 +530,7 @@ pub mod queues_client {
                 .insert(
                     GrpcMethod::new("raftline.queues.v1.Queues", "DescribeShareGroup"),
                 );
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path).await
         }
         /// Sets start offsets, forgets the unfinished records of those partitions, and creates the group if necessary. Errors:
         /// GROUP_NOT_EMPTY, GROUP_TYPE_MISMATCH, UNKNOWN_TOPIC_OR_PARTITION.
@@ -552,14 +549,13 @@ pub mod queues_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static(
                 "/raftline.queues.v1.Queues/ResetShareGroup",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("raftline.queues.v1.Queues", "ResetShareGroup"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path).await
         }
         /// Deletes a group's progress in some topics. Errors: GROUP_NOT_FOUND, GROUP_NOT_EMPTY, UNKNOWN_TOPIC_OR_PARTITION.
         pub async fn delete_share_group_offsets(
@@ -577,7 +573,6 @@ pub mod queues_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static(
                 "/raftline.queues.v1.Queues/DeleteShareGroupOffsets",
             );
@@ -589,7 +584,7 @@ pub mod queues_client {
                         "DeleteShareGroupOffsets",
                     ),
                 );
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path).await
         }
         /// Deletes a group and its progress, but not its configs. Errors: GROUP_NOT_FOUND, GROUP_NOT_EMPTY.
         pub async fn delete_share_group(
@@ -607,7 +602,6 @@ pub mod queues_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static(
                 "/raftline.queues.v1.Queues/DeleteShareGroup",
             );
@@ -616,7 +610,7 @@ pub mod queues_client {
                 .insert(
                     GrpcMethod::new("raftline.queues.v1.Queues", "DeleteShareGroup"),
                 );
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path).await
         }
         /// Returns every config of a group, with its default and documentation. The group need not exist.
         pub async fn describe_group_configs(
@@ -634,7 +628,6 @@ pub mod queues_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static(
                 "/raftline.queues.v1.Queues/DescribeGroupConfigs",
             );
@@ -643,7 +636,7 @@ pub mod queues_client {
                 .insert(
                     GrpcMethod::new("raftline.queues.v1.Queues", "DescribeGroupConfigs"),
                 );
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path).await
         }
         /// Sets or resets group configs atomically. The group need not exist. Error: INVALID_CONFIG.
         pub async fn alter_group_configs(
@@ -661,7 +654,6 @@ pub mod queues_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static(
                 "/raftline.queues.v1.Queues/AlterGroupConfigs",
             );
@@ -670,7 +662,7 @@ pub mod queues_client {
                 .insert(
                     GrpcMethod::new("raftline.queues.v1.Queues", "AlterGroupConfigs"),
                 );
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path).await
         }
     }
 }
@@ -869,7 +861,7 @@ pub mod queues_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ShareGroupHeartbeatSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let (codec, method) = crate::unary::boxed(method);
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -960,7 +952,7 @@ pub mod queues_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ListShareGroupsSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let (codec, method) = crate::unary::boxed(method);
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -1005,7 +997,7 @@ pub mod queues_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = DescribeShareGroupSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let (codec, method) = crate::unary::boxed(method);
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -1050,7 +1042,7 @@ pub mod queues_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ResetShareGroupSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let (codec, method) = crate::unary::boxed(method);
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -1098,7 +1090,7 @@ pub mod queues_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = DeleteShareGroupOffsetsSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let (codec, method) = crate::unary::boxed(method);
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -1143,7 +1135,7 @@ pub mod queues_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = DeleteShareGroupSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let (codec, method) = crate::unary::boxed(method);
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -1188,7 +1180,7 @@ pub mod queues_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = DescribeGroupConfigsSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let (codec, method) = crate::unary::boxed(method);
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -1233,7 +1225,7 @@ pub mod queues_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = AlterGroupConfigsSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let (codec, method) = crate::unary::boxed(method);
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,

@@ -526,14 +526,13 @@ pub mod redis_tables_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static(
                 "/redis.RedisTables/ExecuteCommands",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("redis.RedisTables", "ExecuteCommands"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path).await
         }
         pub async fn describe_regions(
             &mut self,
@@ -547,14 +546,13 @@ pub mod redis_tables_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static(
                 "/redis.RedisTables/DescribeRegions",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("redis.RedisTables", "DescribeRegions"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path).await
         }
         /// Starts a split. It is complete when DescribeRegions lists the new region.
         pub async fn split_region(
@@ -569,14 +567,13 @@ pub mod redis_tables_client {
                         format!("Service was not ready: {}", e.into()),
                     )
                 })?;
-            let codec = tonic_prost::ProstCodec::default();
             let path = http::uri::PathAndQuery::from_static(
                 "/redis.RedisTables/SplitRegion",
             );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("redis.RedisTables", "SplitRegion"));
-            self.inner.unary(req, path, codec).await
+            crate::unary::call(&mut self.inner, req, path).await
         }
     }
 }
@@ -715,7 +712,7 @@ pub mod redis_tables_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ExecuteCommandsSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let (codec, method) = crate::unary::boxed(method);
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -760,7 +757,7 @@ pub mod redis_tables_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = DescribeRegionsSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let (codec, method) = crate::unary::boxed(method);
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,
@@ -803,7 +800,7 @@ pub mod redis_tables_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = SplitRegionSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
+                        let (codec, method) = crate::unary::boxed(method);
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
                                 accept_compression_encodings,

@@ -35,6 +35,8 @@ pub mod snapshot;
 pub mod table_binding;
 pub mod table_file;
 pub mod transactions;
+#[cfg(feature = "grpc")]
+mod unary;
 
 pub use raftline_model::{access, ids, time};
 

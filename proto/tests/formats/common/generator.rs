@@ -88,7 +88,7 @@ pub fn generate(into: &Path) -> Result<(), Box<dyn Error>> {
         let path = entry?.path();
         if path.extension().is_some_and(|extension| extension == "rs") {
             let code = std::fs::read_to_string(&path)?;
-            std::fs::write(&path, without_async_trait(&code))?;
+            std::fs::write(&path, with_boxed_unary_calls(&without_async_trait(&code)))?;
         }
     }
 
@@ -123,6 +123,32 @@ fn without_async_trait(code: &str) -> String {
 
         output.push_str(&line);
         output.push('\n');
+    }
+
+    output
+}
+
+/// Rewrites the unary methods of clients and servers to use `src/unary.rs`, so that tonic is compiled once for all.
+fn with_boxed_unary_calls(code: &str) -> String {
+    const CODEC: &str = "let codec = tonic_prost::ProstCodec::default();";
+    const SERVER_CALL: &str = "grpc.unary(method, req)";
+    const CLIENT_CALL: &str = "self.inner.unary(req, path, codec)";
+
+    // Each method creates its codec, and then makes its call.
+    let mut parts = code.split(CODEC);
+    let mut output = parts.next().unwrap_or_default().to_owned();
+
+    for part in parts {
+        if part.contains(SERVER_CALL) {
+            output.push_str("let (codec, method) = crate::unary::boxed(method);");
+            output.push_str(part);
+        } else if part.contains(CLIENT_CALL) {
+            let call = "crate::unary::call(&mut self.inner, req, path)";
+            output.push_str(&part.trim_start().replace(CLIENT_CALL, call));
+        } else {
+            output.push_str(CODEC);
+            output.push_str(part);
+        }
     }
 
     output

@@ -1,0 +1,129 @@
+//! The part of a unary gRPC call that all generated clients and servers share.
+//!
+//! tonic's code is generic over the message types, so each method would get its own copy of the framing, the bodies and
+//! the streams. These functions box the messages, and tonic then sees the same types in every call.
+
+use std::any::Any;
+
+use prost::Message;
+use tonic::body::Body;
+use tonic::client::{Grpc, GrpcService};
+use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
+use tonic::codegen::http::uri::PathAndQuery;
+use tonic::codegen::{Body as HttpBody, BoxFuture, StdError};
+use tonic::server::UnaryService;
+use tonic::{Request, Response, Status};
+use tonic_prost::{ProstDecoder, ProstEncoder};
+
+/// A decoded message, whose type the [`BoxCodec`] has chosen.
+type Incoming = Box<dyn Any + Send + Sync>;
+
+/// A message, as the function that encodes it.
+type Outgoing = Box<dyn FnOnce(&mut EncodeBuf<'_>) -> Result<(), Status> + Send + Sync>;
+
+type Reply = BoxFuture<Response<Outgoing>, Status>;
+
+/// Sends a client's request, and returns the response.
+pub(crate) async fn call<Channel, Sent, Received>(
+    client: &mut Grpc<Channel>,
+    request: Request<Sent>,
+    path: PathAndQuery,
+) -> Result<Response<Received>, Status>
+where
+    Channel: GrpcService<Body>,
+    Channel::ResponseBody: HttpBody + Send + 'static,
+    <Channel::ResponseBody as HttpBody>::Error: Into<StdError>,
+    Sent: Message + 'static,
+    Received: Message + Default + 'static,
+{
+    let codec = BoxCodec::decoding::<Received>();
+    let response = client.unary(request.map(outgoing), path, codec).await?;
+
+    Ok(response.map(downcast))
+}
+
+/// Wraps a server's method, and returns it with the codec that it needs.
+pub(crate) fn boxed<Method, Received>(mut method: Method) -> (BoxCodec, BoxMethod)
+where
+    Method: UnaryService<Received> + Send + 'static,
+    Method::Response: Message + 'static,
+    Method::Future: Send + 'static,
+    Received: Message + Default + 'static,
+{
+    let call = move |request: Request<Incoming>| -> Reply {
+        let response = method.call(request.map(downcast));
+        Box::pin(async move { Ok(response.await?.map(outgoing)) })
+    };
+
+    (BoxCodec::decoding::<Received>(), BoxMethod(Box::new(call)))
+}
+
+/// A server's method, with boxed messages.
+pub(crate) struct BoxMethod(Box<dyn FnMut(Request<Incoming>) -> Reply + Send>);
+
+impl UnaryService<Incoming> for BoxMethod {
+    type Response = Outgoing;
+    type Future = Reply;
+
+    fn call(&mut self, request: Request<Incoming>) -> Reply {
+        (self.0)(request)
+    }
+}
+
+/// A Protobuf codec that encodes any message, and decodes messages of one type.
+#[derive(Clone, Copy)]
+pub(crate) struct BoxCodec {
+    decode: fn(&mut DecodeBuf<'_>) -> Result<Option<Incoming>, Status>,
+}
+
+impl BoxCodec {
+    fn decoding<M: Message + Default + 'static>() -> Self {
+        Self {
+            decode: |buffer| {
+                let message = ProstDecoder::<M>::default().decode(buffer)?;
+                Ok(message.map(|message| Box::new(message) as Incoming))
+            },
+        }
+    }
+}
+
+impl Codec for BoxCodec {
+    type Encode = Outgoing;
+    type Decode = Incoming;
+    type Encoder = Self;
+    type Decoder = Self;
+
+    fn encoder(&mut self) -> Self {
+        *self
+    }
+
+    fn decoder(&mut self) -> Self {
+        *self
+    }
+}
+
+impl Encoder for BoxCodec {
+    type Item = Outgoing;
+    type Error = Status;
+
+    fn encode(&mut self, message: Outgoing, buffer: &mut EncodeBuf<'_>) -> Result<(), Status> {
+        message(buffer)
+    }
+}
+
+impl Decoder for BoxCodec {
+    type Item = Incoming;
+    type Error = Status;
+
+    fn decode(&mut self, buffer: &mut DecodeBuf<'_>) -> Result<Option<Incoming>, Status> {
+        (self.decode)(buffer)
+    }
+}
+
+fn outgoing<M: Message + 'static>(message: M) -> Outgoing {
+    Box::new(|buffer| ProstEncoder::default().encode(message, buffer))
+}
+
+fn downcast<M: 'static>(message: Incoming) -> M {
+    *message.downcast().expect("the codec decodes this type")
+}
