@@ -1,15 +1,16 @@
 //! Converts Avro data to JSON text in one pass. Bytes become a string with one character per byte, a decimal becomes a
 //! number in quotes, and a union value has no type name. Dates and times stay numbers.
 
-use crate::avro_schema::{AvroSchema, DURATION_FIELDS};
 use crate::decimal;
 use crate::json::Output;
 use crate::limits::{AVRO_DEPTH_MAX, with_stack};
 use crate::time::{TimePositions, TimeUnit};
 use anyhow::{Context as _, bail, ensure};
-use apache_avro::Schema;
-use apache_avro::schema::{InnerDecimalSchema, UuidSchema};
+use raftline_schemas::avro::LogicalType;
+use raftline_schemas::avro::graph::{AvroGraph, Type, TypeId};
 use std::io::Write as _;
+
+pub(crate) const DURATION_FIELDS: [&str; 3] = ["months", "days", "milliseconds"];
 
 /// How to write a `duration` or a `big-decimal`.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -21,14 +22,14 @@ pub(crate) enum Style {
 
 struct Reader<'a> {
     style: Style,
-    schema: &'a AvroSchema,
+    schema: &'a AvroGraph,
     rest: &'a [u8],
     output: Output,
     times: TimePositions,
 }
 
 pub(crate) fn read(
-    schema: &AvroSchema,
+    schema: &AvroGraph,
     data: &[u8],
     style: Style,
 ) -> anyhow::Result<(Vec<u8>, TimePositions)> {
@@ -39,100 +40,94 @@ pub(crate) fn read(
         output: Output::for_record(data),
         times: Vec::new(),
     };
-    reader.value(&schema.root, 0)?;
+    reader.value(schema.root(), 0)?;
     Ok((reader.output.bytes, reader.times))
 }
 
 impl<'a> Reader<'a> {
-    fn value(&mut self, schema: &'a Schema, depth: usize) -> anyhow::Result<()> {
+    fn value(&mut self, id: TypeId, depth: usize) -> anyhow::Result<()> {
         ensure!(
             depth <= AVRO_DEPTH_MAX,
             "the record's values are nested more than {AVRO_DEPTH_MAX} levels deep"
         );
 
-        with_stack(|| match self.schema.resolve(schema)? {
-            Schema::Array(array) => {
+        with_stack(|| match self.schema.get(id) {
+            Type::Array(items) => {
                 self.put("[")?;
-                self.blocks(|reader| reader.value(&array.items, depth + 1))?;
+                self.blocks(|reader| reader.value(*items, depth + 1))?;
                 self.close("]")
             }
-            Schema::Map(map) => {
+            Type::Map(values) => {
                 self.put("{")?;
                 self.blocks(|reader| {
-                    reader.scalar(&Schema::String)?;
+                    reader.scalar(&Type::String, None)?;
                     reader.put(":")?;
-                    reader.value(&map.types, depth + 1)
+                    reader.value(*values, depth + 1)
                 })?;
                 self.close("}")
             }
-            Schema::Record(record) => {
+            Type::Record { fields, .. } => {
                 self.put("{")?;
-                for field in &record.fields {
+                for field in fields {
                     self.json(&field.name)?;
                     self.put(":")?;
-                    self.value(&field.schema, depth + 1)?;
+                    self.value(field.of, depth + 1)?;
                     self.put(",")?;
                 }
                 self.close("}")
             }
-            Schema::Union(union) => self
-                .choice(union.variants())
-                .and_then(|variant| self.value(variant, depth + 1)),
-            scalar => self.scalar(scalar),
+            Type::Union(variants) => self
+                .choice(variants)
+                .and_then(|variant| self.value(*variant, depth + 1)),
+            scalar => self.scalar(scalar, self.schema.logical_type(id)),
         })
     }
 
-    fn scalar(&mut self, schema: &Schema) -> anyhow::Result<()> {
+    fn scalar(&mut self, underlying: &Type, logical: Option<LogicalType>) -> anyhow::Result<()> {
         let start = self.rest;
-        let bytes = match schema {
-            Schema::Null => return self.put("null"),
-            Schema::Enum(kind) => {
-                return self
-                    .choice(&kind.symbols)
-                    .and_then(|symbol| self.json(symbol));
+        let bytes = match underlying {
+            Type::Null => return self.put("null"),
+            Type::Enum { symbols, .. } => {
+                return self.choice(symbols).and_then(|symbol| self.json(symbol));
             }
-            Schema::Boolean => self.take(1)?,
-            Schema::Float => self.take(4)?,
-            Schema::Double => self.take(8)?,
-            Schema::Fixed(fixed)
-            | Schema::Duration(fixed)
-            | Schema::Uuid(UuidSchema::Fixed(fixed)) => self.take(fixed.size)?,
-            Schema::Decimal(kind) => match &kind.inner {
-                InnerDecimalSchema::Fixed(fixed) => self.take(fixed.size)?,
-                InnerDecimalSchema::Bytes => self.sized()?,
-            },
-            Schema::Bytes | Schema::String | Schema::Uuid(_) | Schema::BigDecimal => {
-                self.sized()?
-            }
-            // All other types are encoded as integers.
-            _ => return self.integer(schema),
+            Type::Boolean => self.take(1)?,
+            Type::Float => self.take(4)?,
+            Type::Double => self.take(8)?,
+            Type::Fixed { size, .. } => self.take(usize::try_from(*size)?)?,
+            Type::Bytes | Type::String => self.sized()?,
+            // `int` and `long` remain.
+            _ => return self.integer(logical),
         };
 
-        match schema {
-            Schema::Boolean if bytes[0] > 1 => bail!("a boolean is neither 0 nor 1"),
-            Schema::Boolean => self.json(bytes == [1]),
-            Schema::Float => self.float(f32::from_le_bytes(bytes.try_into()?).into()),
-            Schema::Double => self.float(f64::from_le_bytes(bytes.try_into()?)),
-            Schema::Duration(_) | Schema::BigDecimal if self.style == Style::ByteLists => {
+        match (underlying, logical) {
+            (Type::Boolean, _) if bytes[0] > 1 => bail!("a boolean is neither 0 nor 1"),
+            (Type::Boolean, _) => self.json(bytes == [1]),
+            (Type::Float, _) => self.float(f32::from_le_bytes(bytes.try_into()?).into()),
+            (Type::Double, _) => self.float(f64::from_le_bytes(bytes.try_into()?)),
+            (_, Some(LogicalType::Duration | LogicalType::BigDecimal))
+                if self.style == Style::ByteLists =>
+            {
                 self.json(&start[..start.len() - self.rest.len()])
             }
-            Schema::Uuid(UuidSchema::String) => self.json(
+            (Type::String, Some(LogicalType::Uuid)) => self.json(
                 uuid::Uuid::try_parse_ascii(bytes)
                     .ok()
                     .context("a UUID is malformed")?
                     .to_string(),
             ),
-            Schema::String => self.json(str::from_utf8(bytes)?),
-            Schema::Uuid(_) => self.json(uuid::Uuid::from_bytes(bytes.try_into()?).to_string()),
-            Schema::Decimal(kind) => self.decimal(bytes, kind.scale.try_into()?),
-            Schema::BigDecimal => {
+            (Type::String, _) => self.json(str::from_utf8(bytes)?),
+            (_, Some(LogicalType::Uuid)) => {
+                self.json(uuid::Uuid::from_bytes(bytes.try_into()?).to_string())
+            }
+            (_, Some(LogicalType::Decimal { scale, .. })) => self.decimal(bytes, scale.try_into()?),
+            (_, Some(LogicalType::BigDecimal)) => {
                 let after = std::mem::replace(&mut self.rest, bytes);
                 let unscaled = self.sized()?;
                 let scale = self.number()?;
                 self.rest = after;
                 self.decimal(unscaled, scale)
             }
-            Schema::Duration(_) => {
+            (_, Some(LogicalType::Duration)) => {
                 let numbers = bytes.as_chunks().0.iter().copied().map(u32::from_le_bytes);
                 self.json(
                     DURATION_FIELDS
@@ -145,8 +140,8 @@ impl<'a> Reader<'a> {
         }
     }
 
-    fn integer(&mut self, schema: &Schema) -> anyhow::Result<()> {
-        if let Some(unit) = TimeUnit::of_avro(schema) {
+    fn integer(&mut self, logical: Option<LogicalType>) -> anyhow::Result<()> {
+        if let Some(unit) = logical.and_then(TimeUnit::of_avro) {
             let position = u32::try_from(self.output.bytes.len())?;
             self.times.push((position, unit));
         }

@@ -1,16 +1,17 @@
 //! Converts JSON text to Avro data. It accepts what `avro_reader` writes, decimals with or without
 //! quotes, and union values with or without their type names.
 
-use crate::avro_schema::{AvroSchema, DEFAULT, DURATION_FIELDS};
+use crate::avro_reader::DURATION_FIELDS;
 use crate::decimal::{Decimal, sign_byte};
 use crate::json;
 use crate::limits::{AVRO_DEPTH_MAX, Budget, DECIMAL_DIGITS_MAX, with_stack};
 use anyhow::{Context as _, anyhow, bail, ensure};
-use apache_avro::Schema;
-use apache_avro::schema::{DecimalSchema, InnerDecimalSchema, RecordSchema, UuidSchema};
+use raftline_schemas::avro::graph::{AvroGraph, RecordField, Type, TypeId};
+use raftline_schemas::avro::{LogicalType, kind_name};
+use std::collections::HashSet;
 
 struct Writer<'a> {
-    schema: &'a AvroSchema,
+    schema: &'a AvroGraph,
     bytes: Vec<u8>,
     budget: Budget,
     depth: usize,
@@ -18,7 +19,7 @@ struct Writer<'a> {
     is_default: bool,
 }
 
-pub(crate) fn write(schema: &AvroSchema, json: &str) -> anyhow::Result<Vec<u8>> {
+pub(crate) fn write(schema: &AvroGraph, json: &str) -> anyhow::Result<Vec<u8>> {
     let mut writer = Writer {
         schema,
         bytes: Vec::new(),
@@ -26,26 +27,25 @@ pub(crate) fn write(schema: &AvroSchema, json: &str) -> anyhow::Result<Vec<u8>> 
         depth: 0,
         is_default: false,
     };
-    writer.value(json, &schema.root)?;
+    writer.value(json, schema.root())?;
     Ok(writer.bytes)
 }
 
-impl<'a> Writer<'a> {
-    fn value(&mut self, value: &str, schema: &'a Schema) -> anyhow::Result<()> {
+impl Writer<'_> {
+    fn value(&mut self, value: &str, id: TypeId) -> anyhow::Result<()> {
         ensure!(
             self.depth <= AVRO_DEPTH_MAX,
             "the value is nested too deeply"
         );
         self.budget.spend(value.len())?;
-        let schema = self.schema.resolve(schema)?;
 
         self.depth += 1;
-        let outcome = with_stack(|| self.resolved(value, schema));
+        let outcome = with_stack(|| self.typed(value, id));
         self.depth -= 1;
         outcome
     }
 
-    fn resolved(&mut self, value: &str, schema: &'a Schema) -> anyhow::Result<()> {
+    fn typed(&mut self, value: &str, id: TypeId) -> anyhow::Result<()> {
         let wrong = |wanted: &str| anyhow!("expected {wanted}, found {value:.200}");
         let string = || json::string(value).ok_or_else(|| wrong("a string"));
         let object = || json::members(value).ok_or_else(|| wrong("an object"));
@@ -53,21 +53,23 @@ impl<'a> Writer<'a> {
         let is_named = matches!(unquoted, "NaN" | "Infinity" | "-Infinity");
         let float = if is_named { unquoted } else { value };
 
-        match schema {
-            Schema::Null => ensure!(value == "null", wrong("null")),
-            Schema::Boolean => self.bytes.push(
+        let underlying = self.schema.get(id);
+        match (underlying, self.schema.logical_type(id)) {
+            (Type::Null, _) => ensure!(value == "null", wrong("null")),
+            (Type::Boolean, _) => self.bytes.push(
                 value
                     .parse::<bool>()
                     .map_err(|_| wrong("true or false"))?
                     .into(),
             ),
-            Schema::Int | Schema::Date | Schema::TimeMillis => self.number(
+            (Type::Int, _) => self.number(
                 value
                     .parse::<i32>()
                     .map_err(|_| wrong("a 32-bit integer"))?
                     .into(),
             ),
-            Schema::Float => {
+            (Type::Long, _) => self.number(value.parse().map_err(|_| wrong("a 64-bit integer"))?),
+            (Type::Float, _) => {
                 let number = float.parse::<f32>().map_err(|_| wrong("a number"))?;
                 ensure!(
                     is_named || number.is_finite(),
@@ -75,7 +77,7 @@ impl<'a> Writer<'a> {
                 );
                 self.bytes.extend(number.to_le_bytes());
             }
-            Schema::Double => {
+            (Type::Double, _) => {
                 let number = float.parse::<f64>().map_err(|_| wrong("a number"))?;
                 ensure!(
                     is_named || number.is_finite(),
@@ -83,12 +85,7 @@ impl<'a> Writer<'a> {
                 );
                 self.bytes.extend(number.to_le_bytes());
             }
-            Schema::String => self.sized(string()?.as_bytes()),
-            Schema::Bytes => self.sized(&bytes(value)?),
-            Schema::BigDecimal if self.is_default => self.sized(&bytes(value)?),
-            Schema::Fixed(fixed) => self.fixed(value, fixed.size)?,
-            Schema::Duration(fixed) if self.is_default => self.fixed(value, fixed.size)?,
-            Schema::Duration(_) => {
+            (_, Some(LogicalType::Duration)) if !self.is_default => {
                 let members = object()?;
                 for name in DURATION_FIELDS {
                     let number = members
@@ -101,52 +98,55 @@ impl<'a> Writer<'a> {
                     );
                 }
             }
-            Schema::Uuid(kind) => {
+            (_, Some(LogicalType::Uuid)) => {
                 let id = uuid::Uuid::try_parse(&string()?).map_err(|_| wrong("a UUID"))?;
-                match kind {
-                    UuidSchema::String => self.sized(id.to_string().as_bytes()),
-                    UuidSchema::Bytes => self.sized(id.as_bytes()),
-                    UuidSchema::Fixed(_) => self.bytes.extend(id.as_bytes()),
+                match underlying {
+                    Type::String => self.sized(id.to_string().as_bytes()),
+                    Type::Bytes => self.sized(id.as_bytes()),
+                    _ => self.bytes.extend(id.as_bytes()),
                 }
             }
-            Schema::Decimal(kind) => self.decimal(value, kind)?,
-            Schema::BigDecimal => self
+            (_, Some(LogicalType::Decimal { precision, scale })) => {
+                self.decimal(value, underlying, precision, scale)?;
+            }
+            (_, Some(LogicalType::BigDecimal)) if !self.is_default => self
                 .big_decimal(unquoted)
                 .ok_or_else(|| wrong("a decimal"))?,
-            Schema::Enum(kind) => {
+            (Type::String, _) => self.sized(string()?.as_bytes()),
+            (Type::Bytes, _) => self.sized(&bytes(value)?),
+            (Type::Fixed { size, .. }, _) => self.fixed(value, usize::try_from(*size)?)?,
+            (Type::Enum { symbols, .. }, _) => {
                 let symbol = string()?;
-                let index = kind.symbols.iter().position(|known| *known == symbol);
-                self.budget.spend(index.unwrap_or(kind.symbols.len()) / 8)?;
+                let index = symbols.iter().position(|known| *known == symbol);
+                self.budget.spend(index.unwrap_or(symbols.len()) / 8)?;
                 self.count(index.ok_or_else(|| {
                     wrong(&format!(
                         "one of {}",
-                        kind.symbols[..kind.symbols.len().min(20)].join(", ")
+                        symbols[..symbols.len().min(20)].join(", ")
                     ))
                 })?);
             }
-            Schema::Array(array) => {
+            (Type::Array(item_type), _) => {
                 let items = json::items(value).ok_or_else(|| wrong("a list"))?;
                 self.count(items.len());
                 for (index, item) in items.iter().enumerate() {
-                    self.value(item, &array.items)
+                    self.value(item, *item_type)
                         .with_context(|| format!("item {index}"))?;
                 }
                 self.bytes.extend((!items.is_empty()).then_some(0));
             }
-            Schema::Map(map) => {
+            (Type::Map(value_type), _) => {
                 let members = object()?;
                 self.count(members.len());
                 for (name, member) in &members {
                     self.sized(name.as_bytes());
-                    self.value(member.get(), &map.types)
+                    self.value(member.get(), *value_type)
                         .with_context(|| format!("`{name}`"))?;
                 }
                 self.bytes.extend((!members.is_empty()).then_some(0));
             }
-            Schema::Record(record) => self.record(&object()?, record)?,
-            Schema::Union(union) => self.variant(value, union.variants())?,
-            // `long`, and the times that are based on it.
-            _ => self.number(value.parse().map_err(|_| wrong("a 64-bit integer"))?),
+            (Type::Record { name, fields }, _) => self.record(&object()?, &name.full, fields)?,
+            (Type::Union(variants), _) => self.variant(value, variants)?,
         }
 
         Ok(())
@@ -155,25 +155,24 @@ impl<'a> Writer<'a> {
     fn record(
         &mut self,
         members: &json::Members<'_>,
-        record: &'a RecordSchema,
+        record: &str,
+        fields: &[RecordField],
     ) -> anyhow::Result<()> {
-        if let Some(unknown) = members
-            .keys()
-            .find(|name| !record.lookup.contains_key(*name))
-        {
-            bail!("`{}` has no field `{unknown}`", record.name.fullname(None));
+        self.budget.spend(fields.len())?;
+        if let Some(unknown) = unknown_member(members, fields) {
+            bail!("`{record}` has no field `{unknown}`");
         }
 
         let was_default = self.is_default;
-        for field in &record.fields {
+        for field in fields {
             let name = &field.name;
             let given = members.get(name).map(|value| value.get());
-            let value = given.or_else(|| field.custom_attributes.get(DEFAULT)?.as_str());
+            let value = given.or(field.default.as_deref());
             let value = value
                 .with_context(|| format!("the field `{name}` is missing, and has no default"))?;
 
             self.is_default |= given.is_none();
-            let outcome = self.value(value, &field.schema);
+            let outcome = self.value(value, field.of);
             self.is_default = was_default;
             outcome.with_context(|| format!("`{name}`"))?;
         }
@@ -182,7 +181,7 @@ impl<'a> Writer<'a> {
     }
 
     /// Writes the first variant of a union that the value names or matches.
-    fn variant(&mut self, value: &str, variants: &'a [Schema]) -> anyhow::Result<()> {
+    fn variant(&mut self, value: &str, variants: &[TypeId]) -> anyhow::Result<()> {
         let named = json::members(value)
             .filter(|members| members.len() == 1)
             .unwrap_or_default();
@@ -190,15 +189,15 @@ impl<'a> Writer<'a> {
         let mut reasons = Vec::new();
 
         for (index, variant) in variants.iter().enumerate() {
-            let name = variant_name(variant);
+            let name = variant_name(self.schema, *variant);
             for candidate in named
-                .get(&name)
+                .get(name)
                 .map(|inner| inner.get())
                 .into_iter()
                 .chain([value])
             {
                 self.count(index);
-                let Err(error) = self.value(candidate, variant) else {
+                let Err(error) = self.value(candidate, *variant) else {
                     return Ok(());
                 };
 
@@ -215,14 +214,18 @@ impl<'a> Writer<'a> {
         )
     }
 
-    fn decimal(&mut self, value: &str, kind: &DecimalSchema) -> anyhow::Result<()> {
+    fn decimal(
+        &mut self,
+        value: &str,
+        underlying: &Type,
+        precision: usize,
+        scale: usize,
+    ) -> anyhow::Result<()> {
         let text = value.trim_matches('"');
         let misfit = || {
             anyhow!(
-                "`{text:.200}` does not fit the schema's decimal type, which allows {} digits, {} of them after the \
-                 decimal point",
-                kind.precision,
-                kind.scale
+                "`{text:.200}` does not fit the schema's decimal type, which allows {precision} digits, {scale} of them \
+                 after the decimal point"
             )
         };
         let unscaled = if self.is_default {
@@ -231,21 +234,20 @@ impl<'a> Writer<'a> {
             let number = Decimal::parse(text).with_context(|| {
                 format!("expected a decimal such as \"12.34\", found {value:.200}")
             })?;
-            number
-                .unscaled(kind.precision, kind.scale)
-                .ok_or_else(misfit)?
+            number.unscaled(precision, scale).ok_or_else(misfit)?
         };
         self.budget
-            .spend(unscaled.len().max(kind.scale / 2).saturating_pow(2))?;
+            .spend(unscaled.len().max(scale / 2).saturating_pow(2))?;
 
-        match &kind.inner {
-            InnerDecimalSchema::Bytes => self.sized(&unscaled),
-            InnerDecimalSchema::Fixed(fixed) => {
-                let padding = fixed.size.checked_sub(unscaled.len()).ok_or_else(misfit)?;
-                self.budget.spend(padding)?;
-                self.bytes
-                    .extend(std::iter::repeat_n(sign_byte(&unscaled), padding).chain(unscaled));
-            }
+        if let Type::Fixed { size, .. } = underlying {
+            let padding = usize::try_from(*size)?
+                .checked_sub(unscaled.len())
+                .ok_or_else(misfit)?;
+            self.budget.spend(padding)?;
+            self.bytes
+                .extend(std::iter::repeat_n(sign_byte(&unscaled), padding).chain(unscaled));
+        } else {
+            self.sized(&unscaled);
         }
         Ok(())
     }
@@ -293,43 +295,44 @@ impl<'a> Writer<'a> {
     }
 }
 
-fn variant_name(schema: &Schema) -> String {
-    match schema.name() {
-        Some(name) => name.fullname(None),
-        None => type_name(schema).to_owned(),
+fn unknown_member<'m>(
+    members: &'m json::Members<'_>,
+    fields: &[RecordField],
+) -> Option<&'m String> {
+    let known = fields
+        .iter()
+        .filter(|field| members.contains_key(&field.name));
+    if known.count() == members.len() {
+        return None;
     }
+
+    let names: HashSet<&String> = fields.iter().map(|field| &field.name).collect();
+    members.keys().find(|name| !names.contains(name))
 }
 
-const fn type_name(schema: &Schema) -> &'static str {
-    match schema {
-        Schema::Null => "null",
-        Schema::Boolean => "boolean",
-        Schema::Int => "int",
-        Schema::Long => "long",
-        Schema::Float => "float",
-        Schema::Double => "double",
-        Schema::Bytes => "bytes",
-        Schema::String => "string",
-        Schema::Array(_) => "array",
-        Schema::Map(_) => "map",
-        Schema::Union(_) => "union",
-        Schema::Record(_) => "record",
-        Schema::Enum(_) => "enum",
-        Schema::Fixed(_) => "fixed",
-        Schema::Decimal(_) => "decimal",
-        Schema::BigDecimal => "bigdecimal",
-        Schema::Uuid(_) => "uuid",
-        Schema::Date => "date",
-        Schema::TimeMillis => "timemillis",
-        Schema::TimeMicros => "timemicros",
-        Schema::TimestampMillis => "timestampmillis",
-        Schema::TimestampMicros => "timestampmicros",
-        Schema::TimestampNanos => "timestampnanos",
-        Schema::LocalTimestampMillis => "localtimestampmillis",
-        Schema::LocalTimestampMicros => "localtimestampmicros",
-        Schema::LocalTimestampNanos => "localtimestampnanos",
-        Schema::Duration(_) => "duration",
-        Schema::Ref { .. } => "ref",
+/// Returns the name by which a value can choose this variant of a union.
+fn variant_name(schema: &AvroGraph, id: TypeId) -> &str {
+    if let Some(name) = schema.get(id).name() {
+        return &name.full;
+    }
+    let Some(logical) = schema.logical_type(id) else {
+        return kind_name(schema.get(id));
+    };
+
+    match logical {
+        LogicalType::Decimal { .. } => "decimal",
+        LogicalType::BigDecimal => "bigdecimal",
+        LogicalType::Uuid => "uuid",
+        LogicalType::Date => "date",
+        LogicalType::TimeMillis => "timemillis",
+        LogicalType::TimeMicros => "timemicros",
+        LogicalType::TimestampMillis => "timestampmillis",
+        LogicalType::TimestampMicros => "timestampmicros",
+        LogicalType::TimestampNanos => "timestampnanos",
+        LogicalType::LocalTimestampMillis => "localtimestampmillis",
+        LogicalType::LocalTimestampMicros => "localtimestampmicros",
+        LogicalType::LocalTimestampNanos => "localtimestampnanos",
+        LogicalType::Duration => "duration",
     }
 }
 

@@ -2,7 +2,6 @@
 //! encoded data.
 
 use crate::avro_reader::Style;
-use crate::avro_schema::AvroSchema;
 use crate::fields::{self, Field};
 use crate::limits::{PROTOBUF_DEPTH_MAX, PROTOBUF_FIELD_VISITS_MAX, with_stack};
 use crate::protobuf_reader::{self, Message};
@@ -10,8 +9,9 @@ use crate::template::Template;
 use crate::{CodecError, Decoded, Format, avro_reader, avro_writer, json, protobuf_cost};
 use prost_reflect::prost::Message as _;
 use prost_reflect::{DynamicMessage, FileDescriptor, MessageDescriptor};
+use raftline_schemas::avro::{self, graph::AvroGraph};
 use raftline_schemas::limits::STACK_BYTES;
-use raftline_schemas::{Language, Reference, framing, protobuf};
+use raftline_schemas::{Language, Reference, Validation, framing, protobuf};
 use serde_json::Value;
 use std::collections::HashMap;
 use std::fmt::Display;
@@ -27,7 +27,7 @@ pub struct Codec {
 pub type Codecs = HashMap<u32, Arc<Codec>>;
 
 enum Kind {
-    Avro(Box<AvroSchema>),
+    Avro(Box<AvroGraph>),
     Json(Box<JsonSchema>),
     /// A file, and the number of fields in its widest message type.
     Protobuf(FileDescriptor, usize),
@@ -64,11 +64,11 @@ impl Codec {
         references: &[Reference<'_>],
     ) -> Result<Self, CodecError> {
         let kind = match language {
-            Language::Avro => Kind::Avro(
-                stacker::grow(STACK_BYTES, || AvroSchema::parse(text, references))
-                    .map_err(invalid)?
-                    .into(),
-            ),
+            Language::Avro => {
+                let parse = || avro::parse(text, references, Validation::Lenient);
+                let schema = stacker::grow(STACK_BYTES, parse).map_err(invalid)?;
+                Kind::Avro(Box::new(schema.graph))
+            }
             Language::Json => Kind::Json(Box::new(JsonSchema {
                 text: text.to_owned(),
                 references: references
@@ -222,7 +222,7 @@ impl Codec {
     /// The Protobuf message type is unknown, or must be chosen.
     pub fn template(&self, message: Option<&str>) -> Result<String, CodecError> {
         let value = match &self.kind {
-            Kind::Avro(schema) => Template::new().avro(schema, &schema.root, 0),
+            Kind::Avro(schema) => Template::new().avro(schema, schema.root(), 0),
             Kind::Json(schema) => serde_json::from_str(&schema.text)
                 .ok()
                 .and_then(|root| Template::new().json(&root, &root, 0)),

@@ -1,9 +1,9 @@
 //! Lists a schema's top-level fields with their types, so that untyped input such as CSV can be converted.
 
-use crate::avro_schema::AvroSchema;
 use crate::limits::TEMPLATE_DEPTH_MAX;
-use apache_avro::Schema;
 use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor};
+use raftline_schemas::avro::LogicalType;
+use raftline_schemas::avro::graph::{AvroGraph, Type, TypeId};
 use serde_json::Value;
 
 /// A top-level field of a schema.
@@ -34,15 +34,15 @@ pub enum FieldKind {
     Nested,
 }
 
-pub(crate) fn avro(all: &AvroSchema) -> Vec<Field> {
-    let Ok(Schema::Record(record)) = all.resolve(&all.root) else {
+pub(crate) fn avro(schema: &AvroGraph) -> Vec<Field> {
+    let Type::Record { fields, .. } = schema.get(schema.root()) else {
         return Vec::new();
     };
 
-    let fields = record.fields.iter().map(|field| Field {
+    let fields = fields.iter().map(|field| Field {
         name: field.name.clone(),
-        kind: avro_kind(all, &field.schema),
-        is_nullable: matches!(&field.schema, Schema::Union(union) if union.is_nullable()),
+        kind: avro_kind(schema, field.of),
+        is_nullable: schema.is_nullable(field.of),
     });
     fields.collect()
 }
@@ -67,31 +67,41 @@ pub(crate) fn json(root: &Value) -> Vec<Field> {
         .collect()
 }
 
-fn avro_kind(all: &AvroSchema, schema: &Schema) -> Option<FieldKind> {
-    Some(match all.resolve(schema).ok()? {
-        Schema::Union(union) => match union.variants() {
-            [only] | [Schema::Null, only] | [only, Schema::Null] => avro_kind(all, only)?,
+fn avro_kind(schema: &AvroGraph, id: TypeId) -> Option<FieldKind> {
+    if let Some(logical) = schema.logical_type(id) {
+        return Some(logical_kind(logical));
+    }
+
+    let is_null = |id: TypeId| *schema.get(id) == Type::Null;
+    Some(match schema.get(id) {
+        Type::Union(variants) => match variants[..] {
+            [only] => avro_kind(schema, only)?,
+            [null, only] | [only, null] if is_null(null) => avro_kind(schema, only)?,
             _ => return None,
         },
-        Schema::Boolean => FieldKind::Boolean,
-        Schema::Int | Schema::Long => FieldKind::Integer,
-        Schema::Float | Schema::Double | Schema::Decimal(_) | Schema::BigDecimal => {
-            FieldKind::Number
-        }
-        Schema::Date => FieldKind::Date,
-        Schema::TimeMillis => FieldKind::Time(1_000_000),
-        Schema::TimeMicros => FieldKind::Time(1000),
-        Schema::TimestampMillis => FieldKind::Timestamp(1_000_000),
-        Schema::TimestampMicros => FieldKind::Timestamp(1000),
-        Schema::TimestampNanos => FieldKind::Timestamp(1),
-        Schema::LocalTimestampMillis => FieldKind::LocalTimestamp(1_000_000),
-        Schema::LocalTimestampMicros => FieldKind::LocalTimestamp(1000),
-        Schema::LocalTimestampNanos => FieldKind::LocalTimestamp(1),
-        Schema::Record(_) | Schema::Array(_) | Schema::Map(_) | Schema::Duration(_) => {
-            FieldKind::Nested
-        }
+        Type::Boolean => FieldKind::Boolean,
+        Type::Int | Type::Long => FieldKind::Integer,
+        Type::Float | Type::Double => FieldKind::Number,
+        Type::Record { .. } | Type::Array(_) | Type::Map(_) => FieldKind::Nested,
         _ => FieldKind::Text,
     })
+}
+
+const fn logical_kind(logical: LogicalType) -> FieldKind {
+    match logical {
+        LogicalType::Decimal { .. } | LogicalType::BigDecimal => FieldKind::Number,
+        LogicalType::Uuid => FieldKind::Text,
+        LogicalType::Date => FieldKind::Date,
+        LogicalType::TimeMillis => FieldKind::Time(1_000_000),
+        LogicalType::TimeMicros => FieldKind::Time(1000),
+        LogicalType::TimestampMillis => FieldKind::Timestamp(1_000_000),
+        LogicalType::TimestampMicros => FieldKind::Timestamp(1000),
+        LogicalType::TimestampNanos => FieldKind::Timestamp(1),
+        LogicalType::LocalTimestampMillis => FieldKind::LocalTimestamp(1_000_000),
+        LogicalType::LocalTimestampMicros => FieldKind::LocalTimestamp(1000),
+        LogicalType::LocalTimestampNanos => FieldKind::LocalTimestamp(1),
+        LogicalType::Duration => FieldKind::Nested,
+    }
 }
 
 fn protobuf_kind(field: &FieldDescriptor) -> Option<FieldKind> {

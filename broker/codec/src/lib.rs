@@ -4,9 +4,7 @@
 //! Suggested reading order: [`Record`], [`decode`], [`Codec`], [`Line`], [`Search`], [`Filter`].
 #![forbid(unsafe_code)]
 
-mod avro_cost;
 mod avro_reader;
-mod avro_schema;
 mod avro_writer;
 mod codec;
 mod decimal;

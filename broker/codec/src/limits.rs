@@ -31,10 +31,6 @@ const WORK_PER_BYTE: usize = 160;
 const WORK_PER_STEP: usize = 16;
 
 pub(crate) const AVRO_DEPTH_MAX: usize = 500;
-/// The most bytes that loading an Avro schema may copy, as `avro_cost` estimates them.
-pub(crate) const AVRO_SCHEMA_WORK_MAX: usize = 64 << 20;
-/// The greatest sum of the depths of an Avro schema's references, which the library may parse inside each other.
-pub(crate) const AVRO_REFERENCE_DEPTH_MAX: usize = 1024;
 pub(crate) const PROTOBUF_DEPTH_MAX: usize = 101;
 /// The most messages in a record, times the fields of the schema's widest message type.
 pub(crate) const PROTOBUF_FIELD_VISITS_MAX: usize = 64 << 20;

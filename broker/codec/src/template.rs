@@ -1,58 +1,63 @@
 //! Builds an example value from a schema, for a user to edit. Whatever exceeds the limits becomes `null`.
 
-use crate::avro_schema::AvroSchema;
 use crate::decimal;
 use crate::limits::{Budget, TEMPLATE_DEPTH_MAX};
-use apache_avro::Schema;
 use prost_reflect::{DynamicMessage, Kind, MessageDescriptor};
+use raftline_schemas::avro::LogicalType;
+use raftline_schemas::avro::graph::{AvroGraph, Type, TypeId};
 use serde_json::{Value, json};
+use std::collections::HashSet;
 
-pub(crate) struct Template(Budget);
+pub(crate) struct Template {
+    budget: Budget,
+    /// The named Avro types that the example already contains.
+    shown: HashSet<TypeId>,
+}
 
 impl Template {
-    pub(crate) const fn new() -> Self {
-        Self(Budget::for_bytes(0))
+    pub(crate) fn new() -> Self {
+        Self {
+            budget: Budget::for_bytes(0),
+            shown: HashSet::new(),
+        }
     }
 
-    pub(crate) fn avro(
-        &mut self,
-        all: &AvroSchema,
-        schema: &Schema,
-        depth: usize,
-    ) -> Option<Value> {
+    pub(crate) fn avro(&mut self, schema: &AvroGraph, id: TypeId, depth: usize) -> Option<Value> {
         self.enter(depth)?;
+        if schema.get(id).name().is_some() {
+            self.shown.insert(id);
+        }
 
-        Some(match all.resolve(schema).ok()? {
-            Schema::Null => Value::Null,
-            Schema::Boolean => json!(false),
-            Schema::String | Schema::Bytes => json!(""),
-            Schema::Fixed(fixed) => {
-                self.0.spend(fixed.size).ok()?;
-                json!("0".repeat(fixed.size))
+        Some(match (schema.get(id), schema.logical_type(id)) {
+            (_, Some(LogicalType::Decimal { scale, .. })) => {
+                json!(decimal::format(&[], scale.try_into().ok()?))
             }
-            Schema::Decimal(kind) => json!(decimal::format(&[], kind.scale.try_into().ok()?)),
-            Schema::Uuid(_) => json!(uuid::Uuid::nil().to_string()),
-            Schema::Duration(_) => json!({"months": 0, "days": 0, "milliseconds": 0}),
-            Schema::Enum(kind) => json!(self.name(kind.symbols.first()?)),
-            Schema::Array(array) if matches!(*array.items, Schema::Ref { .. }) => json!([]),
-            Schema::Array(array) => self
-                .avro(all, &array.items, depth + 1)
-                .into_iter()
-                .collect(),
-            Schema::Map(_) => json!({}),
-            Schema::Union(union) if union.is_nullable() => Value::Null,
-            Schema::Union(union) => self.avro(all, union.variants().first()?, depth + 1)?,
-            Schema::Record(record) => record
-                .fields
+            (_, Some(LogicalType::Uuid)) => json!(uuid::Uuid::nil().to_string()),
+            (_, Some(LogicalType::Duration)) => json!({"months": 0, "days": 0, "milliseconds": 0}),
+            (_, Some(_)) | (Type::Int | Type::Long | Type::Float | Type::Double, _) => json!(0),
+            (Type::Null, _) => Value::Null,
+            (Type::Boolean, _) => json!(false),
+            (Type::String | Type::Bytes, _) => json!(""),
+            (Type::Fixed { size, .. }, _) => {
+                let size = usize::try_from(*size).ok()?;
+                self.budget.spend(size).ok()?;
+                json!("0".repeat(size))
+            }
+            (Type::Enum { symbols, .. }, _) => json!(self.name(symbols.first()?)),
+            (Type::Array(items), _) if self.shown.contains(items) => json!([]),
+            (Type::Array(items), _) => self.avro(schema, *items, depth + 1).into_iter().collect(),
+            (Type::Map(_), _) => json!({}),
+            (Type::Union(_), _) if schema.is_nullable(id) => Value::Null,
+            (Type::Union(variants), _) => self.avro(schema, *variants.first()?, depth + 1)?,
+            (Type::Record { fields, .. }, _) => fields
                 .iter()
                 .map_while(|field| {
                     Some((
                         self.name(&field.name)?,
-                        self.avro(all, &field.schema, depth + 1),
+                        self.avro(schema, field.of, depth + 1),
                     ))
                 })
                 .collect(),
-            _ => json!(0),
         })
     }
 
@@ -93,7 +98,7 @@ impl Template {
 
         let first = |paths: &[&str]| paths.iter().find_map(|path| schema.pointer(path));
         if let Some(given) = first(&["/const", "/default", "/examples/0", "/enum/0", "/minimum"]) {
-            self.0.spend(given.to_string().len()).ok()?;
+            self.budget.spend(given.to_string().len()).ok()?;
             return Some(given.clone());
         }
         if let Some(reference) = schema["$ref"].as_str() {
@@ -125,14 +130,14 @@ impl Template {
     }
 
     fn enter(&mut self, depth: usize) -> Option<()> {
-        self.0
+        self.budget
             .spend(WORK_PER_VALUE)
             .ok()
             .filter(|()| depth <= TEMPLATE_DEPTH_MAX)
     }
 
     fn name(&mut self, name: &str) -> Option<String> {
-        self.0.spend(name.len()).ok().map(|()| name.to_owned())
+        self.budget.spend(name.len()).ok().map(|()| name.to_owned())
     }
 }
 

@@ -1,4 +1,5 @@
 use super::*;
+use raftline_schemas::limits::SCHEMA_BYTES_MAX;
 
 const MONEY: &str = r#"{"type":"bytes","logicalType":"decimal","precision":50,"scale":2}"#;
 
@@ -63,6 +64,52 @@ fn logical_types_are_exact() {
             avro(MONEY).encode(input.as_bytes(), None).is_err(),
             "{input}"
         );
+    }
+}
+
+#[test]
+fn a_logical_type_belongs_only_to_the_type_that_declares_it() {
+    let codec = avro(
+        r#"{"type":"record","name":"R","fields":[
+            {"name":"a","type":{"type":"bytes","logicalType":"decimal","precision":4,"scale":1}},
+            {"name":"b","type":"bytes"},
+            {"name":"c","type":{"type":"fixed","name":"Price","size":1,"logicalType":"decimal","precision":2,"scale":2}},
+            {"name":"d","type":"Price"},
+            {"name":"e","type":{"type":"fixed","name":"Raw","size":1}},
+            {"name":"f","type":{"type":"Raw","logicalType":"decimal","precision":2}},
+            {"name":"g","type":{"type":"bytes","logicalType":"decimal","precision":1,"scale":2}},
+            {"name":"h","type":{"type":"string","logicalType":"date"}}]}"#,
+    );
+
+    assert_eq!(
+        codec.decode(b"\x02A\x02AAAAA\x02A\x02A").unwrap(),
+        br#"{"a":"6.5","b":"A","c":"0.65","d":"0.65","e":"A","f":"A","g":"A","h":"A"}"#
+    );
+}
+
+#[test]
+fn schemas_that_only_a_lenient_registry_accepts_can_be_used() {
+    let fixed = r#"{"type":"fixed","name":"F","namespace":"","size":1}"#;
+    for (fields, record) in [
+        (
+            r#"{"name":"note","type":"string","default":null}"#.to_owned(),
+            r#"{"note":"x"}"#,
+        ),
+        (
+            r#"{"name":"first name","type":"int","order":"ASCENDING"}"#.to_owned(),
+            r#"{"first name":1}"#,
+        ),
+        (
+            format!(r#"{{"name":"a","type":{fixed}}},{{"name":"b","type":"F"}}"#),
+            r#"{"a":"x","b":"y"}"#,
+        ),
+    ] {
+        let codec = avro(&format!(
+            r#"{{"type":"record","name":"R","namespace":"my-db","fields":[{fields}]}}"#
+        ));
+        let written = codec.encode(record.as_bytes(), None).unwrap();
+
+        assert_eq!(codec.decode(&written[5..]).unwrap(), record.as_bytes());
     }
 }
 
@@ -251,9 +298,14 @@ fn loading_an_avro_schema_is_bounded() {
     let deep = (0..30).fold(wide.to_string(), |inner, level| {
         format!(r#"{{"type":"record","name":"R{level}","fields":[{{"name":"a","type":{inner}}}]}}"#)
     });
-    for schema in [copy, &deep] {
+    let too_long =
+        serde_json::json!({"type": "int", "doc": "x".repeat(SCHEMA_BYTES_MAX)}).to_string();
+    for schema in [copy, &too_long] {
         assert!(Codec::new(1, Language::Avro, schema, &[]).is_err());
     }
+
+    let nested_one = format!("{}1{}", r#"{"a":"#.repeat(30), "}".repeat(30));
+    assert_eq!(avro(&deep).decode(&[2]).unwrap(), nested_one.as_bytes());
 
     let text = r#"{"name":"A","type":{"type":"fixed","name":"B","size":1}}"#;
     assert!(

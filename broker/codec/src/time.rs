@@ -1,8 +1,8 @@
 //! Compares the dates and times that are displayed as numbers with ISO 8601 text.
 
-use apache_avro::Schema;
 use jiff::Timestamp;
 use jiff::civil::{DateTime, Time};
+use raftline_schemas::avro::LogicalType;
 use std::cmp::Ordering;
 
 /// The unit of a time, which counts from 1970 or, for a time of day, from midnight.
@@ -20,14 +20,14 @@ pub(crate) enum TimeUnit {
 pub(crate) type TimePositions = Vec<(u32, TimeUnit)>;
 
 impl TimeUnit {
-    pub(crate) const fn of_avro(schema: &Schema) -> Option<Self> {
-        Some(match schema {
-            Schema::Date => Self::Days,
-            Schema::TimestampMillis | Schema::LocalTimestampMillis => Self::Millis,
-            Schema::TimestampMicros | Schema::LocalTimestampMicros => Self::Micros,
-            Schema::TimestampNanos | Schema::LocalTimestampNanos => Self::Nanos,
-            Schema::TimeMillis => Self::MillisOfDay,
-            Schema::TimeMicros => Self::MicrosOfDay,
+    pub(crate) const fn of_avro(logical: LogicalType) -> Option<Self> {
+        Some(match logical {
+            LogicalType::Date => Self::Days,
+            LogicalType::TimestampMillis | LogicalType::LocalTimestampMillis => Self::Millis,
+            LogicalType::TimestampMicros | LogicalType::LocalTimestampMicros => Self::Micros,
+            LogicalType::TimestampNanos | LogicalType::LocalTimestampNanos => Self::Nanos,
+            LogicalType::TimeMillis => Self::MillisOfDay,
+            LogicalType::TimeMicros => Self::MicrosOfDay,
             _ => return None,
         })
     }

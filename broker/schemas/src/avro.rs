@@ -7,12 +7,15 @@
 mod canonical;
 pub mod graph;
 mod inline_form;
+mod logical_type;
 mod normal_form;
 mod parser;
 mod resolution;
 
 pub use inline_form::{inline_references, resolve_references};
+pub use logical_type::LogicalType;
 pub(crate) use resolution::incompatibilities;
+pub use resolution::kind_name;
 
 use crate::{Reference, SchemaError, Validation, json_text};
 use graph::AvroGraph;
@@ -26,7 +29,10 @@ pub struct AvroSchema {
 }
 
 /// Parses a schema. `references` define the named types that it uses.
-pub(crate) fn parse(
+///
+/// # Errors
+/// Fails if the schema does not pass the chosen validation.
+pub fn parse(
     text: &str,
     references: &[Reference<'_>],
     validation: Validation,

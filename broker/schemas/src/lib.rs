@@ -19,7 +19,6 @@ mod record_name;
 pub mod released_texts;
 
 pub use comparison::{Incompatibility, TooComplex};
-pub use json_text::read as read_json;
 pub use record_name::record_name;
 
 use avro::AvroSchema;

@@ -1,4 +1,7 @@
-//! An Avro schema as a graph of types. Names are resolved, and logical types are reduced to their underlying types.
+//! An Avro schema as a graph of types. Names are resolved, and logical types are kept apart from their underlying types.
+
+use super::LogicalType;
+use std::collections::HashMap;
 
 /// The index of a type in its graph.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -8,6 +11,7 @@ pub struct TypeId(pub(super) usize);
 #[derive(Clone, Debug)]
 pub struct AvroGraph {
     pub(super) types: Vec<Type>,
+    pub(super) logical_types: HashMap<TypeId, LogicalType>,
     pub(super) root: TypeId,
 }
 
@@ -59,9 +63,22 @@ pub struct RecordField {
     pub name: String,
     /// The field's former names.
     pub aliases: Vec<String>,
-    /// Whether a reader can supply a value if the writer's schema lacks the field.
-    pub has_default: bool,
+    /// The value, as JSON text, that a reader supplies if the writer's schema lacks the field.
+    pub default: Option<String>,
     pub of: TypeId,
+}
+
+impl Type {
+    /// Returns the name of a record, enum or fixed type.
+    #[must_use]
+    pub const fn name(&self) -> Option<&TypeName> {
+        match self {
+            Self::Record { name, .. } | Self::Enum { name, .. } | Self::Fixed { name, .. } => {
+                Some(name)
+            }
+            _ => None,
+        }
+    }
 }
 
 impl TypeName {
@@ -86,5 +103,21 @@ impl AvroGraph {
     #[must_use]
     pub fn get(&self, at: TypeId) -> &Type {
         &self.types[at.0]
+    }
+
+    #[must_use]
+    pub fn logical_type(&self, at: TypeId) -> Option<LogicalType> {
+        self.logical_types.get(&at).copied()
+    }
+
+    /// Returns whether the type is a union with the variant `null`.
+    #[must_use]
+    pub fn is_nullable(&self, at: TypeId) -> bool {
+        let Type::Union(variants) = self.get(at) else {
+            return false;
+        };
+        variants
+            .iter()
+            .any(|variant| *self.get(*variant) == Type::Null)
     }
 }

@@ -1,7 +1,7 @@
 //! Parses the JSON of an Avro schema into a graph of types, and validates it.
 
 use super::graph::{AvroGraph, RecordField, Type, TypeId, TypeName};
-use super::{PRIMITIVES, full_name, namespace_of};
+use super::{LogicalType, PRIMITIVES, full_name, namespace_of};
 use crate::limits::NAME_BYTES_MAX;
 use crate::{SchemaError, Validation};
 use serde_json::{Map, Value};
@@ -15,6 +15,9 @@ pub(super) struct AvroReader {
     types: Vec<Option<Type>>,
     /// The type ids, by full name.
     named: HashMap<String, TypeId>,
+    logical_types: HashMap<TypeId, LogicalType>,
+    /// The id of each combination of a primitive type and a logical type.
+    annotated: HashMap<(TypeId, LogicalType), TypeId>,
     /// The default values of fields, each with a label for errors and the field's type. They are checked last, because
     /// their types may be defined later.
     defaults: Vec<(String, TypeId, Value)>,
@@ -28,6 +31,8 @@ impl AvroReader {
             validation: Validation::Strict,
             types: Vec::new(),
             named: HashMap::new(),
+            logical_types: HashMap::new(),
+            annotated: HashMap::new(),
             defaults: Vec::new(),
         }
     }
@@ -51,6 +56,7 @@ impl AvroReader {
 
         let graph = AvroGraph {
             types: self.types.into_iter().flatten().collect(),
+            logical_types: self.logical_types,
             root,
         };
 
@@ -70,7 +76,10 @@ impl AvroReader {
         match schema {
             Value::String(name) => self.of_name(name, within),
             Value::Array(variants) => self.union(variants, within),
-            Value::Object(attributes) => self.object(attributes, within),
+            Value::Object(attributes) => {
+                let id = self.object(attributes, within)?;
+                Ok(self.with_logical_type(id, attributes))
+            }
             other => Err(invalid(format!(
                 "a schema must be a name, a list or an object, not {other}"
             ))),
@@ -129,6 +138,36 @@ impl AvroReader {
             "record" | "error" | "enum" | "fixed" => self.named_type(of, attributes, within),
             _ => self.of_name(of, within),
         }
+    }
+
+    /// Returns the id of type `id` with the logical type in `attributes`, if there is one.
+    fn with_logical_type(&mut self, id: TypeId, attributes: &Attributes) -> TypeId {
+        let Some(underlying) = &self.types[id.0] else {
+            return id;
+        };
+        let Some(logical) = LogicalType::of(attributes, underlying) else {
+            return id;
+        };
+        if self.logical_types.contains_key(&id) {
+            return id;
+        }
+
+        // A named type gets its logical type where it is defined, and keeps it wherever it is used.
+        if underlying.name().is_some() {
+            let of = &attributes["type"];
+            if of == "fixed" || of["type"] == "fixed" {
+                self.logical_types.insert(id, logical);
+            }
+            return id;
+        }
+
+        if let Some(annotated) = self.annotated.get(&(id, logical)) {
+            return *annotated;
+        }
+        let annotated = self.add(underlying.clone());
+        self.annotated.insert((id, logical), annotated);
+        self.logical_types.insert(annotated, logical);
+        annotated
     }
 
     fn union(&mut self, variants: &[Value], within: &str) -> Result<TypeId, SchemaError> {
@@ -235,8 +274,8 @@ impl AvroReader {
         }
     }
 
-    /// Returns whether two types are equal. Each named or primitive type has a single id, so only arrays, maps and
-    /// unions need a recursive comparison.
+    /// Returns whether two types are equal, apart from their logical types. Each named type has a single id, so only
+    /// arrays, maps and unions need a recursive comparison.
     fn is_same_type(&self, one: TypeId, other: TypeId) -> bool {
         match (&self.types[one.0], &self.types[other.0]) {
             (Some(Type::Array(one)), Some(Type::Array(other)))
@@ -248,6 +287,7 @@ impl AvroReader {
                         .zip(other)
                         .all(|(one, other)| self.is_same_type(*one, *other))
             }
+            (Some(one), Some(other)) if one.name().is_none() => one == other,
             _ => one == other,
         }
     }
@@ -320,7 +360,7 @@ impl AvroReader {
                     .into_iter()
                     .map(str::to_owned)
                     .collect(),
-                has_default: default.is_some(),
+                default: default.map(Value::to_string),
                 of,
             });
         }
@@ -388,7 +428,7 @@ fn is_valid_default(graph: &AvroGraph, of: TypeId, value: &Value, steps: &mut u3
         Type::Record { fields, .. } => value.as_object().is_some_and(|members| {
             fields.iter().all(|field| match members.get(&field.name) {
                 Some(value) => is_valid_default(graph, field.of, value, steps),
-                None => field.has_default,
+                None => field.default.is_some(),
             })
         }),
     }

@@ -173,7 +173,7 @@ fn read_field(
         Some(written) => {
             comparison.below("type", |comparison| comparison.check((field.of, *written)))
         }
-        None if field.has_default => Ok(Vec::new()),
+        None if field.default.is_some() => Ok(Vec::new()),
         None => Ok(vec![comparison.incompatibility(
             "READER_FIELD_MISSING_DEFAULT_VALUE",
             field.name.as_str(),
@@ -214,7 +214,8 @@ fn is_promoted(read: &Type, written: &Type) -> bool {
 }
 
 /// Returns the keyword that Avro uses for this kind of type.
-pub(super) const fn kind_name(of: &Type) -> &'static str {
+#[must_use]
+pub const fn kind_name(of: &Type) -> &'static str {
     match of {
         Type::Null => "null",
         Type::Boolean => "boolean",
