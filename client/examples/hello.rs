@@ -1,7 +1,7 @@
 //! Sends a few records and reads them back.
 //!
 //! ```sh
-//! raftlined --dev --data-dir /tmp/raftline &
+//! raftline broker --dev --data-dir /tmp/raftline &
 //! cargo run -p raftline-client --example hello            # or: --example hello -- HOST:PORT
 //! ```
 
