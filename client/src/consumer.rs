@@ -16,6 +16,7 @@ use crate::limits::CHUNKS_AHEAD_MAX;
 use crate::meters;
 use crate::record::{ConsumedRecord, TopicPartition};
 use crate::start_at::StartAt;
+use futures_util::FutureExt as _;
 use futures_util::Stream;
 use raftline_proto::batch::BatchView;
 use raftline_proto::ids::{Offset, PartitionIndex};
@@ -197,7 +198,7 @@ impl Consumer {
             setback_stamp: None,
             is_member: self.is_member,
         };
-        let task = tokio::spawn(subscription.run()).abort_handle();
+        let task = tokio::spawn(subscription.run().boxed()).abort_handle();
         let assigned = Assigned::new(self.generation, Some(task), start, raft_group);
 
         self.assigned.insert((topic, partition), assigned);

@@ -24,6 +24,7 @@ use crate::error::{Attempts, DeliveryError, ErrorCode, SendError};
 use crate::limits::{BATCHES_IN_FLIGHT_MAX, RECORD_OVERHEAD_BYTES};
 use crate::partitioner::{StickyPartitioner, partition_of_key};
 use crate::record::Record;
+use futures_util::FutureExt as _;
 use parking_lot::{Mutex, RwLock};
 use queue::{PushParams, Queue, Wake};
 use raftline_proto::ids::{PartitionIndex, ProducerId};
@@ -122,7 +123,7 @@ impl Producer {
 
         let (events, receiver) = mpsc::unbounded_channel();
         let sender = Sender::new(shared.clone(), cluster.clone(), receiver, events.clone());
-        tokio::spawn(sender.run());
+        tokio::spawn(sender.run().boxed());
         Self {
             handle: Arc::new(Handle {
                 shared,

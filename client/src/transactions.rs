@@ -16,6 +16,7 @@ use crate::config::ProducerConfig;
 use crate::group_consumer::GroupConsumer;
 use crate::producer::Ticket;
 use crate::record::{Record, TopicPartition};
+use futures_util::FutureExt as _;
 use raftline_proto::ids::Offset;
 use session::ProducerSession;
 use std::collections::BTreeMap;
@@ -199,7 +200,7 @@ impl Drop for Transaction<'_> {
                          action is needed."
                     );
                 }
-            });
+            }.boxed());
         }
     }
 }

@@ -2,6 +2,7 @@
 //! like the HTTP API's `/health/ready`.
 
 use super::ReplyStream;
+use futures_util::FutureExt as _;
 use raftline_proto::api::broker_server::SERVICE_NAME;
 use raftline_services::broker::Broker;
 use std::sync::Arc;
@@ -46,27 +47,30 @@ impl Health for HealthService {
         let is_known = is_known(&request.into_inner().service);
         let (sender, replies) = mpsc::channel(1);
         let broker = Arc::clone(&self.0);
-        tokio::spawn(async move {
-            let mut last = None;
-            loop {
-                // The protocol requires `KeepAliveTimer` to report an unknown service as a status, not as an error.
-                let now = if is_known {
-                    status(&broker)
-                } else {
-                    ServingStatus::ServiceUnknown
-                };
-                if last != Some(now) && sender.send(Ok(health_response(now))).await.is_err() {
-                    return;
-                }
+        tokio::spawn(
+            async move {
+                let mut last = None;
+                loop {
+                    // The protocol requires `KeepAliveTimer` to report an unknown service as a status, not as an error.
+                    let now = if is_known {
+                        status(&broker)
+                    } else {
+                        ServingStatus::ServiceUnknown
+                    };
+                    if last != Some(now) && sender.send(Ok(health_response(now))).await.is_err() {
+                        return;
+                    }
 
-                last = Some(now);
-                tokio::select! {
-                    () = sleep(WATCH_INTERVAL) => {}
-                    () = sender.closed() => return,
-                    () = broker.stop.cancelled() => return,
+                    last = Some(now);
+                    tokio::select! {
+                        () = sleep(WATCH_INTERVAL) => {}
+                        () = sender.closed() => return,
+                        () = broker.stop.cancelled() => return,
+                    }
                 }
             }
-        });
+            .boxed(),
+        );
 
         Ok(Response::new(Box::pin(ReceiverStream::new(replies))))
     }

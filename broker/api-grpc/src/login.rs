@@ -4,6 +4,7 @@
 use super::errors::login_status;
 use super::middleware::context;
 use super::{Broker, ReplyStream};
+use futures_util::FutureExt as _;
 use raftline_proto::api::authentication_server::Authentication;
 use raftline_proto::api::{AuthenticateReply, AuthenticateRequest};
 use raftline_security::sasl::Mechanism;
@@ -44,7 +45,7 @@ impl Authentication for LoginService {
                 last = exchanging => drop(sender.try_send(last.unwrap_or(Err(login_status(LoginError::Unavailable))))),
                 () = sender.closed() => {}
             }
-        });
+        }.boxed());
 
         Ok(Response::new(Box::pin(ReceiverStream::new(replies))))
     }

@@ -1,6 +1,7 @@
 //! Separates Raft connections from gRPC connections. Brokers send Raft messages in their own framing to the gRPC API's
 //! port, and this module authorises and serves those connections.
 
+use futures_util::FutureExt as _;
 use raftline_config::security::PeerProtocol;
 use raftline_listener::acceptor::{Connection, Incoming};
 use raftline_listener::connection_security::{SecuredConnection, secure};
@@ -41,7 +42,7 @@ impl Stream for GrpcConnections {
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         while let Poll::Ready(Some(connection)) = Pin::new(&mut self.incoming).poll_next(context) {
             let sorted = classify(connection?, Arc::clone(&self.broker), self.peers.clone());
-            self.tasks.spawn(sorted);
+            self.tasks.spawn(sorted.boxed());
         }
         while let Poll::Ready(Some(sorted)) = self.tasks.poll_join_next(context) {
             if let Some(connection) = sorted? {

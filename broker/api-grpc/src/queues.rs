@@ -11,6 +11,7 @@ use crate::response_body::reserving_stream;
 use crate::service::respond_with_result;
 use crate::table_body::account_of;
 use crate::{ReplyStream, limits};
+use futures_util::FutureExt as _;
 use raftline_proto::api::{AdminReply, Error, ErrorCode};
 use raftline_proto::limits::MESSAGE_BYTES_MAX;
 use raftline_proto::queues as pb;
@@ -61,13 +62,16 @@ impl Queues for QueueService {
             .and_then(|id| id.to_str().ok());
 
         let (replies, receiver) = mpsc::channel(limits::QUEUE_REPLIES_QUEUED);
-        tokio::spawn(stream::serve(
-            Arc::clone(&self.0),
-            context,
-            member_id.unwrap_or_default().to_owned(),
-            requests,
-            replies,
-        ));
+        tokio::spawn(
+            stream::serve(
+                Arc::clone(&self.0),
+                context,
+                member_id.unwrap_or_default().to_owned(),
+                requests,
+                replies,
+            )
+            .boxed(),
+        );
         let unsent: Self::ConsumeQueueStream = Box::pin(tokio_stream::empty());
         Ok(reserving_stream(
             ReceiverStream::new(receiver),

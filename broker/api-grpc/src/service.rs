@@ -9,6 +9,7 @@ use crate::{
     ReplyStream, access, admin, deletion, diagnostics, fetch, groups, metadata, produce, schemas,
     status, transaction_admin, transactions,
 };
+use futures_util::FutureExt as _;
 use raftline_peer::forwarding::{CLIENT_HOST, FORWARDED_HEADER};
 use raftline_proto::api as pb;
 use raftline_services::broker::Broker;
@@ -79,12 +80,9 @@ impl pb::broker_server::Broker for BrokerService {
     ) -> Result<Response<Self::SubscribeStream>, Status> {
         let (sender, body) = FetchBody::channel();
         let context = context(&request)?;
-        tokio::spawn(fetch::subscribe(
-            Arc::clone(&self.0),
-            context,
-            request.into_inner(),
-            sender,
-        ));
+        tokio::spawn(
+            fetch::subscribe(Arc::clone(&self.0), context, request.into_inner(), sender).boxed(),
+        );
         Ok(body.respond(tokio_stream::empty()))
     }
 

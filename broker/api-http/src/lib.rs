@@ -22,6 +22,7 @@ use axum::http::{HeaderMap, StatusCode, header};
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
 use axum::routing::MethodRouter;
+use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use hyper::server::conn::http1;
 use hyper::service::{Service, service_fn};
@@ -67,13 +68,16 @@ pub fn serve(
                 continue;
             };
 
-            connections.spawn(serve_connection(
-                Arc::clone(&broker),
-                connection,
-                router.clone(),
-                Arc::clone(&signposts),
-                closes.clone(),
-            ));
+            connections.spawn(
+                serve_connection(
+                    Arc::clone(&broker),
+                    connection,
+                    router.clone(),
+                    Arc::clone(&signposts),
+                    closes.clone(),
+                )
+                .boxed(),
+            );
         }
 
         // Close the socket, so that new clients are refused instead of waiting in the backlog.

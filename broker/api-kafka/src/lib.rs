@@ -54,6 +54,7 @@ mod unregister_broker;
 mod users;
 
 use fetch_sessions::Sessions;
+use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use listener::ListenerState;
 use raftline_common::log_limit::{KeyedLogLimit, LogLimit};
@@ -126,10 +127,13 @@ pub fn serve(
                 stop: stop.clone(),
             });
 
-            listening.spawn(accept_connections(
-                listener,
-                Incoming::new(socket, Arc::clone(&places), security),
-            ));
+            listening.spawn(
+                accept_connections(
+                    listener,
+                    Incoming::new(socket, Arc::clone(&places), security),
+                )
+                .boxed(),
+            );
         }
 
         while let Some(ended) = listening.join_next().await {
@@ -166,7 +170,7 @@ async fn accept_connections(listener: Arc<ListenerState>, mut incoming: Incoming
             Some(_) = connections.join_next(), if !connections.is_empty() => continue,
             () = listener.stop.cancelled() => break,
         };
-        connections.spawn(connection::serve(Arc::clone(&listener), connection));
+        connections.spawn(connection::serve(Arc::clone(&listener), connection).boxed());
     }
 
     // Without a requested stop, the listener has failed and the broker is about to exit, so do not wait for

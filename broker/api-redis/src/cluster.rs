@@ -5,6 +5,7 @@ use crate::RedisListener;
 use crate::limits::DIRECTORY_AGE_MAX;
 use crate::local_commands::{subcommand, unknown_subcommand};
 use crate::session::{Refusal, Session};
+use futures_util::FutureExt as _;
 use raftline_proto::access::Operation;
 use raftline_proto::ids::{NodeId, PartitionIndex};
 use raftline_proto::metadata::PartitionRecord;
@@ -61,9 +62,10 @@ impl Directory {
             if is_old && let Ok(alone) = Arc::clone(&self.refresh).try_lock_owned() {
                 let broker = Arc::clone(&self.broker);
                 let known = self.known.clone();
-                tokio::spawn(async move {
-                    (known.send_replace(ask_brokers(&broker).await), drop(alone))
-                });
+                tokio::spawn(
+                    async move { (known.send_replace(ask_brokers(&broker).await), drop(alone)) }
+                        .boxed(),
+                );
             }
             return nodes;
         }

@@ -32,6 +32,7 @@ mod transaction;
 
 use clients::ClientEntry;
 use cluster::Directory;
+use futures_util::FutureExt as _;
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
@@ -98,7 +99,7 @@ pub fn serve(
             tokio::select! {
                 Some(Ok(socket)) = incoming.next() => {
                     let id = listener.accepted.fetch_add(1, Ordering::Relaxed) + 1;
-                    tasks.spawn(connection::serve(Arc::clone(&listener), socket, id));
+                    tasks.spawn(connection::serve(Arc::clone(&listener), socket, id).boxed());
                 }
                 Some(_) = tasks.join_next() => {}
                 () = stop.cancelled() => break,

@@ -22,6 +22,7 @@ pub use policy::{
 pub use token_keys::TokenKeys;
 
 use crate::ProcessRole;
+use futures_util::FutureExt as _;
 use raftline_proto::ids::NodeId;
 use raftline_proto::time::Timestamp;
 use raftline_security::files::FileError;
@@ -63,10 +64,10 @@ impl Security {
     pub fn keep_current(&self, role: ProcessRole) -> std::io::Result<JoinSet<()>> {
         let mut tasks = JoinSet::new();
         if let Some(certificates) = self.certificates.clone() {
-            tasks.spawn(certificates.keep_current(role.hangups()?));
+            tasks.spawn(certificates.keep_current(role.hangups()?).boxed());
         }
         if let Some(keys) = self.token_keys.clone() {
-            tasks.spawn(keys.keep_current(role.hangups()?, role));
+            tasks.spawn(keys.keep_current(role.hangups()?, role).boxed());
         }
         Ok(tasks)
     }

@@ -11,6 +11,7 @@ use crate::schemas::SchemaCache;
 use crate::settings::{Job, Selection};
 use crate::statuses::Statuses;
 use crate::{access, cutover, groups, schemas, topics};
+use futures_util::FutureExt as _;
 use parking_lot::Mutex;
 use raftline_kafka_client::Stability;
 use raftline_machines::links::offsets::{Barrier, Verdict};
@@ -66,7 +67,7 @@ pub(crate) async fn run(context: Arc<LinkContext>) {
                     schemas: SchemaCache::default(),
                     problems: Mutex::default(),
                 };
-                workers.push((link, tasks.spawn(worker.run())));
+                workers.push((link, tasks.spawn(worker.run().boxed())));
             }
         }
 

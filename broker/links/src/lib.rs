@@ -30,6 +30,7 @@ mod verify;
 
 pub use context::LinkContext;
 
+use futures_util::FutureExt as _;
 use raftline_services::broker::Broker;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -42,7 +43,7 @@ pub fn start(broker: Arc<Broker>, secrets_dir: Option<PathBuf>) -> JoinSet<()> {
     context.broker.links.install(operations);
 
     let mut tasks = JoinSet::new();
-    tasks.spawn(records::run(Arc::clone(&context)));
-    tasks.spawn(controller::run(context));
+    tasks.spawn(records::run(Arc::clone(&context)).boxed());
+    tasks.spawn(controller::run(context).boxed());
     tasks
 }

@@ -11,6 +11,7 @@ mod reader;
 mod throttle;
 
 use crate::LinkContext;
+use futures_util::FutureExt as _;
 use limits::{BROKER_MEMORY_BYTES, RECONCILE_INTERVAL};
 use partition_copy::Assignment;
 use raftline_executor::link_copy::CopyPolicy;
@@ -109,11 +110,10 @@ impl Supervisor {
                     .as_ref()
                     .and_then(|link| self.readers.get(&link.name));
                 let mut task = JoinSet::new();
-                task.spawn(partition_copy::run(
-                    Arc::clone(&broker),
-                    assignment.clone(),
-                    reader.cloned(),
-                ));
+                task.spawn(
+                    partition_copy::run(Arc::clone(&broker), assignment.clone(), reader.cloned())
+                        .boxed(),
+                );
                 RunningCopy { assignment, task }
             });
         }

@@ -3,6 +3,7 @@
 
 use crate::limits;
 use crate::shutdown::Stop;
+use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use raftline_common::clock::Clock;
 use raftline_config::security::Security;
@@ -233,8 +234,8 @@ async fn open_and_run(
     let ended = match noted {
         Ok(()) => {
             let mut keeping = tokio::task::JoinSet::new();
-            keeping.spawn(clock_note.keep(Arc::clone(engine.view())));
-            keeping.spawn(directory_watch::keep_updated(Arc::clone(&identity)));
+            keeping.spawn(clock_note.keep(Arc::clone(engine.view())).boxed());
+            keeping.spawn(directory_watch::keep_updated(Arc::clone(&identity)).boxed());
             let ended = run(embedding, &config, &asked, own, &peers, &mut engine, ready).await;
             keeping.shutdown().await;
             ended
@@ -463,10 +464,13 @@ async fn run(
     let cluster = &broker.cluster;
     let services = Arc::clone(&broker);
     let wanted = addresses.clone();
-    serving.tasks.spawn(async move {
-        registration::registered(&services.cluster, &wanted).await;
-        ready(&told, services);
-    });
+    serving.tasks.spawn(
+        async move {
+            registration::registered(&services.cluster, &wanted).await;
+            ready(&told, services);
+        }
+        .boxed(),
+    );
 
     let arriving = async {
         let readmitting =

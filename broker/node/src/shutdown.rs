@@ -1,5 +1,6 @@
 //! Shutdown requests: the first signal starts a graceful stop, and the second one stops immediately.
 
+use futures_util::FutureExt as _;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
@@ -22,16 +23,19 @@ impl Stop {
         let mut interrupt = signal(SignalKind::interrupt())?;
         let stop = Self::default();
         let requests = [stop.graceful.clone(), stop.immediate.clone()];
-        tokio::spawn(async move {
-            for request in requests {
-                let signal = tokio::select! {
-                    _ = terminate.recv() => "SIGTERM",
-                    _ = interrupt.recv() => "SIGINT",
-                };
-                tracing::info!(signal, "asked to stop");
-                request.cancel();
+        tokio::spawn(
+            async move {
+                for request in requests {
+                    let signal = tokio::select! {
+                        _ = terminate.recv() => "SIGTERM",
+                        _ = interrupt.recv() => "SIGINT",
+                    };
+                    tracing::info!(signal, "asked to stop");
+                    request.cancel();
+                }
             }
-        });
+            .boxed(),
+        );
 
         Ok(stop)
     }

@@ -34,6 +34,7 @@ mod wire;
 
 use dial::Dialler;
 use forwarding::RemoteBroker;
+use futures_util::FutureExt as _;
 use handshake::{Local, removed_disk};
 use known::KnownPeers;
 use raftline_common::clock::Clock;
@@ -198,24 +199,33 @@ impl Peers {
             clock,
         ));
         let until = stop.clone();
-        tasks.spawn(async move {
-            until.run_until_cancelled_owned(following).await;
-        });
+        tasks.spawn(
+            async move {
+                until.run_until_cancelled_owned(following).await;
+            }
+            .boxed(),
+        );
 
         let probing = Arc::clone(&self.shared).probe_vacancies(Arc::clone(view));
         let until = stop.clone();
-        tasks.spawn(async move {
-            until.run_until_cancelled_owned(probing).await;
-        });
+        tasks.spawn(
+            async move {
+                until.run_until_cancelled_owned(probing).await;
+            }
+            .boxed(),
+        );
 
         let shared = Arc::clone(&self.shared);
         let stop = stop.clone();
-        tasks.spawn(async move {
-            let mut due = tokio::time::interval(limits::PEER_COUNTS_SAVE_INTERVAL);
-            while stop.run_until_cancelled(due.tick()).await.is_some() {
-                shared.save_peer_counts().await;
+        tasks.spawn(
+            async move {
+                let mut due = tokio::time::interval(limits::PEER_COUNTS_SAVE_INTERVAL);
+                while stop.run_until_cancelled(due.tick()).await.is_some() {
+                    shared.save_peer_counts().await;
+                }
             }
-        });
+            .boxed(),
+        );
     }
 
     /// Creates the service that handles peers' incoming connections.

@@ -31,6 +31,7 @@ use crate::request::RequestContext;
 use crate::tables::Tables;
 use actions::ActionCounts;
 use driver::Driver;
+use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use load::LoadMonitor;
 use parking_lot::Mutex;
@@ -185,14 +186,17 @@ impl BalancerService {
     /// Starts the tasks that measure this broker's traffic, and that run the balancer while it is the controller.
     pub(crate) fn spawn_tasks(self: &Arc<Self>, tasks: &mut JoinSet<()>) {
         let service = Arc::clone(self);
-        tasks.spawn(async move {
-            service
-                .stop
-                .run_until_cancelled(Box::pin(service.follow_terms()))
-                .await;
-        });
+        tasks.spawn(
+            async move {
+                service
+                    .stop
+                    .run_until_cancelled(Box::pin(service.follow_terms()))
+                    .await;
+            }
+            .boxed(),
+        );
 
-        tasks.spawn(Arc::clone(self).measure_traffic());
+        tasks.spawn(Arc::clone(self).measure_traffic().boxed());
     }
 
     fn require_topic(&self, client: &RequestContext, topic: &str) -> Result<(), BalancerError> {

@@ -38,6 +38,7 @@ use super::topic_restores::TopicRestores;
 use super::transactions::TransactionCoordinators;
 use super::{partition_reports, remote_metadata};
 use crate::limits;
+use futures_util::FutureExt as _;
 use raftline_common::clock::Clock;
 use raftline_config::security::Security;
 use raftline_config::{BucketOptions, Values};
@@ -314,31 +315,42 @@ impl Broker {
         self.tables.spawn_tasks(tasks);
         self.tiering.spawn_tasks(tasks);
         self.balancer.spawn_tasks(tasks);
-        tasks.spawn(Arc::clone(&self.backups).run());
-        tasks.spawn(Arc::clone(&self.topic_restores).supervise());
-        tasks.spawn(self.machines.follow_metadata());
-        tasks.spawn(Arc::clone(&self.applications).supervise());
+        tasks.spawn(Arc::clone(&self.backups).run().boxed());
+        tasks.spawn(Arc::clone(&self.topic_restores).supervise().boxed());
+        tasks.spawn(self.machines.follow_metadata().boxed());
+        tasks.spawn(Arc::clone(&self.applications).supervise().boxed());
 
-        tasks.spawn(Arc::clone(&self.audit_writer).run());
-        tasks.spawn(remote_metadata::follow_controller(
-            Arc::clone(&self.view),
-            Arc::clone(&self.forwarder),
-        ));
+        tasks.spawn(Arc::clone(&self.audit_writer).run().boxed());
+        tasks.spawn(
+            remote_metadata::follow_controller(Arc::clone(&self.view), Arc::clone(&self.forwarder))
+                .boxed(),
+        );
 
-        tasks.spawn(Arc::clone(&self.health).catch_up());
-        tasks.spawn(Arc::clone(&self.copy_checks).run());
+        tasks.spawn(Arc::clone(&self.health).catch_up().boxed());
+        tasks.spawn(Arc::clone(&self.copy_checks).run().boxed());
         let groups = Arc::clone(&self.groups);
         let replicas = Arc::clone(&self.replicas);
-        tasks.spawn(Arc::clone(&self.inspection).record_history(groups, replicas));
-        tasks.spawn(Arc::clone(&self.partitions).forget_deleted_traffic());
-        tasks.spawn(partition_reports::deliver_all(Arc::clone(&self.cluster)));
+        tasks.spawn(
+            Arc::clone(&self.inspection)
+                .record_history(groups, replicas)
+                .boxed(),
+        );
+        tasks.spawn(
+            Arc::clone(&self.partitions)
+                .forget_deleted_traffic()
+                .boxed(),
+        );
+        tasks.spawn(partition_reports::deliver_all(Arc::clone(&self.cluster)).boxed());
 
         let node = self.identity.node();
         let view = Arc::clone(&self.view);
         let cluster = Arc::clone(&self.cluster);
-        tasks.spawn(async move {
-            view.catch_up(node, limits::CATCH_UP_WAIT).await;
-            cluster.stock_producer_ids().await;
-        });
+        tasks.spawn(
+            async move {
+                view.catch_up(node, limits::CATCH_UP_WAIT).await;
+                cluster.stock_producer_ids().await;
+            }
+            .boxed(),
+        );
     }
 }

@@ -14,6 +14,7 @@ use super::forward::{Forwarder, LeaderRoute};
 use super::local_node::LocalNode;
 use super::request::RequestContext;
 use crate::limits;
+use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use producer_ids::ProducerIds;
 use raftline_common::clock::Clock;
@@ -585,7 +586,7 @@ impl Cluster {
                 .await?;
             if self.producer_ids.is_low() {
                 let cluster = Arc::clone(self);
-                tokio::spawn(async move { cluster.stock_producer_ids().await });
+                tokio::spawn(async move { cluster.stock_producer_ids().await }.boxed());
             }
             Ok(id)
         })

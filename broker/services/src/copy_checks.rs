@@ -7,6 +7,7 @@
 use super::forward::Forwarder;
 use super::inquiry::{Inquiry, InquiryError};
 use super::local_node::LocalNode;
+use futures_util::FutureExt as _;
 use parking_lot::Mutex;
 use raftline_engine::threads::handle::Shards;
 use raftline_engine::view::NodeView;
@@ -70,7 +71,11 @@ impl CopyChecks {
         let requests = Arc::new(Semaphore::new(REQUESTS_MAX));
         loop {
             for check in self.view.copy_checks.take().await {
-                running.spawn(Arc::clone(&self).verify_copies(check, Arc::clone(&requests)));
+                running.spawn(
+                    Arc::clone(&self)
+                        .verify_copies(check, Arc::clone(&requests))
+                        .boxed(),
+                );
             }
             while running.try_join_next().is_some() {}
         }

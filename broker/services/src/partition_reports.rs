@@ -3,6 +3,7 @@
 
 use super::cluster::Cluster;
 use crate::limits;
+use futures_util::FutureExt as _;
 use raftline_shard::types::{ControllerCommand, RebuildStep, ReplicaFate};
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,7 +17,7 @@ pub(crate) async fn deliver_all(cluster: Arc<Cluster>) {
             if under_way.len() >= AT_ONCE {
                 under_way.join_next().await;
             }
-            under_way.spawn(deliver(Arc::clone(&cluster), report));
+            under_way.spawn(deliver(Arc::clone(&cluster), report).boxed());
         }
     }
 }

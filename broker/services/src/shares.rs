@@ -31,6 +31,7 @@ use super::machines::{EngineHandles, MachineKind, Machines, NotSubmitted};
 use super::partitions::Partitions;
 use crate::limits::{DESCRIPTIONS_AT_ONCE, SHARE_REQUEST_TIMEOUT, SHARE_WARNING_INTERVAL};
 use bytes::Bytes;
+use futures_util::FutureExt as _;
 use queues::Queues;
 use raftline_common::log_limit::KeyedLogLimit;
 use raftline_coordinators::consumer_groups::coordinator_partition;
@@ -121,7 +122,7 @@ impl ShareGroups {
     }
 
     pub(crate) fn spawn_tasks(self: &Arc<Self>, tasks: &mut JoinSet<()>) {
-        tasks.spawn(Arc::clone(self).supervise_queues());
+        tasks.spawn(Arc::clone(self).supervise_queues().boxed());
     }
 
     /// Handles a request that another broker forwarded for the Raft group `target`, and returns the encoded answer.

@@ -26,6 +26,7 @@ use super::machines::router::MachineRouter;
 use super::machines::threads::Pool;
 use super::machines::{MachineFactory, MachineKind};
 use crate::limits::{FORWARDED_ANSWERS_BYTES, TABLE_REQUEST_TIMEOUT};
+use futures_util::FutureExt as _;
 
 use futures_util::future::BoxFuture;
 use raftline_engine::telemetry::counters::Count;
@@ -169,7 +170,7 @@ impl Tables {
 
     /// Starts the task that splits this broker's regions, until the process stops.
     pub(crate) fn spawn_tasks(self: &Arc<Self>, tasks: &mut JoinSet<()>) {
-        tasks.spawn(Arc::clone(self).run_splits());
+        tasks.spawn(Arc::clone(self).run_splits().boxed());
     }
 
     /// Returns the Raft group of the named etcd table.

@@ -22,6 +22,7 @@ use super::machines::{EngineHandles, MachineKind, Machines, NotSubmitted};
 use crate::limits::DESCRIPTIONS_AT_ONCE;
 use crate::limits::TRANSACTION_REQUEST_TIMEOUT;
 use bytes::Bytes;
+use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use markers::Markers;
 use raftline_coordinators::consumer_groups::coordinator_partition;
@@ -127,7 +128,7 @@ impl TransactionCoordinators {
 
     pub(crate) fn spawn_tasks(self: &Arc<Self>, tasks: &mut JoinSet<()>) {
         self.markers.use_current_runtime();
-        tasks.spawn(Arc::clone(self).abort_orphans());
+        tasks.spawn(Arc::clone(self).abort_orphans().boxed());
     }
 
     /// Returns the partition of `__transaction_state` that stores a transactional id. Creates that topic on first use.

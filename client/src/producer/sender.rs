@@ -18,6 +18,7 @@ use crate::config::Idempotence;
 use crate::connection::Purpose;
 use crate::error::{Attempts, ErrorCode, Refusal};
 use crate::wire::Convert;
+use futures_util::FutureExt as _;
 use raftline_proto::api;
 use raftline_proto::ids::{NodeId, Offset, Term};
 use std::collections::{BTreeSet, HashMap};
@@ -577,7 +578,7 @@ impl Sender {
 
         match self.cluster.connections.stub(Purpose::Requests, address) {
             Ok(stub) => {
-                tokio::spawn(stream::run(stub, node, id, receiver, self.answers.clone()));
+                tokio::spawn(stream::run(stub, node, id, receiver, self.answers.clone()).boxed());
             }
             Err(error) => {
                 // Cannot fail, because this task holds the receiver.
@@ -657,11 +658,14 @@ impl Sender {
         let cluster = self.cluster.clone();
         let answers = self.answers.clone();
         let missing = self.shared.config.missing_topic;
-        tokio::spawn(async move {
-            let seen = cluster.view().version;
-            // The sender task may have ended already.
-            let _ = answers.send(Event::Refreshed(cluster.refresh(seen, missing).await));
-        });
+        tokio::spawn(
+            async move {
+                let seen = cluster.view().version;
+                // The sender task may have ended already.
+                let _ = answers.send(Event::Refreshed(cluster.refresh(seen, missing).await));
+            }
+            .boxed(),
+        );
     }
 
     fn ask_identity(&mut self) {
@@ -670,10 +674,7 @@ impl Sender {
         {
             return;
         }
-        tokio::spawn(fetch_producer_id(
-            self.cluster.clone(),
-            self.answers.clone(),
-        ));
+        tokio::spawn(fetch_producer_id(self.cluster.clone(), self.answers.clone()).boxed());
     }
 
     fn idle(&self) -> bool {

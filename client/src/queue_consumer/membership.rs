@@ -7,6 +7,7 @@ use crate::cluster::{Backoff, View};
 use crate::config::MissingTopic;
 use crate::error::{AdminError, ErrorCode};
 use crate::limits::{GROUP_REQUEST_TIMEOUT, LEAVE_TIMEOUT, QUEUE_METADATA_INTERVAL};
+use futures_util::FutureExt as _;
 use raftline_proto::queues::{AssignedTopic, ShareGroupHeartbeatRequest};
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -196,11 +197,9 @@ impl Streams {
         for (address, partitions) in led {
             let (sender, receiver) = watch::channel(partitions);
             self.partitions.insert(address.to_owned(), sender);
-            self.tasks.spawn(broker_stream::run(
-                Arc::clone(shared),
-                address.to_owned(),
-                receiver,
-            ));
+            self.tasks.spawn(
+                broker_stream::run(Arc::clone(shared), address.to_owned(), receiver).boxed(),
+            );
         }
 
         is_complete

@@ -5,6 +5,7 @@ use super::transport::{Resend, open_stream};
 use super::{LeaseId, Table, TableError};
 use crate::clock;
 use crate::limits::{LEASE_GRANTS_MAX, LEASE_RENEWAL_TIMEOUT_MAX};
+use futures_util::FutureExt as _;
 use raftline_proto::etcdserverpb::lease_client::LeaseClient;
 use raftline_proto::etcdserverpb::{LeaseGrantRequest, LeaseKeepAliveRequest, LeaseRevokeRequest};
 use std::time::Duration;
@@ -61,7 +62,11 @@ impl Table {
             // A grant that waited for an election would count as lost almost at once.
             if clock::monotonic() < sent + ttl / 2 || grants == LEASE_GRANTS_MAX {
                 let expiry = Expiry(watch::Sender::new(Some(sent + ttl)));
-                let task = tokio::spawn(self.clone().maintain_lease(id, ttl, sent, expiry.clone()));
+                let task = tokio::spawn(
+                    self.clone()
+                        .maintain_lease(id, ttl, sent, expiry.clone())
+                        .boxed(),
+                );
                 return Ok(Lease {
                     id,
                     ttl,

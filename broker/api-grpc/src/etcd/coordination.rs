@@ -8,6 +8,7 @@ use super::{EtcdService, leases};
 use crate::ReplyStream;
 use crate::limits::IMPLIED_LEASE_TTL;
 use bytes::Bytes;
+use futures_util::FutureExt as _;
 use raftline_proto::etcdserverpb::compare::{CompareTarget, TargetUnion};
 use raftline_proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use raftline_proto::etcdserverpb::{
@@ -219,11 +220,14 @@ impl Drop for Waiter<'_> {
             let group = self.call.group;
             let account = Arc::clone(&self.call.account);
             // If this fails, the key remains until its lease ends.
-            tokio::spawn(async move {
-                tables
-                    .ask(group, Operation::Txn(leave(&place)), None, &account)
-                    .await
-            });
+            tokio::spawn(
+                async move {
+                    tables
+                        .ask(group, Operation::Txn(leave(&place)), None, &account)
+                        .await
+                }
+                .boxed(),
+            );
         }
     }
 }

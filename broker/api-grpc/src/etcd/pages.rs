@@ -4,6 +4,7 @@ use super::call::TableCall;
 use super::errors;
 use crate::table_body::MessageSender;
 use bytes::Bytes;
+use futures_util::FutureExt as _;
 use prost::Message;
 use raftline_proto::access::QuotaKind;
 use raftline_proto::table::PagedAnswer;
@@ -25,16 +26,19 @@ pub(super) fn respond<T: Message + Default>(
 
     let head = Bytes::from(head.encode_to_vec());
     let (sender, response) = MessageSender::open(T::default());
-    tokio::spawn(async move {
-        let sending = Box::pin(send_message(&call, &sender, head, reader));
-        let ended = tokio::select! {
-            ended = call.while_usable(sending) => ended,
-            () = sender.closed() => return,
-        };
-        if let Err(status) = ended {
-            sender.fail(status);
+    tokio::spawn(
+        async move {
+            let sending = Box::pin(send_message(&call, &sender, head, reader));
+            let ended = tokio::select! {
+                ended = call.while_usable(sending) => ended,
+                () = sender.closed() => return,
+            };
+            if let Err(status) = ended {
+                sender.fail(status);
+            }
         }
-    });
+        .boxed(),
+    );
 
     Ok(response)
 }

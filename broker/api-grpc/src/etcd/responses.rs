@@ -5,6 +5,7 @@ use super::pages;
 use crate::ReplyStream;
 use crate::table_body::MessageSender;
 use bytes::Bytes;
+use futures_util::FutureExt as _;
 use prost::Message;
 use raftline_services::tables::pages::PageReader;
 use std::marker::PhantomData;
@@ -38,15 +39,18 @@ impl<T: Message + 'static> Responses<T> {
         };
 
         let work = Box::pin(work(Arc::clone(&call), responses));
-        tokio::spawn(async move {
-            let ended = tokio::select! {
-                ended = call.while_usable(work) => ended,
-                () = sender.closed() => return,
-            };
-            if let Err(status) = ended {
-                sender.fail(status);
+        tokio::spawn(
+            async move {
+                let ended = tokio::select! {
+                    ended = call.while_usable(work) => ended,
+                    () = sender.closed() => return,
+                };
+                if let Err(status) = ended {
+                    sender.fail(status);
+                }
             }
-        });
+            .boxed(),
+        );
 
         response
     }

@@ -6,6 +6,7 @@
 use super::{ProduceReader, ReplyResult};
 use crate::errors::{self, PartitionName};
 use crate::limits::PRODUCE_IN_FLIGHT_MAX;
+use futures_util::FutureExt as _;
 use raftline_coordinators::transactions::limits::ID_BYTES_MAX;
 use raftline_coordinators::transactions::record::Participant;
 use raftline_coordinators::transactions::types::TransactionError;
@@ -106,33 +107,36 @@ impl ProduceReader {
         let refused = self.refused.clone();
         let requests = Arc::clone(&self.in_flight_requests);
 
-        tokio::spawn(async move {
-            if let Some(earlier) = earlier {
-                let _closed = earlier.await;
+        tokio::spawn(
+            async move {
+                if let Some(earlier) = earlier {
+                    let _closed = earlier.await;
+                }
+
+                if refused.is_closed() {
+                    return;
+                }
+                let Err(error) = admit_and_submit(&broker, batch).await else {
+                    return;
+                };
+
+                drop(guard);
+
+                // The request keeps its permits until its reply is queued, which bounds the number of these tasks.
+                let Some(request) = requests.lock().remove(&tag) else {
+                    return;
+                };
+
+                request.held.1.count_error();
+                let reply = ProduceReply {
+                    correlation_id: request.correlation_id,
+                    result: Some(ReplyResult::Error(error)),
+                };
+                drop(refused.send(Ok(reply)).await);
+                drop(request);
             }
-
-            if refused.is_closed() {
-                return;
-            }
-            let Err(error) = admit_and_submit(&broker, batch).await else {
-                return;
-            };
-
-            drop(guard);
-
-            // The request keeps its permits until its reply is queued, which bounds the number of these tasks.
-            let Some(request) = requests.lock().remove(&tag) else {
-                return;
-            };
-
-            request.held.1.count_error();
-            let reply = ProduceReply {
-                correlation_id: request.correlation_id,
-                result: Some(ReplyResult::Error(error)),
-            };
-            drop(refused.send(Ok(reply)).await);
-            drop(request);
-        });
+            .boxed(),
+        );
     }
 }
 

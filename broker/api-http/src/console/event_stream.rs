@@ -8,6 +8,7 @@ use crate::limits::{REFRESH_INTERVAL, STREAMS_MAX, STREAMS_PER_USER_MAX};
 use axum::body::Body;
 use axum::http::{HeaderMap, header};
 use axum::response::{IntoResponse, Response};
+use futures_util::FutureExt as _;
 use raftline_proto::access::{Operation, Resource};
 use raftline_services::inquiry::json_text;
 use raftline_services::request::ANONYMOUS;
@@ -32,16 +33,19 @@ pub(super) async fn respond(
         .ok_or_else(|| unavailable("too many console pages are open on this broker: close some"))?;
     let first = view(&viewer, &mut query).await?;
     let (events, body) = mpsc::channel(1);
-    tokio::spawn(async move {
-        tokio::select! {
-            () = send_updates(view, &viewer, query, first, &events) => {}
-            () = events.closed() => {}
-            // Otherwise the listener's shutdown would wait for this stream.
-            () = viewer.broker.health.stopping.cancelled() => {}
-            () = viewer.broker.stop.cancelled() => {}
+    tokio::spawn(
+        async move {
+            tokio::select! {
+                () = send_updates(view, &viewer, query, first, &events) => {}
+                () = events.closed() => {}
+                // Otherwise the listener's shutdown would wait for this stream.
+                () = viewer.broker.health.stopping.cancelled() => {}
+                () = viewer.broker.stop.cancelled() => {}
+            }
+            drop(place);
         }
-        drop(place);
-    });
+        .boxed(),
+    );
 
     Ok((
         [(header::CONTENT_TYPE, "text/event-stream")],

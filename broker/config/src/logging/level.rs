@@ -1,5 +1,6 @@
 //! Changes the process's log filter while it runs.
 
+use futures_util::FutureExt as _;
 use parking_lot::Mutex;
 use std::time::Duration;
 use tokio::task::AbortHandle;
@@ -60,7 +61,7 @@ pub fn set_level(
     let mut control = CONTROL.lock();
     let control = control.as_mut().ok_or(LogLevelError::Foreign)?;
     control.change(text)?;
-    control.expiry = lifetime.map(|lifetime| tokio::spawn(expire(lifetime)).abort_handle());
+    control.expiry = lifetime.map(|lifetime| tokio::spawn(expire(lifetime).boxed()).abort_handle());
     Ok(control.level.clone())
 }
 

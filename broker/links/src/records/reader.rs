@@ -3,6 +3,7 @@
 use super::fetcher::{self, Delivery, FetchResources, Job};
 use super::limits::{LINK_MEMORY_BYTES, RETRY_PAUSE, ROUTES_AGE_MAX, STOP_LOG_INTERVAL};
 use crate::LinkContext;
+use futures_util::FutureExt as _;
 use parking_lot::Mutex;
 use raftline_common::log_limit::LogLimit;
 use raftline_kafka_client::{
@@ -181,7 +182,7 @@ impl SourceReader {
         let fetcher = fetchers.entry(broker).or_insert_with(|| {
             let (jobs, queue) = mpsc::unbounded_channel();
             let mut task = JoinSet::new();
-            task.spawn(fetcher::run(Arc::clone(&self.resources), broker, queue));
+            task.spawn(fetcher::run(Arc::clone(&self.resources), broker, queue).boxed());
             RunningFetcher { jobs, _task: task }
         });
 

@@ -3,6 +3,7 @@
 use super::listeners::Listeners;
 use super::{ServeError, StartupContext, io, optional_apis};
 use crate::limits;
+use futures_util::FutureExt as _;
 use raftline_api_grpc::etcd;
 use raftline_api_grpc::peer_frames::GrpcConnections;
 use raftline_common::clock::Clock;
@@ -180,11 +181,7 @@ pub(super) fn start(
     }
 
     broker.spawn_tasks(&mut tasks);
-    tasks.spawn(leader_broadcast::broadcast(
-        Arc::clone(view),
-        node,
-        peers.outbox(),
-    ));
+    tasks.spawn(leader_broadcast::broadcast(Arc::clone(view), node, peers.outbox()).boxed());
 
     // Reserve the ballast before peers rely on this node, so that it can restart even if the disk fills up.
     if let Err(error) = ballast::reserve(&config.data_dir) {

@@ -8,6 +8,7 @@ use crate::local_node::LocalNode;
 use crate::partitions::Partitions;
 use crate::tiering::Tiering;
 use crate::transactions::TransactionCoordinators;
+use futures_util::FutureExt as _;
 use futures_util::{StreamExt, stream};
 use parking_lot::Mutex;
 use raftline_common::clock::Clock;
@@ -211,14 +212,17 @@ impl Leader {
         };
 
         let leader = Arc::clone(self);
-        tokio::spawn(async move {
-            let answer = tokio::select! {
-                answer = leader.store_in_turn(group, part) => answer,
-                () = leader.renew_hold(group) => None,
-                () = cancellation.cancelled() => None,
-            };
-            sender.send_replace(answer);
-        });
+        tokio::spawn(
+            async move {
+                let answer = tokio::select! {
+                    answer = leader.store_in_turn(group, part) => answer,
+                    () = leader.renew_hold(group) => None,
+                    () = cancellation.cancelled() => None,
+                };
+                sender.send_replace(answer);
+            }
+            .boxed(),
+        );
 
         upload
     }

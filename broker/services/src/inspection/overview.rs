@@ -8,6 +8,7 @@ use crate::host;
 use crate::inquiry::InquiryError;
 use crate::inquiry::{Inquiry, json_text};
 use crate::limits::VERDICT_AGE_MAX;
+use futures_util::FutureExt as _;
 use raftline_engine::view::TROUBLE_KEPT;
 use raftline_proto::ids::{GroupId, NodeId};
 use raftline_proto::time::Monotonic;
@@ -250,13 +251,16 @@ impl Inspection {
 
         if !is_fresh && !std::mem::replace(&mut verdict.is_being_renewed, true) {
             let inspection = Arc::clone(self);
-            tokio::spawn(async move {
-                let found = Some((inspection.health.not_safe_to_stop().await, changes, now));
-                *inspection.survey.verdict.lock() = StopVerdict {
-                    found,
-                    is_being_renewed: false,
-                };
-            });
+            tokio::spawn(
+                async move {
+                    let found = Some((inspection.health.not_safe_to_stop().await, changes, now));
+                    *inspection.survey.verdict.lock() = StopVerdict {
+                        found,
+                        is_being_renewed: false,
+                    };
+                }
+                .boxed(),
+            );
         }
 
         found.map(|(reasons, ..)| reasons)

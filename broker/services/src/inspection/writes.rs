@@ -9,6 +9,7 @@ use crate::transactions::{Refusal, TransactionVersion, TransactionalSender};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+use futures_util::FutureExt as _;
 use raftline_coordinators::transactions::record::Participant;
 use raftline_proto::batch;
 use raftline_proto::entry::BatchInfo;
@@ -96,11 +97,14 @@ impl Inspection {
         let spawn = |(group, up_to)| {
             let inspection = Arc::clone(self);
             let topic = topic.to_owned();
-            tokio::spawn(async move {
-                inspection
-                    .delete_one(&topic, GroupId(group), Offset(up_to))
-                    .await
-            })
+            tokio::spawn(
+                async move {
+                    inspection
+                        .delete_one(&topic, GroupId(group), Offset(up_to))
+                        .await
+                }
+                .boxed(),
+            )
         };
         let tasks: Vec<_> = ends.into_iter().map(spawn).collect();
 

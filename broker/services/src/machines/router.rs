@@ -4,6 +4,7 @@ use crate::forward::Forwarder;
 use crate::limits::FORWARD_LEADER_WAIT;
 use crate::local_node::LocalNode;
 use bytes::Bytes;
+use futures_util::FutureExt as _;
 use parking_lot::Mutex;
 use raftline_common::clock::Clock;
 use raftline_peer::machine_stream::{CallKind, MachineStream, Unanswered};
@@ -152,11 +153,14 @@ impl MachineRouter {
 
         let forwarder = Arc::clone(&self.forwarder);
         let stop = self.stop.clone();
-        tokio::spawn(async move {
-            stop.run_until_cancelled(forwarder.unless_down(node, receiving))
-                .await;
-            forwarder.forget(node);
-        });
+        tokio::spawn(
+            async move {
+                stop.run_until_cancelled(forwarder.unless_down(node, receiving))
+                    .await;
+                forwarder.forget(node);
+            }
+            .boxed(),
+        );
         Some(stream)
     }
 }

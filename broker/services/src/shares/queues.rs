@@ -5,6 +5,7 @@ use super::{ShareGroups, not_leader};
 use crate::limits::{
     SHARE_CACHE_BYTES, SHARE_QUEUES_MAX, SHARE_READ_BYTES, SHARE_SUPERVISION_PAUSE,
 };
+use futures_util::FutureExt as _;
 use parking_lot::{Mutex, RwLock};
 use raftline_coordinators::shares::Queue;
 use raftline_coordinators::shares::queue::{Holder, WriteNumber};
@@ -165,7 +166,7 @@ impl ShareGroups {
                 phase: watch::Sender::new(Phase::Opening),
             });
 
-            tokio::spawn(Arc::clone(self).drive(Arc::clone(&handle)));
+            tokio::spawn(Arc::clone(self).drive(Arc::clone(&handle)).boxed());
             handle
         });
 

@@ -7,6 +7,7 @@ use crate::limits::{
     SHARE_DRAIN_TIME_MAX, SHARE_LOOKUP_WAIT, SHARE_PAUSE_INTERVAL, SHARE_PAUSE_TIME,
     SHARE_RETRY_PAUSE,
 };
+use futures_util::FutureExt as _;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use raftline_coordinators::shares::limits::{NAME_BYTES_MAX, WORKER_PAUSES_LEVEL};
@@ -179,7 +180,11 @@ impl ShareGroups {
         let needs_peers = workload.awaited == Some(Company::Alone)
             && (workload.has_other_sources || state.is_isolated);
         if needs_peers && state.isolation_needed_at.replace(now).is_none() {
-            tokio::spawn(Arc::clone(self).isolate(Arc::clone(worker), handle.raft_group));
+            tokio::spawn(
+                Arc::clone(self)
+                    .isolate(Arc::clone(worker), handle.raft_group)
+                    .boxed(),
+            );
         }
     }
 

@@ -6,6 +6,7 @@ use super::mailbox::{ChannelMessage, Letter, Mailbox};
 use super::replicas::TableReplicas;
 use crate::limits::{FEED_IDLE_POLLS, REDIS_REQUEST_BYTES};
 use bytes::Bytes;
+use futures_util::FutureExt as _;
 use parking_lot::Mutex;
 use prost::Message;
 use raftline_proto::ids::GroupId;
@@ -77,7 +78,7 @@ impl Tables {
                 regions: Arc::clone(&self.regions),
             });
 
-            tokio::spawn(Arc::clone(&feed).run());
+            tokio::spawn(Arc::clone(&feed).run().boxed());
             feed
         };
 

@@ -5,6 +5,7 @@ use super::replicas::TableReplicas;
 use crate::admission::response_memory::{ResponseAccount, ResponseMemory};
 use crate::limits::TABLE_LARGE_GUESS_BYTES;
 use bytes::Bytes;
+use futures_util::FutureExt as _;
 use raftline_proto::ids::GroupId;
 use raftline_proto::table::{PageRequest, PagedAnswer};
 use raftline_tables::tables::{Operation, Outcome, Table, TableError};
@@ -94,9 +95,12 @@ impl Drop for PageReader {
         });
 
         // If the release fails, the answer expires.
-        runtime.spawn(async move {
-            let releasing = replicas.ask(group, release.into(), None, Duration::ZERO);
-            replicas.stop.run_until_cancelled(releasing).await;
-        });
+        runtime.spawn(
+            async move {
+                let releasing = replicas.ask(group, release.into(), None, Duration::ZERO);
+                replicas.stop.run_until_cancelled(releasing).await;
+            }
+            .boxed(),
+        );
     }
 }

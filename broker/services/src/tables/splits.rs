@@ -4,6 +4,7 @@ use super::Tables;
 use super::pipeline::RedisTable;
 use crate::cluster::Refused;
 use crate::limits::{REGION_CHECK_INTERVAL, REPEATED_LOG_INTERVAL, SPLIT_PAUSE};
+use futures_util::FutureExt as _;
 use raftline_common::log_fields::milliseconds;
 use raftline_common::log_limit::LogLimit;
 use raftline_machines::machine::Freshness;
@@ -64,17 +65,20 @@ impl Tables {
                 if (checks_sizes || split.is_some()) && busy.insert(group) {
                     let tables = Arc::clone(&self);
                     let warnings = Arc::clone(&warnings);
-                    tasks.spawn(async move {
-                        match split {
-                            Some(split) => tables.carry_out(table, &split, &warnings).await,
-                            None => {
-                                tables
-                                    .split_if_oversized(&table.topic, group, &warnings)
-                                    .await
+                    tasks.spawn(
+                        async move {
+                            match split {
+                                Some(split) => tables.carry_out(table, &split, &warnings).await,
+                                None => {
+                                    tables
+                                        .split_if_oversized(&table.topic, group, &warnings)
+                                        .await
+                                }
                             }
+                            group
                         }
-                        group
-                    });
+                        .boxed(),
+                    );
                 }
             }
         }

@@ -8,6 +8,7 @@ use super::limits::{
     MEMORY_CHECK_INTERVAL, READER_IDLE_TIME, READERS_MAX, SHARED_PERCENT_MAX, SMALL_CHUNK_BYTES,
 };
 use bytes::Bytes;
+use futures_util::FutureExt as _;
 use parking_lot::Mutex;
 use raftline_engine::telemetry::counters::Count;
 use raftline_proto::manifest::Chunk;
@@ -190,12 +191,15 @@ impl ChunkCache {
         state.silent_since.get_or_insert(load.began);
 
         let cache = Arc::clone(self);
-        tokio::spawn(async move {
-            let downloaded = cache.download(key, memory).await;
-            let outcome = cache.state.lock().finish_load(key, reuse, downloaded);
-            sender.send_replace(Some(outcome));
-            drop(slot);
-        });
+        tokio::spawn(
+            async move {
+                let downloaded = cache.download(key, memory).await;
+                let outcome = cache.state.lock().finish_load(key, reuse, downloaded);
+                sender.send_replace(Some(outcome));
+                drop(slot);
+            }
+            .boxed(),
+        );
         load
     }
 

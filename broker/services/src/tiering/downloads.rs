@@ -7,6 +7,7 @@ use super::store::Store;
 use crate::limits::REMOTE_READ_TIMEOUT;
 use crate::local_node::LocalNode;
 use bytes::Bytes;
+use futures_util::FutureExt as _;
 use parking_lot::Mutex;
 use raftline_common::clock::Clock;
 use raftline_common::log_limit::LogLimit;
@@ -186,13 +187,16 @@ impl Downloads {
             let source = self.for_fetches.clone();
             let manifest = Arc::clone(&tiers.manifest);
             let offsets = block.up_to..tiers.local_start;
-            tokio::spawn(async move {
-                // The reader reports a failure when it reaches the object.
-                let _ = source
-                    .read_ahead(folder, &manifest, offsets, advance.blocks_ahead)
-                    .await;
-                drop(slot);
-            });
+            tokio::spawn(
+                async move {
+                    // The reader reports a failure when it reaches the object.
+                    let _ = source
+                        .read_ahead(folder, &manifest, offsets, advance.blocks_ahead)
+                        .await;
+                    drop(slot);
+                }
+                .boxed(),
+            );
         }
     }
 }

@@ -8,6 +8,7 @@ use super::leader_log::LeaderHandle;
 use super::limits::RECONCILE_INTERVAL;
 use super::store::Store;
 use super::uploader::{UploadSettings, Uploader};
+use futures_util::FutureExt as _;
 use raftline_config::BucketOptions;
 use raftline_proto::ids::{ClusterId, GroupId, Index, PartitionIndex, Term};
 use raftline_shard::image::TopicImage;
@@ -45,7 +46,7 @@ impl Tiering {
                 assignments: BTreeMap::new(),
                 tasks: JoinSet::new(),
             };
-            tasks.spawn(supervisor.run());
+            tasks.spawn(supervisor.run().boxed());
         }
     }
 }
@@ -155,7 +156,9 @@ impl Supervisor {
         term: Term,
         settings: UploadSettings,
     ) -> Assignment {
-        let task = self.tasks.spawn(Arc::clone(&uploader).run(settings));
+        let task = self
+            .tasks
+            .spawn(Arc::clone(&uploader).run(settings).boxed());
         Assignment {
             term,
             settings,

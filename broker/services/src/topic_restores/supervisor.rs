@@ -3,6 +3,7 @@
 use super::TopicRestores;
 use super::limits::{COPIES_MAX, FAILURE_GRACE, POLL_INTERVAL, RETRY_PAUSE_MAX};
 use crate::tiering::restore_progress::RestoreStatus;
+use futures_util::FutureExt as _;
 use raftline_proto::ids::{GroupId, Index, Term, TopicId};
 use raftline_proto::links::TopicRestore;
 use raftline_shard::image::TopicImage;
@@ -81,7 +82,7 @@ impl TopicRestores {
                         key,
                         status,
                     };
-                    running.spawn(task.run());
+                    running.spawn(task.run().boxed());
                 }
             }
 

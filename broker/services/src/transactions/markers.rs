@@ -4,6 +4,7 @@ use crate::groups::GroupCoordinators;
 use crate::machines::router::MachineRouter;
 use crate::machines::{Caller, EngineHandles};
 use crate::partitions::produced;
+use futures_util::FutureExt as _;
 use raftline_coordinators::consumer_groups::types::{GroupError, GroupRequest};
 use raftline_coordinators::transactions::types::TransactionError;
 use raftline_executor::machine_log::marker_event;
@@ -51,7 +52,12 @@ impl Markers {
             // The coordinator may have stopped meanwhile.
             let sending =
                 async move { results.send((ticket, sender.send(call).await.is_ok())).ok() };
-            drop(markers.runtime.get().map(|runtime| runtime.spawn(sending)));
+            drop(
+                markers
+                    .runtime
+                    .get()
+                    .map(|runtime| runtime.spawn(sending.boxed())),
+            );
         })
     }
 
