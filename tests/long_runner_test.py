@@ -24,6 +24,7 @@ unchecked = ["*.md", "*/tests"]
 debug = "echo debug >>$target/events"
 release = 'echo release "$@" >>$target/events'
 broken = "echo the compiler failed; false"
+slow = "until grep -qx 'end a' $target/events; do sleep 0.02; done; echo slow >>$target/events"
 """
 # Starts a child that would outlive the step's shell.
 HANG = "sleep 600 & echo $! >$target/child.tmp; mv $target/child.tmp $target/child; wait"
@@ -122,6 +123,12 @@ class FakeSteps(unittest.TestCase):
         self.long("a", "b", "--jobs", "1")
 
         self.assertEqual(self.events(), ["release one two x", "start a", "end a", "start b", "end b"])
+
+    def test_a_step_waits_only_for_its_own_builds(self):
+        self.define(step("a"), step("b", builds=["slow"]))
+        self.long("all")
+
+        self.assertEqual(self.events(), ["debug", "start a", "end a", "slow", "start b", "end b"])
 
     def test_a_failed_build_stops_only_its_steps(self):
         self.define(step("a", builds=["broken"]), step("b"))

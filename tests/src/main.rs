@@ -31,7 +31,13 @@ enum Command {
         after: PathBuf,
     },
     /// Send malformed requests to a broker's Kafka listener, and measure the effect on it and on other clients.
-    Hostile(HostileArgs),
+    Hostile {
+        /// Path of the `raftline` that runs the broker. The default is this program.
+        #[arg(long)]
+        broker: Option<String>,
+        #[command(flatten)]
+        traffic: HostileArgs,
+    },
     /// Enable mutants one at a time, and check that each is caught.
     Mutations {
         /// Run only these mutants; tests/mutations lists the names.
@@ -97,7 +103,7 @@ fn main() -> ExitCode {
         Command::Versions { before, after } => {
             with_brokers(async |_| versions::run(&after, &before).await)
         }
-        Command::Hostile(args) => hostile(args.what()),
+        Command::Hostile { broker, traffic } => hostile(broker.as_deref(), traffic.what()),
         Command::Mutations {
             essential: true, ..
         } => mutations(Selection::Essential),
@@ -134,8 +140,8 @@ fn mutations(choice: Selection<'_>) -> ExitCode {
     ))
 }
 
-fn hostile(hostile: Hostile) -> ExitCode {
-    with_brokers(async |program| raftline_tests::hostile::run(program, hostile).await)
+fn hostile(broker: Option<&str>, hostile: Hostile) -> ExitCode {
+    with_brokers(async |this| raftline_tests::hostile::run(broker.unwrap_or(this), hostile).await)
 }
 
 /// Calls `run` in a Tokio runtime with this program's path, which it can use to start brokers.
