@@ -3,6 +3,7 @@
 use super::graph::Type;
 use serde_json::{Map, Value};
 
+/// A logical type of specification 1.12.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum LogicalType {
     Decimal { precision: usize, scale: usize },
