@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// A mix of valid and invalid regular expressions.
-const EXPRESSIONS: [Option<&str>; 12] = [
+const EXPRESSIONS: [Option<&str>; 10] = [
     None,
     None,
     None,
@@ -26,9 +26,10 @@ const EXPRESSIONS: [Option<&str>; 12] = [
     Some("[t"),
     Some("(((("),
     Some("*"),
-    Some("(a{1000}){1000}"),
-    Some(".*t.{30}"),
 ];
+
+/// Expressions that exceed the size limit. Each takes as long to refuse as hundreds of other requests take together.
+const OVERSIZED_EXPRESSIONS: [&str; 2] = ["(a{1000}){1000}", ".*t.{30}"];
 
 struct Fuzz {
     world: World,
@@ -81,6 +82,14 @@ impl Fuzz {
     /// Returns a random generation or epoch.
     fn number(&mut self) -> i32 {
         i32::try_from(self.rng.below(9)).expect("small") - 2
+    }
+
+    fn expression(&mut self) -> Option<&'static str> {
+        if self.rng.percent_chance(2) {
+            return Some(OVERSIZED_EXPRESSIONS[self.rng.index(OVERSIZED_EXPRESSIONS.len())]);
+        }
+
+        EXPRESSIONS[self.rng.index(EXPRESSIONS.len())]
     }
 
     fn owned(&mut self) -> Option<Assignment> {
@@ -176,8 +185,7 @@ impl Fuzz {
                     rack_id: None,
                     rebalance_timeout_ms: if joins { 10_000 } else { -1 },
                     subscribed_topics: (joins || self.rng.percent_chance(10)).then_some(subscribed),
-                    subscribed_regex: EXPRESSIONS[self.rng.index(EXPRESSIONS.len())]
-                        .map(String::from),
+                    subscribed_regex: self.expression().map(String::from),
                     topic_filter: None,
                     server_assignor: [None, Some("range".into())][self.rng.index(2)].clone(),
                     owned: if joins {
