@@ -101,7 +101,7 @@ class FakeSteps(unittest.TestCase):
 
     def results(self):
         lines = (self.target / "long/results.jsonl").read_text().splitlines()
-        return {result["step"]: result for result in map(json.loads, lines)}
+        return {result["step"]: result for result in map(json.loads, filter(None, lines))}
 
     def wait_until(self, condition):
         deadline = time.monotonic() + PATIENCE_SECONDS
@@ -139,7 +139,7 @@ class FakeSteps(unittest.TestCase):
 
     def test_three_steps_overlap_and_a_fourth_waits(self):
         self.define(step("a", after("start c")), step("b", after("start c")), step("c", f"{after('start a')}; {after('start b')}"), step("d"))
-        output = self.long("all")
+        output = self.long("all", "--jobs", "3")
 
         self.assertLess(re.search(r"passed +[abc] ", output).start(), re.search(r"started +d\n", output).start())
 
@@ -179,6 +179,7 @@ class FakeSteps(unittest.TestCase):
             self.assertEqual(self.results()["hangs"]["status"], "interrupted")
             self.assertFalse(is_running(int((self.target / "child").read_text())))
             self.assertEqual(self.selected("--resume"), ["hangs", "last"])
+            self.assertEqual(self.selected("--failed"), ["hangs", "last"])
 
     def test_a_failure_is_shown_recorded_and_repeated(self):
         self.define(step("good"), step("bad", "echo the cause; test -e $target/fixed"), step("unselected"))
@@ -193,6 +194,18 @@ class FakeSteps(unittest.TestCase):
         self.long("--failed")
         self.assertEqual(self.events(), ["debug", "start bad", "end bad"])
         self.assertEqual(self.selected("--failed"), [])
+
+    def test_a_result_that_was_cut_off_is_skipped(self):
+        self.define(step("a"), step("b"))
+        self.write("target/long/results.jsonl", '{"step": "a", "sta')
+        self.long("b", "--skip", "a")
+
+        self.assertEqual(self.selected("--resume"), ["a"])
+
+    def test_an_unknown_field_is_named_with_its_step(self):
+        self.define(step("a", minute=1))
+
+        self.assertRegex(self.long("a", status=1), "step a .*'minute'")
 
     def test_resume_counts_only_passes_on_the_same_source(self):
         self.define(step("a"), step("b"))
@@ -237,6 +250,15 @@ class FakeSteps(unittest.TestCase):
         self.assertEqual(self.selected("--changed", "HEAD~"), ["a", "b"])
         self.long("--changed", "nosuch", status=1)
 
+    def test_changed_ignores_later_commits_of_the_base(self):
+        self.define(step("a"))
+        self.git("checkout", "--quiet", "-b", "ahead")
+        self.write("core/lib.rs", "edited")
+        self.commit()
+        self.git("checkout", "--quiet", "-")
+
+        self.assertEqual(self.selected("--changed", "ahead"), [])
+
 
 class RealTable(unittest.TestCase):
     @classmethod
@@ -250,6 +272,13 @@ class RealTable(unittest.TestCase):
                 self.assertTrue(os.access(ROOT / script, os.X_OK), f"{real.name}: {script}")
             for need in real.builds:
                 self.assertIn(need.split()[0], self.runner["TABLE"]["builds"], real.name)
+
+    def test_every_set_is_documented_and_no_step_has_its_name(self):
+        page = (ROOT / "docs/testing.md").read_text()
+
+        for real in self.steps:
+            self.assertIn(f"| `{real.set}` |", page, real.name)
+            self.assertNotIn(real.name, self.runner["groups"]())
 
     def test_every_path_exists(self):
         files = self.runner["git"]("ls-files", "--cached", "--others", "--exclude-standard").splitlines()
