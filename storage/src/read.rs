@@ -303,11 +303,22 @@ impl<D: Disk> Log<D> {
         &self,
         from: Index,
     ) -> impl Iterator<Item = Result<(EntryHeader, Bytes), ReadError>> + '_ {
+        self.replay_skipping_gaps(from, Index::ZERO)
+    }
+
+    /// Iterates like [`Log::replay`], but returns only the first and the last entry of each gap, however many entries
+    /// compaction removed there. Entries at or above `skip_up_to` are all returned.
+    pub fn replay_skipping_gaps(
+        &self,
+        from: Index,
+        skip_up_to: Index,
+    ) -> impl Iterator<Item = Result<(EntryHeader, Bytes), ReadError>> + '_ {
         let first = from.max(self.start.0.index.next());
         let mut replay = Replay {
             cursor: self.cursor_from_index(first),
             gap: None,
             from: first,
+            skip_up_to,
         };
 
         let mut ended = false;
@@ -398,24 +409,25 @@ impl<D: Disk> EntryCursor<'_, D> {
     }
 }
 
-/// An iterator over a log's entries. It yields one placeholder for each entry that compaction removed.
+/// An iterator over a log's entries. It yields placeholders for the entries that compaction removed.
 struct Replay<'a, D: Disk> {
     cursor: EntryCursor<'a, D>,
     /// The placeholder for compacted entries that the iterator is currently returning one entry at a time, starting at
     /// index `from`.
     gap: Option<Gap>,
     from: Index,
+    /// Below this index, the entries between the first and the last of a gap are skipped.
+    skip_up_to: Index,
 }
 
 impl<D: Disk> Replay<'_, D> {
     fn next(&mut self) -> Result<Option<(EntryHeader, Bytes)>, ReadError> {
         loop {
-            if let Some(header) = self
-                .gap
-                .as_ref()
-                .and_then(|gap| gap.entries(self.from).next())
+            if let Some(gap) = &self.gap
+                && let Some(header) = gap.entries(self.from).next()
             {
-                self.from = header.id.index.next();
+                let last = gap.up_to().previous().unwrap_or_default();
+                self.from = header.id.index.next().max(last.min(self.skip_up_to));
                 return Ok(Some((header, Bytes::new())));
             }
 

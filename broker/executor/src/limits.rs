@@ -55,7 +55,7 @@ pub const SHORTAGE_INTERVAL: Duration = Duration::from_secs(1);
 /// Raft votes.
 pub const SHORTAGE_LOG_INTERVAL: Duration = Duration::from_secs(60);
 
-/// The maximum memory for a compaction's key map. More keys need more passes over the log.
+/// The maximum memory for a compaction's key map. More keys need a temporary file.
 pub const COMPACTION_MEMORY_BYTES: u64 = 16 << 20;
 
 /// The limit on fetches that one shard runs on the reader threads at once. Other reads have a separate limit of the
@@ -70,8 +70,8 @@ pub const REPAIR_BYTES_MAX: u64 = 4 << 20;
 /// segment. A smaller segment needs none, because scanning it takes a single read.
 pub const FOOTER_FROM_BYTES: u64 = 256 << 10;
 
-/// The minimum total size of sealed segments for copying them to an empty replica as files. For less data, ordinary
-/// Raft replication is faster.
+/// Sealed segments are copied to an empty replica as files if Raft would send at least this many bytes for them. For
+/// less data, ordinary replication is faster.
 pub const SHIPPED_BYTES_MIN: u64 = 256 << 10;
 
 /// The maximum number of segment files copied to a replica in one transfer, so that their list fits into one message.

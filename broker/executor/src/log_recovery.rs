@@ -303,7 +303,7 @@ impl<D: Disk> Executor<D> {
                     .iter()
                     .map(|(header, payload)| budget.decode(*header, payload))
                     .collect(),
-                None => replay_chunk(&open.log, from, &mut budget),
+                None => replay_chunk(&open.log, from, commit_hint, &mut budget),
             };
 
             match chunk {
@@ -320,7 +320,8 @@ impl<D: Disk> Executor<D> {
                     }
 
                     if next <= last.index {
-                        self.openings.replaying.push_front((group, next));
+                        // The logs take turns, so that a long one does not delay the others.
+                        self.openings.replaying.push_back((group, next));
                         continue;
                     }
 
@@ -537,14 +538,15 @@ enum ReplayError {
 }
 
 /// Reads a starting replica's entries from index `from`, up to the limit on entries and bytes for this iteration of the
-/// event loop.
+/// event loop. Up to `committed`, the shard needs only the two ends of each gap.
 fn replay_chunk<D: Disk>(
     log: &Log<D>,
     from: Index,
+    committed: Index,
     budget: &mut ReplayBudget,
 ) -> Result<Vec<EntryInfo>, ReplayError> {
     let mut entries = Vec::new();
-    for next in log.replay(from) {
+    for next in log.replay_skipping_gaps(from, committed) {
         let (header, payload) = next.map_err(|error| match error {
             ReadError::Io { .. } => ReplayError::Short(error),
             error => ReplayError::Broken(

@@ -4,7 +4,8 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use raftline_proto::ids::{GroupId, Index, NodeId};
+use raftline_proto::entry::HEADER_BYTES;
+use raftline_proto::ids::{EntryRange, GroupId, Index, NodeId, SealedSegment};
 use raftline_shard::types::{Event, SegmentChunk, ShipOrder, SideMessage};
 use raftline_storage::ship::{Staging, manifest};
 use raftline_storage::{Disk, InstallError};
@@ -21,8 +22,8 @@ pub(crate) struct Shipments<D: Disk> {
     /// The logs of followers that have received segment files from their leader, but have not added those files to the
     /// log yet.
     pub(crate) staged: BTreeSet<GroupId>,
-    /// The smallest total size of sealed segments that a leader on this shard sends to an empty follower as whole
-    /// files, instead of entry by entry.
+    /// The smallest [`replication_bytes`] of sealed segments that a leader on this shard sends to an empty follower as
+    /// whole files, instead of entry by entry.
     bytes_min: u64,
 }
 
@@ -103,10 +104,13 @@ impl<D: Disk> Executor<D> {
 
         match order {
             ShipOrder::List { committed } => {
-                let found = open.log.sealed_segments(committed).filter(|(_, segments)| {
-                    segments.len() <= limits::SHIPPED_SEGMENTS_MAX
-                        && segments.iter().map(|segment| segment.bytes).sum::<u64>() >= bytes_min
-                });
+                let found = open
+                    .log
+                    .sealed_segments(committed)
+                    .filter(|(range, segments)| {
+                        segments.len() <= limits::SHIPPED_SEGMENTS_MAX
+                            && replication_bytes(*range, segments) >= bytes_min
+                    });
                 answers.push(Event::Sealed { group, peer, found });
             }
             ShipOrder::Send { chunk, bytes_max } => {
@@ -188,4 +192,13 @@ impl<D: Disk> Executor<D> {
             outside,
         );
     }
+}
+
+/// Returns the least number of bytes that Raft would send for `segments`. It sends a header for each entry that
+/// compaction removed, so a small file can cost gigabytes.
+fn replication_bytes(range: EntryRange, segments: &[SealedSegment]) -> u64 {
+    let file_bytes: u64 = segments.iter().map(|segment| segment.bytes).sum();
+    let entries = range.last.index.since(range.previous.index);
+
+    file_bytes.max(entries.saturating_mul(HEADER_BYTES as u64))
 }

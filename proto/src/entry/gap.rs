@@ -25,6 +25,8 @@ pub struct Gap {
     base_offset: Offset,
     /// The total number of offsets. Invariant: fits the header's 32 bits.
     offsets: u32,
+    /// The total number of entries.
+    entry_count: u64,
     /// The removed entries in log order, with neighbours that occupy the same number of offsets combined. Invariant:
     /// not empty, and the last entry's index fits 64 bits.
     runs: Vec<Run>,
@@ -52,6 +54,7 @@ impl Gap {
             first: entry.id,
             base_offset: entry.base_offset,
             offsets: entry.record_count,
+            entry_count: 1,
             runs: Vec::from([Run {
                 entries: 1,
                 offsets: entry.record_count,
@@ -64,38 +67,43 @@ impl Gap {
     /// # Panics
     /// Panics if `entry` does not directly follow the gap.
     pub fn try_extend(&mut self, entry: &EntryHeader) -> bool {
-        assert_eq!(
-            entry.id.index,
-            self.up_to(),
-            "the entry's index must follow the gap"
-        );
-        assert_eq!(
-            entry.base_offset,
-            self.next_offset(),
-            "the entry's offset must follow the gap"
-        );
+        self.assert_precedes(entry.id.index, entry.base_offset);
 
-        let Some(offsets) = self.offsets.checked_add(entry.record_count) else {
-            return false;
+        let run = Run {
+            entries: 1,
+            offsets: entry.record_count,
         };
-        if entry.id.term != self.first.term {
-            return false;
+        entry.id.term == self.first.term && self.extend(run) == 1
+    }
+
+    /// Moves the leading entries of `next` into this gap, as far as they have the same term and fit. Returns the rest of
+    /// `next`, if any. The time depends on the number of runs, not on the number of entries.
+    ///
+    /// # Panics
+    /// Panics if `next` does not directly follow the gap.
+    #[must_use]
+    pub fn merge(&mut self, mut next: Self) -> Option<Self> {
+        self.assert_precedes(next.first.index, next.base_offset);
+        if next.first.term != self.first.term {
+            return Some(next);
         }
 
-        let full = self.runs.len() == RUNS_MAX;
-        match self.runs.last_mut() {
-            Some(last) if last.offsets == entry.record_count && last.entries < ENTRIES_MAX => {
-                last.entries += 1
+        for nth in 0..next.runs.len() {
+            let run = &mut next.runs[nth];
+            let moved = self.extend(*run);
+            run.entries -= moved;
+            next.entry_count -= u64::from(moved);
+            next.offsets -= moved * run.offsets;
+
+            if run.entries > 0 {
+                next.runs.drain(..nth);
+                next.first.index = self.up_to();
+                next.base_offset = self.next_offset();
+                return Some(next);
             }
-            Some(_) | None if full => return false,
-            Some(_) | None => self.runs.push(Run {
-                entries: 1,
-                offsets: entry.record_count,
-            }),
         }
 
-        self.offsets = offsets;
-        true
+        None
     }
 
     /// Returns the id of the first entry.
@@ -107,7 +115,7 @@ impl Gap {
     /// Returns the number of entries.
     #[must_use]
     pub fn entry_count(&self) -> u64 {
-        self.runs.iter().map(|run| u64::from(run.entries)).sum()
+        self.entry_count
     }
 
     /// Returns the index after the last entry.
@@ -167,6 +175,7 @@ impl Gap {
             first: header.id,
             base_offset: header.base_offset,
             offsets: header.record_count,
+            entry_count: runs.iter().map(|run| u64::from(run.entries)).sum(),
             runs,
         })
     }
@@ -185,6 +194,40 @@ impl Gap {
             let count = u64::from(run.entries) - skipped;
             (0..count).map(move |nth| self.header(first + nth, base + nth * each, run.offsets))
         })
+    }
+
+    fn assert_precedes(&self, index: Index, offset: Offset) {
+        assert_eq!(index, self.up_to(), "the entry's index must follow the gap");
+        assert_eq!(
+            offset,
+            self.next_offset(),
+            "the entry's offset must follow the gap"
+        );
+    }
+
+    /// Appends as many entries of `run` as fit, and returns their number.
+    fn extend(&mut self, run: Run) -> u32 {
+        let free_offsets = u32::MAX - self.offsets;
+        let fitting = free_offsets.checked_div(run.offsets).unwrap_or(u32::MAX);
+        let entries = run.entries.min(fitting);
+        if entries == 0 {
+            return 0;
+        }
+
+        if let Some(last) = self.runs.last_mut()
+            && last.offsets == run.offsets
+            && entries <= ENTRIES_MAX - last.entries
+        {
+            last.entries += entries;
+        } else if self.runs.len() < RUNS_MAX {
+            self.runs.push(Run { entries, ..run });
+        } else {
+            return 0;
+        }
+
+        self.offsets += entries * run.offsets;
+        self.entry_count += u64::from(entries);
+        entries
     }
 
     fn header(&self, index: Index, base_offset: Offset, record_count: u32) -> EntryHeader {
@@ -357,6 +400,48 @@ mod tests {
             wide.try_extend(&dropped(1 + nth, base, BATCH_RECORDS_MAX))
         });
         assert_eq!(took.count(), 4094, "offsets fit 32 bits");
+    }
+
+    /// Returns the gaps that result from adding `entries` one by one.
+    fn gaps_of(entries: &[EntryHeader]) -> Vec<Gap> {
+        let mut gaps: Vec<Gap> = Vec::new();
+        for entry in entries {
+            if !gaps.last_mut().is_some_and(|gap| gap.try_extend(entry)) {
+                gaps.push(Gap::of(entry));
+            }
+        }
+        gaps
+    }
+
+    #[test]
+    fn merging_gaps_equals_adding_their_entries() {
+        // The three parts end gaps by the number of runs, by the number of offsets, and by the term.
+        let mut entries = Vec::new();
+        let mut offset = 0;
+        for index in 1..14_000_u32 {
+            let count = match index {
+                ..4000 => index / 3 % 3,
+                4000..13_000 => BATCH_RECORDS_MAX,
+                13_000.. => 1,
+            };
+            let mut entry = dropped(index.into(), offset, count);
+            entry.id.term = Term(2 + u64::from(index > 13_500));
+            entries.push(entry);
+            offset += u64::from(count);
+        }
+
+        for part_entries in [1, 7, 1000, 5000] {
+            let mut merged: Vec<Gap> = Vec::new();
+            for gap in entries.chunks(part_entries).flat_map(gaps_of) {
+                let rest = match merged.last_mut() {
+                    Some(last) => last.merge(gap),
+                    None => Some(gap),
+                };
+                merged.extend(rest);
+            }
+
+            assert!(merged == gaps_of(&entries), "parts of {part_entries}");
+        }
     }
 
     #[test]

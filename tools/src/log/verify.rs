@@ -87,7 +87,7 @@ pub fn check(place: &LogLocation) -> LogCheck {
 
     checked.last = log.last().to_string();
     checked.tail_bytes = log.recovery().bytes_cut;
-    for entry in log.replay(Index::ZERO) {
+    for entry in log.replay_skipping_gaps(Index::ZERO, log.last().index) {
         let (header, payload) = match entry {
             Ok(entry) => entry,
             Err(error) => {
@@ -96,7 +96,7 @@ pub fn check(place: &LogLocation) -> LogCheck {
             }
         };
 
-        checked.entries += 1;
+        checked.entries = header.id.index.since(log.start().0.index);
         if header.kind != EntryKind::Data {
             continue;
         }
