@@ -3,14 +3,16 @@
 //! [`Log::compaction`] creates a job for the sealed segments up to that point. [`Compaction::run`] rewrites them into
 //! temporary files on any thread. [`Log::install_all`] installs those files in place of the old segments.
 //!
-//! Reading order: this file, `install`, `job` (the passes), `survey` (the scan before a pass), `keys`, `filter` (the
-//! decision for each entry), `compacted_file` (the output files).
+//! Reading order: this file, `install`, `job`, `survey` (the scans before the rewrite), `superseded`, `keys`, `spill`,
+//! `filter` (the decision for each entry), `compacted_file` (the output files).
 
 mod compacted_file;
 mod filter;
 mod install;
 mod job;
 mod keys;
+mod spill;
+mod superseded;
 mod survey;
 
 pub use install::SegmentInstall;
@@ -18,9 +20,8 @@ pub use install::SegmentInstall;
 use crate::disk::Disk;
 use crate::error::{AppendError, CompactionError, Damage};
 use crate::files::OpenFiles;
-use crate::index::SparseIndex;
 use crate::log::{Log, LogOptions};
-use crate::segment::{Dirty, Segment, SegmentHeader};
+use crate::segment::{Segment, SegmentHeader};
 use crate::segment_times::SegmentTimes;
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -42,8 +43,8 @@ pub struct CompactionRule {
     pub through: Index,
     /// Tombstones below this offset are also removed. Must not be lower than in an earlier compaction.
     pub tombstones_before: Offset,
-    /// The memory limit of the table that holds each record key's last offset. If the keys do not fit, the log is read
-    /// several times.
+    /// The memory limit of the table that holds each record key's last offset. If the keys do not fit, their
+    /// hashes are written to a temporary file.
     pub memory_bytes_max: u64,
 }
 
@@ -92,8 +93,7 @@ impl<D: Disk> Compacted<D> {
     }
 }
 
-/// A segment file that one pass of a compaction reads. It is either a segment of the log or the output of an earlier
-/// pass.
+/// A segment file that a compaction reads.
 struct InputSegment {
     header: SegmentHeader,
     /// The encoded Raft membership that follows the segment's header, if any.
@@ -106,11 +106,6 @@ struct InputSegment {
     time_first: Option<Timestamp>,
     time_max: Option<Timestamp>,
     times: SegmentTimes,
-    /// The log's segments that this file replaces.
-    replaced: Vec<Replaced>,
-    /// Set if the compaction wrote this file. Holds the file's sparse index and the start of its uncompacted part,
-    /// which the log needs once the file replaces the original segments.
-    rewritten: Option<(SparseIndex, Dirty)>,
 }
 
 /// The bounds of an input segment when the compaction began. The compacted file may replace the segment only if these
@@ -305,35 +300,15 @@ impl InputSegment {
                 .time_max()
                 .map(|time| age_origin(time, segment.times.last_arrival)),
             times: segment.times.clone(),
-            replaced: vec![Replaced::of(segment)],
-            rewritten: None,
         }
     }
 
-    /// Returns the segment and its path, if this is an output of the job.
-    fn into_output(self) -> Option<(OutputSegment, PathBuf)> {
-        let (index, dirty) = self.rewritten?;
-        let segment = Segment {
-            header: self.header,
+    fn bounds(&self) -> Replaced {
+        Replaced {
+            sequence: self.header.sequence,
             up_to: self.up_to,
             end: self.end,
-            next_offset: self.next_offset,
-            written: self.end,
-            allocated: self.end,
-            index,
-            times: self.times,
-            dirty,
-            is_snapshot: false,
-            has_footer: false,
-        };
-
-        Some((
-            OutputSegment {
-                segment,
-                replaced: self.replaced,
-            },
-            self.file,
-        ))
+        }
     }
 
     fn changed(&self) -> CompactionError {
@@ -369,10 +344,9 @@ impl Replaced {
 }
 
 impl<D: Disk> TempFiles<D> {
-    /// Returns the temporary path of a compacted file. `round` is the number of the compaction's pass over the log, and
-    /// `sequence` is the first segment that the file replaces.
-    fn path(&self, sequence: u64, round: u32) -> PathBuf {
-        self.dir.join(format!("{sequence:016x}.{round}{SUFFIX}"))
+    /// Returns the path of the temporary file `name`.
+    fn path(&self, name: &str) -> PathBuf {
+        self.dir.join(format!("{name}{SUFFIX}"))
     }
 
     /// Creates a temporary file, replacing any leftover of an earlier job.

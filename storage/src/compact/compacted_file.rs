@@ -46,10 +46,9 @@ impl<D: Disk> CompactedFile<D> {
     pub(super) fn new(
         files: &TempFiles<D>,
         first: &InputSegment,
-        round: u32,
         clean: (Index, Offset),
     ) -> Result<Self, CompactionError> {
-        let path = files.path(first.header.sequence, round);
+        let path = files.path(&format!("{:016x}", first.header.sequence));
         let file = files.create(&path).map_err(|source| CompactionError::Io {
             file: path.clone(),
             source,
@@ -105,11 +104,6 @@ impl<D: Disk> CompactedFile<D> {
         };
     }
 
-    /// Returns the membership block that follows the header.
-    pub(super) fn membership(&self) -> Option<Bytes> {
-        self.membership.clone()
-    }
-
     /// Returns the file's length so far, including buffered bytes.
     pub(super) fn bytes(&self) -> u64 {
         self.buffer_at + self.buffer.len() as u64
@@ -142,24 +136,19 @@ impl<D: Disk> CompactedFile<D> {
 
     /// Removes a stored entry, and leaves a placeholder (gap) that keeps its index and offsets.
     pub(super) fn drop_entries(&mut self, frame: &Frame<'_>) -> io::Result<()> {
-        let Some(gap) = &frame.gap else {
-            return self.drop_entry(&frame.header);
+        let removed = match &frame.gap {
+            Some(gap) => gap.clone(),
+            None => Gap::of(&frame.header),
+        };
+        let rest = match &mut self.gap {
+            Some(gap) => gap.merge(removed),
+            None => Some(removed),
         };
 
-        for header in gap.entries(gap.first().index) {
-            self.drop_entry(&header)?;
+        if rest.is_some() {
+            self.write_gap()?;
+            self.gap = rest;
         }
-        Ok(())
-    }
-
-    fn drop_entry(&mut self, header: &EntryHeader) -> io::Result<()> {
-        if let Some(gap) = &mut self.gap
-            && gap.try_extend(header)
-        {
-            return Ok(());
-        }
-        self.write_gap()?;
-        self.gap = Some(Gap::of(header));
         Ok(())
     }
 
@@ -207,7 +196,7 @@ impl<D: Disk> CompactedFile<D> {
         }
         self.times.forget_scan();
 
-        self.replaced.extend_from_slice(&input.replaced);
+        self.replaced.push(input.bounds());
         self.range.last_sequence = self.range.last_sequence.max(input.header.last_sequence());
         self.range.up_to = input.up_to;
         self.range.next_offset = input.next_offset;

@@ -1,31 +1,25 @@
 //! Decides whether compaction keeps, rewrites or drops an entry.
 
-use super::CompactionRule;
-use super::keys::KeyTable;
+use super::superseded::Superseded;
 use super::survey::Survey;
 use crate::recover::Frame;
 use bytes::Bytes;
 use raftline_proto::batch::compact::{Left, emptied, rewritten};
 use raftline_proto::batch::{BatchHeader, BatchView, Record};
 use raftline_proto::entry::{EntryHeader, EntryKind};
-use raftline_proto::ids::Index;
-use std::cell::Cell;
+use raftline_proto::ids::ProducerId;
+use std::collections::BTreeSet;
 
-/// The facts from which one compaction pass decides to keep, rewrite or drop each entry.
+/// Decides about each stored entry. It must see every entry of the input segments exactly once, in log order; a clone
+/// can look ahead.
+#[derive(Clone)]
 pub(super) struct Filter<'a> {
-    pub(super) survey: &'a Survey,
-    pub(super) target: Target<'a>,
-    pub(super) rule: &'a CompactionRule,
-}
-
-/// The content that one pass removes.
-#[derive(Clone, Copy)]
-pub(super) enum Target<'a> {
-    /// Aborted records, and the superseded records of the keys in this table. The flag is set if the pass meets a
-    /// marker that is old enough to be removed.
-    Records(&'a KeyTable, &'a Cell<bool>),
-    /// The markers at these indexes, which are ascending.
-    Markers(&'a [Index]),
+    survey: &'a Survey,
+    superseded: &'a Superseded,
+    /// The ordinal of the next batch's first record.
+    next_ordinal: u64,
+    /// The producers whose current transaction has kept a batch below the rule's `tombstones_before`.
+    with_batches: BTreeSet<ProducerId>,
 }
 
 /// The decision for one entry.
@@ -52,10 +46,19 @@ pub(super) fn open_batch(payload: &[u8]) -> Batch {
     BatchView::open(&Bytes::copy_from_slice(payload)).map_or(Batch::Opaque, Batch::Readable)
 }
 
-impl Filter<'_> {
-    /// Decides whether this compaction pass keeps, rewrites or drops a stored entry.
-    pub(super) fn classify(&self, frame: &Frame<'_>) -> EntryAction {
-        if frame.header.id.index > self.rule.through {
+impl<'a> Filter<'a> {
+    pub(super) const fn new(survey: &'a Survey, superseded: &'a Superseded) -> Self {
+        Self {
+            survey,
+            superseded,
+            next_ordinal: 0,
+            with_batches: BTreeSet::new(),
+        }
+    }
+
+    /// Decides whether compaction keeps, rewrites or drops the next stored entry.
+    pub(super) fn classify(&mut self, frame: &Frame<'_>) -> EntryAction {
+        if frame.header.id.index > self.survey.rule.through {
             return EntryAction::Keep;
         }
 
@@ -69,40 +72,71 @@ impl Filter<'_> {
         }
     }
 
-    fn classify_batch(&self, frame: &Frame<'_>) -> EntryAction {
-        let (keys, has_old_markers) = match self.target {
-            Target::Records(keys, has_old_markers) => (keys, has_old_markers),
-            Target::Markers(indexes) => {
-                let is_listed = indexes.binary_search(&frame.header.id.index).is_ok();
-                return if is_listed {
-                    EntryAction::Remove
-                } else {
-                    EntryAction::Keep
-                };
-            }
-        };
-
-        let Ok(header) = BatchHeader::decode(frame.payload()) else {
+    fn classify_batch(&mut self, frame: &Frame<'_>) -> EntryAction {
+        let Some(header) = self.survey.batch_header(frame) else {
             return EntryAction::Keep;
         };
+        let first_ordinal = self.next_ordinal;
+        self.next_ordinal += u64::from(header.record_count);
 
         if header.attributes.is_control() {
-            has_old_markers
-                .set(has_old_markers.get() || header.base_offset < self.rule.tombstones_before);
-            return EntryAction::Keep;
+            return self.classify_marker(frame, &header);
         }
 
-        if self.survey.aborted.of(&header).is_some() {
-            return self.without_records(frame, &header);
+        let action = self.classify_records(frame, &header, first_ordinal);
+        if !matches!(action, EntryAction::Remove) {
+            self.with_batches.extend(self.old_transaction(&header));
+        }
+        action
+    }
+
+    /// Removes an old marker whose transaction has no batch left. Without its marker, a remaining batch would look like
+    /// an open transaction.
+    fn classify_marker(&mut self, frame: &Frame<'_>, header: &BatchHeader) -> EntryAction {
+        if let Some(producer) = self.old_transaction(header)
+            && !self.with_batches.remove(&producer)
+            && !self.is_last(&frame.header)
+        {
+            return EntryAction::Remove;
+        }
+
+        EntryAction::Keep
+    }
+
+    /// Returns the producer of a batch or marker that belongs to a transaction and lies below `tombstones_before`.
+    fn old_transaction(&self, header: &BatchHeader) -> Option<ProducerId> {
+        let is_old = header.base_offset < self.survey.rule.tombstones_before;
+        if !is_old || !header.attributes.is_transactional() {
+            return None;
+        }
+
+        header.producer.map(|stamp| stamp.id)
+    }
+
+    fn classify_records(
+        &self,
+        frame: &Frame<'_>,
+        header: &BatchHeader,
+        first_ordinal: u64,
+    ) -> EntryAction {
+        if self.survey.aborted.of(header).is_some() {
+            return self.without_records(frame, header);
         }
         let Batch::Readable(view) = open_batch(frame.payload()) else {
             return EntryAction::Keep;
         };
 
-        match rewritten(&view, |record| self.keeps(keys, record)) {
+        let mut ordinal = first_ordinal;
+        let left = rewritten(&view, |record| {
+            let is_kept = self.keeps(record, ordinal);
+            ordinal += 1;
+            is_kept
+        });
+
+        match left {
             Ok(Left::Everything) | Err(_) => EntryAction::Keep,
             Ok(Left::Some(batch)) => EntryAction::Rewrite(batch),
-            Ok(Left::Nothing) => self.without_records(frame, &header),
+            Ok(Left::Nothing) => self.without_records(frame, header),
         }
     }
 
@@ -120,17 +154,13 @@ impl Filter<'_> {
         }
     }
 
-    fn keeps(&self, keys: &KeyTable, record: &Record<'_>) -> bool {
+    fn keeps(&self, record: &Record<'_>, ordinal: u64) -> bool {
         // A record without a key is never superseded.
         let Some(key) = record.key else { return true };
-        let hash = self.survey.hashes.of(key);
-        if !keys.covers(hash) {
-            return true;
-        }
-        let is_last = keys.last_of(hash).is_none_or(|last| last <= record.offset);
+
         let is_old_tombstone =
-            record.value.is_none() && record.offset < self.rule.tombstones_before;
-        is_last && !is_old_tombstone
+            record.value.is_none() && record.offset < self.survey.rule.tombstones_before;
+        !is_old_tombstone && !self.superseded.contains(self.survey, key, record, ordinal)
     }
 
     /// Returns whether this is the last batch of the compacted range. Compaction keeps that batch even if it becomes

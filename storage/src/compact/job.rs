@@ -1,12 +1,11 @@
-//! Runs a compaction job. If the keys do not fit in memory, they are split into ranges of their hashes, with one pass
-//! over the log per range. A pass rewrites or skips each segment. A last pass removes obsolete transaction markers, if
-//! there are any.
+//! Runs a compaction job. It first finds the superseded records, and then rewrites or skips each segment once.
 //!
 //! The job's memory is the key table, the largest batch twice (compressed and decompressed), a 1 MiB write buffer, and
-//! 48 bytes per 16 KiB of output.
+//! 48 bytes per 16 KiB of output. If the keys do not fit into the table, each stored record adds about one bit.
 
 use super::compacted_file::CompactedFile;
-use super::filter::{EntryAction, Filter, Target};
+use super::filter::{EntryAction, Filter};
+use super::superseded::Search;
 use super::survey::Survey;
 use super::{Compacted, Compaction, CompactionRule, InputSegment, OutputSegment, TempFiles};
 use crate::disk::Disk;
@@ -19,9 +18,10 @@ use raftline_proto::entry::gap::Gap;
 use raftline_proto::ids::{Index, Offset};
 use raftline_proto::time::Timestamp;
 use raftline_proto::transactions::AbortedSet;
-use std::cell::Cell;
+use std::collections::VecDeque;
 use std::io;
 use std::ops::ControlFlow;
+use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 impl<D: Disk> Compaction<D> {
@@ -35,7 +35,7 @@ impl<D: Disk> Compaction<D> {
             options,
             rule,
             before,
-            mut pieces,
+            pieces: inputs,
             aborted,
             cancelled,
         } = self;
@@ -44,47 +44,26 @@ impl<D: Disk> Compaction<D> {
             disk: &files.disk,
             cancelled: &cancelled,
         };
-        let survey = Survey::of(&reader, &pieces, &rule, AbortedSet::new(&aborted))?;
-        let run_pass = |number, target: Target<'_>, pieces| {
-            let filter = Filter {
-                survey: &survey,
-                target,
-                rule: &rule,
-            };
+        let survey = Survey::of(&reader, &inputs, rule, AbortedSet::new(&aborted))?;
 
-            Pass {
-                reader: &reader,
-                files: &files,
-                options,
-                rule: &rule,
-                before,
-                filter,
-                number,
-            }
-            .run(pieces)
+        let search = Search {
+            reader: &reader,
+            files: &files,
+            survey: &survey,
+            inputs: &inputs,
         };
+        let superseded = search.run(before.0)?;
 
-        let mut round = 0;
-        let mut share = Some(0);
-        let has_old_markers = Cell::new(false);
-        while let Some(first) = share {
-            let keys = survey.keys(&reader, &pieces, &rule, before.0, first)?;
-            share = keys.next_share();
-            pieces = run_pass(round, Target::Records(&keys, &has_old_markers), pieces)?;
-            round += 1;
-        }
+        let rewrite = Rewrite {
+            reader: &reader,
+            files: &files,
+            options,
+            rule,
+            before,
+            filter: Filter::new(&survey, &superseded),
+        };
+        let pieces = rewrite.run(&inputs)?;
 
-        if has_old_markers.get() {
-            let obsolete = survey.obsolete_markers(&reader, &pieces, &rule)?;
-            if !obsolete.is_empty() {
-                pieces = run_pass(round, Target::Markers(&obsolete), pieces)?;
-            }
-        }
-
-        let pieces = pieces
-            .into_iter()
-            .filter_map(InputSegment::into_output)
-            .collect();
         Ok(Compacted { files, pieces })
     }
 }
@@ -96,6 +75,15 @@ pub(super) struct InputReader<'a, D: Disk> {
 }
 
 impl<D: Disk> InputReader<'_, D> {
+    /// Fails if the job was cancelled.
+    pub(super) fn check_cancelled(&self) -> Result<(), CompactionError> {
+        if self.cancelled.load(Ordering::Relaxed) {
+            return Err(CompactionError::Cancelled);
+        }
+
+        Ok(())
+    }
+
     /// Calls `visit` with each stored entry of the segment `input`, after verifying its checksum. Stops when `visit`
     /// breaks.
     pub(super) fn for_each_frame(
@@ -133,9 +121,7 @@ impl<D: Disk> InputReader<'_, D> {
         let mut expected = ExpectedEntry::after(header.group, header.previous, header.base_offset);
         let mut at = header.entries_at();
         while at < input.end {
-            if self.cancelled.load(Ordering::Relaxed) {
-                return Err(CompactionError::Cancelled);
-            }
+            self.check_cancelled()?;
 
             let frame = next_entry(&mut reader, at, &expected).map_err(failed)?;
             let frame = frame.map_err(|reason| input.corrupt(at, reason))?;
@@ -161,46 +147,43 @@ impl<D: Disk> InputReader<'_, D> {
     }
 }
 
-/// One pass over all input segments, which compacts the keys in one range of hashes.
-struct Pass<'a, D: Disk> {
+/// The pass over all input segments that writes the compacted ones.
+struct Rewrite<'a, D: Disk> {
     reader: &'a InputReader<'a, D>,
     files: &'a TempFiles<D>,
     options: LogOptions,
-    rule: &'a CompactionRule,
+    rule: CompactionRule,
     before: (Index, Offset),
     filter: Filter<'a>,
-    number: u32,
 }
 
-impl<D: Disk> Pass<'_, D> {
-    fn run(&self, inputs: Vec<InputSegment>) -> Result<Vec<InputSegment>, CompactionError> {
-        let mut results = Vec::new();
+impl<D: Disk> Rewrite<'_, D> {
+    fn run(
+        mut self,
+        inputs: &[InputSegment],
+    ) -> Result<VecDeque<(OutputSegment, PathBuf)>, CompactionError> {
+        let mut results = VecDeque::new();
         let mut output: Option<CompactedFile<D>> = None;
-        let mut inputs = inputs.into_iter().peekable();
-        while let Some(input) = inputs.next() {
+        for (nth, input) in inputs.iter().enumerate() {
             let mut file = match output.take() {
-                Some(file) if self.can_merge(file.bytes(), file.time_first(), &input) => file,
+                Some(file) if self.can_merge(file.bytes(), file.time_first(), input) => file,
                 other => {
                     if let Some(full) = other {
-                        results.push(finished(full)?);
+                        results.push_back(full.finish()?);
                     }
-                    if self.can_skip(&input, inputs.peek())? {
-                        results.push(input);
+                    if self.try_skip(input, inputs.get(nth + 1))? {
                         continue;
                     }
-                    CompactedFile::new(self.files, &input, self.number, self.before)?
+                    CompactedFile::new(self.files, input, self.before)?
                 }
             };
 
-            self.rewrite(&input, &mut file)?;
-            if input.rewritten.is_some() {
-                self.files.remove(&input.file);
-            }
+            self.rewrite(input, &mut file)?;
             output = Some(file);
         }
 
         if let Some(last) = output {
-            results.push(finished(last)?);
+            results.push_back(last.finish()?);
         }
         Ok(results)
     }
@@ -213,14 +196,15 @@ impl<D: Disk> Pass<'_, D> {
             && !exceeds_segment_ms(time_first, input.time_max, self.options.segment_ms)
     }
 
-    /// Returns whether `input` needs no rewrite: it loses no record, and is not worth merging.
-    fn can_skip(
-        &self,
+    /// Moves the filter past `input` if it needs no rewrite: it loses no record, and is not worth merging. Returns
+    /// whether it did so.
+    fn try_skip(
+        &mut self,
         input: &InputSegment,
         next: Option<&InputSegment>,
     ) -> Result<bool, CompactionError> {
         // The last input is always rewritten, because its header records the compaction point.
-        if input.holds(self.rule.through) && input.rewritten.is_none() {
+        if input.holds(self.rule.through) {
             return Ok(false);
         }
 
@@ -229,10 +213,11 @@ impl<D: Disk> Pass<'_, D> {
             return Ok(false);
         }
 
+        let mut filter = self.filter.clone();
         let mut is_unchanged = true;
         let mut previous_gap: Option<Gap> = None;
         self.reader.for_each_frame(input, |frame| {
-            match (self.filter.classify(frame), &frame.gap) {
+            match (filter.classify(frame), &frame.gap) {
                 (EntryAction::Keep, _) => previous_gap = None,
                 // Adjacent single-entry gaps, as sent by a leader, are worth merging: each is about as large as a long
                 // gap.
@@ -254,11 +239,14 @@ impl<D: Disk> Pass<'_, D> {
             })
         })?;
 
+        if is_unchanged {
+            self.filter = filter;
+        }
         Ok(is_unchanged)
     }
 
     fn rewrite(
-        &self,
+        &mut self,
         input: &InputSegment,
         output: &mut CompactedFile<D>,
     ) -> Result<(), CompactionError> {
@@ -282,16 +270,4 @@ impl<D: Disk> Pass<'_, D> {
         output.end_input(input);
         Ok(())
     }
-}
-
-fn finished<D: Disk>(output: CompactedFile<D>) -> Result<InputSegment, CompactionError> {
-    let membership = output.membership();
-    let (output_segment, path) = output.finish()?;
-    let OutputSegment { segment, replaced } = output_segment;
-    let input = InputSegment::of(&segment, membership, path);
-    Ok(InputSegment {
-        replaced,
-        rewritten: Some((segment.index, segment.dirty)),
-        ..input
-    })
 }

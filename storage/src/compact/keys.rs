@@ -1,4 +1,4 @@
-//! A table of each key's last offset, in bounded memory.
+//! A table of each key's last record, in bounded memory.
 //!
 //! Keys are identified by a 128-bit hash, so their size does not matter. The hash is two 64-bit SipHashes with random
 //! seeds for each job. A producer therefore cannot construct colliding keys, of which compaction would lose the older.
@@ -7,17 +7,19 @@
 //! If the keys do not fit, the table covers only a share of them: a range of the lowest hashes. It drops the upper half
 //! of that range as often as necessary.
 
-use raftline_proto::ids::Offset;
 use std::collections::hash_map::RandomState;
 use std::hash::BuildHasher;
+use std::ops::RangeInclusive;
 
 /// Computes the 128-bit hashes of record keys.
 pub(crate) struct KeyHasher(RandomState, RandomState);
 
-/// A record key's 128-bit hash. If not all keys fit in memory, compaction makes several passes over the log, and the
-/// first 64 bits determine which pass handles the key.
+/// A record key's 128-bit hash. If not all keys fit in memory, the first 64 bits divide them into shares.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct KeyHash(u64, u64);
+pub(crate) struct KeyHash(pub(super) u64, pub(super) u64);
+
+/// The share that holds every key.
+pub(crate) const ALL_KEYS: RangeInclusive<u64> = 0..=u64::MAX;
 
 impl KeyHasher {
     /// Creates a hasher with random seeds.
@@ -30,7 +32,7 @@ impl KeyHasher {
     }
 }
 
-/// The last offset of each key whose hash is in the range that the current compaction pass handles.
+/// The last record of each key in one share. The caller identifies a record by any number that rises along the log.
 pub(crate) struct KeyTable {
     /// An open-addressing table whose length is a power of two. Invariant: at least a quarter is free.
     slots: Vec<KeySlot>,
@@ -45,65 +47,70 @@ pub(crate) struct KeyTable {
 #[derive(Clone, Copy)]
 struct KeySlot {
     hash: KeyHash,
-    /// The key's last record offset, or `None` if this slot of the hash table is free.
-    offset: Option<Offset>,
+    /// The key's last record, or `None` if this slot of the hash table is free.
+    record: Option<u64>,
 }
 
 const FREE: KeySlot = KeySlot {
     hash: KeyHash(0, 0),
-    offset: None,
+    record: None,
 };
 
 /// The minimum table size, which applies whatever the memory limit.
 const SLOTS_MIN: usize = 8;
 
 impl KeyTable {
-    /// Creates a table for the hashes from `first` upwards. The range later shrinks as needed to keep the table within
+    /// Creates a table for the hashes in `share`. The share later shrinks as needed to keep the table within
     /// `bytes_max`.
-    pub(crate) fn from(first: u64, bytes_max: u64) -> Self {
+    pub(crate) fn new(share: &RangeInclusive<u64>, bytes_max: u64) -> Self {
         Self {
             slots: vec![FREE; SLOTS_MIN],
             used: 0,
             bytes_max,
-            first,
-            last: u64::MAX,
+            first: *share.start(),
+            last: *share.end(),
         }
     }
 
-    /// Returns the first hash above this table's range, where the next pass starts, or `None` if there is none.
-    pub(crate) fn next_share(&self) -> Option<u64> {
-        self.last.checked_add(1)
+    /// Returns the part of its original `share` that the table has given up, if any.
+    pub(crate) fn rest_of(&self, share: &RangeInclusive<u64>) -> Option<RangeInclusive<u64>> {
+        if self.last == *share.end() {
+            return None;
+        }
+
+        Some(self.last + 1..=*share.end())
     }
 
-    /// Returns whether the hash is in the range that this table covers.
-    pub(crate) fn covers(&self, hash: KeyHash) -> bool {
-        (self.first..=self.last).contains(&hash.0)
-    }
-
-    /// Records a key's offset. Records must be added in offset order.
-    pub(crate) fn note(&mut self, hash: KeyHash, offset: Offset) {
+    /// Stores a key's latest record, and returns the key's previous one. Ignores a key outside the share.
+    pub(crate) fn insert(&mut self, hash: KeyHash, record: u64) -> Option<u64> {
         if !self.covers(hash) {
-            return;
+            return None;
         }
 
         let at = self.find(hash);
-        if self.slots[at].offset.is_none() {
+        let previous = self.slots[at].record;
+        if previous.is_none() {
             if (self.used + 1) * 4 > self.slots.len() * 3 {
                 self.grow_or_halve_share();
-                return self.note(hash, offset);
+                return self.insert(hash, record);
             }
             self.used += 1;
         }
 
         self.slots[at] = KeySlot {
             hash,
-            offset: Some(offset),
+            record: Some(record),
         };
+        previous
     }
 
-    /// Returns the key's last recorded offset, or `None` if there is none or its hash is outside this table's range.
-    pub(crate) fn last_of(&self, hash: KeyHash) -> Option<Offset> {
-        self.slots[self.find(hash)].offset
+    /// Returns the key's last record, or `None` if there is none or the key is outside the share.
+    pub(crate) fn last_of(&self, hash: KeyHash) -> Option<u64> {
+        self.slots[self.find(hash)].record
+    }
+
+    fn covers(&self, hash: KeyHash) -> bool {
+        (self.first..=self.last).contains(&hash.0)
     }
 
     /// Returns the key's slot, or the free slot where it belongs.
@@ -111,7 +118,7 @@ impl KeyTable {
         let mask = self.slots.len() - 1;
         // Use the second half, because the first halves within a share are similar.
         let mut at = usize::try_from(hash.1 & mask as u64).unwrap_or(0);
-        while self.slots[at].offset.is_some() && self.slots[at].hash != hash {
+        while self.slots[at].record.is_some() && self.slots[at].hash != hash {
             at = (at + 1) & mask;
         }
         at
@@ -134,7 +141,7 @@ impl KeyTable {
         let old = std::mem::replace(&mut self.slots, vec![FREE; count]);
         self.used = 0;
         for slot in old {
-            if slot.offset.is_some() && self.covers(slot.hash) {
+            if slot.record.is_some() && self.covers(slot.hash) {
                 let at = self.find(slot.hash);
                 self.slots[at] = slot;
                 self.used += 1;
@@ -151,16 +158,16 @@ mod tests {
     use std::collections::BTreeMap;
 
     /// Returns the last offsets that [`KeyTable`] finds over all hash ranges, and the number of ranges.
-    fn all_shares(records: &[(u64, Offset)], bytes_max: u64) -> (BTreeMap<u64, Offset>, u32) {
+    fn all_shares(records: &[(u64, u64)], bytes_max: u64) -> (BTreeMap<u64, u64>, u32) {
         let hashes = KeyHasher::new();
         let mut found = BTreeMap::new();
         let mut rounds = 0;
-        let mut share = Some(0);
+        let mut rest = Some(ALL_KEYS);
 
-        while let Some(first) = share {
-            let mut keys = KeyTable::from(first, bytes_max);
+        while let Some(share) = rest {
+            let mut keys = KeyTable::new(&share, bytes_max);
             for (key, offset) in records {
-                keys.note(hashes.of(&key.to_le_bytes()), *offset);
+                keys.insert(hashes.of(&key.to_le_bytes()), *offset);
             }
 
             for (key, _) in records {
@@ -178,7 +185,7 @@ mod tests {
             let bytes = (keys.slots.len() * size_of::<KeySlot>()) as u64;
             assert!(2 * bytes <= bytes_max.max(2 * (SLOTS_MIN * size_of::<KeySlot>()) as u64));
             rounds += 1;
-            share = keys.next_share();
+            rest = keys.rest_of(&share);
         }
 
         (found, rounds)
@@ -186,10 +193,10 @@ mod tests {
 
     #[test]
     fn every_key_is_in_one_share_whatever_the_bound() {
-        let records: Vec<(u64, Offset)> = (0..5000)
-            .map(|at| (at * at % 1777, Offset(3 * at + at % 2)))
+        let records: Vec<(u64, u64)> = (0..5000)
+            .map(|at| (at * at % 1777, 3 * at + at % 2))
             .collect();
-        let expected: BTreeMap<u64, Offset> = records.iter().copied().collect();
+        let expected: BTreeMap<u64, u64> = records.iter().copied().collect();
 
         for (bytes_max, at_least) in [(u64::MAX, 1), (100_000, 2), (10_000, 9), (0, 100)] {
             let (found, rounds) = all_shares(&records, bytes_max);

@@ -1,11 +1,8 @@
-//! Collects the facts needed before any entry can be dropped: each key's last offset, and the last batch.
-//!
-//! Only the uncompacted part is scanned for keys. The compacted part has each key at most once, so its records are the
-//! latest unless the uncompacted part supersedes them.
+//! Reads the facts that a compaction needs before it can drop any entry: the last batch, and the records' keys.
 
 use super::filter::{Batch, open_batch};
 use super::job::InputReader;
-use super::keys::{KeyHash, KeyHasher, KeyTable};
+use super::keys::{KeyHash, KeyHasher};
 use super::{CompactionRule, InputSegment};
 use crate::disk::Disk;
 use crate::error::CompactionError;
@@ -14,11 +11,11 @@ use raftline_proto::batch::BatchHeader;
 use raftline_proto::entry::EntryKind;
 use raftline_proto::ids::{Index, Offset};
 use raftline_proto::transactions::AbortedSet;
-use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
-/// The facts that all passes of a compaction need about the entries to be compacted.
+/// The facts about the entries to be compacted.
 pub(super) struct Survey {
+    pub(super) rule: CompactionRule,
     pub(super) hashes: KeyHasher,
     /// The last entry with a record batch among those to be compacted.
     pub(super) last_batch: Option<Index>,
@@ -26,15 +23,26 @@ pub(super) struct Survey {
     pub(super) aborted: AbortedSet,
 }
 
+/// A record that has a key.
+#[derive(Clone, Copy)]
+pub(super) struct KeyedRecord {
+    pub(super) hash: KeyHash,
+    pub(super) offset: Offset,
+    /// The number of stored records before this one, from the start of the scan. Unlike offsets, ordinals have no gaps
+    /// where earlier compactions removed records.
+    pub(super) ordinal: u64,
+}
+
 impl Survey {
     /// Finds the last record batch among the entries to be compacted, searching the segments backwards.
     pub(super) fn of<D: Disk>(
         reader: &InputReader<'_, D>,
         inputs: &[InputSegment],
-        rule: &CompactionRule,
+        rule: CompactionRule,
         aborted: AbortedSet,
     ) -> Result<Self, CompactionError> {
         let mut survey = Self {
+            rule,
             hashes: KeyHasher::new(),
             last_batch: None,
             aborted,
@@ -57,83 +65,53 @@ impl Survey {
         Ok(survey)
     }
 
-    /// Builds the table of each key's last offset from the uncompacted entries, those after `clean_through`. It covers
-    /// the key hashes from `first` upwards, as many as fit into the memory limit.
-    pub(super) fn keys<D: Disk>(
+    /// Returns the header of the entry's batch, if the compaction covers the entry and the header is valid. Exactly the
+    /// records of such batches have ordinals.
+    pub(super) fn batch_header(&self, frame: &Frame<'_>) -> Option<BatchHeader> {
+        if frame.header.kind != EntryKind::Data || frame.header.id.index > self.rule.through {
+            return None;
+        }
+
+        BatchHeader::decode(frame.payload()).ok()
+    }
+
+    /// Calls `visit` with the keyed records of each batch after the entry `after`, in log order, until it breaks.
+    pub(super) fn for_each_batch<D: Disk>(
         &self,
         reader: &InputReader<'_, D>,
         inputs: &[InputSegment],
-        rule: &CompactionRule,
-        clean_through: Index,
-        first: u64,
-    ) -> Result<KeyTable, CompactionError> {
-        let mut keys = KeyTable::from(first, rule.memory_bytes_max);
-        let mut batch_keys = Vec::new();
-        let dirty_inputs = inputs
-            .iter()
-            .filter(|input| input.up_to > clean_through.next());
-        for input in dirty_inputs {
+        after: Index,
+        visit: &mut dyn FnMut(&[KeyedRecord]) -> ControlFlow<()>,
+    ) -> Result<(), CompactionError> {
+        let mut records = Vec::new();
+        let mut next_ordinal = 0;
+        let mut flow = ControlFlow::Continue(());
+
+        for input in inputs.iter().filter(|input| input.up_to > after.next()) {
             reader.for_each_frame(input, |frame| {
-                let index = frame.header.id.index;
-                if frame.header.kind == EntryKind::Data
-                    && index > clean_through
-                    && index <= rule.through
+                if frame.header.id.index > after
+                    && let Some(header) = self.batch_header(frame)
                 {
-                    batch_keys.clear();
-                    self.hash_keys(frame, &mut batch_keys);
-                    for (hash, offset) in batch_keys.iter() {
-                        keys.note(*hash, *offset);
-                    }
+                    records.clear();
+                    self.hash_keys(frame, next_ordinal, &mut records);
+                    next_ordinal += u64::from(header.record_count);
+                    flow = visit(&records);
                 }
 
-                Ok(ControlFlow::Continue(()))
+                Ok(flow)
             })?;
+
+            if flow.is_break() {
+                break;
+            }
         }
 
-        Ok(keys)
-    }
-    /// Returns the indexes of the markers that may be removed: those below the rule's `tombstones_before` whose
-    /// transaction has no batch left. Without its marker, a remaining batch would look like an open transaction.
-    pub(super) fn obsolete_markers<D: Disk>(
-        &self,
-        reader: &InputReader<'_, D>,
-        inputs: &[InputSegment],
-        rule: &CompactionRule,
-    ) -> Result<Vec<Index>, CompactionError> {
-        let mut obsolete = Vec::new();
-        let mut with_batches = BTreeSet::new();
-        let old_inputs = inputs
-            .iter()
-            .filter(|input| input.header.base_offset < rule.tombstones_before);
-        for input in old_inputs {
-            reader.for_each_frame(input, |frame| {
-                if frame.header.kind == EntryKind::Data
-                    && frame.header.base_offset < rule.tombstones_before
-                    && let Ok(BatchHeader {
-                        producer: Some(stamp),
-                        attributes,
-                        ..
-                    }) = BatchHeader::decode(frame.payload())
-                    && attributes.is_transactional()
-                {
-                    let index = frame.header.id.index;
-                    if !attributes.is_control() {
-                        with_batches.insert(stamp.id);
-                    } else if !with_batches.remove(&stamp.id) && self.last_batch != Some(index) {
-                        obsolete.push(index);
-                    }
-                }
-
-                Ok(ControlFlow::Continue(()))
-            })?;
-        }
-
-        Ok(obsolete)
+        Ok(())
     }
 
-    /// Collects the key hashes of a batch, or none if any record is unreadable. Compaction keeps such a batch
+    /// Collects the keyed records of a batch, or none if any record is unreadable. Compaction keeps such a batch
     /// unchanged, so its records must not cause older records to be removed either.
-    fn hash_keys(&self, frame: &Frame<'_>, into: &mut Vec<(KeyHash, Offset)>) {
+    fn hash_keys(&self, frame: &Frame<'_>, first_ordinal: u64, into: &mut Vec<KeyedRecord>) {
         let Batch::Readable(view) = open_batch(frame.payload()) else {
             return;
         };
@@ -141,11 +119,18 @@ impl Survey {
             return;
         }
 
-        for record in view.records() {
+        for (ordinal, record) in (first_ordinal..).zip(view.records()) {
             let Ok(record) = record else {
                 return into.clear();
             };
-            into.extend(record.key.map(|key| (self.hashes.of(key), record.offset)));
+
+            if let Some(key) = record.key {
+                into.push(KeyedRecord {
+                    hash: self.hashes.of(key),
+                    offset: record.offset,
+                    ordinal,
+                });
+            }
         }
     }
 }

@@ -299,6 +299,55 @@ fn result_is_independent_of_earlier_compactions_and_memory_limits() {
     }
 }
 
+const MANY_KEYS: u32 = 5000;
+
+/// Compacts a log in which `MANY_KEYS` were written twice, with memory for about a hundred keys and with `free_bytes` of
+/// disk space. Returns the bytes that the job wrote, and how often it opened a file per segment.
+fn compact_many_keys(free_bytes: Option<u64>) -> (u64, u64) {
+    let mut raw = Raw::new();
+    raw.write_keys(MANY_KEYS);
+    raw.write_keys(MANY_KEYS);
+
+    let (disk, mut log) = fresh(20_000);
+    raw.append_to(&mut log, &mut random(0));
+    sync(&mut log);
+
+    let rule = CompactionRule {
+        through: raw.last(),
+        tombstones_before: Offset::ZERO,
+        memory_bytes_max: 8 << 10,
+    };
+    let segments = log.segment_count() as u64;
+    let job = log.compaction(rule).unwrap().unwrap();
+
+    disk.set_capacity(free_bytes.map(|bytes| disk.used_bytes() + bytes));
+    let before = disk.counters();
+    let done = job.run().unwrap();
+    let after = disk.counters();
+
+    log.install_all(done).unwrap();
+    assert!(seen(&log) == raw.compacted(&rule));
+    assert_eq!(leftovers(&disk), 0);
+
+    let written = after.bytes_written - before.bytes_written;
+    (written, (after.opens - before.opens) / segments)
+}
+
+#[test]
+fn more_keys_than_fit_in_memory_need_no_more_passes() {
+    let (written, passes) = compact_many_keys(None);
+
+    // Each record has 24 bytes in the spill file, and each key about 15 in the output.
+    assert!(written < u64::from(MANY_KEYS) * 65, "{written}");
+    assert!(passes <= 4, "{passes}");
+}
+
+#[test]
+fn a_disk_without_space_for_the_spill_file_costs_only_passes() {
+    let (_, passes) = compact_many_keys(Some(100_000));
+    assert!(passes > 20, "{passes}");
+}
+
 #[test]
 fn follower_can_resume_from_the_middle_of_a_gap() {
     let mut rng = random(1);

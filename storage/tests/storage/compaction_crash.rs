@@ -94,7 +94,7 @@ fn cut(seed: u64, operations: u64) -> Cut {
     raw.append_to(&mut log, &mut rng);
     sync(&mut log);
 
-    // Seed 0 needs several passes.
+    // Seed 0 needs a spill file.
     let memory_bytes_max = if seed == 0 { 600 } else { 1 << 20 };
     let second = CompactionRule {
         through: Index(70),

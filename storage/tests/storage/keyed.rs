@@ -76,6 +76,21 @@ impl Raw {
         }
     }
 
+    /// Adds one record for each key in `0..keys`, in batches of 50.
+    pub fn write_keys(&mut self, keys: u32) {
+        for first in (0..keys).step_by(50) {
+            let mut builder = Builder::new(Codec::None);
+            let up_to = keys.min(first + 50);
+            for key in first..up_to {
+                builder
+                    .push(Timestamp(0), Some(&key.to_le_bytes()), Some(b"v"), &[])
+                    .unwrap();
+            }
+
+            self.push_stamped(&builder.build(), up_to - first);
+        }
+    }
+
     fn push_batch(&mut self, rng: &mut Random) {
         let codecs = [
             Codec::None,
