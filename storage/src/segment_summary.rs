@@ -9,10 +9,10 @@ use raftline_proto::limits::BATCHES_REMEMBERED;
 use raftline_proto::transactions::{Marker, Outcome, Serial};
 use std::collections::{BTreeMap, VecDeque};
 
-/// A subset of a committed segment's entries in index order: the first and the last, all commands and memberships, and
-/// the last batches of each idempotent producer. It also has the first batch of each aborted or open transaction, and
-/// the marker that ends any transaction with a batch in the subset or in an earlier segment. Batches other than markers
-/// are reduced to their headers.
+/// A subset of a committed segment's entries in index order: the first and the last, all commands and memberships, the
+/// last batches of each idempotent producer, and the last batch without one, which tells the segment's age. It also has
+/// the first batch of each aborted or open transaction, and the marker that ends any transaction with a batch in the
+/// subset or in an earlier segment. Batches other than markers are reduced to their headers.
 pub type SegmentSummary = Vec<Entry>;
 
 type Entry = (EntryHeader, Bytes);
@@ -22,6 +22,7 @@ type Entry = (EntryHeader, Bytes);
 pub(crate) struct SummaryBuilder {
     kept: SegmentSummary,
     producers: BTreeMap<ProducerId, ProducerEntries>,
+    last_plain_batch: Option<Entry>,
     last: Option<Entry>,
 }
 
@@ -139,6 +140,8 @@ impl SummaryBuilder {
                 // The replay reports the invalid marker.
                 Some(Err(_)) => self.kept.push(entry.clone()),
             }
+        } else if is_batch {
+            self.last_plain_batch = Some(entry.clone());
         }
 
         self.last = Some(entry);
@@ -156,6 +159,7 @@ impl SummaryBuilder {
             self.producers
                 .into_values()
                 .flat_map(ProducerEntries::into_entries)
+                .chain(self.last_plain_batch)
                 .chain(self.last),
         );
         summary.sort_unstable_by_key(|(header, _)| header.id.index);

@@ -113,6 +113,7 @@ pub struct Engine {
     readers: Arc<ThreadPool<(usize, ReadJob<RealDisk>)>>,
     file_workers: Arc<ThreadPool<(usize, FileWork<RealDisk>)>>,
     compactor: Arc<ThreadPool<(usize, CompactionJob<RealDisk>)>>,
+    internal_compactor: Arc<ThreadPool<(usize, CompactionJob<RealDisk>)>>,
     preallocator: Preallocator<RealDisk>,
     reclaimer: JoinHandle<()>,
     scrubber: Scrubber,
@@ -227,17 +228,15 @@ impl Engine {
         };
         let (trash, freer) = freer.spawn()?;
 
-        let compactor = {
+        let start_compactor = |name| {
             let shards = shards.clone();
             let compact = move |(shard, job): (usize, CompactionJob<RealDisk>)| {
                 shards.notify(shard, Completion::Compacted(Box::new(job.run())));
             };
-            Arc::new(ThreadPool::start(
-                "compact",
-                limits::COMPACTION_THREADS,
-                compact,
-            )?)
+            ThreadPool::start(name, limits::COMPACTION_THREADS, compact).map(Arc::new)
         };
+        let compactor = start_compactor("compact")?;
+        let internal_compactor = start_compactor("compact-int")?;
 
         let preallocator = {
             let shards = shards.clone();
@@ -379,6 +378,7 @@ impl Engine {
                 file_workers: Arc::clone(&filer),
                 trash: trash.clone(),
                 compactor: Arc::clone(&compactor),
+                internal_compactor: Arc::clone(&internal_compactor),
                 allocations: preallocator.allocations(),
                 drained: drained_sender.clone(),
                 busy: Arc::clone(&busy),
@@ -406,6 +406,7 @@ impl Engine {
             readers,
             file_workers: filer,
             compactor,
+            internal_compactor,
             preallocator,
             reclaimer: freer,
             scrubber,
@@ -506,8 +507,10 @@ impl Engine {
         if let Some(filer) = Arc::into_inner(self.file_workers) {
             filer.stop(Queued::Drop);
         }
-        if let Some(compactor) = Arc::into_inner(self.compactor) {
-            compactor.stop(Queued::Drop);
+        for compactor in [self.compactor, self.internal_compactor] {
+            if let Some(compactor) = Arc::into_inner(compactor) {
+                compactor.stop(Queued::Drop);
+            }
         }
         if let Some(pool) = Arc::into_inner(self.pool) {
             pool.stop();

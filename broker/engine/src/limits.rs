@@ -83,7 +83,8 @@ pub const FILE_THREADS: usize = 1;
 /// The number of threads that open logs. After a reboot they mostly wait for small reads, so more threads start faster.
 pub const OPEN_THREADS: usize = 8;
 
-/// The number of concurrent compactions. Each takes disk bandwidth, memory and a core from clients.
+/// The number of concurrent compactions of ordinary topics, and that of internal topics. Each takes disk bandwidth,
+/// memory and a core from clients.
 pub const COMPACTION_THREADS: usize = 1;
 
 /// The stack size of threads that only do I/O.

@@ -1,8 +1,8 @@
-//! Log compaction. Jobs run on another thread, one at a time, and the shard's thread starts them and installs their
-//! results. The queue holds only each compaction's parameters; the job is built when it starts, because the log may
-//! change until then.
+//! Log compaction. Jobs run on other threads, and the shard's thread starts them and installs their results. A queue
+//! holds only each compaction's parameters; the job is built when it starts, because the log may change until then.
 
 use std::collections::VecDeque;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -20,10 +20,23 @@ use crate::payload::Payload;
 
 /// The queued and running compactions of a shard.
 pub(crate) struct Compactions<D: Disk> {
-    waiting: VecDeque<(GroupId, types::CompactionRule, Box<[AbortedRange]>)>,
+    /// The queue of ordinary topics, and that of internal topics. A large compaction can take hours, during which a
+    /// coordinator's log would grow, and with it the time that a new coordinator needs to load it.
+    queues: [Queue<D>; 2],
+}
+
+/// Compactions that run one at a time.
+struct Queue<D: Disk> {
+    waiting: VecDeque<Request>,
     running: Option<Running<D>>,
-    /// The next compacted segment file that must be renamed to replace the original segments.
-    placement: Option<SegmentInstall<D>>,
+}
+
+/// A compaction that the shard has asked for.
+pub(crate) struct Request {
+    pub(crate) group: GroupId,
+    pub(crate) rule: types::CompactionRule,
+    pub(crate) aborted: Box<[AbortedRange]>,
+    pub(crate) is_internal: bool,
 }
 
 /// The compaction in progress.
@@ -33,6 +46,8 @@ struct Running<D: Disk> {
     cancel: Arc<AtomicBool>,
     /// The segment files that a finished compaction job wrote. They replace the log's original segments one at a time.
     output: Option<Compacted<D>>,
+    /// The next compacted segment file that must be renamed to replace the original segments.
+    placement: Option<SegmentInstall<D>>,
     /// True while a compacted segment file is being renamed to replace the original segments.
     placing: bool,
     /// A deletion of old segments that is postponed until a compacted segment file has replaced the originals.
@@ -41,73 +56,114 @@ struct Running<D: Disk> {
 
 impl<D: Disk> Default for Compactions<D> {
     fn default() -> Self {
-        Self {
+        let empty_queue = || Queue {
             waiting: VecDeque::new(),
             running: None,
-            placement: None,
+        };
+
+        Self {
+            queues: [empty_queue(), empty_queue()],
         }
     }
 }
 
 impl<D: Disk> Compactions<D> {
-    pub(crate) fn enqueue(
-        &mut self,
-        group: GroupId,
-        rule: types::CompactionRule,
-        aborted: Box<[AbortedRange]>,
-    ) {
-        self.waiting.push_back((group, rule, aborted));
+    pub(crate) fn enqueue(&mut self, request: Request) {
+        self.queue(request.is_internal).waiting.push_back(request);
     }
 
     /// Drops a group's queued compactions, because its log is opened again. The log may have been replaced by one with
     /// aborted records that the queued lists do not cover.
     pub(crate) fn forget(&mut self, group: GroupId) {
-        self.waiting.retain(|(queued, ..)| *queued != group);
+        for queue in &mut self.queues {
+            queue.waiting.retain(|request| request.group != group);
+        }
     }
 
     /// Returns true while a compaction uses the group's files.
     pub(crate) fn is_compacting(&self, group: GroupId) -> bool {
-        self.running
-            .as_ref()
-            .is_some_and(|running| running.group == group)
+        self.all_running().any(|running| running.group == group)
     }
 
-    /// Drops the queued compactions and cancels the running one, for shutdown.
+    /// Drops the queued compactions and cancels the running ones, for shutdown.
     pub(crate) fn cancel(&mut self) {
-        self.waiting.clear();
-        if let Some(running) = &self.running {
+        for queue in &mut self.queues {
+            queue.waiting.clear();
+        }
+        for running in self.all_running() {
             running.cancel.store(true, Ordering::Relaxed);
         }
     }
 
     /// Returns true if a compacted segment file waits to be renamed over the original segments that it replaces.
     pub(crate) fn has_placement(&self) -> bool {
-        self.placement.is_some()
+        self.all_running()
+            .any(|running| running.placement.is_some())
     }
 
-    /// Takes the compacted segment file that waits to be renamed over the original segments that it replaces.
+    /// Takes a compacted segment file that waits to be renamed over the original segments that it replaces. Internal
+    /// topics come first.
     pub(crate) fn take_placement(&mut self) -> Option<(GroupId, SegmentInstall<D>)> {
-        let group = self.running.as_ref()?.group;
-        Some((group, self.placement.take()?))
+        self.queues.iter_mut().rev().find_map(|queue| {
+            let running = queue.running.as_mut()?;
+            Some((running.group, running.placement.take()?))
+        })
     }
 
     /// Returns true if a compacted segment of the group is being renamed into place. In that case `trim`, a deletion of
     /// old segments, is saved to run after the rename.
     pub(crate) fn postpones_trim(&mut self, group: GroupId, trim: Trim) -> bool {
-        let running = self
-            .running
-            .as_mut()
-            .filter(|running| running.group == group && running.placing);
-        running.is_some_and(|running| {
+        if let Some(running) = self.running(group)
+            && running.placing
+        {
             running.trim = Some(trim);
-            true
-        })
+            return true;
+        }
+
+        false
+    }
+
+    fn queue(&mut self, is_internal: bool) -> &mut Queue<D> {
+        &mut self.queues[usize::from(is_internal)]
+    }
+
+    /// Takes the next request of a queue that has no running compaction.
+    fn next_request(&mut self) -> Option<Request> {
+        self.queues
+            .iter_mut()
+            .filter(|queue| queue.running.is_none())
+            .find_map(|queue| queue.waiting.pop_front())
+    }
+
+    fn all_running(&self) -> impl Iterator<Item = &Running<D>> {
+        self.queues
+            .iter()
+            .filter_map(|queue| queue.running.as_ref())
+    }
+
+    fn running(&mut self, group: GroupId) -> Option<&mut Running<D>> {
+        self.queues
+            .iter_mut()
+            .filter_map(|queue| queue.running.as_mut())
+            .find(|running| running.group == group)
+    }
+
+    /// Ends the group's running compaction, and returns its files that were not installed.
+    fn finish(&mut self, group: GroupId) -> Vec<PathBuf> {
+        let output = self
+            .queues
+            .iter_mut()
+            .find_map(|queue| queue.running.take_if(|running| running.group == group))
+            .and_then(|running| running.output);
+
+        output.map(Compacted::into_files).unwrap_or_default()
     }
 }
 
 /// A rewrite of a log's sealed segments. It does a lot of I/O, so it runs on another thread.
 pub struct CompactionJob<D: Disk> {
     group: GroupId,
+    is_internal: bool,
     compaction: Compaction<D>,
 }
 
@@ -132,6 +188,12 @@ impl<D: Disk> CompactionJob<D> {
     pub fn group(&self) -> GroupId {
         self.group
     }
+
+    /// Returns true for an internal topic's job, which must not wait for the job of an ordinary topic.
+    #[must_use]
+    pub fn is_internal(&self) -> bool {
+        self.is_internal
+    }
 }
 
 impl<D: Disk> CompactionDone<D> {
@@ -143,15 +205,19 @@ impl<D: Disk> CompactionDone<D> {
 }
 
 impl<D: Disk> Executor<D> {
-    /// Starts the next compaction, unless one is running.
+    /// Starts the next compaction of each queue, unless one is running.
     pub(crate) fn begin_compaction(
         &mut self,
         outside: &mut impl Environment<D>,
         answers: &mut Vec<Event<Payload>>,
     ) {
-        while self.compactions.running.is_none()
-            && let Some((group, rule, aborted)) = self.compactions.waiting.pop_front()
-        {
+        while let Some(request) = self.compactions.next_request() {
+            let Request {
+                group,
+                rule,
+                aborted,
+                is_internal,
+            } = request;
             self.logs.write(group, &mut self.shortages);
 
             // The group may have been deleted or closed meanwhile.
@@ -176,17 +242,19 @@ impl<D: Disk> Executor<D> {
                     // Starting the compaction may have sealed a segment.
                     self.logs.mark_dirty(group);
                     let cancel = compaction.canceller();
-                    self.compactions.running = Some(Running {
+                    self.compactions.queue(is_internal).running = Some(Running {
                         group,
                         rule,
                         cancel,
                         output: None,
+                        placement: None,
                         placing: false,
                         trim: None,
                     });
 
                     outside.compact(CompactionJob {
                         group,
+                        is_internal,
                         compaction: compaction.with_aborted(aborted),
                     });
                 }
@@ -208,12 +276,7 @@ impl<D: Disk> Executor<D> {
         answers: &mut Vec<Event<Payload>>,
     ) {
         let CompactionDone { group, result } = done;
-        let running = self
-            .compactions
-            .running
-            .as_mut()
-            .filter(|running| running.group == group);
-        let Some(running) = running else {
+        let Some(running) = self.compactions.running(group) else {
             panic!("internal error: received the result of a compaction that was not running")
         };
 
@@ -227,7 +290,7 @@ impl<D: Disk> Executor<D> {
                 self.place_next(group, outside, answers);
             }
             Err(error) => {
-                self.compactions.running = None;
+                self.finish_compaction(group);
 
                 // The group may have been deleted or closed meanwhile.
                 if !self.logs.groups.contains_key(&group) {
@@ -264,30 +327,24 @@ impl<D: Disk> Executor<D> {
         answers: &mut Vec<Event<Payload>>,
     ) {
         self.logs.write(group, &mut self.shortages);
-        let Some(mut running) = self.compactions.running.take() else {
+        let Some(running) = self.compactions.running(group) else {
             return;
         };
-        let Some(mut made) = running.output.take() else {
-            return;
-        };
-
-        let Some(open) = self.logs.touch(group) else {
+        let (Some(output), Some(open)) = (&mut running.output, self.logs.touch(group)) else {
             // The group was deleted or closed meanwhile.
-            self.garbage.old_files.extend(made.into_files());
-            return;
+            return self.finish_compaction(group);
         };
 
-        match open.log.next_install(&mut made) {
+        match open.log.next_install(output) {
             Ok(Some(placement)) => {
-                running.output = Some(made);
+                running.placement = Some(placement);
                 running.placing = true;
-                self.compactions.running = Some(running);
-                self.compactions.placement = Some(placement);
             }
             Ok(None) => {
                 let facts = open.log.compaction_extent();
-                self.garbage.old_files.extend(made.into_files());
-                let Running { rule, .. } = running;
+                let rule = running.rule;
+                self.finish_compaction(group);
+
                 if (facts.clean_through, facts.tombstones_before)
                     >= (rule.through, rule.tombstones_before)
                 {
@@ -303,10 +360,15 @@ impl<D: Disk> Executor<D> {
                 }
             }
             Err(error) => {
-                self.garbage.old_files.extend(made.into_files());
+                self.finish_compaction(group);
                 self.placement_failed(group, &error, outside, answers);
             }
         }
+    }
+
+    fn finish_compaction(&mut self, group: GroupId) {
+        let unused_files = self.compactions.finish(group);
+        self.garbage.old_files.extend(unused_files);
     }
 
     /// Handles the result of renaming a compacted segment file over the original segments that it replaces.
@@ -321,7 +383,7 @@ impl<D: Disk> Executor<D> {
             placement,
             result,
         } = placed;
-        let trim = self.compactions.running.as_mut().and_then(|running| {
+        let trim = self.compactions.running(group).and_then(|running| {
             running.placing = false;
             running.trim.take()
         });
@@ -333,14 +395,7 @@ impl<D: Disk> Executor<D> {
         };
 
         if let Err(error) = taken {
-            let made = self
-                .compactions
-                .running
-                .take()
-                .and_then(|running| running.output);
-            self.garbage
-                .old_files
-                .extend(made.into_iter().flat_map(Compacted::into_files));
+            self.finish_compaction(group);
             self.placement_failed(group, &error, outside, answers);
         }
 

@@ -565,7 +565,13 @@ impl<D: Disk> Executor<D> {
                 group,
                 rule,
                 aborted,
-            } => self.compactions.enqueue(group, rule, aborted),
+                is_internal,
+            } => self.compactions.enqueue(compaction::Request {
+                group,
+                rule,
+                aborted,
+                is_internal,
+            }),
             Effect::FindExpired {
                 group,
                 older_than,

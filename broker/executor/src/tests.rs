@@ -17,6 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 mod background_reads;
+mod compaction;
 mod corruption;
 mod deletion;
 mod descriptors;

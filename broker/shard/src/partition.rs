@@ -14,6 +14,7 @@ pub(crate) mod offset_queries;
 pub(crate) mod produce;
 pub(crate) mod producer_snapshots;
 pub(crate) mod producers;
+pub(crate) mod record_ages;
 pub(crate) mod retention;
 pub(crate) mod tier_retention;
 pub(crate) mod tiers;
@@ -54,6 +55,8 @@ pub(crate) struct Partition {
     pub topic: TopicId,
     pub index: PartitionIndex,
     pub settings: Settings,
+    /// Whether the brokers keep their own state in the topic.
+    pub is_internal: bool,
     pub producers: Producers,
     pub transactions: TransactionIndex,
     /// Samples of when this replica reached each commit index, used to expire the state of idle idempotent producers.
@@ -90,6 +93,7 @@ impl Partition {
             topic,
             index,
             settings,
+            is_internal: false,
             producers: Producers::default(),
             transactions: TransactionIndex::default(),
             producer_ages: Marks::default(),
@@ -154,6 +158,9 @@ impl Partition {
                 }
 
                 self.committed_bytes += u64::from(info.batch_bytes);
+                if self.settings.compaction_lag_ms_min > 0 {
+                    self.note_batch_age(entry, info, context);
+                }
             }
             TailBody::Plain | TailBody::Metadata(_) | TailBody::Snapshot(_) => {}
         }

@@ -56,6 +56,7 @@ pub(crate) struct ShardLinks {
     pub(crate) file_workers: Arc<ThreadPool<(usize, FileWork<RealDisk>)>>,
     pub(crate) trash: std::sync::mpsc::Sender<Trash<RealDisk>>,
     pub(crate) compactor: Arc<ThreadPool<(usize, CompactionJob<RealDisk>)>>,
+    pub(crate) internal_compactor: Arc<ThreadPool<(usize, CompactionJob<RealDisk>)>>,
     pub(crate) allocations: Allocations<RealDisk>,
     pub(crate) drained: mpsc::UnboundedSender<usize>,
     pub(crate) busy: Arc<ShardActivity>,

@@ -295,6 +295,8 @@ async fn compacted_topic_keeps_the_last_record_of_each_key() {
         // Delay compaction until everything is written. After an earlier pass, too little would be dirty to trigger
         // another.
         ("min.compaction.lag.ms", "3600000"),
+        // The records' timestamps are old, which would start a compaction for each of them.
+        ("segment.ms", "9223372036854775807"),
     ];
     create(&mut first, "state", 1, &configs).await;
 

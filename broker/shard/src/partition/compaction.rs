@@ -8,16 +8,19 @@ use super::Partition;
 use super::marks::{Mark, Marks};
 use super::producer_snapshots::refers_only_to_earlier_entries;
 use super::producers::SnapshotPosition;
+use super::record_ages::RecordAges;
 use super::tombstone_horizon::TombstoneHorizon;
+use crate::deadlines::earliest;
 use crate::group::Group;
 use crate::group::context::Context;
-use crate::group::tail::TailBody;
+use crate::group::tail::{TailBody, TailEntry};
 use crate::topic_configs::RATIO_ONE;
 use crate::types::{CompactionFacts, CompactionRule, Effect, ShardAlarm};
 use core::time::Duration;
 use raftline_proto::command::Command;
-use raftline_proto::entry::EntryBody;
+use raftline_proto::entry::{BatchInfo, EntryBody};
 use raftline_proto::ids::{EntryId, Index, Offset};
+use raftline_proto::record_time::age_origin;
 use raftline_proto::time::{Monotonic, Now};
 
 /// A partition's compaction state.
@@ -34,9 +37,7 @@ pub(crate) struct Compaction {
     /// this replica. Tombstones below a position may be removed once that time is `delete.retention.ms` ago. A restart
     /// resets these times, which only delays the removal.
     points: Marks,
-    /// Samples of when the leader saw each commit index. They tell it which entries are older than
-    /// `min.compaction.lag.ms`.
-    ages: Marks,
+    ages: RecordAges,
     horizon: TombstoneHorizon,
     /// The partition's `committed_bytes` when the leader last checked whether to compact.
     bytes_seen: Option<u64>,
@@ -216,6 +217,34 @@ impl Partition {
         }
     }
 
+    /// Records the age of a committed batch. A follower needs it once it becomes the leader.
+    pub fn note_batch_age<P>(
+        &mut self,
+        entry: &TailEntry,
+        batch: &BatchInfo,
+        context: &Context<'_, '_, P>,
+    ) {
+        let now = context.now();
+        let age = match context.status() {
+            // The leader takes its samples when it checks whether to compact.
+            Some(status) if status.leads() => return,
+            Some(_) => Duration::ZERO,
+            // The replica is replaying its log.
+            None => {
+                let origin = age_origin(batch.max_timestamp, now.wall);
+                millis(now.wall.get().saturating_sub(origin.get()))
+            }
+        };
+
+        let mark = Mark {
+            index: entry.id.index,
+            end_offset: entry.base_offset + u64::from(batch.record_count),
+            at: now.monotonic,
+        };
+        let lag = millis(self.settings.compaction_lag_ms_min);
+        self.compaction.ages.note(mark, age, lag);
+    }
+
     /// Starts the compaction that the leader last ordered through the log, if this replica can run it now.
     pub fn compact_if_ready<P>(&mut self, context: &mut Context<'_, '_, P>) {
         let Some(status) = context.status() else {
@@ -240,6 +269,7 @@ impl Partition {
                 group,
                 rule,
                 aborted,
+                is_internal: self.is_internal,
             });
         }
     }
@@ -385,20 +415,23 @@ fn next_compaction(
     } = partition;
     let last = compaction.ordered.unwrap_or_default();
     let lag = millis(settings.compaction_lag_ms_min);
-    compaction.ages.note(here, lag);
+    compaction.ages.note(here, Duration::ZERO, lag);
 
     let ripe = if lag.is_zero() {
         Some(here)
     } else {
-        compaction.ages.older(lag, now.monotonic, here.index)
+        compaction.ages.older(lag, now.monotonic, here)
     };
     let bytes = u128::from(facts.clean_bytes) + u128::from(facts.dirty_bytes);
     let dirty_share = u128::from(facts.dirty_bytes) * u128::from(RATIO_ONE);
-    let dirty = dirty_share >= u128::from(settings.dirty_ratio_millionths) * bytes
-        && facts.dirty_bytes >= settings.segment_bytes.min(DIRTY_BYTES_MIN);
     let age_ms = facts
         .dirty_since
         .map(|since| now.wall.get().saturating_sub(since.get()));
+
+    // Kafka compacts a segment once it is full or has reached `segment.ms`.
+    let fills_segment = facts.dirty_bytes >= settings.segment_bytes.min(DIRTY_BYTES_MIN)
+        || age_ms >= Some(settings.segment_ms);
+    let dirty = fills_segment && dirty_share >= u128::from(settings.dirty_ratio_millionths) * bytes;
 
     let overdue = settings
         .compaction_lag_ms_max
@@ -418,9 +451,6 @@ fn next_compaction(
     compaction
         .points
         .forget(|point| old.is_some_and(|old| point.index < old.index));
-    compaction
-        .ages
-        .forget(|mark| ripe.is_some_and(|ripe| mark.index < ripe.index));
 
     if forward.is_none() && tombstones_before == last.rule.tombstones_before {
         return None;
@@ -461,21 +491,18 @@ fn next_check(
     let through = compaction.rule().through;
     let lag = millis(settings.compaction_lag_ms_min);
     let ripens = (!lag.is_zero() && here.index > through)
-        .then(|| compaction.ages.next(lag, through))
+        .then(|| compaction.ages.next(lag, now.monotonic, through))
         .flatten();
 
-    let overdue = facts
-        .dirty_since
-        .zip(settings.compaction_lag_ms_max)
-        .map(|(since, max)| {
-            now.monotonic
-                + millis(
-                    since
-                        .get()
-                        .saturating_add(max)
-                        .saturating_sub(now.wall.get()),
-                )
-        });
+    // Returns when the first uncompacted batch reaches an age.
+    let dirty_for = |age_ms: i64| {
+        let due = facts.dirty_since?.get().saturating_add(age_ms);
+        Some(now.monotonic + millis(due.saturating_sub(now.wall.get())))
+    };
+    let overdue = settings.compaction_lag_ms_max.and_then(dirty_for);
+
+    // Records that are already old enough are waiting for the dirty ratio, not for a time.
+    let fills_segment = dirty_for(settings.segment_ms).filter(|at| *at > now.monotonic);
 
     let age = millis(settings.delete_retention_ms);
     let may_remove_more = compaction.rule().tombstones_before < last_record(here);
@@ -489,9 +516,7 @@ fn next_check(
             .unwrap_or(now.monotonic + LAGGING_REPLICA_WAIT),
     });
 
-    // Records that are already old enough are waiting for the dirty ratio, not for a time.
-    let ripens = ripens.filter(|at| *at > now.monotonic);
-    ripens.into_iter().chain(overdue).chain(tombstones).min()
+    earliest([ripens, overdue, fills_segment, tombstones])
 }
 
 impl Default for CompactionOrder {
@@ -512,7 +537,8 @@ fn millis(ms: i64) -> Duration {
 }
 
 /// The minimum number of uncompacted bytes that starts a compaction, or the segment size if that is smaller. Each
-/// compaction adds a segment, so the minimum prevents many tiny segments. `max.compaction.lag.ms` overrides it.
+/// compaction adds a segment, so the minimum prevents many tiny segments. `segment.ms` and
+/// `max.compaction.lag.ms` override it.
 const DIRTY_BYTES_MIN: u64 = 1 << 20;
 
 /// The longest backoff after a failed compaction job, in multiples of the retention check interval.

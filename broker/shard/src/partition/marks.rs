@@ -54,6 +54,11 @@ impl Marks {
         self.marks.front().copied()
     }
 
+    /// Returns the newest sample.
+    pub fn last(&self) -> Option<Mark> {
+        self.marks.back().copied()
+    }
+
     /// Returns when the first sampled log position above `index` will be `age` old.
     pub fn next(&self, age: Duration, index: Index) -> Option<Monotonic> {
         self.marks

@@ -2,6 +2,7 @@
 //! of the metadata. Every shard then starts, configures and deletes its replicas accordingly.
 
 use crate::controller::broker_configs::preferred_leader;
+use crate::controller::internal_topics::is_internal;
 use crate::group::{Change, Group, Stage};
 use crate::image::{MetadataImage, TopicImage};
 use crate::kind::GroupKind;
@@ -316,6 +317,7 @@ impl Shard {
                 }
 
                 let mut new = Partition::new(topic.id, index, settings);
+                new.is_internal = is_internal(&topic.name);
                 new.place(partition, self.image.feature_level);
                 let kind = GroupKind::Partition(Box::new(new));
                 let mut group = Group::of(partition, preferred, self.config.node, config);

@@ -131,8 +131,8 @@ pub(super) const MIN_COMPACTION_LAG_MS: ConfigKey = key(
         min: 0,
         max: i64::MAX,
     },
-    "A record is not compacted until at least this many milliseconds after it was committed. Applies only to \
-     compacted topics.",
+    "A record is not compacted until at least this many milliseconds after it was committed, or after its \
+     timestamp if the broker has restarted since. Applies only to compacted topics.",
 );
 
 pub(super) const CONFLUENT_KEY_SCHEMA_VALIDATION: ConfigKey = key(

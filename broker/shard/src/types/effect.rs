@@ -195,7 +195,7 @@ pub enum Effect<P> {
     /// Measure how much of the log is compacted. Answer [`Event::Surveyed`].
     Survey { group: GroupId },
     /// Compact the log through the rule's index `through`, which is committed and fsynced on this replica. Jobs are
-    /// slow, and should run one at a time on another thread. Answer once, with [`Event::Compacted`] or
+    /// slow, and should run on another thread. Answer once, with [`Event::Compacted`] or
     /// [`Event::CompactionFailed`].
     Compact {
         group: GroupId,
@@ -203,6 +203,8 @@ pub enum Effect<P> {
         rule: CompactionRule,
         /// The aborted transactions that have records in the compacted range.
         aborted: Box<[AbortedRange]>,
+        /// True for an internal topic, whose compaction must not wait for those of other topics.
+        is_internal: bool,
     },
     /// Publish a new metadata image to the broker and its other shards. Only shard 0 emits this.
     PublishImage(Arc<MetadataImage>),

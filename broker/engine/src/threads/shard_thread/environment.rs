@@ -192,7 +192,12 @@ impl<S: PeerSender> Environment<RealDisk> for ShardEnvironment<S> {
     }
 
     fn compact(&mut self, job: CompactionJob<RealDisk>) {
-        self.links.compactor.submit([(self.links.shard, job)]);
+        let compactor = if job.is_internal() {
+            &self.links.internal_compactor
+        } else {
+            &self.links.compactor
+        };
+        compactor.submit([(self.links.shard, job)]);
     }
 
     fn report(&mut self, command: ControllerCommand) {

@@ -189,6 +189,55 @@ fn records_are_not_compacted_before_the_min_lag() {
 }
 
 #[test]
+fn the_min_lag_survives_restarts() {
+    let (mut world, group) = compacted_topic(&[("min.compaction.lag.ms", "200000")]);
+    update(&mut world, group);
+
+    for restarts in 1..=4 {
+        world.run_for(Duration::from_secs(70));
+        let expected = if restarts <= 2 { 20 } else { 2 };
+        if restarts != 3 {
+            assert_eq!(left(&mut world, group).len(), expected, "{restarts}");
+        }
+
+        for node in [N1, N2, N3] {
+            world.end(node, End::Killed);
+        }
+        for node in [N1, N2, N3] {
+            world.start(node);
+        }
+    }
+}
+
+#[test]
+fn the_min_lag_survives_an_election() {
+    let (mut world, group) = compacted_topic(&[("min.compaction.lag.ms", "200000")]);
+    update(&mut world, group);
+    world.run_for(Duration::from_secs(150));
+
+    let leader = world.leader(group);
+    world.end(leader, End::Killed);
+    world.run_for(Duration::from_secs(110));
+
+    for node in world.running() {
+        assert_eq!(orders(&world, node, group).len(), 1);
+    }
+}
+
+#[test]
+fn a_quiet_log_loses_its_deleted_values_after_segment_ms() {
+    let (mut world, group) = compacted_topic(&[("segment.ms", "600000")]);
+    for text in ["a=secret", "a=", "b=1"] {
+        world.produce(group, text).expect("acknowledged");
+    }
+
+    world.run_for(Duration::from_secs(550));
+    assert_eq!(left(&mut world, group).len(), 3);
+    world.run_for(Duration::from_secs(300));
+    assert_eq!(left(&mut world, group), [(2, "b=1".to_owned())]);
+}
+
+#[test]
 fn the_max_lag_forces_compaction_of_a_small_log() {
     let (mut world, group) = compacted_topic(&[("max.compaction.lag.ms", "200000")]);
     for nth in 0..3 {
