@@ -215,6 +215,7 @@ fn config(node: NodeId, shard: u32, shards: u32) -> ShardConfig {
         in_flight_bytes_max: IN_FLIGHT_BYTES_MAX,
         snapshot_after: SNAPSHOT_AFTER,
         balances_new_cluster: true,
+        confirms_metadata: false,
         defaults: TopicDefaults::default(),
     }
 }

@@ -992,8 +992,8 @@ pub struct Alive {
     /// back.
     #[prost(uint64, tag = "8")]
     pub recorded: u64,
-    /// Whether the sender's replica of the metadata is offline, so that the sender cannot start replicas of new
-    /// partitions.
+    /// Whether the sender does not follow the metadata: its replica is offline, or it has found no controller since its
+    /// start. The sender then cannot start replicas of new partitions, and should not lead.
     #[prost(bool, tag = "9")]
     pub metadata_closed: bool,
     /// True if the sender no longer gets the receiver's heartbeats. The sender would then vote to replace the receiver in

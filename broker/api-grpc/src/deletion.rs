@@ -69,6 +69,7 @@ fn refusal(place: PartitionName<'_>, why: &DeleteError) -> Error {
             ),
         ),
         DeleteError::Busy => errors::busy(),
+        DeleteError::StaleMetadata => errors::stale_metadata(),
         DeleteError::Stopping => errors::stopping(),
     }
 }

@@ -184,6 +184,14 @@ pub(crate) fn busy() -> Error {
     controller_error(ControllerError::Busy)
 }
 
+pub(crate) fn stale_metadata() -> Error {
+    error(
+        ErrorCode::Busy,
+        "the request was not processed, because the leader has not received current metadata since its \
+         start. If this persists, run `raftline cluster health`",
+    )
+}
+
 pub(crate) fn stopping() -> Error {
     error(
         ErrorCode::Stopping,
@@ -253,6 +261,7 @@ pub(crate) fn produce(place: PartitionName<'_>, found: &ProduceError) -> Error {
             ),
         ),
         ProduceError::Busy | ProduceError::Unverified | ProduceError::ReadOnly => busy(),
+        ProduceError::StaleMetadata => stale_metadata(),
         ProduceError::TransactionState => error(
             ErrorCode::InvalidTransactionState,
             format!(

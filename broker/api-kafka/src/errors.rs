@@ -21,9 +21,10 @@ pub(crate) fn produce(found: &ProduceError) -> ErrorCode {
         | ProduceError::LeadershipLost { .. }
         | ProduceError::Stopping => ErrorCode::NotLeaderOrFollower,
         ProduceError::TimedOut => ErrorCode::RequestTimedOut,
-        ProduceError::Busy | ProduceError::Unverified | ProduceError::ReadOnly => {
-            ErrorCode::NotEnoughReplicas
-        }
+        ProduceError::Busy
+        | ProduceError::StaleMetadata
+        | ProduceError::Unverified
+        | ProduceError::ReadOnly => ErrorCode::NotEnoughReplicas,
         ProduceError::TransactionState => ErrorCode::InvalidTxnState,
         ProduceError::DiskFull { .. } => ErrorCode::KafkaStorageError,
         ProduceError::TooLarge { .. } => ErrorCode::MessageTooLarge,
@@ -62,7 +63,7 @@ pub(crate) fn deletion(found: &DeleteError) -> ErrorCode {
         DeleteError::OffsetOutOfRange { .. } => ErrorCode::OffsetOutOfRange,
         DeleteError::CompactedOnly => ErrorCode::PolicyViolation,
         DeleteError::TimedOut => ErrorCode::RequestTimedOut,
-        DeleteError::Busy => ErrorCode::NotEnoughReplicas,
+        DeleteError::Busy | DeleteError::StaleMetadata => ErrorCode::NotEnoughReplicas,
     }
 }
 
@@ -156,6 +157,7 @@ mod tests {
             (ProduceError::Stopping, 6),
             (ProduceError::TimedOut, 7),
             (ProduceError::Busy, 19),
+            (ProduceError::StaleMetadata, 19),
             (
                 ProduceError::DiskFull {
                     free_bytes: 0,

@@ -499,6 +499,11 @@ ProduceError::TransactionState => {
              The code NOT_ENOUGH_REPLICAS only tells clients to retry"
                 .into()
         }
+        ProduceError::StaleMetadata => {
+            "nothing was appended, because the broker has not received current metadata since its start. If this \
+             persists, run `raftline cluster health`. The code NOT_ENOUGH_REPLICAS only tells clients to retry"
+                .into()
+        }
         ProduceError::LeadershipLost { .. } => {
             "this broker lost the partition's leadership before a majority of the replicas confirmed the \
              batch, so the batch may or may not have been written"

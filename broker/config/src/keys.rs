@@ -555,6 +555,13 @@ pub const KEYS: &[Key] = &[
         "How long a broker that is shutting down may take to transfer its partition leaderships to other \
          brokers",
     ),
+    one(
+        "stale-metadata-writes",
+        "BOOL",
+        "false",
+        "Accept writes after a start even if no controller can be reached. They are lost if their topic was \
+         deleted while this broker was down",
+    ),
     Key {
         arity: Arity::Switch,
         ..one(

@@ -91,6 +91,8 @@ pub struct Config {
     pub disk_reserve_bytes: Option<u64>,
     /// Whether followers may write large appends with direct I/O.
     pub direct_io: bool,
+    /// Whether the broker accepts writes before a controller has confirmed its metadata.
+    pub stale_metadata_writes: bool,
     /// The maximum number of topics, and of consumer groups, that get their own metric series.
     pub metrics_series_max: usize,
     /// The sampling interval for tracing: one request in this many is traced. 0 disables tracing.
@@ -383,6 +385,11 @@ fn resolve(values: &Values, cores: usize) -> Result<Config, ConfigError> {
         copy_token: reader.optional("adopt-copy-token", "a token", |text| Some(text.to_owned()))?,
         disk_reserve_bytes: reader.size("disk-reserve", 0, 1 << 50)?,
         direct_io: reader.required("direct-io", "true or false", |text| text.parse().ok())?,
+        stale_metadata_writes: reader.required(
+            "stale-metadata-writes",
+            "true or false",
+            |text| text.parse().ok(),
+        )?,
         metrics_series_max: reader.number("metrics-series-max", 0, 10_000)?,
         trace_every: reader.number("trace-every", 0, 1_000_000_000)?,
         otlp_endpoint: reader

@@ -168,8 +168,16 @@ impl NodeContext {
         }
     }
 
+    /// Waits briefly for the controller's metadata after a start, because groups may have been deleted meanwhile.
+    async fn wait_for_metadata(&self) -> Result<(), Error> {
+        let current = self.broker.view.current();
+        self.broker.stop.run_until_cancelled(current).await;
+
+        self.check_running()
+    }
+
     async fn find(&self, name: &str) -> Result<Arc<TopicImage>, Error> {
-        self.check_running()?;
+        self.wait_for_metadata().await?;
         if let Some(topic) = self.broker.cluster.topic(name) {
             return Ok(topic);
         }
@@ -188,7 +196,7 @@ impl NodeContext {
         machine: &str,
         options: GroupOptions,
     ) -> Result<Arc<TopicImage>, Error> {
-        self.check_running()?;
+        self.wait_for_metadata().await?;
         if options.replicas == Some(0) {
             return Err(Error::Rejected(
                 "a group needs at least one replica".to_owned(),

@@ -693,6 +693,7 @@ fn shard_configs(config: &Config, identity: &Identity, boot: BootId) -> Vec<Shar
         in_flight_bytes_max: raftline_shard::limits::IN_FLIGHT_BYTES_MAX,
         snapshot_after: raftline_shard::limits::SNAPSHOT_AFTER,
         balances_new_cluster: true,
+        confirms_metadata: !config.stale_metadata_writes,
         defaults: TopicDefaults {
             partitions: config.default_partitions,
             replication: config.default_replication.unwrap_or(3),

@@ -38,6 +38,10 @@ pub struct ShardConfig {
     pub snapshot_after: usize,
     /// Whether a cluster that this broker founds starts with the balancer's automatic mode on.
     pub balances_new_cluster: bool,
+    /// Whether writes are rejected until [`Shard::confirm_metadata`](crate::Shard::confirm_metadata) is called.
+    /// Otherwise, replicas that were down while their topic was deleted can elect a leader and acknowledge records,
+    /// which are deleted when the controller returns.
+    pub confirms_metadata: bool,
     pub defaults: TopicDefaults,
 }
 
@@ -70,6 +74,7 @@ impl ShardConfig {
             in_flight_bytes_max: crate::limits::IN_FLIGHT_BYTES_MAX,
             snapshot_after: crate::limits::SNAPSHOT_AFTER,
             balances_new_cluster: false,
+            confirms_metadata: false,
             defaults: TopicDefaults::default(),
         }
     }

@@ -180,6 +180,8 @@ pub(crate) struct Closed {
 pub(crate) struct WriteAdmission {
     pub disk: DiskSpace,
     pub draining: bool,
+    /// True until the shard has the metadata that was committed before the broker's start.
+    pub has_stale_metadata: bool,
 }
 
 /// The reason why a replica cannot start after its log was replayed.

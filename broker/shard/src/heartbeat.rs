@@ -57,7 +57,7 @@ pub struct Vitals<'a> {
     pub probe: Option<Monotonic>,
     /// Whether the disk is too full to accept records.
     pub full: bool,
-    /// Whether this broker's replica of the metadata is offline after a failure; see [`Condition::metadata_closed`].
+    /// Whether this broker does not follow the metadata; see [`Condition::metadata_closed`].
     pub metadata_closed: bool,
     /// The number of records written to this broker's files of Raft terms and votes; see
     /// [`HeartbeatPayload::recorded`].

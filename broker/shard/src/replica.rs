@@ -625,6 +625,7 @@ mod tests {
             admission: WriteAdmission {
                 disk: DiskSpace::Enough,
                 draining: false,
+                has_stale_metadata: false,
             },
             peers: &peers,
             outputs: &mut outputs,

@@ -69,6 +69,8 @@ pub struct Shard {
     /// The version of the cluster metadata according to which this shard's replicas were last started, configured and
     /// deleted.
     pub(crate) image: Arc<MetadataImage>,
+    /// The index passed to [`Shard::confirm_metadata`].
+    pub(crate) confirmed_at: Option<Index>,
     /// The partitions that have not been checked for expired records yet, in the current pass over all partitions.
     retaining: BTreeSet<GroupId>,
     pub(crate) disk: DiskSpace,
@@ -106,6 +108,7 @@ impl Shard {
             ignored_image: None,
             followed: config.joined.map_or(Index::ZERO, |joined| joined.applied),
             image: Arc::new(MetadataImage::default()),
+            confirmed_at: None,
             retaining: BTreeSet::new(),
             disk: DiskSpace::Enough,
             shedding_due: None,
@@ -115,6 +118,12 @@ impl Shard {
             outputs: Vec::new(),
             config,
         }
+    }
+
+    /// Reports that the metadata through `index` includes every change from before the broker's start. With
+    /// [`ShardConfig::confirms_metadata`], partitions accept writes only once the shard has that metadata.
+    pub fn confirm_metadata(&mut self, index: Index) {
+        self.confirmed_at = Some(index);
     }
 
     /// Registers the Raft groups whose files are on disk. Must be called before [`Shard::start`]. Files of deleted

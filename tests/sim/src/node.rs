@@ -313,6 +313,7 @@ impl Node {
                 in_flight_bytes_max: plan.in_flight_bytes_max,
                 snapshot_after: plan.snapshot_after,
                 balances_new_cluster: false,
+                confirms_metadata: false,
                 defaults: TopicDefaults::default(),
             };
 

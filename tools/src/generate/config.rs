@@ -91,7 +91,7 @@ const SUBJECTS: &[(&str, &str)] = &[
     ("Groups and transactions", "group offset transaction"),
     (
         "Replication and failover",
-        "alive broker-session election resend preferred lease replace drain",
+        "alive broker-session election resend preferred lease replace drain stale",
     ),
     ("TLS", "tls peer-tls"),
     (

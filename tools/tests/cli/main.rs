@@ -38,6 +38,7 @@ mod salvage;
 mod saved_files;
 mod schemas;
 mod secure;
+mod stale_metadata;
 mod tables;
 mod terminal;
 mod timeouts;

@@ -170,7 +170,7 @@ pub(super) fn is_closed(
     let is_unhealthy = observation
         .conditions
         .get(&node)
-        .is_some_and(|condition| !condition.is_healthy() || condition.metadata_closed);
+        .is_some_and(|condition| !condition.is_healthy());
     let is_unsuitable = is_unhealthy || observation.image.balancer.drained.contains(&node);
 
     let is_avoided = match origin {

@@ -114,3 +114,25 @@ async fn a_node_can_replace_another_as_soon_as_it_has_started() {
 
     cluster.finish().await;
 }
+
+#[tokio::test]
+async fn a_restarted_node_does_not_open_a_group_that_was_deleted_meanwhile() {
+    let mut cluster = Cluster::start().await;
+    let group = cluster.create(&[1, 2, 3]).await;
+    assert_eq!(group.propose("old".to_owned()).await, Ok(1));
+    assert_eq!(cluster.count(3).await, 1);
+
+    cluster.stop(3).await;
+    group.delete().await.unwrap();
+    cluster.resume(3).await;
+
+    let options = GroupOptions::default().replicas(2);
+    let group = cluster
+        .node(3)
+        .open_or_create_with::<Ledger>(GROUP, options)
+        .await
+        .unwrap();
+    assert_eq!(group.propose("new".to_owned()).await, Ok(1));
+
+    cluster.finish().await;
+}

@@ -266,7 +266,8 @@ impl<S: PeerSender> HeartbeatThread<S> {
 
             let now = self.clock.system_now();
             if self.heartbeat.deadline() <= now.monotonic {
-                let metadata_closed = self.view.failure(GroupId::COORDINATOR).is_some();
+                let metadata_closed = self.view.failure(GroupId::COORDINATOR).is_some()
+                    || self.view.has_outdated_metadata(self.own);
                 let shards = self.busy.shards(self.shards.have_work());
                 let synced = self.busy.synced.get();
                 let probe = self.busy.probe.get();

@@ -265,11 +265,15 @@ impl<S: PeerSender> ShardThread<S> {
         }
         self.environment.feature_level = self.shard.image().feature_level;
 
-        let view = &self.environment.links.view;
-        let applied = self.shard.image().applied;
-        let ended_hold = self
-            .cleanup_hold
-            .take_if(|hold| hold.is_over(view, applied));
+        let mut ended_hold = None;
+        if let Some(hold) = &mut self.cleanup_hold
+            && let Some(index) = hold.current_at(&self.environment.links.view)
+        {
+            self.shard.confirm_metadata(index);
+            if self.shard.image().applied >= index {
+                ended_hold = self.cleanup_hold.take();
+            }
+        }
 
         let appends = |produce: &_| self.shard.may_append(produce);
         self.executor.admit(

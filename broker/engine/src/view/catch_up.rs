@@ -14,15 +14,24 @@ impl NodeView {
     pub async fn catch_up(&self, own: NodeId, wait: Duration) {
         let mut changes = self.changes();
         let caught_up =
-            async { while !self.has_caught_up(own) && changes.changed().await.is_ok() {} };
+            async { while self.may_lack_topics(own) && changes.changed().await.is_ok() {} };
         if tokio::time::timeout(wait, caught_up).await.is_err() {
             tracing::warn!(
                 event_type = "metadata_outdated",
                 "this broker has no contact with the controller: clients may receive outdated topic \
-                 metadata. Check the network, and that a majority of the brokers is running"
+                 metadata, and writes fail unless stale-metadata-writes is set. Check the network, and \
+                 that a majority of the brokers is running"
             );
         }
         self.is_current.send_replace(true);
+    }
+
+    /// Returns true if broker `own` of an existing cluster has given up waiting in [`NodeView::catch_up`], and has not
+    /// caught up since.
+    pub(crate) fn has_outdated_metadata(&self, own: NodeId) -> bool {
+        let has_waited = *self.is_current.borrow();
+
+        has_waited && self.may_lack_topics(own) && self.image().cluster.is_some()
     }
 
     /// Waits until this broker has applied the metadata that was committed before its start, or has given up waiting
@@ -40,9 +49,15 @@ impl NodeView {
     /// Returns true if a topic unknown to broker `own` may still exist, because the broker has not yet applied all
     /// metadata committed before its start.
     pub fn may_lack_topics(&self, own: NodeId) -> bool {
-        let has_all = self.has_all_topics.load(Ordering::Relaxed) || self.has_caught_up(own);
-        self.has_all_topics.store(has_all, Ordering::Relaxed);
-        !has_all
+        if self.has_all_topics.load(Ordering::Relaxed) {
+            return false;
+        }
+        if !self.has_caught_up(own) {
+            return true;
+        }
+
+        self.has_all_topics.store(true, Ordering::Relaxed);
+        false
     }
 
     /// Returns true if this broker has applied an entry of the current controller's term, and everything that the

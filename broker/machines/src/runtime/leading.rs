@@ -109,6 +109,12 @@ impl<M: Machine> Runtime<M> {
                  persists, run `raftline cluster health`"
                     .into(),
             ),
+            Err(ProduceError::StaleMetadata) => (
+                Abort::Rejected,
+                "the broker has not received current metadata since its start. If this persists, run \
+                 `raftline cluster health`"
+                    .into(),
+            ),
             Err(ProduceError::TooLarge { batch_bytes, bytes_max }) => (
                 Abort::Rejected,
                 format!(

@@ -76,6 +76,7 @@ impl Inspection {
                 Err(rejected(MOVED))
             }
             Err(ProduceError::Busy) => Err(rejected(BUSY)),
+            Err(ProduceError::StaleMetadata) => Err(rejected(STALE_METADATA)),
             Err(ProduceError::DiskFull { .. }) => Err(rejected("the leader's disk is full")),
             Err(ProduceError::TooLarge {
                 batch_bytes,
@@ -134,6 +135,7 @@ impl Inspection {
                  to `compact,delete` first",
             ),
             DeleteError::Busy | DeleteError::Stopping => rejected(BUSY),
+            DeleteError::StaleMetadata => rejected(STALE_METADATA),
             DeleteError::LeadershipLost { .. } | DeleteError::TimedOut => WriteFailure::Unknown,
         })
     }
@@ -195,4 +197,5 @@ fn rejected(why: impl ToString) -> WriteFailure {
 }
 
 const MOVED: &str = "the partition's leader has changed. Try again";
+const STALE_METADATA: &str = "the leader has not received current metadata since its start";
 const BUSY: &str = "the partition's leader is overloaded or stopping. Try again";

@@ -22,7 +22,7 @@ use raftline_proto::metadata::PartitionRecord;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Fitness {
     Healthy,
-    /// The broker is up, but its disk is full or its replica of the metadata is offline after a storage error.
+    /// The broker is up, but its disk is full or it does not follow the metadata.
     Unhealthy,
     Down,
     /// An operator has excluded the broker from new replicas.

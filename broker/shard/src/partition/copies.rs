@@ -186,6 +186,9 @@ impl Partition {
         if admission.draining {
             return Err(ProduceError::Stopping);
         }
+        if admission.has_stale_metadata {
+            return Err(ProduceError::StaleMetadata);
+        }
         if self.link_generation() != Some(copy.generation) {
             return Err(ProduceError::Busy);
         }

@@ -112,6 +112,9 @@ impl Partition {
         if context.admission().draining {
             return Err(DeleteError::Stopping);
         }
+        if context.admission().has_stale_metadata {
+            return Err(DeleteError::StaleMetadata);
+        }
 
         // A restarted leader takes its first segment for the log's start until it has applied its manifest.
         let may_lack_start = self.uploads.last().is_some() && !context.has_applied_commit();

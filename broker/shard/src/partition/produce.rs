@@ -224,7 +224,8 @@ impl Partition {
         checked.map_or_else(Admission::Refused, |()| Admission::Append)
     }
 
-    /// Checks the conditions that do not depend on the producer or the load: shutdown, batch size and disk space.
+    /// Checks the conditions that do not depend on the producer or the load: shutdown, metadata, batch size and disk
+    /// space.
     fn check_writable(
         &self,
         batch: &BatchInfo,
@@ -232,6 +233,9 @@ impl Partition {
     ) -> Result<(), ProduceError> {
         if admission.draining {
             return Err(ProduceError::Stopping);
+        }
+        if admission.has_stale_metadata {
+            return Err(ProduceError::StaleMetadata);
         }
 
         if batch.batch_bytes > self.settings.message_bytes_max && !is_marker(batch) {

@@ -175,6 +175,8 @@ impl Shard {
         WriteAdmission {
             disk: self.disk,
             draining: self.drain.as_ref().is_some_and(|it| it.covers(group)),
+            has_stale_metadata: self.config.confirms_metadata
+                && self.confirmed_at.is_none_or(|at| self.image.applied < at),
         }
     }
 

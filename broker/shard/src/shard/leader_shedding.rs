@@ -1,5 +1,5 @@
-//! Transfers leaderships away from a broker whose disk is full or slow, or whose leader priority is 0, and from a
-//! replica whose state machine is stopped.
+//! Transfers leaderships away from a broker whose disk is full or slow, whose leader priority is 0, or that does not
+//! follow the metadata, and from a replica whose state machine is stopped.
 //!
 //! Each leadership goes to the best replica on a broker that is better able to lead. The attempt repeats while the
 //! cause lasts, because a transfer may fail, another broker may free disk space, and this broker may be elected again.
@@ -116,5 +116,5 @@ fn is_willing_to_lead(node: NodeId, image: &MetadataImage, peers: &Peers) -> boo
         && peers
             .conditions()
             .get(&node)
-            .is_none_or(|condition| !condition.slow)
+            .is_none_or(|condition| !condition.slow && !condition.metadata_closed)
 }

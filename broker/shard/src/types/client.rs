@@ -248,6 +248,9 @@ pub enum ProduceError {
     TimedOut,
     /// Too many requests are waiting. The batch was not appended, and can be retried later.
     Busy,
+    /// The broker has not received current metadata since its start, so the topic may have been deleted. The batch
+    /// was not appended, and can be retried later.
+    StaleMetadata,
     /// The disk is full. The batch was not appended, and can be retried once space is freed.
     DiskFull {
         free_bytes: u64,
@@ -380,6 +383,8 @@ pub enum DeleteError {
     TimedOut,
     /// Too many requests are waiting. Nothing was deleted, and the request can be retried later.
     Busy,
+    /// The broker has not received current metadata since its start. Nothing was deleted.
+    StaleMetadata,
     /// The broker is shutting down. Nothing was deleted.
     Stopping,
 }

@@ -22,8 +22,8 @@ pub struct Condition {
     pub stopping: bool,
     /// Whether the broker suspects that its wall clock is wrong, which pauses time-based retention.
     pub clock_off: bool,
-    /// Whether the broker's replica of the metadata is offline after a failure, so that the broker cannot start
-    /// replicas of new partitions.
+    /// Whether the broker does not follow the metadata: its replica is offline after a failure, or it has found no
+    /// controller since its start. It then cannot start replicas of new partitions, and may reject writes.
     pub metadata_closed: bool,
     /// The maximum number of replicas that the broker can hold, or zero if unknown.
     pub replicas_max: u32,
@@ -41,7 +41,7 @@ impl Condition {
     /// Returns whether the broker is fully able to serve partitions.
     #[must_use]
     pub fn is_healthy(&self) -> bool {
-        self.stuck.is_empty() && !self.full && !self.slow && !self.stopping
+        self.stuck.is_empty() && !self.full && !self.slow && !self.stopping && !self.metadata_closed
     }
 
     /// Returns whether the shard that holds `group` is stuck, even though its broker is up.

@@ -391,7 +391,10 @@ impl Producer {
             ProduceError::TimedOut => {
                 self.resend(number, self.leader, AttemptOutcome::Unknown, around, wishes)
             }
-            ProduceError::Busy | ProduceError::DiskFull { .. } | ProduceError::Stopping => {
+            ProduceError::Busy
+            | ProduceError::StaleMetadata
+            | ProduceError::DiskFull { .. }
+            | ProduceError::Stopping => {
                 self.resend(
                     number,
                     self.leader,

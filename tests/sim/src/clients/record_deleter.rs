@@ -72,6 +72,7 @@ impl RecordDeleter {
                 | DeleteError::CompactedOnly
                 | DeleteError::TimedOut
                 | DeleteError::Busy
+                | DeleteError::StaleMetadata
                 | DeleteError::Stopping => None,
             },
             _ => None,

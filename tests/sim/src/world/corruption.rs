@@ -270,7 +270,11 @@ impl World {
         } else {
             Mark::RangeRepaired
         });
+        self.replica_reopened(id, group);
+    }
 
+    /// Records that an offline replica has started again.
+    pub(super) fn replica_reopened(&mut self, id: NodeId, group: GroupId) {
         if let Some(process) = self
             .nodes
             .get_mut(&id)

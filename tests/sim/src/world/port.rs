@@ -62,6 +62,7 @@ pub enum Out {
     SyncFailed(String),
     /// A corrupt log was repaired or discarded.
     Repaired(GroupId),
+    Readmitted(GroupId),
     /// Segment files copied from the leader have replaced a log.
     Installed(GroupId),
     /// A replica was deleted.
@@ -153,6 +154,10 @@ impl Environment<SimDisk> for Port<'_> {
 
     fn group_repaired(&mut self, group: GroupId) {
         self.out.push(Out::Repaired(group));
+    }
+
+    fn group_readmitted(&mut self, group: GroupId) {
+        self.out.push(Out::Readmitted(group));
     }
 
     fn group_deleted(&mut self, group: GroupId) {

@@ -345,6 +345,7 @@ impl World {
                 self.forget_role(life, group);
             }
             Out::Repaired(group) => self.replica_repaired(id, group),
+            Out::Readmitted(group) => self.replica_reopened(id, group),
             Out::Installed(group) => {
                 self.trace(Place::at(id, group), "installed", 0, String::new);
                 self.replica_deleted(id, group);

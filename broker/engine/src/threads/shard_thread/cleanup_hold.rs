@@ -29,13 +29,13 @@ impl CleanupHold {
         }
     }
 
-    /// Returns whether a shard that follows the metadata through `applied` may clean up.
-    pub(super) fn is_over(&mut self, view: &NodeView, applied: Index) -> bool {
+    /// Returns the metadata index from which a shard may clean up, once it is known.
+    pub(super) fn current_at(&mut self, view: &NodeView) -> Option<Index> {
         if self.current_at.is_none() && !view.may_lack_topics(self.node) {
             self.current_at = Some(view.image().applied);
         }
 
-        self.current_at.is_some_and(|index| applied >= index)
+        self.current_at
     }
 
     /// Removes the clean-up checks from a turn's effects. A retention check carries the outdated limits, so its

@@ -294,6 +294,25 @@ fn a_node_with_a_slow_disk_sheds_its_leaderships() {
 }
 
 #[test]
+fn a_node_that_does_not_follow_the_metadata_sheds_its_leaderships() {
+    let (mut world, groups) = wide();
+    let change = LivenessChange::Condition(Condition {
+        metadata_closed: true,
+        ..Condition::default()
+    });
+
+    for node in [N1, N2, N3] {
+        world.node(node).submit(Event::Liveness {
+            peer: N1,
+            change: change.clone(),
+        });
+    }
+
+    world.run_for(AFTER * 3);
+    assert_eq!(led(&mut world, &groups)[0], 0);
+}
+
+#[test]
 fn a_metadata_voter_that_stays_down_is_replaced() {
     let mut world = World::registered();
     let spare = NodeId(4);

@@ -170,6 +170,7 @@ impl World {
             in_flight_bytes_max: raftline_shard::limits::IN_FLIGHT_BYTES_MAX,
             snapshot_after: 12,
             balances_new_cluster: false,
+            confirms_metadata: false,
             defaults: TopicDefaults::default(),
         };
 
