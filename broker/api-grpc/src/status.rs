@@ -44,6 +44,7 @@ pub(crate) async fn node_status(broker: &Broker, request: NodeStatusRequest) -> 
         .iter()
         .zip(broker.replicas.reports_with_sizes(&groups).await);
     let mut problems = broker.health.machine_problems();
+    let mut loading = broker.health.loading_machines();
     let replicas = reports
         .filter_map(|(group, (report, log_bytes))| {
             let mut status = replica(broker, *group, names.get(group)?, report);
@@ -53,7 +54,7 @@ pub(crate) async fn node_status(broker: &Broker, request: NodeStatusRequest) -> 
                 Some(MachineProblem::Stalled(time)) => {
                     status.stalled_ms = time.as_millis().try_into().ok()
                 }
-                None => {}
+                None => status.load_failure = loading.remove(group).unwrap_or_default(),
             }
             Some(status)
         })

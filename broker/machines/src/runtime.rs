@@ -68,6 +68,17 @@ pub struct Runtime<M: Machine> {
     tickets: u64,
 }
 
+/// The progress of a state machine that lacks committed records.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LoadProgress {
+    /// The offset of the next record to load.
+    pub next: Offset,
+    /// The offset after the last record that this replica has committed.
+    pub end: Offset,
+    /// Whether any load has reached the end of the log, with or without a correct state.
+    pub has_reached_end: bool,
+}
+
 /// An effect that the caller must perform. Actions must be performed in order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Action<A> {
@@ -159,6 +170,22 @@ impl<M: Machine> Runtime<M> {
     /// Returns whether the state machine is known to lack committed records.
     pub const fn is_loading(&self) -> bool {
         !self.feed.is_exact || self.feed.is_behind
+    }
+
+    /// Returns the progress of a load that is worth waiting for.
+    ///
+    /// A read-only log counts only until its end is first reached. A stopped link or a restore can leave such a log
+    /// without a correct state, and no leader writes the records that would complete it.
+    pub fn load_progress(&self) -> Option<LoadProgress> {
+        if !self.is_loading() || (self.feed.has_reached_end && self.history.is_read_only()) {
+            return None;
+        }
+
+        Some(LoadProgress {
+            next: self.feed.position,
+            end: self.feed.end,
+            has_reached_end: self.feed.has_reached_end,
+        })
     }
 
     /// Returns the state machine for inspection.

@@ -132,26 +132,16 @@ impl Applications {
             .author_may(author, operation, Resource::topic(group))
     }
 
-    /// Finds the local replicas that serve no requests, so that requests and leadership go to other replicas.
+    /// Finds the local replicas that serve no requests, so that requests go to other replicas.
     pub(crate) async fn supervise(self: Arc<Self>) {
         let mut changes = self.links.view.changes();
-        let mut was_loading = BTreeSet::new();
 
         loop {
             changes.mark_unchanged();
             tokio::time::sleep(APPLICATION_CHECK_INTERVAL).await;
 
             let now = self.links.clock.monotonic();
-            let mut stopped = self
-                .machines
-                .groups_where(|status| status.problem(now).is_some());
-
-            // Every replica loads briefly when it starts, which is no reason to move its leadership.
-            let loading = self.machines.groups_where(|status| status.is_loading);
-            stopped.extend(loading.intersection(&was_loading));
-            was_loading = loading;
-
-            self.links.view.set_stopped_machines(&stopped);
+            let stopped = self.machines.groups_where(|status| status.is_stopped(now));
             *self.stopped.write() = stopped;
             self.queue_memory.forget_unused();
 

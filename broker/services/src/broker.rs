@@ -327,6 +327,7 @@ impl Broker {
         );
 
         tasks.spawn(Arc::clone(&self.health).catch_up().boxed());
+        tasks.spawn(Arc::clone(&self.health).publish_stopped_machines().boxed());
         tasks.spawn(Arc::clone(&self.copy_checks).run().boxed());
         let groups = Arc::clone(&self.groups);
         let replicas = Arc::clone(&self.replicas);

@@ -16,12 +16,15 @@ use super::replicas::{ReplicaQueries, ReplicaReport};
 use super::tables::Tables;
 use super::tiering::Tiering;
 use super::tiering::warnings::BucketWarning;
+use crate::limits::MACHINE_CHECK_INTERVAL;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use raftline_common::clock::Clock;
 use raftline_config::security::Security;
 use raftline_engine::view::NodeView;
+use raftline_executor::machine_log::stores_records;
 use raftline_identity::Identity;
+use raftline_machines::runtime::LoadProgress;
 use raftline_proto::ids::{GroupId, NodeId};
 use raftline_proto::metadata::PartitionRecord;
 use raftline_shard::controller::internal_topics::AUDIT;
@@ -261,12 +264,31 @@ impl Health {
             .collect()
     }
 
-    /// Returns the local replicas whose state machine serves no requests.
+    /// Returns the local replicas whose state machine has failed or is blocked.
     pub fn machine_problems(&self) -> BTreeMap<GroupId, MachineProblem> {
         self.machines.problems(self.clock.monotonic())
     }
 
-    /// Returns [`Health::machine_problems`] as sentences.
+    /// Returns the local replicas that serve no requests because their state machine is loading. Each has a clause
+    /// with its progress, which can follow "because".
+    pub fn loading_machines(&self) -> BTreeMap<GroupId, String> {
+        let mut loading = BTreeMap::new();
+        for (group, progress) in self.machines.long_loads(self.clock.monotonic()) {
+            // An offline or leaderless replica is reported as such, and waiting would not end its load.
+            let is_offline = self.view.failure(group).is_some()
+                || self.view.waiting_logs.read().contains_key(&group);
+            let leader = self.view.leader(group).and_then(|known| known.leader);
+
+            if !is_offline && leader.is_some() {
+                let why = format!("it is still {}", describe_load(progress));
+                loading.insert(group, why);
+            }
+        }
+
+        loading
+    }
+
+    /// Returns [`Health::machine_problems`] and [`Health::loading_machines`] as sentences.
     pub fn machine_messages(&self) -> Vec<String> {
         let message = |(group, problem)| {
             let partition = self.view.name_of(group);
@@ -280,7 +302,15 @@ impl Health {
                 ),
             }
         };
-        self.machine_problems().into_iter().map(message).collect()
+
+        let mut problems = self.machine_problems();
+        for (group, why) in self.loading_machines() {
+            problems
+                .entry(group)
+                .or_insert(MachineProblem::CannotLoad(why));
+        }
+
+        problems.into_iter().map(message).collect()
     }
 
     /// Returns whether a listener has recently refused a connection because of its connection limit or a lack of file
@@ -292,7 +322,8 @@ impl Health {
             .any(|(_, slots)| slots.refused_within(TROUBLE_KEPT))
     }
 
-    /// Returns the reasons against stopping this broker: the partitions that would be left with too few replicas.
+    /// Returns the reasons against stopping this broker: the partitions that would be left with too few replicas, or
+    /// with none that can serve.
     pub fn not_safe_to_stop(&self) -> BoxFuture<'_, Vec<String>> {
         Box::pin(async move {
             let votes = self.votes_elsewhere().await;
@@ -300,8 +331,10 @@ impl Health {
             let own = self.identity.node();
             let outlook = self.liveness.snapshot();
             let image = self.view.image();
+            let conditions = self.view.conditions();
             let mut last = Vec::new();
             let mut majority = Vec::new();
+            let mut unserved = Vec::new();
             let mut unknown = Vec::new();
             let mut judge = |record: &PartitionRecord, name: &dyn Fn() -> String| {
                 // A replica that is closed here is already unavailable.
@@ -325,10 +358,24 @@ impl Health {
                 let needs_own =
                     |voters: Vec<NodeId>| voters.contains(&own) && !is_majority(&voters, serves_on);
 
+                let is_stopped = |node: &NodeId| {
+                    conditions
+                        .get(node)
+                        .is_some_and(|condition| condition.stopped_machines.contains(&record.group))
+                };
+                let can_serve = |node: &NodeId| stores_records(record, *node) && !is_stopped(node);
+                let is_last_to_serve = can_serve(&own)
+                    && in_sync.iter().any(is_stopped)
+                    && !in_sync
+                        .iter()
+                        .any(|node| serves_on(node) && can_serve(node));
+
                 if !in_sync.iter().any(serves_on) {
                     last.push(name());
                 } else if in_sync.contains(&own) && record.quorums().any(needs_own) {
                     majority.push(name());
+                } else if is_last_to_serve {
+                    unserved.push(name());
                 }
             };
 
@@ -372,13 +419,21 @@ impl Health {
                 "without this broker there would be no majority of in-sync voting replicas for these partitions",
                 "Wait until their other replicas are up and in sync",
             );
+            let unserved = reason(
+                &unserved,
+                "no other broker can serve these partitions, because their state is still loading there or has failed",
+                "Run `raftline cluster health` for the progress or the cause",
+            );
             let unknown = reason(
                 &unknown,
                 "no leader has reported its in-sync replicas yet for these partitions",
                 "Try again shortly, and run `raftline cluster health` if this persists",
             );
 
-            last.into_iter().chain(majority).chain(unknown).collect()
+            [last, majority, unserved, unknown]
+                .into_iter()
+                .flatten()
+                .collect()
         })
     }
 
@@ -401,8 +456,26 @@ impl Health {
         votes.collect()
     }
 
-    /// Tracks this broker's replicas after a start, until each has caught up once or has gone offline after an error.
-    /// An offline replica is reported in the cluster's health, but does not keep this broker from being ready.
+    /// Keeps the stopped state machines in this broker's heartbeats current, so that no broker relies on them.
+    pub(crate) async fn publish_stopped_machines(self: Arc<Self>) {
+        let mut changes = self.view.changes();
+        loop {
+            changes.mark_unchanged();
+            sleep(MACHINE_CHECK_INTERVAL).await;
+
+            // Checked first, so that the list is empty during the wait below.
+            let has_no_machines = self.machines.is_empty();
+            let stopped = self.machines.stopped(self.clock.monotonic());
+            self.view.set_stopped_machines(&stopped);
+
+            if has_no_machines && changes.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+
+    /// Tracks this broker's replicas after a start, until each has caught up and loaded its state once, or has failed.
+    /// A failed replica is reported in the cluster's health, but does not keep this broker from being ready.
     pub(crate) async fn catch_up(self: Arc<Self>) {
         self.view.current().await;
         let own = self.identity.node();
@@ -437,6 +510,9 @@ impl Health {
                 match self.progress(record).await {
                     Progress::CaughtUp => continue,
                     Progress::Behind => drop(names.insert(group, name.clone())),
+                    Progress::Loading(progress) => {
+                        names.insert(group, format!("{name} ({})", describe_load(progress)));
+                    }
                     Progress::Leaderless => {}
                 }
                 left.insert(group, (topic, at, name));
@@ -469,8 +545,22 @@ impl Health {
         let outlook = self.liveness.snapshot();
         let leader = self.view.leader(group).and_then(|known| known.leader);
         let is_open = |node: &NodeId| outlook.is_up(*node) && !self.view.is_closed_on(*node, group);
+        let is_stopped_peer = |node: NodeId| {
+            let conditions = self.view.conditions();
+            let condition = conditions.get(&node);
+            node != own && condition.is_some_and(|it| it.stopped_machines.contains(&group))
+        };
+        let machine_progress = match self.machines.load_progress(group) {
+            // If the log yields no correct state, only the leader's machine fails. Its followers would load for ever.
+            Some(load) if load.has_reached_end && leader.is_some_and(is_stopped_peer) => {
+                Progress::CaughtUp
+            }
+            Some(load) => Progress::Loading(load),
+            None => Progress::CaughtUp,
+        };
+
         match leader.filter(|leader| outlook.is_up(*leader)) {
-            Some(leader) if leader == own => Progress::CaughtUp,
+            Some(leader) if leader == own => machine_progress,
             Some(_)
                 if !replica.is_joining
                     && self
@@ -478,7 +568,7 @@ impl Health {
                         .in_sync(group)
                         .is_some_and(|in_sync| in_sync.contains(&own)) =>
             {
-                Progress::CaughtUp
+                machine_progress
             }
             // An adding replica is not in sync until the move finishes, which may depend on other brokers.
             Some(_) if record.adding().any(|node| node == own) => Progress::CaughtUp,
@@ -512,8 +602,14 @@ impl Votes {
 enum Progress {
     CaughtUp,
     Behind,
+    /// The replica has the log, but its state machine has not loaded it yet.
+    Loading(LoadProgress),
     /// The partition has too few running replicas to elect a leader. This does not keep the broker from being ready.
     Leaderless,
+}
+
+fn describe_load(LoadProgress { next, end, .. }: LoadProgress) -> String {
+    format!("loading its state, at offset {} of {}", next.0, end.0)
 }
 
 fn is_majority(voters: &[NodeId], counts: impl Fn(&NodeId) -> bool) -> bool {

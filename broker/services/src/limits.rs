@@ -71,6 +71,13 @@ pub(crate) const MACHINE_TIME_SLICE: Duration = Duration::from_millis(10);
 /// How long one step of a state machine may take before the broker's health reports it.
 pub(crate) const MACHINE_STALL_TIME: Duration = Duration::from_secs(5);
 
+/// How long a state machine may load without a break before it counts as stopped. Every replica loads briefly when it
+/// starts or after a burst of writes, which is no reason to move its leadership.
+pub(crate) const MACHINE_LOAD_TIME: Duration = Duration::from_secs(1);
+
+/// The interval at which a broker updates the stopped state machines that its heartbeats list.
+pub(crate) const MACHINE_CHECK_INTERVAL: Duration = Duration::from_millis(200);
+
 /// The pause between two searches for transactions that a restore or an unsafe recovery has left open.
 pub(crate) const ORPHAN_CHECK_PAUSE: Duration = Duration::from_millis(500);
 

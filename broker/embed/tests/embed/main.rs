@@ -11,3 +11,4 @@ mod operations;
 mod released_data;
 mod released_examples;
 mod security;
+mod stopped_replicas;

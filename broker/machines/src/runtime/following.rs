@@ -21,6 +21,10 @@ pub(super) struct Feed {
     pub is_exact: bool,
     /// Whether the replica had committed more records than the last read returned.
     pub is_behind: bool,
+    /// The offset after the last committed record, as the log last reported it.
+    pub end: Offset,
+    /// Whether any load has reached the end of the log, with or without a correct state.
+    pub has_reached_end: bool,
     /// The number of records that the loaded snapshot stands for.
     pub restored: u64,
     /// The number of records loaded after the snapshot, or since this replica last led.
@@ -149,6 +153,7 @@ impl<M: Machine> Runtime<M> {
 
         self.feed.term = state.term;
         self.feed.start = state.start;
+        self.feed.end = state.end;
         let is_elected = state.is_leader && self.elected == Some(state.term);
         if is_elected && !state.is_committed {
             // A new leader appends an entry of its own, which commits within a round trip.
@@ -239,9 +244,11 @@ impl<M: Machine> Runtime<M> {
             .lead_at
             .is_some_and(|end| self.feed.position >= end);
 
+        self.feed.end = end;
         self.feed.is_behind = self.feed.position < end && !is_due_to_lead;
 
         if !self.feed.is_behind {
+            self.feed.has_reached_end = true;
             let integrity = self.machine.caught_up();
             if let Some(why) = self.machine.take_failure() {
                 return self.fail(now, why, actions);
@@ -329,6 +336,8 @@ impl<M: Machine> Runtime<M> {
     pub(super) fn clear(&mut self, now: Now, actions: &mut Actions<M>) {
         self.feed = Feed {
             term: self.feed.term,
+            end: self.feed.end,
+            has_reached_end: self.feed.has_reached_end,
             failure: self.feed.failure.take(),
             failed_loads: self.feed.failed_loads,
             ..Feed::default()

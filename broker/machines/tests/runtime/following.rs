@@ -57,6 +57,26 @@ fn a_replica_leads_only_if_its_log_and_its_caller_agree_on_the_term() {
 }
 
 #[test]
+fn a_follower_reports_its_progress_until_it_has_loaded_its_log() {
+    let progress = |world: &World| {
+        let progress = world.runtime.load_progress()?;
+        Some((progress.next, progress.end))
+    };
+
+    let mut world = World::begin(3);
+    world.state(false);
+    assert_eq!(progress(&world), Some((Offset(0), Offset(3))));
+
+    world.snapshot(None);
+    world.state(false);
+    world.records(0, &[A, A]);
+    assert_eq!(progress(&world), Some((Offset(2), Offset(3))));
+
+    world.records(2, &[A]);
+    assert_eq!(progress(&world), None);
+}
+
+#[test]
 fn loading_begins_at_the_start_of_the_log() {
     let mut world = World::begin(2);
     let trimmed = LogState {

@@ -65,3 +65,14 @@ fn a_partial_copy_on_an_elected_replica_raises_no_alarm_and_answers_no_read() {
     assert_eq!(world.take(), [Respond(1, Reply::Loading)]);
     assert_eq!(world.runtime.leads_in(), None);
 }
+
+#[test]
+fn a_partial_copy_is_no_load_to_wait_for() {
+    let mut world = World::following(&[A]);
+    world.set_topic(Some(CopyPhase::Copying), false);
+    world.state(false);
+
+    world.records(5, &[A]);
+    assert!(world.runtime.is_loading());
+    assert_eq!(world.runtime.load_progress(), None);
+}

@@ -81,6 +81,8 @@ impl<M: Machine> MachineDriver<M> {
     ) -> Self {
         let mut actions = Vec::new();
         let runtime = Runtime::new(machine, kind.pace, links.clock.now(), &mut actions);
+        status.lock().loading = runtime.load_progress();
+
         let (reply_sender, replies) = mpsc::unbounded_channel();
         let (call_sender, call_results) = mpsc::unbounded_channel();
 
@@ -145,7 +147,12 @@ impl<M: Machine> MachineDriver<M> {
             {
                 let mut status = self.status.lock();
                 status.is_nearly_full = self.runtime.machine().is_nearly_full();
-                status.is_loading = self.runtime.is_loading();
+                status.loading = self.runtime.load_progress();
+                if status.loading.is_none() {
+                    status.loading_since = None;
+                } else if status.loading_since.is_none() && self.has_leader() {
+                    status.loading_since = Some(now.monotonic);
+                }
                 status.warning = self.runtime.machine().warning().map(str::to_owned);
                 status.busy_since = Some(now.monotonic);
                 status.footprint = self.runtime.machine().footprint();
@@ -183,6 +190,10 @@ impl<M: Machine> MachineDriver<M> {
                 () = tokio::time::sleep(wait.unwrap_or(Duration::MAX)), if wait.is_some() && !has_work => {}
             }
         }
+    }
+
+    fn has_leader(&self) -> bool {
+        self.leadership.is_some_and(|known| known.leader.is_some())
     }
 
     fn has_work(&self) -> bool {

@@ -1,13 +1,14 @@
 //! The conditions of all state machines on this broker. They can be read while a machine's thread is blocked.
 
-use crate::limits::{MACHINE_STALL_TIME, SNAPSHOT_STALL_TIME};
+use crate::limits::{MACHINE_LOAD_TIME, MACHINE_STALL_TIME, SNAPSHOT_STALL_TIME};
 use parking_lot::Mutex;
 use raftline_balancer::report::Traffic;
 use raftline_machines::footprint::Footprint;
 use raftline_machines::progress::{Activity, Progress};
+use raftline_machines::runtime::LoadProgress;
 use raftline_proto::ids::GroupId;
 use raftline_proto::time::Monotonic;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -23,8 +24,11 @@ pub(crate) struct MachineStatus {
     /// The reason why the machine cannot load its log, while there is one.
     pub(crate) failure: Option<String>,
     pub(crate) is_nearly_full: bool,
-    /// Whether the machine has yet to reach the end of its log.
-    pub(crate) is_loading: bool,
+    /// The machine's progress, while it has yet to reach the end of its log.
+    pub(crate) loading: Option<LoadProgress>,
+    /// When the current load began, or when its partition got a leader if that was later. A replica may be unable to
+    /// read its log without a leader.
+    pub(crate) loading_since: Option<Monotonic>,
     /// A problem that needs an operator, although the machine serves requests.
     pub(crate) warning: Option<String>,
     /// When the machine's current step began. `None` while its task waits.
@@ -64,6 +68,41 @@ impl MachineMonitor {
             .collect()
     }
 
+    /// Returns the Raft groups whose machine [is stopped](MachineStatus::is_stopped).
+    pub(crate) fn stopped(&self, now: Monotonic) -> BTreeSet<GroupId> {
+        self.read_each(|status| status.is_stopped(now))
+            .into_iter()
+            .filter(|(_, is_stopped)| *is_stopped)
+            .map(|(group, _)| group)
+            .collect()
+    }
+
+    /// Returns the progress of the machines that are stopped because they are loading.
+    pub(crate) fn long_loads(&self, now: Monotonic) -> BTreeMap<GroupId, LoadProgress> {
+        self.read_each(|status| status.long_load(now))
+            .into_iter()
+            .filter_map(|(group, progress)| Some((group, progress?)))
+            .collect()
+    }
+
+    /// Returns the progress of a partition's machine if it is loading, however briefly, and has not failed.
+    pub(crate) fn load_progress(&self, group: GroupId) -> Option<LoadProgress> {
+        let status = self.statuses.lock().get(&group)?.upgrade()?;
+        let status = status.lock();
+        if status.failure.is_some() {
+            return None;
+        }
+
+        status.loading
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.statuses
+            .lock()
+            .values()
+            .all(|status| status.strong_count() == 0)
+    }
+
     pub(crate) fn warnings(&self) -> Vec<(GroupId, String)> {
         let statuses = self.statuses.lock();
         statuses
@@ -93,6 +132,20 @@ impl MachineMonitor {
 }
 
 impl MachineStatus {
+    /// Returns whether the machine has failed, is blocked or is loading. Its replica then votes and stores the log,
+    /// but no decision may rely on it to serve requests.
+    pub(crate) fn is_stopped(&mut self, now: Monotonic) -> bool {
+        self.problem(now).is_some() || self.long_load(now).is_some()
+    }
+
+    fn long_load(&self, now: Monotonic) -> Option<LoadProgress> {
+        if self.failure.is_some() || now.since(self.loading_since?) < MACHINE_LOAD_TIME {
+            return None;
+        }
+
+        self.loading
+    }
+
     pub(crate) fn problem(&mut self, now: Monotonic) -> Option<MachineProblem> {
         if let Some(why) = &self.failure {
             return Some(MachineProblem::CannotLoad(why.clone()));
@@ -117,6 +170,34 @@ impl MachineStatus {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use raftline_proto::ids::Offset;
+
+    #[test]
+    fn a_load_delays_readiness_at_once_but_stops_a_machine_only_if_it_lasts() {
+        let group = GroupId(7);
+        let progress = LoadProgress {
+            next: Offset(1),
+            end: Offset(9),
+            has_reached_end: false,
+        };
+        let late = Monotonic::ZERO + MACHINE_LOAD_TIME;
+        let monitor = MachineMonitor::default();
+        let status = monitor.register(group);
+
+        status.lock().loading = Some(progress);
+        assert_eq!(monitor.load_progress(group), Some(progress));
+        assert!(monitor.stopped(late).is_empty());
+
+        status.lock().loading_since = Some(Monotonic::ZERO);
+        assert!(monitor.stopped(Monotonic(1)).is_empty());
+        assert!(monitor.stopped(late).contains(&group));
+        assert_eq!(monitor.long_loads(late)[&group], progress);
+
+        status.lock().failure = Some("its snapshot is unreadable".to_owned());
+        assert!(monitor.stopped(Monotonic(1)).contains(&group));
+        assert!(monitor.long_loads(late).is_empty());
+        assert_eq!(monitor.load_progress(group), None);
+    }
 
     #[test]
     fn a_long_step_is_reported_while_its_machine_runs() {

@@ -263,10 +263,12 @@ fn health_and_explain_report_a_table_that_cannot_load() {
             .ok_or(output)
     });
 
-    let problem = broker.until_problem("state_not_loaded");
-    assert_eq!(problem["topic"], "kv");
-    assert!(
-        problem["message"].to_string().contains("--table-memory"),
-        "{problem}"
-    );
+    // A slow load is reported with the same code, until it fails.
+    raftline_wait::eventually("health to name the cause", || {
+        let problem = broker.until_problem("state_not_loaded");
+        let names_cause = problem["message"].to_string().contains("--table-memory");
+        (problem["topic"] == "kv" && names_cause)
+            .then_some(())
+            .ok_or(problem)
+    });
 }
