@@ -9,6 +9,7 @@ use crate::group::{Group, ReplayError, Turn};
 use crate::kind::GroupKind;
 use crate::limits::MOVES_LEVEL;
 use crate::partition::Partition;
+use crate::peers::Peers;
 use crate::types::{
     ControllerCommand, Effect, FailureCause, OpenedGroup, RebuildStep, ReceivedEntries,
     RepairOrder, ReplicaDescription, ReplicaFate, ShardAlarm, SideMessage,
@@ -172,8 +173,31 @@ impl Replica {
         if self.group.leading.is_none() {
             return false;
         }
+
+        let to = to.or_else(|| self.serving_successor(turn.peers));
         self.step(Input::Transfer { to }, turn);
         self.group.is_transferring()
+    }
+
+    /// Chooses an in-sync follower whose state machine runs, if another follower's machine is stopped. Raft compares
+    /// only logs, so it could choose the stopped one.
+    fn serving_successor(&self, peers: &Peers) -> Option<NodeId> {
+        let status = self.group.status()?;
+        let followers = status.voting_followers();
+        let is_stopped = |node: NodeId| peers.is_machine_stopped(node, self.group.id);
+        if !followers.iter().any(|follower| is_stopped(follower.node)) {
+            return None;
+        }
+
+        followers
+            .iter()
+            .filter(|follower| follower.alive && !self.group.is_witness(follower.node))
+            .filter(|follower| {
+                follower.matched >= status.commit || self.kind.is_in_sync(follower.node)
+            })
+            .filter(|follower| !is_stopped(follower.node))
+            .max_by_key(|follower| follower.matched)
+            .map(|follower| follower.node)
     }
 
     /// Finishes a batch of events: advances reassignments, reads and the copying of segment files, and sends the

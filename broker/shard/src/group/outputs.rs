@@ -3,6 +3,7 @@
 
 use super::tail::{TailEntry, TailError};
 use super::{Change, Group, Stage, Turn};
+use crate::peers::Peers;
 use crate::types::{DiskSpace, Effect, ReceivedEntries, ShardAlarm};
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -76,7 +77,9 @@ impl Group {
             return None;
         };
 
-        if self.copy_check.is_some() {
+        if self.copy_check.is_some()
+            || must_wait_for_machine(self.id, raft.membership(), wanted, turn.peers)
+        {
             return None;
         }
 
@@ -481,4 +484,26 @@ fn plain_entry(entry: &EntryInfo) -> Entry {
         entry_bytes: entry.header.entry_bytes(),
         membership,
     }
+}
+
+/// Returns whether a move would remove a replica that can serve, while the state machine is stopped on a new replica or
+/// on all remaining ones. A new replica counts only once it is a learner, because it has no log to load before that.
+fn must_wait_for_machine(
+    group: GroupId,
+    current: &Membership,
+    wanted: &Membership,
+    peers: &Peers,
+) -> bool {
+    let is_stopped = |node: NodeId| current.contains(node) && peers.is_machine_stopped(node, group);
+    let removes_serving = current
+        .data_voters()
+        .any(|node| !wanted.is_voter(node) && peers.reaches(node, group) && !is_stopped(node));
+    if !removes_serving {
+        return false;
+    }
+
+    let adds_stopped = wanted
+        .data_voters()
+        .any(|node| !current.is_voter(node) && is_stopped(node));
+    adds_stopped || wanted.data_voters().all(is_stopped)
 }

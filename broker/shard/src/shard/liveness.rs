@@ -39,6 +39,13 @@ impl Shard {
         }
 
         for id in shared {
+            // A move may be waiting for this state machine.
+            if was.is_machine_stopped(node, id) != self.peers.is_machine_stopped(node, id)
+                && let Some(replica) = self.groups.get_mut(&id)
+            {
+                self.dirty.add(&mut replica.group, Change::Any);
+            }
+
             let before = was.reaches(node, id);
             let after = self.peers.reaches(node, id);
             if node == self.config.node {

@@ -189,3 +189,45 @@ fn leadership_avoids_stopped_machines_and_never_circles() {
     assert_eq!(world.leader(group), N1);
     world.assert_no_alarms();
 }
+
+#[test]
+fn a_drain_hands_over_directly_to_a_replica_whose_machine_runs() {
+    // Raft prefers one of the two followers, so each is the stopped one once.
+    for stopped_at in 0..2 {
+        let (mut world, group) = with_group();
+        let leader = world.leader(group);
+        let mut followers = vec![N1, N2, N3];
+        followers.retain(|node| *node != leader);
+
+        let stopped = followers.remove(stopped_at);
+        set_stopped(&mut world, stopped, &[group]);
+        let (_, term) = leadership(&mut world, group);
+
+        world.node(leader).submit(Event::Drain);
+        world.until("both shards drained", |world| {
+            (world.drained == 2).then_some(())
+        });
+        assert_eq!(
+            leadership(&mut world, group),
+            (followers[0], Term(term.get() + 1))
+        );
+    }
+}
+
+#[test]
+fn a_move_removes_a_serving_replica_only_once_the_new_one_has_loaded() {
+    let (mut world, group) = with_group();
+    world.add(N4);
+    register_machine(&mut world, N4, 4);
+    set_stopped(&mut world, N4, &[group]);
+
+    assert_eq!(world.place(&[N1, N2, N4]), Ok(ControllerReply::Done));
+    world.run_for(Duration::from_secs(10));
+    assert_eq!(world.replicas("orders"), None);
+
+    set_stopped(&mut world, N4, &[]);
+    let mut replicas = world.until("the move", |world| world.replicas("orders"));
+    replicas.sort_unstable();
+    assert_eq!(replicas, [N1, N2, N4]);
+    world.assert_no_alarms();
+}
