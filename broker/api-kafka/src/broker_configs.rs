@@ -133,7 +133,7 @@ fn startup_configs(listener: &ListenerState) -> Vec<ConfigRow> {
             "offsets.retention.minutes",
             (groups.offsets_retention.as_secs() / 60).to_string(),
             INT,
-            "How long the offsets of a group without members are kept (--offsets-retention-minutes).",
+            "How long the offsets of an empty group or an unsubscribed topic are kept (--offsets-retention-minutes).",
         ),
         (
             "offsets.retention.check.interval.ms",

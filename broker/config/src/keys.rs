@@ -458,7 +458,7 @@ pub const KEYS: &[Key] = &[
         "offsets-retention-minutes",
         "MINUTES",
         "10080",
-        "How long the committed offsets of an empty consumer group are kept",
+        "How long the committed offsets of an empty consumer group or an unsubscribed topic are kept",
     ),
     one(
         "offsets-retention-check-interval-ms",

@@ -21,8 +21,8 @@
 //! # Differences from Kafka
 //!
 //! - A request superseded by a later one from the same member gets `REBALANCE_IN_PROGRESS`. Kafka drops it.
-//! - Offsets expire only in empty groups. Kafka also expires the offsets of topics that a live group no longer
-//!   subscribes to. A KIP-848 group keeps its offsets for the full retention period after it becomes empty.
+//! - An offset is kept for the full retention period after its group stops subscribing to the topic, and after a
+//!   KIP-848 group becomes empty. Kafka counts from the commit in both cases.
 //! - A regular expression is matched during the heartbeat that sets it; Kafka matches in the background and reports the
 //!   result later. Topics named together with a new expression are assigned first, as in Kafka. A burst of new topics is
 //!   picked up immediately and again after two heartbeat intervals; Kafka waits ten seconds. The syntax is that of Rust's
@@ -94,12 +94,11 @@ use raftline_machines::machine::{
     Abort, EncodedRecord, Expiry, Integrity, KeyValue, LoadError, Machine, State, StatePart,
     TopicSummary,
 };
-use raftline_proto::batch::Record;
+use raftline_proto::batch::{Headers, Record};
 use raftline_proto::ids::Term;
-use raftline_proto::metadata::HistoryStamp;
 use raftline_proto::time::{Monotonic, Now};
 use raftline_shard::types::RequestId;
-use record::{GroupRecord, OffsetValue};
+use record::GroupRecord;
 use store::Store;
 use types::{Answer, GroupError, GroupOutput, GroupRequest};
 
@@ -149,18 +148,18 @@ impl Groups {
         self.store == other.store
     }
 
-    /// Applies a committed record, given as its key and value in the log.
+    /// Applies a committed record, given as its key, value and headers in the log.
     fn load_encoded(
         &mut self,
         key: &[u8],
         value: Option<&[u8]>,
-        stamp: Option<HistoryStamp>,
+        headers: Headers<'_>,
     ) -> Result<(), LoadError> {
         if !codec::earlier::is_earlier(key) {
             match codec::decode_offset_commit(key, value)? {
                 Some((group, topic, partition, value)) => {
-                    self.store
-                        .commit(group, topic, partition, OffsetValue { stamp, ..value })
+                    let value = codec::with_headers(value, headers);
+                    self.store.commit(group, topic, partition, value);
                 }
                 None => self.store.apply(&GroupRecord::decode(key, value)?),
             }
@@ -213,6 +212,7 @@ impl Groups {
             groups,
             expressions,
             markers,
+            expiry_cursor: &mut lead.expiry_cursor,
             turn,
         })
     }
@@ -220,11 +220,7 @@ impl Groups {
 
 impl State for Groups {
     fn load(&mut self, record: &Record<'_>) -> Result<(), LoadError> {
-        self.load_encoded(
-            record.key.unwrap_or_default(),
-            record.value,
-            codec::stamp_of(record),
-        )
+        self.load_encoded(record.key.unwrap_or_default(), record.value, record.headers)
     }
 
     fn restore(&mut self, part: &[u8]) -> Result<u64, LoadError> {
@@ -514,5 +510,5 @@ impl Machine for Groups {
     }
 }
 
-/// The delay before expired offsets are deleted again, if the previous pass stopped at its limit of deletions.
+/// The delay before expired offsets are deleted again, if the previous pass stopped at one of its limits.
 const EXPIRY_PAUSE: core::time::Duration = core::time::Duration::from_secs(1);

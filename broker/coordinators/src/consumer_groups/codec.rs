@@ -28,6 +28,9 @@
 //! Since feature level 16, an offset has a history stamp. In type 1 it is the record header `stamp`, so that the value
 //! stays readable for tools that know only version 3. In type 10,000 it follows the order. Both are an `i64`.
 //!
+//! Since feature level 17, type 1 may also have the header `unsubscribed`: [`OffsetValue::unsubscribed_since`] as an
+//! `i64`.
+//!
 //! The legacy format of older Raftline versions is also readable; see [`earlier`].
 
 pub mod earlier;
@@ -43,9 +46,10 @@ use super::record::{GroupRecord, OffsetValue};
 use crate::fields::int16;
 use alloc::vec::Vec;
 use raftline_machines::machine::KeyValue;
-use raftline_proto::batch::Record;
+use raftline_proto::batch::Headers;
 use raftline_proto::cursor::Reader;
 use raftline_proto::metadata::HistoryStamp;
+use raftline_proto::time::Timestamp;
 
 /// A lookup from topic name to topic id. It returns `None` for an unknown or deleted topic.
 pub type TopicIds<'a> = &'a dyn Fn(&str) -> Option<u128>;
@@ -111,23 +115,34 @@ pub(super) fn headers(record: &GroupRecord) -> Vec<(&'static str, Vec<u8>)> {
         return Vec::new();
     };
 
-    let header = value
+    let stamp = value
         .stamp
         .map(|stamp| (STAMP_HEADER, stamp.0.to_be_bytes().to_vec()));
-    header.into_iter().collect()
+    let unsubscribed = value
+        .unsubscribed_since
+        .map(|since| (UNSUBSCRIBED_HEADER, since.get().to_be_bytes().to_vec()));
+    stamp.into_iter().chain(unsubscribed).collect()
 }
 
-/// Returns the history stamp in a record's headers.
-pub(super) fn stamp_of(record: &Record<'_>) -> Option<HistoryStamp> {
-    let header = record
-        .headers
-        .into_iter()
-        .find(|header| header.name == STAMP_HEADER.as_bytes())?;
-    let bytes = header.value?.try_into().ok()?;
-    Some(HistoryStamp(u64::from_be_bytes(bytes)))
+/// Completes an offset with the fields that its record's headers hold.
+pub(super) fn with_headers(value: OffsetValue, headers: Headers<'_>) -> OffsetValue {
+    let stamp = header_value(headers, STAMP_HEADER).map(u64::from_be_bytes);
+    let since = header_value(headers, UNSUBSCRIBED_HEADER).map(i64::from_be_bytes);
+
+    OffsetValue {
+        stamp: stamp.map(HistoryStamp),
+        unsubscribed_since: since.map(Timestamp),
+        ..value
+    }
+}
+
+fn header_value(mut headers: Headers<'_>, name: &str) -> Option<[u8; 8]> {
+    let header = headers.find(|header| header.name == name.as_bytes())?;
+    header.value?.try_into().ok()
 }
 
 const STAMP_HEADER: &str = "stamp";
+const UNSUBSCRIBED_HEADER: &str = "unsubscribed";
 
 /// Kafka's record type numbers, with which keys start.
 mod kind {

@@ -1,16 +1,38 @@
-//! Deletes the offsets of empty groups after the retention period, and then the groups themselves.
+//! Deletes the offsets of empty groups after the retention period, and then the groups themselves. Also deletes the
+//! offsets of topics that a group with members no longer subscribes to.
+//!
+//! Such an offset is first *marked* with the current time, and expires one retention period later. Counting from its
+//! commit would delete, right after an upgrade, the offsets that an earlier release kept. The mark is part of the
+//! offset's record, so restarts and rebalances do not postpone the expiry, and a new commit removes it.
 
+use super::committed_offsets::CommittedOffsets;
+use super::expression_cache::{Catalog, TopicNames};
 use super::leader::{LeaderContext, ProtocolState};
-use super::limits::EXPIRED_RECORDS_MAX;
+use super::limits::{
+    COMPARED_GROUPS_MAX, COMPARED_OFFSETS_MAX, EXPIRED_RECORDS_MAX, UNSUBSCRIBED_EXPIRY_LEVEL,
+};
 use super::offsets::offset_record;
-use super::record::GroupRecord;
+use super::record::{GroupRecord, OffsetValue};
 use alloc::string::String;
 use alloc::vec::Vec;
+use core::ops::Bound::{Included, Unbounded};
 use raftline_proto::time::Timestamp;
 
 impl LeaderContext<'_> {
-    /// Appends a limited number of tombstones for expired offsets and groups. Returns whether more may remain.
+    /// Runs one bounded expiry pass. Returns whether more work may remain.
     pub(super) fn expire(&mut self) -> bool {
+        let cursor = self.expiry_cursor.take();
+        if cursor.is_none() && self.expire_empty_groups() {
+            return true;
+        }
+
+        let next = self.expire_unsubscribed(cursor.as_deref().unwrap_or_default());
+        *self.expiry_cursor = next;
+        self.expiry_cursor.is_some()
+    }
+
+    /// Appends a limited number of tombstones for empty groups and their offsets. Returns whether more may remain.
+    fn expire_empty_groups(&mut self) -> bool {
         let mut tombstones = self.old_offsets();
         let mut gone: Vec<String> = Vec::new();
         for (id, body) in self.groups.iter() {
@@ -80,6 +102,97 @@ impl LeaderContext<'_> {
         }
 
         tombstones
+    }
+
+    /// Compares offsets with their groups' subscriptions, starting at the group `from`. Returns the group at which the
+    /// next pass must resume, if this one stopped at a limit.
+    fn expire_unsubscribed(&mut self, from: &str) -> Option<String> {
+        let image = self.turn.config.group_configs.as_ref()?.0();
+        if image.feature_level < UNSUBSCRIBED_EXPIRY_LEVEL {
+            return None;
+        }
+
+        let store = self.store;
+        let groups = store.offsets.range::<str, _>((Included(from), Unbounded));
+        let mut records = Vec::new();
+        let mut compared_offsets = 0;
+        let mut next = None;
+
+        for (compared_groups, (id, offsets)) in groups.enumerate() {
+            if compared_groups >= COMPARED_GROUPS_MAX || compared_offsets >= COMPARED_OFFSETS_MAX {
+                next = Some(id.clone());
+                break;
+            }
+            compared_offsets += offsets.len();
+
+            if let Some(unsubscribed) = self.unsubscribed_topics(id, offsets) {
+                self.plan_unsubscribed(id, offsets, &unsubscribed, &mut records);
+            }
+            if records.len() >= EXPIRED_RECORDS_MAX {
+                next = Some(id.clone());
+                break;
+            }
+        }
+
+        self.turn.append_each(records);
+        next
+    }
+
+    /// Returns the topics that have offsets and no subscriber. Returns `None` if the group is empty or rebalancing, or
+    /// if its subscription is unknown.
+    fn unsubscribed_topics(&mut self, id: &str, offsets: &CommittedOffsets) -> Option<TopicNames> {
+        let body = self.groups.get(id)?;
+        let topics: TopicNames = offsets.topics().cloned().collect();
+
+        match body {
+            ProtocolState::Classic(group) => group.unsubscribed(topics),
+            ProtocolState::Consumer(group) => {
+                let catalog = &mut Catalog {
+                    topics: self.topics?,
+                    expressions: self.expressions,
+                };
+                group.unsubscribed(topics, catalog)
+            }
+        }
+    }
+
+    /// Adds the records that mark, unmark or delete a group's offsets, until `records` is full.
+    fn plan_unsubscribed(
+        &self,
+        id: &str,
+        offsets: &CommittedOffsets,
+        unsubscribed: &TopicNames,
+        records: &mut Vec<GroupRecord>,
+    ) {
+        for (topic, partitions) in offsets.after(None) {
+            // The consumers of a linked topic move here only after its cutover.
+            let is_needed = !unsubscribed.contains(topic)
+                || self.link_of(topic).is_some_and(|link| link.is_read_only());
+
+            for (&partition, stored) in partitions {
+                let with_mark = |unsubscribed_since: Option<Timestamp>| OffsetValue {
+                    unsubscribed_since,
+                    ..stored.clone()
+                };
+                let value = match (is_needed, stored.unsubscribed_since) {
+                    (true, Some(_)) => Some(with_mark(None)),
+                    (false, None) => Some(with_mark(Some(self.turn.now.wall))),
+                    (false, Some(since)) if self.is_old(since.max(stored.commit_timestamp)) => None,
+                    (true, None) | (false, Some(_)) => continue,
+                };
+
+                // A record built from the stored offset would overwrite a commit that is in progress.
+                let key = (topic.clone(), partition);
+                if self.is_changing(id, &key) {
+                    continue;
+                }
+
+                records.push(offset_record(id, key, value));
+                if records.len() >= EXPIRED_RECORDS_MAX {
+                    return;
+                }
+            }
+        }
     }
 
     fn is_old(&self, since: Timestamp) -> bool {

@@ -31,6 +31,8 @@ pub(super) struct LeaderState {
     pub markers: RecentMarkers,
     /// The time of the next check for expired offsets.
     pub cleanup_at: Monotonic,
+    /// The group at which an unfinished check for the offsets of unsubscribed topics resumes.
+    pub expiry_cursor: Option<String>,
     /// `Some` while stored offsets may disagree with the history of their logs.
     pub review: Option<Review>,
 }
@@ -69,6 +71,7 @@ pub(super) struct LeaderContext<'a> {
     pub groups: &'a mut LiveGroups,
     pub expressions: &'a mut ExpressionCache,
     pub markers: &'a mut RecentMarkers,
+    pub expiry_cursor: &'a mut Option<String>,
     pub turn: CallContext<'a>,
 }
 
@@ -91,6 +94,7 @@ impl LeaderState {
             expressions: ExpressionCache::default(),
             markers,
             cleanup_at,
+            expiry_cursor: None,
             review: None,
         }
     }

@@ -9,6 +9,7 @@ use raftline_shard::controller::group_configs::{
     CONSUMER_HEARTBEAT_INTERVAL, CONSUMER_SESSION_TIMEOUT, own_duration,
 };
 use raftline_shard::image::MetadataImage;
+use raftline_shard::limits::ROW_TIMES_LEVEL;
 use raftline_shard::topic_configs::ConfigKey;
 
 /// The operator's settings. Each field names the equivalent Kafka config.
@@ -24,7 +25,7 @@ pub struct GroupsConfig {
     pub initial_rebalance_delay: Duration,
     /// `offset.metadata.max.bytes`. Error: `OFFSET_METADATA_TOO_LARGE`.
     pub offset_metadata_bytes_max: usize,
-    /// `offsets.retention.minutes`: how long an empty group's offsets are kept.
+    /// `offsets.retention.minutes`: how long the offsets of an empty group or of an unsubscribed topic are kept.
     pub offsets_retention: Duration,
     /// `offsets.retention.check.interval.ms`: how often expired offsets are deleted.
     pub offsets_check_interval: Duration,
@@ -247,8 +248,18 @@ pub const ASSIGNED_PARTITIONS_MAX: usize = 200_000;
 /// The most responses that wait for a commit. Error: `COORDINATOR_LOAD_IN_PROGRESS`, which clients retry.
 pub const COMMIT_WAITERS_MAX: usize = 65_536;
 
-/// The most tombstones that one expiry pass writes. The rest is left for the next pass.
+/// The most records that one expiry pass writes for empty groups, and the most for groups with members. The rest is
+/// left for the next pass.
 pub const EXPIRED_RECORDS_MAX: usize = 1_000;
+
+/// The most groups whose offsets one expiry pass compares with their subscriptions.
+pub const COMPARED_GROUPS_MAX: usize = 1_000;
+
+/// The number of offsets after which an expiry pass compares no further group with its subscription.
+pub const COMPARED_OFFSETS_MAX: usize = 100_000;
+
+/// The feature level from which the offsets of unsubscribed topics are marked and expire: level 17.
+pub const UNSUBSCRIBED_EXPIRY_LEVEL: u32 = ROW_TIMES_LEVEL;
 
 /// How long a consumer group waits after a rejected append before it retries work such as removing an expired member or
 /// reacting to a topic change.

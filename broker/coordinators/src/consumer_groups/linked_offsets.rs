@@ -75,7 +75,8 @@ impl LeaderContext<'_> {
             && self.fetched(group, partition.clone()).offset == previous
     }
 
-    fn is_changing(&self, group: &str, key: &OffsetKey) -> bool {
+    /// Returns whether an uncommitted record or an open transaction may still change an offset.
+    pub(super) fn is_changing(&self, group: &str, key: &OffsetKey) -> bool {
         self.turn.log.is_pending(group, key) || self.is_unstable(group, key)
     }
 }

@@ -83,6 +83,7 @@ impl LeaderContext<'_> {
                     metadata: asked.metadata,
                     commit_timestamp: self.turn.now.wall,
                     stamp: self.stamp_for(&key),
+                    unsubscribed_since: None,
                 };
 
                 if let Some(transaction) = transaction {

@@ -98,6 +98,9 @@ pub struct OffsetValue {
     pub commit_timestamp: Timestamp,
     /// The history stamp at which the offset is valid, if it is known.
     pub stamp: Option<HistoryStamp>,
+    /// The time at which an expiry pass found that the group's members do not subscribe to the topic. Always `None` in
+    /// a pending offset, and below [`super::limits::UNSUBSCRIBED_EXPIRY_LEVEL`].
+    pub unsubscribed_since: Option<Timestamp>,
 }
 
 /// The group, partition and producer of a pending offset.

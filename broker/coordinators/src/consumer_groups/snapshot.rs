@@ -7,6 +7,7 @@
 //!   u8 1, text group, text topic, u32 count, each: i32 partition, i64 offset, i32 leader epoch, i64 commit time, text metadata
 //!   u8 2, bytes key, bytes value
 //!   u8 3, as 1, but each offset ends with a u64 history stamp, or 0 for none; since feature level 16
+//!   u8 4, as 3, followed in each offset by the i64 time since which it is unsubscribed, or 0; since feature level 17
 //! text, bytes: u32 size, then the content
 //! ```
 
@@ -16,6 +17,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::ops::Bound::{Excluded, Included, Unbounded};
 use raftline_machines::machine::{KeyValue, LoadError, StatePart};
+use raftline_proto::batch::Headers;
 use raftline_proto::cursor::{Reader, Writer};
 use raftline_proto::metadata::HistoryStamp;
 use raftline_proto::time::Timestamp;
@@ -46,6 +48,7 @@ pub enum Cursor {
 const OFFSETS: u8 = 1;
 const RECORD: u8 = 2;
 const STAMPED_OFFSETS: u8 = 3;
+const UNSUBSCRIBED_OFFSETS: u8 = 4;
 
 /// The encoded size of an offset with empty metadata.
 const OFFSET_BYTES: usize = 28;
@@ -198,16 +201,20 @@ impl Groups {
 
         while reader.remaining() > 0 {
             match reader.u8().map_err(unreadable)? {
-                kind @ (OFFSETS | STAMPED_OFFSETS) => {
+                kind @ (OFFSETS | STAMPED_OFFSETS | UNSUBSCRIBED_OFFSETS) => {
                     let group = text(&mut reader)?;
                     let topic = text(&mut reader)?;
                     let count = reader.count(usize::MAX, OFFSET_BYTES).map_err(unreadable)?;
                     let mut offsets = Vec::with_capacity(count);
                     for _ in 0..count {
                         let (partition, mut value) = offset(&mut reader)?;
-                        if kind == STAMPED_OFFSETS {
+                        if kind != OFFSETS {
                             let stamp = reader.u64().map_err(unreadable)?;
                             value.stamp = (stamp != 0).then_some(HistoryStamp(stamp));
+                        }
+                        if kind == UNSUBSCRIBED_OFFSETS {
+                            let since = reader.u64().map_err(unreadable)?.cast_signed();
+                            value.unsubscribed_since = (since != 0).then_some(Timestamp(since));
                         }
                         offsets.push((partition, value));
                     }
@@ -225,7 +232,7 @@ impl Groups {
                     let key = bytes(&mut reader)?;
                     let value = bytes(&mut reader)?;
                     records += 1;
-                    self.load_encoded(key, Some(value), None)?;
+                    self.load_encoded(key, Some(value), Headers::default())?;
                 }
                 found => {
                     return Err(LoadError::unreadable(format_args!(
@@ -270,9 +277,18 @@ impl PartEncoder {
             }
         }
 
-        let is_stamped = taken.iter().any(|(_, value)| value.stamp.is_some());
-        self.writer
-            .u8(if is_stamped { STAMPED_OFFSETS } else { OFFSETS });
+        // The oldest sufficient kind is written, so that a snapshot needs no higher feature level than its records.
+        let kind = if taken
+            .iter()
+            .any(|(_, value)| value.unsubscribed_since.is_some())
+        {
+            UNSUBSCRIBED_OFFSETS
+        } else if taken.iter().any(|(_, value)| value.stamp.is_some()) {
+            STAMPED_OFFSETS
+        } else {
+            OFFSETS
+        };
+        self.writer.u8(kind);
         self.bytes(group.as_bytes());
         self.bytes(topic.as_bytes());
         self.size(taken.len());
@@ -284,8 +300,12 @@ impl PartEncoder {
             self.writer
                 .u64(value.commit_timestamp.get().cast_unsigned());
             self.bytes(value.metadata.as_bytes());
-            if is_stamped {
+            if kind != OFFSETS {
                 self.writer.u64(value.stamp.map_or(0, |stamp| stamp.0));
+            }
+            if kind == UNSUBSCRIBED_OFFSETS {
+                let since = value.unsubscribed_since.unwrap_or_default();
+                self.writer.u64(since.get().cast_unsigned());
             }
         }
 
@@ -333,6 +353,7 @@ fn offset(reader: &mut Reader<'_>) -> Result<(i32, OffsetValue), LoadError> {
         commit_timestamp: Timestamp(reader.u64().map_err(unreadable)?.cast_signed()),
         metadata: text(reader)?,
         stamp: None,
+        unsubscribed_since: None,
     };
     Ok((partition, value))
 }

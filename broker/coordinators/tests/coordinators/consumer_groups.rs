@@ -17,4 +17,5 @@ mod random_requests;
 mod rejected_appends;
 mod setbacks;
 mod transactional;
+mod unsubscribed;
 mod world;

@@ -233,6 +233,7 @@ mod tests {
             metadata: String::new(),
             commit_timestamp: Timestamp(0),
             stamp: None,
+            unsubscribed_since: None,
         };
 
         [GroupRecord::Offset {

@@ -255,6 +255,7 @@ mod tests {
             metadata,
             commit_timestamp,
             stamp: None,
+            unsubscribed_since: None,
         });
 
         GroupRecord::Offset {

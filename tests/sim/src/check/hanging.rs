@@ -96,6 +96,7 @@ mod tests {
             metadata: String::new(),
             commit_timestamp: Timestamp(0),
             stamp: None,
+            unsubscribed_since: None,
         };
         let value = Some(PendingValue {
             offset,

@@ -1,6 +1,7 @@
 //! Descriptions of a classic group, and the membership checks for offset requests.
 
 use super::{ClassicGroup, ClassicState, Member};
+use crate::consumer_groups::expression_cache::TopicNames;
 use crate::consumer_groups::pending_log::CallContext;
 use crate::consumer_groups::subscription::topics_of;
 use crate::consumer_groups::types::{
@@ -116,6 +117,23 @@ impl ClassicGroup {
         } else {
             Ok(())
         }
+    }
+
+    /// Returns those of `topics` that no member subscribes to. Returns `None` unless the group is a stable group of
+    /// consumers whose subscriptions can all be parsed.
+    pub fn unsubscribed(&self, mut topics: TopicNames) -> Option<TopicNames> {
+        if self.state != ClassicState::Stable || self.protocol_type() != CONSUMER {
+            return None;
+        }
+
+        let protocol = self.protocol.as_deref()?;
+        for member in self.members.values() {
+            for topic in topics_of(member.subscription(protocol))? {
+                topics.remove(&topic);
+            }
+        }
+
+        Some(topics)
     }
 
     /// Checks that `id` is a member. If an instance id is given, also checks that this member still holds that instance

@@ -40,6 +40,7 @@ fn offset_fields(reader: &mut Reader<'_>) -> Read<OffsetValue> {
         metadata: text(reader)?,
         commit_timestamp: Timestamp(int64(reader)?),
         stamp: None,
+        unsubscribed_since: None,
     })
 }
 

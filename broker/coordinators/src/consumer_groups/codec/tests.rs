@@ -100,6 +100,7 @@ pub(super) fn record(rng: &mut Random) -> GroupRecord {
                 metadata: text(rng),
                 commit_timestamp: Timestamp(int64(rng)),
                 stamp: None,
+                unsubscribed_since: None,
             });
 
             GroupRecord::Offset {
@@ -307,6 +308,7 @@ fn offset_and_classic_byte_layout_is_stable() {
         metadata: "m".into(),
         commit_timestamp: Timestamp(9),
         stamp: None,
+        unsubscribed_since: None,
     };
     let offset = GroupRecord::Offset {
         group: "g".into(),

@@ -2,7 +2,9 @@
 
 use super::ConsumerGroup;
 use crate::consumer_groups::assignor::preferred;
+use crate::consumer_groups::expression::Expression;
 use crate::consumer_groups::expression_cache::{Catalog, TopicNames, matched_topics};
+use crate::consumer_groups::limits::MATCHED_TOPICS_MAX;
 use crate::consumer_groups::record::Assignment;
 use crate::consumer_groups::record::{ConsumerMemberValue, CurrentValue, MemberState};
 use crate::consumer_groups::types::{
@@ -164,6 +166,43 @@ impl ConsumerGroup {
                 .flat_map(|member| member.subscribed_topics.iter().cloned()),
         );
         names
+    }
+
+    /// Returns those of `topics` that no member subscribes to. Returns `None` unless the group is stable and all matches
+    /// of its regular expressions are known.
+    ///
+    /// Unlike in [`Self::subscribed_topics`], an expression counts whatever its member may see. A new coordinator does
+    /// not know the permissions yet, and a missing ACL must not cost a group its offsets.
+    pub fn unsubscribed(
+        &self,
+        mut topics: TopicNames,
+        catalog: &mut Catalog<'_>,
+    ) -> Option<TopicNames> {
+        let is_assigning = self.group_value().epoch > self.target_epoch();
+        if self.is_empty() || is_assigning || !self.is_reconciled() {
+            return None;
+        }
+
+        for member in self.state.members.values() {
+            for topic in &member.subscribed_topics {
+                topics.remove(topic);
+            }
+        }
+
+        let expressions: BTreeSet<&String> = self.expressions().collect();
+        for text in expressions {
+            let matched = catalog.matched(text);
+
+            // An expression that another release admitted may not compile in this one, and then matches nothing.
+            let is_invalid = matched.is_empty() && Expression::compile(text).is_err();
+            if is_invalid || matched.len() >= MATCHED_TOPICS_MAX {
+                return None;
+            }
+
+            topics.retain(|topic| !matched.contains(topic));
+        }
+
+        Some(topics)
     }
 
     /// Returns the id of the member that has this instance id.

@@ -25,7 +25,7 @@ fn verified(world: &mut World, producer: u64, serial: u32) -> VerifiedTransactio
     }
 }
 
-fn send(world: &mut World, (producer, serial): (u64, u32), commit: OffsetCommit) -> i16 {
+pub fn send(world: &mut World, (producer, serial): (u64, u32), commit: OffsetCommit) -> i16 {
     let request = GroupRequest::TransactionalCommit(commit, verified(world, producer, serial));
     code(&world.call(request))
 }
@@ -48,7 +48,7 @@ fn marker((producer, serial): (u64, u32), outcome: Outcome) -> GroupRequest {
     })
 }
 
-fn end(world: &mut World, transaction: (u64, u32), outcome: Outcome) {
+pub fn end(world: &mut World, transaction: (u64, u32), outcome: Outcome) {
     assert_eq!(code(&world.call(marker(transaction, outcome))), 0);
 }
 

@@ -149,6 +149,7 @@ impl World {
         } = &mut without_headers
         {
             value.stamp = None;
+            value.unsubscribed_since = None;
         }
         assert_eq!(
             GroupRecord::decode(&key, value.as_deref()),

@@ -33,6 +33,7 @@ pub(super) fn offset(key: &mut Reader<'_>, bytes: Option<&[u8]>) -> EarlierRead<
             metadata: text(reader)?,
             commit_timestamp: Timestamp(i64(reader)?),
             stamp: None,
+            unsubscribed_since: None,
         })
     })?;
 

@@ -269,6 +269,7 @@ fn legacy_byte_layout_is_stable() {
         metadata: "m".into(),
         commit_timestamp: Timestamp(9),
         stamp: None,
+        unsubscribed_since: None,
     };
     let record = GroupRecord::Offset {
         group: "g".into(),
