@@ -1,6 +1,6 @@
 //! Collects and validates the configuration and the state machines of a node.
 
-use crate::host::{Constructor, Host, Scratch};
+use crate::host::{Constructor, ConstructorKind, Host, Scratch};
 use crate::{Node, NodeError, ReplicaInfo, StateMachine};
 use raftline_applications::application::Application;
 use raftline_broker::config::{self, Config};
@@ -79,32 +79,20 @@ impl NodeBuilder {
     }
 
     /// Lets the node hold replicas of the machine `M`, which start as `M::default()`.
+    ///
+    /// The leader verifies an encoded snapshot by restoring it into a second machine. If the machines share a static or a
+    /// file, use [`machine_with`](Self::machine_with) instead.
     pub fn machine<M: StateMachine + Default>(self) -> Self {
-        self.machine_with(|_| Ok(M::default()))
+        self.register::<M>(ConstructorKind::Default, |_| Ok(M::default()))
     }
 
     /// Lets the node hold replicas of the machine that `constructor` creates. It runs whenever a replica is built or
     /// rebuilt, and must return the same initial state on every node. An error stops only that replica.
     pub fn machine_with<M: StateMachine>(
-        mut self,
+        self,
         constructor: impl Fn(&ReplicaInfo) -> io::Result<M> + Send + Sync + 'static,
     ) -> Self {
-        let constructor: Constructor<M> = Arc::new(constructor);
-        let scratch = Arc::clone(&self.scratch);
-        let factory = move |group: &str| -> Box<dyn Application> {
-            Box::new(Host::<M>::new(
-                Arc::clone(&constructor),
-                Arc::clone(&scratch),
-                group,
-            ))
-        };
-
-        let replaced = self.machines.insert(M::NAME.to_owned(), Arc::new(factory));
-        if replaced.is_some() {
-            self.duplicate = Some(M::NAME);
-        }
-
-        self
+        self.register(ConstructorKind::Custom, constructor)
     }
 
     /// Lets a leader answer queries by lease, without contacting its followers. Call it on every node.
@@ -139,6 +127,30 @@ impl NodeBuilder {
 
     fn with(mut self, name: &str, value: String) -> Self {
         self.options.push((name.to_owned(), value));
+        self
+    }
+
+    fn register<M: StateMachine>(
+        mut self,
+        kind: ConstructorKind,
+        constructor: impl Fn(&ReplicaInfo) -> io::Result<M> + Send + Sync + 'static,
+    ) -> Self {
+        let constructor: Constructor<M> = Arc::new(constructor);
+        let scratch = Arc::clone(&self.scratch);
+        let factory = move |group: &str| -> Box<dyn Application> {
+            Box::new(Host::<M>::new(
+                Arc::clone(&constructor),
+                kind,
+                Arc::clone(&scratch),
+                group,
+            ))
+        };
+
+        let replaced = self.machines.insert(M::NAME.to_owned(), Arc::new(factory));
+        if replaced.is_some() {
+            self.duplicate = Some(M::NAME);
+        }
+
         self
     }
 

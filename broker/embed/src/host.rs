@@ -2,11 +2,12 @@
 
 mod chunks;
 mod restore;
+mod verification;
 
 use crate::limits::FAULT_CHARS_MAX;
 use crate::{Codec, EntryInfo, ReplicaInfo, StateMachine};
 use bytes::Bytes;
-use chunks::ChunkSource;
+use chunks::{ChunkSource, SnapshotTask};
 use raftline_applications::application::{Application, Chunk, Fault, Position};
 use restore::Restore;
 use std::io;
@@ -19,6 +20,15 @@ use std::time::{Duration, UNIX_EPOCH};
 /// The user's function that creates a machine in its initial state.
 pub(crate) type Constructor<M> = Arc<dyn Fn(&ReplicaInfo) -> io::Result<M> + Send + Sync>;
 
+/// The origin of a [`Constructor`], which decides whether it may run for a trial restore without being asked to.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum ConstructorKind {
+    Default,
+    /// The user's closure. Its machines may share a file or a handle, through which a trial restore would set the
+    /// running machine back.
+    Custom,
+}
+
 /// The parent of the directories of one node's machines.
 pub(crate) struct Scratch {
     path: PathBuf,
@@ -28,11 +38,12 @@ pub(crate) struct Scratch {
 /// One replica's machine, with its unfinished snapshot or restore.
 pub(crate) struct Host<M: StateMachine> {
     constructor: Constructor<M>,
+    kind: ConstructorKind,
     scratch: Arc<Scratch>,
     group: String,
     instance: Option<Instance<M>>,
     snapshot: Option<ChunkSource>,
-    /// The thread of the last streamed snapshot, which may outlive a cancellation.
+    /// The thread of the last snapshot, which may outlive a cancellation.
     writer: Option<JoinHandle<()>>,
     restore: Option<Restore<M>>,
 }
@@ -61,9 +72,15 @@ impl Scratch {
 }
 
 impl<M: StateMachine> Host<M> {
-    pub(crate) fn new(constructor: Constructor<M>, scratch: Arc<Scratch>, group: &str) -> Self {
+    pub(crate) fn new(
+        constructor: Constructor<M>,
+        kind: ConstructorKind,
+        scratch: Arc<Scratch>,
+        group: &str,
+    ) -> Self {
         Self {
             constructor,
+            kind,
             scratch,
             group: group.to_owned(),
             instance: None,
@@ -76,17 +93,25 @@ impl<M: StateMachine> Host<M> {
     fn machine(&self) -> Result<&M, Fault> {
         Ok(&self.instance.as_ref().ok_or_else(not_started)?.machine)
     }
+
+    /// Returns a function that creates a machine with a directory of its own, on any thread.
+    fn creator(&self) -> impl FnOnce() -> io::Result<Instance<M>> + Send + use<M> {
+        let constructor = Arc::clone(&self.constructor);
+        let replica = ReplicaInfo::new(&self.group, self.scratch.path());
+
+        move || {
+            let machine = constructor(&replica)?;
+            Ok(Instance {
+                machine,
+                _replica: replica,
+            })
+        }
+    }
 }
 
 impl<M: StateMachine> Application for Host<M> {
     fn start(&mut self) -> Result<(), Fault> {
-        let replica = ReplicaInfo::new(&self.group, self.scratch.path());
-        let machine = guarded(|| (self.constructor)(&replica))?;
-        self.instance = Some(Instance {
-            machine,
-            _replica: replica,
-        });
-
+        self.instance = Some(guarded(self.creator())?);
         Ok(())
     }
 
@@ -135,9 +160,17 @@ impl<M: StateMachine> Application for Host<M> {
         }
 
         let machine = self.machine()?;
-        let (source, writer) = guarded(|| ChunkSource::new(machine.snapshot()?))?;
+        let snapshot = guarded(|| machine.snapshot())?;
+
+        let kind = self.kind;
+        let create = self.creator();
+        let task: SnapshotTask = Box::new(move |writer: &mut dyn io::Write| {
+            verification::write_verified(snapshot, kind, create, writer)
+        });
+
+        let (source, writer) = guarded(|| ChunkSource::new(task))?;
         self.snapshot = Some(source);
-        self.writer = writer;
+        self.writer = Some(writer);
 
         Ok(())
     }

@@ -43,7 +43,8 @@ pub trait StateMachine: Send + 'static {
     /// After an error the group keeps working and keeps its log. The node's health has a warning until a retry succeeds.
     fn snapshot(&self) -> io::Result<Snapshot>;
 
-    /// Loads a snapshot. It is called only on a newly created machine.
+    /// Loads a snapshot. It is called only on a newly created machine, which may be a second one that only verifies
+    /// the snapshot: see [`Snapshot::with_trial_restore`].
     ///
     /// # Errors
     /// Pass on the reader's errors, with which the library cancels a restore. Any other error stops the replica.

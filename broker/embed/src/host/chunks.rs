@@ -1,10 +1,7 @@
-//! Cuts a [`Snapshot`] into chunks. A stream is written by its own thread, which waits while the log is behind.
+//! Cuts a snapshot into chunks. It is written by its own thread, which waits while the log is behind.
 
 use super::{guarded, not_started};
-use crate::Snapshot;
 use crate::limits::CHUNKS_QUEUED_MAX;
-use crate::snapshot::Content;
-use bytes::Bytes;
 use raftline_applications::application::{Chunk, Fault};
 use raftline_applications::limits::CHUNK_BYTES;
 use std::io::{self, ErrorKind, Write};
@@ -12,10 +9,10 @@ use std::sync::mpsc::{Receiver, SyncSender, TryRecvError, sync_channel};
 use std::thread::JoinHandle;
 
 /// The unread part of a snapshot. Dropping it cancels the snapshot.
-pub(super) enum ChunkSource {
-    Bytes(Bytes),
-    Stream(Receiver<Result<Chunk, Fault>>),
-}
+pub(super) struct ChunkSource(Receiver<Result<Chunk, Fault>>);
+
+/// A function that writes and verifies a snapshot.
+pub(super) type SnapshotTask = Box<dyn FnOnce(&mut dyn Write) -> Result<(), Fault> + Send>;
 
 struct ChunkWriter {
     buffer: Vec<u8>,
@@ -23,13 +20,8 @@ struct ChunkWriter {
 }
 
 impl ChunkSource {
-    /// Returns the source, with the thread that writes a stream.
-    pub fn new(snapshot: Snapshot) -> io::Result<(Self, Option<JoinHandle<()>>)> {
-        let write = match snapshot.0 {
-            Content::Bytes(bytes) => return Ok((Self::Bytes(bytes.into()), None)),
-            Content::Stream(write) => write,
-        };
-
+    /// Returns the source, with the thread that runs `write`. The last chunk follows only if `write` succeeds.
+    pub fn new(write: SnapshotTask) -> io::Result<(Self, JoinHandle<()>)> {
         let (chunks, receiver) = sync_channel(CHUNKS_QUEUED_MAX);
         let thread = std::thread::Builder::new()
             .name("raftline-save".to_owned())
@@ -38,7 +30,8 @@ impl ChunkSource {
                     buffer: Vec::new(),
                     chunks,
                 };
-                let written = guarded(|| write(&mut writer));
+                // The destructor of a trial restore's machine may panic too.
+                let written = guarded(|| Ok(write(&mut writer))).flatten();
 
                 let last = Chunk {
                     bytes: writer.buffer.into(),
@@ -47,21 +40,15 @@ impl ChunkSource {
                 drop(writer.chunks.send(written.map(|()| last)));
             })?;
 
-        Ok((Self::Stream(receiver), Some(thread)))
+        Ok((Self(receiver), thread))
     }
 
     /// Returns the next chunk, or `None` if it is not ready yet.
     pub fn next(&mut self) -> Result<Option<Chunk>, Fault> {
-        match self {
-            Self::Bytes(rest) => Ok(Some(Chunk {
-                bytes: rest.split_to(rest.len().min(CHUNK_BYTES)),
-                is_last: rest.is_empty(),
-            })),
-            Self::Stream(chunks) => match chunks.try_recv() {
-                Ok(chunk) => chunk.map(Some),
-                Err(TryRecvError::Empty) => Ok(None),
-                Err(TryRecvError::Disconnected) => Err(not_started()),
-            },
+        match self.0.try_recv() {
+            Ok(chunk) => chunk.map(Some),
+            Err(TryRecvError::Empty) => Ok(None),
+            Err(TryRecvError::Disconnected) => Err(not_started()),
         }
     }
 }

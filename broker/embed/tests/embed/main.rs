@@ -12,3 +12,4 @@ mod released_data;
 mod released_examples;
 mod security;
 mod stopped_replicas;
+mod verification;
