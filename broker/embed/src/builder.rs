@@ -26,7 +26,8 @@ pub struct NodeBuilder {
 
 impl Node {
     /// Begins the configuration of a node. The `id` is at least 1, unique in the cluster, and permanent. The node
-    /// creates `data_dir` if necessary, and locks it while it runs.
+    /// creates `data_dir` if necessary, and locks it while it runs. It erases the folder `machines` there at each start,
+    /// and therefore rejects a new directory that has files in such a folder.
     ///
     /// Without further settings, the node forms a cluster of its own on a free loopback port.
     pub fn builder(id: u32, data_dir: impl AsRef<Path>) -> NodeBuilder {
@@ -121,6 +122,14 @@ impl NodeBuilder {
     pub async fn start(self) -> Result<Node, NodeError> {
         self.check_machines()?;
         let config = self.config()?;
+
+        if let Some(path) = self.scratch.foreign_path() {
+            return Err(NodeError::DataDirectory(format!(
+                "the node did not start, because it would erase {}: it keeps its machines' temporary files there. \
+                 Move that folder, or pass another directory to `Node::builder`",
+                path.display()
+            )));
+        }
 
         Box::pin(Node::start(config, self.machines)).await
     }

@@ -62,6 +62,19 @@ impl Scratch {
         }
     }
 
+    /// Returns the path if it has contents, although no node has used the data directory. They are the user's own.
+    pub(crate) fn foreign_path(&self) -> Option<&Path> {
+        let has_contents =
+            std::fs::read_dir(&self.path).is_ok_and(|mut entries| entries.next().is_some());
+
+        // A node writes its identity file before it creates a machine.
+        if has_contents && !self.path.with_file_name("identity").exists() {
+            Some(&self.path)
+        } else {
+            None
+        }
+    }
+
     /// Returns the path, after deleting the files that a crash left. The data directory must be locked.
     fn path(&self) -> &Path {
         // Files that cannot be deleted only waste space.
@@ -145,7 +158,13 @@ impl<M: StateMachine> Application for Host<M> {
 
     fn query(&self, query: &[u8]) -> Result<Bytes, Fault> {
         let machine = self.machine()?;
-        guarded(|| machine.query(decode(query)?).encode().map(Bytes::from))
+        let answer = guarded(|| machine.query(decode(query)?).encode().map(Bytes::from));
+
+        // A query does not change the state. If its panic stopped the replica, one bad query per node would stop the group.
+        answer.map_err(|fault| match fault {
+            Fault::Error(why) => Fault::Error(why),
+            Fault::Panic(why) => Fault::Error(format!("the query panicked: {why}")),
+        })
     }
 
     fn begin_snapshot(&mut self) -> Result<(), Fault> {

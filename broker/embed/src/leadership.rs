@@ -13,7 +13,7 @@ use std::sync::Arc;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Leadership {
-    /// The id of the leader's node, or `None` during an election.
+    /// The id of the leader's node, or `None` during an election and after this node has stopped.
     pub leader: Option<u32>,
     /// The Raft term, which has at most one leader.
     pub term: u64,
@@ -80,10 +80,17 @@ impl LeadershipWatch {
 impl GroupLink {
     fn leadership(&self) -> Leadership {
         let known = self.node.broker.view.leader(self.id);
-        known.map_or_else(Leadership::default, |known| Leadership {
+        let mut leadership = known.map_or_else(Leadership::default, |known| Leadership {
             leader: known.leader.map(|node| node.0),
             term: known.term.0,
-        })
+        });
+
+        // A stopped node's view is frozen, and may still name the node itself.
+        if self.node.check_running().is_err() {
+            leadership.leader = None;
+        }
+
+        leadership
     }
 
     async fn transfer_leadership(&self, node: u32) -> Result<(), Error> {

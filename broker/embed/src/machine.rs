@@ -10,8 +10,8 @@ use tempfile::TempDir;
 /// The state of a service. Each replica of a group has its own copy, and applies the same commands in the same order.
 ///
 /// The methods of one replica are called one at a time, on threads that run only state machines. They may block, but
-/// the replica counts as stopped after five seconds. Where panics unwind, a panic stops the replica too, and it is
-/// rebuilt from its log.
+/// the replica counts as stopped after five seconds. Where panics unwind, a panic in `apply` or `restore` stops the
+/// replica too, and it is rebuilt from its log.
 pub trait StateMachine: Send + 'static {
     /// The name under which groups of this type are stored. It must never change, and has 1 to 64 ASCII letters, digits,
     /// dots, dashes or underscores.
@@ -33,7 +33,7 @@ pub trait StateMachine: Send + 'static {
     /// have no effects outside the state.
     fn apply(&mut self, entry: EntryInfo, command: Self::Command) -> Self::Reply;
 
-    /// Answers a query, without changing the state.
+    /// Answers a query, without changing the state. A panic fails only this query.
     fn query(&self, query: Self::Query) -> Self::Answer;
 
     /// Returns a frozen copy or view of the whole state. Commands wait during this call, and continue while the

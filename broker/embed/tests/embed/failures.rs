@@ -2,8 +2,10 @@
 
 use crate::cluster::{Cluster, GROUP};
 use crate::ledger::Ledger;
-use raftline_embed::{Consistency, Error};
+use raftline_embed::{Consistency, Error, Node};
 use raftline_wait::eventually_async;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 #[tokio::test]
 async fn a_blocked_leader_hands_over_and_delays_no_other_group() {
@@ -62,6 +64,33 @@ async fn a_panic_stops_one_replica_until_it_is_rebuilt() {
     }
 
     cluster.finish().await;
+}
+
+#[tokio::test]
+async fn a_panicking_query_fails_only_itself() {
+    let directory = tempfile::tempdir().unwrap();
+    let builds = Arc::new(AtomicU64::new(0));
+    let counter = Arc::clone(&builds);
+    let builder = Node::builder(1, directory.path()).machine_with(move |_| {
+        counter.fetch_add(1, Ordering::SeqCst);
+        Ok(Ledger::default())
+    });
+
+    let node = builder.start().await.unwrap();
+    let group = node.open_or_create::<Ledger>(GROUP).await.unwrap();
+    assert_eq!(group.propose("a".into()).await, Ok(1));
+    let builds_before = builds.load(Ordering::SeqCst);
+
+    let answer = group.query(100, Consistency::Linearizable).await;
+    assert!(
+        matches!(&answer, Err(Error::Machine(why)) if why.contains("the query panicked")),
+        "{answer:?}"
+    );
+
+    assert_eq!(group.propose("b".into()).await, Ok(2));
+    assert_eq!(builds.load(Ordering::SeqCst), builds_before);
+
+    node.shutdown().await.unwrap();
 }
 
 #[tokio::test]

@@ -208,6 +208,42 @@ fn a_node_restarts_at_once_without_tokio_while_old_handles_live() {
 }
 
 #[tokio::test]
+async fn a_stopped_node_knows_no_leader() {
+    let directory = tempdir().unwrap();
+    let builder = Node::builder(1, &directory).machine::<Counter>();
+    let node = builder.start().await.unwrap();
+    let group = node.open_or_create::<Counter>("runs").await.unwrap();
+    eventually_async("a leader", async || group.leadership().leader == Some(1)).await;
+
+    node.shutdown().await.unwrap();
+    assert_eq!(group.leadership().leader, None);
+}
+
+#[tokio::test]
+async fn a_machines_folder_is_rejected_only_in_a_new_directory() {
+    let directory = tempdir().unwrap();
+    let start = || Node::builder(1, &directory).machine::<Counter>().start();
+    let folder = directory.path().join("machines");
+    let file = folder.join("lathe.txt");
+    std::fs::create_dir(&folder).unwrap();
+    std::fs::write(&file, "the user's").unwrap();
+
+    // A rejected start must not make the directory count as used.
+    for _ in 0..2 {
+        let error = start().await.unwrap_err();
+        assert!(matches!(error, NodeError::DataDirectory(_)), "{error:?}");
+        assert!(file.exists());
+    }
+
+    std::fs::remove_file(&file).unwrap();
+    start().await.unwrap().shutdown().await.unwrap();
+
+    std::fs::create_dir_all(&folder).unwrap();
+    std::fs::write(&file, "left by a crash").unwrap();
+    start().await.unwrap().shutdown().await.unwrap();
+}
+
+#[tokio::test]
 async fn dropping_a_node_releases_its_directory() {
     let directory = tempdir().unwrap();
     let start = || Node::builder(1, &directory).start();
