@@ -197,8 +197,7 @@ impl NodeBuilder {
         }
         options.extend_from_slice(&self.options);
 
-        let mut config =
-            config::from_options(&options).map_err(|error| NodeError::Config(error.to_string()))?;
+        let mut config = config::from_options(&options).map_err(NodeError::of_config)?;
         // An option is trimmed UTF-8 text, which a path need not be.
         config.data_dir.clone_from(&self.data_dir);
 

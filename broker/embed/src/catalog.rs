@@ -22,7 +22,8 @@ pub struct GroupOptions {
 }
 
 impl GroupOptions {
-    /// Sets the number of replicas. The default is 3, or the number of nodes if that is lower.
+    /// Sets the number of replicas. The default is 3, or the number of nodes if that is lower. It does not grow
+    /// with the cluster.
     #[must_use]
     pub const fn replicas(mut self, count: u32) -> Self {
         self.replicas = Some(count);

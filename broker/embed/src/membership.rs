@@ -25,6 +25,8 @@ impl<M: StateMachine> Group<M> {
     /// Moves the group to exactly these nodes, while it keeps serving. The first is the preferred leader. Returns once the
     /// new replicas have copied the log and the old ones are removed.
     ///
+    /// This pins the group: the balancer no longer moves it, and does not replace a replica on a lost node.
+    ///
     /// # Errors
     /// Fails if a new node is down or lacks the machine. After [`Error::Timeout`] the move may continue, and the same call
     /// waits for it again.

@@ -1,6 +1,7 @@
 //! Runs a broker inside the application's process, and reports on it.
 
 mod error;
+mod flags;
 mod runtime;
 
 pub use error::NodeError;
@@ -13,6 +14,7 @@ use raftline_broker::security::TlsMode;
 use raftline_broker::server::{Ready, serve_as_guest};
 use raftline_broker::shutdown::Stop;
 use raftline_client::{Client, ClientConfig, TlsConfig};
+use raftline_proto::ids::NodeId;
 use raftline_services::applications::ApplicationFactories;
 use raftline_services::broker::Broker;
 use raftline_services::metrics::exposition::ExpositionFormat;
@@ -154,10 +156,17 @@ impl Node {
         let is_ready = problems.is_empty();
         problems.extend(broker.health.machine_messages());
 
+        let mut warnings: Vec<String> = [broker.health.warnings(), broker.health.bucket_messages()]
+            .iter()
+            .flatten()
+            .map(|warning| flags::with_builder_calls(warning))
+            .collect();
+        warnings.extend(self.single_replica_warnings());
+
         Health {
             is_ready,
             problems,
-            warnings: [broker.health.warnings(), broker.health.bucket_messages()].concat(),
+            warnings,
             stopped_groups: self.stopped_groups(),
         }
     }
@@ -205,6 +214,41 @@ impl Node {
         TlsConfig::from_files(files.authorities.as_deref(), identity)
             .map(Some)
             .map_err(|error| NodeError::Config(error.to_string()))
+    }
+
+    /// Names the groups whose only replica is on this node, although another node could hold a second one.
+    fn single_replica_warnings(&self) -> Vec<String> {
+        let broker = &self.context.broker;
+        if broker.cluster.default_replication() == 1 {
+            return Vec::new();
+        }
+
+        let own = broker.identity.node();
+        let image = broker.view.image();
+        let mut warnings = Vec::new();
+
+        for topic in image.topics.iter() {
+            let Some(machine) = machine_of(&topic.configs) else {
+                continue;
+            };
+
+            let is_only_here = topic
+                .partitions
+                .iter()
+                .all(|partition| partition.replicas == [own]);
+            let is_spare = |node: &NodeId| *node != own && image.can_run(*node, Some(machine));
+
+            // The replicas of a pinned group were chosen on purpose.
+            if is_only_here && topic.pinned.is_empty() && image.brokers.keys().any(is_spare) {
+                warnings.push(format!(
+                    "the group {} has only one replica, so it is lost if this node's disk fails. Add replicas with \
+                     `Group::set_replicas`, or call that with only this node to keep one",
+                    topic.name
+                ));
+            }
+        }
+
+        warnings
     }
 
     fn stopped_groups(&self) -> Vec<String> {

@@ -1,5 +1,7 @@
 //! The errors of a node, in types that do not change with the broker's internals.
 
+use super::flags::with_builder_calls;
+use raftline_broker::config::ConfigError;
 use raftline_broker::server::ServeError;
 use raftline_client::ConnectError;
 use std::io;
@@ -62,7 +64,7 @@ pub enum NodeError {
 impl NodeError {
     /// Classifies the broker's error. A `From` implementation would make that unstable type part of the public API.
     pub(super) fn of_broker(error: ServeError) -> Self {
-        let message = error.to_string();
+        let message = with_builder_calls(&error.to_string());
 
         match error {
             ServeError::Security(_)
@@ -84,14 +86,18 @@ impl NodeError {
             | ServeError::Metadata { .. }
             | ServeError::Copy { .. }
             | ServeError::Path { .. } => Self::DataDirectory(message),
-            ServeError::Rejected(reason) => Self::Rejected(reason),
-            ServeError::Removed(reason) => Self::Removed(reason),
+            ServeError::Rejected(reason) => Self::Rejected(with_builder_calls(&reason)),
+            ServeError::Removed(reason) => Self::Removed(with_builder_calls(&reason)),
             ServeError::Engine(_)
             | ServeError::OldPeers { .. }
             | ServeError::Signals(_)
             | ServeError::Io { .. }
             | ServeError::Transport(_) => Self::Failed(message),
         }
+    }
+
+    pub(crate) fn of_config(error: ConfigError) -> Self {
+        Self::Config(with_builder_calls(&error.to_string()))
     }
 
     pub(super) fn unexpected_end() -> Self {

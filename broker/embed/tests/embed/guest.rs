@@ -421,6 +421,25 @@ fn mistakes_are_reported_before_the_directory_is_created() {
 }
 
 #[test]
+fn errors_name_the_builders_calls() {
+    let directory = tempdir().unwrap();
+    let builder = || Node::builder(1, &directory);
+    let node = complete(builder().start()).unwrap();
+    complete(node.shutdown()).unwrap();
+
+    for (mistake, expected) in [
+        (builder().cluster("other"), "correct `.cluster(..)`"),
+        (
+            builder().option("advertise-http", "127.0.0.1:8080"),
+            r#"`.option("http", ..)`"#,
+        ),
+    ] {
+        let message = complete(mistake.start()).unwrap_err().to_string();
+        assert!(message.contains(expected), "{message}");
+    }
+}
+
+#[test]
 fn a_port_in_use_is_a_typed_error() {
     let directory = tempdir().unwrap();
     let occupant = TcpListener::bind("127.0.0.1:0").unwrap();

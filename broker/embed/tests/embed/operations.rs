@@ -3,7 +3,8 @@
 use crate::cluster::{Cluster, GROUP};
 use crate::ledger::{Ledger, Padding};
 use raftline_embed::client::{ProducerConfig, Record};
-use raftline_embed::{Consistency, Error, GroupOptions};
+use raftline_embed::{Consistency, Error, GroupOptions, Node};
+use raftline_wait::eventually_async;
 use std::sync::atomic::Ordering;
 
 #[tokio::test]
@@ -76,6 +77,30 @@ async fn a_group_is_placed_only_where_its_machine_is() {
     ));
 
     cluster.finish().await;
+}
+
+#[tokio::test]
+async fn a_group_that_keeps_one_replica_in_a_grown_cluster_is_a_warning() {
+    let directory = tempfile::tempdir().unwrap();
+    let builder =
+        |id: u32| Node::builder(id, directory.path().join(id.to_string())).machine::<Ledger>();
+
+    let first = builder(1).start().await.unwrap();
+    let group = first.open_or_create::<Ledger>(GROUP).await.unwrap();
+    let is_warned = || {
+        let warnings = first.health().warnings.concat();
+        warnings.contains("the group books has only one replica")
+    };
+    assert!(!is_warned());
+
+    let second = builder(2).join(first.address()).start().await.unwrap();
+    eventually_async("health has the warning", async || is_warned()).await;
+
+    group.set_replicas([1, 2]).await.unwrap();
+    eventually_async("the warning ends", async || !is_warned()).await;
+
+    let stopped = tokio::join!(first.shutdown(), second.shutdown());
+    assert_eq!(stopped, (Ok(()), Ok(())));
 }
 
 #[tokio::test]
